@@ -40,8 +40,12 @@ use serde_json::Value;
 pub use self::kv::{Handled, Handler, State};
 pub use self::read::ReadError;
 #[doc(hidden)]
+pub use self::records::Image;
+#[doc(hidden)]
 pub use self::registry::code_name;
 pub use self::registry::{Plugin, Registration, Registry, RegistryError};
+#[doc(hidden)]
+pub use self::store::{PageAddress, Paged, PutEntry, SavedEntries, SavedEntry};
 pub use self::store::{Store, Stored};
 pub use self::usage::{ResourceUse, Usage};
 
@@ -190,6 +194,13 @@ pub trait Application: Send + Sync {
     /// results must be the same with and without it.
     fn use_store(&mut self, store: Arc<dyn Store>) {
         let _ = store;
+    }
+
+    /// Returns the interface through which a member saves the state of `records`. Other
+    /// applications, including those that wrap `records`, are saved through their entries.
+    #[doc(hidden)]
+    fn paged(&mut self) -> Option<&mut dyn Paged> {
+        None
     }
 
     /// Returns the last height that was executed, restored or loaded, which is 0 at genesis.

@@ -1,12 +1,16 @@
-//! Temporary disk space for data that an application does not want to keep in memory.
+//! Disk space for data that an application does not want to keep in memory.
 //!
 //! The data does not survive a restart. Anything that must be durable has to be returned from
-//! `drain_changes` as well.
+//! `drain_changes` as well. The exception is `records`, which uses the hidden interface [`Paged`].
 
 use std::fmt::Debug;
 use std::io;
+use std::sync::Arc;
 
 use bytes::Bytes;
+
+use super::RestoreError;
+use super::records::Image;
 
 /// Temporary storage that a member provides to an application.
 pub trait Store: Debug + Send + Sync {
@@ -16,6 +20,23 @@ pub trait Store: Debug + Send + Sync {
     ///
     /// Fails if the disk is full or faulty. The caller should then keep the bytes in memory.
     fn put(&self, bytes: &[u8]) -> io::Result<Box<dyn Stored>>;
+
+    /// Stores each of `pages`, and returns their handles in the same order. A member's store does
+    /// this with fewer system calls than [`Store::put`] would need.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`Store::put`], in which case nothing is stored.
+    fn put_all(&self, pages: &[&[u8]]) -> io::Result<Vec<Box<dyn Stored>>> {
+        pages.iter().map(|page| self.put(page)).collect()
+    }
+
+    /// Returns the handle with this [`Stored::address`], or `None` if the store has no addresses.
+    #[doc(hidden)]
+    fn claim(&self, address: PageAddress) -> Option<Box<dyn Stored>> {
+        let _ = address;
+        None
+    }
 }
 
 /// A handle to bytes in a [`Store`]. Dropping it frees their space.
@@ -26,4 +47,49 @@ pub trait Stored: Debug + Send + Sync {
     ///
     /// Fails if the disk cannot be read or the data is corrupt.
     fn read(&self) -> io::Result<Bytes>;
+
+    /// Returns the address with which a later process can claim these bytes.
+    #[doc(hidden)]
+    fn address(&self) -> Option<PageAddress> {
+        None
+    }
+}
+
+/// The location of stored bytes, which only their store understands.
+#[doc(hidden)]
+pub type PageAddress = [u8; 16];
+
+/// A key and its value, or `None` if the key has been removed.
+#[doc(hidden)]
+pub type SavedEntry<'a> = (&'a [u8], Option<&'a [u8]>);
+
+/// Receives the entries that describe an [`Image`], in ascending order of their keys.
+#[doc(hidden)]
+pub type PutEntry<'a> = &'a mut dyn FnMut(&[u8], Option<&[u8]>);
+
+/// Reads the entries that describe an [`Image`], in ascending order of their keys.
+#[doc(hidden)]
+pub trait SavedEntries {
+    /// Returns the next entry, or `None` at the end.
+    fn next_entry(&mut self) -> io::Result<Option<SavedEntry<'_>>>;
+}
+
+/// An application whose rows stay in a durable [`Store`] between restarts, so that a member neither
+/// copies them into its local database nor reads them at startup.
+#[doc(hidden)]
+pub trait Paged {
+    /// Replaces `Application::use_store`. The member then saves images instead of the result of
+    /// `drain_changes`.
+    fn use_pages(&mut self, store: Arc<dyn Store>);
+
+    /// Returns the current state, with its changes since the previous image. Changes are recorded
+    /// only from the first image on. Returns `None` if [`Paged::use_pages`] has not been called.
+    fn image(&mut self) -> Option<Image>;
+
+    /// Returns the current state, for saving all of it.
+    fn whole_image(&mut self) -> Image;
+
+    /// Replaces the state with the image that was saved at `height`. After an error, the state is
+    /// unchanged.
+    fn reopen(&mut self, entries: &mut dyn SavedEntries, height: u64) -> Result<(), RestoreError>;
 }

@@ -27,7 +27,7 @@
 
 use std::sync::Arc;
 
-use consortium_application::{self as application, Change};
+use consortium_application as application;
 use consortium_blocks::{Call, Group, SignedGroup};
 use consortium_checkpoint::assembler::ASKS_MAX;
 use consortium_committee::{Height, MemberId, View};
@@ -46,6 +46,7 @@ use consortium_storage::{LogError, Position};
 use tokio::sync::oneshot;
 
 use super::store::index::StoredResult;
+use super::store::saved_state::StateChanges;
 
 /// A batch of verified inputs for the replica.
 pub(crate) type Inputs = Vec<Input<Consortium>>;
@@ -160,7 +161,7 @@ pub(crate) enum TableNote {
     Applied(Arc<Applied>, Arc<Vec<StoredResult>>),
     /// The application's state changes up to the given height. They are sent only at heights where
     /// the committee signs the block header.
-    Changes(Height, Vec<Change>),
+    Changes(Height, StateChanges),
     /// Delete the rows of blocks up to `floor`. The log files below `before` can also be deleted,
     /// but any record that is still needed must first be copied to a newer file.
     Prune {

@@ -25,6 +25,7 @@ use crate::error::NodeError;
 use crate::member_files::{MemberFiles, Options};
 use crate::progress::Progress;
 use crate::store::index::{Index, kept};
+use crate::store::saved_state::StateChanges;
 use crate::store::table_writer::TableWriter;
 
 /// Each transaction expires this many blocks after it is submitted.
@@ -175,7 +176,7 @@ impl SingleMember {
             Event::Execute(block) => {
                 let execution = execute(&mut *self.application, &block);
                 if block.is_sealed {
-                    let changes = self.application.drain_changes();
+                    let changes = StateChanges::drain(&mut *self.application, |_| ());
                     self.table_writer.changed(block.height, changes);
                 }
                 Some(Command::Executed(execution))

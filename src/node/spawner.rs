@@ -1,7 +1,10 @@
 //! Starts a member's threads, so that a panic in any of them is reported and stops the member.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};
+
+use consortium_storage::damaged_tables;
 
 use super::error::NodeError;
 use super::status::SharedStatus;
@@ -13,14 +16,17 @@ const NICE: i32 = 10;
 /// The threads that have been started.
 pub(super) struct Spawner {
     shared_status: Arc<SharedStatus>,
+    tables_dir: PathBuf,
     threads: Vec<JoinHandle<()>>,
 }
 
 impl Spawner {
-    /// Creates a spawner whose threads report panics to `shared_status`.
-    pub(super) fn new(shared_status: Arc<SharedStatus>) -> Self {
+    /// Creates a spawner whose threads report panics to `shared_status`. `tables_dir` is the
+    /// directory of the local database.
+    pub(super) fn new(shared_status: Arc<SharedStatus>, tables_dir: PathBuf) -> Self {
         Self {
             shared_status,
+            tables_dir,
             threads: Vec::new(),
         }
     }
@@ -33,6 +39,7 @@ impl Spawner {
     ) -> Result<(), NodeError> {
         let guard = PanicGuard {
             shared_status: Arc::clone(&self.shared_status),
+            tables_dir: self.tables_dir.clone(),
             name,
         };
         let spawned = thread::Builder::new().name(name.into()).spawn(move || {
@@ -73,12 +80,20 @@ fn lower_priority(name: &str) {
 /// A guard that stops the member if its thread panics.
 struct PanicGuard {
     shared_status: Arc<SharedStatus>,
+    tables_dir: PathBuf,
     name: &'static str,
 }
 
 impl Drop for PanicGuard {
     fn drop(&mut self) {
-        if thread::panicking() {
+        if !thread::panicking() {
+            return;
+        }
+        // An application panics if it cannot read one of its pages, which a restart repairs.
+        if damaged_tables(&self.tables_dir) {
+            tracing::warn!("the local database is damaged; restarting to rebuild it");
+            self.shared_status.restart();
+        } else {
             self.shared_status
                 .fail(format!("thread {} failed", self.name));
         }

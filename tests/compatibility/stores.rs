@@ -40,6 +40,12 @@ fn a_ledger_of_format_2_goes_on_with_its_names_spaces_and_history() {
     for proof in ["list.proof", "history.proof"] {
         place.done(&[&genesis[..], &[proof]].concat());
     }
+    // The rows of `records` have moved into the page file, without a rebuild from the checkpoint.
+    for number in 0..MEMBERS {
+        let tables = place.path(&format!("ledger/member-{number}/data/tables"));
+        let pages = fs::metadata(tables.join("pages")).expect("is there");
+        assert!(pages.len() > 0 && !tables.join("REMADE").exists());
+    }
     // One member makes its tables anew, and so executes the blocks above the checkpoint again.
     fs::remove_dir_all(place.path("ledger/member-3/data/tables")).expect("is there");
     let _dev = Dev::start(&place, &[]);

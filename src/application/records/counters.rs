@@ -2,12 +2,12 @@
 //!
 //! Each retained version is charged to the account that signed it, and each key with a value to the
 //! account that wrote that value. The counters are in no row and no digest. They follow from the
-//! rows, so a member recounts them while it loads its state, and it keeps them in every format.
+//! rows, so a member recounts them when it restores a snapshot, and it keeps them in every format.
 //! A ledger that is upgraded to format 3 therefore has nothing to convert.
 //!
 //! Results depend on these charges, so they must not change.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use consortium_crypto::{Digest, Domain};
@@ -100,7 +100,7 @@ impl Tally {
 }
 
 /// The accounts' use of memory and disk space.
-#[derive(Debug, Default, PartialEq, Eq)]
+#[derive(Debug, Default)]
 pub(super) struct Counters {
     pub(super) key_bytes: Tally,
     pub(super) stored_bytes: Tally,
@@ -108,9 +108,53 @@ pub(super) struct Counters {
     /// with their numbers. With this, `forget` releases them without reading the key's history.
     /// Keys are replaced by their [`short_name`], because format 2 does not bound their total size.
     unerased: BTreeMap<Digest, Vec<(Box<str>, u64)>>,
+    /// The keys whose entries in `unerased` have changed, if the member saves images.
+    changed: Option<BTreeSet<Digest>>,
+}
+
+#[cfg(test)]
+impl PartialEq for Counters {
+    fn eq(&self, other: &Self) -> bool {
+        self.key_bytes == other.key_bytes
+            && self.stored_bytes == other.stored_bytes
+            && self.unerased == other.unerased
+    }
 }
 
 impl Counters {
+    /// Returns the short names of the keys whose [`Counters::unerased_of`] has changed since the
+    /// previous call, or of all keys that have any if `is_whole` is set.
+    pub(super) fn take_unerased_keys(&mut self, is_whole: bool) -> BTreeSet<Digest> {
+        let changed = self.changed.replace(BTreeSet::new());
+        if is_whole {
+            self.unerased.keys().copied().collect()
+        } else {
+            changed.unwrap_or_default()
+        }
+    }
+
+    /// Returns how many earlier forgettable values of a key each account pays for.
+    pub(super) fn unerased_of(&self, name: &Digest) -> impl Iterator<Item = (&str, u64)> {
+        let accounts = self.unerased.get(name).into_iter().flatten();
+        accounts.map(|(account, count)| (&**account, *count))
+    }
+
+    /// Records that `account` pays for `count` more earlier forgettable values of a key.
+    pub(super) fn add_unerased(&mut self, name: Digest, account: &str, count: u64) {
+        self.note_change(name);
+        let accounts = self.unerased.entry(name).or_default();
+        match accounts.binary_search_by(|(other, _)| (**other).cmp(account)) {
+            Ok(index) => accounts[index].1 += count,
+            Err(index) => accounts.insert(index, (account.into(), count)),
+        }
+    }
+
+    fn note_change(&mut self, name: Digest) {
+        if let Some(changed) = &mut self.changed {
+            changed.insert(name);
+        }
+    }
+
     /// Counts `version` as the newest version of `key`.
     pub(super) fn add_newest(&mut self, key: &[u8], version: &Version) {
         let account = version.account();
@@ -135,11 +179,7 @@ impl Counters {
         let account = version.account();
         self.stored_bytes.add(account, stored_charge(key, version));
         if is_kept_elsewhere(version) {
-            let accounts = self.unerased.entry(short_name(key)).or_default();
-            match accounts.binary_search_by(|(other, _)| (**other).cmp(account)) {
-                Ok(index) => accounts[index].1 += 1,
-                Err(index) => accounts.insert(index, (account.into(), 1)),
-            }
+            self.add_unerased(short_name(key), account, 1);
         }
     }
 
@@ -158,6 +198,7 @@ impl Counters {
             if accounts.is_empty() {
                 self.unerased.remove(&short_name(key));
             }
+            self.note_change(short_name(key));
         }
     }
 
@@ -167,6 +208,7 @@ impl Counters {
             self.stored_bytes
                 .subtract(head.version.account(), FORGETTABLE_BYTES);
         }
+        self.note_change(short_name(key));
         for (account, count) in self.unerased.remove(&short_name(key)).unwrap_or_default() {
             self.stored_bytes
                 .subtract(&account, count * FORGETTABLE_BYTES);

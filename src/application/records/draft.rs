@@ -19,6 +19,7 @@ use super::super::map::{Edit, Map};
 use super::super::tree::{Cache, Place, Tree};
 use super::counters::{Counters, version_charge};
 use super::rows::{self, CHARGE, DUE, ENTRY, ERASED, Head, Version};
+use super::saved::ChangedDigest;
 use super::space::{Keep, Space};
 use super::waiting::{RowBuffer, Waiting};
 
@@ -82,6 +83,8 @@ pub(super) struct Draft {
     /// The changes that the local database has not received yet, in the order in which they were
     /// made.
     changes: Vec<Change>,
+    /// The changes to the map since the last image, if the member saves images.
+    pub(super) digests: Option<Vec<ChangedDigest>>,
     /// [`ROWS_BYTES_MAX`], except in tests.
     pub(super) rows_bytes_max: u64,
 }
@@ -99,6 +102,7 @@ impl Draft {
             edits: Vec::new(),
             waiting: 0,
             changes: Vec::new(),
+            digests: None,
             rows_bytes_max: ROWS_BYTES_MAX,
         }
     }
@@ -432,6 +436,9 @@ impl Draft {
         values.push(self.state.binding());
         let edits = Edit::all(&values);
         self.state.map.apply(&edits);
+        if let (Some(digests), [of_keys @ .., _binding]) = (&mut self.digests, &edits[..]) {
+            digests.extend(of_keys.iter().map(|edit| (edit.path, edit.digest)));
+        }
         self.waiting = 0;
         self.applications += 1;
     }

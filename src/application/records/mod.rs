@@ -37,6 +37,7 @@ mod removals;
 mod reserved;
 mod rights;
 mod rows;
+mod saved;
 mod space;
 mod stored;
 mod view;
@@ -72,6 +73,8 @@ pub use self::reserved::{Effect, TABLES};
 pub use self::rights::SPACES_MAX;
 use self::rights::Spaces;
 pub use self::rows::Version;
+#[doc(hidden)]
+pub use self::saved::Image;
 pub use self::space::{Keep, Mode, Rules, Space, WRITERS_MAX, Who, WhoError};
 use self::stored::Loaded;
 use self::view::{Sealed, View};
@@ -80,8 +83,8 @@ use super::kv::{self, Kv, ROOTS_MAX};
 use super::map::Map;
 use super::tree::{Cache, Tree};
 use super::{
-    Application, Block, Change, CheckError, Chunks, Executed, LedgerRules, Outcome, Plugin, Reader,
-    Registration, ResourceUse, RestoreError, Signers, Snapshot, Store, TableEntries, Usage,
+    Application, Block, Change, CheckError, Chunks, Executed, LedgerRules, Outcome, Paged, Plugin,
+    Reader, Registration, ResourceUse, RestoreError, Signers, Snapshot, Store, TableEntries, Usage,
     VerifyError,
 };
 
@@ -114,6 +117,8 @@ pub struct Records {
     /// The work that was counted for the last block's operations and removals.
     work: u64,
     sealed: Sealed,
+    /// The durable store for the leaves, if the member saves images of the state.
+    pages: Option<Arc<dyn Store>>,
 }
 
 impl Default for Records {
@@ -134,6 +139,7 @@ impl Records {
             limits: Limits::default(),
             work: 0,
             sealed: Sealed::new(),
+            pages: None,
         }
     }
 
@@ -196,6 +202,7 @@ impl Records {
             limits: self.limits,
             work: 0,
             sealed: Sealed::new(),
+            pages: self.pages.take(),
         };
     }
 }
@@ -298,6 +305,10 @@ impl Application for Records {
 
     fn use_store(&mut self, store: Arc<dyn Store>) {
         self.draft.cache = Cache::new(store);
+    }
+
+    fn paged(&mut self) -> Option<&mut dyn Paged> {
+        Some(self)
     }
 
     fn height(&self) -> u64 {

@@ -6,6 +6,7 @@ mod quotas;
 mod reads;
 mod removals;
 mod rights;
+mod saved;
 mod state;
 
 use std::collections::BTreeSet;
@@ -94,6 +95,7 @@ impl Ledger {
             (&records.spaces, &records.removals),
             (&ours.spaces, &ours.removals)
         );
+        saved::assert_reopens(ours);
         Self {
             records,
             shares: self.shares.clone(),

@@ -82,23 +82,24 @@ impl Cache {
 
     fn evict(&mut self) {
         let Some(store) = &self.store else { return };
-        while let Some((leaf, bytes)) = self.leaves.front()
-            && self.held > MEMORY_BYTES - EVICTED_BYTES
+        let (mut held, mut count, mut evicted) = (self.held, 0, Vec::new());
+        while let Some((leaf, bytes)) = self.leaves.get(count)
+            && held > MEMORY_BYTES - EVICTED_BYTES
         {
-            if let Some(leaf) = leaf.upgrade() {
-                if let Err(error) = leaf.store(&**store) {
-                    tracing::warn!(
-                        %error,
-                        held = self.held,
-                        "cannot move records to disk, so they stay in memory"
-                    );
-                    self.has_failed = true;
-                    return;
-                }
-                leaf.unload();
-            }
-            self.held -= bytes;
-            self.leaves.pop_front();
+            evicted.extend(leaf.upgrade());
+            (held, count) = (held - bytes, count + 1);
         }
+        if let Err(error) = Leaf::store_all(evicted.iter().map(|leaf| &**leaf), &**store) {
+            tracing::warn!(
+                %error,
+                held = self.held,
+                "cannot move records to disk, so they stay in memory"
+            );
+            self.has_failed = true;
+            return;
+        }
+        evicted.iter().for_each(|leaf| leaf.unload());
+        self.leaves.drain(..count);
+        self.held = held;
     }
 }

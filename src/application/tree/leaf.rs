@@ -68,7 +68,6 @@ impl Leaf {
     }
 
     /// Creates a leaf for a page that is already in the store, without reading it.
-    #[cfg_attr(not(test), allow(dead_code))]
     pub(super) fn stored(
         hash: Digest,
         bytes: usize,
@@ -103,17 +102,22 @@ impl Leaf {
         self.stored.get().map(|handle| &**handle)
     }
 
-    /// Records where the page is stored. If another thread was first, its handle is kept.
-    pub(super) fn set_handle(&self, handle: Box<dyn Stored>) -> &dyn Stored {
-        &**self.stored.get_or_init(|| handle)
-    }
-
-    /// Writes the page to `store`, unless it has been written before.
-    pub(super) fn store(&self, store: &dyn Store) -> io::Result<&dyn Stored> {
-        match self.handle() {
-            Some(handle) => Ok(handle),
-            None => Ok(self.set_handle(store.put(self.page().bytes())?)),
+    /// Writes the pages of those `leaves` that have not been stored yet. If another thread stores
+    /// one of them at the same time, the first handle is kept.
+    pub(super) fn store_all<'a>(
+        leaves: impl Iterator<Item = &'a Self>,
+        store: &dyn Store,
+    ) -> io::Result<()> {
+        let leaves = Vec::from_iter(leaves.filter(|leaf| leaf.handle().is_none()));
+        if leaves.is_empty() {
+            return Ok(());
         }
+        let pages = Vec::from_iter(leaves.iter().map(|leaf| leaf.page()));
+        let pages = Vec::from_iter(pages.iter().map(|page| &page.bytes()[..]));
+        for (leaf, handle) in leaves.iter().zip(store.put_all(&pages)?) {
+            leaf.stored.get_or_init(|| handle);
+        }
+        Ok(())
     }
 
     /// Returns the page if it is in memory.

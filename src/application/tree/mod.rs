@@ -19,6 +19,7 @@ mod load;
 mod node;
 mod page;
 mod route;
+mod saved;
 mod unhashed;
 mod walk;
 
@@ -36,6 +37,7 @@ pub(crate) use self::edit::LEAF_BYTES_MAX;
 pub(crate) use self::load::Loader;
 use self::node::{Child, Leaf, Node};
 pub(crate) use self::page::{BODY, Page, read_row, write_row};
+pub(crate) use self::saved::{Directory, NODE};
 pub(crate) use self::walk::{Missing, Walk};
 use super::Change;
 

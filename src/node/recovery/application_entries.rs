@@ -5,6 +5,7 @@
 use std::io;
 
 use bytes::Bytes;
+use consortium_application::{SavedEntries, SavedEntry};
 use consortium_storage::{TableError, Tables};
 
 use crate::store::sorted_run::Merged;
@@ -43,20 +44,25 @@ impl<'a> ApplicationEntries<'a> {
     }
 }
 
+impl SavedEntries for ApplicationEntries<'_> {
+    fn next_entry(&mut self) -> io::Result<Option<SavedEntry<'_>>> {
+        if self.read.is_multiple_of(STRETCH) && !(self.should_continue)() {
+            return Err(io::Error::other(UNREAD));
+        }
+        self.read += 1;
+        self.entries.next(self.tables).map_err(io::Error::other)
+    }
+}
+
 impl Iterator for ApplicationEntries<'_> {
     type Item = io::Result<(Bytes, Bytes)>;
 
     fn next(&mut self) -> Option<Self::Item> {
         loop {
-            if self.read.is_multiple_of(STRETCH) && !(self.should_continue)() {
-                return Some(Err(io::Error::other(UNREAD)));
-            }
-            self.read += 1;
-            match self.entries.next(self.tables) {
-                Err(error) => return Some(Err(io::Error::other(error))),
-                Ok(None) => return None,
-                Ok(Some((_, None))) => {} // a tombstone
-                Ok(Some((key, Some(value)))) => {
+            match self.next_entry().transpose()? {
+                Err(error) => return Some(Err(error)),
+                Ok((_, None)) => {} // a tombstone
+                Ok((key, Some(value))) => {
                     // The application keeps the key and the value for a long time, so use one
                     // allocation for both.
                     let mut both = Bytes::from([key, value].concat());

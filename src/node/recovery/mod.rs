@@ -10,6 +10,7 @@ mod replay;
 pub(super) mod restore_snapshot;
 mod tables;
 
+use std::panic::{self, AssertUnwindSafe};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -23,7 +24,7 @@ use consortium_host::snapshots::UnreadableError;
 use consortium_replica::log_records::Name;
 use consortium_replica::{Ledger, Restored};
 use consortium_storage::{
-    Log, Position, Recovered as LogFound, Store, TableError, Tables, damaged_tables,
+    Log, PageFile, Position, Recovered as LogFound, Store, TableError, Tables, damaged_tables,
 };
 
 use self::log_scan::{discard_up_to, read_log};
@@ -36,7 +37,7 @@ use super::store::index::{Index, IndexError};
 use super::store::snapshot_store::SnapshotStore;
 use super::store::table_writer::{Files, TableWriter};
 use super::sync::state_sync;
-use crate::store::scratch::Scratch;
+use crate::store::page_store::PageStore;
 
 /// The inputs of recovery.
 pub(crate) struct Opening<'a> {
@@ -61,12 +62,17 @@ pub(crate) struct Opening<'a> {
 }
 
 impl Opening<'_> {
-    /// Creates an empty application with a scratch file. If the file cannot be created, for example
-    /// on a full disk, the application runs without it.
-    fn application(&self) -> Box<dyn Application> {
+    /// Creates an empty application. A paged application gets the database's page file, `pages`.
+    /// Any other gets a temporary file, or runs without one if that cannot be created, for example
+    /// on a full disk.
+    fn application(&self, pages: Option<&PageFile>) -> Box<dyn Application> {
         let mut application = (self.make)();
-        match Scratch::new(self.store.dir()) {
-            Ok(scratch) => application.use_store(Arc::new(scratch)),
+        if let Some((paged, pages)) = application.paged().zip(pages) {
+            paged.use_pages(Arc::new(PageStore(pages.clone())));
+            return application;
+        }
+        match PageFile::temporary(self.store.dir()) {
+            Ok(scratch) => application.use_store(Arc::new(PageStore(scratch))),
             Err(error) => {
                 tracing::warn!(%error, "cannot create the scratch file, so the application will \
                     keep everything in memory")
@@ -91,6 +97,8 @@ pub(crate) struct Recovered {
 pub(crate) struct Start {
     pub(crate) ledger: Ledger,
     pub(crate) application: Box<dyn Application>,
+    /// The page file of the database, if the application is paged.
+    pub(crate) pages: Option<PageFile>,
     pub(crate) saved: Position,
     pub(crate) files: Files,
     /// Whether the local database is empty.
@@ -134,7 +142,8 @@ impl Storage for Opened<'_> {
         let mut failure = RestoreSnapshotError::Ended;
         let catalog = self.snapshot_store.catalog();
         for snapshot in catalog.certified().filter(|one| one.taken.height > above) {
-            match restore_snapshot(self.opening, &*self.tables, &self.snapshot_store, snapshot) {
+            let (tables, pages) = (&*self.tables, self.start.pages.clone());
+            match restore_snapshot(self.opening, tables, pages, &self.snapshot_store, snapshot) {
                 Ok(start) => {
                     self.start.files.open = std::mem::replace(&mut self.start, start).files.open;
                     return Ok(());
@@ -181,11 +190,13 @@ pub(crate) fn recover(
     secret: &dyn Fn(&View) -> Option<SecretKey>,
 ) -> Result<Recovered, NodeError> {
     let is_noted = || damaged_tables(&opening.store.tables_dir());
-    match recover_as_opened(opening, secret) {
-        // The replay found damaged rows that were not read when the database was opened. The damage
-        // is now recorded, so a second attempt rebuilds the database.
-        Err(NodeError::Replay(_)) if is_noted() => recover_as_opened(opening, secret),
-        found => found,
+    // An application panics if it cannot read one of its pages.
+    match panic::catch_unwind(AssertUnwindSafe(|| recover_as_opened(opening, secret))) {
+        // The replay found damaged rows or pages that were not read when the database was opened.
+        // The damage is now recorded, so a second attempt rebuilds the database.
+        Ok(Err(NodeError::Replay(_))) | Err(_) if is_noted() => recover_as_opened(opening, secret),
+        Ok(found) => found,
+        Err(panicked) => panic::resume_unwind(panicked),
     }
 }
 
@@ -227,6 +238,9 @@ fn recover_as_opened(
         discard_up_to(base, &mut scan, &index, opening.progress, &mut start.files)?;
     }
     let mut table_writer = index_records(opening, &index, &start, scan.unindexed())?;
+    if let Some((paged, pages)) = start.application.paged().zip(start.pages) {
+        table_writer.use_pages(paged, pages)?;
+    }
     let open = start.files.open.into_keys().collect();
     let ledger = start.ledger.supporting(newest_rules(&*start.application));
     let mut replay = Replay::new(&*index, opening.view, ledger, scan, open, snapshot);
@@ -297,9 +311,12 @@ fn index_records(
         start.files.clone(),
     );
     let mut table_writer = table_writer.map_err(IndexError::from)?;
-    if let Some(carried) = opening.carried.filter(|_| start.is_fresh) {
+    if let Some(carried) = opening.carried
+        && start.is_fresh
+        && start.pages.is_none()
+    {
         let put = |(key, value): &(Bytes, Bytes)| (key.clone(), Some(value.clone()));
-        table_writer.changed(Height(0), carried.entries().iter().map(put).collect());
+        table_writer.changed(Height(0), Vec::from_iter(carried.entries().iter().map(put)));
     }
     for &(name, position) in opened_again(start).iter().chain(records) {
         index.saved(name, position);
@@ -370,7 +387,7 @@ mod tests {
         };
         let at = |file, offset| Position { file, offset };
         let batch = |n| Digest([n; 32]);
-        let mut start = fresh(&opening);
+        let mut start = fresh(&opening, None);
         start.files.open = [(batch(1), at(2, 50)), (batch(2), at(1, 900))].into();
         let found = opened_again(&start);
         let batches = [

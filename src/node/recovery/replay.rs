@@ -11,6 +11,7 @@ use consortium_host::recovery::{self, Replay, Replayed};
 use crate::error::{NodeError, ReplayError};
 use crate::progress::Progress;
 use crate::store::index::{Index, IndexError, kept};
+use crate::store::saved_state::StateChanges;
 use crate::store::table_writer::TableWriter;
 
 /// The interval between progress lines in the log output.
@@ -44,11 +45,12 @@ pub(super) fn run(
         index.applied(&applied, Arc::clone(&kept));
         table_writer.applied(&applied, kept);
         if is_sealed {
-            table_writer.changed(height, application.drain_changes());
+            table_writer.changed(height, StateChanges::drain(application, |_| ()));
         }
         progress.replayed(height, top)?;
         if table_writer.is_full() {
             table_writer.commit()?;
+            table_writer.flush()?;
             tidy(table_writer, runs_max, progress)?;
         }
         if logged_at.elapsed() >= PROGRESS_EVERY && !progress.is_shown() {

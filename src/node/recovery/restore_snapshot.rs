@@ -13,7 +13,7 @@ use consortium_host::snapshots::{StoredSnapshot, UnreadableError};
 use consortium_replica::Ledger;
 use consortium_replica::ledger::RestoreError;
 use consortium_replica::snapshot::Content;
-use consortium_storage::{Batch, Position, Range, TableError, Tables};
+use consortium_storage::{Batch, PageFile, Position, Range, TableError, Tables};
 
 use super::{Opening, Start};
 use crate::error::{NodeError, damaged};
@@ -21,6 +21,7 @@ use crate::predecessor_state::PredecessorState;
 use crate::store::index::{self, StoredResult};
 use crate::store::receipt_tiles;
 use crate::store::result_rows::result_rows;
+use crate::store::saved_state::save_whole;
 use crate::store::snapshot_store::SnapshotStore;
 use crate::store::state_runs::StateRuns;
 use crate::store::table_writer::{Boundary, Files, STANDING, Standing, thin_out};
@@ -64,13 +65,14 @@ impl From<RestoreSnapshotError> for NodeError {
 pub(crate) fn restore_snapshot(
     opening: &Opening<'_>,
     tables: &dyn Tables,
+    pages: Option<PageFile>,
     snapshot_store: &SnapshotStore,
     held: &StoredSnapshot,
 ) -> Result<Start, RestoreSnapshotError> {
     let (height, bytes) = (held.taken.height, held.taken.bytes);
     tracing::info!(%height, bytes, "starting from a snapshot");
     opening.progress.log_replay(height, bytes);
-    let mut application = opening.application();
+    let mut application = opening.application(pages.as_ref());
     let chain = opening.genesis.chain();
     let should_continue = |bytes| {
         opening.progress.restored(bytes);
@@ -85,10 +87,16 @@ pub(crate) fn restore_snapshot(
         application.retain(tip.height.0, &root);
     }
     clear_tables(tables)?;
-    fill(opening, tables, &content, &*application)?;
+    let mut runs = StateRuns::open(tables)?;
+    match application.paged().zip(pages.as_ref()) {
+        Some((paged, pages)) => drop(save_whole(paged, pages, &mut runs, tables)?),
+        None => put_entries(opening, tables, &mut runs, &*application)?,
+    }
+    fill(opening, tables, &content)?;
     Ok(Start {
         ledger,
         application,
+        pages,
         is_fresh: false,
         saved: Position { file: 0, offset: 0 },
         files: Files {
@@ -149,13 +157,12 @@ pub(super) fn clear_tables(tables: &dyn Tables) -> Result<(), TableError> {
     tables.commit(rest)
 }
 
-fn fill(
+fn put_entries(
     opening: &Opening<'_>,
     tables: &dyn Tables,
-    content: &Content,
+    runs: &mut StateRuns,
     application: &dyn Application,
 ) -> Result<(), RestoreSnapshotError> {
-    let mut runs = StateRuns::open(tables)?;
     let (mut entries, mut bytes) = (Vec::new(), 0);
     let mut batch = Batch::new();
     for (key, value) in application.entries() {
@@ -169,6 +176,16 @@ fn fill(
         }
     }
     runs.add(entries, &mut batch);
+    Ok(tables.commit(batch)?)
+}
+
+/// Writes the ledger's part of a snapshot, and finally the metadata.
+fn fill(
+    opening: &Opening<'_>,
+    tables: &dyn Tables,
+    content: &Content,
+) -> Result<(), RestoreSnapshotError> {
+    let (mut batch, mut bytes) = (Batch::new(), 0);
     let span = u64::from(opening.genesis.parameters.expiry_blocks_max);
     let mut results: BTreeMap<Height, Vec<StoredResult>> = BTreeMap::new();
     for ((client, client_sequence), executed) in &content.memory {

@@ -14,7 +14,8 @@ use consortium_membership::register::{CONTINUED_KEYS, ROW_KEYS, Register, RowsEr
 use consortium_replica::Ledger;
 use consortium_replica::ledger::Memory;
 use consortium_storage::{
-    Direction, Position, Range, TableError, TableOptions, Tables, open_tables,
+    Direction, PageFile, Position, Range, TableError, TableOptions, Tables, open_tables,
+    pages_need_verification,
 };
 
 use super::application_entries::{ApplicationEntries, UNREAD};
@@ -24,7 +25,8 @@ use crate::error::NodeError;
 use crate::store::index;
 use crate::store::receipt_tiles;
 use crate::store::result_rows::{decode_results, expiry};
-use crate::store::table_writer::{Files, STANDING, Standing, remembered_from};
+use crate::store::saved_state::{is_paged, reopen};
+use crate::store::table_writer::{Files, STANDING, Standing, affirm, remembered_from};
 
 /// The names of all tables.
 pub const TABLES: [&str; 10] = [
@@ -44,8 +46,9 @@ pub const TABLES: [&str; 10] = [
 pub(super) fn open(opening: &Opening<'_>) -> Result<(Arc<dyn Tables>, Start), NodeError> {
     opening.progress.enter(BootstrapStage::Open);
     let dir = opening.store.tables_dir();
+    let verifies = pages_need_verification(&dir);
     let found = open_engine(opening, &dir).and_then(|tables| {
-        let start = load(opening, &*tables)?;
+        let start = load(opening, &*tables, open_pages(opening)?, verifies)?;
         Ok((tables, start))
     });
     // A cancelled read also fails, and must not be mistaken for damage.
@@ -61,7 +64,14 @@ pub(super) fn open(opening: &Opening<'_>) -> Result<(Arc<dyn Tables>, Start), No
     };
     make_way(&dir, &why)?;
     let tables = open_engine(opening, &dir)?;
-    Ok((tables, fresh(opening)))
+    Ok((tables, fresh(opening, open_pages(opening)?)))
+}
+
+/// Opens the page file of the database, if the application needs one.
+fn open_pages(opening: &Opening<'_>) -> Result<Option<PageFile>, TableError> {
+    let is_paged = (opening.make)().paged().is_some();
+    let open = || PageFile::open(&opening.store.tables_dir());
+    is_paged.then(open).transpose()
 }
 
 fn open_engine(opening: &Opening<'_>, dir: &Path) -> Result<Arc<dyn Tables>, TableError> {
@@ -74,8 +84,9 @@ fn open_engine(opening: &Opening<'_>, dir: &Path) -> Result<Arc<dyn Tables>, Tab
 }
 
 /// Returns the state at genesis.
-pub(super) fn fresh(opening: &Opening<'_>) -> Start {
-    let (mut application, mut ledger) = (opening.application(), Ledger::genesis(opening.genesis));
+pub(super) fn fresh(opening: &Opening<'_>, pages: Option<PageFile>) -> Start {
+    let mut application = opening.application(pages.as_ref());
+    let mut ledger = Ledger::genesis(opening.genesis);
     if let Some(carried) = opening.carried {
         let filled = carried.fill(&mut *application);
         filled.expect("the inherited state must load, because it was checked when it was read");
@@ -84,6 +95,7 @@ pub(super) fn fresh(opening: &Opening<'_>) -> Start {
     Start {
         ledger,
         application,
+        pages,
         is_fresh: true,
         saved: Position { file: 0, offset: 0 },
         files: Files {
@@ -93,10 +105,21 @@ pub(super) fn fresh(opening: &Opening<'_>) -> Start {
     }
 }
 
-/// Loads the state from the database. The inner error says why the database is unusable.
-fn load(opening: &Opening<'_>, tables: &dyn Tables) -> Result<Result<Start, String>, TableError> {
+/// Loads the state from the database. The inner error says why the database is unusable. Its
+/// pages are compared with their checksums if `verifies` is set.
+fn load(
+    opening: &Opening<'_>,
+    tables: &dyn Tables,
+    pages: Option<PageFile>,
+    verifies: bool,
+) -> Result<Result<Start, String>, TableError> {
+    let reclaim = || pages.iter().try_for_each(|pages| pages.reclaim(verifies));
+    let is_paged = is_paged(tables)?;
+    if !is_paged {
+        reclaim()?; // Nothing refers to the pages that an earlier process may have left.
+    }
     let Some(row) = tables.get(index::META, STANDING)? else {
-        return Ok(Ok(fresh(opening)));
+        return Ok(Ok(fresh(opening, pages)));
     };
     let most = codec::ENCODED_BYTES_MAX;
     let standing: Standing = match codec::decode(&row, most) {
@@ -127,12 +150,18 @@ fn load(opening: &Opening<'_>, tables: &dyn Tables) -> Result<Result<Start, Stri
         },
         Err(error) => return Ok(Err(error.to_string())),
     };
-    let mut application = opening.application();
-    let mut rows = ApplicationEntries::new(tables, &should_continue)?;
-    let loaded = application.load(&mut rows, tip.height.0);
-    if let Err(error) = loaded {
-        return Ok(Err(error.to_string()));
-    }
+    let mut application = opening.application(pages.as_ref());
+    let loaded = if is_paged {
+        reopen(&mut *application, tables, tip.height, &should_continue).map(|()| 0)
+    } else {
+        let mut rows = ApplicationEntries::new(tables, &should_continue)?;
+        let loaded = application.load(&mut rows, tip.height.0);
+        loaded.map(|()| rows.read_bytes())
+    };
+    let state_bytes = match loaded {
+        Ok(state_bytes) => state_bytes,
+        Err(error) => return Ok(Err(error.to_string())),
+    };
     let is_same = tip
         .state
         .is_none_or(|root| application.retain(tip.height.0, &root));
@@ -141,9 +170,15 @@ fn load(opening: &Opening<'_>, tables: &dyn Tables) -> Result<Result<Start, Stri
             "the stored state does not match the state root in its header".into(),
         ));
     }
+    if is_paged {
+        // The pages of earlier commits may be reused only once a power loss cannot undo this one.
+        affirm(tables)?;
+        reclaim()?;
+    }
     Ok(Ok(Start {
         ledger,
         application,
+        pages,
         saved,
         files: Files {
             open,
@@ -152,7 +187,7 @@ fn load(opening: &Opening<'_>, tables: &dyn Tables) -> Result<Result<Start, Stri
             settled: standing.settled,
             pruned: standing.pruned,
             expiry: Some(expiry),
-            state_bytes: rows.read_bytes(),
+            state_bytes,
         },
         is_fresh: false,
     }))

@@ -15,6 +15,7 @@ use consortium_replica::{Command, Execute};
 use crate::forgettable::Watch;
 use crate::messages::{ApplicationWork, CheckpointWork, TableNote, ToReplica};
 use crate::status::latest::Latest;
+use crate::store::saved_state::StateChanges;
 use crate::wakeup::WakingSender;
 
 /// The application's state at the previous certified block is normally kept for readers. That state
@@ -78,10 +79,11 @@ impl Executor {
         let execution = execute(&mut *self.application, block);
         self.latest.set(self.application.reader());
         if block.is_sealed {
-            let changes = self.application.drain_changes();
-            if let Some(watch) = &mut self.forgettable {
-                watch.changed(&changes);
-            }
+            let changes = StateChanges::drain(&mut *self.application, |changes| {
+                if let Some(watch) = &mut self.forgettable {
+                    watch.changed(changes);
+                }
+            });
             let note = TableNote::Changes(block.height, changes);
             if self.write_behind.send(vec![note]).is_err() {
                 return false;

@@ -1,9 +1,9 @@
 //! The `write-behind` thread, which updates the local database off the critical path.
 //!
 //! The log already makes every block durable, so the database can lag behind it. This thread
-//! buffers updates in a [`TableWriter`], and commits them after a second or when the buffer is
-//! full. Between commits, it merges the state's runs in small steps, so that a commit never waits
-//! long.
+//! buffers updates in a [`TableWriter`], and commits them when the ledger has been idle for a
+//! second, after ten seconds, or when the buffer is full. Between commits, it merges the state's
+//! runs in small steps, so that a commit never waits long.
 //!
 //! It also coordinates two exchanges with the replica, which owns the log:
 //! - **Settling** bounds the work of a restart. When the log moves to a new file, we send
@@ -27,8 +27,11 @@ use crate::status::SharedStatus;
 use crate::store::table_writer::{Pruning, TableWriter};
 use crate::wakeup::WakingSender;
 
-/// The maximum time for which an update is buffered before it is committed.
-const COMMIT_AFTER: Duration = Duration::from_millis(1_000);
+/// The maximum time for which an update is buffered before it is committed. A longer time writes a
+/// frequently changed page less often, but leaves more of the log to replay after a crash.
+const COMMIT_AFTER: Duration = Duration::from_secs(10);
+/// The buffered updates are committed earlier if no other has arrived for this long.
+const IDLE: Duration = Duration::from_secs(1);
 
 /// How long the thread pauses to let updates accumulate. The pause is harmless because no other
 /// thread waits for these updates. Waking up for each update would cost more than processing it.
@@ -87,16 +90,18 @@ impl WriteBehind {
             self.table_writer.affirm()?;
             self.to_replica.send(ToReplica::Prune(first)).ok(); // fails only during shutdown
         }
-        let mut since: Option<Instant> = None;
+        // When the oldest buffered update arrived, and when the buffer must be committed.
+        let (mut since, mut due) = (None, None::<Instant>);
         loop {
-            let wait = match (self.table_writer.is_tidy(), since) {
+            let wait = match (self.table_writer.is_tidy(), due) {
                 (false, _) => Duration::ZERO,
-                (true, None) => COMMIT_AFTER,
-                (true, Some(since)) => COMMIT_AFTER.saturating_sub(since.elapsed()),
+                (true, None) => IDLE,
+                (true, Some(due)) => due.saturating_duration_since(Instant::now()),
             };
             let is_open = match notes.recv_timeout(wait) {
                 Ok(more) => {
-                    since.get_or_insert_with(Instant::now);
+                    let now = Instant::now();
+                    due = Some((*since.get_or_insert(now) + COMMIT_AFTER).min(now + IDLE));
                     more.into_iter().for_each(|note| self.take(note));
                     let waiting = notes.try_iter().take(TABLE_NOTES_MAX).flatten();
                     waiting.for_each(|note| self.take(note));
@@ -110,13 +115,13 @@ impl WriteBehind {
                 let place = "tables".into();
                 return Err(TableError::Damaged { place, what });
             }
-            let is_late = since.is_some_and(|since| since.elapsed() >= COMMIT_AFTER);
+            let is_late = due.is_some_and(|due| Instant::now() >= due);
             if !is_open || is_late || self.table_writer.is_full() {
                 if let Some(height) = self.table_writer.commit()? {
                     self.table_writer.flush()?;
                     tracing::debug!(%height, "tables committed");
                 }
-                since = None;
+                (since, due) = (None, None);
             }
             if let Some((before, held)) = self.resaved.take().filter(|_| is_open) {
                 self.prune(before, held)?;

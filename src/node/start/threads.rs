@@ -152,7 +152,7 @@ pub(super) fn start(
     let log = GroupCommit::start(recovered.log, GroupOptions::default())?;
     let counts = Counts::new(log.counts(), missed);
 
-    let mut threads = Spawner::new(Arc::clone(&shared_status));
+    let mut threads = Spawner::new(Arc::clone(&shared_status), files.store.tables_dir());
 
     let write_behind = WriteBehind::new(recovered.table_writer, to_replica.clone());
     let status = Arc::clone(&shared_status);

@@ -8,7 +8,9 @@
 //! interrupted merge changes nothing, and its rows are deleted later. A large merge is postponed
 //! until the disk has enough free space.
 
-use consortium_application::Change;
+use std::convert::Infallible;
+
+use consortium_application::{Change, PutEntry};
 use consortium_blocks::codec;
 use consortium_storage::{Batch, Direction, Range, TableError, Tables};
 use serde::{Deserialize, Serialize};
@@ -35,6 +37,8 @@ const REMOVED_WEIGHT: u64 = 2;
 
 /// The number of bytes that one step of a merge reads.
 const MERGED_AT_ONCE: u64 = 4 << 20;
+/// The number of rows in one commit while all entries are replaced, which is about 4 MiB.
+const ROWS_WRITTEN_AT_ONCE: usize = 64;
 /// The number of rows of a sorted run that one cleanup step deletes.
 const ROWS_REMOVED_AT_ONCE: u32 = 64;
 /// The number of rows that one cleanup step deletes from [`STATE`], the table of the old format.
@@ -250,17 +254,58 @@ impl StateRuns {
     /// runs. If a key changed more than once, the last change wins.
     pub(crate) fn add(&mut self, mut changes: Vec<Change>, batch: &mut Batch) {
         changes.sort_by(|one, other| one.0.cmp(&other.0)); // the sort is stable
-        let mut writer = self.writer();
-        let mut rest = changes.iter().peekable();
-        while let Some((key, value)) = rest.next() {
-            if rest.peek().is_none_or(|(next, _)| next != key) {
-                writer.add(key, value.as_deref(), batch);
+        let Ok(()) = self.add_sorted(batch, |put| {
+            for same in changes.chunk_by(|one, next| one.0 == next.0) {
+                let (key, value) = &same[same.len() - 1];
+                put(key, value.as_deref());
             }
-        }
+            Ok::<_, Infallible>(())
+        });
+    }
+
+    /// Like [`StateRuns::add`], for the entries that `write` passes to its argument in key order.
+    pub(crate) fn add_sorted<E>(
+        &mut self,
+        batch: &mut Batch,
+        write: impl FnOnce(PutEntry<'_>) -> Result<(), E>,
+    ) -> Result<(), E> {
+        let mut writer = self.writer();
+        write(&mut |key, value| writer.add(key, value, batch))?;
         self.named.runs.extend(finished(writer, batch));
         self.note_bytes(0);
         batch.put(META, NAMED, codec::encode(&self.named));
         self.is_put_off = false;
+        Ok(())
+    }
+
+    /// Replaces all entries with those that `write` passes to its argument in key order. Their rows
+    /// are committed as they arrive, but only the commit of `batch` makes them take effect.
+    pub(crate) fn replace(
+        &mut self,
+        tables: &dyn Tables,
+        batch: &mut Batch,
+        write: impl FnOnce(PutEntry<'_>) -> Result<(), TableError>,
+    ) -> Result<(), TableError> {
+        assert!(self.merge.is_none(), "runs must not be replaced in a merge");
+        // The list of runs must exist before any run does.
+        batch.put(META, NAMED, codec::encode(&self.named));
+        let (mut writer, mut committed) = (self.writer(), Ok(()));
+        write(&mut |key, value| {
+            if committed.is_ok() {
+                writer.add(key, value, batch);
+                if batch.len() >= ROWS_WRITTEN_AT_ONCE {
+                    committed = tables.commit(std::mem::take(batch));
+                }
+            }
+        })?;
+        committed?;
+        let runs = Vec::from_iter(finished(writer, batch));
+        self.note_bytes(runs.iter().map(|run| run.bytes).sum());
+        self.unused.append(&mut self.named.runs);
+        self.has_unused_rows |= self.named.rows;
+        (self.named.runs, self.named.rows) = (runs, false);
+        batch.put(META, NAMED, codec::encode(&self.named));
+        Ok(())
     }
 
     /// Updates the recorded peak size of the stored state. The current size is the size of the live

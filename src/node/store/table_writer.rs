@@ -12,7 +12,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use consortium_application as application;
+use consortium_application::Paged;
 use consortium_blocks::receipts::ReceiptTree;
 use consortium_blocks::{BatchRef, Body, Header, Link};
 use consortium_committee::Height;
@@ -21,7 +21,7 @@ use consortium_membership::register::Register;
 use consortium_replica::Applied;
 use consortium_replica::ledger::{Parts, Snapshots, Views};
 use consortium_replica::log_records::Name;
-use consortium_storage::{Batch, Direction, Position, Range, TableError, Tables};
+use consortium_storage::{Batch, Direction, PageFile, Position, Range, TableError, Tables};
 use serde::{Deserialize, Serialize};
 
 use super::index::{
@@ -31,6 +31,7 @@ use super::long_results::{self, LongResults};
 use super::pages::pages;
 use super::receipt_tiles::{ReceiptTiles, TILES};
 use super::result_rows::result_rows;
+use super::saved_state::{SavedState, StateChanges};
 use super::state_runs::StateRuns;
 
 /// A request to delete the blocks up to height `floor` and the log files numbered below `before`.
@@ -46,6 +47,10 @@ pub struct Pruning {
 
 /// The number of buffered changes that forces a commit.
 const PENDING_MAX: usize = 100_000;
+/// The same limit for a paged application. Its changes contain no values, and a page that changes
+/// repeatedly between two commits is written only once. A put counts twice, and a restart replays
+/// this many in a few seconds.
+const PAGED_PENDING_MAX: usize = 500_000;
 /// The application's state changes arrive in one set for each block header that the committee
 /// signs. A commit is forced once this many sets are buffered.
 const SEALS_MAX: usize = 64;
@@ -80,6 +85,17 @@ pub(crate) fn remembered_from(
     let row = tables.get(META, REMEMBERED)?;
     let height = row.and_then(|row| Some(u64::from_be_bytes(row[..].try_into().ok()?)));
     Ok(Height(height.unwrap_or_default()).max(tip.minus(span)))
+}
+
+/// Makes the current [`Standing`] durable. A previous process may have committed it and been killed
+/// before flushing.
+pub(crate) fn affirm(tables: &dyn Tables) -> Result<(), TableError> {
+    if let Some(row) = tables.get(META, STANDING)? {
+        let mut batch = Batch::new();
+        batch.put(META, STANDING, row);
+        tables.commit(batch)?;
+    }
+    tables.flush()
 }
 
 /// A point in the chain up to which the database has no rows.
@@ -161,7 +177,7 @@ pub struct Files {
 pub struct TableWriter {
     index: Arc<Index>,
     receipts: ReceiptTree<ReceiptTiles>,
-    runs: StateRuns,
+    state: SavedState,
     parts: Parts,
     saved: Position,
     open: BTreeMap<Digest, Position>,
@@ -172,7 +188,6 @@ pub struct TableWriter {
     pruned: Boundary,
     records: Vec<(Name, Position)>,
     blocks: VecDeque<Waiting>,
-    changes: VecDeque<(Height, Vec<application::Change>)>,
     pending: usize,
     /// The long transaction results that belong to buffered blocks and have not been written to the
     /// database yet.
@@ -208,9 +223,10 @@ impl TableWriter {
         let expiry = expiry.unwrap_or(Height(tip.0.saturating_add(span)));
         let remembered = (remembered_from(&**index.tables(), tip, span)?, expiry);
         let tiles = ReceiptTiles::new(Arc::clone(index.tables()));
+        let runs = StateRuns::open(&**index.tables())?.having_read(state_bytes);
         Ok(Self {
             receipts: ReceiptTree::resume(parts.frontier.clone(), tiles),
-            runs: StateRuns::open(&**index.tables())?.having_read(state_bytes),
+            state: SavedState::new(runs),
             index,
             parts,
             saved,
@@ -221,13 +237,22 @@ impl TableWriter {
             pruned,
             records: Vec::new(),
             blocks: VecDeque::new(),
-            changes: VecDeque::new(),
             pending: 0,
             long_results: LongResults::new(),
             long_result_bytes: 0,
             span,
             remembered: [remembered].into(),
         })
+    }
+
+    /// See [`SavedState::use_pages`].
+    pub(crate) fn use_pages(
+        &mut self,
+        application: &mut dyn Paged,
+        pages: PageFile,
+    ) -> Result<(), TableError> {
+        let tables = &**self.index.tables();
+        self.state.use_pages(application, pages, tables)
     }
 
     /// Records a durable log record.
@@ -267,20 +292,15 @@ impl TableWriter {
         (self.pruned.height > Height(0)).then(|| files.fold(self.settled, u64::min))
     }
 
-    /// Makes the current [`Standing`] durable. A previous process may have committed it and been
-    /// killed before flushing.
-    pub(crate) fn affirm(&mut self) -> Result<(), TableError> {
-        if let Some(row) = self.index.tables().get(META, STANDING)? {
-            let mut batch = Batch::new();
-            batch.put(META, STANDING, row);
-            self.index.tables().commit(batch)?;
-        }
-        self.flush()
+    /// See [`affirm`].
+    pub(crate) fn affirm(&self) -> Result<(), TableError> {
+        affirm(&**self.index.tables())
     }
 
     /// See [`Tables::damage`].
     pub(crate) fn damage(&self) -> Option<String> {
-        self.index.tables().damage()
+        let of_pages = || Some(self.state.pages()?.damage()?.to_string());
+        self.index.tables().damage().or_else(of_pages)
     }
 
     /// Returns the log file of the newest record.
@@ -320,19 +340,23 @@ impl TableWriter {
                 .map(|batch| (batch.digest(), matches!(batch, BatchRef::Named(_))))
                 .collect(),
         });
+        self.state.join_images(applied.block.header.height);
     }
 
     /// Buffers the application's changes up to `height`, which is a height whose header the
     /// committee signs.
-    pub fn changed(&mut self, height: Height, changes: Vec<application::Change>) {
-        self.pending += changes.len();
-        self.changes.push_back((height, changes));
+    pub(crate) fn changed(&mut self, height: Height, changes: impl Into<StateChanges>) {
+        self.pending += self.state.changed(height, changes.into());
     }
 
     /// Returns whether so much is buffered that it should be committed now.
     pub(crate) fn is_full(&self) -> bool {
-        self.pending >= PENDING_MAX
-            || self.changes.len() >= SEALS_MAX
+        let pending_max = match self.state.pages() {
+            Some(_) => PAGED_PENDING_MAX,
+            None => PENDING_MAX,
+        };
+        self.pending >= pending_max
+            || self.state.seals() >= SEALS_MAX
             || self.long_result_bytes >= LONG_RESULT_BYTES_MAX
     }
 
@@ -343,11 +367,7 @@ impl TableWriter {
         let Some(top) = self.blocks.back().map(|block| block.header.height) else {
             return Ok(None);
         };
-        let ready = self.changes.iter().rev();
-        // A ledger that continues another ledger has an initial state, which is buffered at
-        // height 0. There is no block to commit at that height.
-        let is_done = |height: &Height| *height > Height(0) && *height <= top;
-        let Some(height) = ready.map(|(height, _)| *height).find(is_done) else {
+        let Some(height) = self.state.ready(top) else {
             return Ok(None);
         };
         long_results::store(&**self.index.tables(), &self.long_results)?;
@@ -372,15 +392,7 @@ impl TableWriter {
         if let Some(register) = register {
             put_register(&mut batch, &register);
         }
-        let mut changed = Vec::new();
-        while self.changes.front().is_some_and(|(at, _)| *at <= height) {
-            let (_, changes) = self
-                .changes
-                .pop_front()
-                .expect("the queue must not be empty here");
-            changed.extend(changes);
-        }
-        self.runs.add(changed, &mut batch);
+        self.state.put(height, &mut batch)?;
         let is_over = |(_, expiry): &mut (Height, Height)| *expiry < height;
         while self.remembered.pop_front_if(is_over).is_some() {}
         let first = self.remembered.front().map_or(height.next(), |(at, _)| *at);
@@ -391,29 +403,30 @@ impl TableWriter {
         self.index.tables().commit(batch)?;
         self.index.committed(saved, height);
         let waiting = self.blocks.iter().map(|block| block.kept.len() + 1);
-        let changing = self.changes.iter().map(|(_, changes)| changes.len());
-        self.pending = waiting.chain(changing).sum();
+        self.pending = waiting.sum::<usize>() + self.state.pending();
         Ok(Some(height))
     }
 
     /// See [`StateRuns::count`].
     pub(crate) fn runs(&self) -> usize {
-        self.runs.count()
+        self.state.runs.count()
     }
 
     /// See [`StateRuns::is_tidy`].
     pub(crate) fn is_tidy(&self) -> bool {
-        self.runs.is_tidy()
+        self.state.runs.is_tidy()
     }
 
     /// See [`StateRuns::tidy`].
     pub(crate) fn tidy(&mut self) -> Result<(), TableError> {
-        self.runs.tidy(&**self.index.tables())
+        self.state.runs.tidy(&**self.index.tables())
     }
 
     /// Makes the commits so far durable. After an error, the member must stop.
-    pub fn flush(&self) -> Result<(), TableError> {
-        self.index.tables().flush()
+    pub fn flush(&mut self) -> Result<(), TableError> {
+        self.index.tables().flush()?;
+        self.state.flushed();
+        Ok(())
     }
 
     fn standing(&self, saved: Position) -> Vec<u8> {

@@ -8,6 +8,7 @@ mod damage;
 mod files;
 mod halts;
 mod long_results;
+mod pages;
 mod pruned;
 pub(super) mod register;
 mod removal;

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 
+use consortium_application::Application;
 use consortium_blocks::receipts::Frontier;
 use consortium_blocks::{BatchRef, Body, codec};
 use consortium_committee::Height;
@@ -19,13 +20,14 @@ use consortium_node::store::index::{
 };
 use consortium_node::store::receipt_tiles::TILES;
 use consortium_node::store::result_rows::result_rows;
+use consortium_node::store::saved_state::{PAGED, is_paged};
 use consortium_node::store::state_runs::{self, NAMED};
 use consortium_node::store::table_writer::{REMEMBERED, STANDING, Standing};
 use consortium_replica::ledger::{Parts, remembered};
 use consortium_replica::log_records::Name;
 use consortium_replica::{Applied, Ledger};
 use consortium_storage::{
-    Position, Range, TableError, TableOptions, Tables, open_tables, verify_tables,
+    PAGE_FILE, Position, Range, TableError, TableOptions, Tables, open_tables, verify_tables,
 };
 
 use super::files::{Scratch, copy};
@@ -33,7 +35,7 @@ use super::findings::{Findings, Place, log_file};
 use super::receipt_tiles::{self, Span};
 use super::replay::Replay;
 use super::row_differences::{Cursor, Difference};
-use super::{VerifyError, long_results};
+use super::{VerifyError, long_results, saved_image};
 
 const CACHE_BYTES: u64 = 64 << 20;
 /// The path that findings use if they do not concern a particular database file.
@@ -56,6 +58,7 @@ pub(super) enum Opened {
 pub(super) fn open(
     dir: &Path,
     has_snapshot: bool,
+    make: fn() -> Box<dyn Application>,
     scratch: &Scratch,
     findings: &mut Findings,
 ) -> Result<Opened, VerifyError> {
@@ -97,7 +100,13 @@ pub(super) fn open(
     let opened = open_tables(&target, &engine, &options).and_then(Compare::new);
     match opened {
         Ok(Ok(compare)) if compare.standing.is_none() && has_snapshot => Ok(Opened::Unfilled),
-        Ok(Ok(compare)) => {
+        Ok(Ok(mut compare)) => {
+            if is_paged(&*compare.tables).unwrap_or(false) {
+                match saved_image::open(make(), &*compare.tables, &target, compare.height) {
+                    Ok(image) => compare.image = Some(image),
+                    Err(what) => return damaged(PAGE_FILE.into(), what),
+                }
+            }
             if !report.is_sealed {
                 findings.note(
                     "the local database was not closed cleanly: every row was checked, but its \
@@ -114,6 +123,8 @@ pub(super) fn open(
 /// The database, and how far the comparison has got.
 pub(super) struct Compare {
     tables: Box<dyn Tables>,
+    /// The application with the saved state, if the database contains an image of it.
+    image: Option<Box<dyn Application>>,
     /// `None` if nothing has been committed yet.
     standing: Option<Standing>,
     saved: Position,
@@ -193,6 +204,7 @@ impl Compare {
             height: tip.unwrap_or(Height(0)),
             standing,
             tables,
+            image: None,
             blocks: cursor(BLOCKS),
             certificates: cursor(CERTIFICATES),
             certified: BTreeMap::new(),
@@ -303,7 +315,7 @@ impl Compare {
             return;
         }
         let ledger = replay.ledger();
-        self.state(replay);
+        self.state(replay, findings);
         self.parts(ledger, findings);
         self.memory(ledger, findings);
         let edge = ledger.parts().frontier.clone();
@@ -328,7 +340,14 @@ impl Compare {
     }
 
     /// Compares the application's entries in the database with those in the replayed state.
-    fn state(&mut self, replay: &Replay) {
+    fn state(&mut self, replay: &Replay, findings: &mut Findings) {
+        if let Some(saved) = &self.image {
+            if let Some(part) = saved_image::difference(&**saved, replay.application()) {
+                let what = format!("table {RUNS}: the replay gives a different {part}");
+                findings.add(FOLDER, Place::Height(self.height), what);
+            }
+            return;
+        }
         let found = match state_runs::entries(&*self.tables) {
             Ok(found) => found,
             Err(error) => return self.found.push(Difference::unreadable(RUNS, &error)),
@@ -565,7 +584,7 @@ impl Compare {
             }
         }
         // These rows were already checked indirectly, by comparing the data that they point to.
-        for name in [REMEMBERED, NAMED] {
+        for name in [REMEMBERED, NAMED, PAGED] {
             match self.tables.get(META, name) {
                 Ok(None) => {}
                 Ok(Some(value)) => cursor.expect(&*self.tables, name, &value, &mut self.found),

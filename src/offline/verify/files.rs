@@ -9,8 +9,7 @@ use std::path::{Path, PathBuf};
 
 use consortium_node::folder_access::FOLDERS;
 use consortium_node::forgettable;
-use consortium_node::store::scratch;
-use consortium_storage::{Store, StoreError, StoreId};
+use consortium_storage::{PAGE_FILE, Store, StoreError, StoreId, TEMPORARY_PAGE_FILE};
 
 use super::findings::{Findings, Place};
 use super::{VerifyError, keys};
@@ -19,7 +18,14 @@ const STORE: &str = "STORE";
 const LOCK: &str = "LOCK";
 /// The files that `tables/` may contain. The list does not include the files inside a storage
 /// engine's subdirectory, whose names are not checked.
-const TABLES: [&str; 5] = ["DAMAGED", "ENGINE", "REMADE", "SEAL", "tables.redb"];
+const TABLES: [&str; 6] = [
+    "DAMAGED",
+    "ENGINE",
+    "REMADE",
+    "SEAL",
+    PAGE_FILE,
+    "tables.redb",
+];
 /// The number of names to try for the temporary directory.
 const SCRATCH_TRIES: u32 = 1000;
 
@@ -87,7 +93,7 @@ impl Folder<'_> {
             }
             let is_half_made = name.strip_suffix(".tmp").is_some_and(|whole| {
                 let is_trial = folder.is_empty() && whole.starts_with("selftest.");
-                let is_trial = is_trial || folder.is_empty() && name == scratch::NAME;
+                let is_trial = is_trial || folder.is_empty() && name == TEMPORARY_PAGE_FILE;
                 is_trial || whole == STORE || (folder == "tables" && TABLES.contains(&whole))
             });
             if is_half_made && kind.is_file() {

@@ -23,6 +23,7 @@ mod long_results;
 mod receipt_tiles;
 mod replay;
 mod row_differences;
+mod saved_image;
 mod signatures;
 mod snapshot_base;
 mod snapshots;
@@ -372,7 +373,8 @@ impl Verification<'_> {
         findings: &mut Findings,
     ) -> Result<Option<Compare>, VerifyError> {
         let tables = self.data.join("tables");
-        let opened = compare::open(&tables, has_checkpoint(self.data), scratch, findings)?;
+        let (has_snapshot, make) = (has_checkpoint(self.data), self.context.make);
+        let opened = compare::open(&tables, has_snapshot, make, scratch, findings)?;
         Ok(match opened {
             Opened::Ready(compare) => Some(*compare),
             Opened::Damaged => {

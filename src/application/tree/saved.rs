@@ -1,0 +1,185 @@
+//! Saves the ordered tree in a durable store, and reopens it without reading any leaf.
+//!
+//! The leaves are written to the store, and each node has one small entry in a *directory*. The
+//! entry's key is [`NODE`], the node's level and its lower bound. The value is empty for an inner
+//! node, whose page follows from its children. For a leaf, it is the digest, the size of the rows
+//! (u32), the address in the store, and the key of its row if the leaf is oversized.
+//!
+//! Trees share their unchanged subtrees, so comparing two of them by pointer finds the changed
+//! entries in time proportional to their number.
+
+use std::cmp::Ordering;
+use std::collections::{BTreeMap, VecDeque};
+use std::io;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use consortium_crypto::Digest;
+
+use super::super::read::{ReadError, cursor_over};
+use super::super::{PutEntry, RestoreError, Store};
+use super::Tree;
+use super::load::root_of;
+use super::node::{Child, Leaf, Node};
+
+/// The first byte of the key of a directory entry.
+pub(crate) const NODE: u8 = b't';
+/// The number of leaves that are written together, which is about 1 MiB.
+const LEAVES_AT_ONCE: usize = 256;
+
+/// The lower bound of a node, and the new node or `None` if there is no such node any more.
+type Changed = (Bytes, Option<Node>);
+
+impl Tree {
+    /// Writes the leaves that are not in `store` yet, and passes the directory entries that differ
+    /// from those of the tree `saved` to `put`.
+    pub(crate) fn save(
+        &self,
+        saved: Option<&Self>,
+        store: &dyn Store,
+        put: PutEntry<'_>,
+    ) -> io::Result<()> {
+        let (mut key, mut value) = (Vec::new(), Vec::new());
+        for (level, changes) in (0..=u8::MAX).zip(self.changes_since(saved)) {
+            for changes in changes.chunks(LEAVES_AT_ONCE) {
+                let leaves = changes
+                    .iter()
+                    .filter_map(|(_, node)| leaf_of(node.as_ref()?));
+                Leaf::store_all(leaves, store)?;
+                for (low, node) in changes {
+                    key.clear();
+                    key.extend([NODE, level]);
+                    key.extend_from_slice(low);
+                    value.clear();
+                    node.iter().try_for_each(|it| describe(it, &mut value))?;
+                    put(&key, node.as_ref().map(|_| &value[..]));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the changed nodes of each level in key order, starting with the leaves.
+    fn changes_since(&self, saved: Option<&Self>) -> Vec<Vec<Changed>> {
+        let top = saved.map_or(0, |it| it.root.level()).max(self.root.level());
+        let (mut old, mut new, mut levels) = (Vec::new(), Vec::new(), Vec::new());
+        for level in (0..=top).rev() {
+            old.extend(saved.and_then(|it| it.root_on(level)));
+            new.extend(self.root_on(level));
+            let changes;
+            (changes, old, new) = compare(old, new);
+            levels.push(changes);
+        }
+        levels.reverse();
+        levels
+    }
+
+    fn root_on(&self, level: u8) -> Option<Child> {
+        let (low, node) = (Bytes::new(), self.root.clone());
+        (node.level() == level).then_some(Child { low, node })
+    }
+}
+
+/// Compares the nodes of one level. Returns the changes, and the children of the old and the new
+/// nodes that are not shared.
+fn compare(old: Vec<Child>, new: Vec<Child>) -> (Vec<Changed>, Vec<Child>, Vec<Child>) {
+    let (mut old, mut new) = (old.into_iter().peekable(), new.into_iter().peekable());
+    let (mut changes, mut old_below, mut new_below) = (Vec::new(), Vec::new(), Vec::new());
+    loop {
+        let order = match (old.peek(), new.peek()) {
+            (Some(old), Some(new)) => old.low.cmp(&new.low),
+            (Some(_), None) => Ordering::Less,
+            (None, Some(_)) => Ordering::Greater,
+            (None, None) => return (changes, old_below, new_below),
+        };
+        let before = old.next_if(|_| order.is_le());
+        let after = new.next_if(|_| order.is_ge());
+        if let (Some(before), Some(after)) = (&before, &after)
+            && is_shared(&before.node, &after.node)
+        {
+            continue;
+        }
+        old_below.extend(before.iter().flat_map(|it| it.node.children()));
+        new_below.extend(after.iter().flat_map(|it| it.node.children()));
+        match (before, after) {
+            // The entry of an inner node records only that it exists.
+            (Some(_), Some(after)) if after.node.level() > 0 => {}
+            (_, Some(after)) => changes.push((after.low, Some(after.node))),
+            (before, None) => changes.extend(before.map(|it| (it.low, None))),
+        }
+    }
+}
+
+/// Equal digests would not be enough, because an equal leaf may be at a different address.
+fn is_shared(one: &Node, other: &Node) -> bool {
+    match (one, other) {
+        (Node::Leaf(one), Node::Leaf(other)) => Arc::ptr_eq(one, other),
+        (Node::Inner(one), Node::Inner(other)) => Arc::ptr_eq(one, other),
+        (Node::Leaf(_) | Node::Inner(_) | Node::Missing, _) => false,
+    }
+}
+
+fn leaf_of(node: &Node) -> Option<&Leaf> {
+    match node {
+        Node::Leaf(leaf) => Some(leaf),
+        Node::Inner(_) | Node::Missing => None,
+    }
+}
+
+/// Appends the value of a node's directory entry to `out`.
+fn describe(node: &Node, out: &mut Vec<u8>) -> io::Result<()> {
+    let Some(leaf) = leaf_of(node) else {
+        return Ok(());
+    };
+    let address = leaf.handle().and_then(|handle| handle.address());
+    let bytes = u32::try_from(node.bytes()).expect("a leaf must be smaller than 4 GiB");
+    out.extend_from_slice(node.hash().as_bytes());
+    out.extend_from_slice(&bytes.to_le_bytes());
+    out.extend_from_slice(&address.ok_or_else(not_durable)?);
+    out.extend_from_slice(node.long_key().unwrap_or_default());
+    Ok(())
+}
+
+fn not_durable() -> io::Error {
+    io::Error::other("the application's store does not keep pages between restarts")
+}
+
+/// Rebuilds a tree from its directory. Wrong entries only lead to a different root, which the
+/// caller detects by comparing it with the certified one.
+#[derive(Default)]
+pub(crate) struct Directory {
+    leaves: Vec<Child>,
+    /// For each inner level, the lower bounds of all nodes except the first.
+    fences: BTreeMap<u8, VecDeque<Bytes>>,
+}
+
+impl Directory {
+    /// Adds the next entry. `key` is the part of its key after [`NODE`].
+    pub(crate) fn add(
+        &mut self,
+        key: &[u8],
+        value: &[u8],
+        store: &dyn Store,
+    ) -> Result<(), RestoreError> {
+        let (&level, low) = key.split_first().ok_or(ReadError::Short)?;
+        let low = Bytes::copy_from_slice(low);
+        if level == 0 {
+            let mut cursor = cursor_over(value);
+            let (hash, bytes) = (Digest(cursor.array()?), cursor.u32()? as usize);
+            let handle = store.claim(cursor.array()?).ok_or_else(not_durable)?;
+            let long_key = (!cursor.is_empty()).then(|| cursor.rest().into());
+            let node = Node::Leaf(Leaf::stored(hash, bytes, long_key, handle));
+            self.leaves.push(Child { low, node });
+        } else if !low.is_empty() {
+            self.fences.entry(level).or_default().push_back(low);
+        }
+        Ok(())
+    }
+
+    pub(crate) fn finish(self) -> Result<Tree, ReadError> {
+        if self.leaves.is_empty() {
+            return Err(ReadError::Short);
+        }
+        Ok(root_of(self.leaves, self.fences))
+    }
+}

@@ -1,0 +1,271 @@
+//! Saves the application's state in the local database, and loads it again.
+//!
+//! Most applications hand over their changed entries, which are stored in sorted runs
+//! (`state_runs`). A *paged* application, such as `records`, instead keeps its rows in the
+//! database's page file, so that each is written once and a start does not read them. It hands over
+//! an [`Image`] of its state, and the runs contain only the small entries that describe the image.
+//!
+//! Invariants:
+//! - A page is durable before the entries that refer to it are committed.
+//! - An image is kept until a later one is durable, so that its pages are not overwritten while a
+//!   restart could still need them.
+
+use std::collections::VecDeque;
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use consortium_application::{Application, Change, Image, Paged, RestoreError, Store, Stored};
+use consortium_committee::Height;
+use consortium_storage::{Batch, PAGE_FILE, PageFile, TableError, Tables};
+
+use super::index::META;
+use super::page_store::PageStore;
+use super::state_runs::StateRuns;
+use super::table_writer::STANDING;
+use crate::recovery::application_entries::ApplicationEntries;
+
+/// The key of a row in [`META`] that exists if the runs describe an [`Image`]. Earlier releases
+/// stored the rows of `records` in the runs, and such a database is converted at startup.
+pub const PAGED: &[u8] = b"runs-paged";
+
+/// The page file is synced whenever a commit has written this many bytes to it, so that a sync of
+/// the log never waits behind many more.
+const SYNCED_BYTES: usize = 8 << 20;
+
+/// What an application hands over after a sealed block.
+pub(crate) enum StateChanges {
+    /// The changed entries.
+    Entries(Vec<Change>),
+    /// The state of a paged application.
+    Image(Box<Image>),
+}
+
+impl StateChanges {
+    /// Takes the changes since the previous call. `watch` sees the changed entries in any case.
+    pub(crate) fn drain(application: &mut dyn Application, watch: impl FnOnce(&[Change])) -> Self {
+        let changes = application.drain_changes();
+        watch(&changes);
+        match application.paged().and_then(Paged::image) {
+            Some(image) => Self::Image(Box::new(image)),
+            None => Self::Entries(changes),
+        }
+    }
+
+    fn len(&self) -> usize {
+        match self {
+            Self::Entries(changes) => changes.len(),
+            Self::Image(image) => image.changed_keys(),
+        }
+    }
+}
+
+impl From<Vec<Change>> for StateChanges {
+    fn from(changes: Vec<Change>) -> Self {
+        Self::Entries(changes)
+    }
+}
+
+/// Gives a paged application the page file of the database in `dir`, and returns that file. Returns
+/// `None` for any other application.
+pub fn open_pages(
+    application: &mut dyn Application,
+    dir: &Path,
+) -> Result<Option<PageFile>, TableError> {
+    let Some(paged) = application.paged() else {
+        return Ok(None);
+    };
+    let pages = PageFile::open(dir)?;
+    paged.use_pages(Arc::new(PageStore(pages.clone())));
+    Ok(Some(pages))
+}
+
+/// Returns whether the database contains an [`Image`].
+pub fn is_paged(tables: &dyn Tables) -> Result<bool, TableError> {
+    Ok(tables.get(META, STANDING)?.is_some() && tables.get(META, PAGED)?.is_some())
+}
+
+/// Gives `application` the image in the database, which is the state at `height`. This claims its
+/// pages from the file of [`open_pages`].
+pub fn reopen(
+    application: &mut dyn Application,
+    tables: &dyn Tables,
+    height: Height,
+    should_continue: &dyn Fn() -> bool,
+) -> Result<(), RestoreError> {
+    let not_paged = || io::Error::other("the database belongs to a different application");
+    let paged = application.paged().ok_or_else(not_paged)?;
+    let entries = ApplicationEntries::new(tables, should_continue);
+    paged.reopen(&mut entries.map_err(io::Error::other)?, height.0)
+}
+
+/// Replaces the runs with a complete image of `application`, and returns that image. The database
+/// is unchanged if this fails or is interrupted, and is durable when it returns.
+pub(crate) fn save_whole(
+    application: &mut dyn Paged,
+    pages: &PageFile,
+    runs: &mut StateRuns,
+    tables: &dyn Tables,
+) -> Result<Image, TableError> {
+    let (mut image, mut batch) = (application.whole_image(), Batch::new());
+    let store = SyncingStore::new(pages);
+    runs.replace(tables, &mut batch, |put| {
+        image.save(None, &store, put).map_err(not_written)
+    })?;
+    pages.sync()?;
+    batch.put(META, PAGED, [1]);
+    tables.commit(batch)?;
+    tables.flush()?;
+    Ok(image)
+}
+
+fn not_written(error: io::Error) -> TableError {
+    TableError::Engine {
+        engine: PAGE_FILE,
+        act: "write",
+        what: error.to_string(),
+    }
+}
+
+/// Buffers the application's changes, and adds them to the commits of the database.
+pub(crate) struct SavedState {
+    pub(crate) runs: StateRuns,
+    /// The changes up to each sealed height, oldest first.
+    waiting: VecDeque<(Height, StateChanges)>,
+    pages: Option<PageFile>,
+    /// The last image that was flushed, followed by those that have been committed since.
+    images: Vec<Image>,
+}
+
+impl SavedState {
+    pub(crate) fn new(runs: StateRuns) -> Self {
+        Self {
+            runs,
+            waiting: VecDeque::new(),
+            pages: None,
+            images: Vec::new(),
+        }
+    }
+
+    /// Continues from the state of a paged application, which must be the state in the database.
+    /// The database is converted if it contains no image yet.
+    pub(crate) fn use_pages(
+        &mut self,
+        application: &mut dyn Paged,
+        pages: PageFile,
+        tables: &dyn Tables,
+    ) -> Result<(), TableError> {
+        self.images = if is_paged(tables)? {
+            Vec::from_iter(application.image())
+        } else {
+            vec![save_whole(application, &pages, &mut self.runs, tables)?]
+        };
+        self.pages = Some(pages);
+        Ok(())
+    }
+
+    /// Returns the page file, if the application is paged.
+    pub(crate) fn pages(&self) -> Option<&PageFile> {
+        self.pages.as_ref()
+    }
+
+    /// Buffers the changes up to the sealed height `height`, and returns their number.
+    pub(crate) fn changed(&mut self, height: Height, changes: StateChanges) -> usize {
+        let count = changes.len();
+        self.waiting.push_back((height, changes));
+        count
+    }
+
+    /// Joins the images up to the applied block `top`, because only the newest of them can be
+    /// committed and the others would keep replaced pages in memory.
+    pub(crate) fn join_images(&mut self, top: Height) {
+        while self.pages.is_some() && self.waiting.get(1).is_some_and(|(at, _)| *at <= top) {
+            if let Some((_, StateChanges::Image(earlier))) = self.waiting.pop_front()
+                && let Some((_, StateChanges::Image(later))) = self.waiting.front_mut()
+            {
+                later.include(*earlier);
+            }
+        }
+    }
+
+    /// Returns the number of sealed heights whose changes are buffered separately.
+    pub(crate) fn seals(&self) -> usize {
+        self.waiting.len()
+    }
+
+    /// Returns the number of buffered changes.
+    pub(crate) fn pending(&self) -> usize {
+        self.waiting.iter().map(|(_, changes)| changes.len()).sum()
+    }
+
+    /// Returns the highest height up to `top` whose changes have arrived.
+    pub(crate) fn ready(&self, top: Height) -> Option<Height> {
+        // A ledger that continues another ledger has an initial state, which is buffered at
+        // height 0. There is no block to commit at that height.
+        let mut heights = self.waiting.iter().rev().map(|(height, _)| *height);
+        heights.find(|height| *height > Height(0) && *height <= top)
+    }
+
+    /// Adds the changes up to `height` to `batch`, after making the pages that they need durable.
+    pub(crate) fn put(&mut self, height: Height, batch: &mut Batch) -> Result<(), TableError> {
+        self.join_images(height);
+        let mut entries = Vec::new();
+        while let Some((_, changes)) = self.waiting.pop_front_if(|(at, _)| *at <= height) {
+            match changes {
+                StateChanges::Entries(changes) => entries.extend(changes),
+                StateChanges::Image(image) => return self.put_image(*image, batch),
+            }
+        }
+        self.runs.add(entries, batch);
+        Ok(())
+    }
+
+    fn put_image(&mut self, mut image: Image, batch: &mut Batch) -> Result<(), TableError> {
+        let pages = self.pages.as_ref();
+        let pages = pages.expect("a paged application must have been given the page file");
+        let (saved, store) = (self.images.last(), SyncingStore::new(pages));
+        let added = self
+            .runs
+            .add_sorted(batch, |put| image.save(saved, &store, put));
+        added.map_err(not_written)?;
+        self.images.push(image);
+        pages.sync()
+    }
+
+    /// Frees the pages that only earlier commits need. Call this after the database was flushed.
+    pub(crate) fn flushed(&mut self) {
+        self.images.drain(..self.images.len().saturating_sub(1));
+    }
+}
+
+/// A store that syncs the page file after every [`SYNCED_BYTES`].
+#[derive(Debug)]
+struct SyncingStore {
+    store: PageStore,
+    unsynced_bytes: AtomicUsize,
+}
+
+impl SyncingStore {
+    fn new(pages: &PageFile) -> Self {
+        Self {
+            store: PageStore(pages.clone()),
+            unsynced_bytes: AtomicUsize::new(0),
+        }
+    }
+}
+
+impl Store for SyncingStore {
+    fn put(&self, bytes: &[u8]) -> io::Result<Box<dyn Stored>> {
+        Ok(self.put_all(&[bytes])?.remove(0))
+    }
+
+    fn put_all(&self, pages: &[&[u8]]) -> io::Result<Vec<Box<dyn Stored>>> {
+        let bytes = pages.iter().map(|page| page.len()).sum();
+        if self.unsynced_bytes.fetch_add(bytes, Ordering::Relaxed) >= SYNCED_BYTES {
+            self.unsynced_bytes.store(bytes, Ordering::Relaxed);
+            self.store.0.sync().map_err(io::Error::other)?;
+        }
+        self.store.put_all(pages)
+    }
+}
