@@ -45,8 +45,10 @@ pub use self::records::Image;
 pub use self::registry::code_name;
 pub use self::registry::{Plugin, Registration, Registry, RegistryError};
 #[doc(hidden)]
-pub use self::store::{PageAddress, Paged, PutEntry, SavedEntries, SavedEntry};
+pub use self::store::{PageAddress, Paged, Pieces, PutEntry, SavedEntries, SavedEntry};
 pub use self::store::{Store, Stored};
+#[doc(hidden)]
+pub use self::tree::Piece;
 pub use self::usage::{ResourceUse, Usage};
 
 /// The part of a block that an application executes.

@@ -11,6 +11,7 @@ use bytes::Bytes;
 
 use super::RestoreError;
 use super::records::Image;
+use super::tree::Piece;
 
 /// Temporary storage that a member provides to an application.
 pub trait Store: Debug + Send + Sync {
@@ -74,6 +75,10 @@ pub trait SavedEntries {
     fn next_entry(&mut self) -> io::Result<Option<SavedEntry<'_>>>;
 }
 
+/// The chunks of a snapshot, which are read only on request.
+#[doc(hidden)]
+pub type Pieces = Box<dyn Iterator<Item = Piece> + Send>;
+
 /// An application whose rows stay in a durable [`Store`] between restarts, so that a member neither
 /// copies them into its local database nor reads them at startup.
 #[doc(hidden)]
@@ -88,6 +93,9 @@ pub trait Paged {
 
     /// Returns the current state, for saving all of it.
     fn whole_image(&mut self) -> Image;
+
+    /// Returns the same chunks as `Application::snapshot`.
+    fn pieces(&self, piece_bytes: usize) -> Pieces;
 
     /// Replaces the state with the image that was saved at `height`. After an error, the state is
     /// unchanged.

@@ -186,8 +186,13 @@ pub(crate) const TABLE_NOTES_MAX: usize = 1024;
 
 /// Work for the `checkpointer` thread.
 pub(crate) enum CheckpointWork {
-    /// Write a snapshot, which consists of the ledger's part and the application's part.
-    Take(Box<Base>, application::Snapshot),
+    /// Write a snapshot, which consists of the ledger's part and the application's part. A paged
+    /// application also provides its chunks as pieces, which need not all be read.
+    Take(
+        Box<Base>,
+        application::Snapshot,
+        Option<application::Pieces>,
+    ),
     /// A checkpoint block, or the block after it, has been certified. New members can use a
     /// checkpoint only once the following block is certified, because they find the checkpoint
     /// through that block's header.

@@ -81,7 +81,7 @@ use self::view::{Sealed, View};
 use super::kv::json::check_error;
 use super::kv::{self, Kv, ROOTS_MAX};
 use super::map::Map;
-use super::tree::{Cache, Tree};
+use super::tree::{Cache, Piece, Tree};
 use super::{
     Application, Block, Change, CheckError, Chunks, Executed, LedgerRules, Outcome, Paged, Plugin,
     Reader, Registration, ResourceUse, RestoreError, Signers, Snapshot, Store, TableEntries, Usage,
@@ -399,7 +399,7 @@ impl Application for Records {
         Snapshot {
             height: self.height,
             digest: self.state_digest(),
-            chunks: Box::new(stored::write(&self.draft.state, self.height, piece_bytes)),
+            chunks: Box::new(self.pieces(piece_bytes).map(Piece::into_bytes)),
         }
     }
 

@@ -23,7 +23,7 @@ use consortium_crypto::Digest;
 use super::super::map::{self, Map, key_path};
 use super::super::read::{ReadError, check_end, cursor_over, unknown};
 use super::super::tree::{Cache, Directory, NODE, Tree};
-use super::super::{Paged, PutEntry, RestoreError, SavedEntries, Store};
+use super::super::{Paged, Pieces, PutEntry, RestoreError, SavedEntries, Store};
 use super::Records;
 use super::counters::{Counters, Tally};
 use super::draft::State;
@@ -31,7 +31,7 @@ use super::removals::Removals;
 use super::rights::Spaces;
 use super::rows::{PAYER, REMOVAL, SPACE};
 use super::space::Space;
-use super::stored::Loaded;
+use super::stored::{self, Loaded};
 
 const TOTALS: u8 = b'e';
 const DIGEST: u8 = b'm';
@@ -185,6 +185,10 @@ impl Paged for Records {
 
     fn whole_image(&mut self) -> Image {
         self.take_image(true)
+    }
+
+    fn pieces(&self, piece_bytes: usize) -> Pieces {
+        Box::new(stored::write(&self.draft.state, self.height, piece_bytes))
     }
 
     fn reopen(&mut self, entries: &mut dyn SavedEntries, height: u64) -> Result<(), RestoreError> {

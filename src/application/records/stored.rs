@@ -13,7 +13,7 @@ use bytes::{Buf, Bytes, BytesMut};
 
 use super::super::map::{self, Edit, KEY};
 use super::super::read::{Cursor, ReadError, check_end, cursor_over};
-use super::super::tree::{BODY, Cache, Loader, read_row, write_row};
+use super::super::tree::{BODY, Cache, Loader, Piece, read_row, write_row};
 use super::super::{Change, Chunks, RestoreError, TableEntries};
 use super::counters::Counters;
 use super::draft::State;
@@ -40,13 +40,13 @@ pub(super) fn write(
     state: &State,
     height: u64,
     piece_bytes: usize,
-) -> impl Iterator<Item = Bytes> + Send + use<> {
+) -> impl Iterator<Item = Piece> + Send + use<> {
     let (head, mut end) = ([&[VERSION], &height.to_le_bytes()[..]].concat(), Vec::new());
     write_row(&[], &[], &mut end);
     let pieces = state.tree.pieces(piece_bytes);
-    std::iter::once(head.into())
+    std::iter::once(Bytes::from(head).into())
         .chain(pieces)
-        .chain([end.into()])
+        .chain([Bytes::from(end).into()])
 }
 
 /// Decodes a snapshot into its height and state.

@@ -18,6 +18,7 @@ mod leaf;
 mod load;
 mod node;
 mod page;
+mod pieces;
 mod route;
 mod saved;
 mod unhashed;
@@ -37,6 +38,7 @@ pub(crate) use self::edit::LEAF_BYTES_MAX;
 pub(crate) use self::load::Loader;
 use self::node::{Child, Leaf, Node};
 pub(crate) use self::page::{BODY, Page, read_row, write_row};
+pub use self::pieces::Piece;
 pub(crate) use self::saved::{Directory, NODE};
 pub(crate) use self::walk::{Missing, Walk};
 use super::Change;
@@ -222,35 +224,6 @@ impl Tree {
         }))
     }
 
-    /// Encodes [`Tree::entries`] with [`write_row`] and splits the output into pieces of at most
-    /// `most` bytes. A leaf that alone exceeds `most` forms its own piece. Pieces end at page
-    /// boundaries, so a change to the tree affects only a few pieces.
-    pub(crate) fn pieces(&self, most: usize) -> impl Iterator<Item = Bytes> + Send + use<> {
-        let mut fences = vec![Vec::new()];
-        for key in self.fences() {
-            if fences
-                .last()
-                .is_some_and(|piece| piece.len() + key.len() + 6 > most)
-            {
-                fences.push(Vec::new());
-            }
-            write_row(
-                &key,
-                &[],
-                fences.last_mut().expect("the list must not be empty"),
-            );
-        }
-        let mut groups = Vec::new();
-        group(std::slice::from_ref(&self.root), most as u64, &mut groups);
-        let rows = groups.into_iter().map(|nodes| {
-            let mut piece = Vec::new();
-            leaves(nodes).for_each(|page| piece.extend_from_slice(page.row_bytes()));
-            piece
-        });
-        let pieces = fences.into_iter().chain(rows);
-        pieces.filter(|piece| !piece.is_empty()).map(Bytes::from)
-    }
-
     fn fences(&self) -> Vec<Bytes> {
         let (mut levels, mut nodes) = (Vec::new(), vec![self.root.clone()]);
         for level in (0..self.root.level()).rev() {
@@ -287,28 +260,6 @@ fn add_scan_bytes(node: &Node, prefix: &[u8], most: u64, bytes: &mut u64) -> boo
         let most = if is_beyond { 0 } else { most };
         add_scan_bytes(&inner.below[index], prefix, most, bytes)
     })
-}
-
-/// Groups adjacent `siblings` into runs of at most `most` bytes. A node that alone exceeds `most`
-/// is split into its children.
-fn group(siblings: &[Node], most: u64, groups: &mut Vec<Vec<Node>>) {
-    let mut room = None;
-    for node in siblings {
-        if node.bytes() > most && node.level() > 0 {
-            group(node.below(), most, groups);
-            room = None;
-            continue;
-        }
-        room = room.and_then(|room: u64| room.checked_sub(node.bytes()));
-        if room.is_none() {
-            groups.push(Vec::new());
-            room = most.checked_sub(node.bytes());
-        }
-        groups
-            .last_mut()
-            .expect("the list must not be empty")
-            .push(node.clone());
-    }
 }
 
 /// Returns the leaf pages below `nodes` in order, reading each only when it is needed.

@@ -179,7 +179,7 @@ fn pieces_are_the_entries_and_one_change_alters_one_of_them() {
     let mut subject = Subject::default();
     subject.apply((0..5000).map(|number| set(number, 100)));
     for most in [1, 10_000, 70_000] {
-        let before: Vec<Bytes> = subject.tree.pieces(most).collect();
+        let before: Vec<Bytes> = subject.tree.pieces(most).map(Piece::into_bytes).collect();
         let fits = |piece: &Bytes| (1..=most.max(LEAF_BYTES_MAX)).contains(&piece.len());
         assert!(before.iter().all(fits), "{most}");
         let whole = before.concat();
@@ -189,7 +189,11 @@ fn pieces_are_the_entries_and_one_change_alters_one_of_them() {
         }
         assert_eq!(check_end(cursor.rest()), Ok(()));
         subject.apply([(key(2500), Some(vec![most as u8; 100].into()))]);
-        let new = subject.tree.pieces(most).filter(|it| !before.contains(it));
+        let new = subject
+            .tree
+            .pieces(most)
+            .map(Piece::into_bytes)
+            .filter(|it| !before.contains(it));
         assert_eq!(new.count(), 1, "{most}");
     }
 }

@@ -27,13 +27,16 @@ use consortium_crypto::{Digest, Domain, Hasher};
 use consortium_membership::register::{ROW_KEYS, Register, RowsError};
 
 use crate::contract::Executed;
-use crate::ledger::digest::{hash_base, hash_entry};
+use crate::ledger::digest::{hash_base, write_entry};
 use crate::ledger::{Base, Name, Parts};
 
 /// The version of the segment encoding and the state digest.
 const VERSION: u8 = 1;
 /// An upper bound on the encoded size of one remembered transaction, including the list's overhead.
 const ENTRY_BYTES: usize = 512;
+/// The remembered transactions are hashed in runs of this many bytes, because BLAKE3 is several
+/// times faster on long inputs.
+const HASHED_AT_ONCE: usize = 128 << 10;
 
 /// The number of length-prefixed fields in the ledger's section of a snapshot. There is one for the
 /// chain state ([`Parts`]), and one for each part of the on-chain membership state.
@@ -63,12 +66,28 @@ pub struct Whole<M, P> {
     pub application: Digest,
 }
 
+/// A segment of a snapshot that is being cut.
+#[derive(Clone, Debug)]
+#[doc(hidden)]
+pub enum Segment {
+    /// The segment's bytes.
+    New(Bytes),
+    /// The manifest entry of an equal segment that the caller has stored before.
+    Stored(Leaf),
+}
+
+impl From<Bytes> for Segment {
+    fn from(bytes: Bytes) -> Self {
+        Self::New(bytes)
+    }
+}
+
 impl<M, P> Whole<M, P>
 where
     M: Iterator<Item = (Name, Executed)>,
-    P: Iterator<Item = Bytes>,
+    P: Iterator<Item: Into<Segment>>,
 {
-    /// Splits the state into segments of about `segment_bytes`, and passes them to `sink` in order.
+    /// Splits the state into segments of about `segment_bytes`, and passes the new ones to `sink`.
     /// Returns the manifest and the summary that committee members vote on.
     ///
     /// # Errors
@@ -80,9 +99,12 @@ where
         mut sink: impl FnMut(&Leaf, Bytes) -> Result<(), E>,
     ) -> Result<(Manifest, Taken), CutError<E>> {
         let mut leaves = Vec::new();
-        let mut put = |section, segment: Bytes| {
-            let leaf = Leaf::of(section, &segment);
-            if !(1..=SEGMENT_BYTES_MAX).contains(&segment.len()) {
+        let mut put = |section, segment: Segment| {
+            let (leaf, bytes) = match segment {
+                Segment::New(bytes) => (Leaf::of(section, &bytes), Some(bytes)),
+                Segment::Stored(leaf) => (leaf, None),
+            };
+            if !(1..=SEGMENT_BYTES_MAX).contains(&(leaf.bytes as usize)) {
                 let (index, bytes) = (leaves.len() as u32, leaf.bytes);
                 return Err(CutError::Manifest(ManifestError::Size { index, bytes }));
             }
@@ -91,13 +113,15 @@ where
                 return Err(CutError::Manifest(ManifestError::Count { count }));
             }
             leaves.push(leaf);
-            sink(&leaf, segment).map_err(CutError::Sink)
+            bytes
+                .map_or(Ok(()), |bytes| sink(&leaf, bytes))
+                .map_err(CutError::Sink)
         };
         let Base { parts, register } = self.base;
         let encoded = write_head(&parts, &register);
         for start in (0..encoded.len()).step_by(segment_bytes) {
             let end = encoded.len().min(start + segment_bytes);
-            put(Section::Ledger, encoded.slice(start..end))?;
+            put(Section::Ledger, encoded.slice(start..end).into())?;
         }
         let mut state = State::of(&parts, &register);
         let run = (segment_bytes / ENTRY_BYTES).max(1) as u64;
@@ -108,19 +132,17 @@ where
                 .last()
                 .is_some_and(|(_, last)| last.sequence / run != place)
             {
-                put(
-                    Section::Memory,
-                    codec::encode(&std::mem::take(&mut held)).into(),
-                )?;
+                put(Section::Memory, Segment::New(codec::encode(&held).into()))?;
+                held.clear();
             }
             state.entry(&name, &executed);
             held.push((name, executed));
         }
         if !held.is_empty() {
-            put(Section::Memory, codec::encode(&held).into())?;
+            put(Section::Memory, Segment::New(codec::encode(&held).into()))?;
         }
         for piece in self.pieces {
-            put(Section::Application, piece)?;
+            put(Section::Application, piece.into())?;
         }
         let manifest = Manifest::new(leaves)?;
         let tip = &parts.tip;
@@ -160,6 +182,8 @@ fn read_head(bytes: &[u8]) -> Option<[&[u8]; HEAD_PARTS]> {
 /// remembered transactions in receipt order, their count, and the application's digest.
 struct State {
     hasher: Hasher,
+    /// The entries that have not been hashed yet.
+    entries: Vec<u8>,
     count: u64,
 }
 
@@ -168,16 +192,25 @@ impl State {
         let mut hasher = Hasher::new(Domain::State);
         hasher.update(b"snapshot").update(&[VERSION]);
         hash_base(parts, register, &mut hasher);
-        Self { hasher, count: 0 }
+        Self {
+            hasher,
+            entries: Vec::new(),
+            count: 0,
+        }
     }
 
     fn entry(&mut self, name: &Name, executed: &Executed) {
         self.count += 1;
-        hash_entry(name, executed, &mut self.hasher);
+        write_entry(name, executed, &mut self.entries);
+        if self.entries.len() >= HASHED_AT_ONCE {
+            self.hasher.update(&self.entries);
+            self.entries.clear();
+        }
     }
 
     fn finish(mut self, application: &Digest) -> Digest {
         self.hasher
+            .update(&self.entries)
             .update(&self.count.to_le_bytes())
             .update(application.as_bytes());
         self.hasher.finish()

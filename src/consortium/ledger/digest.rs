@@ -18,8 +18,12 @@ impl Ledger {
         let mut hasher = Hasher::new(Domain::State);
         hash_base(&self.parts, &self.register, &mut hasher);
         hasher.update(&(self.memory.len() as u64).to_le_bytes());
-        self.all_executed()
-            .for_each(|(name, executed)| hash_entry(&name, &executed, &mut hasher));
+        let mut entry = Vec::new();
+        for (name, executed) in self.all_executed() {
+            entry.clear();
+            write_entry(&name, &executed, &mut entry);
+            hasher.update(&entry);
+        }
         hasher.finish()
     }
 }
@@ -43,10 +47,10 @@ pub(crate) fn hash_base(parts: &Parts, register: &Register, hasher: &mut Hasher)
     register.hash_into(hasher);
 }
 
-/// Hashes one remembered transaction.
-pub(crate) fn hash_entry(name: &Name, executed: &Executed, hasher: &mut Hasher) {
+/// Appends the bytes that are hashed for one remembered transaction to `out`.
+pub(crate) fn write_entry(name: &Name, executed: &Executed, out: &mut Vec<u8>) {
     let (client, sequence) = name;
-    hasher.update(client.as_bytes());
+    out.extend_from_slice(client.as_bytes());
     for number in [
         *sequence,
         executed.sequence,
@@ -56,9 +60,9 @@ pub(crate) fn hash_entry(name: &Name, executed: &Executed, hasher: &mut Hasher) 
         executed.outcome.code.into(),
         executed.outcome.bytes.len() as u64,
     ] {
-        hasher.update(&number.to_le_bytes());
+        out.extend_from_slice(&number.to_le_bytes());
     }
-    hasher.update(&executed.outcome.bytes);
-    hasher.update(executed.operation.as_bytes());
-    hasher.update(executed.outcome_digest.as_bytes());
+    out.extend_from_slice(&executed.outcome.bytes);
+    out.extend_from_slice(executed.operation.as_bytes());
+    out.extend_from_slice(executed.outcome_digest.as_bytes());
 }

@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, SyncSender};
 use std::time::{Duration, Instant};
 
-use consortium_application as application;
+use consortium_application::{self as application, Piece, Pieces};
 use consortium_blocks::{CheckpointRules, Header};
 use consortium_committee::Height;
 use consortium_host::snapshots::{Retained, Retention, proof_of, unproved};
@@ -133,7 +133,9 @@ impl Checkpointer {
         while let Ok(first) = works.recv() {
             for work in newest(std::iter::once(first).chain(works.try_iter())) {
                 let done = match work {
-                    CheckpointWork::Take(base, snapshot) => self.take(*base, snapshot),
+                    CheckpointWork::Take(base, snapshot, pieces) => {
+                        self.take(*base, snapshot, pieces)
+                    }
                     CheckpointWork::Certified => self.settle(),
                     CheckpointWork::Resaved => self.delete_old_snapshots(),
                 };
@@ -170,6 +172,7 @@ impl Checkpointer {
         &mut self,
         base: Base,
         snapshot: application::Snapshot,
+        pieces: Option<Pieces>,
     ) -> Result<(), CheckpointerError> {
         let height = base.parts.tip.height;
         if self.shared_status.is_ending() || !self.await_indexed(height) {
@@ -182,7 +185,7 @@ impl Checkpointer {
         let whole = Whole {
             base,
             memory: memory.into_values(),
-            pieces: snapshot.chunks,
+            pieces: pieces.unwrap_or_else(|| Box::new(snapshot.chunks.map(Piece::from))),
             application: snapshot.digest,
         };
         let before = self.snapshot_store().packs().bytes();
@@ -340,10 +343,10 @@ mod tests {
                 digest: Digest([1; 32]),
                 chunks: Box::new(std::iter::empty()),
             };
-            CheckpointWork::Take(Box::new(base), snapshot)
+            CheckpointWork::Take(Box::new(base), snapshot, None)
         };
         let told = |work: &CheckpointWork| match work {
-            CheckpointWork::Take(_, snapshot) => format!("take {}", snapshot.height),
+            CheckpointWork::Take(_, snapshot, _) => format!("take {}", snapshot.height),
             CheckpointWork::Certified => "certified".into(),
             CheckpointWork::Resaved => "resaved".into(),
         };

@@ -63,7 +63,9 @@ impl Executor {
                 }
                 ApplicationWork::Snapshot(base) => {
                     let snapshot = self.application.snapshot(self.segment_bytes);
-                    let taking = CheckpointWork::Take(base, snapshot);
+                    let paged = self.application.paged();
+                    let pieces = paged.map(|paged| paged.pieces(self.segment_bytes));
+                    let taking = CheckpointWork::Take(base, snapshot, pieces);
                     if self.checkpointer.try_send(taking).is_err() {
                         tracing::warn!(
                             "skipping a snapshot, because the previous one is still being written"

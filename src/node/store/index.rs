@@ -27,7 +27,7 @@ use super::inline_results::InlineResults;
 use super::long_results::{self, LongResults, is_long, is_truncated};
 use super::pages::pages;
 use super::receipt_log::ReceiptLog;
-use super::result_rows::decode_results;
+use super::result_rows::{decode_results, expiry};
 use super::snapshot_store::SnapshotStore;
 use super::view_chain::Trail;
 
@@ -251,7 +251,10 @@ impl Index {
         let range = Range::between(&from, &height.next().0.to_be_bytes());
         for page in pages(&*self.tables, RESULTS, range, RESULT_ROWS_AT_ONCE) {
             for (_, row) in page? {
-                take(&decode_results(&row)?);
+                // Most rows contain only expired transactions, so skip them without decoding.
+                if expiry(&row).is_none_or(|expiry| expiry >= height) {
+                    take(&decode_results(&row)?);
+                }
             }
         }
         recent.iter().for_each(|kept| take(kept));

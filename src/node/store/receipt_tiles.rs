@@ -9,6 +9,7 @@
 //! the higher levels. A proof that needs a deleted node fails.
 
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::sync::Arc;
 
 use consortium_blocks::receipts::{Nodes, node_hash};
@@ -55,7 +56,11 @@ impl ReceiptTiles {
             return Err(failure.clone());
         }
         for ((level, index), hashes) in std::mem::take(&mut self.changed) {
-            let row: Vec<u8> = hashes.iter().flat_map(|hash| hash.0).collect();
+            // The extra room is for the row's checksum.
+            let mut row = Vec::with_capacity((hashes.len() + 1) * size_of::<Digest>());
+            hashes
+                .iter()
+                .for_each(|hash| row.extend_from_slice(&hash.0));
             batch.put(TILES, key(level, index), row);
         }
         Ok(())
@@ -68,15 +73,10 @@ impl ReceiptTiles {
         Range::between(&key(0, 0), &key(0, size / TILE_HASHES))
     }
 
-    fn stored(&self, level: u8, index: u64) -> Result<Vec<Digest>, TableError> {
-        let row = self.tables.get(TILES, &key(level, index))?;
-        Ok(row.as_deref().map(hashes).unwrap_or_default())
-    }
-
     fn tile(&self, level: u8, index: u64) -> Option<Vec<Digest>> {
         match self.changed.get(&(level, index)) {
             Some(tile) => Some(tile.clone()),
-            None => self.stored(level, index).ok(),
+            None => stored(&*self.tables, level, index).ok(),
         }
     }
 }
@@ -109,16 +109,16 @@ impl Nodes for ReceiptTiles {
             return;
         }
         let place = (level / TILE_LEVELS, index / TILE_HASHES);
-        if !self.changed.contains_key(&place) {
-            match self.stored(place.0, place.1) {
-                Ok(tile) => drop(self.changed.insert(place, tile)),
+        let tile = match self.changed.entry(place) {
+            Entry::Occupied(tile) => tile.into_mut(),
+            Entry::Vacant(tile) => match stored(&*self.tables, place.0, place.1) {
+                Ok(hashes) => tile.insert(hashes),
                 Err(error) => {
                     self.failure.get_or_insert(error);
                     return;
                 }
-            }
-        }
-        let tile = self.changed.entry(place).or_default();
+            },
+        };
         let at =
             usize::try_from(index % TILE_HASHES).expect("an index below 256 must fit into usize");
         match tile.get_mut(at) {
@@ -132,6 +132,11 @@ impl Nodes for ReceiptTiles {
             }
         }
     }
+}
+
+fn stored(tables: &dyn Tables, level: u8, index: u64) -> Result<Vec<Digest>, TableError> {
+    let row = tables.get(TILES, &key(level, index))?;
+    Ok(row.as_deref().map(hashes).unwrap_or_default())
 }
 
 /// Returns the database key of a tile (a row of Merkle tree hashes).

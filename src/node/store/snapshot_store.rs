@@ -11,7 +11,7 @@
 //! - A snapshot has a proof only if a quorum has certified it.
 //! - Pruning never deletes a step.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -20,7 +20,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use consortium_application::Application;
+use consortium_application::{Application, Piece};
 use consortium_blocks::Step;
 use consortium_blocks::codec::{self, ENCODED_BYTES_MAX};
 use consortium_checkpoint::{LEAF_BYTES, Leaf, Manifest, Section};
@@ -28,7 +28,7 @@ use consortium_committee::{Height, Taken, ViewId};
 use consortium_crypto::Digest;
 use consortium_host::snapshots::{Catalog, Proof, Stock, StoredSnapshot, UnreadableError};
 use consortium_replica::ledger::Name;
-use consortium_replica::snapshot::{Content, CutError, Whole};
+use consortium_replica::snapshot::{Content, CutError, Segment, Whole};
 use consortium_replica::{Block, Executed};
 use consortium_storage::{PackError, Packs, SealedError, read_sealed, write_sealed};
 
@@ -85,6 +85,8 @@ struct Known {
     catalog: Catalog,
     /// The height of each reconfiguration block, and the view that it starts.
     steps: BTreeMap<Height, ViewId>,
+    /// The manifest entry for each [`Piece::id`] in the last snapshot that this process took.
+    pieces: HashMap<Digest, Leaf>,
 }
 
 /// The snapshot store, which any thread can read.
@@ -227,7 +229,7 @@ impl SnapshotStore {
     }
 
     /// Cuts the state into segments, stores them, and makes the snapshot available once it is
-    /// durable.
+    /// durable. A piece that the previous snapshot also had is not read again.
     ///
     /// `rests` limits the total time spent pausing. The callback `should_continue` is called every
     /// few megabytes, and the method fails with [`SnapshotStoreError::Cut`] if it returns false.
@@ -240,8 +242,24 @@ impl SnapshotStore {
     ) -> Result<Taken, SnapshotStoreError>
     where
         M: Iterator<Item = (Name, Executed)>,
-        P: Iterator<Item = Bytes>,
+        P: Iterator<Item: Into<Piece>>,
     {
+        let mut ids = Vec::new();
+        let whole = Whole {
+            base: whole.base,
+            memory: whole.memory,
+            pieces: whole.pieces.map(|piece| {
+                let piece: Piece = piece.into();
+                let id = piece.id();
+                ids.push(id);
+                let leaf = id.and_then(|id| self.read().pieces.get(&id).copied());
+                match leaf.filter(|leaf| self.packs.has(&leaf.digest)) {
+                    Some(leaf) => Segment::Stored(leaf),
+                    None => Segment::New(piece.into_bytes()),
+                }
+            }),
+            application: whole.application,
+        };
         let (mut begun, mut cut, mut is_synced) = (Instant::now(), 0, true);
         let mut rests_left = rests.min(RESTS_MAX);
         let (manifest, taken) = whole.cut(segment_bytes, |leaf, segment| {
@@ -263,6 +281,10 @@ impl SnapshotStore {
             }
             Ok(())
         })?;
+        // The application's pieces are the last segments.
+        let pieces = ids.into_iter().rev().zip(manifest.leaves().iter().rev());
+        let pieces = pieces.filter_map(|(id, leaf)| Some((id?, *leaf))).collect();
+        self.write().pieces = pieces;
         self.list(taken, manifest)?;
         Ok(taken)
     }

@@ -90,8 +90,8 @@ impl RunWriter {
         };
         self.run.entries += 1;
         self.run.removed += u64::from(value.is_none());
-        self.write(&length(key).to_le_bytes(), batch);
-        self.write(&value.map_or(GONE, length).to_le_bytes(), batch);
+        let lengths = u64::from(value.map_or(GONE, length)) << 32 | u64::from(length(key));
+        self.write(&lengths.to_le_bytes(), batch);
         self.write(key, batch);
         self.write(value.unwrap_or_default(), batch);
     }
@@ -106,6 +106,7 @@ impl RunWriter {
             };
             self.row.extend_from_slice(now);
             self.put(batch);
+            self.row.reserve(ROW_BYTES.next_power_of_two()); // includes the row's checksum
             bytes = later;
         }
     }
@@ -231,6 +232,8 @@ struct Reader {
     value_at: usize,
     end: usize,
     is_gone: bool,
+    /// The first bytes of the current key, padded with zeros. They decide most comparisons.
+    prefix: u64,
 }
 
 impl Reader {
@@ -256,6 +259,7 @@ impl Reader {
         }
         self.end = self.at + whole;
         self.value_at = self.end - value;
+        self.prefix = prefix(self.key());
         Ok(true)
     }
 
@@ -293,10 +297,16 @@ impl Reader {
     }
 }
 
+fn prefix(key: &[u8]) -> u64 {
+    let padded = || std::array::from_fn(|at| key.get(at).copied().unwrap_or(0));
+    u64::from_be_bytes(key.first_chunk().copied().unwrap_or_else(padded))
+}
+
 /// The order for the max-heap: the lowest key comes first, and among equal keys the newest source.
 impl Ord for Reader {
     fn cmp(&self, other: &Self) -> Ordering {
-        let by_key = other.key().cmp(self.key());
+        let by_prefix = other.prefix.cmp(&self.prefix);
+        let by_key = by_prefix.then_with(|| other.key().cmp(self.key()));
         by_key.then(self.age.cmp(&other.age))
     }
 }
@@ -317,7 +327,7 @@ impl Eq for Reader {}
 
 /// Merges several sources, and returns each key once with its newest value.
 pub struct Merged {
-    readers: BinaryHeap<Reader>,
+    readers: BinaryHeap<Box<Reader>>,
     /// The key and value of the entry that was returned last.
     entry: Vec<u8>,
     passed_bytes: u64,
@@ -339,9 +349,10 @@ impl Merged {
                 value_at: 0,
                 end: 0,
                 is_gone: false,
+                prefix: 0,
             };
             if reader.advance(tables)? {
-                readers.push(reader);
+                readers.push(Box::new(reader));
             }
         }
         Ok(Self {
@@ -362,12 +373,13 @@ impl Merged {
             return Ok(None);
         };
         let (key_bytes, is_gone) = (newest.key().len(), newest.is_gone);
+        let prefix = newest.prefix;
         self.entry.clear();
         self.entry.extend_from_slice(newest.key());
         self.entry
             .extend_from_slice(newest.value().unwrap_or_default());
         while let Some(mut reader) = self.readers.peek_mut() {
-            if reader.key() != &self.entry[..key_bytes] {
+            if reader.prefix != prefix || reader.key() != &self.entry[..key_bytes] {
                 break;
             }
             self.passed_bytes += (reader.end - reader.at) as u64;

@@ -1,0 +1,112 @@
+//! Splits the ordered tree into the pieces of a snapshot.
+//!
+//! A piece of rows consists of whole subtrees, whose digests identify it. A member can therefore
+//! recognize a piece of its previous snapshot without reading or hashing the rows.
+
+use bytes::Bytes;
+use consortium_crypto::{Digest, Domain, Hasher};
+
+use super::node::Node;
+use super::page::write_row;
+use super::{Tree, leaves};
+
+/// A chunk of a snapshot that may not have been read yet.
+#[derive(Debug)]
+pub struct Piece(Content);
+
+#[derive(Debug)]
+enum Content {
+    Bytes(Bytes),
+    /// The rows of these subtrees.
+    Rows(Vec<Node>),
+}
+
+impl From<Bytes> for Piece {
+    fn from(bytes: Bytes) -> Self {
+        Self(Content::Bytes(bytes))
+    }
+}
+
+impl Piece {
+    /// Returns a digest that determines the bytes, if there is one that is cheaper than reading
+    /// them. It is not part of any format.
+    pub fn id(&self) -> Option<Digest> {
+        let Content::Rows(nodes) = &self.0 else {
+            return None;
+        };
+        let mut hasher = Hasher::new(Domain::Map);
+        for node in nodes {
+            hasher.update(node.hash().as_bytes());
+        }
+        Some(hasher.finish())
+    }
+
+    /// Reads the piece.
+    pub fn into_bytes(self) -> Bytes {
+        match self.0 {
+            Content::Bytes(bytes) => bytes,
+            Content::Rows(nodes) => {
+                let mut bytes = Vec::with_capacity(bytes_of(&nodes) as usize);
+                leaves(nodes).for_each(|page| bytes.extend_from_slice(page.row_bytes()));
+                bytes.into()
+            }
+        }
+    }
+}
+
+impl Tree {
+    /// Encodes [`Tree::entries`] with [`write_row`] and splits the output into pieces of at most
+    /// `most` bytes. A leaf that alone exceeds `most` forms its own piece. Pieces end at page
+    /// boundaries, so a change to the tree affects only a few pieces.
+    ///
+    /// All work is left to the thread that iterates.
+    pub(crate) fn pieces(&self, most: usize) -> impl Iterator<Item = Piece> + Send + use<> {
+        std::iter::once(self.clone()).flat_map(move |tree| {
+            let mut groups = Vec::new();
+            group(std::slice::from_ref(&tree.root), most as u64, &mut groups);
+            groups.retain(|nodes| bytes_of(nodes) > 0);
+            let fences = tree.fence_pieces(most).into_iter();
+            let fences = fences.map(|piece| Piece::from(Bytes::from(piece)));
+            fences.chain(groups.into_iter().map(|nodes| Piece(Content::Rows(nodes))))
+        })
+    }
+
+    fn fence_pieces(&self, most: usize) -> Vec<Vec<u8>> {
+        let mut pieces: Vec<Vec<u8>> = Vec::new();
+        for key in self.fences() {
+            let has_room = |piece: &Vec<u8>| piece.len() + key.len() + 6 <= most;
+            if !pieces.last().is_some_and(has_room) {
+                pieces.push(Vec::new());
+            }
+            let piece = pieces.last_mut().expect("the list must not be empty");
+            write_row(&key, &[], piece);
+        }
+        pieces
+    }
+}
+
+fn bytes_of(nodes: &[Node]) -> u64 {
+    nodes.iter().map(Node::bytes).sum()
+}
+
+/// Groups adjacent `siblings` into runs of at most `most` bytes. A node that alone exceeds `most`
+/// is split into its children.
+fn group(siblings: &[Node], most: u64, groups: &mut Vec<Vec<Node>>) {
+    let mut room = None;
+    for node in siblings {
+        if node.bytes() > most && node.level() > 0 {
+            group(node.below(), most, groups);
+            room = None;
+            continue;
+        }
+        room = room.and_then(|room: u64| room.checked_sub(node.bytes()));
+        if room.is_none() {
+            groups.push(Vec::new());
+            room = most.checked_sub(node.bytes());
+        }
+        groups
+            .last_mut()
+            .expect("the list must not be empty")
+            .push(node.clone());
+    }
+}
