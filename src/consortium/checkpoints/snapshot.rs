@@ -16,8 +16,6 @@
 //! - The state digest is computed field by field, so it does not depend on the serialisation
 //!   library.
 
-use std::collections::BTreeSet;
-
 use bytes::Bytes;
 use consortium_blocks::codec::{self, ENCODED_BYTES_MAX};
 use consortium_blocks::{LedgerRules, SEGMENT_BYTES_MAX};
@@ -28,7 +26,7 @@ use consortium_membership::register::{ROW_KEYS, Register, RowsError};
 
 use crate::contract::Executed;
 use crate::ledger::digest::{hash_base, write_entry};
-use crate::ledger::{Base, Name, Parts};
+use crate::ledger::{Base, ByPlace, Name, Parts};
 
 /// The version of the segment encoding and the state digest.
 const VERSION: u8 = 1;
@@ -251,14 +249,16 @@ pub struct Content {
     pub register: Register,
     /// The executed transactions that are remembered to detect duplicates, ordered by their index
     /// in the receipt log.
-    pub memory: Vec<(Name, Executed)>,
+    pub memory: ByPlace,
 }
 
 /// Decodes a snapshot's segments in order. It skips the application's segments.
 #[derive(Debug, Default)]
 pub struct Reader {
     head: Vec<u8>,
-    memory: Vec<(Name, Executed)>,
+    memory: ByPlace,
+    /// The receipt index of the last transaction in `memory`.
+    last: Option<u64>,
     index: u32,
 }
 
@@ -275,20 +275,22 @@ impl Reader {
             Section::Ledger => self.head.extend_from_slice(segment),
             Section::Application => {}
             Section::Memory => {
-                let mut run: Vec<(Name, Executed)> = codec::decode(segment, SEGMENT_BYTES_MAX)
+                let run: Vec<(Name, Executed)> = codec::decode(segment, SEGMENT_BYTES_MAX)
                     .map_err(|error| ReadError::Segment {
                         index,
                         what: error.to_string(),
                     })?;
-                let last = self.memory.last().map(|(_, executed)| executed.sequence);
+                let last = self.last;
                 let mut places = run.iter().map(|(_, executed)| executed.sequence);
                 let is_sorted = run.is_sorted_by(|a, b| a.1.sequence < b.1.sequence);
                 if !is_sorted || places.next() <= last && last.is_some() {
                     let what = "entries out of order".into();
                     return Err(ReadError::Segment { index, what });
                 }
-                share_results(&mut run);
-                self.memory.extend(run);
+                for (name, executed) in &run {
+                    self.memory.put(name, executed);
+                    self.last = Some(executed.sequence);
+                }
             }
         }
         Ok(())
@@ -323,21 +325,6 @@ impl Reader {
     }
 }
 
-/// Saves memory by making equal transaction results share one allocation. Without this, if many
-/// transactions read the same value, decoding the segment would leave a separate copy of that value
-/// in memory for each transaction.
-fn share_results(run: &mut [(Name, Executed)]) {
-    let mut distinct = BTreeSet::<Bytes>::new();
-    for (_, executed) in run {
-        let bytes = &mut executed.outcome.bytes;
-        if let Some(shared) = distinct.get(bytes) {
-            *bytes = shared.clone();
-        } else {
-            distinct.insert(bytes.clone());
-        }
-    }
-}
-
 impl Content {
     /// Checks that this state and the digest of the application's state (`application`) match the
     /// snapshot description `taken`.
@@ -348,7 +335,7 @@ impl Content {
     pub fn check(&self, taken: &Taken, application: &Digest) -> Result<(), ReadError> {
         let mut state = State::of(&self.parts, &self.register);
         let memory = self.memory.iter();
-        memory.for_each(|(name, executed)| state.entry(name, executed));
+        memory.for_each(|(name, executed)| state.entry(&name, &executed));
         let (got, want) = (state.finish(application), taken.state);
         if got == want && self.parts.tip.digest() == taken.header {
             Ok(())

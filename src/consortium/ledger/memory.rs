@@ -8,7 +8,9 @@
 //!
 //! Invariants:
 //! - The count for each height equals the number of transactions that currently expire there.
-//! - A transaction leaves at most one gap in a run, and the gap is removed before the transaction.
+//! - When a transaction's expiry is extended, it moves to a run of its own and leaves a *gap* in
+//!   its old run. This happens at most once, and the old run expires first, so there are never more
+//!   gaps than transactions.
 //! - No result depends on the order in which transactions were inserted, or on how they are
 //!   divided into runs.
 
@@ -32,16 +34,17 @@ use self::by_name::{At, ByName, Key};
 #[doc(hidden)]
 pub use self::by_place::ByPlace;
 use self::lent::Lent;
-use self::run::{Common, Run};
+use self::run::{InternedValues, Run};
 use self::slab::{Number, Slab};
 use super::Name;
 use crate::contract::Executed;
 
-const LISTED: &str =
+const EXPIRY_MUST_EXIST: &str =
     "the index of transactions by expiry height must have an entry for this height";
 
 /// The executed transactions that are remembered to detect duplicates. Each takes about 65 bytes if
-/// it was signed in a group, and about 100 bytes if it was signed alone.
+/// it was signed in a group, and about 100 bytes if it was signed alone. Each distinct result adds
+/// about 90 bytes plus its first 256 bytes.
 #[derive(Clone, Debug, Default)]
 pub struct Memory {
     runs: Slab<Run>,
@@ -49,14 +52,14 @@ pub struct Memory {
     open: Option<Number>,
     len: usize,
     by_name: ByName,
-    by_expiry: BTreeMap<Height, Ending>,
-    common: Common,
+    by_expiry: BTreeMap<Height, ExpiryList>,
+    interned: InternedValues,
     lent: Lent,
 }
 
 /// The transactions that expire at one height.
 #[derive(Clone, Copy, Debug, Default)]
-struct Ending {
+struct ExpiryList {
     /// The number of transactions that currently have this expiry.
     count: usize,
     /// The head of a list that is linked through [`Run::next`]. When a run's expiry is extended,
@@ -124,7 +127,7 @@ impl Memory {
     /// Returns the number of entries whose expiry is at or above `height`.
     pub(super) fn len_from(&self, height: Height) -> usize {
         let ended = self.by_expiry.range(..height);
-        self.len() - ended.map(|(_, ending)| ending.count).sum::<usize>()
+        self.len() - ended.map(|(_, list)| list.count).sum::<usize>()
     }
 
     /// Returns the entry for this client and sequence number.
@@ -136,13 +139,13 @@ impl Memory {
     pub(super) fn client(&self, client: &PublicKey) -> ClientMemory<'_> {
         ClientMemory {
             memory: self,
-            client: self.common.client(client),
+            client: self.interned.client(client),
         }
     }
 
     /// Returns the number of a client's entries, and the highest of their expiry heights.
     pub(super) fn of_client(&self, client: &PublicKey) -> (u64, Height) {
-        self.common.of_client(client)
+        self.interned.of_client(client)
     }
 
     /// Unpacks an entry.
@@ -183,27 +186,27 @@ impl Memory {
     fn remember(&mut self, name: &Name, executed: &Executed, following: usize) {
         self.lent.clear();
         let appended = self.open.and_then(|run| {
-            let offset = (self.common).append(&mut self.runs[run], name, executed, following)?;
+            let offset = (self.interned).append(&mut self.runs[run], name, executed, following)?;
             Some(At { run, offset })
         });
         let at = appended.unwrap_or_else(|| {
             self.close();
-            let run = self.common.start(name, executed);
-            let at = self.list(run);
+            let run = self.interned.start(name, executed);
+            let at = self.insert_run(run);
             self.open = Some(at.run);
             at
         });
         self.by_name.insert(at, |at| key_at(&self.runs, at));
-        let ending = self.by_expiry.get_mut(&executed.expiry);
-        ending.expect(LISTED).count += 1;
+        let list = self.by_expiry.get_mut(&executed.expiry);
+        list.expect(EXPIRY_MUST_EXIST).count += 1;
         self.len += 1;
     }
 
     /// Stores a run and links it into the list for its expiry. Returns its first position.
-    fn list(&mut self, run: Run) -> At {
-        let ending = self.by_expiry.entry(run.expiry).or_default();
+    fn insert_run(&mut self, run: Run) -> At {
+        let list = self.by_expiry.entry(run.expiry).or_default();
         let run = self.runs.put(run);
-        self.runs[run].next = ending.first.replace(run);
+        self.runs[run].next = list.first.replace(run);
         At { run, offset: 0 }
     }
 
@@ -231,14 +234,17 @@ impl Memory {
             self.by_name.remove(key_at(&self.runs, at), at);
             let mut alone = self.runs[at.run].take(at.offset);
             alone.expiry = expiry;
-            at = self.list(alone);
+            at = self.insert_run(alone);
             self.by_name.insert(at, |at| key_at(&self.runs, at));
         }
-        self.common.note_expiry(&self.runs[at.run]);
+        self.interned.note_expiry(&self.runs[at.run]);
         self.by_expiry.entry(expiry).or_default().count += 1;
-        let ending = self.by_expiry.get_mut(&entry.expiry).expect(LISTED);
-        ending.count -= 1;
-        if ending.count == 0 && ending.first.is_none() {
+        let list = self
+            .by_expiry
+            .get_mut(&entry.expiry)
+            .expect(EXPIRY_MUST_EXIST);
+        list.count -= 1;
+        if list.count == 0 && list.first.is_none() {
             self.by_expiry.remove(&entry.expiry);
         }
     }
@@ -250,21 +256,24 @@ impl Memory {
         while let Some(ended) = self.by_expiry.first_entry()
             && *ended.key() < height
         {
-            let (expiry, ending) = ended.remove_entry();
-            let (len_before, mut next) = (self.len, ending.first);
+            let (expiry, list) = ended.remove_entry();
+            let (len_before, mut next) = (self.len, list.first);
             while let Some(number) = next {
                 let run = &mut self.runs[number];
                 next = run.next;
                 if run.expiry == expiry {
                     self.forget(number);
                 } else {
-                    let later = self.by_expiry.get_mut(&run.expiry).expect(LISTED);
+                    let later = self
+                        .by_expiry
+                        .get_mut(&run.expiry)
+                        .expect(EXPIRY_MUST_EXIST);
                     run.next = later.first.replace(number);
                 }
             }
             assert_eq!(
                 len_before - self.len,
-                ending.count,
+                list.count,
                 "the count for an expiry height must equal the number of its transactions"
             );
         }
@@ -277,15 +286,15 @@ impl Memory {
             self.by_name.remove(key, At { run, offset });
             self.len -= 1;
         }
-        self.common.release(&removed);
+        self.interned.release(&removed);
     }
 
     fn name_at(&self, at: At) -> Name {
-        self.common.name(&self.runs[at.run], at.offset)
+        self.interned.name(&self.runs[at.run], at.offset)
     }
 
     fn executed_at(&self, at: At) -> Executed {
-        self.common.executed(&self.runs[at.run], at.offset)
+        self.interned.executed(&self.runs[at.run], at.offset)
     }
 
     fn lend_at(&self, at: At) -> (Name, &Executed) {

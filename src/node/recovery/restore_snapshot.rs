@@ -188,30 +188,43 @@ fn fill(
     let (mut batch, mut bytes) = (Batch::new(), 0);
     let span = u64::from(opening.genesis.parameters.expiry_blocks_max);
     let mut results: BTreeMap<Height, Vec<StoredResult>> = BTreeMap::new();
-    for ((client, client_sequence), executed) in &content.memory {
+    let mut write = |results: BTreeMap<Height, Vec<StoredResult>>| {
+        for (height, kept) in results {
+            for (key, row) in result_rows(height, &kept) {
+                bytes += row.len();
+                batch.put(index::RESULTS, key, row);
+            }
+            if batch.len() >= ROWS_AT_ONCE || bytes >= BYTES_AT_ONCE {
+                tables.commit(std::mem::take(&mut batch))?;
+                bytes = 0;
+                waited_for(opening)?;
+            }
+        }
+        Ok::<_, RestoreSnapshotError>(())
+    };
+    for ((client, client_sequence), executed) in content.memory.iter() {
+        // Heights ascend, so the lower ones are complete and need not stay in memory.
+        if results
+            .keys()
+            .next()
+            .is_some_and(|first| *first < executed.height)
+        {
+            let later = results.split_off(&executed.height);
+            write(std::mem::replace(&mut results, later))?;
+        }
         // Choose the height under which this result is stored. Startup reads only the results of
         // the last `span` blocks (a transaction's maximum lifetime), but a transaction that was
         // resubmitted with a later expiry may stay valid for longer. The result is therefore stored
         // at most `span` blocks before that expiry.
         let at = executed.height.max(executed.expiry.minus(span));
         results.entry(at).or_default().push(StoredResult {
-            client: *client,
-            client_sequence: *client_sequence,
-            executed: executed.clone(),
+            client,
+            client_sequence,
+            executed,
             place: None,
         });
     }
-    for (height, kept) in &results {
-        for (key, row) in result_rows(*height, kept) {
-            bytes += row.len();
-            batch.put(index::RESULTS, key, row);
-        }
-        if batch.len() >= ROWS_AT_ONCE || bytes >= BYTES_AT_ONCE {
-            tables.commit(std::mem::take(&mut batch))?;
-            bytes = 0;
-            waited_for(opening)?;
-        }
-    }
+    write(results)?;
     for (key, row) in content.register.to_table_rows() {
         batch.put(index::META, key, row);
     }

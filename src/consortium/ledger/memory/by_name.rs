@@ -1,8 +1,8 @@
 //! The hash index that finds a remembered transaction by its client and sequence number.
 //!
-//! Sequence numbers are random, so this index is the one structure that needs a slot for each
-//! transaction. A slot includes 24 bits of the hash. A table can therefore grow, and a lookup can
-//! reject a slot, without reading the transaction, which would be a cache miss.
+//! Clients choose arbitrary sequence numbers, so this index needs a slot for each transaction. A
+//! slot includes 24 bits of the hash. A table can therefore grow, and a lookup can reject a slot,
+//! without reading the transaction, which would be a cache miss.
 
 use hashbrown::HashTable;
 use hashbrown::hash_table::Entry;

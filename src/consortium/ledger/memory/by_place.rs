@@ -6,35 +6,41 @@
 use std::collections::BTreeMap;
 use std::mem;
 
-use super::run::{Common, RUN_ITEMS_MAX, Run};
+use super::run::{InternedValues, RUN_ITEMS_MAX, Run};
 use crate::contract::Executed;
 use crate::ledger::Name;
 
 /// Remembered transactions in packed form, ordered by receipt index.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 #[doc(hidden)]
 pub struct ByPlace {
     /// Sorted lists that each cover [`RUN_ITEMS_MAX`] indexes. A `BTreeMap` of single runs would
     /// need about twice the memory.
     lists: BTreeMap<u64, Vec<Run>>,
-    common: Common,
+    interned: InternedValues,
 }
 
 impl ByPlace {
     /// Inserts a transaction, replacing any with the same receipt index.
     pub fn put(&mut self, name: &Name, executed: &Executed) {
-        let (common, place) = (&mut self.common, executed.sequence);
-        let list = self.lists.entry(place / RUN_ITEMS_MAX as u64).or_default();
-        let after = list.partition_point(|run| run.place <= place);
+        let (interned, receipt_index) = (&mut self.interned, executed.sequence);
+        let list = self
+            .lists
+            .entry(receipt_index / RUN_ITEMS_MAX as u64)
+            .or_default();
+        let after = list.partition_point(|run| run.receipt_index <= receipt_index);
         let Some(at) = after.checked_sub(1) else {
-            return list.insert(0, common.start(name, executed));
+            return list.insert(0, interned.start(name, executed));
         };
         let run = &mut list[at];
-        let (offset, count) = ((place - run.place) as usize, run.items().len());
+        let (offset, count) = (
+            (receipt_index - run.receipt_index) as usize,
+            run.items().len(),
+        );
         if offset >= count {
-            if common.append(run, name, executed, 0).is_none() {
+            if interned.append(run, name, executed, 0).is_none() {
                 run.close();
-                list.insert(after, common.start(name, executed));
+                list.insert(after, interned.start(name, executed));
             }
             return;
         }
@@ -43,18 +49,32 @@ impl ByPlace {
             let singles: Vec<Run> = offsets.map(|offset| run.take(offset)).collect();
             list.splice(at..after, singles);
         }
-        let replaced = mem::replace(&mut list[at + offset], common.start(name, executed));
-        common.release(&replaced);
+        let replaced = mem::replace(&mut list[at + offset], interned.start(name, executed));
+        interned.release(&replaced);
+    }
+
+    /// Returns the transactions in order.
+    pub fn iter(&self) -> impl Iterator<Item = (Name, Executed)> {
+        let runs = self.lists.values().flatten();
+        runs.flat_map(|run| unpack(&self.interned, run))
     }
 
     /// Returns the transactions in order, and frees each run once it is consumed.
     pub fn into_values(self) -> impl Iterator<Item = (Name, Executed)> {
-        let common = self.common;
-        let unpack = move |run: Run| {
-            let offsets = run.present().map(|(offset, _)| offset);
-            let all = offsets.map(|at| (common.name(&run, at), common.executed(&run, at)));
-            all.collect::<Vec<_>>()
-        };
-        self.lists.into_values().flatten().flat_map(unpack)
+        let runs = self.lists.into_values().flatten();
+        runs.flat_map(move |run| Vec::from_iter(unpack(&self.interned, &run)))
     }
+}
+
+impl IntoIterator for ByPlace {
+    type Item = (Name, Executed);
+    type IntoIter = Box<dyn Iterator<Item = Self::Item>>;
+    fn into_iter(self) -> Self::IntoIter {
+        Box::new(self.into_values())
+    }
+}
+
+fn unpack(interned: &InternedValues, run: &Run) -> impl Iterator<Item = (Name, Executed)> {
+    let offsets = run.present().map(|(offset, _)| offset);
+    offsets.map(|offset| (interned.name(run, offset), interned.executed(run, offset)))
 }

@@ -2,9 +2,9 @@
 //!
 //! The transactions that a client signs together normally execute one after the other and expire
 //! together. A run stores their client, height, expiry and first position once, so that each
-//! transaction needs only 48 bytes of its own. Client keys and outcomes are stored in [`Common`],
-//! where runs can share them. Packing loses nothing except that a result is truncated to
-//! [`OUTCOME_BYTES_MAX`].
+//! transaction needs only 48 bytes of its own. Client keys and outcomes are stored in
+//! [`InternedValues`], where runs can share them. Packing loses nothing except that a result is
+//! truncated to [`OUTCOME_BYTES_MAX`].
 
 use std::slice;
 
@@ -29,7 +29,7 @@ pub(super) struct Run {
     /// The last height at which the transactions are remembered.
     pub(super) expiry: Height,
     /// The first transaction's index in the receipt log.
-    pub(super) place: u64,
+    pub(super) receipt_index: u64,
     height: Height,
     /// The first transaction's index among the block's executed transactions.
     index: u32,
@@ -83,7 +83,7 @@ impl Run {
         let items = Items::One(*item);
         item.has_moved = true;
         Self {
-            place: self.place + u64::from(offset),
+            receipt_index: self.receipt_index + u64::from(offset),
             index: self.index + u32::from(offset),
             next: None,
             items,
@@ -102,7 +102,7 @@ impl Run {
 /// The reference-counted client keys and outcomes to which runs refer. Each transaction counts as
 /// one reference to its client and one to its outcome.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Common {
+pub(super) struct InternedValues {
     clients: Shared<PublicKey>,
     /// The outcomes, each as its code, the digest of the whole result, and the truncated result.
     outcomes: Shared<Vec<u8>>,
@@ -114,18 +114,18 @@ pub(super) struct Common {
     last_expiries: Vec<Height>,
 }
 
-impl Common {
+impl InternedValues {
     /// Returns the number of a client, or `None` if it has no remembered transaction.
     pub(super) fn client(&self, client: &PublicKey) -> Option<Number> {
         self.clients.find(client)
     }
 
-    /// Starts a run with one transaction. The run must later be passed to [`Common::release`].
+    /// Starts a run with one transaction. The run must later be passed to [`Self::release`].
     pub(super) fn start(&mut self, name: &Name, executed: &Executed) -> Run {
         let (client, sequence) = name;
         let run = Run {
             expiry: executed.expiry,
-            place: executed.sequence,
+            receipt_index: executed.sequence,
             height: executed.height,
             index: executed.index,
             client: self.clients.hold(client),
@@ -146,7 +146,7 @@ impl Common {
         following: usize,
     ) -> Option<u8> {
         let offset = u8::try_from(run.items().len()).ok()?;
-        let continues = run.place.checked_add(offset.into()) == Some(executed.sequence)
+        let continues = run.receipt_index.checked_add(offset.into()) == Some(executed.sequence)
             && run.index.checked_add(offset.into()) == Some(executed.index)
             && (run.height, run.expiry) == (executed.height, executed.expiry)
             && *self.clients.get(run.client) == name.0;
@@ -236,7 +236,7 @@ impl Common {
         let (code, outcome_digest, bytes) = unpack(self.outcomes.get(item.outcome));
         let bytes = result_bytes(bytes);
         Executed {
-            sequence: run.place + u64::from(offset),
+            sequence: run.receipt_index + u64::from(offset),
             height: run.height,
             index: run.index + u32::from(offset),
             operation: item.operation,
