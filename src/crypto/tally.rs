@@ -12,16 +12,16 @@ const STEP_BYTES: u64 = 16 << 10;
 static HASHED: AtomicU64 = AtomicU64::new(0);
 
 thread_local! {
-    static UNTOLD: Cell<u64> = const { Cell::new(0) };
-    static TOLD: Cell<u64> = const { Cell::new(0) };
+    static UNREPORTED: Cell<u64> = const { Cell::new(0) };
+    static REPORTED: Cell<u64> = const { Cell::new(0) };
 }
 
 /// Records that this thread has hashed `bytes` more bytes.
 pub(super) fn add(bytes: u64) {
-    UNTOLD.set(UNTOLD.get() + bytes);
-    if UNTOLD.get() >= STEP_BYTES {
-        TOLD.set(TOLD.get() + UNTOLD.get());
-        HASHED.fetch_add(UNTOLD.take(), Ordering::Relaxed);
+    UNREPORTED.set(UNREPORTED.get() + bytes);
+    if UNREPORTED.get() >= STEP_BYTES {
+        REPORTED.set(REPORTED.get() + UNREPORTED.get());
+        HASHED.fetch_add(UNREPORTED.take(), Ordering::Relaxed);
     }
 }
 
@@ -34,5 +34,5 @@ pub fn hashed_bytes() -> u64 {
 /// Returns the exact number of bytes that the calling thread has hashed.
 #[doc(hidden)]
 pub fn hashed_bytes_in_thread() -> u64 {
-    TOLD.get() + UNTOLD.get()
+    REPORTED.get() + UNREPORTED.get()
 }

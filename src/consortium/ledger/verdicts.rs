@@ -93,7 +93,7 @@ impl Ledger {
 pub(super) fn judge(ledger: &Ledger, height: Height, groups: Vec<Group>) -> Judgement {
     let has_quotas = ledger.register.rules_in_effect().has_quotas();
     let count = groups.iter().map(|group| group.transactions.len()).sum();
-    let mut bench = Bench {
+    let mut block = BlockJudge {
         room: has_quotas.then(|| MemoryRoom::new(ledger, count)),
         ledger,
         height,
@@ -112,23 +112,23 @@ pub(super) fn judge(ledger: &Ledger, height: Height, groups: Vec<Group>) -> Judg
     operations.extend(transactions.map(|transaction| &transaction.operation[..]));
     let mut digests = Digest::of_many(Domain::Operation, &operations).into_iter();
     for group in groups {
-        let source = bench.source(&group);
+        let context = block.context(&group);
         let is_client = ledger.register.is_client(&group.client);
         for ((index, transaction), digest) in (0u32..).zip(group.transactions).zip(&mut digests) {
             let name = (group.client, transaction.sequence);
             let fate = if is_client || ledger.may_submit(&group.client, &transaction.operation) {
-                bench.fate(&source, index, transaction, digest)
+                block.fate(&context, index, transaction, digest)
             } else {
                 Fate::NotListed
             };
-            bench.judgement.fates.push((name, fate));
+            block.judgement.fates.push((name, fate));
         }
     }
-    bench.judgement.reserved = bench.room.map(|room| room.reserved).unwrap_or_default();
-    bench.judgement
+    block.judgement.reserved = block.room.map(|room| room.reserved).unwrap_or_default();
+    block.judgement
 }
 
-struct Bench<'a> {
+struct BlockJudge<'a> {
     ledger: &'a Ledger,
     height: Height,
     /// The highest allowed expiry.
@@ -146,20 +146,20 @@ struct Bench<'a> {
 }
 
 /// What the transactions of one signed group have in common.
-struct Source<'a> {
+struct GroupContext<'a> {
     client: PublicKey,
-    /// The client's number in [`Bench::clients`].
+    /// The client's number in [`BlockJudge::clients`].
     number: usize,
     group: Digest,
     memory: ClientMemory<'a>,
 }
 
-impl<'a> Bench<'a> {
-    fn source(&mut self, group: &Group) -> Source<'a> {
+impl<'a> BlockJudge<'a> {
+    fn context(&mut self, group: &Group) -> GroupContext<'a> {
         let known = self.clients.get(&group.client).copied();
         let number = known.unwrap_or(self.clients.len());
         self.clients.insert(group.client, number);
-        Source {
+        GroupContext {
             client: group.client,
             number,
             group: group.digest,
@@ -171,13 +171,13 @@ impl<'a> Bench<'a> {
     /// operation.
     fn fate(
         &mut self,
-        source: &Source<'_>,
+        context: &GroupContext<'_>,
         index: u32,
         transaction: Transaction,
         digest: Digest,
     ) -> Fate {
-        let name = (source.client, transaction.sequence);
-        let short_name = (source.number, transaction.sequence);
+        let name = (context.client, transaction.sequence);
+        let short_name = (context.number, transaction.sequence);
         let expiry = transaction.expiry;
         let is_late = expiry < self.height && !mutants::is(Mutant::ExpiryIgnored);
         if is_late || expiry > self.most {
@@ -195,7 +195,7 @@ impl<'a> Bench<'a> {
             first.expiry = first.expiry.max(expiry);
             return Fate::Repeats;
         }
-        let remembered = source.memory.get(transaction.sequence);
+        let remembered = context.memory.get(transaction.sequence);
         if let Some(before) = remembered.filter(|entry| entry.expiry >= self.height) {
             if before.operation != digest {
                 return Fate::Conflict;
@@ -222,7 +222,7 @@ impl<'a> Bench<'a> {
         self.places.insert(short_name, self.judgement.fresh.len());
         self.judgement.fresh.push(Fresh {
             name,
-            group: source.group,
+            group: context.group,
             index,
             digest,
             expiry,

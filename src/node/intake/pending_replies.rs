@@ -137,17 +137,18 @@ impl PendingReply {
     /// waits for durability also needs a block certificate, which this method does not check.
     fn settle(&mut self, position: usize, settled: Settled) -> bool {
         let asked = &mut self.transactions[position];
-        let is_enough = |settled: &Settled| match settled {
+        let is_at_stage = |settled: &Settled| match settled {
             Settled::Ordered(_) => self.promise == Promise::Ordered,
             Settled::Answered(..) => true,
         };
         if matches!(asked.settled, Some(Settled::Answered(..))) {
             return false;
         }
-        let is_news = is_enough(&settled) && !asked.settled.as_ref().is_some_and(is_enough);
+        let has_just_reached_stage =
+            is_at_stage(&settled) && !asked.settled.as_ref().is_some_and(is_at_stage);
         asked.settled = Some(asked.outcome_for_client(settled));
-        self.unsettled -= usize::from(is_news);
-        is_news && self.unsettled == 0
+        self.unsettled -= usize::from(has_just_reached_stage);
+        has_just_reached_stage && self.unsettled == 0
     }
 
     /// Returns the height that a certificate must cover.
@@ -281,7 +282,7 @@ impl PendingReplies {
                 asked.settled = Some(Settled::Answered(answer.verdict.clone(), Digest::ZERO));
             }
             pending_reply.unsettled = 0;
-            state.settled(id);
+            state.respond_if_ready(id);
         }
     }
 
@@ -309,8 +310,8 @@ impl PendingReplies {
             .chunk_by(|one, next| one.client == next.client)
         {
             let all = answers.iter().map(|answer| {
-                let settled = || Settled::Answered(answer.verdict.clone(), applied.digest);
-                (answer.sequence, settled)
+                let outcome = || Settled::Answered(answer.verdict.clone(), applied.digest);
+                (answer.sequence, outcome)
             });
             state.settle(&answers[0].client, all);
         }
@@ -322,7 +323,7 @@ impl PendingReplies {
         state.certificate = Some(certificate.clone());
         let later = (state.uncertified).split_off(&(certificate.ballot.height.next(), 0));
         for (_, id) in std::mem::replace(&mut state.uncertified, later) {
-            state.settled(id);
+            state.respond_if_ready(id);
         }
     }
 
@@ -384,21 +385,25 @@ impl State {
             return;
         };
         let mut complete = Vec::new();
-        for (sequence, settled) in outcomes {
+        for (sequence, outcome) in outcomes {
             let Some(waiters) = self.by_name.get(&(client.number, sequence)) else {
                 continue;
             };
             for (id, position) in std::iter::once(&waiters.first).chain(&waiters.others) {
                 let pending_reply = self.pending_replies.get_mut(id);
-                if pending_reply.is_some_and(|it| it.settle(*position, settled())) {
+                if pending_reply.is_some_and(|it| it.settle(*position, outcome())) {
                     complete.push(*id);
                 }
             }
         }
-        complete.into_iter().for_each(|id| self.settled(id));
+        complete
+            .into_iter()
+            .for_each(|id| self.respond_if_ready(id));
     }
 
-    fn settled(&mut self, id: u64) {
+    /// Responds to a submission whose transactions all have an outcome, unless it must still wait
+    /// for a certificate.
+    fn respond_if_ready(&mut self, id: u64) {
         let Some(pending_reply) = self.pending_replies.get(&id) else {
             return;
         };
