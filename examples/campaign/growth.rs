@@ -237,15 +237,10 @@ impl Writers {
 }
 
 async fn submit(client: &Client, operation: Vec<u8>) -> Result<(), String> {
-    let operation = bytes::Bytes::from(operation);
-    loop {
-        let done = client.submit(operation.clone(), Wait::Durable).await;
-        let result = done.map_err(|error| error.to_string())?.result;
-        match result.map_or(0, |result| result.code) {
-            0 => return Ok(()),
-            // The block had no room for the work of this operation.
-            code if code == records::Code::Crowded as u16 => {}
-            code => return Err(format!("it failed with result code {code}")),
-        }
+    let done = client.submit(operation.into(), Wait::Durable).await;
+    let result = done.map_err(|error| error.to_string())?.result;
+    match result.map_or(0, |result| result.code) {
+        0 => Ok(()),
+        code => Err(format!("it failed with result code {code}")),
     }
 }
