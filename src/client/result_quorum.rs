@@ -69,8 +69,6 @@ struct Answer<'b> {
     member: usize,
     submitted: &'b Submitted,
     certificate: Option<&'b Certificate>,
-    /// Whether the response's shared Merkle proof covers this result.
-    is_bound: bool,
     /// A separate proof of this transaction.
     proof: Option<&'b TransactionProof>,
 }
@@ -177,25 +175,34 @@ impl<'a> ResultQuorum<'a> {
     }
 
     /// Verifies and counts the response of the member with the index `member`.
-    pub(crate) fn on_response(
-        &mut self,
-        member: usize,
-        evidence: &AnswersWithProofs,
-    ) -> Assessment {
+    pub(crate) fn on_response(&mut self, member: usize, evidence: AnswersWithProofs) -> Assessment {
         let AnswersWithProofs { answers, singles } = evidence;
         if answers.transactions.len() != self.pending.len() {
             return Assessment::Invalid(unproved(
                 "the response has the wrong number of transactions",
             ));
         }
-        let bound = match self.bound(answers) {
+        let bound = match self.bound(&answers) {
             Ok(bound) => bound,
             Err(error) => return Assessment::Invalid(error),
         };
+        let mut others = Vec::new();
+        for (index, settled) in answers.transactions.into_iter().enumerate() {
+            match settled {
+                Settled::Done(mut submitted)
+                    if bound.binary_search(&index).is_ok() && self.is_about(index, &submitted) =>
+                {
+                    submitted.persistence = Wait::Durable;
+                    submitted.certificate.clone_from(&answers.certificate);
+                    self.pending[index].outcome.get_or_insert(Ok(submitted));
+                }
+                Settled::Done(_) | Settled::Refused(_) => others.push((index, settled)),
+            }
+        }
         let mut assessment = Assessment::Counted;
         // One certificate covers many transactions, so verify it only once.
         let mut verified: Option<&Certificate> = None;
-        for (index, settled) in answers.transactions.iter().enumerate() {
+        for &(index, ref settled) in &others {
             let result = match settled {
                 Settled::Done(submitted) => {
                     let answer = Answer {
@@ -205,7 +212,6 @@ impl<'a> ResultQuorum<'a> {
                             .certificate
                             .as_ref()
                             .or(answers.certificate.as_ref()),
-                        is_bound: bound.binary_search(&index).is_ok(),
                         proof: singles.get(&index),
                     };
                     self.count(index, &answer, &mut verified)
@@ -301,29 +307,25 @@ impl<'a> ResultQuorum<'a> {
         Assessment::Deferred(None, problem.message.clone())
     }
 
+    /// Returns whether `submitted` names the transaction at `index`.
+    fn is_about(&self, index: usize, submitted: &Submitted) -> bool {
+        submitted.client == self.submission.group.client
+            && submitted.sequence == self.pending[index].sequence
+    }
+
     fn count<'b>(
         &mut self,
         index: usize,
         answer: &Answer<'b>,
         verified: &mut Option<&'b Certificate>,
     ) -> Assessment {
-        let (submitted, pending) = (answer.submitted, &mut self.pending[index]);
-        if pending.outcome.is_some() {
+        if self.pending[index].outcome.is_some() {
             return Assessment::Counted;
         }
-        if submitted.client != self.submission.group.client
-            || submitted.sequence != pending.sequence
-        {
+        if !self.is_about(index, answer.submitted) {
             return Assessment::Invalid(other_transaction());
         }
-        if answer.is_bound {
-            pending.outcome = Some(Ok(Box::new(Submitted {
-                persistence: Wait::Durable,
-                certificate: answer.certificate.cloned(),
-                ..submitted.clone()
-            })));
-            return Assessment::Counted;
-        }
+        let (submitted, pending) = (answer.submitted, &mut self.pending[index]);
         if let Some(proof) = answer.proof.filter(|_| self.rules.is_checked()) {
             return match self
                 .rules

@@ -331,7 +331,7 @@ impl<'a> Routing<'a> {
         }
         self.may_be_accepted |= !matches!(&result, Err(AskError::Problem(it)) if it.status == 429);
         let assessment = match result {
-            Ok(evidence) => self.result_quorum.on_response(member, &evidence),
+            Ok(evidence) => self.result_quorum.on_response(member, evidence),
             Err(AskError::Problem(problem)) => self.result_quorum.on_problem(member, &problem),
             Err(AskError::Silent) => {
                 let mut resend_timer = self.stats.resend_timer();

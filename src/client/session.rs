@@ -117,9 +117,9 @@ impl Session {
 }
 
 /// Signs the transactions in `jobs` with one signature, sends them, and passes each job its result.
-async fn sign_and_send(shared: Arc<Shared>, jobs: Vec<Job>) {
+async fn sign_and_send(shared: Arc<Shared>, mut jobs: Vec<Job>) {
     let start = Instant::now();
-    let results = match sign(&shared, &jobs).await {
+    let results = match sign(&shared, &mut jobs).await {
         Ok((group, sequences)) => {
             let wait = jobs.first().map_or(Wait::Durable, |job| job.wait);
             let sequences = sequences.into_iter();
@@ -133,18 +133,18 @@ async fn sign_and_send(shared: Arc<Shared>, jobs: Vec<Job>) {
     }
 }
 
-async fn sign(shared: &Shared, jobs: &[Job]) -> Result<(SignedGroup, Vec<u64>), ClientError> {
+async fn sign(shared: &Shared, jobs: &mut [Job]) -> Result<(SignedGroup, Vec<u64>), ClientError> {
     shared.refresh_height().await?;
     let expiry = shared.known_height().plus(shared.expiry_blocks());
     // The numbers are random, so that several processes can sign with one key without coordinating
     // their numbers.
     let mut random = ChaCha12Rng::from_seed(random_bytes()?);
-    let transaction = |job: &Job| Transaction {
+    let transaction = |job: &mut Job| Transaction {
         sequence: random.next_u64(),
         expiry,
-        operation: job.operation.clone(),
+        operation: std::mem::take(&mut job.operation),
     };
-    let transactions: Vec<Transaction> = jobs.iter().map(transaction).collect();
+    let transactions: Vec<Transaction> = jobs.iter_mut().map(transaction).collect();
     let group = SignedGroup::sign(shared.rules.chain(), &shared.secret, &transactions);
     let sequences = transactions.iter().map(|transaction| transaction.sequence);
     Ok((group, sequences.collect()))

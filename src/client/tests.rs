@@ -911,7 +911,7 @@ fn a_group_of_which_nothing_executes_is_refusals() {
         answers,
         singles: Default::default(),
     };
-    result_quorum.on_response(0, &evidence);
+    result_quorum.on_response(0, evidence);
     assert!(result_quorum.is_settled());
     assert_eq!(
         result_quorum.into_results(&ClientError::Closed),
