@@ -75,6 +75,10 @@ pub struct EventFilter {
     /// which [`Scopes::sees_operation`] is false.
     #[doc(hidden)]
     pub scopes: Option<Arc<Scopes>>,
+    /// Whether the reader prefers the application's operations as their bytes in hex, which is much
+    /// cheaper than JSON for large ones. It must accept both forms, because a host may ignore this.
+    #[doc(hidden)]
+    pub has_hex_operations: bool,
 }
 
 impl EventFilter {
@@ -84,6 +88,7 @@ impl EventFilter {
             prefix: prefix.into(),
             signer,
             scopes: None,
+            has_hex_operations: false,
         }
     }
 

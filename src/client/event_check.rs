@@ -10,6 +10,7 @@
 //!
 //! No header commits to the name of a signer, so the caller has to confirm that in another way.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
@@ -137,6 +138,17 @@ impl EventChecker {
     /// Compares the event that a member sent (`claim`) with the proved `fact`. The error names the
     /// first field that differs.
     pub fn compare(&self, claim: &DetailedEvent, fact: Fact) -> Result<CheckedEvent, ClientError> {
+        self.compare_as(claim, fact, false)
+    }
+
+    /// Like [`EventChecker::compare`], but leaves an application's operation in hex if the claim
+    /// has it in that form and `accepts_hex` is set.
+    pub(super) fn compare_as(
+        &self,
+        claim: &DetailedEvent,
+        fact: Fact,
+        accepts_hex: bool,
+    ) -> Result<CheckedEvent, ClientError> {
         let (event, receipt) = (&claim.event, &fact.receipt);
         let differs = |field: &str| {
             let sequence = receipt.sequence;
@@ -162,9 +174,11 @@ impl EventChecker {
             return Err(differs(field));
         }
 
-        let application = self.application.as_deref();
-        let rendered =
-            application.map(|it| operation_json(&fact.operation, |bytes| ordered_json(it, bytes)));
+        let rendered = if accepts_hex && event.operation.is_string() && !is_own(&fact.operation) {
+            Some(const_hex::encode(&fact.operation).into())
+        } else {
+            self.render(&fact.operation)
+        };
         let mut is_operation_proved = rendered.is_some();
         if rendered.as_ref() != Some(&event.operation) {
             // A member that runs another release may render the same operation as different JSON,
@@ -188,6 +202,28 @@ impl EventChecker {
             is_complete: is_operation_proved && fact.first_sequence.is_some(),
             ..self.describe(event, claim, Some(&fact.operation), fact.header)
         })
+    }
+
+    fn render(&self, operation: &[u8]) -> Option<Value> {
+        let application = self.application.as_deref()?;
+        Some(operation_json(operation, |bytes| {
+            ordered_json(application, bytes)
+        }))
+    }
+
+    /// Returns `claim` as it appears in a block, in which operations are JSON instead of hex.
+    pub(super) fn as_in_block<'a>(
+        &self,
+        claim: &'a DetailedEvent,
+        accepts_hex: bool,
+    ) -> Cow<'a, DetailedEvent> {
+        let mut claim = Cow::Borrowed(claim);
+        if let Some(hex) = claim.event.operation.as_str().filter(|_| accepts_hex)
+            && let Some(json) = hex::decode(hex).ok().and_then(|bytes| self.render(&bytes))
+        {
+            claim.to_mut().event.operation = json;
+        }
+        claim
     }
 
     /// Accepts an event without a proof, because f + 1 members agree on it. Its time and subject

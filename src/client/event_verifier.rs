@@ -12,6 +12,7 @@
 //! that a proof does not cover (see `event_check`) are compared with other members, and accepted if
 //! none of them disagrees.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -130,7 +131,10 @@ impl EventVerifier {
             return Ok(std::mem::take(claims));
         }
         let mut verified = VecDeque::new();
-        for checked in self.events(member, &events).await? {
+        for checked in self
+            .events(member, &events, filter.has_hex_operations)
+            .await?
+        {
             // The member's filter may have skipped events before this one. The skipped events must
             // exist, because this later event has been verified.
             while let Some(passed @ Chosen::Passed { .. }) = claims.pop_front() {
@@ -142,17 +146,19 @@ impl EventVerifier {
     }
 
     /// Verifies the events that a member streamed (`claims`), which are in ascending order. Returns
-    /// one or more verified events from the start of that list.
+    /// one or more verified events from the start of that list. `accepts_hex` says whether the
+    /// reader has asked for operations in hex.
     async fn events(
         &self,
         member: usize,
         claims: &[&DetailedEvent],
+        accepts_hex: bool,
     ) -> Result<Vec<CheckedEvent>, Rejected> {
         let sequences: Vec<u64> = claims.iter().map(|claim| claim.event.sequence).collect();
         let facts = match self.batch_proof(&sequences).await {
             Ok(facts) => facts,
             Err(refusal) => {
-                if let Some(agreed) = self.agreement(claims).await? {
+                if let Some(agreed) = self.agreement(claims, accepts_hex).await? {
                     return Ok(agreed);
                 }
                 let fact = self.offline_proof(member, claims[0]).await;
@@ -170,7 +176,7 @@ impl EventVerifier {
         };
         let mut checked = Vec::new();
         for (claim, fact) in claims.iter().zip(facts) {
-            match self.checker.compare(claim, fact) {
+            match self.checker.compare_as(claim, fact, accepts_hex) {
                 Ok(event) => checked.push(event),
                 Err(error) if checked.is_empty() => return Err(error.into()),
                 // This event is false. Deliver the verified events before it first.
@@ -180,7 +186,8 @@ impl EventVerifier {
         let mut rest = &checked[..];
         while let Some(first) = rest.first() {
             let count = rest.partition_point(|it| it.header.height == first.header.height);
-            self.confirm_unproved(member, &rest[..count]).await?;
+            self.confirm_unproved(member, &rest[..count], accepts_hex)
+                .await?;
             rest = &rest[count..];
         }
         Ok(checked)
@@ -204,14 +211,17 @@ impl EventVerifier {
     async fn agreement(
         &self,
         claims: &[&DetailedEvent],
+        accepts_hex: bool,
     ) -> Result<Option<Vec<CheckedEvent>>, Rejected> {
         let (listed, needed) = (self.apis.len(), self.faults() + 1);
         if listed < needed {
             return Ok(None);
         }
         let height = claims[0].event.height;
-        let count = claims.iter().take_while(|it| it.event.height == height);
-        let claims = &claims[..count.count()];
+        let claims = claims.iter().take_while(|it| it.event.height == height);
+        let claims: &Vec<_> = &claims
+            .map(|it| self.checker.as_in_block(it, accepts_hex))
+            .collect();
         // The members must also agree on the header, so collect the header that each one returns.
         let headers = &Mutex::new(Vec::new());
         let vote = |member: usize| async move {
@@ -229,7 +239,7 @@ impl EventVerifier {
         let headers = lock(headers);
         let is_common = |one: &&Header| headers.iter().filter(|it| it == one).count() >= needed;
         let agreed = |header: &Header| {
-            let complete = |claim: &&DetailedEvent| self.checker.agreed(claim, header.clone());
+            let complete = |claim: &Cow<DetailedEvent>| self.checker.agreed(claim, header.clone());
             claims.iter().map(complete).collect()
         };
         Ok(headers.iter().find(is_common).map(agreed))
@@ -290,6 +300,7 @@ impl EventVerifier {
         &self,
         member: usize,
         events: &[CheckedEvent],
+        accepts_hex: bool,
     ) -> Result<(), Rejected> {
         let changes_names = |it: &CheckedEvent| it.event.event.operation.get("ledger").is_some();
         let may_change_names = events.iter().any(changes_names);
@@ -300,7 +311,10 @@ impl EventVerifier {
             return Ok(());
         }
         let height = events[0].header.height.0;
-        let claims: &Vec<&DetailedEvent> = &events.iter().map(|it| &it.event).collect();
+        let claims = events
+            .iter()
+            .map(|it| self.checker.as_in_block(&it.event, accepts_hex));
+        let claims: &Vec<_> = &claims.collect();
         let vote = |other: usize| async move {
             let block = self.apis[other].whole_block(height, CONFIRM_LIMIT);
             Vote::on(block.await, |block| contains(&block, claims))
@@ -392,7 +406,7 @@ impl EventVerifier {
         let claims: Vec<&DetailedEvent> = events.iter().collect();
         let mut rest = &claims[..];
         while !rest.is_empty() {
-            let checked = self.events(member, rest).await?;
+            let checked = self.events(member, rest, false).await?;
             if checked.iter().any(|it| it.header != block.header) {
                 let reason = format!("the header of block {height} differs from the ledger");
                 return Err(Rejected::False(reason));

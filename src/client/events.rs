@@ -3,7 +3,7 @@
 //! The parser checks that no sequence is missing or repeated, but it does not verify the events.
 //! `tail` adds verification and failover to other members.
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use consortium_api::{Chosen, Event, Problem};
 use futures_util::StreamExt;
 use futures_util::stream::BoxStream;
@@ -22,7 +22,9 @@ const EVENT_BYTES_MAX: usize = 8 << 20;
 /// [`Members::events`](super::Members::events) with [`Tail::verified`](super::Tail::verified).
 pub struct EventStream {
     chunks: BoxStream<'static, Result<Bytes, AskError>>,
-    text: Vec<u8>,
+    text: BytesMut,
+    /// No message ends within this many bytes at the start of `text`.
+    searched_bytes: usize,
     next: u64,
     last_input_at: Instant,
     received_bytes: u64,
@@ -36,7 +38,8 @@ impl EventStream {
     pub(super) fn new(from: u64, chunks: BoxStream<'static, Result<Bytes, AskError>>) -> Self {
         Self {
             chunks,
-            text: Vec::new(),
+            text: BytesMut::new(),
+            searched_bytes: 0,
             next: from,
             last_input_at: Instant::now(),
             received_bytes: 0,
@@ -122,16 +125,20 @@ impl EventStream {
     }
 
     /// Removes the first complete message, which ends with an empty line, from the buffer.
-    fn take_message(&mut self) -> Option<Vec<u8>> {
-        let end = self.text.windows(2).position(|pair| pair == b"\n\n")?;
-        let rest = self.text.split_off(end + 2);
-        Some(std::mem::replace(&mut self.text, rest))
+    fn take_message(&mut self) -> Option<BytesMut> {
+        let from = self.searched_bytes.saturating_sub(1);
+        self.searched_bytes = self.text.len();
+        let end = from + memchr::memmem::find(&self.text[from..], b"\n\n")?;
+        self.searched_bytes = 0;
+        Some(self.text.split_to(end + 2))
     }
 }
 
 /// Parses a message. Returns `None` if it has only comments or a `retry` field.
 pub(super) fn read_message(message: &[u8]) -> Result<Option<Chosen>, AskError> {
-    let text = String::from_utf8_lossy(message);
+    // The lossy conversion is several times slower, even for valid text.
+    let text =
+        str::from_utf8(message).map_or_else(|_| String::from_utf8_lossy(message), Into::into);
     let field = |name: &str| {
         let mut lines = text.lines();
         lines.find_map(|line| line.strip_prefix(name).map(str::trim_start))

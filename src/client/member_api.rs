@@ -17,7 +17,7 @@ use consortium_committee::{Height, ViewId};
 use consortium_crypto::PublicKey;
 use futures_util::StreamExt;
 use http_body_util::BodyExt;
-use hyper::body::Incoming;
+use hyper::body::{Body, Incoming};
 use hyper::header::{HeaderValue, RETRY_AFTER};
 use hyper::{Method, Response};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
@@ -32,6 +32,8 @@ use super::{AskError, ClientError, Credentials, EventStream, Roots, denial};
 /// The maximum size of a response. It is large enough for one JSON page of the largest possible
 /// block.
 const ANSWER_BYTES_MAX: usize = 64 << 20;
+/// The most memory that is reserved for a response before its bytes have arrived.
+const RESERVED_BYTES_MAX: usize = 4 << 20;
 /// The maximum length of a path with its query. nginx and Apache accept request lines of 8 KiB.
 const PATH_BYTES_MAX: usize = 7_000;
 /// The extra time that a submission waits, so that the member's own timeout error can arrive.
@@ -322,8 +324,22 @@ impl Api {
         if let Some(signer) = filter.signer.as_ref().map(ToString::to_string) {
             path += &format!("&signer={}", utf8_percent_encode(&signer, NON_ALPHANUMERIC));
         }
-        let sent = self.send(&Method::GET, &path, Bytes::new(), STREAM_PATIENCE);
-        let response = match sent.await? {
+        let open = async |format: &str| {
+            let path = format!("{path}{format}");
+            self.send(&Method::GET, &path, Bytes::new(), STREAM_PATIENCE)
+                .await
+        };
+        let mut reply = open(if filter.has_hex_operations {
+            "&format=hex"
+        } else {
+            ""
+        })
+        .await?;
+        // Members of earlier releases do not know that format.
+        if filter.has_hex_operations && matches!(reply, Reply::Failure(400, _)) {
+            reply = open("").await?;
+        }
+        let response = match reply {
             Reply::Success(response) => response,
             Reply::Failure(status, body) => return Err(problem(status, &body)),
         };
@@ -523,8 +539,9 @@ struct AllRefused {
 }
 
 async fn read_body(response: Response<Incoming>) -> Result<Vec<u8>, AskError> {
+    let announced = usize::try_from(response.body().size_hint().lower()).unwrap_or(0);
+    let mut body = Vec::with_capacity(announced.min(RESERVED_BYTES_MAX));
     let mut pieces = response.into_body().into_data_stream();
-    let mut body = Vec::new();
     while let Some(piece) = pieces.next().await {
         let piece = piece.map_err(|error| broken(&error))?;
         if body.len() + piece.len() > ANSWER_BYTES_MAX {

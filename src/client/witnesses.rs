@@ -4,6 +4,7 @@
 //! The client compares the same block from f + 1 members to confirm the names of signers. It
 //! confirms whole events in the same way if no member can supply a proof.
 
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::pin::pin;
 use std::time::Duration;
@@ -158,7 +159,7 @@ pub(super) fn events_of(block: &DetailedBlock) -> Vec<DetailedEvent> {
 }
 
 /// Returns whether `block` contains all the claimed events, with the same signer and time.
-pub(super) fn contains(block: &DetailedBlock, claims: &[&DetailedEvent]) -> bool {
+pub(super) fn contains(block: &DetailedBlock, claims: &[Cow<DetailedEvent>]) -> bool {
     let events = events_of(block);
     claims.iter().all(|claim| {
         events

@@ -71,6 +71,8 @@ pub(super) struct EventsQuery {
 enum Format {
     #[default]
     Plain,
+    /// Like `Plain`, but the application's operations are strings of hex digits.
+    Hex,
     Cloudevents,
 }
 
@@ -98,6 +100,7 @@ async fn open(
     let prefix = query.encoding.read(&query.prefix);
     let prefix = prefix.ok_or_else(|| Problem::malformed("the prefix is not valid hex"))?;
     let mut filter = EventFilter::new(prefix, query.signer.clone());
+    filter.has_hex_operations = matches!(query.format, Format::Hex);
     if let Some(scopes) = pass.limited() {
         let needed = "the scope read, because the keys of this application's events are unknown";
         pass.require_that(member.has_known_application(), needed)?;
@@ -259,7 +262,7 @@ impl OpenStream {
 
     fn json(&self, event: &DetailedEvent, chance: Option<Chance>) -> String {
         let json = match self.format {
-            Format::Plain => serde_json::to_string(&WithChance::new(event, chance)),
+            Format::Plain | Format::Hex => serde_json::to_string(&WithChance::new(event, chance)),
             Format::Cloudevents => {
                 serde_json::to_string(&CloudEvent::new(&self.chain, event, chance))
             }

@@ -11,6 +11,7 @@ use bytes::Bytes;
 use consortium_api::{Chosen, ChosenEvents, DetailedEvent, Event, EventFilter, Refusal};
 use consortium_application::{ordered_json, ordered_keys};
 use consortium_membership::register::describe::{operation_json, operation_keys};
+use consortium_membership::register::is_own;
 use futures_util::stream;
 use tokio::sync::watch;
 
@@ -140,9 +141,11 @@ impl Cursor {
                 index: executed.index,
                 client: kept.client,
                 client_sequence: kept.client_sequence,
-                operation: operation_json(operation, |bytes| {
-                    ordered_json(&*parts.application, bytes)
-                }),
+                operation: if self.filter.has_hex_operations && !is_own(operation) {
+                    const_hex::encode(operation).into()
+                } else {
+                    operation_json(operation, |bytes| ordered_json(&*parts.application, bytes))
+                },
                 result: outcome(&result),
             };
             let event = DetailedEvent::new(event, pending.timestamp_us, signer, &keys);

@@ -159,5 +159,16 @@ fn streams(place: &Place, named: &Value) {
         place.done(&["submit", "--dir", "ledger", "put", "d/1", "x"]);
         let event = timeout(LIMIT, events.next()).await.expect("in time");
         assert_eq!(event.map(|event| event.sequence), Ok(last + 1));
+
+        let mut filter = EventFilter::default();
+        filter.has_hex_operations = true;
+        let opened = Api::new(&door).expect("an address");
+        let mut events = opened
+            .chosen_events(last + 1, &filter)
+            .await
+            .expect("a stream");
+        let event = timeout(LIMIT, events.next()).await.expect("in time");
+        let put = "0103000000642f310100000078";
+        assert_eq!(event.expect("an event").operation, put);
     });
 }
