@@ -40,10 +40,10 @@ pub(crate) struct KillWords {
 
 #[derive(Args)]
 pub(crate) struct Words {
-    /// Number of rows to stream, once in transactions of 10 rows and once of 1,000
+    /// Number of rows to stream, once in transactions of 10 rows and once of 1,000 (0: none)
     #[arg(long, default_value_t = 100_000)]
     rows: u64,
-    /// Number of rows in the initial copy (a tenth of this is also copied, to compare memory use)
+    /// Number of rows in the initial copy, of which a tenth is also copied on its own (0: none)
     #[arg(long, default_value_t = 1_000_000)]
     copy_rows: u64,
 }
@@ -63,8 +63,14 @@ pub(crate) fn kills(plan: &Plan, words: &KillWords) -> Result<Value, Lacking> {
 }
 
 pub(crate) fn figures(plan: &Plan, words: &Words) -> Result<Value, Lacking> {
-    let mut facts = streamed(&mut rig(plan)?, words.rows);
-    for rows in [words.copy_rows / 10, words.copy_rows] {
+    let mut facts = json!({});
+    if words.rows > 0 {
+        facts = streamed(&mut rig(plan)?, words.rows);
+    }
+    for rows in [words.copy_rows / 10, words.copy_rows]
+        .into_iter()
+        .filter(|rows| *rows > 0)
+    {
         facts[format!("copy of {rows}")] = copied(&mut rig(plan)?, rows);
     }
     Ok(json!({ "campaign": "tables", "facts": facts, "violations": [] }))
@@ -165,20 +171,37 @@ fn streamed(rig: &mut Rig, rows: u64) -> Value {
                 Way::Ledger => processor_seconds(rig, &["share", "apply"]),
                 Way::Subscription => processor_seconds(rig, &[]),
             };
-            for (who, spent) in &mut spent {
-                *spent =
-                    ((*spent - before.get(who).unwrap_or(&0.0)) * 1e7 / rows as f64).round() / 10.0;
-            }
+            to_us_per_row(&mut spent, &before, rows);
             spent.retain(|who, _| matches!(way, Way::Ledger) || *who != "members");
             facts[format!("transactions of {size}")][name] = json!({
-                "processor µs a row": spent.values().sum::<f64>().round(),
+                "processor µs a row": (10.0 * spent.values().sum::<f64>()).round() / 10.0,
                 "of which": spent,
                 "rows a second": (rows as f64 / seconds).round(),
             });
         }
         way.turn(rig, false);
     }
+    for name in ["transactions of 10", "transactions of 1000"] {
+        let us = |way: &str| {
+            facts[name][way]["processor µs a row"]
+                .as_f64()
+                .expect("a number")
+        };
+        facts[name]["ratio"] = ratio(us("ledger"), us("subscription"));
+    }
     facts
+}
+
+fn ratio(ours: f64, theirs: f64) -> Value {
+    json!((10.0 * ours / theirs).round() / 10.0)
+}
+
+/// Converts total processor seconds to the microseconds per row that were spent since `before`.
+fn to_us_per_row(spent: &mut BTreeMap<&str, f64>, before: &BTreeMap<&str, f64>, rows: u64) {
+    for (who, spent) in spent {
+        let seconds = *spent - before.get(who).unwrap_or(&0.0);
+        *spent = (seconds * 1e7 / rows as f64).round() / 10.0;
+    }
 }
 
 fn copied(rig: &mut Rig, rows: u64) -> Value {
@@ -203,7 +226,7 @@ fn copied(rig: &mut Rig, rows: u64) -> Value {
     let theirs = start.elapsed().as_secs_f64();
     rig.apply(&[]);
     rig.hear("apply", "applies the shared tables");
-    let start = Instant::now();
+    let (before, start) = (processor_seconds(rig, &["apply"]), Instant::now());
     rig.share(&["--tables", "ours"]);
     wait(
         &rig.bob,
@@ -211,6 +234,8 @@ fn copied(rig: &mut Rig, rows: u64) -> Value {
         &format!("EXISTS (SELECT FROM alice.ours WHERE id = {rows})"),
     );
     let ours = start.elapsed().as_secs_f64();
+    let mut spent = processor_seconds(rig, &["share", "apply"]);
+    to_us_per_row(&mut spent, &before, rows);
     assert_eq!(
         rig.bob.sql("bob", "SELECT count(*) FROM alice.ours"),
         rows.to_string()
@@ -220,6 +245,8 @@ fn copied(rig: &mut Rig, rows: u64) -> Value {
     let check = start.elapsed().as_secs_f64();
     json!({
         "seconds": { "pg_dump | psql": theirs, "ledger": ours, "check": check },
+        "ratio": ratio(ours, theirs),
+        "processor µs a row": spent,
         "peak MiB": BTreeMap::from(["share", "apply", "bob"].map(|it| (it, peak_mib(rig.id(it))))),
     })
 }

@@ -34,4 +34,6 @@ pub use self::place::{
 pub use self::position::{Position, Totals, Unfinished};
 pub use self::row::Row;
 pub use self::schema::{Column, REASON_BYTES_MAX, Schema, TABLES_EVER_MAX, TABLES_MAX};
+#[doc(hidden)]
+pub use self::types::split_modifiers;
 pub use self::types::{is_portable, keeps_text};

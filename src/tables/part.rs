@@ -140,9 +140,12 @@ impl Part {
         is_wanted: impl Fn(&str) -> bool,
     ) -> BTreeMap<String, Self> {
         let (event, mut parts) = (&event.event, BTreeMap::<String, Self>::new());
-        let bytes = Records::new().operation_from_json(&event.operation);
+        let bytes = match event.operation.as_str() {
+            Some(hex) => const_hex::decode(hex).ok(),
+            None => Records::new().operation_from_json(&event.operation).ok(),
+        };
         let operation = bytes.map(|bytes| Operation::from_bytes(&bytes));
-        let (0, Ok(Ok(Operation::Transact(transaction)))) = (event.result.code, operation) else {
+        let (0, Some(Ok(Operation::Transact(transaction)))) = (event.result.code, operation) else {
             return parts;
         };
         let mut effects = event.result.value.split(' ').map(str::parse);
@@ -172,7 +175,10 @@ impl Part {
                 version,
                 stamp: None,
             };
-            let part = parts.entry(owner.into()).or_default();
+            let part = match parts.get_mut(owner) {
+                Some(part) => part,
+                None => parts.entry(owner.into()).or_default(),
+            };
             let effect = effect.map_err(String::from);
             if let Err(why) = effect.and_then(|_| part.add(&written)) {
                 part.add_flaw(&written, why);
@@ -267,17 +273,28 @@ impl Part {
 impl Written<'_> {
     fn change(&self, table: &str, key: &str, row: Option<&str>) -> Change {
         Change {
-            table: table.into(),
-            key: key.into(),
-            row: row.map(str::to_owned),
             existed: self.existed,
             version: self.version,
             stamp: self.stamp.clone(),
+            ..Change::new(table, key, row)
         }
     }
 }
 
 impl Change {
+    /// Creates a change of a row that did not exist, without a version or a stamp.
+    #[doc(hidden)]
+    pub fn new(table: &str, key: &str, row: Option<&str>) -> Self {
+        Self {
+            table: table.into(),
+            key: key.into(),
+            row: row.map(str::to_owned),
+            existed: false,
+            version: 0,
+            stamp: None,
+        }
+    }
+
     /// Returns the approximate size of this change in memory.
     pub fn bytes(&self) -> usize {
         let row = self.row.as_ref().map_or(0, String::len);

@@ -69,6 +69,7 @@ pub fn is_table_name(name: &str) -> bool {
 pub fn join_key<'a>(values: impl IntoIterator<Item = &'a str>) -> String {
     let mut key = String::new();
     for value in values {
+        key.reserve(value.len() + 1);
         for letter in value.chars() {
             match letter {
                 '%' => key += "%25",

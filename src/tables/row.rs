@@ -56,6 +56,9 @@ impl<'a> Row<'a> {
     /// Returns the key that consists of the columns at `places`, or `None` if one of them is null
     /// or there are none.
     pub fn key(&self, places: &[usize]) -> Option<String> {
+        if let [place] = places {
+            return Some(join_key([self.values.get(*place)?.as_deref()?]));
+        }
         places.first()?;
         let values = places.iter().map(|at| self.values.get(*at)?.as_deref());
         values.collect::<Option<Vec<_>>>().map(join_key)
@@ -76,7 +79,12 @@ impl<'a> Row<'a> {
 
     /// Returns the bytes that are stored on the ledger.
     pub fn to_json(&self) -> Vec<u8> {
-        serde_json::to_vec(self).expect("a row must serialise to JSON")
+        let columns = self.schema.columns.iter().zip(&self.values);
+        let lengths = columns.filter_map(|(it, value)| Some(it.name.len() + value.as_ref()?.len()));
+        // Each field adds four quotes, a colon and a comma.
+        let mut json = Vec::with_capacity(lengths.map(|length| length + 6).sum::<usize>() + 1);
+        serde_json::to_writer(&mut json, self).expect("a row must serialise to JSON");
+        json
     }
 
     /// Returns the row as a JSON object with the current names of its columns, for display.

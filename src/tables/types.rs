@@ -72,7 +72,8 @@ pub fn keeps_text(old: &str, new: &str) -> bool {
 }
 
 /// Splits a type such as `numeric(9,2)` into its name and its modifiers.
-fn split_modifiers(kind: &str) -> (String, Vec<i32>) {
+#[doc(hidden)]
+pub fn split_modifiers(kind: &str) -> (String, Vec<i32>) {
     let (before, rest) = kind.split_once('(').unwrap_or((kind, ""));
     let (numbers, after) = rest.split_once(')').unwrap_or_default();
     let numbers = numbers.split(',').flat_map(str::parse).collect();

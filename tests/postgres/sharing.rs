@@ -132,6 +132,47 @@ fn each_type_comes_back_the_same_by_copy_and_by_stream_whatever_the_servers_sett
 }
 
 #[test]
+fn many_rows_arrive_unchanged_whether_or_not_the_server_has_to_check_them() {
+    let Some(mut rig) = rig(&[]) else { return };
+    let columns = "note text, code varchar(4), fixed char(3), price numeric(9,2), free numeric, \
+                   at timestamptz, local timestamp(2), day date, flag bool, id2 uuid, raw bytea";
+    let rows = |table: &str, first: i32, price: &str| {
+        format!(
+            r"INSERT INTO {table} SELECT n,
+                (ARRAY[E'a\tb\r\nc', '\N', '\.', '', 'é', null])[n % 6 + 1], n % 7 || ' ', 'ü',
+                {price}, n / -7.0, timestamptz '2024-02-28' + n * interval '1:1:1.01001',
+                timestamp '1999-12-31' + n * interval '1:1:1.55', date '0001-01-01' + n * 999,
+                n % 2 = 0, md5(n::text)::uuid, decode(md5(n::text), 'hex')
+            FROM generate_series({first}, {first} + 99) n;"
+        )
+    };
+    let both = |first, price| rows("keyed", first, price) + &rows("keyless", first, price);
+    let create = format!(
+        "CREATE TABLE keyed (id int PRIMARY KEY, {columns});
+        CREATE TABLE keyless (id int, {columns});"
+    );
+    rig.alice.sql("alice", &(create + &both(-50, "n / 100.0")));
+    rig.share(&["--tables", "keyed,keyless"]);
+    rig.apply(&[]);
+    rig.equal("keyed");
+    // A trigger shows which statement wrote the rows.
+    rig.local(
+        "CREATE TABLE public.used (verb text);
+        CREATE FUNCTION public.note() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
+            INSERT INTO public.used VALUES (split_part(current_query(), ' ', 1)); RETURN null;
+        END $$;
+        CREATE TRIGGER note AFTER INSERT ON alice.keyed EXECUTE FUNCTION public.note()",
+    );
+    for (first, price) in [(100, "n"), (200, "CASE n WHEN 250 THEN 'NaN' ELSE 0.5 END")] {
+        rig.alice.sql("alice", &both(first, price));
+        rig.equal("keyed");
+        rig.equal("keyless");
+    }
+    rig.copy_is("public.used", "(COPY)(INSERT)");
+    assert_eq!(rig.check().1, Some(0));
+}
+
+#[test]
 fn each_kind_of_change_arrives_and_a_row_is_proved_until_it_goes() {
     let Some(mut rig) = rig(&[]) else { return };
     rig.alice.sql(

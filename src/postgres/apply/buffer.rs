@@ -1,12 +1,20 @@
 //! Buffers the parts of an incomplete source transaction in the database, so that a member that
-//! stops halfway uses no memory and does not block the other members.
+//! stops halfway uses no memory and does not block the other members. A stored part may combine the
+//! rows of several ledger operations.
 
-use consortium_tables::{Change, LargeRow, Piece, ROW_BYTES_MAX};
+use bincode::config::standard;
+use consortium_tables::{Change, LargeRow, Piece, ROW_BYTES_MAX, Stamp};
 use tokio_postgres::types::Type;
 use tokio_postgres::{Client, Error};
 
 use super::super::Halt;
 use super::fault::{FILL_AGAIN, Trouble};
+
+/// The first byte of a part in the binary encoding. Earlier releases stored a JSON array.
+const BINARY: u8 = 1;
+
+/// The fields of a [`Change`], in the order in which they are declared.
+type Stored<'a> = (&'a str, &'a str, Option<&'a str>, bool, u64, Option<Stamp>);
 
 /// The buffered parts and pieces of one member.
 pub(super) struct Buffer<'a> {
@@ -16,7 +24,7 @@ pub(super) struct Buffer<'a> {
 
 impl Buffer<'_> {
     pub(super) async fn add_part(&self, number: i64, changes: &[Change]) -> Result<u64, Error> {
-        let changes = serde_json::to_vec(changes).expect("row changes must serialise to JSON");
+        let changes = encode(changes);
         let values = [
             (&self.owner as _, Type::TEXT),
             (&number as _, Type::INT8),
@@ -30,7 +38,7 @@ impl Buffer<'_> {
         let select = "SELECT changes FROM consortium.parts WHERE owner = $1 AND number = $2";
         let values = [(&self.owner as _, Type::TEXT), (&number as _, Type::INT8)];
         let part = self.client.query_typed_opt(select, &values).await?;
-        let changes = part.and_then(|part| serde_json::from_slice(part.get(0)).ok());
+        let changes = part.and_then(|part| decode(part.get(0)));
         let lost = || Halt::stop("a part is missing from consortium.parts", FILL_AGAIN);
         changes.ok_or_else(|| Trouble::Halt(lost()))
     }
@@ -76,4 +84,32 @@ impl Buffer<'_> {
         let owner = [(&self.owner as _, Type::TEXT)];
         self.client.execute_typed(delete, &owner).await
     }
+}
+
+fn encode(changes: &[Change]) -> Vec<u8> {
+    let mut bytes = Vec::with_capacity(changes.iter().map(Change::bytes).sum());
+    bytes.push(BINARY);
+    for it in changes {
+        let (row, stamp) = (it.row.as_deref(), it.stamp.clone());
+        let stored: Stored<'_> = (&it.table, &it.key, row, it.existed, it.version, stamp);
+        let written = bincode::serde::encode_into_std_write(stored, &mut bytes, standard());
+        written.expect("a row change must be encodable");
+    }
+    bytes
+}
+
+fn decode(bytes: &[u8]) -> Option<Vec<Change>> {
+    let Some(mut rest) = bytes.strip_prefix(&[BINARY]) else {
+        return serde_json::from_slice(bytes).ok();
+    };
+    let mut changes = Vec::new();
+    while !rest.is_empty() {
+        let (stored, length) = bincode::serde::borrow_decode_from_slice(rest, standard()).ok()?;
+        let (table, key, row, existed, version, stamp): Stored<'_> = stored;
+        let mut change = Change::new(table, key, row);
+        (change.existed, change.version, change.stamp) = (existed, version, stamp);
+        changes.push(change);
+        rest = &rest[length..];
+    }
+    Some(changes)
 }

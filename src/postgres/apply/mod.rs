@@ -8,11 +8,14 @@
 
 mod backlog;
 mod buffer;
+mod canonical;
 mod check;
 mod copy;
 mod fault;
+mod fields;
 mod fill;
 mod history;
+mod inspection;
 mod migrate;
 mod namespace;
 mod owner;
@@ -31,7 +34,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::time::Duration;
 
-use consortium_api::Chosen;
+use consortium_api::{Chosen, EventFilter};
 use consortium_client::{AskError, Tail};
 use futures_util::future::LocalBoxFuture;
 use tokio::time::{Instant, timeout};
@@ -96,7 +99,9 @@ async fn round(plan: &Plan<'_>, applied: &RefCell<Applied>) -> Result<Infallible
             .note(&format!("applies the shared tables to {place}"));
         // Request all events, without a filter. In a filtered stream, we could not detect that a
         // member had withheld an event.
-        let events = plan.ledger.members.events(writer.next);
+        let mut all = EventFilter::default();
+        all.has_hex_operations = true;
+        let events = plan.ledger.members.events(writer.next).only(all);
         let mut events = events.verified(&plan.ledger.rules);
         let Err(error) = follow(&mut events, &mut writer).await?;
         is_fill_due = matches!(&error, AskError::Problem(problem) if problem.code == "pruned");

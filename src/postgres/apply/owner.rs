@@ -31,7 +31,7 @@ use super::migrate::{self, Found, Migration};
 use super::rows::{self, BATCH_BYTES_MAX, NetChange, Rows};
 use super::state::{Source, Waiting};
 use super::table::{Table, without_schema};
-use super::{Plan, history, namespace};
+use super::{Plan, fields, history, namespace};
 
 /// Progress is shown for transactions with at least this many rows.
 const SHOWN_ROWS: u64 = 50_000;
@@ -364,7 +364,7 @@ impl<'a> Owner<'a> {
             };
             done += changes.len() as u64;
             for mut change in changes {
-                if let Some(stored) = &change.row {
+                if let Some(stored) = change.row.as_ref().filter(|it| !fields::is_ordinary(it)) {
                     change.row = Some(self.whole_row(stored, buffered, &mut fetched).await?);
                 }
                 bytes += change.bytes();

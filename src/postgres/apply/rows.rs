@@ -1,25 +1,31 @@
-//! Validates changed rows, and writes them to a copy with three statements.
+//! Writes changed rows to a copy with three statements. New rows use `COPY` if `inspection` allows.
 //!
 //! Invariants:
 //! - A row exists in the copy exactly if it existed on the ledger. If an update or deletion finds
 //!   no row, or an insertion finds one, the copy has diverged.
 //! - Every value in the copy is printed exactly as it is stored on the ledger.
-//! - Data from other members reaches the server only as parameters, quoted names and permitted
-//!   types.
+//! - Data from other members reaches the server only as parameters, `COPY` data, quoted names and
+//!   permitted types.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::pin::pin;
 
-use consortium_tables::{Change, Column, join_key, split_key};
+use bytes::Bytes;
+use consortium_tables::{Change, Column, split_key};
+use futures_util::SinkExt;
 use postgres_protocol::escape::escape_literal;
 use serde_json::{Value, json};
 use tokio_postgres::types::Type;
 
 use super::super::connect::quoted;
 use super::copy::{SERIAL, TableCopy, exact_cast};
-use super::fault::{ASK_OWNER, FILL_AGAIN, Trouble};
+use super::fault::{FILL_AGAIN, Trouble};
+use super::inspection::inspect;
 
 /// The number of bytes of rows that are gathered before they are written.
 pub(super) const BATCH_BYTES_MAX: usize = 4 << 20;
+/// Fewer new rows are written with `INSERT`, because `COPY` takes two more round trips.
+const COPY_ROWS_MIN: usize = 32;
 /// Expands the statement's parameters into rows `r` with their keys and their 1-based indexes `n`.
 const ROWS: &str = "unnest($1::jsonb[], $2) WITH ORDINALITY u(r, key, n)";
 
@@ -27,14 +33,15 @@ const ROWS: &str = "unnest($1::jsonb[], $2) WITH ORDINALITY u(r, key, n)";
 pub(super) struct NetChange {
     /// Whether the row existed before the first change.
     pub(super) existed: bool,
-    /// The newest value as returned by [`sanitize`], or `None` if the row was deleted.
+    /// The newest value, or `None` if the row was deleted. It is either ordinary (see `fields`) or
+    /// the result of [`sanitize`].
     pub(super) row: Option<String>,
 }
 
 /// Changed rows of one table, by key.
 pub(super) type Rows = BTreeMap<String, NetChange>;
 
-type Object = BTreeMap<String, Value>;
+pub(super) type Object = BTreeMap<String, Value>;
 
 /// Returns the combined effect of `changes`, by table.
 pub(super) fn merge(changes: Vec<Change>) -> BTreeMap<String, Rows> {
@@ -87,7 +94,7 @@ impl<'a> Parameters<'a> {
 impl TableCopy<'_> {
     /// Writes `rows`, and returns the fields that they contain but the schema does not.
     pub(super) async fn write(&self, rows: &Rows) -> Result<BTreeSet<String>, Trouble> {
-        let unknown_fields = self.validate(rows)?;
+        let inspection = inspect(self.schema, rows)?;
         let mut deleted_keys = Vec::new();
         let mut updated = Parameters::default();
         let mut inserted = Parameters::default();
@@ -107,13 +114,17 @@ impl TableCopy<'_> {
         let mut names = Vec::new();
         let mut values = Vec::new();
         let mut same = Vec::new();
-        for column in &self.schema.columns {
+        for (column, is_canonical) in self.schema.columns.iter().zip(inspection.is_canonical) {
             let (name, text) = (quoted(&column.name), self.text(column));
             if self.schema.key.contains(&column.name) {
                 same.push(format!("t.{name} = {text}::{}", column.kind));
             }
             names.push(name);
-            values.push(exact_cast(&text, column, "u.key"));
+            values.push(if is_canonical {
+                format!("{text}::{}", column.kind)
+            } else {
+                exact_cast(&text, column, "u.key")
+            });
         }
         if self.is_keyless() {
             same.push(format!("t.{} = u.key", quoted(SERIAL)));
@@ -131,7 +142,13 @@ impl TableCopy<'_> {
         let update = format!("UPDATE {table} t SET ({names}) = ROW({values}) FROM {ROWS}");
         self.change_all(&format!("{update} WHERE {same}"), &updated)
             .await?;
-        if !inserted.rows.is_empty() {
+        let is_many = inserted.rows.len() >= COPY_ROWS_MIN;
+        if let Some(text) = inspection.copy_text.filter(|_| is_many) {
+            let copy = format!("COPY {table} ({names}) FROM STDIN");
+            let mut sink = pin!(self.client.copy_in(&copy).await?);
+            sink.send(Bytes::from(text)).await?;
+            sink.finish().await?;
+        } else if !inserted.rows.is_empty() {
             let insert = format!("INSERT INTO {table} ({names}) SELECT {values} FROM {ROWS}");
             let values = [
                 (&inserted.rows as _, Type::TEXT_ARRAY),
@@ -139,32 +156,7 @@ impl TableCopy<'_> {
             ];
             self.client.execute_typed(&insert, &values).await?;
         }
-        Ok(unknown_fields)
-    }
-
-    /// Checks that each row is valid and is stored under its own key. Returns the unknown fields.
-    fn validate(&self, rows: &Rows) -> Result<BTreeSet<String>, Trouble> {
-        let schema = self.schema;
-        let key_fields = schema.key_fields();
-        let known: BTreeSet<&str> = schema.columns.iter().map(|it| schema.field(it)).collect();
-        let mut unknown = BTreeSet::new();
-        for (key, change) in rows {
-            let Some(row) = &change.row else {
-                continue;
-            };
-            let wrong = |why| Trouble::fault(format!("the row {key} is invalid: {why}"), ASK_OWNER);
-            let mut object: Object = serde_json::from_str(row).unwrap_or_default();
-            if let Some(Value::String(why)) = object.remove("") {
-                return Err(wrong(why));
-            }
-            let values = key_fields.iter().map(|field| object.get(*field)?.as_str());
-            let own_key = values.collect::<Option<Vec<_>>>().map(join_key);
-            if key.contains('\0') || !self.is_keyless() && own_key.as_ref() != Some(key) {
-                return Err(wrong("its key columns do not match its key".into()));
-            }
-            unknown.extend(object.into_keys().filter(|it| !known.contains(&it[..])));
-        }
-        Ok(unknown)
+        Ok(inspection.unknown_fields)
     }
 
     /// Runs an update or a deletion, which must find a row for each of its parameters.

@@ -56,6 +56,10 @@ pub(super) struct Writer<'a> {
     /// The small transactions that have not been written yet, by owner.
     gathered: BTreeMap<String, Transaction>,
     gathered_bytes: usize,
+    /// The newest rows of incomplete transactions, by owner. They are moved to the database only at
+    /// a commit or if there are many, so that most transactions complete without that detour.
+    incomplete: BTreeMap<String, Vec<Change>>,
+    incomplete_bytes: usize,
 }
 
 impl<'a> Writer<'a> {
@@ -90,6 +94,8 @@ impl<'a> Writer<'a> {
             changed: BTreeSet::new(),
             gathered: BTreeMap::new(),
             gathered_bytes: 0,
+            incomplete: BTreeMap::new(),
+            incomplete_bytes: 0,
         };
         writer.review().await?;
         writer.client.batch_execute("COMMIT").await?;
@@ -148,7 +154,8 @@ impl<'a> Writer<'a> {
         let stamp = Stamp::of(event);
         self.applied.borrow_mut().works_on(stamp.time_us);
         for (owner, part) in parts {
-            let was_open = self.source(&owner).waiting.is_some();
+            let was_open =
+                self.source(&owner).waiting.is_some() || self.incomplete.contains_key(&owner);
             if part.position.as_ref().map_or(was_open, |it| it.is_open()) {
                 self.put_aside(&owner, part).await?;
             } else {
@@ -163,6 +170,7 @@ impl<'a> Writer<'a> {
     pub(super) async fn begin_fill(&mut self, owner: &str) -> Result<(), Halt> {
         let client = self.begun().await?;
         Buffer { client, owner }.clear().await?;
+        self.take_incomplete(owner);
         let source = self.source(owner);
         for name in source.names(|table| table.buffered.is_some()) {
             source.table_mut(&name).buffered = None;
@@ -221,18 +229,40 @@ impl<'a> Writer<'a> {
     /// Buffers one part of a source transaction that was split over several ledger operations,
     /// until the last part arrives.
     pub(super) async fn put_aside(&mut self, owner: &str, mut part: Part) -> Result<(), Halt> {
-        self.buffer_all_but_rows(owner, &mut part).await?;
-        let waiting = self.source(owner).waiting.get_or_insert_default();
-        if part.changes.is_empty() {
-            return Ok(());
+        if !has_only_rows(&part) {
+            self.source(owner).waiting.get_or_insert_default();
         }
-        waiting.rows += part.changes.len() as u64;
-        waiting.parts += 1;
-        let number = waiting.parts;
-        let client = self.begun().await?;
-        let buffer = Buffer { client, owner };
-        buffer.add_part(number, &part.changes).await?;
+        self.buffer_all_but_rows(owner, &mut part).await?;
+        self.incomplete_bytes += part.changes.iter().map(Change::bytes).sum::<usize>();
+        let rows = self.incomplete.entry(owner.into()).or_default();
+        rows.append(&mut part.changes);
+        if self.incomplete_bytes > BATCH_BYTES_MAX {
+            self.buffer_incomplete().await?;
+        }
         Ok(())
+    }
+
+    /// Moves the rows of all incomplete transactions from memory to the database.
+    async fn buffer_incomplete(&mut self) -> Result<(), Halt> {
+        self.incomplete_bytes = 0;
+        for (owner, changes) in &mem::take(&mut self.incomplete) {
+            let waiting = self.source(owner).waiting.get_or_insert_default();
+            if !changes.is_empty() {
+                waiting.rows += changes.len() as u64;
+                waiting.parts += 1;
+                let number = waiting.parts;
+                let client = self.begun().await?;
+                Buffer { client, owner }.add_part(number, changes).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Removes the rows of the incomplete transaction of `owner` that are still in memory.
+    fn take_incomplete(&mut self, owner: &str) -> Vec<Change> {
+        let changes = self.incomplete.remove(owner).unwrap_or_default();
+        self.incomplete_bytes -= changes.iter().map(Change::bytes).sum::<usize>();
+        changes
     }
 
     async fn buffer_all_but_rows(&mut self, owner: &str, part: &mut Part) -> Result<(), Halt> {
@@ -276,12 +306,11 @@ impl<'a> Writer<'a> {
         mut last: Part,
         at: &Stamp,
     ) -> Result<(), Halt> {
+        let mut changes = self.take_incomplete(owner);
+        changes.append(&mut last.changes);
         let source = self.source(owner);
-        let has_only_rows = source.waiting.is_none()
-            && source.position_flaw.is_none()
-            && last.schemas.is_empty()
-            && last.pieces.is_empty()
-            && last.flaws.is_empty();
+        let has_only_rows =
+            source.waiting.is_none() && source.position_flaw.is_none() && has_only_rows(&last);
         if !has_only_rows {
             self.begun().await?;
             if let Some(earlier) = self.gathered.remove(owner) {
@@ -295,11 +324,11 @@ impl<'a> Writer<'a> {
             height: at.height,
         });
         if has_only_rows {
-            return self.gather(owner, last.changes, at).await;
+            return self.gather(owner, changes, at).await;
         }
         let transaction = Transaction {
             buffered: source.waiting.take().unwrap_or_default(),
-            changes: last.changes,
+            changes,
             at: at.clone(),
         };
         let is_fill = transaction.buffered.is_fill;
@@ -353,6 +382,7 @@ impl<'a> Writer<'a> {
     /// Tries the backlogs that are due, and commits all applied events together with the position.
     pub(super) async fn commit(&mut self) -> Result<(), Halt> {
         self.flush().await?;
+        self.buffer_incomplete().await?;
         let now = Instant::now();
         let due = self
             .deferred()
@@ -410,6 +440,10 @@ impl<'a> Writer<'a> {
         let source = self.sources.entry(name.into()).or_default();
         Owner::new(self.plan, &self.client, name, source)
     }
+}
+
+fn has_only_rows(part: &Part) -> bool {
+    part.schemas.is_empty() && part.pieces.is_empty() && part.flaws.is_empty()
 }
 
 /// Makes the buffered definitions pending, because their transaction is complete. A fill contains

@@ -16,7 +16,6 @@ use super::catalog::{Attribute, Part, TypeId};
 use super::entry::{Alignment, Entry};
 use super::follow::Follower;
 use super::obstacles::Obstacle;
-use super::outbox::limits;
 use super::rows::{Shape, digest};
 use super::table::{SourceColumn, published};
 
@@ -103,7 +102,7 @@ impl Follower<'_> {
             if old_key.is_none() || !table.is_identified {
                 return self.compare_later(name).await;
             }
-            old_key = old_key.filter(|key| limits(self.plan).accepts_key(name, key));
+            old_key = old_key.filter(|key| self.outbox.limits.accepts_key(name, key));
         }
         let mut new_key = None;
         if let Some(mut new) = new {
@@ -164,7 +163,7 @@ impl Follower<'_> {
         let holes: Vec<usize> = holes.collect();
         let is_complete =
             holes.is_empty() || self.complete(table, old_key, &holes, &mut row).await?;
-        let key = match limits(self.plan).admit(&table.shape, &mut row) {
+        let key = match self.outbox.limits.admit(&table.shape, &mut row) {
             Ok(key) => key.unwrap_or_else(|| self.outbox.serial_key()),
             // The column may have stopped being the key, which the next poll will show.
             Err(Obstacle::NullKey) => return self.compare_later(name).await.map(|()| None),
@@ -183,7 +182,7 @@ impl Follower<'_> {
             Some(tally) if is_repaired && !holes.is_empty() => {
                 let old_key = old_key.filter(|it| is_complete || *it == key);
                 let lsn = self.outbox.position.unfinished.map_or(0, |it| it.lsn);
-                tally.streamed_in_part(old_key, &key, &holes, lsn);
+                tally.streamed_in_part(old_key, is_complete, &key, &holes, lsn);
             }
             Some(tally) => tally.streamed(&key),
             None => {}

@@ -187,7 +187,7 @@ impl Checker<'_> {
         jobs.spawn(scanner.clone().run(Job::Check(before.height.0)));
         // Rows of a table without a key are numbered, so those from this number on are new.
         let is_new = |key: &str| key.parse().is_ok_and(|it: u64| it >= position.totals.rows);
-        let mut tally = Tally::new(0);
+        let mut tally = Tally::new(0, false);
         let mut suspects = Suspects::default();
         let end = loop {
             let finding = self.findings.recv().await;
@@ -356,7 +356,7 @@ impl Suspects {
             }
             return;
         };
-        match tally.scanned(&key, digest, u64::MAX) {
+        match tally.scanned(&key, || digest, u64::MAX) {
             Verdict::Correct => {}
             Verdict::Missing => self.by_key.push((key, NOT_ON_LEDGER)),
             Verdict::Changed | Verdict::Incomplete(_) => self.by_key.push((key, "changed")),

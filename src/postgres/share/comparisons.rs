@@ -24,7 +24,6 @@ use super::Plan;
 use super::changes::Relation;
 use super::follow::Follower;
 use super::obstacles::Obstacle;
-use super::outbox::limits;
 use super::rows::{Shape, digest};
 use super::scan::{Chunk, Finding, Found, Job, Scanner, Scanners};
 use super::source::Source;
@@ -277,7 +276,8 @@ impl Follower<'_> {
         // The listing must include everything that the stream has delivered so far.
         self.flush().await?;
         self.outbox.drain().await?;
-        comparison.tally = Tally::new(self.source.next_xid().await?);
+        let streams_updates = comparison.scanner.table.streams_updates;
+        comparison.tally = Tally::new(self.source.next_xid().await?, streams_updates);
         comparison.has_begun = true;
         comparison.is_outdated = false;
         comparison.run(job(self.outbox.height));
@@ -318,7 +318,7 @@ impl Follower<'_> {
             }
             Found::End => {
                 let is_scanned = comparison.purpose != Purpose::Clear;
-                if is_scanned && comparison.tally.end_pass(scanner.table.streams_updates) {
+                if is_scanned && comparison.tally.end_pass() {
                     comparison.run(Job::Scan);
                     self.comparisons.running.insert(name, comparison);
                     return Ok(());
@@ -350,25 +350,33 @@ impl Follower<'_> {
         Ok(())
     }
 
-    /// Shares the rows of `chunk` that differ from the ledger, up to the first obstacle.
+    /// Shares the rows of `chunk` that differ from the ledger, unless it finds an obstacle.
     async fn repair(
         &mut self,
         comparison: &mut Comparison,
         chunk: &Chunk,
     ) -> Result<Option<Obstacle>, Halt> {
         let shape = comparison.scanner.shape.clone();
-        let (name, limits) = (&shape.name, limits(self.plan));
+        let (name, limits) = (&shape.name, self.outbox.limits);
+        let mut admitted = Vec::with_capacity(chunk.rows.len());
         for scanned in &chunk.rows {
             let mut row = shape.row(scanned.values());
-            let tally = &mut comparison.tally;
-            let (key, verdict) = match limits.admit(&shape, &mut row) {
+            match limits.admit(&shape, &mut row) {
                 Err(obstacle) => return Ok(Some(obstacle)),
-                Ok(_) if comparison.purpose == Purpose::Probe => continue,
-                Ok(Some(key)) => {
-                    let verdict = tally.scanned(&key, digest(&row), chunk.read_at);
+                Ok(_) if comparison.purpose == Purpose::Probe => {}
+                Ok(key) => admitted.push((key, row, scanned)),
+            }
+        }
+        // In key order, consecutive operations change neighbouring pages of the ledger's tree.
+        admitted.sort_by(|a, b| a.0.cmp(&b.0));
+        for (key, mut row, scanned) in admitted {
+            let tally = &mut comparison.tally;
+            let (key, verdict) = match key {
+                Some(key) => {
+                    let verdict = tally.scanned(&key, || digest(&row), chunk.read_at);
                     (key, verdict)
                 }
-                Ok(None) => {
+                None => {
                     let verdict =
                         tally.scanned_without_key(digest(&row), scanned.xmin(), chunk.next_xid);
                     (self.outbox.serial_key(), verdict)

@@ -32,6 +32,7 @@ mod start;
 mod table;
 mod tally;
 mod watch;
+mod window;
 
 use std::cell::Cell;
 use std::convert::Infallible;

@@ -28,11 +28,10 @@ use super::super::compare::{Listing, State};
 use super::super::halt::plain;
 use super::Plan;
 use super::rows::Limits;
+use super::window::{Window, Work};
 
-/// The limits on the number and size of operations in flight. All of them may end up in one block,
-/// and members must be able to execute that block well within the leader timeout.
+/// The most operations in flight. [`Window`] limits their size.
 const UNDER_WAY_MAX: usize = 512;
-const UNDER_WAY_BYTES_MAX: usize = 256 << 10;
 /// The most changes in one operation. From format 3, the ledger bounds the stored data that an
 /// operation touches, and this many fit however they are scattered, unless they replace long rows.
 const CHANGES_MAX: usize = 256;
@@ -43,8 +42,6 @@ const CAREFUL_CHANGES_MAX: usize = 8;
 const CAREFUL_FOR: Duration = Duration::from_secs(60);
 /// Deleting a piece of a large row counts as this many changes, because it moves a long value.
 const PIECE_CHANGES: usize = 16;
-/// Each change counts as at least this many bytes in flight, which bounds the work of a block.
-const CHANGE_BYTES_MIN: usize = 64;
 /// The bytes reserved in each operation for the replication position. The operation contains both
 /// the expected old position and the new one, each with its key.
 const POSITIONS_BYTES: usize = 1024;
@@ -72,7 +69,8 @@ pub(super) struct Backlog {
 /// An operation in flight.
 struct Sent {
     told: oneshot::Receiver<Result<Box<Submitted>, ClientError>>,
-    bytes: usize,
+    work: Work,
+    at: Instant,
     lsn: u64,
     rows: u64,
     committed: SystemTime,
@@ -82,6 +80,9 @@ struct Sent {
 pub(super) struct Outbox<'a> {
     plan: &'a Plan<'a>,
     backlog: &'a Cell<Backlog>,
+    /// The length of a row's ledger key without the table's name and the row's own key.
+    row_prefix_bytes: usize,
+    pub(super) limits: Limits,
     /// The position that the next operation will write.
     pub(super) position: Position,
     /// When the current source transaction was committed.
@@ -102,7 +103,7 @@ pub(super) struct Outbox<'a> {
     /// The number of changes in the draft, weighted by [`PIECE_CHANGES`].
     draft_changes: usize,
     under_way: VecDeque<Sent>,
-    under_way_bytes: usize,
+    window: Window,
     /// The WAL position in the last durable operation.
     pub(super) durable_lsn: u64,
     durable_rows: u64,
@@ -137,6 +138,8 @@ impl<'a> Outbox<'a> {
         let mut outbox = Self {
             plan,
             backlog,
+            row_prefix_bytes: Place::Row("", "").key(&plan.owner).len(),
+            limits: limits(plan),
             durable_rows: position.totals.rows,
             position,
             committed: backlog.get().since.unwrap_or_else(SystemTime::now),
@@ -149,7 +152,7 @@ impl<'a> Outbox<'a> {
             draft_bytes: 0,
             draft_changes: 0,
             under_way: VecDeque::new(),
-            under_way_bytes: 0,
+            window: Window::default(),
             durable_lsn: 0,
             height: 0,
             sent_at: Instant::now(),
@@ -224,22 +227,23 @@ impl<'a> Outbox<'a> {
         row: &Row<'_>,
         existed: bool,
     ) -> Result<(), Halt> {
-        let key_bytes = Place::Row(table, key).key(&self.plan.owner).len();
+        let key_bytes = self.row_prefix_bytes + table.len() + key.len();
         let most = room(self.plan).saturating_sub(key_bytes + CHANGE_BYTES);
         let most = most.min(VALUE_BYTES_MAX);
         let text_bytes: usize = row.values.iter().flatten().map(|text| text.len()).sum();
         let json = (text_bytes <= most).then(|| Bytes::from(row.to_json()));
         if let Some(json) = json.filter(|json| json.len() <= most) {
             self.position.totals.bytes += json.len() as u64;
-            self.set_row(table, key, Some(json.clone()), None, existed)
-                .await?;
-            if json.len() >= CACHED_ROW_BYTES_MIN || !row.left_out.is_empty() {
+            let is_cached = json.len() >= CACHED_ROW_BYTES_MIN || !row.left_out.is_empty();
+            let cached = is_cached.then(|| json.clone());
+            self.set_row(table, key, Some(json), None, existed).await?;
+            if let Some(json) = cached {
                 self.add_to_cache(format!("{table}/{key}"), json);
             }
             return Ok(());
         }
         let id = self.position.totals.rows;
-        let (head, pieces) = LargeRow::split(row, id, limits(self.plan).piece_bytes)
+        let (head, pieces) = LargeRow::split(row, id, self.limits.piece_bytes)
             .expect("the row must have been admitted");
         // The pieces and the head must form one transaction, even during a comparison.
         let was_copying = self.position.copying;
@@ -277,14 +281,18 @@ impl<'a> Outbox<'a> {
     ) -> Result<(), Halt> {
         let owner = &self.plan.owner;
         let exists = json.is_some();
-        let row = format!("{table}/{key}");
-        self.cache.remove(&row);
-        let mut changes = vec![(Place::Row(table, key).key(owner), json)];
-        let old = self.large_rows.remove(&row);
-        if old.is_some() || head.is_some() {
-            let json = head.as_ref().map(|head| head.to_json().into());
-            changes.push((self.index_key(&row), json));
+        let stored_key = Place::Row(table, key).key(owner);
+        let row = &stored_key[stored_key.len() - (table.len() + 1 + key.len())..];
+        self.cache.remove(row);
+        let old = self.large_rows.remove(row);
+        if old.is_none() && head.is_none() {
+            self.set_counting(stored_key, json, 1).await?;
+            self.count_row(key, exists, existed);
+            return Ok(());
         }
+        let row = row.to_owned();
+        let listed = head.as_ref().map(|head| head.to_json().into());
+        let mut changes = vec![(stored_key, json), (self.index_key(&row), listed)];
         let first_piece = changes.len();
         if let Some(LargeRow { id, pieces, .. }) = old {
             changes.extend((0..pieces).map(|index| (Piece::key(owner, id, index), None)));
@@ -304,11 +312,15 @@ impl<'a> Outbox<'a> {
             };
             self.set_counting(key, value, count).await?;
         }
+        self.count_row(key, exists, existed);
+        Ok(())
+    }
+
+    fn count_row(&mut self, key: &str, exists: bool, existed: bool) {
         let totals = &mut self.position.totals;
         totals.rows += 1;
         totals.bytes += key.len() as u64;
         totals.held = (totals.held + u64::from(exists)).saturating_sub(existed.into());
-        Ok(())
     }
 
     fn add_to_cache(&mut self, row: String, json: Bytes) {
@@ -372,7 +384,10 @@ impl<'a> Outbox<'a> {
             ));
         }
         judge(&told)?;
-        self.under_way_bytes -= oldest.bytes;
+        self.window.on_durable(oldest.work);
+        if told.height.0 > self.height {
+            self.window.adjust(oldest.at.elapsed());
+        }
         (self.durable_lsn, self.durable_rows) = (oldest.lsn, oldest.rows);
         self.height = told.height.0;
         self.under_way.pop_front();
@@ -434,7 +449,7 @@ impl<'a> Outbox<'a> {
     /// the limit on operations in flight has been reached, it waits first.
     pub(super) async fn send(&mut self) -> Result<(), Halt> {
         let most = if self.is_careful() { 1 } else { UNDER_WAY_MAX };
-        while self.under_way.len() >= most || self.under_way_bytes > UNDER_WAY_BYTES_MAX {
+        while self.under_way.len() >= most || self.window.is_full() {
             self.settle().await?;
         }
         self.position.step += 1;
@@ -454,12 +469,14 @@ impl<'a> Outbox<'a> {
             .extend(changes.map(|(key, row)| (key.into(), row)));
         (self.draft_bytes, self.is_open) = (0, self.position.is_open());
         let operation = bytes_of(&Operation::Transact(all))?;
-        let bytes = operation
-            .len()
-            .max(CHANGE_BYTES_MIN * mem::take(&mut self.draft_changes));
-        self.under_way_bytes += bytes;
+        let work = Work {
+            bytes: operation.len(),
+            changes: mem::take(&mut self.draft_changes),
+        };
+        self.window.on_sent(work);
         self.under_way.push_back(Sent {
-            bytes,
+            work,
+            at: self.sent_at,
             lsn: self.position.lsn,
             rows: self.position.totals.rows,
             committed: self.committed,

@@ -8,7 +8,10 @@
 //! the start, so any chunk has its current value. This is the watermark method of "DBLog: A
 //! Watermark Based Change-Data-Capture Framework" (Andreakis and Papapanagiotou, 2020).
 //!
-//! The tally holds the key and a digest of each row, which is less than every member holds for it.
+//! The tally holds the key and a digest of each listed row, which is less than every member holds
+//! for it. If the stream carries all updates, it does not remember the rows that only a chunk has
+//! had, so a first copy needs no memory for each row. Such a row cannot change or move without
+//! being streamed, and the first scan therefore finds it exactly once.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
@@ -54,12 +57,17 @@ pub(super) struct Tally {
     inserted_keys: HashSet<String>,
     /// A transaction ID above those of all transactions that had ended when the comparison started.
     first_xid: u32,
+    /// Whether the stream carries the table's updates and deletions.
+    streams_updates: bool,
+    /// Whether a row has been scanned without being remembered.
+    has_omitted_rows: bool,
 }
 
 impl Tally {
-    pub(super) fn new(first_xid: u32) -> Self {
+    pub(super) fn new(first_xid: u32, streams_updates: bool) -> Self {
         Self {
             first_xid,
+            streams_updates,
             ..Self::default()
         }
     }
@@ -79,10 +87,12 @@ impl Tally {
     }
 
     /// Records that the stream has written the row `key`, and that its values at `holes` were taken
-    /// from the ledger's row `old_key`, if there was one. `lsn` is the position of the commit.
+    /// from the ledger's row `old_key`, if there was one. `is_found` says whether the ledger had
+    /// that row, and `lsn` is the position of the commit.
     pub(super) fn streamed_in_part(
         &mut self,
         old_key: Option<&str>,
+        is_found: bool,
         key: &str,
         holes: &[usize],
         lsn: u64,
@@ -91,6 +101,8 @@ impl Tally {
         let mut moved_at = 0;
         match old_key.and_then(|old_key| self.rows.get(old_key)) {
             Some(State::Correct) => holes.clear(),
+            // The listing is complete and lacks the row, so a chunk has put it on the ledger.
+            None if is_found && self.has_omitted_rows => holes.clear(),
             Some(State::Incomplete {
                 holes: before,
                 moved_at: from,
@@ -118,9 +130,20 @@ impl Tally {
 
     /// Judges a row of a chunk that was read after the WAL position `read_at`. The caller must make
     /// the ledger's row correct.
-    pub(super) fn scanned(&mut self, key: &str, digest: Digest, read_at: u64) -> Verdict {
+    pub(super) fn scanned(
+        &mut self,
+        key: &str,
+        digest: impl FnOnce() -> Digest,
+        read_at: u64,
+    ) -> Verdict {
         let Some(state) = self.rows.get_mut(key) else {
-            self.streamed(key);
+            if !self.streams_updates {
+                self.streamed(key);
+            } else if self.pass > 0 {
+                return Verdict::Correct;
+            } else {
+                self.has_omitted_rows = true;
+            }
             return Verdict::Missing;
         };
         let verdict = match state {
@@ -128,7 +151,7 @@ impl Tally {
                 return Verdict::Correct;
             }
             State::Incomplete { holes, .. } => Verdict::Incomplete(std::mem::take(holes)),
-            State::Listed(listed) if *listed != Some(digest) => Verdict::Changed,
+            State::Listed(listed) if *listed != Some(digest()) => Verdict::Changed,
             State::Listed(_) | State::Correct => Verdict::Correct,
         };
         *state = State::Correct;
@@ -140,12 +163,12 @@ impl Tally {
     /// An update can move a row from a page that the scan has not reached to one that it has
     /// passed. That matters if the stream omitted some of the row's values, or if the stream does
     /// not carry updates. In the second case, a row counts as deleted only after two scans.
-    pub(super) fn end_pass(&mut self, streams_updates: bool) -> bool {
+    pub(super) fn end_pass(&mut self) -> bool {
         let pass = self.pass;
         self.pass += 1;
         self.rows.values().any(|state| match state {
             State::Incomplete { written_in, .. } => *written_in == pass,
-            State::Listed(_) => !streams_updates && pass == 0,
+            State::Listed(_) => !self.streams_updates && pass == 0,
             State::Correct => false,
         })
     }
@@ -229,16 +252,16 @@ mod tests {
 
     #[test]
     fn a_row_that_the_stream_wrote_is_neither_overwritten_nor_deleted() {
-        let mut tally = Tally::new(0);
+        let mut tally = Tally::new(0, true);
         tally.streamed("streamed");
         for key in ["streamed", "equal", "changed", "gone", "returns"] {
             tally.listed(key.into(), Some(OLD));
         }
-        assert_eq!(tally.scanned("streamed", NEW, 5), Verdict::Correct);
-        assert_eq!(tally.scanned("equal", OLD, 5), Verdict::Correct);
-        assert_eq!(tally.scanned("changed", NEW, 5), Verdict::Changed);
-        assert_eq!(tally.scanned("new", NEW, 5), Verdict::Missing);
-        assert!(!tally.end_pass(true));
+        assert_eq!(tally.scanned("streamed", || NEW, 5), Verdict::Correct);
+        assert_eq!(tally.scanned("equal", || OLD, 5), Verdict::Correct);
+        assert_eq!(tally.scanned("changed", || NEW, 5), Verdict::Changed);
+        assert_eq!(tally.scanned("new", || NEW, 5), Verdict::Missing);
+        assert!(!tally.end_pass());
         assert_eq!(tally.leftovers(), ["gone", "returns"]);
         tally.streamed("returns");
         assert!(tally.is_streamed("returns") && !tally.is_streamed("gone"));
@@ -246,21 +269,42 @@ mod tests {
 
     #[test]
     fn only_the_values_that_every_update_omitted_are_taken_from_a_chunk() {
-        let mut tally = Tally::new(0);
-        tally.streamed_in_part(Some("a"), "a", &[1, 2], 7);
-        tally.streamed_in_part(Some("a"), "a", &[2, 3], 7);
-        assert_eq!(tally.scanned("a", OLD, 5), Verdict::Incomplete(vec![2]));
-        tally.streamed_in_part(Some("b"), "moved", &[1], 7);
-        assert_eq!(tally.scanned("moved", OLD, 5), Verdict::Correct);
-        assert!(tally.end_pass(true));
-        assert_eq!(tally.scanned("moved", OLD, 8), Verdict::Incomplete(vec![1]));
-        assert!(!tally.end_pass(true));
+        let mut tally = Tally::new(0, true);
+        tally.streamed_in_part(Some("a"), true, "a", &[1, 2], 7);
+        tally.streamed_in_part(Some("a"), true, "a", &[2, 3], 7);
+        assert_eq!(tally.scanned("a", || OLD, 5), Verdict::Incomplete(vec![2]));
+        tally.streamed_in_part(Some("b"), true, "moved", &[1], 7);
+        assert_eq!(tally.scanned("moved", || OLD, 5), Verdict::Correct);
+        assert!(tally.end_pass());
+        assert_eq!(
+            tally.scanned("moved", || OLD, 8),
+            Verdict::Incomplete(vec![1])
+        );
+        assert!(!tally.end_pass());
         assert!(tally.leftovers().is_empty());
     }
 
     #[test]
+    fn a_first_copy_remembers_scanned_rows_only_if_updates_are_not_streamed() {
+        for (streams_updates, remembered) in [(true, 0), (false, 2)] {
+            let mut tally = Tally::new(0, streams_updates);
+            for key in ["a", "b"] {
+                assert_eq!(tally.scanned(key, || OLD, 5), Verdict::Missing);
+            }
+            assert_eq!(tally.keys_count(), remembered);
+            tally.streamed_in_part(Some("a"), true, "a", &[1], 7);
+            tally.streamed_in_part(Some("unread"), false, "unread", &[1], 7);
+            assert!(tally.end_pass());
+            let verdicts = ["a", "b", "unread"].map(|key| tally.scanned(key, || OLD, 8));
+            let incomplete = Verdict::Incomplete(vec![1]);
+            assert_eq!(verdicts, [Verdict::Correct, Verdict::Correct, incomplete]);
+            assert!(!tally.end_pass() && tally.leftovers().is_empty());
+        }
+    }
+
+    #[test]
     fn equal_rows_without_a_key_are_counted_across_the_wraparound_of_transaction_ids() {
-        let mut tally = Tally::new(u32::MAX);
+        let mut tally = Tally::new(u32::MAX, true);
         tally.streamed_without_key("7".into(), OLD, 4);
         tally.streamed_without_key("8".into(), OLD, 5);
         for (key, digest) in [("1", OLD), ("2", NEW), ("7", OLD)] {
@@ -286,7 +330,7 @@ mod tests {
             (110, 105, Verdict::Missing),
             (105, 1 << 30, Verdict::Missing),
         ] {
-            let mut tally = Tally::new(100);
+            let mut tally = Tally::new(100, true);
             tally.streamed_without_key("7".into(), OLD, streamed_by);
             let verdict = tally.scanned_without_key(OLD, xmin, 120);
             assert_eq!(verdict, want, "{streamed_by} and {xmin}");
