@@ -220,8 +220,14 @@ impl Pool {
             return None;
         }
         let taken = |digest: &Digest| self.committed.contains(digest);
-        match open.close(taken, self.options.batch_bytes_max) {
-            Ok(batch) => Some(batch),
+        // Members accept a repeated batch when we retransmit it (see `wants`). Below format 3, some
+        // of them may run a release that never does.
+        let may_repeat = ledger.register().rules_in_effect().has_quotas();
+        match open.close(taken, self.options.batch_bytes_max, may_repeat) {
+            Ok(batch) => {
+                self.committed.remove(&batch.digest);
+                Some(batch)
+            }
             Err(groups) => {
                 self.own.release(&groups);
                 None
@@ -243,6 +249,25 @@ impl Pool {
                 .iter()
                 .any(|other| is_other(&other))
         }) && !mutants::is(Mutant::TakenAgain)
+    }
+
+    /// Like [`Pool::commit`], for the tip of `ledger` if some of its transactions were `Busy`.
+    /// Their clients will send the same groups again, which can produce the same batches. From
+    /// format 3, a copy of a batch that can still execute is therefore not ignored as late.
+    pub(crate) fn commit_busy(&mut self, ledger: &Ledger, digests: &[Digest]) {
+        let has_quotas = ledger.register().rules_in_effect().has_quotas();
+        let can_execute = |digest: &&Digest| {
+            let stored = self.batch_store.get(digest).map(|entry| &entry.batch);
+            let batch = stored.or(self.inline_batches.get(*digest));
+            has_quotas && batch.is_some_and(|batch| !ledger.has_settled(batch))
+        };
+        let unfinished: Vec<&Digest> = digests.iter().filter(can_execute).collect();
+        self.commit(ledger.height(), digests);
+        for digest in unfinished {
+            if !self.open_proposals.contains(digest) {
+                self.committed.remove(digest);
+            }
+        }
     }
 
     /// Releases the pool capacity that a committed batch's transactions used. Other batches that

@@ -1,6 +1,7 @@
 //! Tests for transactions that a client submits to several members. A member that finds the
 //! transaction in another member's batch retransmits that batch instead of creating its own.
 
+use consortium_blocks::{Genesis, Parameters};
 use consortium_crypto::internal::vouch;
 
 use super::tests::{
@@ -342,4 +343,49 @@ fn groups_that_came_another_way_while_they_waited_do_not_pile_up() {
     assert_eq!(admitted.count(), POOL_TRANSACTIONS_MAX / 250);
     assert!(flush(&mut pool).is_empty());
     admit(&mut pool, many(2_000)).expect("there is room again");
+}
+
+/// Returns a ledger of format 3 with one block, in which nothing has executed.
+fn ledger_with_quotas() -> Ledger {
+    let mut ledger = Ledger::genesis(&Genesis {
+        version: 3,
+        name: "test".into(),
+        founded_us: 0,
+        parameters: Parameters::default(),
+        founders: Vec::new(),
+        successor_of: None,
+    });
+    apply(&mut ledger, 1, Vec::new());
+    ledger
+}
+
+#[test]
+fn a_postponed_group_that_is_too_large_to_pad_can_be_ordered_any_number_of_times() {
+    let (ledger, large) = (ledger_with_quotas(), one(1, 1, 600_000));
+    let (mut origin, mut other) = (pool(), pool());
+    // The origin has restarted, so it knows only that the batch was committed.
+    origin.remember(vec![large.digest]);
+    for _ in 0..3 {
+        admit(&mut origin, group(1, 1, FAR, 600_000)).expect("there is room");
+        let (batches, _) = origin.flush(&ledger, NOW);
+        let digests: Vec<Digest> = batches.iter().map(|batch| batch.digest).collect();
+        assert_eq!(digests, [large.digest]);
+        assert!(other.wants(&large.digest, false, NOW));
+        assert_eq!(other.add(member(1), large.clone(), NOW), Taken::New);
+        for pool in [&mut origin, &mut other] {
+            pool.commit_busy(&ledger, &digests);
+            assert!(pool.is_empty());
+        }
+    }
+}
+
+#[test]
+fn a_committed_batch_is_restored_if_an_open_proposal_names_it_again() {
+    let (mut pool, postponed) = (pool(), one(1, 1, 10));
+    pool.remember(vec![postponed.digest]);
+    pool.mark_proposed(Height(2), &[postponed.digest]);
+    pool.restore(postponed.clone(), NOW);
+    assert_eq!(own(&pool), [postponed.digest]);
+    pool.commit(Height(2), &[postponed.digest]);
+    assert_eq!((pool.len(), pool.admitted()), (0, 0));
 }

@@ -364,8 +364,8 @@ impl Pool {
     /// that already contain some of the groups (see [`Adopted`]).
     ///
     /// Members ignore a batch that is identical to a committed one, so such a batch is padded to
-    /// change its digest. If it is too large to pad, its transactions are dropped, and their
-    /// clients must sign them again.
+    /// change its digest. If it is too large to pad, it is sent again as it is. Below format 3, its
+    /// transactions are dropped instead, and their clients must sign them again.
     pub fn flush(
         &mut self,
         ledger: &Ledger,
@@ -390,7 +390,10 @@ impl Pool {
     /// Adds an uncommitted batch from this member's log after a restart. It is treated as our own.
     pub fn restore(&mut self, batch: Verified<CheckedBatch>, now: Time) {
         let entry = self.batch_store.get(&batch.digest);
-        if entry.is_none_or(|entry| !entry.is_ours()) && !self.committed.contains(&batch.digest) {
+        // A batch with postponed transactions can be proposed again after it was committed.
+        let is_needed =
+            !self.committed.contains(&batch.digest) || self.open_proposals.contains(&batch.digest);
+        if entry.is_none_or(|entry| !entry.is_ours()) && is_needed {
             self.own.restore(&batch);
             self.take_own(batch, now);
         }

@@ -43,8 +43,8 @@ impl OpenBatch {
     }
 
     /// Encodes the batch, and pads it for as long as the callback `taken` reports that its digest
-    /// is already in use. If padding would exceed `bytes_max`, returns the batch's transaction
-    /// groups as the error.
+    /// is already in use. If padding would exceed `bytes_max`, returns the batch anyway if
+    /// `may_repeat` is set, and otherwise returns its transaction groups as the error.
     ///
     /// Padding is needed because the same transactions may have been committed before without
     /// executing, for example with the verdict `Busy`. Other members would ignore an identical
@@ -53,6 +53,7 @@ impl OpenBatch {
         mut self,
         taken: impl Fn(&Digest) -> bool,
         bytes_max: usize,
+        may_repeat: bool,
     ) -> Result<Verified<CheckedBatch>, Vec<Group>> {
         loop {
             let groups = std::mem::take(&mut self.signed);
@@ -64,17 +65,20 @@ impl OpenBatch {
                 "the encoded batch must have the predicted size"
             );
             let digest = Digest::of(Domain::Batch, &bytes);
-            if !taken(&digest) {
-                return Ok(vouch(CheckedBatch {
-                    digest,
-                    bytes,
-                    groups: self.groups,
-                }));
+            if taken(&digest) {
+                self.signed = batch.groups;
+                if self.lengthen(bytes_max) {
+                    continue;
+                }
+                if !may_repeat {
+                    return Err(self.groups);
+                }
             }
-            self.signed = batch.groups;
-            if !self.lengthen(bytes_max) {
-                return Err(self.groups);
-            }
+            return Ok(vouch(CheckedBatch {
+                digest,
+                bytes,
+                groups: self.groups,
+            }));
         }
     }
 

@@ -20,7 +20,7 @@ use super::{Consortium, Out};
 use crate::blocks::chain::{Executing, named};
 use crate::blocks::proposal_pacing::PIPELINE_BYTES;
 use crate::catchup::machine::Input;
-use crate::contract::{Change, Event, Execution, Record};
+use crate::contract::{Change, Event, Execution, Record, Verdict};
 use crate::message::Message;
 use crate::pool::{BLOCK_BYTES_TARGET, Committed};
 
@@ -167,6 +167,7 @@ impl Consortium {
         let (digest, body) = (applied.digest, &applied.block.body);
         let batches = self.digests_of(body.batches());
         let transactions = applied.answers.len();
+        let has_busy = applied.answers.iter().any(|it| it.verdict == Verdict::Busy);
         let bytes = body.batches().map(|batch| self.pool.bytes_of(batch)).sum();
         if let Some(gate) = &mut self.gate {
             gate.executed(&applied.block.header);
@@ -188,7 +189,11 @@ impl Consortium {
         if let Some(register) = register {
             self.follow_register(now, height, &register, out);
         }
-        self.pool.commit(height, &batches);
+        if has_busy {
+            self.pool.commit_busy(self.chain.ledger(), &batches);
+        } else {
+            self.pool.commit(height, &batches);
+        }
         self.pool.expire(height);
         self.pool.tidy(self.chain.ledger(), now);
         let block = Committed {
