@@ -280,7 +280,8 @@ impl Step<'_, '_> {
         }
         if is_put {
             self.check_not_removed(space)?;
-            if *self.signer != Signer::Vote && space.is_none() && self.removals.is_claimed(key) {
+            let is_exempt = *self.signer == Signer::Vote || space.is_some();
+            if !is_exempt && self.removals.blocks_put(key, account) {
                 let why = "a member is creating a space on this prefix: choose another key";
                 return Err(refused(Code::Reserved, why));
             }
@@ -329,6 +330,7 @@ impl Step<'_, '_> {
             value,
             is_forgotten: false,
         };
+        self.removals.note_write(self.draft, key, &next);
         self.draft.write(key, self.spaces.of(key), head, next);
     }
 }

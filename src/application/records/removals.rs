@@ -79,8 +79,33 @@ impl Removals {
     }
 
     /// Returns whether `key` lies under a prefix that is being claimed.
-    pub(super) fn is_claimed(&self, key: &[u8]) -> bool {
+    fn is_claimed(&self, key: &[u8]) -> bool {
         self.claims().any(|(prefix, _)| key.starts_with(prefix))
+    }
+
+    /// Returns the future space of the claim that covers `key`, if its check has yet to pass.
+    fn unchecked_claim(&self, key: &[u8]) -> Option<Space> {
+        let (prefix, body) = self.claims().find(|(prefix, _)| key.starts_with(prefix))?;
+        let (unchecked, space) = read_claim(prefix, body)?;
+        (!unchecked.is_empty()).then_some(space)
+    }
+
+    /// Returns whether a claim keeps `account` from putting a value at `key`. A claim that may
+    /// still fail does not stop other members, or repeating it would shut them out.
+    pub(super) fn blocks_put(&self, key: &[u8], account: &str) -> bool {
+        let yields = |space: Space| account != UNNAMED && account != space.first_account();
+        self.is_claimed(key) && !self.unchecked_claim(key).is_some_and(yields)
+    }
+
+    /// Ends the claim that covers `key` if the new version of that key would make its check fail.
+    /// The check itself may already be past the key.
+    pub(super) fn note_write(&mut self, draft: &mut Draft, key: &[u8], new: &Version) {
+        if !self.0.is_empty()
+            && let Some(space) = self.unchecked_claim(key)
+            && !is_evicted(&space, new)
+        {
+            self.set(draft, Kind::Claim, &space.prefix, None);
+        }
     }
 
     /// Returns whether a space with this prefix would overlap one that is being claimed.
@@ -203,7 +228,7 @@ impl Remover<'_> {
                 return Ok(());
             }
         }
-        // Since the claim began, only a vote can have put an entry here that must stay.
+        // Since the check passed, only a vote can have put an entry here that must stay.
         let removed = self.each_head(prefix, &[], |this, key, head| {
             let goes = is_evicted(&space, &head.version);
             if goes {

@@ -180,6 +180,23 @@ fn a_claim_of_a_large_prefix_with_a_members_entry_removes_nothing() {
 }
 
 #[test]
+fn a_claim_that_is_still_being_checked_ends_when_another_member_writes_there() {
+    let mut ledger = ledger();
+    let value = "v".repeat(100_000);
+    let many = (0..200).map(|it| ("stranger", bytes(&put(&format!("in/{it}"), &value))));
+    ledger.block(&many.collect::<Vec<_>>());
+    // The check needs two blocks. After the first, it is past the key that bob writes.
+    all_say(&mut ledger, &[("alice", evict("in/"), "done")]);
+    let puts = ["stranger", "alice", "bob", "stranger"].map(|who| (who, bytes(&put("in/!", "1"))));
+    let outcomes = ledger.block(&puts);
+    let codes: Vec<_> = outcomes.iter().map(|it| code_name(it.code)).collect();
+    assert_eq!(codes, ["reserved", "reserved", "done", "done"].map(Some));
+    assert_eq!(ledger.reloaded().records.removals.len(), 0);
+    assert_eq!(owners(&ledger).len(), 0);
+    assert_eq!(ledger.history("in/!").len(), 2);
+}
+
+#[test]
 fn short_spaces_cannot_take_a_members_prefix_and_one_vote_removes_them_all() {
     let mut ledger = ledger();
     let all = ('a'..='z').map(|it| ("bob", bytes(&space(&it.to_string(), &["bob"]))));
