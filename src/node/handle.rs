@@ -123,13 +123,24 @@ impl Handle {
         group: SignedGroup,
         promise: Promise,
     ) -> Result<Response, Refused> {
+        // From format 3, a block can postpone a transaction that it contains. The client must learn
+        // that in order to send it again, so its position is reported only after execution.
+        let may_postpone = || {
+            let (_, register) = self.parts.shared_status.register();
+            register.rules_in_effect().has_quotas()
+        };
+        let is_held = promise == Promise::Ordered && may_postpone();
         let (reply, answer) = oneshot::channel();
         self.parts.submission_queue.submit(Submission {
             group,
-            promise,
+            promise: if is_held { Promise::Executed } else { promise },
             reply,
         });
-        answer.await.unwrap_or(Err(Refused::Ending))
+        let mut response = answer.await.unwrap_or(Err(Refused::Ending))?;
+        if is_held {
+            response.settlement.drop_new_results();
+        }
+        Ok(response)
     }
 
     /// Returns the remembered result of a client's transaction, or `None` if it is unknown or is no

@@ -28,7 +28,8 @@ pub(crate) const PENDING_REPLIES_MAX: usize = 65_536;
 /// The stage that a submission must reach before it is answered. Each implies the earlier ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Promise {
-    /// A quorum has accepted the transaction's block and all earlier blocks.
+    /// A quorum has accepted the transaction's block and all earlier blocks. From format 3, the
+    /// member also waits until it knows that the block has not postponed the transaction.
     Ordered,
     /// This member has executed the transaction.
     Executed,
@@ -87,6 +88,18 @@ pub struct Settlement {
     pub certificate: Option<Certificate>,
     /// The key that signed the transactions.
     pub client: PublicKey,
+}
+
+impl Settlement {
+    /// Replaces the result of each newly executed transaction with its height. A client that asked
+    /// only for the order then costs the member no signatures and no long results.
+    pub(crate) fn drop_new_results(&mut self) {
+        for (_, settled) in &mut self.transactions {
+            if let Settled::Answered(Verdict::Executed(executed), _) = settled {
+                *settled = Settled::Ordered(executed.height);
+            }
+        }
+    }
 }
 
 /// A [`Settlement`] with the digest of the submitted group, so that nobody hashes the group again.
