@@ -191,6 +191,7 @@ fn refused(name: &str, code: u16) -> Failure {
         next![
             format!("a member can have {CLIENTS_PER_MEMBER_MAX} clients, so remove one with "),
             on_member("client strike NAME"),
+            ". If it has removed hundreds recently, wait until their transactions expire",
         ]
     } else if refusal == Refusal::KeyUsed {
         "a key can have only one name, so give a different KEY".into()

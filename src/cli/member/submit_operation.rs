@@ -185,9 +185,13 @@ fn next_of(operation: &Operation, refusal: Refusal) -> NextStep {
         Refusal::BadEvidence => "evidence of misbehaviour expires when the view (epoch) in which \
             it arose ends. To exclude the member anyway, propose `consortium member remove ID`"
             .into(),
+        Refusal::AlreadyListed => next![
+            "an invitation also fails in this way if any member has ever had the name in --name. \
+             See the members and the audit log with ",
+            on_ledger("member list --history"),
+        ],
         Refusal::Leaving
         | Refusal::Excluded
-        | Refusal::AlreadyListed
         | Refusal::AlreadyInvited
         | Refusal::Full
         | Refusal::TooManyBallots

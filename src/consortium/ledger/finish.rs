@@ -75,6 +75,7 @@ impl Ledger {
         let mut outcomes = self.merge(&block, execution.outcomes);
         let postponed = Postponed::take(&before, &mut block.judgement, &mut outcomes);
         if !Arc::ptr_eq(&before, &self.register) {
+            Arc::make_mut(&mut self.register).skip_postponed(block.height, &postponed.indices);
             self.voters = Arc::new(self.register.voters_names());
             self.shares = Arc::new(self.register.shares());
         }

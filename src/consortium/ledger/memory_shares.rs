@@ -6,8 +6,9 @@
 //!
 //! - When a key changes its account, its transactions go on using up the old account's share until
 //!   they expire. Otherwise a member could fill its share, revoke the client, and start again.
-//! - The keys of a former member count for [`FORMER`] until their transactions have expired.
-//!   Otherwise voting out a member would move its flood to the keys without a name.
+//! - A key that has lost its name counts for [`FORMER`] until its transactions have expired.
+//!   Otherwise revoking a client or voting out a member would move its flood to the keys without a
+//!   name. The register bounds the number of such keys for each member.
 //! - A member that has no room left can still execute [`RESERVE`] of the ledger's own operations,
 //!   such as votes. Each member has its own reserve, so it does not matter whether the operations
 //!   of one member are meant seriously.
@@ -29,8 +30,9 @@ use super::Ledger;
 
 /// The number of governance transactions that a member can have remembered beyond its room.
 pub const RESERVE: u64 = 256;
-/// The account of the keys of all former members. It has no share, and no member has this name.
-const FORMER: &str = "(former members)";
+/// The account of all keys that have lost their name. It has no share, and no member can have this
+/// name.
+pub(super) const FORMER: &str = "former#keys";
 /// The serial number that stands for [`FORMER`].
 const FORMER_NUMBER: u32 = u32::MAX;
 /// Charges end at multiples of the longest expiry divided by this number. Rounding bounds the
@@ -52,7 +54,7 @@ fn remembered_ceiling(parameters: &Parameters) -> usize {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Remembered {
-    /// The member's name, [`UNNAMED`], or `(former members)`.
+    /// The member's name, [`UNNAMED`], or `former#keys` for the keys that have lost their name.
     pub account: String,
     /// The number of remembered transactions of the account's keys.
     pub count: u64,
@@ -205,9 +207,9 @@ impl Ledger {
         };
         for (member, expiries) in reserved.iter().filter(|(_, it)| !it.is_empty()) {
             // A later copy in the block can raise a transaction's expiry, so the charge lasts as
-            // long as any transaction of the member's key.
-            let key = before.members().find(|(_, it)| it.number == *member);
-            let last = key.map(|(_, it)| self.memory.of_client(&it.identity).1);
+            // long as any transaction of the member's keys. A change of identity adds one.
+            let keys = before.members().filter(|(_, it)| it.number == *member);
+            let last = keys.map(|(_, it)| self.memory.of_client(&it.identity).1);
             let until = expiries.iter().copied().chain(last).max().unwrap_or(height);
             add(Charge::Reserve(*member), expiries.len() as u64, until);
         }
@@ -217,16 +219,21 @@ impl Ledger {
                 .accounts()
                 .map(|(key, number, _)| (key, Some(number)));
             let unnamed = after.accounts().map(|(key, ..)| (key, None));
-            let unnamed = unnamed.filter(|(key, _)| before.account_of(key).is_none());
+            let unnamed = unnamed.filter(|(key, _)| {
+                before.account_of(key).is_none()
+                    && before.charged(Charge::Former(**key), height) == 0
+            });
             let staying: BTreeSet<u32> = after.accounts().map(|(_, number, _)| number).collect();
             for (key, old) in named.chain(unnamed) {
                 if after.account_of(key) != old
                     && let (count @ 1.., last) = self.memory.of_client(key)
                 {
-                    if old.is_some_and(|member| !staying.contains(&member)) {
-                        add(Charge::Former(*key), 1, last);
-                    } else {
+                    if old.is_none_or(|member| staying.contains(&member)) {
                         add(Charge::Departed(old), count, last);
+                    }
+                    if let Some(member) = old.filter(|_| after.account_of(key).is_none()) {
+                        add(Charge::Former(*key), 1, last);
+                        add(Charge::Retired(member), 1, last);
                     }
                 }
             }

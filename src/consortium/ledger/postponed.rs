@@ -12,9 +12,14 @@ use super::Name;
 use super::verdicts::Judgement;
 use crate::contract::{Answer, Outcome, Verdict};
 
-/// The copies of postponed transactions in a block, each with its position in the block.
+/// The postponed transactions of a block.
 #[derive(Default)]
-pub(super) struct Postponed(Vec<(usize, Name)>);
+pub(super) struct Postponed {
+    /// Every copy of them, with its position in the block.
+    copies: Vec<(usize, Name)>,
+    /// The indices that they had among the transactions to execute, in ascending order.
+    pub(super) indices: Vec<u32>,
+}
 
 impl Postponed {
     /// Takes the postponed transactions out of `judgement` and `outcomes`. `register` is the one
@@ -28,25 +33,29 @@ impl Postponed {
             return Self::default();
         }
         let pairs = judgement.fresh.drain(..).zip(outcomes.drain(..));
+        let pairs = (0..).zip(pairs);
         // A vote has already closed its ballot, so it must be recorded whatever its outcome is.
-        let (postponed, executed): (Vec<_>, Vec<_>) =
-            pairs.partition(|(fresh, outcome)| outcome.is_postponed() && !is_own(&fresh.operation));
-        (judgement.fresh, *outcomes) = executed.into_iter().unzip();
-        let names: BTreeSet<Name> = postponed.iter().map(|(fresh, _)| fresh.name).collect();
+        let (postponed, executed): (Vec<_>, Vec<_>) = pairs
+            .partition(|(_, (fresh, outcome))| outcome.is_postponed() && !is_own(&fresh.operation));
+        (judgement.fresh, *outcomes) = executed.into_iter().map(|(_, pair)| pair).unzip();
+        let postponed = postponed
+            .into_iter()
+            .map(|(index, (fresh, _))| (index, fresh.name));
+        let (indices, names): (Vec<u32>, BTreeSet<Name>) = postponed.unzip();
         let all = judgement.fates.iter().map(|(name, _)| *name).enumerate();
         let copies = all.filter(|(_, name)| names.contains(name)).collect();
         judgement.fates.retain(|(name, _)| !names.contains(name));
-        Self(copies)
+        Self { copies, indices }
     }
 
     /// Returns the answers to all transactions of the block, given those to the `others`.
     pub(super) fn among(self, others: Vec<Answer>) -> Vec<Answer> {
-        if self.0.is_empty() {
+        if self.copies.is_empty() {
             return others;
         }
-        let mut all = Vec::with_capacity(others.len() + self.0.len());
+        let mut all = Vec::with_capacity(others.len() + self.copies.len());
         let mut others = others.into_iter();
-        for (position, (client, sequence)) in self.0 {
+        for (position, (client, sequence)) in self.copies {
             all.extend(others.by_ref().take(position - all.len()));
             all.push(Answer {
                 client,

@@ -347,6 +347,7 @@ impl Register {
         if self.is_under_ballot(place.height, &id) {
             return Err(Refusal::UnderBallot);
         }
+        self.check_retired_keys(member.number, place.height)?;
         let heir = Member {
             identity: *identity,
             key: Some(Certified::admitted(proof)),

@@ -219,6 +219,7 @@ impl<'a> Draft<'a> {
         if own.count() >= CLIENTS_PER_MEMBER_MAX || names.clients().count() >= NAMED_CLIENTS_MAX {
             return Err(Refusal::Full.into());
         }
+        (self.register).check_retired_keys(member.number, self.next.height)?;
         let statement = Consent::statement(&self.register.chain, &member.member, &name);
         if !self.verifier.is_valid(key, &statement, signature) {
             return Err(ClientRefusal::NoConsent.into());

@@ -194,6 +194,27 @@ impl Names {
         }
     }
 
+    /// Implements [`Register::skip_postponed`].
+    fn skip(&mut self, height: Height, indices: &[u32]) {
+        let shift = |mut moment: Moment| {
+            if moment.height == height {
+                moment.index -= indices.partition_point(|index| *index < moment.index) as u32;
+            }
+            moment
+        };
+        for holder in self.present.values_mut().chain(self.former.values_mut()) {
+            holder.since = shift(holder.since);
+        }
+        let former = std::mem::take(&mut self.former).into_iter();
+        let former = former.map(|((key, until), holder)| ((key, shift(until)), holder));
+        self.former = former.collect();
+    }
+
+    /// Returns whether a member has or had this name.
+    pub(super) fn is_taken(&self, name: &str) -> bool {
+        self.taken.contains(&name.to_ascii_lowercase())
+    }
+
     /// Returns the first name that `key` had between two positions in the chain.
     fn between(&self, key: &PublicKey, from: Moment, to: Moment) -> Option<&Holder> {
         let later = self.former.range((*key, from)..);
@@ -272,6 +293,15 @@ impl Register {
         let names = (0..).zip(founders);
         let names = names.map(|(number, founder)| give(&mut taken, &founder.name, number));
         self.founders = Founders(names.collect());
+    }
+
+    /// Corrects the positions at which names began and ended in the block at `height`, after the
+    /// transactions at the ascending `indices` were postponed. Those have no index in the end.
+    #[doc(hidden)]
+    pub fn skip_postponed(&mut self, height: Height, indices: &[u32]) {
+        if let Some(roster) = self.roster.as_mut().filter(|_| !indices.is_empty()) {
+            Arc::make_mut(roster).names.skip(height, indices);
+        }
     }
 
     /// Returns the member or client that `key` identified in the block at `height`. If the key's

@@ -20,6 +20,9 @@ use super::{Refusal, Register};
 
 /// The maximum number of shares that can be set by vote at one time.
 pub const VOTED_SHARES_MAX: usize = 1024;
+/// A member cannot name another key while this many of its earlier keys have a [`Charge::Former`].
+/// That bounds those marks, and still lets it replace all of its clients twice within one expiry.
+const RETIRED_KEYS_MAX: u64 = 256;
 
 /// A proposal to change the shares of one account.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -77,8 +80,10 @@ pub enum Charge {
     Departed(Option<u32>),
     /// The transactions that used this member's reserve for governance.
     Reserve(u32),
-    /// Marks a key of a former member while it has remembered transactions.
+    /// Marks a key that has lost its name while it has remembered transactions.
     Former(PublicKey),
+    /// Counts the [`Charge::Former`] marks on keys that belonged to this member.
+    Retired(u32),
 }
 
 /// The voted shares, and the number of transactions of each charge by the height at which it ends.
@@ -130,6 +135,7 @@ impl Quotas {
                 }
                 Charge::Reserve(member) => out.number(1).number(u64::from(*member)),
                 Charge::Former(key) => out.number(2).raw(key.as_bytes()),
+                Charge::Retired(member) => out.number(3).number(u64::from(*member)),
             };
             out.number(until.0).number(*count);
         }
@@ -165,13 +171,22 @@ impl Register {
         charges.fold(0, |sum, (_, count)| sum.saturating_add(*count))
     }
 
+    /// Checks that the member with this serial number may give its name to one more key.
+    pub(super) fn check_retired_keys(&self, member: u32, height: Height) -> Result<(), Refusal> {
+        if self.charged(Charge::Retired(member), height) < RETIRED_KEYS_MAX {
+            Ok(())
+        } else {
+            Err(Refusal::Full)
+        }
+    }
+
     /// Iterates over the keys that have a [`Charge::Former`] in the block at `height`.
     #[doc(hidden)]
     pub fn former_keys(&self, height: Height) -> impl Iterator<Item = &PublicKey> {
         let charges = self.roster.iter().flat_map(|it| it.quotas.charges.keys());
         let keys = charges.filter_map(move |(charge, until)| match charge {
             Charge::Former(key) => (*until >= height).then_some(key),
-            Charge::Departed(_) | Charge::Reserve(_) => None,
+            Charge::Departed(_) | Charge::Reserve(_) | Charge::Retired(_) => None,
         });
         keys.collect::<BTreeSet<_>>().into_iter()
     }

@@ -36,7 +36,7 @@ refusals! {
     Excluded = 259, "the member is excluded";
     /// The operation names a member that is not on the membership list.
     NoMember = 260, "no such member is listed";
-    /// The identity key already belongs to a member.
+    /// The identity key already belongs to a member, or the name in an invitation is taken.
     AlreadyListed = 261, "this identity key already belongs to a member";
     /// The identity key has already been invited. For a request to join, the invitation has another
     /// name.

@@ -153,7 +153,14 @@ impl Register {
     /// invitation.
     fn check(&self, motion: &Motion, name: Option<&str>) -> Result<(), Refusal> {
         match motion {
-            Motion::Invite(identity) => self.check_newcomer(identity, name, 1, false),
+            Motion::Invite(identity) => {
+                // The newcomer would be called `member#N`, which is not what the voters saw.
+                let both = self.roster.as_ref().zip(name);
+                if both.is_some_and(|(roster, name)| roster.names.is_taken(name)) {
+                    return Err(Refusal::AlreadyListed);
+                }
+                self.check_newcomer(identity, name, 1, false)
+            }
             Motion::Replace(old, identity) => {
                 let weight = self.having_vote(old, Refusal::NoMember)?.weight;
                 self.check_newcomer(identity, name, weight, true)

@@ -10,6 +10,7 @@ use std::sync::atomic::AtomicU64;
 use consortium_api::{AccountUsage, ResourceUsage, Usage};
 use consortium_blocks::quota::{Division, Resource, UNNAMED};
 use consortium_crypto::PublicKey;
+use consortium_membership::register::Charge;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
@@ -64,9 +65,17 @@ pub(super) fn has_room_to_remember(parts: &Parts, client: &PublicKey) -> bool {
     let signer = register.signer(client, height.next());
     let mut reports = usage.resources.iter();
     let report = reports.find(|it| it.resource == Resource::Transactions.name());
-    let mut accounts = report.into_iter().flat_map(|it| &it.accounts);
-    usage.has_shares
-        && accounts.any(|it| it.member.as_deref() == signer.member() && it.available > 0)
+    let had_name = register.charged(Charge::Former(*client), height.next()) > 0;
+    usage.has_shares && report.is_some_and(|it| has_room(it, signer.member(), had_name))
+}
+
+/// Returns whether a key of `member` has room. A key that has recently lost its name has no share.
+fn has_room(report: &ResourceUsage, member: Option<&str>, had_name: bool) -> bool {
+    if had_name && member.is_none() {
+        return report.common_free > 0;
+    }
+    let mut accounts = report.accounts.iter();
+    accounts.any(|it| it.member.as_deref() == member && it.available > 0)
 }
 
 /// Describes one resource. Without a `division`, all of it is common room. `departed` is what uses
@@ -210,6 +219,20 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
+
+    #[test]
+    fn a_key_that_has_lost_its_name_has_only_the_common_room() {
+        let members: BTreeSet<Arc<str>> = ["alice".into(), "bob".into()].into();
+        for (bob, is_left) in [(2_000, true), (3_100, false)] {
+            let (used, none) = ([("bob".to_owned(), bob)].into(), BTreeMap::new());
+            let division = Some(Division::new(3_600, &members));
+            let names = ["alice", "bob", UNNAMED].into();
+            let report = report(Resource::Transactions, 3_600, division, names, &used, &none);
+            assert_eq!(has_room(&report, None, true), is_left);
+            assert!(has_room(&report, None, false));
+            assert!(has_room(&report, Some("alice"), true));
+        }
+    }
 
     #[test]
     fn a_warning_comes_while_a_fifth_of_the_room_is_still_left() {

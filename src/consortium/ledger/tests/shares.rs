@@ -2,12 +2,15 @@
 
 use consortium_blocks::LedgerRules;
 use consortium_blocks::quota::Resource;
-use consortium_committee::MemberId;
+use consortium_committee::{KeyProof, MemberId};
 use consortium_crypto::internal::simulated_verifier;
-use consortium_membership::register::{Act, Consent, Motion, Operation, Refusal, ShareChange};
+use consortium_membership::register::{
+    Act, Charge, Consent, Motion, Operation, Refusal, ShareChange,
+};
 
 use super::own::{WORLD, founded, of, secret};
 use super::*;
+use crate::ledger::memory_shares::FORMER;
 
 /// With four members, this limit gives shares of 80 and 20, and a common room of 1,020.
 const LIMIT: u32 = 1_360;
@@ -177,6 +180,72 @@ fn the_flood_of_a_member_that_is_voted_out_leaves_the_unnamed_keys_their_share()
 }
 
 #[test]
+fn the_flood_of_a_revoked_client_leaves_the_unnamed_keys_their_share() {
+    let mut run = Run::new(3);
+    assert_eq!(run.code(MALLORY, &run.listing(MALLORY, 50)), 0);
+    assert_eq!(run.send(50, b"x", 2_000), 1_020 + 80 - 1);
+    assert_eq!(run.code(MALLORY, &striking(50)), 0);
+    run.ledger = run.restarted();
+    assert_eq!(run.send(50, b"x", 100), 0);
+    assert_eq!(run.send(STRANGER, b"x", 10), 10);
+    let accounts = run.ledger.remembered_by_account();
+    let former = accounts.iter().find(|it| it.count == 1_099);
+    let former = former.expect("one account has the flood");
+    assert!(!former.account.is_empty() && !consortium_blocks::is_signer_name(&former.account));
+
+    // Naming the key again does not charge the unnamed keys for its transactions either.
+    assert_eq!(run.code(MALLORY, &run.listing(MALLORY, 50)), 0);
+    assert_eq!(run.send(STRANGER, b"x", 10), 10);
+}
+
+#[test]
+fn a_member_that_has_revoked_many_busy_clients_must_wait_to_name_another() {
+    let mut run = Run::new(3);
+    for _ in 0..4 {
+        for step in 0..3 {
+            let groups = (100..164).map(|client| match step {
+                0 => run.group(MALLORY, &run.listing(MALLORY, client), 1),
+                1 => run.group(client, b"x", 1),
+                _ => run.group(MALLORY, &striking(client), 1),
+            });
+            let groups = groups.collect();
+            let applied = apply(&mut run.ledger, groups);
+            assert_eq!(super::signers::codes(&applied), [0; 64]);
+        }
+    }
+    let listing = run.listing(MALLORY, 50);
+    assert_eq!(run.code(MALLORY, &listing), Refusal::Full.code());
+    assert_eq!(run.code(0, &run.listing(0, 51)), 0);
+    advance(&mut run.ledger, 500);
+    assert_eq!(run.code(MALLORY, &listing), 0);
+}
+
+#[test]
+fn the_reserve_is_charged_for_the_new_key_after_a_change_of_identity() {
+    let mut run = Run::new(3);
+    // The register must list the old key before the new one.
+    let id = |number: u8| MemberId::of(&secret(number).public());
+    let old = (0..4).min_by_key(|it| id(*it)).expect("four members");
+    let new = (60..=255).find(|it| id(*it) > id(old)).expect("a key");
+    let (chain, identity) = (run.ledger.tip().chain, secret(new));
+    let proof = KeyProof::make(&chain, ViewId(0), &Digest::ZERO, &identity, &secret(30));
+    run.ahead = 1;
+    let change = Operation::Identity(identity.public(), proof).to_bytes();
+    assert_eq!(run.code(old, &change), 0);
+    advance(&mut run.ledger, 60);
+    run.ahead = 400;
+    assert_eq!(run.send(new, b"x", 2_000), 1_020 + 80);
+    let groups = [1, 400].map(|ahead| {
+        (run.ahead, run.sequence) = (ahead, 10_000);
+        run.group(new, &[0, 99], RESERVE)
+    });
+    let applied = apply(&mut run.ledger, groups.into());
+    assert_eq!(applied.receipts.len(), RESERVE as usize);
+    advance(&mut run.ledger, 200);
+    assert_eq!(run.send(new, &[0, 99], 1), 0);
+}
+
+#[test]
 fn a_reserved_transaction_is_charged_until_its_latest_copy_expires() {
     let mut run = Run::new(3);
     run.send(MALLORY, b"x", 2_000);
@@ -278,7 +347,10 @@ proptest! {
             let (ledger, mut recount) = (&run.ledger, BTreeMap::new());
             for ((key, _), _) in ledger.all_executed() {
                 let signer = ledger.register.signer(&key, ledger.height().next());
-                *recount.entry(signer.account().to_owned()).or_insert(0) += 1;
+                let marks = ledger.register.charged(Charge::Former(key), ledger.height().next());
+                let is_former = marks > 0 && signer.member().is_none();
+                let account = if is_former { FORMER } else { signer.account() };
+                *recount.entry(account.to_owned()).or_insert(0) += 1;
             }
             let counted = ledger.remembered_by_account().into_iter().filter(|it| it.count > 0);
             let counted: BTreeMap<_, _> = counted.map(|it| (it.account, it.count)).collect();

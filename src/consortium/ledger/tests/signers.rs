@@ -10,6 +10,8 @@ use crate::snapshot::{Reader, Whole};
 
 /// The secret of a key that no founder has.
 const CLIENT: u8 = 50;
+/// The operation that [`run`] postpones.
+const POSTPONED: &[u8] = b"postponed";
 
 fn second(clients: Clients) -> Genesis {
     Genesis {
@@ -50,7 +52,13 @@ pub(super) fn run(ledger: &mut Ledger, signed: &[(u8, &[u8])]) -> (Execute, Appl
         before,
         "nothing changes before the results"
     );
-    let applied = ledger.finish(execute(&work));
+    let mut execution = execute(&work);
+    for (outcome, operation) in execution.outcomes.iter_mut().zip(&work.operations) {
+        if operation == POSTPONED {
+            *outcome = Outcome::postponed();
+        }
+    }
+    let applied = ledger.finish(execution);
     (work, applied.expect("one outcome per operation"))
 }
 
@@ -91,6 +99,39 @@ fn a_name_holds_from_its_place_in_the_block_and_is_told_so_afterwards() {
     }
     let named = [0, 1, 2].map(|height| register.signer(&key, Height(height)).name().is_some());
     assert_eq!(named, [false, true, false]);
+}
+
+#[test]
+fn postponed_transactions_do_not_shift_the_place_from_which_a_name_holds() {
+    let mut ledger = of(&Genesis {
+        version: 3,
+        ..founded(Clients::Open)
+    });
+    let (list, strike) = (listing(&ledger), Act::StrikeClient("billing".into()));
+    let (_, applied) = run(
+        &mut ledger,
+        &[
+            (1, POSTPONED),
+            (1, POSTPONED),
+            (CLIENT, b"before"),
+            (0, &list),
+            (CLIENT, b"between"),
+            (1, POSTPONED),
+            (0, &strike.to_bytes()),
+            (CLIENT, b"after"),
+            (0, &list),
+            (CLIENT, b"again"),
+            (1, POSTPONED),
+        ],
+    );
+    let key = secret(CLIENT).public();
+    let is_named = |answer| {
+        let signer = (ledger.register()).signer_at(&key, Height(1), told(answer).index);
+        signer.name().is_some()
+    };
+    let answers = applied.answers.iter().filter(|it| it.client == key);
+    let named: Vec<bool> = answers.map(is_named).collect();
+    assert_eq!(named, [false, true, false, true]);
 }
 
 #[test]

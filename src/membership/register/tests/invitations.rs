@@ -102,3 +102,15 @@ fn a_named_invitation_needs_format_3_a_voter_and_a_usable_name() {
     }
     assert_eq!(moves(&mut land, 0, &act), Err(Refusal::TooManyBallots));
 }
+
+#[test]
+fn only_a_replacement_can_be_invited_under_a_name_that_is_taken() {
+    let mut land = Land::third(4);
+    for name in ["founder-3", "Founder-3"] {
+        let result = moves(&mut land, 0, &named(name, None));
+        assert_eq!(result, Err(Refusal::AlreadyListed), "{name}");
+    }
+    let act = named("founder-3", Some(land.id(3)));
+    let id = act.ballot().expect("it opens a ballot");
+    assert_eq!(moves(&mut land, 0, &act), Ok(open(id, 1, 3)));
+}
