@@ -5,7 +5,7 @@
 //! after an invalid line the command waits for the results of the lines already sent, and then
 //! fails.
 
-use std::collections::VecDeque;
+use std::collections::{HashSet, VecDeque};
 use std::fs::File;
 use std::os::fd::AsFd;
 use std::process::ExitCode;
@@ -25,6 +25,7 @@ use super::rejection::rejection;
 use super::submit::row;
 use super::submit_line::operation_of_line;
 use crate::api::{Outcome, Submitted, Wait};
+use crate::application::{kv, records};
 use crate::blocks::{Chance, WithChance, saved_text};
 use crate::client::{Client, ClientError, ForgettableSpace, Keystore};
 
@@ -64,6 +65,27 @@ struct Line {
     /// The forgettable spaces (key prefixes with erasable values) that may contain this line's
     /// keys.
     spaces: Arc<[ForgettableSpace]>,
+    /// The keys that no other line in flight may name. Lines with ids are separate requests, so a
+    /// later one could otherwise overtake one that the ledger has postponed.
+    keys: Vec<Bytes>,
+}
+
+/// Returns the keys that an operation of `kv` or `records` reads or writes.
+fn keys_of(operation: &[u8]) -> Vec<Bytes> {
+    match records::Operation::from_bytes(operation) {
+        Ok(records::Operation::Transact(all)) => {
+            let read = all.conditions.into_iter().map(|(key, _)| key);
+            read.chain(all.changes.into_iter().map(|(key, _)| key))
+                .collect()
+        }
+        Ok(other) => other.keys(),
+        Err(_) => {
+            let key = kv::Operation::from_bytes(operation)
+                .ok()
+                .and_then(|it| it.key());
+            key.map(Bytes::copy_from_slice).into_iter().collect()
+        }
+    }
 }
 
 /// Submits every line of standard input and prints one result per line.
@@ -77,17 +99,28 @@ pub(crate) async fn submit(common: &Common, sender: &Sender) -> Result<ExitCode,
     // Some lines must be sent alone, for example one that creates a key prefix with erasable
     // values. Such a line waits for all earlier lines, and later lines wait for its result.
     let (mut waiting, mut is_alone) = (None, false);
+    // The next line is held back while a line in flight names one of its keys.
+    let (mut next, mut busy_keys) = (None, HashSet::new());
     loop {
         if in_flight.is_empty() {
             let line = waiting.take().filter(|_| failure.is_none());
             is_alone = line.is_some();
             in_flight.extend(line.map(|line| sender.send(line, Wait::Durable)));
         }
-        let has_room = !is_alone && waiting.is_none() && in_flight.len() < IN_FLIGHT_MAX;
+        let is_free = |line: &mut Line| !line.keys.iter().any(|key| busy_keys.contains(key));
+        if let Some(line) = next.take_if(is_free).filter(|_| failure.is_none()) {
+            busy_keys.extend(line.keys.iter().cloned());
+            in_flight.push_back(sender.send(line, sender.wait));
+        }
+        let is_held = is_alone || waiting.is_some() || next.is_some();
+        let has_room = !is_held && in_flight.len() < IN_FLIGHT_MAX;
         tokio::select! {
             biased;
             Some(result) = in_flight.next(), if !in_flight.is_empty() => {
                 let (line, result): (Line, Result<Submitted, ClientError>) = result;
+                for key in &line.keys {
+                    busy_keys.remove(key);
+                }
                 match result {
                     Ok(submitted) => {
                         let answer = WithChance::new(&submitted, sender.chance);
@@ -112,12 +145,12 @@ pub(crate) async fn submit(common: &Common, sender: &Sender) -> Result<ExitCode,
                 match line {
                     Ok(Some((number, operation))) => {
                         let found = known.for_line(&sender.client, &operation).await;
-                        let line = |spaces| Line { number, operation, spaces };
+                        let keys = sender.named.as_ref().map(|_| keys_of(&operation));
+                        let keys = keys.unwrap_or_default();
+                        let line = |spaces| Line { number, operation, spaces, keys };
                         match found {
                             Ok((spaces, true)) => waiting = Some(line(spaces)),
-                            Ok((spaces, false)) => {
-                                in_flight.push_back(sender.send(line(spaces), sender.wait));
-                            }
+                            Ok((spaces, false)) => next = Some(line(spaces)),
                             Err(error) => failure = Some(at_line(number, error)),
                         }
                     }
