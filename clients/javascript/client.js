@@ -47,7 +47,7 @@ import { faultsOf } from "./views.js";
 const EXPIRY_BLOCKS = 5000;
 const ID_BYTES_MAX = 128;
 /** The codes of `records` whose result says why, in words. */
-const [WORDS_FROM, WORDS_TO] = [6, 13];
+const [WORDS_FROM, WORDS_TO] = [6, 15];
 
 export class Client {
   #members;
