@@ -91,16 +91,32 @@ impl Place {
     /// Posts an operation as JSON to the member in `dir`, which signs it; gives the status and the
     /// answer.
     pub(crate) fn post(&self, dir: &str, operation: &Value) -> (u16, Value) {
+        self.post_bytes(
+            dir,
+            "",
+            "application/json",
+            operation.to_string().as_bytes(),
+        )
+    }
+
+    /// Like [`Place::post`], for any body. `query` is empty or starts with `?`.
+    pub(crate) fn post_bytes(
+        &self,
+        dir: &str,
+        query: &str,
+        media: &str,
+        body: &[u8],
+    ) -> (u16, Value) {
         let settings = self.json(&["config", "print", "--dir", dir]);
         let address = settings["listen_api"].as_str().expect("an address");
-        let body = operation.to_string();
-        let request = format!(
-            "POST /v1/transactions HTTP/1.1\r\nhost: {address}\r\nconnection: close\r\n\
-             content-type: application/json\r\ncontent-length: {}\r\n\r\n{body}",
+        let head = format!(
+            "POST /v1/transactions{query} HTTP/1.1\r\nhost: {address}\r\nconnection: close\r\n\
+             content-type: {media}\r\ncontent-length: {}\r\n\r\n",
             body.len()
         );
         let mut stream = TcpStream::connect(address).expect("a member listens");
-        stream.write_all(request.as_bytes()).expect("sent");
+        let request = [head.as_bytes(), body].concat();
+        stream.write_all(&request).expect("sent");
         let mut text = String::new();
         stream.read_to_string(&mut text).expect("answered");
         let (head, body) = text.split_once("\r\n\r\n").expect("a head and a body");

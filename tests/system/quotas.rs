@@ -3,42 +3,135 @@
 use std::io::Write;
 use std::process::Stdio;
 
+use consortium::application::kv::Operation;
+use consortium::blocks::{Genesis, SignedGroup, Transaction, codec};
+use consortium::committee::Height;
+use consortium::crypto::SecretKey;
 use serde_json::{Value, json};
 
 use crate::support::{Dev, Place, err};
 
+/// The work of a block is enough to rewrite about 225 values of [`LONG_BYTES`], so this many
+/// operations on such values exceed it.
+const KEYS: usize = 250;
+const LONG_BYTES: usize = 130_000;
+/// This many long puts make a group too large to fit into a batch twice.
+const PUTS: usize = 5;
+
 /// Runs `submit -` with one operation on each line, and returns the result of each.
-fn submit_all(place: &Place, operations: impl Iterator<Item = Value>) -> Vec<Value> {
+fn submit_all(
+    place: &Place,
+    flags: &[&str],
+    operations: impl Iterator<Item = Value>,
+) -> Vec<Value> {
     let mut input = tempfile::NamedTempFile::new().expect("a file");
     operations.for_each(|it| writeln!(input, "{it}").expect("the file is writable"));
-    let mut command = place.program(&["submit", "--dir", "ledger", "-o", "json", "-"]);
+    let mut command = place.program(&["submit", "--dir", "ledger", "-o", "json"]);
+    command.args(flags).arg("-");
     command.stdin(Stdio::from(input.reopen().expect("the file exists")));
     let output = command.output().expect("it runs");
     assert!(output.status.success(), "{}", err(&output));
-    let lines = String::from_utf8(output.stdout).expect("text");
+    documents(&String::from_utf8(output.stdout).expect("text"))
+}
+
+fn documents(lines: &str) -> Vec<Value> {
     let results = lines
         .lines()
         .map(|it| serde_json::from_str(it).expect("JSON"));
     results.collect()
 }
 
+fn put(key: usize, value: &str) -> Value {
+    json!({"put": {"key": format!("k{key}"), "value": value}})
+}
+
 #[test]
 fn deletions_that_exceed_the_work_of_a_block_all_execute_in_order() {
-    const KEYS: usize = 250;
     let place = Place::new();
     let _dev = Dev::start(&place, &["--members", "1"]);
-    let put = |key: usize, value: &str| json!({"put": {"key": format!("k{key}"), "value": value}});
-    let long = "x".repeat(130_000);
-    submit_all(&place, (0..KEYS).map(|key| put(key, &long)));
+    let long = "x".repeat(LONG_BYTES);
+    for wait in ["durable", "ordered"] {
+        submit_all(&place, &[], (0..KEYS).map(|key| put(key, &long)));
+        let deletions = (0..KEYS).map(|key| json!({"del": {"key": format!("k{key}")}}));
+        let puts = (KEYS - PUTS..KEYS).map(|key| put(key, &long));
+        let results = submit_all(&place, &["--wait", wait], deletions.chain(puts));
+        assert_eq!(results.len(), KEYS + PUTS);
+        assert!(wait == "ordered" || results.iter().all(|it| it["result"]["code"] == 0));
+        let places = results
+            .iter()
+            .map(|it| (it["height"].as_u64(), it["index"].as_u64()));
+        assert!(places.is_sorted());
 
-    let deletions = (0..KEYS).map(|key| json!({"del": {"key": format!("k{key}")}}));
-    let results = submit_all(&place, deletions.chain([put(KEYS - 1, "new")]));
-    assert_eq!(results.len(), KEYS + 1);
-    assert!(results.iter().all(|it| it["result"]["code"] == 0));
-    let places = results
-        .iter()
-        .map(|it| (it["height"].as_u64(), it["index"].as_u64()));
-    assert!(places.is_sorted());
-    let listed = place.json(&["list", "k", "--dir", "ledger"]);
-    assert_eq!(listed["entries"].as_array().map(Vec::len), Some(1));
+        // Reads see only certified blocks, so wait until a later write is durable.
+        place.done(&["submit", "--dir", "ledger", "put", "later", "1"]);
+        let listed = place.json(&["list", "k", "--dir", "ledger"]);
+        assert_eq!(
+            listed["entries"].as_array().map(Vec::len),
+            Some(PUTS),
+            "{wait}"
+        );
+    }
+
+    // Lines with ids are separate requests, so each waits for the earlier ones on its key.
+    let results = submit_all(&place, &["--id", "same"], (0..4).map(|_| put(0, "short")));
+    let heights = results.iter().map(|it| it["height"].as_u64());
+    assert!(heights.is_sorted_by(|one, next| one < next));
+}
+
+/// Signs one group that compares the long value of `k0` [`KEYS`] times, which is as much work as
+/// deleting that many, and then puts [`PUTS`] long values. The sequence numbers start at 0.
+fn costly_group(place: &Place, secret: &SecretKey) -> Vec<u8> {
+    let text = std::fs::read_to_string(place.path("ledger/genesis.json")).expect("it exists");
+    let chain = Genesis::from_json(&text).expect("a genesis file").chain();
+    let (key, value) = (&b"k0"[..], &vec![b'y'; LONG_BYTES][..]);
+    let (old, new) = (None, &b"new"[..]);
+    let operations = [
+        (Operation::CompareAndSet { key, old, new }, KEYS),
+        (Operation::Put { key, value }, PUTS),
+    ];
+    let operations = operations
+        .into_iter()
+        .flat_map(|(it, count)| vec![it.to_bytes().expect("it is valid"); count]);
+    let transactions = (0..).zip(operations).map(|(sequence, it)| Transaction {
+        sequence,
+        expiry: Height(1_000),
+        operation: it.into(),
+    });
+    let transactions: Vec<Transaction> = transactions.collect();
+    codec::encode(&SignedGroup::sign(&chain, secret, &transactions)).to_vec()
+}
+
+#[test]
+fn a_large_postponed_group_completes_after_a_restart_with_one_event_for_each_transaction() {
+    let place = Place::new();
+    let dev = Dev::start(&place, &["--members", "1"]);
+    submit_all(&place, &[], [put(0, &"x".repeat(LONG_BYTES))].into_iter());
+    let secret = SecretKey::from_seed([7; 32]);
+    let group = costly_group(&place, &secret);
+    let are_busy = |query: &str| {
+        let media = "application/octet-stream";
+        let (status, body) = place.post_bytes("ledger/member-0", query, media, &group);
+        assert_eq!(status, 200, "{body}");
+        let entries = body["transactions"].as_array().expect("a list").iter();
+        Vec::from_iter(entries.map(|it| it["error"]["code"] == "busy"))
+    };
+    let busy = are_busy("?wait=ordered");
+    assert_eq!(busy.len(), KEYS + PUTS);
+    assert!(busy.is_sorted() && !busy[0] && busy[KEYS - 1], "{busy:?}");
+
+    place.done(&["submit", "--dir", "ledger", "put", "later", "1"]);
+    assert_eq!(dev.0.end("INT"), Some(0));
+    let dev = Dev::start(&place, &[]);
+    assert_eq!(are_busy("?wait=durable"), [false; KEYS + PUTS]);
+
+    let events = documents(&place.done(&["tail", "--from", "0", "--dir", "ledger", "-o", "json"]));
+    assert!((0_u64..).zip(&events).all(|(at, it)| it["sequence"] == at));
+    let client = json!(secret.public());
+    let ours = events.iter().filter(|it| it["client"] == client);
+    let sequences: Vec<Value> = ours.map(|it| it["client_sequence"].clone()).collect();
+    assert_eq!(sequences, Vec::from_iter((0..KEYS + PUTS).map(Value::from)));
+
+    assert_eq!(dev.0.end("INT"), Some(0));
+    let genesis = "ledger/genesis.json";
+    place.done(&["verify", "--genesis", genesis, "--dir", "ledger/member-0"]);
 }
