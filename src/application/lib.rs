@@ -205,6 +205,13 @@ pub trait Application: Send + Sync {
         None
     }
 
+    /// Returns a digest of the numbers that a [`Paged`] application saves, and that neither its
+    /// state root nor [`Reader::usage`] covers. `verify` compares it with that of a replay.
+    #[doc(hidden)]
+    fn counters_digest(&self) -> Option<Digest> {
+        None
+    }
+
     /// Returns the last height that was executed, restored or loaded, which is 0 at genesis.
     fn height(&self) -> u64;
 

@@ -10,12 +10,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use consortium_crypto::{Digest, Domain};
+use consortium_crypto::{Digest, Domain, Hasher};
 
 use super::super::map::VALUE_BYTES_MAX;
 use super::forgettable::{STAND_IN_BYTES, digest_in};
 use super::rows::{Head, Version};
 
+/// Identifies the way of counting in a saved state. If the charges or the counting ever change,
+/// this must change too, or members that reopen their state would disagree with those that recount.
+pub(super) const COUNTING_VERSION: u8 = 1;
 /// The charge for a key's memory, in addition to its length. The map needs about 100 bytes for each
 /// key, and the inner nodes of the ordered tree need the rest.
 const KEY_BYTES: u64 = 128;
@@ -130,6 +133,16 @@ impl Counters {
             self.unerased.keys().copied().collect()
         } else {
             changed.unwrap_or_default()
+        }
+    }
+
+    /// Hashes who pays for earlier forgettable values.
+    pub(super) fn hash_unerased(&self, hasher: &mut Hasher) {
+        for (name, accounts) in &self.unerased {
+            for (account, count) in accounts {
+                hasher.update(name.as_bytes()).update(&count.to_le_bytes());
+                hasher.update(account.as_bytes()).update(&[0]);
+            }
         }
     }
 

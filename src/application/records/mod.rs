@@ -307,6 +307,10 @@ impl Application for Records {
         self.draft.cache = Cache::new(store);
     }
 
+    fn counters_digest(&self) -> Option<Digest> {
+        Some(self.hash_counters())
+    }
+
     fn paged(&mut self) -> Option<&mut dyn Paged> {
         Some(self)
     }

@@ -4,7 +4,7 @@
 //! member's local database gets only these entries:
 //!
 //! ```text
-//! e              the size of the map, and each account's use of resources
+//! e              the counting version, the size of the map, and each account's use of resources
 //! m path         the digest of a current value, in the order in which the map is built
 //! t level low    a node of the ordered tree (see `tree::saved`)
 //! u digest       the accounts that pay for a key's earlier forgettable values
@@ -18,14 +18,14 @@ use std::io;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use consortium_crypto::Digest;
+use consortium_crypto::{Digest, Domain, Hasher};
 
 use super::super::map::{self, Map, key_path};
 use super::super::read::{ReadError, check_end, cursor_over, unknown};
 use super::super::tree::{Cache, Directory, NODE, Tree};
 use super::super::{Paged, Pieces, PutEntry, RestoreError, SavedEntries, Store};
 use super::Records;
-use super::counters::{Counters, Tally};
+use super::counters::{COUNTING_VERSION, Counters, Tally};
 use super::draft::State;
 use super::removals::Removals;
 use super::rights::Spaces;
@@ -84,7 +84,7 @@ impl Image {
         store: &dyn Store,
         put: PutEntry<'_>,
     ) -> io::Result<()> {
-        let mut totals = self.map_bytes.to_le_bytes().to_vec();
+        let mut totals = [&[COUNTING_VERSION], &self.map_bytes.to_le_bytes()[..]].concat();
         for tally in &self.tallies {
             totals.extend_from_slice(&(tally.iter().count() as u64).to_le_bytes());
             write_amounts(tally.iter(), &mut totals);
@@ -154,6 +154,14 @@ fn read_digest(bytes: &[u8]) -> Result<Digest, ReadError> {
 }
 
 impl Records {
+    /// See `Application::counters_digest`.
+    pub(super) fn hash_counters(&self) -> Digest {
+        let mut hasher = Hasher::new(Domain::State);
+        hasher.update(&self.draft.state.map.bytes().to_le_bytes());
+        self.draft.counters.hash_unerased(&mut hasher);
+        hasher.finish()
+    }
+
     fn take_image(&mut self, is_whole: bool) -> Image {
         let (state, counters) = (&self.draft.state, &mut self.draft.counters);
         let mut unerased = BTreeMap::new();
@@ -207,6 +215,10 @@ fn reopen(entries: &mut dyn SavedEntries, store: &dyn Store) -> Result<Loaded, R
         let Some(mut value) = value else { continue };
         match key {
             [TOTALS] => {
+                let version = *value.split_off_first().ok_or(ReadError::Short)?;
+                if version != COUNTING_VERSION {
+                    return Err(unknown("version of the saved counters", version).into());
+                }
                 map_bytes = Some(read_number(&mut value)?);
                 for tally in [&mut counters.key_bytes, &mut counters.stored_bytes] {
                     for _ in 0..read_number(&mut value)? {

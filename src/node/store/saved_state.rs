@@ -239,6 +239,14 @@ impl SavedState {
     }
 }
 
+/// After a failure, the executor may still be evicting pages. It must not get the space of the
+/// images, which the next start needs.
+impl Drop for SavedState {
+    fn drop(&mut self) {
+        self.pages.iter().for_each(PageFile::reject_writes);
+    }
+}
+
 /// A store that syncs the page file after every [`SYNCED_BYTES`].
 #[derive(Debug)]
 struct SyncingStore {
@@ -267,5 +275,63 @@ impl Store for SyncingStore {
             self.store.0.sync().map_err(io::Error::other)?;
         }
         self.store.put_all(pages)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use consortium_application::records::Records;
+    use consortium_application::{Block, kv};
+
+    use super::*;
+    use crate::testing::open_redb;
+
+    /// Overwrites one key in the block at `height`, and returns the changes.
+    fn overwrite(records: &mut Records, height: u64) -> StateChanges {
+        let (key, value) = (&b"key"[..], &height.to_be_bytes()[..]);
+        let put = kv::Operation::Put { key, value }.to_bytes();
+        records.execute(&Block {
+            height,
+            timestamp_us: height,
+            operations: &[&put.expect("within bounds")],
+            sealed: true,
+        });
+        records.release(height);
+        StateChanges::drain(records, |_| ())
+    }
+
+    #[test]
+    fn the_pages_of_the_last_flush_are_not_overwritten_even_after_the_writer_has_failed() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let (tables, mut records) = (open_redb(dir.path()), Records::new());
+        let pages = open_pages(&mut records, dir.path()).expect("it opens");
+        let pages = pages.expect("records is paged");
+        let mut state = SavedState::new(StateRuns::open(&*tables).expect("intact"));
+        let saved = state.use_pages(&mut records, pages.clone(), &*tables);
+        saved.expect("saved");
+        let mut flushed = records.state_digest();
+        for height in 1..=13 {
+            state.changed(Height(height), overwrite(&mut records, height));
+            let mut batch = Batch::new();
+            state.put(Height(height), &mut batch).expect("written");
+            // The last three commits are lost.
+            if height <= 10 {
+                batch.put(META, STANDING, *b"somewhere");
+                tables.commit(batch).expect("committed");
+                state.flushed();
+                flushed = records.state_digest();
+            }
+        }
+        let file = std::fs::metadata(dir.path().join(PAGE_FILE));
+        assert_eq!(file.expect("it exists").len(), 4 * 4096, "space is reused");
+        drop(state);
+        let evicted = pages.write(&[&[7; 4096][..]; 4]);
+
+        let mut records = Records::new();
+        let pages = open_pages(&mut records, dir.path()).expect("it opens");
+        reopen(&mut records, &*tables, Height(10), &|| true).expect("intact");
+        pages.expect("paged").reclaim(true).expect("intact");
+        assert_eq!(records.state_digest(), flushed);
+        assert!(evicted.is_err());
     }
 }

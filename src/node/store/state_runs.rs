@@ -287,6 +287,13 @@ impl StateRuns {
         write: impl FnOnce(PutEntry<'_>) -> Result<(), TableError>,
     ) -> Result<(), TableError> {
         assert!(self.merge.is_none(), "runs must not be replaced in a merge");
+        // Reuse the space of an earlier attempt, which may have failed on a full disk.
+        if !self.unused.is_empty() {
+            while !self.unused.is_empty() {
+                self.tidy(tables)?;
+            }
+            tables.flush()?;
+        }
         // The list of runs must exist before any run does.
         batch.put(META, NAMED, codec::encode(&self.named));
         let (mut writer, mut committed) = (self.writer(), Ok(()));

@@ -40,7 +40,9 @@ pub(super) fn difference(
 ) -> Option<&'static str> {
     if saved.state_digest() != replayed.state_digest() {
         Some("state root")
-    } else if saved.reader().usage() != replayed.reader().usage() {
+    } else if saved.reader().usage() != replayed.reader().usage()
+        || saved.counters_digest() != replayed.counters_digest()
+    {
         Some("use of resources")
     } else if !saved.entries().eq(replayed.entries()) {
         Some("row in the page file")

@@ -35,6 +35,10 @@ pub const TEMPORARY_PAGE_FILE: &str = "scratch.tmp";
 /// Space is allocated in blocks of the file system's size. A write then never has to read a block
 /// first, and a torn write cannot damage another page.
 const BLOCK_BYTES: u64 = 4096;
+/// A page counts as damaged only after this many failed reads, because a rebuild is costly.
+const READ_ATTEMPTS: u32 = 3;
+/// At startup, unused runs of at least this many blocks (1 MiB) are returned to the file system.
+const HOLE_BLOCKS_MIN: u64 = 256;
 static ZEROS: [u8; BLOCK_BYTES as usize] = [0; _];
 
 /// An open page file. Clones refer to the same file, and any thread may use them.
@@ -50,6 +54,8 @@ struct Shared {
     /// The pages that have been claimed since the file was opened.
     claimed: Mutex<Vec<Address>>,
     is_dirty: AtomicBool,
+    /// See [`PageFile::reject_writes`].
+    rejects_writes: AtomicBool,
     /// The first failure of a sync. The operating system reports a write error only once, so a
     /// later sync that succeeds would prove nothing.
     poison: OnceLock<TableError>,
@@ -111,6 +117,7 @@ impl PageFile {
             free: Mutex::new(FreeSpace::after(blocks)),
             claimed: Mutex::default(),
             is_dirty: AtomicBool::new(false),
+            rejects_writes: AtomicBool::new(false),
             poison: OnceLock::new(),
             damage: OnceLock::new(),
         })))
@@ -134,7 +141,7 @@ impl PageFile {
         PageSlot { shared, address }
     }
 
-    /// Frees all space that has not been claimed, and shortens the file if it ends with such space.
+    /// Frees all space that has not been claimed, and returns long runs of it to the file system.
     /// This must be called before the first write. If `verifies` is set, every claimed page is also
     /// compared with its checksum.
     ///
@@ -170,6 +177,9 @@ impl PageFile {
         let mut free = FreeSpace::after(end);
         for (first, blocks) in gaps {
             free.release(first, blocks);
+            if blocks >= HOLE_BLOCKS_MIN {
+                punch_hole(&self.0.file, first, blocks);
+            }
         }
         *lock(&self.0.free) = free;
         Ok(())
@@ -187,6 +197,10 @@ impl PageFile {
             });
         }
         let mut free = lock(&self.0.free);
+        // Under the lock, any space that was freed after `reject_writes` implies the flag.
+        if self.0.rejects_writes.load(Ordering::Acquire) {
+            return Err(io::Error::other("the local database has been closed"));
+        }
         for address in &mut addresses {
             address.block = free.take(address.blocks());
         }
@@ -204,6 +218,12 @@ impl PageFile {
         }
         self.0.is_dirty.store(true, Ordering::Release);
         Ok(slots)
+    }
+
+    /// Makes all later writes fail. Call this before dropping handles that the tables still refer
+    /// to, so that no other thread can overwrite their pages.
+    pub fn reject_writes(&self) {
+        self.0.rejects_writes.store(true, Ordering::Release);
     }
 
     /// Makes all written pages durable. After an error, every later sync fails too.
@@ -228,7 +248,8 @@ impl Shared {
     fn read(&self, address: &Address) -> Result<Bytes, TableError> {
         let mut bytes = vec![0; address.bytes as usize];
         let offset = address.block.saturating_mul(BLOCK_BYTES);
-        if let Err(error) = self.file.read_exact_at(&mut bytes, offset) {
+        let mut read = || self.file.read_exact_at(&mut bytes, offset);
+        if let Err(error) = (1..READ_ATTEMPTS).fold(read(), |done, _| done.or_else(|_| read())) {
             return Err(self.damaged(address, &format!("the page cannot be read: {error}")));
         }
         if crc32c::crc32c(&bytes) != address.checksum {
@@ -280,6 +301,18 @@ impl Drop for PageSlot {
     fn drop(&mut self) {
         lock(&self.shared.free).release(self.address.block, self.address.blocks());
     }
+}
+
+/// Returns unused blocks to the file system, if it supports that.
+fn punch_hole(file: &File, first: u64, blocks: u64) {
+    #[cfg(target_os = "linux")]
+    {
+        use rustix::fs::{FallocateFlags, fallocate};
+        let mode = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
+        fallocate(file, mode, first * BLOCK_BYTES, blocks * BLOCK_BYTES).ok();
+    }
+    #[cfg(not(target_os = "linux"))]
+    let _ = (file, first, blocks);
 }
 
 fn write_all_at(file: &File, mut parts: &mut [IoSlice<'_>], mut offset: u64) -> io::Result<()> {

@@ -111,7 +111,7 @@ pub(super) fn assert_reopens(records: &Records) {
 
 fn assert_same(one: &Records, other: &Records) {
     assert_eq!(one.state_digest(), other.state_digest());
-    assert_eq!(one.draft.state.map.bytes(), other.draft.state.map.bytes());
+    assert_eq!(one.counters_digest(), other.counters_digest());
     assert_eq!(one.draft.counters, other.draft.counters);
     assert_eq!(
         (&one.spaces, &one.removals),
@@ -198,4 +198,21 @@ fn reopening_reads_no_values_and_saving_writes_only_what_has_changed() {
     ledger.block(&[put("1000", &[8; 400])]);
     let entries = disk.save(ledger.records.image().expect("it has pages"));
     assert!(entries <= 6 && disk.counts().1 <= written + 4, "{entries}");
+}
+
+#[test]
+fn counters_that_were_counted_in_another_way_are_rejected() {
+    let (mut disk, mut ledger) = (Disk::default(), Ledger::new());
+    ledger.records = disk.empty_records();
+    ledger.block(&[put("key", &stand_in(b"", &[0; 32], b""))]);
+    ledger.block(&[put("key", b"value")]);
+    disk.save(ledger.records.whole_image());
+    let totals = disk.entries.get_mut(&b"e"[..]).expect("it is saved");
+    // If one of these charges changes, `COUNTING_VERSION` must change too.
+    let used = [Resource::KeyBytes, Resource::StoredBytes].map(|it| ledger.used(it, "bob"));
+    let charges = [128 + 3, (128 + 3 + 76 + 131_072) + (128 + 3 + 5)];
+    assert_eq!((totals[0], used), (1, charges));
+    totals[0] += 1;
+    let reopened = disk.empty_records().reopen(&mut disk.entries.iter(), 2);
+    assert!(reopened.is_err());
 }

@@ -82,3 +82,19 @@ fn a_changed_a_missing_and_a_doubly_claimed_page_mark_the_tables_as_damaged() {
         assert!(pages.damage().is_some() && damaged_tables(dir.path()));
     }
 }
+
+#[test]
+fn returning_unused_space_keeps_the_pages_on_both_sides() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let pages = PageFile::open(dir.path()).expect("it opens");
+    let unused = vec![2; (HOLE_BLOCKS_MIN * BLOCK_BYTES) as usize];
+    let slots = pages
+        .write(&[&[1; 4096], &unused, &[3; 4096]])
+        .expect("written");
+    let pages = PageFile::open(dir.path()).expect("it opens");
+    let [first, last] = [0, 2].map(|at| pages.claim(slots[at].address()));
+    pages.reclaim(true).expect("the pages are intact");
+    assert_eq!(first.read().expect("read"), [1; 4096][..]);
+    assert_eq!(last.read().expect("read"), [3; 4096][..]);
+    assert_eq!(write(&pages, &unused).address(), slots[1].address());
+}
