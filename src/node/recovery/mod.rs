@@ -3,7 +3,6 @@
 //! `host::recovery` makes the decisions. This module gives it the local database, the snapshots and
 //! the log, and brings the database up to date.
 
-pub(super) mod application_entries;
 pub(super) mod log_scan;
 pub(super) mod remove_damaged_tables;
 mod replay;

@@ -18,10 +18,10 @@ use consortium_storage::{
     pages_need_verification,
 };
 
-use super::application_entries::{ApplicationEntries, UNREAD};
 use super::remove_damaged_tables::make_way;
 use super::{Opening, Start};
 use crate::error::NodeError;
+use crate::store::application_entries::{ApplicationEntries, UNREAD};
 use crate::store::index;
 use crate::store::receipt_tiles;
 use crate::store::result_rows::{decode_results, expiry};

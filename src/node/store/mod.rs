@@ -4,6 +4,7 @@
 //! time later, and can be rebuilt from the log and the snapshots. `storage` implements the log and
 //! the database engines, and `recovery` reads them at startup.
 
+pub(super) mod application_entries;
 pub(super) mod disk_usage;
 pub mod index;
 pub(super) mod inline_results;

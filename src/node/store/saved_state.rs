@@ -20,11 +20,11 @@ use consortium_application::{Application, Change, Image, Paged, RestoreError, St
 use consortium_committee::Height;
 use consortium_storage::{Batch, PAGE_FILE, PageFile, TableError, Tables};
 
+use super::application_entries::ApplicationEntries;
 use super::index::META;
 use super::page_store::PageStore;
 use super::state_runs::StateRuns;
 use super::table_writer::STANDING;
-use crate::recovery::application_entries::ApplicationEntries;
 
 /// The key of a row in [`META`] that exists if the runs describe an [`Image`]. Earlier releases
 /// stored the rows of `records` in the runs, and such a database is converted at startup.

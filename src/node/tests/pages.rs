@@ -17,7 +17,7 @@ use super::cluster::{
     verified_in,
 };
 use crate::init::member_dir;
-use crate::recovery::application_entries::ApplicationEntries;
+use crate::store::application_entries::ApplicationEntries;
 use crate::store::index::RUNS;
 use crate::store::state_runs;
 use crate::testing::{edit_tables, open_redb};

@@ -8,8 +8,8 @@ use bytes::Bytes;
 use consortium_application::{SavedEntries, SavedEntry};
 use consortium_storage::{TableError, Tables};
 
-use crate::store::sorted_run::Merged;
-use crate::store::state_runs;
+use super::sorted_run::Merged;
+use super::state_runs;
 
 /// The number of entries between two checks for cancellation.
 const STRETCH: u64 = 4096;
