@@ -284,6 +284,23 @@ impl Core {
         is_silent && is_in_our_term && status.decided <= self.decided
     }
 
+    /// See [`Ordering::is_surplus`].
+    pub(super) fn is_surplus(&self, vote: &Vote) -> bool {
+        let ballot = &vote.ballot;
+        // Any vote would tell us of a later leader term, or that its signer is able to vote again.
+        if ballot.regency != self.regency || !self.presence.is_able(vote.seat) {
+            return false;
+        }
+        let instance = self.instances.get(&ballot.height);
+        if ballot.height <= self.decided {
+            let decision = instance.and_then(Instance::decision);
+            return decision.is_none_or(|decision| decision.ballot.digest == ballot.digest);
+        }
+        let lock = self.promise(ballot.height).and_then(|it| it.lock.as_ref());
+        let is_first = |instance: &Instance| instance.votes_of(vote.seat).next().is_none();
+        lock.is_some_and(|lock| lock.ballot == *ballot) && instance.is_some_and(is_first)
+    }
+
     /// Returns whether we may be missing a message: a vote, a block certificate, a STOP or a SYNC.
     pub(super) fn is_unsettled(&self) -> bool {
         let is_changing = !self.is_synchronised || self.asked > self.regency;

@@ -328,6 +328,11 @@ impl Ordering {
         (self.core.regency, self.core.leader())
     }
 
+    /// Returns whether the leader change that started the current leader term is complete.
+    pub fn is_synchronised(&self) -> bool {
+        self.core.is_synchronised
+    }
+
     /// Returns whether this member is the leader and may propose.
     pub fn is_leading(&self) -> bool {
         let proposes = matches!(
@@ -396,6 +401,12 @@ impl Ordering {
     /// for its own votes, to check whether its log has lost any.
     pub fn note(&mut self, vote: &Verified<Vote>) {
         self.core.recall.note(vote);
+    }
+
+    /// Returns whether a WRITE or ACCEPT vote would change nothing even if it were valid, because it
+    /// only repeats what a quorum has already voted for. The vote need not be verified.
+    pub fn is_surplus(&self, vote: &Vote) -> bool {
+        self.core.is_surplus(vote)
     }
 
     /// Returns whether the connection to the leader is down, or the committee is leaderless.

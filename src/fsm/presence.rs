@@ -80,6 +80,11 @@ impl Presence {
         }
     }
 
+    /// Returns whether the committee member `seat` is known to be able to vote.
+    pub(super) fn is_able(&self, seat: Seat) -> bool {
+        self.able.contains(&seat)
+    }
+
     /// Returns whether the connection to the member `seat` went down and has not come back.
     pub(super) fn has_lost(&self, seat: Seat) -> bool {
         self.lost.contains(&seat)

@@ -30,6 +30,7 @@ use super::happy_eyeballs::Race;
 use super::link::{Direction, Link, Open};
 use super::listener_notices::NoticeReader;
 use super::name_lookup::Resolver;
+use super::outgoing::Outgoing;
 use super::stats::add;
 use super::tls::Negotiated;
 use super::{Lane, Refusal, Shared, lock, stopped, tls};
@@ -201,7 +202,7 @@ enum Closed {
 
 /// Writes the payloads that are queued for one peer and lane (class of traffic) to its connection.
 struct Writer<'a> {
-    stream: TlsStream<TcpStream>,
+    stream: Arc<Outgoing>,
     shared: &'a Shared,
     link: &'a Link,
     lane: Lane,
@@ -210,6 +211,18 @@ struct Writer<'a> {
     /// When the outstanding ping was sent, if there is one.
     ping_sent_at: Option<Instant>,
     gathered: Vec<u8>,
+}
+
+/// The event that ended a writer's wait.
+enum Woken {
+    /// This many bytes were read. None means that the connection has ended.
+    Read(usize),
+    /// A ping is due.
+    Tick,
+    /// Payloads were queued.
+    Filled,
+    /// The network is shutting down.
+    Stopped,
 }
 
 /// The connection failed or timed out.
@@ -222,6 +235,8 @@ impl<'a> Writer<'a> {
         link: &'a Link,
         notices: NoticeReader,
     ) -> Self {
+        let stream = Outgoing::new(stream);
+        *lock(&link.lane(notices.lane()).outgoing) = Arc::downgrade(&stream);
         Self {
             stream,
             shared,
@@ -256,23 +271,32 @@ impl<'a> Writer<'a> {
                     Err(Lost) => return Closed::Lost,
                 }
             }
-            tokio::select! {
+            if self.stream.has_unflushed() && self.flush().await.is_err() {
+                return Closed::Lost;
+            }
+            self.stream.set_idle(true);
+            let woken = tokio::select! {
                 biased;
-                read = self.stream.read(&mut buffer) => match read {
-                    // Any byte shows that the peer is alive, whatever it contains.
-                    Ok(count) if count > 0 => {
-                        self.ping_sent_at = None;
-                        self.on_notice_bytes(&buffer[..count]);
-                    }
-                    Ok(_) | Err(_) => return Closed::Lost,
-                },
-                _ = ticks.tick() => {
+                read = self.stream.read(&mut buffer) => Woken::Read(read.unwrap_or(0)),
+                _ = ticks.tick() => Woken::Tick,
+                () = at.filled.notified() => Woken::Filled,
+                () = stopped(stop) => Woken::Stopped,
+            };
+            self.stream.set_idle(false);
+            match woken {
+                Woken::Read(0) => return Closed::Lost,
+                // Any byte shows that the peer is alive, whatever it contains.
+                Woken::Read(count) => {
+                    self.ping_sent_at = None;
+                    self.on_notice_bytes(&buffer[..count]);
+                }
+                Woken::Tick => {
                     if self.send_ping().await.is_err() {
                         return Closed::Lost;
                     }
                 }
-                () = at.filled.notified() => {}
-                () = stopped(stop) => return Closed::Stopped,
+                Woken::Filled => {}
+                Woken::Stopped => return Closed::Stopped,
             }
         }
     }

@@ -34,6 +34,7 @@ mod link;
 mod listener_notices;
 mod name_lookup;
 mod options;
+mod outgoing;
 mod overlay;
 mod queue;
 mod stats;

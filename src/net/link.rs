@@ -5,7 +5,7 @@
 //! and these events strictly alternate.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, Weak};
 
 use bytes::Bytes;
 use consortium_crypto::PublicKey;
@@ -15,6 +15,7 @@ use tokio::task::AbortHandle;
 use super::datagram_path::Path;
 use super::duplicate_identity::Processes;
 use super::listener_notices::PeerReports;
+use super::outgoing::Outgoing;
 use super::queue::Queue;
 use super::stats::{Counters, PeerStats, add};
 use super::tls::Negotiated;
@@ -52,6 +53,8 @@ struct OpenCounts {
 /// The state of one lane (class of traffic) of a peer.
 pub(super) struct LinkLane {
     queue: Mutex<Queue>,
+    /// The connection that we dialed, while it is open.
+    pub(super) outgoing: Mutex<Weak<Outgoing>>,
     /// Wakes the writer when a payload is queued.
     pub(super) filled: Notify,
     /// Wakes the dialer when it should retry immediately.
@@ -67,6 +70,7 @@ impl LinkLane {
     fn new(limits: &Limits) -> Self {
         Self {
             queue: Mutex::new(Queue::new(limits)),
+            outgoing: Mutex::default(),
             filled: Notify::new(),
             retry: Notify::new(),
             credits: Arc::new(Semaphore::new(limits.inbound_bytes_max)),
@@ -76,12 +80,24 @@ impl LinkLane {
 
     /// Queues `payload` and wakes the writer.
     pub(super) fn push(&self, lane: Lane, payload: Bytes) -> Sent {
-        let (sent, dropped) = lock(&self.queue).push(lane, payload);
-        add(&self.counters.dropped, dropped);
+        let sent = self.enqueue(lane, payload);
         if sent != Sent::Full {
             self.filled.notify_one();
         }
         sent
+    }
+
+    /// Queues `payload` without waking the writer.
+    pub(super) fn enqueue(&self, lane: Lane, payload: Bytes) -> Sent {
+        let (sent, dropped) = lock(&self.queue).push(lane, payload);
+        add(&self.counters.dropped, dropped);
+        sent
+    }
+
+    /// Removes and returns all queued payloads, unless their frames exceed `bytes_max`.
+    pub(super) fn take_all(&self, bytes_max: usize) -> Option<Vec<Bytes>> {
+        let mut queue = lock(&self.queue);
+        (queue.bytes() <= bytes_max).then(|| std::iter::from_fn(|| queue.pop()).collect())
     }
 
     /// Passes queued payloads in order to the closure `take` until it returns false or none remain.

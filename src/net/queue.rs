@@ -58,6 +58,11 @@ impl Queue {
         Some(payload)
     }
 
+    /// Returns the size of the queued payloads with their frame headers.
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
     /// Returns the number of queued payloads.
     pub(super) fn len(&self) -> usize {
         self.waiting.len()

@@ -1,7 +1,8 @@
 //! The messages between a member's threads, and the capacity of each queue.
 //!
 //! Each thread owns its data, and other threads reach it only through its bounded queue. `threads`
-//! creates the queues and starts the threads.
+//! creates the queues and starts the threads. The replica is the exception: while the ledger is
+//! quiet, a thread that queues an input for it also handles that input (`replica::driver::turns`).
 //!
 //! | Thread | Owns | Receives | From | If the queue is full |
 //! |---|---|---|---|---|
@@ -45,6 +46,7 @@ use consortium_replica::{
 use consortium_storage::{LogError, Position};
 use tokio::sync::oneshot;
 
+use super::intake::unverified_vote::UnverifiedVote;
 use super::store::index::StoredResult;
 use super::store::saved_state::StateChanges;
 
@@ -55,6 +57,8 @@ pub(crate) type Inputs = Vec<Input<Consortium>>;
 pub(crate) enum InboxItem {
     /// The inputs that result from peers' frames.
     Inputs(Inputs),
+    /// A vote that the driver verifies only if the replica needs it.
+    Vote(UnverifiedVote),
     /// Clients' signed groups of transactions.
     Groups(Vec<CheckedGroup>),
 }

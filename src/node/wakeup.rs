@@ -2,20 +2,47 @@
 //!
 //! A sender first enqueues its value and then unparks the reader, and the reader checks all queues
 //! before it parks. No value can therefore be missed, and waking a running thread is cheap.
+//!
+//! Waking a sleeping thread is not cheap, so a sender can offer to do the reader's work itself
+//! (see [`SharedWork`]).
 
 use std::sync::mpsc::{Receiver, SendError, SyncSender, TrySendError, sync_channel};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 use std::thread::{self, Thread};
 use std::time::Duration;
 
+/// The work of a thread that reads queues, which a sender can do in that thread's place.
+pub(crate) trait SharedWork: Send + Sync {
+    /// Returns whether there is so little work that senders should do it.
+    fn is_light(&self) -> bool;
+
+    /// Processes the queued values on the calling thread, or wakes the owning thread to do so.
+    fn help(&self, syncing: Syncing);
+}
+
+/// Whether a thread that helps may also write and sync the resulting log records.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Syncing {
+    Allowed,
+    Forbidden,
+}
+
 /// Wakes the thread that owns it.
 #[derive(Debug, Default)]
-pub(crate) struct Wakeup(OnceLock<Thread>);
+pub(crate) struct Wakeup {
+    owner: OnceLock<Thread>,
+    work: OnceLock<Weak<dyn SharedWork>>,
+}
 
 impl Wakeup {
     /// Makes the calling thread the owner.
     pub(crate) fn own(&self) {
-        self.0.get_or_init(thread::current);
+        self.owner.get_or_init(thread::current);
+    }
+
+    /// Lets senders do the owner's `work`, for as long as it exists.
+    pub(crate) fn share(&self, work: Weak<dyn SharedWork>) {
+        self.work.get_or_init(|| work);
     }
 
     /// Parks the owning thread until it is woken or the time `most` has passed. The thread must
@@ -27,9 +54,13 @@ impl Wakeup {
     /// Wakes the owner, or makes its next sleep return immediately.
     pub(crate) fn wake(&self) {
         // Without an owner, no thread can be sleeping.
-        if let Some(owner) = self.0.get() {
+        if let Some(owner) = self.owner.get() {
             owner.unpark();
         }
+    }
+
+    fn light_work(&self) -> Option<Arc<dyn SharedWork>> {
+        self.work.get()?.upgrade().filter(|work| work.is_light())
     }
 }
 
@@ -62,6 +93,30 @@ impl<T> WakingSender<T> {
         self.queue.try_send(value)?;
         self.wakeup.wake();
         Ok(())
+    }
+
+    /// Like [`WakingSender::send`], but wakes no thread. Call [`WakingSender::help`] afterwards.
+    pub(crate) fn enqueue(&self, value: T) -> Result<(), SendError<T>> {
+        self.queue.send(value)
+    }
+
+    /// Like [`WakingSender::enqueue`], but fails if the queue is full.
+    pub(crate) fn try_enqueue(&self, value: T) -> Result<(), TrySendError<T>> {
+        self.queue.try_send(value)
+    }
+
+    /// Does the reader's work on this thread if it is light, and otherwise wakes the reader. The
+    /// caller must not hold a lock that this work needs.
+    pub(crate) fn help(&self, syncing: Syncing) {
+        match self.wakeup.light_work() {
+            Some(work) => work.help(syncing),
+            None => self.wakeup.wake(),
+        }
+    }
+
+    /// Returns whether the reader has so little work that senders do it.
+    pub(crate) fn is_quiet(&self) -> bool {
+        self.wakeup.light_work().is_some()
     }
 }
 

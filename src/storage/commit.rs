@@ -7,8 +7,8 @@
 //! - Each accepted batch is completed exactly once, in submission order.
 //! - A batch is reported as successful only after the sync that covers it.
 
-use std::sync::Arc;
 use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
+use std::sync::{Arc, Mutex, Weak};
 use std::thread::{self, JoinHandle};
 
 use bytes::Bytes;
@@ -70,6 +70,8 @@ enum Job {
 /// the thread.
 pub struct GroupCommit<M: Medium = Directory> {
     jobs: Option<SyncSender<Job>>,
+    /// The commit thread owns the writer, and locks it for each group of batches.
+    writer: Weak<Mutex<Writer<M>>>,
     waiting_max: usize,
     reader: LogReader<M>,
     counts: Arc<LogCounts>,
@@ -93,14 +95,23 @@ impl<M: Medium> GroupCommit<M> {
         wake_up
             .try_send(())
             .expect("a new channel must have room for one wake-up message");
-        let writer = Writer {
+        let owned = Arc::new(Mutex::new(Writer {
             log,
             options,
             wake_up,
-        };
-        let commit = spawn("log-commit", move || writer.run(&received))?;
+        }));
+        let writer = Arc::downgrade(&owned);
+        let commit = spawn("log-commit", move || {
+            while let Ok(first) = received.recv() {
+                match owned.lock() {
+                    Ok(mut writer) => writer.write_group(first, &received),
+                    Err(_) => first.refuse(&LogError::Closed),
+                }
+            }
+        })?;
         Ok(Self {
             jobs: Some(jobs),
+            writer,
             waiting_max,
             reader,
             counts,
@@ -110,7 +121,7 @@ impl<M: Medium> GroupCommit<M> {
 
     /// Queues `batch`, blocking while the queue is full. Once the batch is durable, the callback
     /// `done` is called with the position of each record. `done` runs on the commit thread, so it
-    /// must be quick and must not submit another batch.
+    /// must be quick. It may submit another batch only if the queue cannot be full.
     ///
     /// If `done` receives [`LogError::TooLarge`] or [`LogError::Full`], the log remains usable, but
     /// a prefix of the batch may have been written. Any other error means that the log has stopped.
@@ -155,6 +166,22 @@ impl<M: Medium> GroupCommit<M> {
             answer.send(result).ok(); // The receiver below waits for this result.
         });
         answered.recv().unwrap_or(Err(LogError::Closed))
+    }
+
+    /// Like [`GroupCommit::commit`], but writes and syncs on the calling thread, which saves two
+    /// wake-ups. The batch may overtake batches that are still queued. A `done` callback must not
+    /// call this.
+    #[doc(hidden)]
+    pub fn commit_on_this_thread(&self, batch: &[(u8, Bytes)]) -> Result<Vec<Position>, LogError> {
+        let writer = self.writer.upgrade().ok_or(LogError::Closed)?;
+        let mut writer = writer.lock().map_err(|_| LogError::Closed)?;
+        let file = writer.log.end().file;
+        let appended = writer.append(batch);
+        let synced = writer.log.sync();
+        if writer.log.end().file != file {
+            writer.request_spares();
+        }
+        synced.and(appended)
     }
 
     /// Prunes the files numbered below `before`, after all work submitted so far. The callback
@@ -208,42 +235,44 @@ struct Writer<M: Medium> {
 }
 
 impl<M: Medium> Writer<M> {
-    fn run(mut self, jobs: &Receiver<Job>) {
-        while let Ok(first) = jobs.recv() {
-            let mut group = Vec::new();
-            let mut bytes = 0;
-            let mut next = Some(first);
-            let mut prune = None;
-            let file = self.log.end().file;
-            while let Some(job) = next {
-                match job {
-                    Job::Batch(batch, done) => {
-                        bytes += batch
-                            .iter()
-                            .map(|(_, payload)| payload.len())
-                            .sum::<usize>();
-                        group.push((self.append(&batch), done));
-                    }
-                    Job::Prune(before, done) => {
-                        prune = Some((before, done));
-                        break;
-                    }
+    /// Writes the job `first` and those queued behind it, with one sync.
+    fn write_group(&mut self, first: Job, jobs: &Receiver<Job>) {
+        let mut group = Vec::new();
+        let mut bytes = 0;
+        let mut next = Some(first);
+        let mut prune = None;
+        let file = self.log.end().file;
+        while let Some(job) = next {
+            match job {
+                Job::Batch(batch, done) => {
+                    bytes += batch
+                        .iter()
+                        .map(|(_, payload)| payload.len())
+                        .sum::<usize>();
+                    group.push((self.append(&batch), done));
                 }
-                let full = bytes >= self.options.group_bytes_max
-                    || group.len() >= self.options.waiting_max.max(1);
-                next = if full { None } else { jobs.try_recv().ok() };
+                Job::Prune(before, done) => {
+                    prune = Some((before, done));
+                    break;
+                }
             }
-            self.finish(group);
-            let pruned = prune.is_some();
-            if let Some((before, done)) = prune {
-                done(self.log.prune(before));
-            }
-            if pruned || self.log.end().file != file {
-                // If the preallocation thread already has a wake-up pending, a second one is not
-                // needed.
-                self.wake_up.try_send(()).ok();
-            }
+            let full = bytes >= self.options.group_bytes_max
+                || group.len() >= self.options.waiting_max.max(1);
+            next = if full { None } else { jobs.try_recv().ok() };
         }
+        self.finish(group);
+        let pruned = prune.is_some();
+        if let Some((before, done)) = prune {
+            done(self.log.prune(before));
+        }
+        if pruned || self.log.end().file != file {
+            self.request_spares();
+        }
+    }
+
+    fn request_spares(&self) {
+        // If the preallocation thread already has a wake-up pending, a second one is not needed.
+        self.wake_up.try_send(()).ok();
     }
 
     fn append(&mut self, batch: &[(u8, Bytes)]) -> Answer {

@@ -310,7 +310,7 @@ impl<M: Medium> Log<M> {
     }
 
     fn fatal(&mut self, result: std::io::Result<()>, act: &'static str) -> Result<(), LogError> {
-        let named = result.map_err(failed(&log_name(self.active.number), act));
+        let named = result.map_err(|error| failed(&log_name(self.active.number), act)(error));
         self.poisoning(named)
     }
 

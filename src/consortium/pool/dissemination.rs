@@ -5,6 +5,10 @@
 //! whole committee. All members then know that a quorum holds it, and will replace a leader that
 //! does not order it.
 //!
+//! A small batch is at first sent only to the leader, which embeds it in a proposal. The other
+//! members then store it together with their votes, and need no disk sync to acknowledge it. If the
+//! batch is still in the pool a little later, it is sent to the whole committee like any other.
+//!
 //! A member retransmits its own batches until they are committed, with exponential backoff while
 //! the ledger makes no progress. It also serves batches to members that request them.
 
@@ -38,6 +42,8 @@ pub(crate) struct Dissemination {
     /// Batches that we have acknowledged only to the leader so far. The pool's limits bound their
     /// number.
     unannounced: BTreeSet<Digest>,
+    /// Those of the `unannounced` batches that we have sent only to the leader.
+    unsent: BTreeSet<Digest>,
     is_flush_armed: bool,
     /// The backoff exponent for retransmitting our batches, while that timer is running.
     spread_again: Option<u32>,
@@ -77,8 +83,24 @@ impl Dissemination {
         self.unannounced.insert(digest);
     }
 
+    /// Sends our new batch only to `leader` for now.
+    pub(crate) fn send_to_leader(&mut self, leader: MemberId, batch: &CheckedBatch, out: &mut Out) {
+        out.send(To::One(leader), Message::Batch(batch.bytes.clone()));
+        self.unsent.insert(batch.digest);
+        self.schedule_ack(batch.digest, out);
+    }
+
+    /// Sends the batches that only the leader has received to the whole committee.
+    pub(crate) fn send_to_all(&mut self, pool: &Pool, out: &mut Out) {
+        let unsent = std::mem::take(&mut self.unsent);
+        for batch in unsent.iter().filter_map(|digest| pool.get(digest)) {
+            out.send(To::Committee, Message::Batch(batch.bytes.clone()));
+        }
+    }
+
     /// Tells the committee about recently received batches that are still in the pool.
     pub(crate) fn broadcast_acks(&mut self, now: Time, pool: &Pool, out: &mut Out) {
+        self.send_to_all(pool, out);
         let unannounced = std::mem::take(&mut self.unannounced);
         let held: Vec<Digest> = unannounced
             .into_iter()

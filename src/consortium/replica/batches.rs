@@ -133,6 +133,10 @@ impl Consortium {
         let (batches, adopted) = self.pool.flush(self.chain.ledger(), now);
         for batch in batches {
             out.save(Record::Batch(batch.bytes.clone()));
+            if let Some(leader) = self.embedding_leader(batch.bytes.len()) {
+                self.dissemination.send_to_leader(leader, &batch, out);
+                continue;
+            }
             // A leader can embed a small batch in its proposal instead of sending the batch.
             if !leads || batch.bytes.len() > INLINE_BYTES_MAX {
                 out.send(To::Committee, Message::Batch(batch.bytes.clone()));
@@ -144,6 +148,17 @@ impl Consortium {
             self.on_adopted(now, one, out);
         }
         self.dissemination.arm_spread(&self.pool, out);
+    }
+
+    /// Returns the leader if it is enough to send our new batch of `bytes` to it alone. That is so
+    /// if we are a follower, and a batch of this size from each member would fit inside a proposal.
+    fn embedding_leader(&self, bytes: usize) -> Option<MemberId> {
+        let follows = self.ordering.normal_state() == NormalState::Follower {};
+        let is_led = follows && self.ordering.is_synchronised();
+        let share = INLINE_BYTES_MAX / self.view.sizes().n;
+        let is_small = bytes <= share && self.pool.bytes() <= INLINE_BYTES_MAX;
+        let is_enough = is_led && is_small && !self.ordering.has_lost_leader();
+        self.leader().filter(|_| is_enough)
     }
 
     pub(super) fn on_batch(

@@ -124,6 +124,9 @@ impl Consortium {
         if let Some(seat) = self.view.seat_of(member) {
             self.command_fsm(now, fsm::Command::Connected(seat, false), out);
         }
+        if self.leader() == Some(*member) {
+            self.dissemination.send_to_all(&self.pool, out);
+        }
         self.on_catchup_outputs(now, wanted, out);
     }
 

@@ -10,7 +10,7 @@
 
 use consortium_blocks::codec;
 use consortium_blocks::evidence::Evidence;
-use consortium_committee::{Certificate, Height, MemberId, Vote};
+use consortium_committee::{Certificate, Height, Kind, MemberId, Vote};
 use consortium_consensus::{Conflict, PAYLOAD_BYTES_MAX};
 use consortium_crypto::{Digest, Verified};
 use consortium_fsm as fsm;
@@ -78,6 +78,22 @@ impl Consortium {
             self.faults.convict(&self.view, evidence, out);
         } else if let Some(certificate) = self.seals.assemble(&self.view, height) {
             self.on_certificate(now, certificate, out);
+        }
+    }
+
+    /// Returns whether a vote that `from` sent only repeats what a quorum has already voted for, so
+    /// that handling it would change no outcome. The driver may then postpone verifying it.
+    #[doc(hidden)]
+    pub fn is_surplus(&self, from: &MemberId, vote: &Vote) -> bool {
+        let ballot = &vote.ballot;
+        let is_own = ballot.view == self.view.id() && self.view.seat_of(from) == Some(vote.seat);
+        if !is_own || self.vacancies.losses().lost.contains(from) {
+            return false;
+        }
+        match ballot.kind {
+            Kind::Write | Kind::Accept => self.ordering.is_surplus(vote),
+            Kind::Persist => self.certificate().is_some_and(|it| it.ballot == *ballot),
+            Kind::Propose => false,
         }
     }
 

@@ -92,7 +92,24 @@ pub struct Consortium {
 /// The outputs that result from one input.
 pub(crate) type Out = Outbox<Consortium>;
 
+/// The ledger counts as quiet while the pool holds at most this many bytes. No input then takes
+/// much longer than a millisecond.
+const QUIET_BYTES_MAX: usize = 128 << 10;
+
 impl Consortium {
+    /// Returns whether there is so little to order or to catch up with that every input is cheap.
+    #[doc(hidden)]
+    pub fn is_quiet(&self) -> bool {
+        let is_level = self.chain.pending().len() <= 2 && !self.chain.follows();
+        is_level && self.pool.overview().bytes <= QUIET_BYTES_MAX
+    }
+
+    /// Returns the height up to which consensus has decided all blocks.
+    #[doc(hidden)]
+    pub fn decided(&self) -> Height {
+        self.ordering.decided()
+    }
+
     fn on_message(&mut self, now: Time, from: MemberId, heard: Heard, out: &mut Out) {
         // The message may have been verified before a view change, against the old committee.
         if heard.view().is_some_and(|view| view != self.view.id()) {

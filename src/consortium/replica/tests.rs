@@ -13,6 +13,7 @@ mod newcomers;
 mod prefetched_blocks;
 mod repeats;
 mod saved_again;
+mod short_path;
 mod snapshots;
 mod views;
 

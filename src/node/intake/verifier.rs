@@ -2,8 +2,9 @@
 //! their signatures.
 //!
 //! The work is spread over several threads, which verify signatures in batches. There is one
-//! exception: a short frame that arrives on a peer's connection for votes is checked directly on
-//! the network's thread. Passing it to another thread would cost more than checking it.
+//! exception: a short frame is checked directly on the network's thread, because passing it to
+//! another thread would cost more than checking it. While the ledger is quiet, votes are left to the
+//! driver, which knows whether a quorum still needs them.
 //!
 //! Invariants:
 //! - Only verified inputs reach the replica.
@@ -32,9 +33,10 @@ use tokio::sync::oneshot;
 
 use super::pending_replies::{PendingReplies, Promise, Refused, Response};
 use super::signature_cache::SignatureCache;
+use super::unverified_vote::UnverifiedVote;
 use crate::messages::{CheckedGroup, FRAMES_MAX, InboxItem, Inputs, SUBMISSIONS_MAX};
 use crate::status::latest::Latest;
-use crate::wakeup::WakingSender;
+use crate::wakeup::{Syncing, WakingSender};
 
 /// A client's signed group of transactions that is waiting to be verified.
 pub(crate) struct Submission {
@@ -48,8 +50,8 @@ pub(crate) struct Submission {
 
 /// The maximum number of frames that are verified and passed to the replica together.
 const FRAMES_AT_ONCE: usize = 64;
-/// Urgent frames up to this size, such as votes and small proposals, are verified on the network's
-/// thread.
+/// Frames up to this size, such as votes and small proposals, are verified on the network's thread.
+/// Under load, this applies only to urgent frames.
 const SHORT_BYTES_MAX: usize = 2048;
 /// The maximum number of clients' signatures that are verified together.
 const SIGNATURES_AT_ONCE: usize = 256;
@@ -409,15 +411,23 @@ impl IntakeThreads {
         // One peer's frames on one connection always go to the same thread, which keeps them in
         // order.
         let queue = &threads[usize::from(frame.from.as_bytes()[0]) % threads.len()];
-        let is_short = frame.lane == Lane::Votes && frame.payload.len() <= SHORT_BYTES_MAX;
-        if is_short && queue.open.load(Ordering::Acquire) == 0 {
-            let inputs = self
-                .checks
-                .check_frames([(MemberId(frame.from), frame.payload.clone())]);
+        let is_quiet = self.inbox.is_quiet();
+        let is_short = frame.payload.len() <= SHORT_BYTES_MAX;
+        let is_urgent = frame.lane == Lane::Votes || is_quiet;
+        if is_short && is_urgent && queue.open.load(Ordering::Acquire) == 0 {
+            let (from, payload) = (MemberId(frame.from), &frame.payload);
+            let vote = is_quiet.then(|| UnverifiedVote::parse(from, payload));
+            let item = match vote.flatten() {
+                Some(vote) => InboxItem::Vote(vote),
+                None => match self.checks.check_frames([(from, payload.clone())]) {
+                    inputs if inputs.is_empty() => return,
+                    inputs => InboxItem::Inputs(inputs),
+                },
+            };
             // The network thread must not wait for the replica. If the replica's inbox is full,
             // pass the frame to the verifier thread, which can wait.
-            if inputs.is_empty() || self.inbox.try_send(InboxItem::Inputs(inputs)).is_ok() {
-                return;
+            if self.inbox.try_enqueue(item).is_ok() {
+                return self.inbox.help(Syncing::Allowed);
             }
         }
         queue.open.fetch_add(1, Ordering::AcqRel);
@@ -459,10 +469,11 @@ fn listen(
         let mut count = 0;
         let frames = std::iter::once(first).chain(more).inspect(|_| count += 1);
         let inputs = checks.check_frames(frames.map(|frame| (MemberId(frame.from), frame.payload)));
-        if !inputs.is_empty() && inbox.send(InboxItem::Inputs(inputs)).is_err() {
+        if !inputs.is_empty() && inbox.enqueue(InboxItem::Inputs(inputs)).is_err() {
             return;
         }
         open.fetch_sub(count, Ordering::AcqRel);
+        inbox.help(Syncing::Allowed);
     }
 }
 
@@ -525,9 +536,10 @@ fn admit(
                 groups.push(CheckedGroup { group, read_bytes });
             }
         }
-        if !groups.is_empty() && inbox.send(InboxItem::Groups(groups)).is_err() {
+        if !groups.is_empty() && inbox.enqueue(InboxItem::Groups(groups)).is_err() {
             return;
         }
+        inbox.help(Syncing::Allowed);
     }
 }
 

@@ -1,47 +1,48 @@
-//! The `replica` thread, which feeds the replica its inputs and executes its outputs.
+//! The driver, which feeds the replica its inputs and executes its outputs.
 //!
-//! The thread runs a loop, and each iteration is called a turn. A turn handles the queued inputs
-//! and the expired timers. It then passes all new records to the log, and all new events to the
-//! notifier thread. Many inputs therefore share one disk sync and one wake-up.
+//! The driver works in turns. A turn handles the queued inputs and the expired timers. It then
+//! passes all new records to the log, and all new events to the notifier thread. Many inputs
+//! therefore share one disk sync and one wake-up. `turns` decides which thread runs a turn.
 //!
 //! Invariants (see `machine` and `host::save_barrier`):
 //! - Outputs are executed in order.
 //! - An output waits until the log records before it are durable. Only bulk messages are exempt.
 //! - A failed log write stops the member, and is never retried.
 
+mod deferred;
 mod overlay;
+mod surplus_votes;
+mod turns;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, SyncSender, TryRecvError, TrySendError};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
-use consortium_committee::MemberId;
+use consortium_committee::{Height, MemberId};
 use consortium_host::save_barrier::{Released, SaveBarrier};
 use consortium_machine::{Input, Machine, Outbox, Output, Time, To};
 use consortium_membership::register::Register;
-use consortium_replica::log_records::Name;
 use consortium_replica::{Command, Consortium, Event, Message, Timer};
 use consortium_storage::{LogError, Position};
 
+use self::deferred::Deferred;
 pub(crate) use self::overlay::OverlayPorts;
+use self::surplus_votes::SurplusVotes;
+use self::turns::Runner;
 use super::outputs::OutputPorts;
 use crate::clock::Clock;
+use crate::intake::unverified_vote::UnverifiedVote;
 use crate::messages::{
     ApplicationWork, CheckedGroup, InboxItem, KeyWork, News, SyncRequest, ToReplica,
 };
 use crate::outbound::send_overlay;
 use crate::status::SharedStatus;
 use crate::timers::Timers;
-use crate::wakeup::Wakeup;
+use crate::wakeup::Syncing;
 
-/// The maximum number of inputs in one turn.
-const TURN_INPUTS_MAX: usize = 512;
-/// The longest time for which the thread sleeps.
-const SLEEP_MAX: Duration = Duration::from_millis(500);
-/// The notifier thread is not woken for each saved log record that needs no indexing, such as a
-/// vote. It is woken once this many notifications have accumulated.
-const NEWS_HELD_MAX: usize = 256;
+/// A time at which everything that was held back is due.
+const AT_ONCE: Time = Time(u64::MAX);
 
 /// The driver's input queues.
 pub(crate) struct Sources {
@@ -49,8 +50,6 @@ pub(crate) struct Sources {
     pub(crate) inbox: Receiver<InboxItem>,
     /// Messages from our own threads.
     pub(crate) to_replica: Receiver<ToReplica>,
-    /// Wakes the driver when either queue receives something.
-    pub(crate) wakeup: Arc<Wakeup>,
 }
 
 /// The replica with its timers, and the barrier that holds back its outputs until earlier saves are
@@ -70,7 +69,12 @@ pub(crate) struct Driver {
     observers: Vec<MemberId>,
     shared_status: Arc<SharedStatus>,
     released: Vec<Released<Position>>,
-    news: Vec<News>,
+    deferred: Deferred,
+    surplus_votes: SurplusVotes,
+    /// The applied and the certified height when the membership was last tended.
+    tended: (Height, Height),
+    /// Whether the driver was told to stop. It does so once no direct write is in progress.
+    is_ending: bool,
 }
 
 impl Driver {
@@ -98,60 +102,76 @@ impl Driver {
             overlay,
             shared_status,
             released: Vec::new(),
-            news: Vec::new(),
+            deferred: Deferred::default(),
+            surplus_votes: SurplusVotes::default(),
+            tended: Default::default(),
+            is_ending: false,
         }
     }
 
-    /// Runs until it is told to stop. If the log fails, it returns the error without releasing any
-    /// output that was waiting for the log.
-    pub(crate) fn run(mut self, sources: &Sources) -> Result<(), LogError> {
-        sources.wakeup.own();
+    fn start(&mut self) {
         self.replica.use_engine_thread();
         self.prepare_overlay();
         self.handle(Input::Command(Command::Start));
-        self.finish_turn();
-        loop {
-            let height = self.replica.ledger().height();
-            self.shared_status.lag.beat(Instant::now(), height);
-            self.tend_overlay();
-            match self.drain(sources)? {
-                Drained::Some => self.finish_turn(),
-                Drained::Nothing if self.is_late() => self.finish_turn(),
-                Drained::Nothing if self.tend_membership() => self.finish_turn(),
-                Drained::Nothing => {
-                    let timer = self.timers.next().filter(|_| !self.barrier.is_full());
-                    let deadline = [timer, self.barrier.deadline()].into_iter().flatten().min();
-                    let sleep = deadline.map_or(SLEEP_MAX, |at| self.clock.until(at));
-                    sources.wakeup.sleep(sleep.min(SLEEP_MAX));
-                }
-                Drained::End => {
-                    if let Some(last) = self.barrier.take_last() {
-                        self.ports.save(last);
-                    }
-                    self.end_overlay();
-                    return Ok(());
-                }
-            }
+        self.finish_turn(Runner::Owner);
+    }
+
+    /// Passes on everything that was held back, and says goodbye to the peers.
+    fn stop(&mut self) {
+        if let Some(last) = self
+            .barrier
+            .take_last()
+            .filter(|_| self.ports.log.is_ready())
+        {
+            self.ports
+                .log
+                .save(self.clock.now(), last, Syncing::Forbidden);
         }
+        self.pass_deferred(AT_ONCE, Runner::Owner);
+        self.end_overlay();
     }
 
-    /// Returns whether the buffered log records have waited long enough and should now be written
-    /// to the log.
-    fn is_late(&self) -> bool {
-        self.barrier
+    /// Runs one turn.
+    fn turn(&mut self, sources: &Sources, runner: Runner) -> Result<Drained, LogError> {
+        let height = self.replica.ledger().height();
+        self.shared_status.lag.beat(Instant::now(), height);
+        self.tend_overlay();
+        let drained = match self.drain(sources, runner.inputs_max())? {
+            Drained::Nothing if self.is_late() || self.tend_membership(runner) => Drained::Some,
+            drained @ (Drained::Some | Drained::More) => drained,
+            drained @ (Drained::Nothing | Drained::End) => return Ok(drained),
+        };
+        self.finish_turn(runner);
+        Ok(drained)
+    }
+
+    /// Returns when the next turn is needed even if no input arrives.
+    fn deadline(&self) -> Option<Time> {
+        let timer = self.timers.next().filter(|_| !self.barrier.is_full());
+        let save = self
+            .barrier
             .deadline()
-            .is_some_and(|at| self.clock.now() >= at)
+            .filter(|_| self.ports.log.is_ready());
+        let deadlines = [timer, save, self.deferred.deadline()];
+        deadlines.into_iter().flatten().min()
     }
 
-    /// Handles the queued inputs, up to the limit of one turn, and then the expired timers.
-    fn drain(&mut self, sources: &Sources) -> Result<Drained, LogError> {
+    /// Returns whether buffered log records or deferred updates have waited long enough.
+    fn is_late(&self) -> bool {
+        self.deadline().is_some_and(|at| self.clock.now() >= at)
+    }
+
+    /// Handles the queued inputs, up to `inputs_max`, and then the expired timers.
+    fn drain(&mut self, sources: &Sources, inputs_max: usize) -> Result<Drained, LogError> {
         self.replica.set_wall(self.clock.now(), Clock::wall());
         let mut count = 0;
-        while count < TURN_INPUTS_MAX {
+        let mut surplus = 0;
+        while count + surplus < inputs_max {
             match sources.to_replica.try_recv() {
                 Ok(message) => {
                     count += 1;
-                    if self.on_message(message)? {
+                    self.on_message(message)?;
+                    if self.is_ending && self.ports.log.is_ready() {
                         return Ok(Drained::End);
                     }
                     continue;
@@ -168,6 +188,11 @@ impl Driver {
                     count += inputs.len();
                     inputs.into_iter().for_each(|input| self.handle(input));
                 }
+                Ok(InboxItem::Vote(vote)) => {
+                    let is_handled = self.on_vote(vote);
+                    count += usize::from(is_handled);
+                    surplus += usize::from(!is_handled);
+                }
                 Ok(InboxItem::Groups(groups)) => {
                     count += groups.len();
                     groups.into_iter().for_each(|group| self.submit(group));
@@ -176,19 +201,51 @@ impl Driver {
                 Err(TryRecvError::Empty) => break,
             }
         }
+        let has_more = count + surplus >= inputs_max;
         while let Some(timer) = self.timers.due(self.clock.now()) {
             count += 1;
             self.handle(Input::Timer(timer));
         }
-        Ok(Drained::of(count))
+        Ok(if has_more {
+            Drained::More
+        } else {
+            Drained::of(count)
+        })
     }
 
-    /// Handles a message from one of our own threads. Returns whether the driver must stop.
-    fn on_message(&mut self, message: ToReplica) -> Result<bool, LogError> {
+    /// Verifies and handles a vote, unless it is surplus. Returns whether the replica got any input.
+    fn on_vote(&mut self, vote: UnverifiedVote) -> bool {
+        let (kind, decided) = (vote.ballot().kind, self.replica.decided());
+        let earlier = self.surplus_votes.before_vote(vote.from(), kind, decided);
+        let has_earlier = earlier.is_some();
+        self.verify_surplus(earlier);
+        if vote.is_surplus(&self.replica) {
+            self.surplus_votes.keep(vote);
+            return has_earlier;
+        }
+        for input in vote.verify(&self.ports.checks) {
+            self.handle(input);
+        }
+        true
+    }
+
+    /// Verifies and handles surplus votes that may matter after all.
+    fn verify_surplus(&mut self, votes: impl IntoIterator<Item = UnverifiedVote>) {
+        let view = self.replica.view().id();
+        for vote in votes.into_iter().filter(|it| it.ballot().view == view) {
+            for input in vote.verify(&self.ports.checks) {
+                self.step(input);
+            }
+        }
+    }
+
+    /// Handles a message from one of our own threads.
+    fn on_message(&mut self, message: ToReplica) -> Result<(), LogError> {
         match message {
-            ToReplica::End => return Ok(true),
+            ToReplica::End => self.is_ending = true,
             ToReplica::Recall(client, sequence, reply) => {
                 let known = self.replica.ledger().executed(&client, sequence);
+                self.deferred.hurry();
                 // The caller may have stopped waiting.
                 reply.send(known).ok();
             }
@@ -204,13 +261,14 @@ impl Driver {
                 self.replica.send_user_event(now, event, &mut self.outbox);
                 self.take_outputs(now);
             }
-            ToReplica::Prune(before) => self.ports.prune(before),
+            ToReplica::Prune(before) => self.ports.log.prune(before),
             ToReplica::Durable(number, positions) => {
+                self.ports.log.on_written(self.clock.now());
                 self.barrier.durable(number, positions?, &mut self.released);
                 self.carry_out();
             }
         }
-        Ok(false)
+        Ok(())
     }
 
     /// Passes a client's transactions to the replica, or responds from memory if they have already
@@ -228,6 +286,12 @@ impl Driver {
     }
 
     fn handle(&mut self, input: Input<Consortium>) {
+        let earlier = self.surplus_votes.before(&input, self.replica.decided());
+        self.verify_surplus(earlier);
+        self.step(input);
+    }
+
+    fn step(&mut self, input: Input<Consortium>) {
         // Ignore removed members. They can still connect, and frames that they sent earlier may
         // still be queued.
         if let Input::Message { from, .. }
@@ -271,23 +335,32 @@ impl Driver {
 
     /// Executes the outputs that no longer wait for a log sync.
     fn carry_out(&mut self) {
+        if self.released.is_empty() {
+            return;
+        }
+        let now = self.clock.now();
         for released in std::mem::take(&mut self.released) {
             match released {
                 Released::Send(to, message) => self.send(to, &message),
-                Released::Saved(name, position) => self.news.push(News::Saved(name, position)),
+                Released::Saved(name, position) => {
+                    self.deferred.push(now, News::Saved(name, position));
+                }
                 Released::Recalled(group, answers) => {
-                    self.news.push(News::Recalled(group, answers));
+                    self.deferred.push(now, News::Recalled(group, answers));
                 }
                 Released::Emit(Event::Execute(block)) => {
-                    self.ports.execute(ApplicationWork::Block(block))
+                    self.ports.execute(ApplicationWork::Block(block));
+                    self.pass_certified(AT_ONCE);
                 }
                 Released::Emit(Event::Snapshot(base)) => {
                     self.ports.execute(ApplicationWork::Snapshot(base));
                 }
                 Released::Emit(Event::Serve(member, wanted)) => {
+                    self.deferred.hurry();
                     self.ports.serve(member, SyncRequest::Wanted(wanted));
                 }
                 Released::Emit(Event::Anchored(member, standing)) => {
+                    self.deferred.hurry();
                     self.ports.serve(member, SyncRequest::Anchor(standing));
                 }
                 Released::Emit(Event::MakeKey(call)) => {
@@ -296,14 +369,17 @@ impl Driver {
                 }
                 Released::Emit(Event::View(view)) => self.ports.keys(KeyWork::Enter(view)),
                 Released::Emit(event) => {
-                    if let Event::Certified(certificate) = &event {
-                        let height = certificate.ballot.height;
-                        self.ports.execute(ApplicationWork::Certified(height));
+                    if let Event::Certified(certificate) = &event
+                        && let height = certificate.ballot.height
+                        && let Some(earlier) = self.deferred.hold_certified(now, height)
+                    {
+                        self.ports.execute(ApplicationWork::Certified(earlier));
                     }
-                    self.news.push(News::Event(event));
+                    self.deferred.push(now, News::Event(event));
                 }
             }
         }
+        self.ports.flush();
     }
 
     fn send(&mut self, to: To<MemberId>, message: &Message) {
@@ -338,7 +414,13 @@ impl Driver {
 
     /// Runs the periodic tasks for joining and removed members. Returns whether this gave the
     /// replica any input.
-    fn tend_membership(&mut self) -> bool {
+    fn tend_membership(&mut self, runner: Runner) -> bool {
+        // Only new blocks and certificates are urgent. Everything else can wait for the `replica`
+        // thread, which runs at least twice a second and is woken for frames from removed members.
+        let heights = (self.replica.ledger().height(), self.replica.certified());
+        if std::mem::replace(&mut self.tended, heights) == heights && runner != Runner::Owner {
+            return false;
+        }
         let restricted =
             self.ports
                 .membership
@@ -349,19 +431,25 @@ impl Driver {
         !restricted.is_empty()
     }
 
-    /// Ends one iteration of the driver's loop: submits records to the log, sends events to the
-    /// notifier and publishes the status.
-    fn finish_turn(&mut self) {
+    /// Ends a turn: submits records to the log, sends events to the notifier and publishes the
+    /// status.
+    fn finish_turn(&mut self, runner: Runner) {
         self.update_peers();
-        self.tend_membership();
+        self.tend_membership(runner);
         while let Some(job) = self.replica.take_job(self.clock.now()) {
             self.ports.compute(job);
         }
-        if let Some(group) = self.barrier.take_group(self.clock.now()) {
-            self.ports.save(group);
-        }
-        if self.is_news() {
-            self.ports.notify(std::mem::take(&mut self.news));
+        let now = self.clock.now();
+        self.ports.is_quiet = self.replica.is_quiet();
+        self.pass_deferred(if self.ports.is_quiet { now } else { AT_ONCE }, runner);
+        if self.ports.log.is_ready()
+            && let Some(group) = self.barrier.take_group(now)
+        {
+            let syncing = match runner {
+                Runner::Helper(syncing) if self.ports.is_quiet => syncing,
+                Runner::Helper(_) | Runner::Owner => Syncing::Forbidden,
+            };
+            self.ports.log.save(now, group, syncing);
         }
         self.shared_status
             .set(self.replica.overview(), self.barrier.held());
@@ -369,11 +457,22 @@ impl Driver {
         self.shared_status.refuses(self.replica.untimely());
     }
 
-    /// Returns whether to wake the notifier. If the only updates are the log positions of saved
-    /// votes, they can wait until the next block.
-    fn is_news(&self) -> bool {
-        let is_plain = |news: &News| matches!(news, News::Saved(Name::Nameless, _));
-        self.news.len() >= NEWS_HELD_MAX || !self.news.iter().all(is_plain)
+    /// Passes on the updates for the notifier and the executor that are due at `now`.
+    fn pass_deferred(&mut self, now: Time, runner: Runner) {
+        let has_clients = || self.ports.pending_replies.count() > 0;
+        if let Some(news) = self.deferred.take_news(now, has_clients)
+            && let Err(news) = self.ports.notify(news, runner == Runner::Owner)
+        {
+            self.deferred.restore_news(news);
+            self.ports.is_quiet = false;
+        }
+        self.pass_certified(now);
+    }
+
+    fn pass_certified(&mut self, now: Time) {
+        if let Some(height) = self.deferred.take_certified(now) {
+            self.ports.execute(ApplicationWork::Certified(height));
+        }
     }
 }
 
@@ -385,10 +484,15 @@ fn others(register: &Register, observers: &[MemberId], replica: &Consortium) -> 
     others.into_iter().collect()
 }
 
-/// Whether one iteration of the driver's loop handled some inputs, found none, or was told to stop.
+/// The result of a turn.
 enum Drained {
+    /// The turn handled all queued inputs.
     Some,
+    /// The turn reached its limit, so more inputs may be queued.
+    More,
+    /// There was nothing to do.
     Nothing,
+    /// The driver was told to stop.
     End,
 }
 

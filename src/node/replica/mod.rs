@@ -7,6 +7,7 @@ pub(super) mod checkpointer;
 pub(super) mod driver;
 pub(super) mod executor;
 pub(super) mod key_worker;
+pub(super) mod log_port;
 pub(super) mod membership;
 pub(super) mod notifier;
 pub(super) mod outputs;

@@ -3,31 +3,33 @@
 //! An output that must wait for a log sync arrives here only after that sync.
 
 use std::sync::Arc;
-use std::sync::mpsc::SyncSender;
+use std::sync::mpsc::{SyncSender, TrySendError};
 
 use bytes::Bytes;
 use consortium_committee::MemberId;
-use consortium_host::save_barrier::Group;
-use consortium_net::Net;
+use consortium_net::{Lane, Net};
+use consortium_replica::Message;
 use consortium_replica::hosted::Job;
-use consortium_replica::{Message, log_records};
-use consortium_storage::GroupCommit;
 
+use super::log_port::LogPort;
 use super::membership::Membership;
+use crate::intake::pending_replies::PendingReplies;
 use crate::intake::verifier::Checks;
-use crate::messages::{ApplicationWork, BlockRequest, KeyWork, News, SyncRequest, ToReplica};
-use crate::outbound::send;
+use crate::messages::{ApplicationWork, BlockRequest, KeyWork, News, SyncRequest};
+use crate::outbound::{lane, send};
 use crate::sync::prefetched_blocks;
 use crate::sync::request_queue::RequestSender;
 use crate::sync::sync_server::SyncQueue;
-use crate::wakeup::WakingSender;
+
+/// On a quiet ledger, a message for at most this many members is written to their sockets during
+/// the turn. More writes would hold up the next input, so they are left to the network's threads.
+const DIRECT_RECIPIENTS_MAX: usize = 16;
 
 /// The destinations of the driver's outputs.
 pub(crate) struct OutputPorts {
     pub(crate) net: Arc<Net>,
     pub(crate) checks: Arc<Checks>,
-    pub(crate) log: GroupCommit,
-    pub(crate) to_replica: WakingSender<ToReplica>,
+    pub(crate) log: LogPort,
     pub(crate) work: SyncSender<ApplicationWork>,
     pub(crate) jobs: SyncSender<Job>,
     pub(crate) members: RequestSender,
@@ -37,42 +39,39 @@ pub(crate) struct OutputPorts {
     pub(crate) membership: Membership,
     /// After a bootstrap, the queue of the thread that holds the prefetched blocks.
     pub(crate) prefetched: Option<SyncSender<BlockRequest>>,
+    pub(crate) pending_replies: Arc<PendingReplies>,
+    /// The connections with messages that [`OutputPorts::flush`] has yet to write.
+    pub(crate) unflushed: Vec<(MemberId, Lane)>,
+    /// Whether the ledger was quiet at the end of the last turn.
+    pub(crate) is_quiet: bool,
 }
 
 impl OutputPorts {
-    /// Sends `frame`, which is the encoded `message`.
+    /// Sends `frame`, which is the encoded `message`. Call [`OutputPorts::flush`] afterwards.
     pub(super) fn send(&mut self, to: &[MemberId], message: &Message, frame: Bytes) {
         if let Message::Persist(vote) = message {
             self.checks.note_own(vote);
         }
-        if !prefetched_blocks::takes(&mut self.prefetched, to, message) {
-            send(&self.net, to, message, frame);
+        if prefetched_blocks::takes(&mut self.prefetched, to, message) {
+            return;
+        }
+        if !self.is_quiet || to.len() > DIRECT_RECIPIENTS_MAX {
+            return send(&self.net, to, message, frame);
+        }
+        let lane = lane(message);
+        for member in to {
+            self.net.enqueue(member.0, lane, frame.clone());
+            if !self.unflushed.contains(&(*member, lane)) {
+                self.unflushed.push((*member, lane));
+            }
         }
     }
 
-    /// Appends a group of records to the log, which responds with [`ToReplica::Durable`].
-    pub(super) fn save(&mut self, Group { number, records }: Group) {
-        let records = records.into_iter().map(log_records::encode).collect();
-        let to_replica = self.to_replica.clone();
-        self.log.submit(records, move |positions| {
-            // The replica may already have stopped. The outputs that wait for this save are then
-            // never sent.
-            to_replica.send(ToReplica::Durable(number, positions)).ok();
-        });
-    }
-
-    /// Deletes the log files below this number.
-    pub(super) fn prune(&mut self, before: u64) {
-        let to_replica = self.to_replica.clone();
-        self.log.prune(before, move |pruned| match pruned {
-            Ok(0) => {}
-            Ok(files) => tracing::info!(files, "deleted old log files"),
-            // The log has stopped, so the next save fails too and stops the member.
-            Err(error) => {
-                tracing::error!(%error, "cannot delete old log files");
-                drop(to_replica);
-            }
-        });
+    /// Writes the messages that [`OutputPorts::send`] has only queued.
+    pub(super) fn flush(&mut self) {
+        for (member, lane) in self.unflushed.drain(..) {
+            self.net.flush(member.0, lane);
+        }
     }
 
     /// Passes work to the `executor` thread.
@@ -81,7 +80,7 @@ impl OutputPorts {
         self.work.send(work).ok();
     }
 
-    /// Passes a job to the `engine` thread, which returns it in [`ToReplica::Computed`].
+    /// Passes a job to the `engine` thread, which returns it in `ToReplica::Computed`.
     pub(super) fn compute(&mut self, job: Job) {
         self.jobs.send(job).ok(); // see `execute`
     }
@@ -100,8 +99,14 @@ impl OutputPorts {
         self.keys.send(work).ok(); // see `execute`
     }
 
-    /// Passes events and the positions of saved records to the `notifier` thread.
-    pub(super) fn notify(&mut self, news: Vec<News>) {
-        self.news.send(news).ok(); // see `execute`
+    /// Passes events and the positions of saved records to the `notifier` thread. Returns them if
+    /// its queue is full and `may_wait` is false.
+    pub(super) fn notify(&mut self, news: Vec<News>, may_wait: bool) -> Result<(), Vec<News>> {
+        if may_wait {
+            self.news.send(news).ok(); // see `execute`
+        } else if let Err(TrySendError::Full(news)) = self.news.try_send(news) {
+            return Err(news);
+        }
+        Ok(())
     }
 }

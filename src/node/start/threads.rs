@@ -39,6 +39,7 @@ use crate::replica::checkpointer::{Checkpointer, retention};
 use crate::replica::driver::{Driver, OverlayPorts, Sources};
 use crate::replica::executor::Executor;
 use crate::replica::key_worker::KeyWorker;
+use crate::replica::log_port::LogPort;
 use crate::replica::membership::Membership;
 use crate::replica::notifier::{self, Notifier};
 use crate::replica::outputs::OutputPorts;
@@ -271,8 +272,7 @@ pub(super) fn start(
     let ports = OutputPorts {
         net: Arc::clone(&net),
         checks,
-        log,
-        to_replica: to_replica.clone(),
+        log: LogPort::new(log, to_replica.clone()),
         work: to_executor,
         jobs: to_engine,
         members: to_sync_members,
@@ -281,6 +281,9 @@ pub(super) fn start(
         keys: to_keys,
         membership,
         prefetched: to_prefetched,
+        pending_replies: Arc::clone(&pending_replies),
+        unflushed: Vec::new(),
+        is_quiet: false,
     };
     let overlay = OverlayPorts::new(
         Arc::clone(&board),
@@ -300,11 +303,10 @@ pub(super) fn start(
     let sources = Sources {
         inbox: inputs,
         to_replica: from_threads,
-        wakeup,
     };
     let status = Arc::clone(&shared_status);
     threads.start("replica", move || {
-        if let Err(error) = driver.run(&sources) {
+        if let Err(error) = driver.run(sources, &wakeup) {
             status.fail(error);
         }
         status.end();

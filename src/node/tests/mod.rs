@@ -19,6 +19,7 @@ mod seat_keys;
 mod selftest;
 mod single_member;
 mod snapshot_store;
+mod surplus_votes;
 mod table_writer;
 mod values;
 mod verifier;

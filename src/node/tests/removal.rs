@@ -30,7 +30,7 @@ struct Ledger {
     sequence: u64,
 }
 
-async fn until<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
+pub(super) async fn until<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
     let mut ticks = tokio::time::interval(Duration::from_millis(20));
     let found = tokio::time::timeout(PATIENCE, async {
         loop {

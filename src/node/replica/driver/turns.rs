@@ -1,0 +1,221 @@
+//! Decides which thread runs the driver's next turn.
+//!
+//! A lone write passes through each member's replica about fifteen times. Waking the `replica`
+//! thread each time costs more than the work itself. While the ledger is quiet, the thread that
+//! brings an input therefore runs the turn: the network's thread for a vote, a verifier for a
+//! submission, and the executor for a block's results. It then syncs the turn's records (`log_port`)
+//! and runs another turn to send what waited for them. The `replica` thread wakes only for timers.
+//! Under load it runs every turn, so that the other threads can work in parallel with it.
+//!
+//! Invariants:
+//! - One turn runs at a time, and every queued input is seen by a turn.
+//! - A turn never syncs the log or runs the application, so neither can delay a timer.
+//! - Only the `replica` thread waits for a turn or for a full queue.
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::atomic::{AtomicBool, Ordering, fence};
+use std::sync::{Arc, Mutex, TryLockError};
+use std::time::Duration;
+
+use consortium_machine::{Span, Time};
+use consortium_storage::LogError;
+
+use super::{Drained, Driver, Sources};
+use crate::replica::log_port::DirectWrite;
+use crate::wakeup::{SharedWork, Syncing, Wakeup};
+
+/// The maximum number of inputs in a turn of the `replica` thread.
+const TURN_INPUTS_MAX: usize = 512;
+/// The maximum number of inputs in a turn of another thread, which has its own work to return to.
+const HELP_INPUTS_MAX: usize = 64;
+/// How many turns in a row another thread runs before it leaves the rest to the `replica` thread.
+const HELP_TURNS_MAX: usize = 4;
+/// The longest time for which the `replica` thread sleeps.
+const SLEEP_MAX: Span = Span::from_ms(500);
+
+/// The thread that runs a turn.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Runner {
+    /// The `replica` thread.
+    Owner,
+    /// A thread that has brought an input.
+    Helper(Syncing),
+}
+
+impl Runner {
+    pub(super) fn inputs_max(self) -> usize {
+        match self {
+            Runner::Owner => TURN_INPUTS_MAX,
+            Runner::Helper(_) => HELP_INPUTS_MAX,
+        }
+    }
+}
+
+/// The driver, as the threads that take turns share it.
+struct Turns {
+    /// `None` once the driver has stopped.
+    state: Mutex<Option<State>>,
+    /// Whether an input may have been queued since the current turn started.
+    has_input: AtomicBool,
+    is_quiet: AtomicBool,
+    wakeup: Arc<Wakeup>,
+}
+
+struct State {
+    driver: Driver,
+    sources: Sources,
+    /// When the `replica` thread will next wake by itself.
+    wakes_at: Time,
+    /// The reason to stop, if another thread's turn has found one.
+    outcome: Option<Result<(), LogError>>,
+}
+
+impl Driver {
+    /// Runs until it is told to stop. If the log fails, it returns the error without releasing any
+    /// output that was waiting for the log.
+    pub(crate) fn run(mut self, sources: Sources, wakeup: &Arc<Wakeup>) -> Result<(), LogError> {
+        wakeup.own();
+        self.start();
+        let turns = Arc::new(Turns {
+            state: Mutex::new(Some(State {
+                driver: self,
+                sources,
+                wakes_at: Time(0),
+                outcome: None,
+            })),
+            has_input: AtomicBool::new(false),
+            is_quiet: AtomicBool::new(false),
+            wakeup: Arc::clone(wakeup),
+        });
+        let shared: Arc<dyn SharedWork> = turns.clone();
+        wakeup.share(Arc::downgrade(&shared));
+        let _stop = Stop(&turns);
+        loop {
+            match turns.own_turn() {
+                Next::Turn => {}
+                Next::Sleep(_) if turns.has_missed_input() => {}
+                Next::Sleep(sleep) => wakeup.sleep(sleep),
+                Next::Stop(outcome) => return outcome,
+            }
+        }
+    }
+}
+
+/// What the `replica` thread does after a turn.
+enum Next {
+    Turn,
+    Sleep(Duration),
+    Stop(Result<(), LogError>),
+}
+
+/// Drops the driver on the `replica` thread, even after a panic. Dropping it waits for the log's
+/// thread, so that thread must not be the one to do it.
+struct Stop<'a>(&'a Turns);
+
+impl Drop for Stop<'_> {
+    fn drop(&mut self) {
+        let state = match self.0.state.lock() {
+            Ok(mut state) => state.take(),
+            Err(poisoned) => poisoned.into_inner().take(),
+        };
+        drop(state);
+    }
+}
+
+impl Turns {
+    /// Runs a turn on the `replica` thread.
+    fn own_turn(&self) -> Next {
+        let mut state = self
+            .state
+            .lock()
+            .expect("an earlier turn must not have panicked");
+        let state = state.as_mut().expect("only this thread stops the driver");
+        let drained = match state.outcome.take() {
+            Some(outcome) => outcome.map(|()| Drained::End),
+            None => self.turn(state, Runner::Owner),
+        };
+        match drained {
+            Ok(Drained::Some | Drained::More) => {
+                state.wakes_at = Time(0);
+                Next::Turn
+            }
+            Ok(Drained::Nothing) => {
+                let clock = state.driver.clock;
+                let latest = clock.now() + SLEEP_MAX;
+                state.wakes_at = state.driver.deadline().map_or(latest, |at| at.min(latest));
+                Next::Sleep(clock.until(state.wakes_at))
+            }
+            Ok(Drained::End) => {
+                state.driver.stop();
+                Next::Stop(Ok(()))
+            }
+            Err(error) => Next::Stop(Err(error)),
+        }
+    }
+
+    fn turn(&self, state: &mut State, runner: Runner) -> Result<Drained, LogError> {
+        self.has_input.swap(false, Ordering::SeqCst);
+        let drained = state.driver.turn(&state.sources, runner);
+        let is_quiet = state.driver.ports.is_quiet && !matches!(drained, Ok(Drained::More));
+        self.is_quiet.store(is_quiet, Ordering::Relaxed);
+        drained
+    }
+
+    /// Returns whether an input arrived during the last turn. Its sender found the driver locked,
+    /// and relies on the caller, which has just unlocked it.
+    fn has_missed_input(&self) -> bool {
+        fence(Ordering::SeqCst);
+        self.has_input.load(Ordering::SeqCst)
+    }
+
+    /// Runs turns on the calling thread. Returns false if the `replica` thread must continue.
+    fn help_with_turns(&self, mut syncing: Syncing) -> bool {
+        for _ in 0..HELP_TURNS_MAX {
+            self.has_input.store(true, Ordering::SeqCst);
+            fence(Ordering::SeqCst);
+            let mut locked = match self.state.try_lock() {
+                Ok(locked) => locked,
+                Err(TryLockError::WouldBlock) => return true,
+                Err(TryLockError::Poisoned(_)) => return false,
+            };
+            let Some(state) = locked.as_mut().filter(|state| state.outcome.is_none()) else {
+                return false;
+            };
+            match self.turn(state, Runner::Helper(syncing)) {
+                Ok(Drained::Some | Drained::Nothing | Drained::More) => {}
+                Ok(Drained::End) => state.outcome = Some(Ok(())),
+                Err(error) => state.outcome = Some(Err(error)),
+            }
+            let sooner = state.driver.deadline().filter(|at| *at < state.wakes_at);
+            state.wakes_at = sooner.unwrap_or(state.wakes_at);
+            let must_hand_over = state.outcome.is_some() || !self.is_light();
+            let direct_write = state.driver.ports.log.take_direct_write();
+            drop(locked);
+            let has_input = self.has_missed_input();
+            if sooner.is_some() || direct_write.is_some() && (has_input || must_hand_over) {
+                self.wakeup.wake();
+            }
+            let has_written = direct_write.map(DirectWrite::run).is_some();
+            if must_hand_over || !has_written && !has_input {
+                return !must_hand_over;
+            }
+            if has_written {
+                syncing = Syncing::Forbidden; // This thread has been away from its work long enough.
+            }
+        }
+        false
+    }
+}
+
+impl SharedWork for Turns {
+    fn is_light(&self) -> bool {
+        self.is_quiet.load(Ordering::Relaxed)
+    }
+
+    fn help(&self, syncing: Syncing) {
+        // A panic poisons the lock. The `replica` thread then panics too, which stops the member.
+        if !catch_unwind(AssertUnwindSafe(|| self.help_with_turns(syncing))).unwrap_or(false) {
+            self.wakeup.wake();
+        }
+    }
+}
