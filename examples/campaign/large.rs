@@ -1,15 +1,15 @@
-//! Runs as many members as the machine can handle, all of them on the committee.
+//! Runs as many members as the machine can handle, by default all of them on the committee.
 //!
 //! The ledger changes its view, idles, and recovers a member whose data was wiped. That member must
 //! bootstrap from a checkpoint, regain its seat, reach the same last block as the others, and prove
-//! every value that was written.
+//! every value that was written. The report includes the number of links of the idle members.
 
 use std::fs;
 use std::thread::park_timeout;
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use consortium::api::Status;
+use consortium::api::{Role, Status};
 use consortium::committee::ViewId;
 use serde_json::{Value, json};
 
@@ -30,6 +30,9 @@ pub(crate) struct Words {
     /// Overlay to use, with optional parameters
     #[arg(long, default_value = "swim")]
     overlay: String,
+    /// Draw the committee at random if there are at least N members
+    #[arg(long, default_value_t = 256, value_name = "N")]
+    everyone_below: u32,
     /// Number of blocks per view and between checkpoints
     #[arg(long, default_value_t = 12)]
     blocks: u32,
@@ -50,10 +53,10 @@ pub(crate) fn run(plan: &Plan, words: &Words) -> Value {
     let folder = folder.expect("a temporary directory");
     eprintln!("large: in {}", folder.path().display());
     let Words {
-        overlay, blocks, ..
+        overlay, blocks, everyone_below, ..
     } = words;
     let init = format!(
-        "--overlay {overlay} --everyone-below 256 --rotation-blocks {blocks} \
+        "--overlay {overlay} --everyone-below {everyone_below} --rotation-blocks {blocks} \
          --checkpoint-blocks {blocks}"
     );
     let init = init.split(' ').map(String::from).collect();
@@ -68,6 +71,8 @@ pub(crate) fn run(plan: &Plan, words: &Words) -> Value {
     let ready = timed("all are ready", || ledger.start());
     let rotated = timed("a view has ended", || ledger.rotate());
     let idle = ledger.idle(Duration::from_secs(words.idle_seconds));
+    let links = ledger.links();
+    eprintln!("links: {links}");
     let lost_in = ledger.status(0).order.view;
     let level = timed("the wiped member has caught up", || ledger.wipe());
     let seated = timed("it has a seat again", || ledger.seat(lost_in));
@@ -92,6 +97,7 @@ pub(crate) fn run(plan: &Plan, words: &Words) -> Value {
         "puts": puts.len(),
         "put_seconds": { "median": puts[puts.len() / 2], "most": puts.last() },
         "idle": idle,
+        "links": links,
     });
     json!({ "campaign": "large", "facts": facts, "violations": violations })
 }
@@ -181,6 +187,25 @@ impl Ledger {
             "percent_of_a_core_most": percents.iter().copied().fold(0.0, f64::max),
             "resident_mib_most": resident.max(),
         })
+    }
+
+    /// Returns how many peers the members inside and outside the committee are connected to.
+    fn links(&self) -> Value {
+        let (mut inside, mut outside) = (Vec::new(), Vec::new());
+        for at in 0..self.members.count() {
+            let links = until("metrics", || self.members.metric(at, "consortium_peer_up"));
+            if self.status(at).order.role == Role::Observer {
+                outside.push(links);
+            } else {
+                inside.push(links);
+            }
+        }
+        let summary = |mut links: Vec<f64>| {
+            links.sort_by(f64::total_cmp);
+            let median = links.get(links.len() / 2);
+            json!({ "members": links.len(), "median": median, "most": links.last() })
+        };
+        json!({ "committee": summary(inside), "outside": summary(outside) })
     }
 
     /// Wipes the last member's data, rejoins it with a new key, and waits until it has caught up.

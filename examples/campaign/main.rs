@@ -22,6 +22,8 @@
 //! cargo run --release --example campaign -- upgrade --old FILE         # an earlier release
 //! cargo run --release --example campaign -- overlay --overlay hyparview --minutes 10
 //! cargo run --release --example campaign -- large --members 100
+//! cargo run --release --example campaign -- large --members 100 --overlay hyparview \
+//!     --everyone-below 100
 //! cargo run --release --example campaign -- bench                      # etcd
 //! cargo run --release --example campaign -- pieces
 //! cargo run --release --example campaign -- growth --transactions 10000000

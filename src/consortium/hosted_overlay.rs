@@ -32,6 +32,9 @@ pub(crate) struct HostedOverlay {
     /// The members that run a different overlay. The set is bounded, because it contains only peers
     /// that are allowed to connect.
     foreign: BTreeSet<MemberId>,
+    /// The only peers whose new links the overlay is told of, so that it chooses its neighbours
+    /// among them. If this is `None`, it is told of all.
+    candidates: Option<BTreeSet<MemberId>>,
     /// Delivered user events that wait for the driver, with their senders.
     user_events: VecDeque<(MemberId, UserEvent)>,
 }
@@ -52,6 +55,7 @@ impl HostedOverlay {
             listed: None,
             observers: Vec::new(),
             foreign: BTreeSet::new(),
+            candidates: None,
             user_events: VecDeque::new(),
         })
     }
@@ -67,6 +71,31 @@ impl HostedOverlay {
 
     pub(super) fn set_observers(&mut self, observers: Vec<(MemberId, PublicKey)>) {
         self.observers = observers;
+    }
+
+    /// Returns whether this member keeps links to only some of its peers.
+    pub(super) fn is_sparse(&self) -> bool {
+        self.candidates.is_some()
+    }
+
+    /// Returns whether the overlay may choose `member` as a neighbour.
+    fn is_candidate(&self, member: &MemberId) -> bool {
+        self.candidates.as_ref().is_none_or(|it| it.contains(member))
+    }
+
+    /// Replaces the peers that the overlay may choose as neighbours, and tells it of the new ones
+    /// that are `connected`.
+    pub(super) fn set_candidates(
+        &mut self,
+        now: Time,
+        candidates: Option<BTreeSet<MemberId>>,
+        connected: &BTreeSet<MemberId>,
+    ) -> Vec<OverlayOutput> {
+        let hidden = connected.iter().filter(|it| !self.is_candidate(it));
+        let hidden: Vec<MemberId> = hidden.copied().collect();
+        self.candidates = candidates;
+        let reachable = |member| self.handle(now, OverlayInput::Reachable(member, true));
+        hidden.into_iter().flat_map(reachable).collect()
     }
 
     /// Queues a delivered user event for the driver.
@@ -130,7 +159,10 @@ impl HostedOverlay {
     /// Passes one input to the overlay and returns its outputs.
     pub(super) fn handle(&mut self, now: Time, input: OverlayInput) -> Vec<OverlayOutput> {
         let mut outputs = Vec::new();
-        self.overlay.handle(now, input, &mut outputs);
+        let is_hidden = matches!(&input, OverlayInput::Reachable(it, true) if !self.is_candidate(it));
+        if !is_hidden {
+            self.overlay.handle(now, input, &mut outputs);
+        }
         outputs
     }
 

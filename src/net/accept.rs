@@ -144,6 +144,9 @@ fn register(shared: &Arc<Shared>, authenticated: Authenticated) -> Result<(), Re
         Some(now) if Arc::ptr_eq(now, &link) => {}
         Some(_) | None => return Err(Refusal::StrangerKey),
     }
+    if lane == Lane::Votes {
+        link.demand.on_connection();
+    }
     link.retry();
     let mut token = None;
     if let (Some(datagrams), Lane::Votes) = (&shared.datagrams, lane) {
@@ -156,6 +159,7 @@ fn register(shared: &Arc<Shared>, authenticated: Authenticated) -> Result<(), Re
         link: link.clone(),
         lane,
         has_notices,
+        closes_unneeded: negotiated.closes_unneeded && lane == Lane::Votes,
         token,
         stop: shared.stop.subscribe(),
         _open: open,
@@ -175,6 +179,8 @@ struct Reader {
     /// Whether the connecting peer understands the optional frames that report our clock and warn
     /// of a duplicate identity (see `listener_notices`).
     has_notices: bool,
+    /// Whether our pongs say if we do not need the link.
+    closes_unneeded: bool,
     /// The token that identifies this connection's datagrams, if it has any.
     token: Option<Token>,
     stop: watch::Receiver<bool>,
@@ -208,6 +214,9 @@ impl Reader {
 
     async fn next(&self, frames: &mut FrameReader<TlsStream<TcpStream>>) -> Result<(), FrameError> {
         let (kind, length) = frames.header().await?;
+        if self.lane == Lane::Votes {
+            self.link.demand.on_frame();
+        }
         match kind {
             Kind::Payload => {
                 let at = self.link.lane(self.lane);
@@ -231,7 +240,8 @@ impl Reader {
             | Kind::ProcessId
             | Kind::Clock
             | Kind::Twin
-            | Kind::Receipt => {
+            | Kind::Receipt
+            | Kind::Unneeded => {
                 let kind = header(kind, self.lane, 0)[4];
                 Err(FrameError::Kind { kind })
             }
@@ -265,6 +275,9 @@ impl Reader {
     /// another process is using its identity key.
     async fn pong(&self, frames: &mut FrameReader<TlsStream<TcpStream>>) -> Result<(), FrameError> {
         let mut bytes = header(Kind::Pong, self.lane, 0).to_vec();
+        if self.closes_unneeded && self.link.demand.tell() {
+            bytes.extend(header(Kind::Unneeded, self.lane, 0));
+        }
         if self.has_notices {
             let now_us = (self.shared.system.wall_us)();
             bytes.extend(number_frame(Kind::Clock, self.lane, now_us));

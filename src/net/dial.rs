@@ -45,7 +45,8 @@ const COPY_BYTES_MAX: usize = 16 << 10;
 /// The size of the buffer for reading pongs and notices.
 const NOTICE_BUFFER_BYTES: usize = 64;
 
-/// Keeps a connection to a peer open and sends the lane's queued payloads, until the network stops.
+/// Keeps a connection to a peer open and sends the lane's queued payloads, whenever the link is
+/// needed and until the network stops.
 pub(super) async fn keep_open(shared: Arc<Shared>, link: Arc<Link>, lane: Lane) {
     let mut stop = shared.stop.subscribe();
     let mut backoff = JitteredBackoff::new(&shared, link.id, lane);
@@ -59,6 +60,12 @@ pub(super) async fn keep_open(shared: Arc<Shared>, link: Arc<Link>, lane: Lane) 
     };
     let (at, mut is_slow) = (link.lane(lane), false);
     loop {
+        if !link.demand.is_active() {
+            tokio::select! {
+                () = link.demand.until(true) => backoff.reset(),
+                () = stopped(&mut stop) => return,
+            }
+        }
         let was_slow = is_slow;
         let opened = tokio::select! {
             opened = shared.dial_turns.run(&mut is_slow, dialer.open()) => opened,
@@ -90,7 +97,12 @@ pub(super) async fn keep_open(shared: Arc<Shared>, link: Arc<Link>, lane: Lane) 
                 shared.changed.send_replace(());
             }
         }
+        if lane == Lane::Votes {
+            link.demand.on_failure(shared.is_reading(&link));
+            shared.changed.send_replace(());
+        }
         tokio::select! {
+            () = link.demand.until(false) => {}
             () = sleep(backoff.next()) => {}
             () = at.retry.notified() => is_slow = false,
             () = stopped(&mut stop) => return,
@@ -194,7 +206,7 @@ async fn handshake(
 /// The reason why a writer ended.
 #[derive(Debug, PartialEq, Eq)]
 enum Closed {
-    /// The network is shutting down.
+    /// The network is shutting down, or the link is no longer needed.
     Stopped,
     /// The connection failed.
     Lost,
@@ -221,7 +233,7 @@ enum Woken {
     Tick,
     /// Payloads were queued.
     Filled,
-    /// The network is shutting down.
+    /// The network is shutting down, or the link is no longer needed.
     Stopped,
 }
 
@@ -263,6 +275,7 @@ impl<'a> Writer<'a> {
         ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
         let mut buffer = [0; NOTICE_BUFFER_BYTES];
         let at = self.link.lane(self.lane);
+        let mut unneeded = std::pin::pin!(self.link.demand.until(false));
         loop {
             loop {
                 match self.write_waiting().await {
@@ -281,6 +294,7 @@ impl<'a> Writer<'a> {
                 _ = ticks.tick() => Woken::Tick,
                 () = at.filled.notified() => Woken::Filled,
                 () = stopped(stop) => Woken::Stopped,
+                () = &mut unneeded => Woken::Stopped,
             };
             self.stream.set_idle(false);
             match woken {
@@ -320,6 +334,9 @@ impl<'a> Writer<'a> {
             && let Some(path) = &mut *lock(&self.link.path)
         {
             path.ponged(taken);
+        }
+        if let Some(is_unneeded) = reports.is_unneeded.take() {
+            self.link.demand.on_pong(is_unneeded);
         }
         drop(reports);
         self.shared.changed.send_replace(());

@@ -53,10 +53,12 @@ pub(super) enum Kind {
     /// Follows a pong if both ends support datagrams. It contains the number of datagrams that the
     /// listener has accepted, and the ids of the listener's keys.
     Receipt,
+    /// Comes just before the clock if the listener does not need the link (see `demand`).
+    Unneeded,
 }
 
 impl Kind {
-    const ALL: [Kind; 8] = [
+    const ALL: [Kind; 9] = [
         Kind::Payload,
         Kind::Ping,
         Kind::Pong,
@@ -65,6 +67,7 @@ impl Kind {
         Kind::Clock,
         Kind::Twin,
         Kind::Receipt,
+        Kind::Unneeded,
     ];
 
     fn payload_bytes_max(self, lane: Lane) -> usize {
@@ -72,7 +75,7 @@ impl Kind {
             Kind::Payload => lane.frame_bytes_max(),
             Kind::ProcessId | Kind::Clock => NUMBER_BYTES,
             Kind::Receipt => NUMBER_BYTES * (1 + KEYS_MAX),
-            Kind::Ping | Kind::Pong | Kind::Welcome | Kind::Twin => 0,
+            Kind::Ping | Kind::Pong | Kind::Welcome | Kind::Twin | Kind::Unneeded => 0,
         }
     }
 
@@ -87,6 +90,7 @@ impl Kind {
             (Kind::Clock, _) => 6,
             (Kind::Twin, _) => 7,
             (Kind::Receipt, _) => 8,
+            (Kind::Unneeded, _) => 9,
         }
     }
 }

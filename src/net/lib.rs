@@ -8,7 +8,8 @@
 //! direction. Every member dials every other member once per lane, and sends only on the
 //! connections that it dialed. Two members therefore never race to open the same connection, and a
 //! restarted member can send immediately. Only pongs and notices flow back to the dialer. When a
-//! peer connects to us, we dial it without waiting for our backoff.
+//! peer connects to us, we dial it without waiting for our backoff. In a large ledger, the host can
+//! limit the links to those that one end needs (`demand`).
 //!
 //! Every connection attempt resolves the peer's name again, and uses the first address that
 //! responds. An overlay's small messages can also be sent as UDP datagrams, which use the same port
@@ -23,6 +24,7 @@ mod accept;
 mod datagram;
 mod datagram_path;
 mod datagram_socket;
+mod demand;
 mod dial;
 mod dial_turns;
 mod duplicate_identity;
@@ -143,7 +145,8 @@ pub enum Sent {
     Queued,
     /// The payload was queued, and older payloads were dropped to make room.
     Displaced,
-    /// The payload was dropped because the send queue is full.
+    /// The payload was dropped because the send queue is full, or because neither end needs the
+    /// link.
     Full,
     /// The payload was dropped because it exceeds the lane's maximum frame size.
     TooLarge,
@@ -219,8 +222,10 @@ impl Net {
             source,
         })?;
         drop(inside);
+        let identity = identity.offering(overlay.name, datagrams.is_some());
+        let is_on_demand = system.is_on_demand;
         let shared = Arc::new(Shared {
-            identity: identity.offering(overlay.name, datagrams.is_some()),
+            identity: identity.closing_unneeded(is_on_demand),
             overlay: overlay.name,
             datagrams,
             process_id: self::duplicate_identity::number(
@@ -248,7 +253,7 @@ impl Net {
             runtime: Mutex::new(Some(runtime)),
             local,
         };
-        net.set_peers(options.peers);
+        net.replace_peers(options.peers, Vec::new(), !is_on_demand);
         // Start accepting connections only after the peer list is set. Otherwise the first peers
         // would be rejected as unknown.
         net.handle
@@ -291,6 +296,11 @@ impl Net {
     /// filter those.
     #[doc(hidden)]
     pub fn set_peers_and_restricted(&self, peers: Vec<Peer>, restricted: Vec<Peer>) {
+        self.replace_peers(peers, restricted, true);
+    }
+
+    /// Replaces the peer list. New peers are dialed only if `are_needed` is true.
+    fn replace_peers(&self, peers: Vec<Peer>, restricted: Vec<Peer>, are_needed: bool) {
         let _one_at_a_time = lock(&self.shared.changes);
         let old = self.shared.peer_list();
         let mut peer_list = PeerList::default();
@@ -310,7 +320,7 @@ impl Net {
                     link.move_to(&peer.address);
                     link.clone()
                 }
-                None => Arc::new(Link::new(&peer, &self.shared.limits)),
+                None => Arc::new(Link::new(&peer, &self.shared.limits, are_needed)),
             };
             if is_restricted {
                 link.restrict();
@@ -486,8 +496,10 @@ impl PeerList {
     }
 }
 
-/// The resolver and the clock, which tests replace.
+/// The resolver and the clock, which tests replace, and the way in which links are opened.
 struct System {
+    /// See [`Net::start_on_demand`].
+    is_on_demand: bool,
     look_up: self::name_lookup::LookUp,
     /// Returns the wall clock in microseconds since the Unix epoch.
     wall_us: Box<dyn Fn() -> u64 + Send + Sync>,
@@ -496,6 +508,7 @@ struct System {
 impl Default for System {
     fn default() -> Self {
         Self {
+            is_on_demand: false,
             look_up: self::name_lookup::system_resolver(),
             wall_us: Box::new(self::listener_notices::wall_us),
         }
@@ -547,6 +560,7 @@ impl Shared {
             return Sent::TooLarge;
         }
         match peer_list.get(&to) {
+            Some(link) if !link.demand.is_active() => Sent::Full,
             Some(link) => link.lane(lane).push(lane, payload),
             None => Sent::Stranger,
         }

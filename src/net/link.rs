@@ -13,6 +13,7 @@ use tokio::sync::{Notify, Semaphore};
 use tokio::task::AbortHandle;
 
 use super::datagram_path::Path;
+use super::demand::Demand;
 use super::duplicate_identity::Processes;
 use super::listener_notices::PeerReports;
 use super::outgoing::Outgoing;
@@ -27,6 +28,7 @@ pub(super) struct Link {
     pub(super) key: PublicKey,
     address: Mutex<String>,
     lanes: [LinkLane; 2],
+    pub(super) demand: Demand,
     open: Mutex<OpenCounts>,
     up: AtomicBool,
     is_connected: AtomicBool,
@@ -113,12 +115,13 @@ impl LinkLane {
 
 impl Link {
     /// Creates a link with no connections.
-    pub(super) fn new(peer: &Peer, limits: &Limits) -> Self {
+    pub(super) fn new(peer: &Peer, limits: &Limits, is_needed: bool) -> Self {
         Self {
             id: peer.id,
             key: peer.key,
             address: Mutex::new(peer.address.clone()),
             lanes: [LinkLane::new(limits), LinkLane::new(limits)],
+            demand: Demand::new(is_needed),
             open: Mutex::default(),
             up: AtomicBool::new(false),
             is_connected: AtomicBool::new(false),
@@ -157,6 +160,8 @@ impl Link {
 
     pub(super) fn restrict(&self) {
         self.is_restricted.store(true, Ordering::Release);
+        // A former member must be told of its removal.
+        self.demand.set_needed(true);
     }
 
     pub(super) fn is_restricted(&self) -> bool {

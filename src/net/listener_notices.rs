@@ -43,6 +43,9 @@ pub(super) struct PeerReports {
     pub(super) taken: Option<u64>,
     /// The ids of the peer's keys, if it supports datagrams.
     pub(super) keys: Option<Vec<KeyId>>,
+    /// Whether the peer's newest pong said that it does not need the link. The writer takes this
+    /// value.
+    pub(super) is_unneeded: Option<bool>,
 }
 
 impl PeerReports {
@@ -64,6 +67,8 @@ pub(super) struct NoticeReader {
     /// parsing them.
     has_notices: bool,
     bytes: Vec<u8>,
+    /// Whether the pong that is being read says that the peer does not need the link.
+    is_unneeded: bool,
     /// The send times of the unanswered pings.
     pings: VecDeque<Instant>,
 }
@@ -75,6 +80,7 @@ impl NoticeReader {
             lane,
             has_notices,
             bytes,
+            is_unneeded: false,
             pings,
         }
     }
@@ -108,6 +114,9 @@ impl NoticeReader {
             };
             match (kind, <[u8; NUMBER_BYTES]>::try_from(payload)) {
                 (Kind::Clock, Ok(word)) => {
+                    if self.lane == Lane::Votes {
+                        reports.is_unneeded = Some(std::mem::take(&mut self.is_unneeded));
+                    }
                     let shown = u64::from_le_bytes(word);
                     let round_trip = self.pings.pop_front().map(|at| at.elapsed());
                     if let Some(took) = round_trip.filter(|took| *took <= ROUND_TRIP_MAX) {
@@ -120,6 +129,7 @@ impl NoticeReader {
                     reports.taken = words.next().map(u64::from_le_bytes);
                     reports.keys = Some(words.map(KeyId).collect());
                 }
+                (Kind::Unneeded, _) => self.is_unneeded = true,
                 (Kind::Pong, _) => {}
                 (Kind::Payload | Kind::Ping | Kind::Welcome | Kind::ProcessId | Kind::Clock, _) => {
                     self.has_notices = false;

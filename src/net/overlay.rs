@@ -71,6 +71,7 @@ impl Net {
         let Some(link) = peer_list.get(&to).filter(|link| self.shares(link)) else {
             return;
         };
+        let may_be_lost = may_be_lost && link.demand.is_active();
         let datagrams = self.shared.datagrams.as_ref().filter(|_| may_be_lost);
         if datagrams.is_some_and(|datagrams| datagrams.send(link, &payload)) {
             return;

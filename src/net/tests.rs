@@ -6,6 +6,7 @@
 )]
 
 mod datagrams;
+mod demand;
 mod reach;
 mod selves;
 

@@ -57,6 +57,8 @@ pub(super) struct Negotiated {
     pub(super) shares_overlay: bool,
     /// Whether both ends support datagrams.
     pub(super) has_datagrams: bool,
+    /// Whether both ends close links that neither of them needs.
+    pub(super) closes_unneeded: bool,
 }
 
 /// Our identity key and chain id, from which TLS configurations are built.
@@ -67,6 +69,8 @@ pub(super) struct Identity {
     provider: Arc<CryptoProvider>,
     /// The optional ALPN suffixes. Each can be negotiated only together with all earlier ones.
     offers: Vec<String>,
+    /// Whether the last of `offers` is the offer to close unneeded links.
+    closes_unneeded: bool,
 }
 
 impl Identity {
@@ -95,6 +99,7 @@ impl Identity {
             certified: Arc::new(certified),
             provider: Arc::new(ring::default_provider()),
             offers: vec!["tells".into()],
+            closes_unneeded: false,
         })
     }
 
@@ -107,6 +112,14 @@ impl Identity {
             self.offers
                 .extend(has_datagrams.then(|| "datagrams".into()));
         }
+        self
+    }
+
+    /// Adds the offer to close links that neither end needs, if `is_offered` is true. It must be the
+    /// last offer, because earlier releases do not know it.
+    pub(super) fn closing_unneeded(mut self, is_offered: bool) -> Self {
+        self.offers.extend(is_offered.then(|| "on-demand".into()));
+        self.closes_unneeded = is_offered;
         self
     }
 
@@ -130,8 +143,11 @@ impl Identity {
         Lane::ALL.into_iter().find_map(|lane| {
             let mut names = self.protocols(lane).into_iter().rev();
             let offers = names.position(|name| protocol == Some(name.as_slice()))?;
+            let closes_unneeded = self.closes_unneeded && offers == self.offers.len();
+            let offers = offers - usize::from(closes_unneeded);
             Some(Negotiated {
                 lane,
+                closes_unneeded,
                 has_notices: offers > 0,
                 shares_overlay: offers > 1,
                 has_datagrams: offers > 2,

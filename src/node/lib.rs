@@ -41,6 +41,7 @@ pub mod keys;
 mod launch;
 #[doc(hidden)]
 pub mod member_dir;
+mod links;
 mod member_files;
 mod messages;
 mod open_files;

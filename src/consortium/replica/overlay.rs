@@ -4,6 +4,8 @@
 //! until the driver collects them. If the overlay suspects that a peer has failed, that only
 //! affects which peers we ask for data.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use consortium_blocks::{CheckedBatch, codec};
 use consortium_committee::{Certificate, Height, MemberId};
@@ -55,6 +57,26 @@ impl Consortium {
             self.catchup.suspect(member, false);
             self.resend_member_list(now, out);
         }
+    }
+
+    /// Limits the peers that the overlay chooses as neighbours, or lifts the limit. Other peers can
+    /// still choose this member.
+    #[doc(hidden)]
+    pub fn set_overlay_candidates(
+        &mut self,
+        now: Time,
+        candidates: Option<BTreeSet<MemberId>>,
+        out: &mut Outbox<Self>,
+    ) {
+        let connected = self.catchup.connected();
+        let outputs = self.overlay.set_candidates(now, candidates, connected);
+        self.on_overlay_outputs(now, outputs, out);
+    }
+
+    /// Returns whether all members agree on each block, for which they need links to each other.
+    #[doc(hidden)]
+    pub fn has_group_engine(&self) -> bool {
+        self.gate.is_some()
     }
 
     /// Broadcasts a user event, and also delivers it locally.
@@ -118,6 +140,11 @@ impl Consortium {
                     Some(event) => self.overlay.keep_user_event(origin, event),
                     None => self.on_delivery(now, origin, &bytes, out),
                 },
+                // The overlay cannot tell a failed link from one that was closed as unneeded.
+                OverlayOutput::Suspect(_) if self.overlay.is_sparse() => {}
+                OverlayOutput::Trust(member) if self.overlay.is_sparse() => {
+                    self.catchup.suspect(member, false);
+                }
                 OverlayOutput::Suspect(member) => {
                     self.catchup.suspect(member, true);
                     out.emit(Event::Changed(Change::Reached(member, false)));

@@ -306,7 +306,8 @@ impl Consortium {
     }
 
     /// Returns the leader of the current term.
-    pub(super) fn leader(&self) -> Option<MemberId> {
+    #[doc(hidden)]
+    pub fn leader(&self) -> Option<MemberId> {
         self.view.member(self.ordering.regency().1)
     }
 

@@ -17,13 +17,14 @@ const IDLE_SECONDS_MAX: u64 = 86_400;
 /// The environment variable that overrides `api_hosts`. It contains names separated by commas.
 const API_HOSTS_VARIABLE: &str = "CONSORTIUM_API_HOSTS";
 /// The keys that [`Settings::to_toml`] writes only if they differ from their defaults.
-const RARELY_SET: [&str; 7] = [
+const RARELY_SET: [&str; 8] = [
     "api_certificate",
     "api_key",
     "api_client_ca",
     "api_idle_seconds",
     "datagrams",
     "datagram_loss_percent",
+    "links_target",
     "statistics_seconds",
 ];
 
@@ -56,6 +57,10 @@ pub struct Settings {
     pub datagrams: bool,
     /// The percentage of outgoing datagrams to drop deliberately, for testing.
     pub datagram_loss_percent: u8,
+    /// With the overlays `hyparview`, `brahms` and `basalt`, a member that has more peers than this
+    /// keeps links to only about half as many, and to the committee while it has a seat. Raise it
+    /// above the number of members and observers to keep links to all of them.
+    pub links_target: u16,
     /// The interval between log lines with the overlay's statistics, or 0 for none.
     pub statistics_seconds: u32,
     /// The remaining settings. In the file, these are top-level keys.
@@ -80,6 +85,7 @@ impl From<Config> for Settings {
             api_idle_seconds: consortium_api::IDLE.as_secs(),
             datagrams: true,
             datagram_loss_percent: 0,
+            links_target: 25,
             statistics_seconds: 60,
             config,
         }

@@ -89,7 +89,8 @@ fn is_credible(reporters: usize, others: usize) -> bool {
 
 /// Returns the problems that enough peers report, the most serious first.
 pub(crate) fn remarks(net: &Net) -> Vec<Remark> {
-    let (twins, others) = (net.twins().len(), net.stats().peers.len());
+    let (twins, peers) = (net.twins().len(), net.stats().peers.len());
+    let others = peers.saturating_sub(net.unlinked().len());
     let twin = is_credible(twins, others).then_some(Remark::Twin(twins));
     let offsets: Vec<i64> = net.clocks().into_values().collect();
     let clock = is_off(&offsets, others).map(Remark::Clock);

@@ -92,6 +92,8 @@ pub(crate) fn ready(handle: &Handle) -> Vec<api::ReadyCheck> {
     let up = view.seats().iter();
     let up = up.filter(|seat| connected.contains(&seat.member)).count();
     let (overview, held) = parts.shared_status.overview();
+    // A member outside the committee may have closed its links to a quorum that it can reach.
+    let up = up.max(overview.losses.reachable);
     let lapsed = parts.shared_status.lapsed().or_else(|| {
         view_status::vacancy(&overview, &parts.shared_status.register().1, &parts.who.me)
     });

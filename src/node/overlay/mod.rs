@@ -16,6 +16,7 @@ use self::keeper::Keeper;
 use super::config::{Config, Settings};
 use super::error::NodeError;
 use super::keys::keyring_file;
+use super::links::SPARSE_OVERLAYS;
 
 /// The overlay's configuration, as read from a member's directory.
 #[derive(Default)]
@@ -25,6 +26,8 @@ pub struct Prepared {
     pub(crate) network: OverlayOptions,
     /// The initial data for the overlay: its saved state, its tags and the observers.
     pub(crate) notices: Vec<Notice>,
+    /// The setting `links_target`, if the overlay works with links to only some of the members.
+    pub(crate) links_target: Option<usize>,
     /// The state of the `overlay` thread, if one is needed.
     pub(crate) keeper: Option<Keeper>,
 }
@@ -49,6 +52,7 @@ pub fn prepare(dir: &Path, config: &Config, overlay: &dyn Overlay) -> Result<Pre
     let mut notices = Vec::from_iter(files::read_kept(dir).map(Notice::Kept));
     notices.push(Notice::Tags(tags.clone()));
     notices.push(Notice::Observers(observers.collect()));
+    let is_sparse = SPARSE_OVERLAYS.contains(&overlay.name());
     Ok(Prepared {
         network: OverlayOptions {
             name: Some(overlay.name()),
@@ -56,6 +60,7 @@ pub fn prepare(dir: &Path, config: &Config, overlay: &dyn Overlay) -> Result<Pre
             loss_percent: percent,
         },
         notices,
+        links_target: is_sparse.then_some(settings.links_target.into()),
         keeper: Some(Keeper::new(dir, &settings, keyring, tags)),
     })
 }

@@ -10,6 +10,7 @@
 //! - A failed log write stops the member, and is never retried.
 
 mod deferred;
+mod links;
 mod overlay;
 mod surplus_votes;
 mod turns;
@@ -27,6 +28,7 @@ use consortium_replica::{Command, Consortium, Event, Message, Timer};
 use consortium_storage::{LogError, Position};
 
 use self::deferred::Deferred;
+pub(crate) use self::links::SparseLinks;
 pub(crate) use self::overlay::OverlayPorts;
 use self::surplus_votes::SurplusVotes;
 use self::turns::Runner;
@@ -62,6 +64,8 @@ pub(crate) struct Driver {
     clock: Clock,
     ports: OutputPorts,
     overlay: OverlayPorts,
+    /// `None` if this member always keeps links to all its peers.
+    sparse: Option<SparseLinks>,
     /// The membership list from which the current peers were derived.
     register: Arc<Register>,
     /// The recipients of a broadcast: all other members, and our observers.
@@ -85,6 +89,7 @@ impl Driver {
         observers: Vec<MemberId>,
         ports: OutputPorts,
         overlay: OverlayPorts,
+        sparse: Option<SparseLinks>,
         shared_status: Arc<SharedStatus>,
         clock: Clock,
     ) -> Self {
@@ -100,6 +105,7 @@ impl Driver {
             clock,
             ports,
             overlay,
+            sparse,
             shared_status,
             released: Vec::new(),
             deferred: Deferred::default(),
@@ -112,6 +118,7 @@ impl Driver {
     fn start(&mut self) {
         self.replica.use_engine_thread();
         self.prepare_overlay();
+        self.tend_links();
         self.handle(Input::Command(Command::Start));
         self.finish_turn(Runner::Owner);
     }
@@ -136,8 +143,9 @@ impl Driver {
         let height = self.replica.ledger().height();
         self.shared_status.lag.beat(Instant::now(), height);
         self.tend_overlay();
+        let has_planned = self.tend_links();
         let drained = match self.drain(sources, runner.inputs_max())? {
-            Drained::Nothing if self.is_late() || self.tend_membership(runner) => Drained::Some,
+            Drained::Nothing if has_planned || self.is_late() || self.tend_membership(runner) => Drained::Some,
             drained @ (Drained::Some | Drained::More) => drained,
             drained @ (Drained::Nothing | Drained::End) => return Ok(drained),
         };
@@ -303,6 +311,9 @@ impl Driver {
         if let Input::Command(Command::Connected(_)) = &input {
             self.ports.membership.upgrade.on_connected();
         }
+        if let Input::Command(command) = &input {
+            self.on_link_change(command);
+        }
         let now = self.clock.now();
         self.shared_status.lag.on_input(Instant::now(), &input);
         if !self.is_foreign(now, &input) {
@@ -364,6 +375,7 @@ impl Driver {
                     self.ports.serve(member, SyncRequest::Anchor(standing));
                 }
                 Released::Emit(Event::MakeKey(call)) => {
+                    self.replan_links();
                     let register = Arc::clone(self.replica.ledger().register());
                     self.ports.keys(KeyWork::Answer(call, register));
                 }
@@ -387,6 +399,7 @@ impl Driver {
             let may_be_lost = message.may_be_datagram(self.replica.hosted_overlay());
             return send_overlay(&self.ports.net, member, message, may_be_lost);
         }
+        self.open_links(to, message);
         let frame = message.to_bytes();
         match to {
             To::One(member) => self.ports.send(&[member], message, frame),
@@ -410,6 +423,7 @@ impl Driver {
         self.ports.checks.use_rules(self.register.rules_in_effect());
         self.others = others(&self.register, &self.observers, &self.replica);
         self.ports.membership.meet(&before, &self.register);
+        self.replan_links();
     }
 
     /// Runs the periodic tasks for joining and removed members. Returns whether this gave the
@@ -452,7 +466,7 @@ impl Driver {
             self.ports.log.save(now, group, syncing);
         }
         self.shared_status
-            .set(self.replica.overview(), self.barrier.held());
+            .set(self.overview(), self.barrier.held());
         self.shared_status.count_remembered(self.replica.ledger());
         self.shared_status.refuses(self.replica.untimely());
     }

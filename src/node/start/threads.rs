@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex};
 use consortium_application::records;
 use consortium_bootstrap::QuotaOptions;
 use consortium_committee::MemberId;
+use consortium_crypto::Digest;
 use consortium_host::snapshots::CheckpointWatch;
 use consortium_net::{self as net, Net};
 use consortium_replica::hosted::Job;
@@ -24,6 +25,7 @@ use crate::forgettable::{self, Holdings, Watch, successor};
 use crate::handle::{Counts, Handle, Parts};
 use crate::intake::pending_replies::PendingReplies;
 use crate::intake::verifier::{Checks, DroppedFrames, IntakeThreads};
+use crate::links::Links;
 use crate::member_files::{MemberFiles, Options};
 use crate::messages::{
     APPLICATION_WORK_MAX, BLOCK_REQUESTS_MAX, CHECKPOINT_WORK_MAX, INBOX_MAX, JOBS_MAX,
@@ -36,7 +38,7 @@ use crate::removal::frames::Mailbox;
 use crate::removal::own::OwnRemoval;
 use crate::replica::caught_up::CaughtUpReporter;
 use crate::replica::checkpointer::{Checkpointer, retention};
-use crate::replica::driver::{Driver, OverlayPorts, Sources};
+use crate::replica::driver::{Driver, OverlayPorts, Sources, SparseLinks};
 use crate::replica::executor::Executor;
 use crate::replica::key_worker::KeyWorker;
 use crate::replica::log_port::LogPort;
@@ -73,6 +75,10 @@ pub(super) fn start(
     let anchor = notifier::awaited(&data, &index)?;
     let (replica, shared_status) = resume(&files, &options, &index, recovered.restored, clock)?;
     let prepared = overlay::prepare(&options.dir, &config, replica.hosted_overlay())?;
+
+    let links_target = prepared.links_target.filter(|_| !replica.has_group_engine());
+    let links_seed = Digest(keys::entropy().map_err(NodeError::no_entropy)?);
+    let sparse = links_target.map(|target| SparseLinks::new(Links::new(target, links_seed)));
 
     // The queues. Each sender is named after the thread that receives from it.
     let wakeup = Arc::<Wakeup>::default();
@@ -136,6 +142,7 @@ pub(super) fn start(
         &files,
         options,
         prepared.network,
+        sparse.is_some(),
         &peers,
         router,
         &to_replica,
@@ -297,6 +304,7 @@ pub(super) fn start(
         observers,
         ports,
         overlay,
+        sparse,
         Arc::clone(&shared_status),
         clock,
     );
@@ -373,6 +381,7 @@ fn network(
     files: &MemberFiles,
     options: Options,
     overlay: net::OverlayOptions,
+    is_on_demand: bool,
     peers: &Peers,
     router: FrameRouter,
     to_replica: &WakingSender<ToReplica>,
@@ -401,10 +410,9 @@ fn network(
         // The replica may already have stopped during shutdown.
         to_replica.send(ToReplica::Command(command)).ok();
     };
-    Ok(Net::start_for(
-        overlay,
-        options,
-        move |frame| router.route(frame),
-        on_event,
-    )?)
+    let on_frame = move |frame| router.route(frame);
+    if is_on_demand {
+        return Ok(Net::start_on_demand(overlay, options, on_frame, on_event)?);
+    }
+    Ok(Net::start_for(overlay, options, on_frame, on_event)?)
 }

@@ -7,6 +7,8 @@ mod cluster;
 mod damage;
 mod files;
 mod halts;
+#[cfg(feature = "threshold")]
+mod links;
 mod long_results;
 mod pages;
 mod pruned;

@@ -1,0 +1,89 @@
+//! Members on loopback that keep links to only some of their peers.
+
+use std::fs::OpenOptions;
+use std::io::Write;
+
+use consortium_api::Host;
+use consortium_blocks::{Parameters, ViewRules};
+use consortium_committee::Risk;
+
+use super::cluster::{prepare_as, put};
+use super::removal::until;
+use crate::init::member_dir;
+use crate::{Node, Options, Promise};
+
+const MEMBERS: usize = 12;
+
+fn links(node: &Node) -> usize {
+    node.net.connected().len()
+}
+
+fn is_outside(node: &&Node) -> bool {
+    node.handle().overview().role == "observer"
+}
+
+/// Waits until the members have closed at least a quarter of all possible links.
+async fn until_sparse(nodes: &[Node]) {
+    let is_sparse = || 4 * nodes.iter().map(links).sum::<usize>() < 3 * MEMBERS * (MEMBERS - 1);
+    until("links close", || is_sparse().then_some(())).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn members_with_few_links_follow_submit_and_join_the_committee() {
+    let folder = tempfile::tempdir().expect("a temporary directory");
+    let views = ViewRules {
+        rotation_blocks: 8,
+        everyone_below: 5,
+        risk: Risk {
+            byzantine_ppm: 50_000,
+            crashed_ppm: 0,
+            ..ViewRules::default().risk
+        },
+        ..ViewRules::default()
+    };
+    let parameters = Parameters {
+        views,
+        ..Parameters::default()
+    };
+    let (sockets, _) = prepare_as(folder.path(), MEMBERS, 0, parameters);
+    let start = |(number, socket)| {
+        let dir = member_dir(folder.path(), number);
+        let file = OpenOptions::new().append(true).open(dir.join("member.toml"));
+        writeln!(file.expect("the settings"), "links_target = 8").expect("writable");
+        let mut options = Options::load(&dir).expect("valid settings");
+        // The first member keeps links to everybody, like a member of an earlier release.
+        let overlay = ["hyparview", "full-gossip"][usize::from(number == 0)];
+        options.config.neighbours.overlay = overlay.into();
+        options.p2p = Some(socket);
+        Node::start(options).expect("it starts")
+    };
+    let nodes: Vec<Node> = sockets.into_iter().enumerate().map(start).collect();
+    let mut sequences = 1..;
+    let mut write = async |node: &Node| {
+        put(node, sequences.next().expect("a number"), 1, Promise::Durable).await;
+    };
+    while nodes[1..].iter().filter(is_outside).count() < 2 {
+        write(&nodes[0]).await;
+    }
+    until_sparse(&nodes).await;
+    let is_complete = || (links(&nodes[0]) == MEMBERS - 1).then_some(());
+    until("the first member has all its links", is_complete).await;
+    let is_ready = |node: &Node| node.handle().ready().iter().all(|check| check.ok);
+    until("all are ready", || nodes.iter().all(is_ready).then_some(())).await;
+
+    // A member that has closed its links dials the committee to submit, and to take a seat.
+    let outside: Vec<&Node> = nodes[1..].iter().filter(is_outside).collect();
+    write(outside[0]).await;
+    while outside.iter().all(is_outside) {
+        write(&nodes[0]).await;
+    }
+    write(&nodes[0]).await;
+    let height = nodes[0].handle().tip().header.height;
+    let has_block = |node: &Node| node.handle().tip().header.height >= height;
+    until("all follow", || nodes.iter().all(has_block).then_some(())).await;
+    std::thread::scope(|scope| {
+        for node in nodes {
+            scope.spawn(|| node.shutdown().expect("a clean end"));
+        }
+    });
+}
