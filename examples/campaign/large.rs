@@ -53,7 +53,10 @@ pub(crate) fn run(plan: &Plan, words: &Words) -> Value {
     let folder = folder.expect("a temporary directory");
     eprintln!("large: in {}", folder.path().display());
     let Words {
-        overlay, blocks, everyone_below, ..
+        overlay,
+        blocks,
+        everyone_below,
+        ..
     } = words;
     let init = format!(
         "--overlay {overlay} --everyone-below {everyone_below} --rotation-blocks {blocks} \

@@ -80,7 +80,9 @@ impl HostedOverlay {
 
     /// Returns whether the overlay may choose `member` as a neighbour.
     fn is_candidate(&self, member: &MemberId) -> bool {
-        self.candidates.as_ref().is_none_or(|it| it.contains(member))
+        self.candidates
+            .as_ref()
+            .is_none_or(|it| it.contains(member))
     }
 
     /// Replaces the peers that the overlay may choose as neighbours, and tells it of the new ones
@@ -159,7 +161,8 @@ impl HostedOverlay {
     /// Passes one input to the overlay and returns its outputs.
     pub(super) fn handle(&mut self, now: Time, input: OverlayInput) -> Vec<OverlayOutput> {
         let mut outputs = Vec::new();
-        let is_hidden = matches!(&input, OverlayInput::Reachable(it, true) if !self.is_candidate(it));
+        let is_hidden =
+            matches!(&input, OverlayInput::Reachable(it, true) if !self.is_candidate(it));
         if !is_hidden {
             self.overlay.handle(now, input, &mut outputs);
         }

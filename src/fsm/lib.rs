@@ -403,8 +403,8 @@ impl Ordering {
         self.core.recall.note(vote);
     }
 
-    /// Returns whether a WRITE or ACCEPT vote would change nothing even if it were valid, because it
-    /// only repeats what a quorum has already voted for. The vote need not be verified.
+    /// Returns whether a WRITE or ACCEPT vote would change nothing even if it were valid, because
+    /// it only repeats what a quorum has already voted for. The vote need not be verified.
     pub fn is_surplus(&self, vote: &Vote) -> bool {
         self.core.is_surplus(vote)
     }

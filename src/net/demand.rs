@@ -138,8 +138,8 @@ impl Net {
         Self::start_on(system, overlay, options, deliver, notice)
     }
 
-    /// Declares that we need links to all peers except `unneeded`. A payload for an unneeded peer is
-    /// dropped unless that peer keeps the link open.
+    /// Declares that we need links to all peers except `unneeded`. A payload for an unneeded peer
+    /// is dropped unless that peer keeps the link open.
     #[doc(hidden)]
     pub fn set_unneeded(&self, unneeded: &BTreeSet<PeerId>) {
         for link in self.shared.peer_list().links.values() {

@@ -143,7 +143,10 @@ impl Net {
     pub fn enqueue(&self, to: PeerId, lane: Lane, payload: Bytes) {
         let peer_list = self.shared.peer_list();
         let fits = payload.len() <= lane.frame_bytes_max();
-        if let Some(link) = peer_list.get(&to).filter(|link| fits && link.demand.is_active()) {
+        if let Some(link) = peer_list
+            .get(&to)
+            .filter(|link| fits && link.demand.is_active())
+        {
             link.lane(lane).enqueue(lane, payload);
         }
     }

@@ -115,8 +115,8 @@ impl Identity {
         self
     }
 
-    /// Adds the offer to close links that neither end needs, if `is_offered` is true. It must be the
-    /// last offer, because earlier releases do not know it.
+    /// Adds the offer to close links that neither end needs, if `is_offered` is true. It must be
+    /// the last offer, because earlier releases do not know it.
     pub(super) fn closing_unneeded(mut self, is_offered: bool) -> Self {
         self.offers.extend(is_offered.then(|| "on-demand".into()));
         self.closes_unneeded = is_offered;

@@ -39,9 +39,9 @@ pub mod init;
 mod intake;
 pub mod keys;
 mod launch;
+mod links;
 #[doc(hidden)]
 pub mod member_dir;
-mod links;
 mod member_files;
 mod messages;
 mod open_files;

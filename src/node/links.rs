@@ -27,8 +27,8 @@ use consortium_machine::{Span, Time};
 /// The overlays that work with links to only some of the members.
 pub(crate) const SPARSE_OVERLAYS: [&str; 3] = ["hyparview", "brahms", "basalt"];
 
-/// A member draws one candidate for this many links of its target. As many peers draw it on average,
-/// which leaves half of the target for contacts and for chance.
+/// A member draws one candidate for this many links of its target. As many peers draw it on
+/// average, which leaves half of the target for contacts and for chance.
 const LINKS_PER_CANDIDATE: usize = 4;
 /// With fewer candidates, the links would not connect all members.
 const CANDIDATES_MIN: usize = 2;
@@ -234,9 +234,8 @@ mod tests {
         let needs: Vec<_> = (0..100).map(|me| Member::new(me).needs(0)).collect();
         let ids = Vec::from_iter(members(0..100));
         for (me, needed) in needs.iter().enumerate() {
-            let is_linked = |other: &usize| {
-                needed.contains(&ids[*other]) || needs[*other].contains(&ids[me])
-            };
+            let is_linked =
+                |other: &usize| needed.contains(&ids[*other]) || needs[*other].contains(&ids[me]);
             let seated = (0..40).filter(is_linked).count();
             let links = (0..100).filter(is_linked).count();
             if me < 40 {

@@ -42,6 +42,9 @@ const PAUSE_MAX: Span = Span::from_ms(100);
 const RETURN_MAX: Span = Span::from_ms(10);
 /// A block with more bytes than this is assumed to serve several clients.
 const CROWD_BYTES: usize = 2048;
+/// A block of at least this many batches and at most [`PIPELINE_BYTES`] serves many clients with
+/// little data each. Its fixed cost then exceeds the cost of its transactions.
+const SMALL_CLIENTS_BATCHES: usize = 4;
 /// If a block completes in less time than this after its proposal, network latency cannot have been
 /// the main delay.
 const QUICK: Span = Span::from_ms(50);
@@ -56,6 +59,8 @@ pub(crate) struct Pacing {
     proposed_at: Time,
     /// The size of the last proposal.
     proposed_bytes: usize,
+    /// The number of batches in the last proposal.
+    proposed_batches: usize,
     /// When a block of ours last completed.
     answered_at: Time,
     /// How many bytes were ready to be proposed when a block of ours last completed.
@@ -69,6 +74,11 @@ impl Pacing {
         self.open.insert(height, now);
         self.proposed_at = now;
         self.proposed_bytes = bytes;
+    }
+
+    /// Records the number of batches in the block that we have just proposed.
+    pub(crate) fn count_batches(&mut self, batches: usize) {
+        self.proposed_batches = batches;
     }
 
     /// Records that all blocks up to `height` have completed, so that their clients have a
@@ -119,8 +129,14 @@ impl Pacing {
         if !is_queued && !is_crowded {
             return Span(0);
         }
+        let has_small_clients =
+            self.proposed_batches >= SMALL_CLIENTS_BATCHES && bytes <= PIPELINE_BYTES;
         let until = if !self.open.is_empty() {
             self.proposed_at + PAUSE_MAX.min(most)
+        } else if is_crowded && has_small_clients && ready < (bytes + waited) / 8 * 7 {
+            // These clients return one by one, which takes about as long as their block did.
+            // Proposing sooner would split them into two sets that each pay for a block.
+            self.answered_at + self.laps.last().min(most)
         } else if is_crowded && waited > 0 && ready < (bytes + waited) / 8 * 7 {
             // Two sets of clients are alternating: one set was served by the block that just
             // completed, and the other has been waiting. To serve both with one block, wait until
@@ -186,6 +202,24 @@ mod tests {
                 Span::from_ms(wait),
                 "{lap} ms, {waited} and {ready} bytes"
             );
+        }
+    }
+
+    #[test]
+    fn many_small_clients_get_as_long_to_return_as_their_block_took() {
+        // (batches, bytes of the last block, bytes now, wait in ms)
+        for (batches, bytes, ready, wait) in [
+            (8, 8_000, 700, 20),
+            (8, 8_000, 7_000, 0),
+            (1, 8_000, 700, 0),
+            (8, 200_000, 700, 0),
+        ] {
+            let mut pacing = Pacing::default();
+            pacing.proposed(Height(1), bytes, at(0));
+            pacing.count_batches(batches);
+            pacing.answered(Height(1), 0, at(20));
+            let rest = pacing.rest(at(20), ready, MOST);
+            assert_eq!(rest, Span::from_ms(wait), "{batches}, {bytes}, {ready}");
         }
     }
 

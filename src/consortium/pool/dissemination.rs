@@ -36,6 +36,10 @@ const SPREAD_ROUNDS_MAX: u32 = 5;
 /// that commit in this time need no such broadcast.
 const ECHO: Span = Span::from_ms(150);
 
+/// The batch delay while one of our batches is in flight, if the leader will embed the next one.
+/// Such a batch costs no acknowledgements and no syncs, so it is not worth collecting for long.
+const GATHER_EMBEDDED: Span = Span::from_ms(1);
+
 /// The timers that decide when this member builds, acknowledges and retransmits batches.
 #[derive(Debug, Default)]
 pub(crate) struct Dissemination {
@@ -53,10 +57,16 @@ pub(crate) struct Dissemination {
 
 impl Dissemination {
     /// Starts the batch delay, if transactions are queued and flow control allows another batch.
-    pub(crate) fn arm_flush(&mut self, pool: &Pool, out: &mut Out) {
+    /// `is_embedded` says that the batch will reach the committee inside a proposal.
+    pub(crate) fn arm_flush(&mut self, pool: &Pool, is_embedded: bool, out: &mut Out) {
         if !self.is_flush_armed && pool.has_unsent() && pool.may_send() {
             self.is_flush_armed = true;
-            out.arm(Timer::Flush, pool.gathers_for());
+            let delay = match (is_embedded, pool.has_own()) {
+                (true, true) => GATHER_EMBEDDED,
+                (true, false) => Span(0),
+                (false, _) => pool.gathers_for(),
+            };
+            out.arm(Timer::Flush, delay);
         }
     }
 

@@ -101,7 +101,10 @@ impl Consortium {
         if self.pool.is_full() {
             self.flush(now, out);
         } else {
-            self.dissemination.arm_flush(&self.pool, out);
+            let bytes = self.pool.overview().bytes;
+            let is_embedded = self.ordering.is_leading() && bytes <= INLINE_BYTES_MAX
+                || self.embedding_leader(bytes - self.pool.bytes()).is_some();
+            self.dissemination.arm_flush(&self.pool, is_embedded, out);
         }
         Ok(())
     }

@@ -92,6 +92,7 @@ impl Consortium {
                 return; // Consensus declined the proposal, so retry after the next input.
             }
             self.pacing.proposed(height, bytes, now);
+            self.pacing.count_batches(digests.len());
             self.handover.on_proposed(height, is_control, ends);
         }
     }

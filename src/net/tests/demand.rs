@@ -37,7 +37,9 @@ fn a_link_opens_when_either_end_needs_it_and_closes_when_neither_does() {
     let members = pair([true, true]);
     let [first, second] = &members;
     assert_eq!(first.net.unlinked(), BTreeSet::from([id(2)]));
-    let sent = first.net.send(id(2), Lane::Votes, Bytes::from_static(b"lost"));
+    let sent = first
+        .net
+        .send(id(2), Lane::Votes, Bytes::from_static(b"lost"));
     assert_eq!(sent, Sent::Full, "nothing piles up for an unlinked peer");
     for (member, other) in [(first, 2), (second, 1)] {
         member.net.set_unneeded(&BTreeSet::new());
@@ -60,7 +62,9 @@ fn a_peer_that_dials_everybody_is_dialed_back_and_keeps_its_link() {
     assert_eq!(first.event(), Event::Up(id(2)));
     // Each pong changes the state, so this waits for several of them.
     let pongs = std::cell::Cell::new(0);
-    first.until_net("pings are answered", |_| pongs.replace(pongs.get() + 1) > 12);
+    first.until_net("pings are answered", |_| {
+        pongs.replace(pongs.get() + 1) > 12
+    });
     assert!(first.net.unlinked().is_empty());
     assert!(!first.net.is_unneeded_by(&id(2)));
     exchange(&first, &second);
@@ -71,7 +75,11 @@ fn flushed_payloads_stay_in_order_with_those_that_the_connections_task_writes() 
     let [first, second] = pair([false, false]);
     assert_eq!(first.event(), Event::Up(id(2)));
     let payload = |number: u8| {
-        let length = if number.is_multiple_of(16) { 200_000 } else { 100 };
+        let length = if number.is_multiple_of(16) {
+            200_000
+        } else {
+            100
+        };
         Bytes::from(vec![number; length])
     };
     for round in 0..8_u8 {

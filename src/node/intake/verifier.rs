@@ -3,8 +3,8 @@
 //!
 //! The work is spread over several threads, which verify signatures in batches. There is one
 //! exception: a short frame is checked directly on the network's thread, because passing it to
-//! another thread would cost more than checking it. While the ledger is quiet, votes are left to the
-//! driver, which knows whether a quorum still needs them.
+//! another thread would cost more than checking it. While the ledger is quiet, votes are left to
+//! the driver, which knows whether a quorum still needs them.
 //!
 //! Invariants:
 //! - Only verified inputs reach the replica.

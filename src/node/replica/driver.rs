@@ -145,7 +145,9 @@ impl Driver {
         self.tend_overlay();
         let has_planned = self.tend_links();
         let drained = match self.drain(sources, runner.inputs_max())? {
-            Drained::Nothing if has_planned || self.is_late() || self.tend_membership(runner) => Drained::Some,
+            Drained::Nothing if has_planned || self.is_late() || self.tend_membership(runner) => {
+                Drained::Some
+            }
             drained @ (Drained::Some | Drained::More) => drained,
             drained @ (Drained::Nothing | Drained::End) => return Ok(drained),
         };
@@ -221,7 +223,8 @@ impl Driver {
         })
     }
 
-    /// Verifies and handles a vote, unless it is surplus. Returns whether the replica got any input.
+    /// Verifies and handles a vote, unless it is surplus. Returns whether the replica got any
+    /// input.
     fn on_vote(&mut self, vote: UnverifiedVote) -> bool {
         let (kind, decided) = (vote.ballot().kind, self.replica.decided());
         let earlier = self.surplus_votes.before_vote(vote.from(), kind, decided);
@@ -465,8 +468,7 @@ impl Driver {
             };
             self.ports.log.save(now, group, syncing);
         }
-        self.shared_status
-            .set(self.overview(), self.barrier.held());
+        self.shared_status.set(self.overview(), self.barrier.held());
         self.shared_status.count_remembered(self.replica.ledger());
         self.shared_status.refuses(self.replica.untimely());
     }

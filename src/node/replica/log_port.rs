@@ -5,8 +5,8 @@
 //! The driver is not locked meanwhile, so the `replica` thread still handles timers.
 //!
 //! A direct write keeps its thread from reading the network. That delays little, because every
-//! message that the member could send in response has to wait for the same sync. Still, after a slow
-//! sync the log's thread takes over until a sync is quick again.
+//! message that the member could send in response has to wait for the same sync. Still, after a
+//! slow sync the log's thread takes over until a sync is quick again.
 //!
 //! Invariants:
 //! - Groups reach the log in order, because no other group is written during a direct write.

@@ -76,7 +76,9 @@ pub(super) fn start(
     let (replica, shared_status) = resume(&files, &options, &index, recovered.restored, clock)?;
     let prepared = overlay::prepare(&options.dir, &config, replica.hosted_overlay())?;
 
-    let links_target = prepared.links_target.filter(|_| !replica.has_group_engine());
+    let links_target = prepared
+        .links_target
+        .filter(|_| !replica.has_group_engine());
     let links_seed = Digest(keys::entropy().map_err(NodeError::no_entropy)?);
     let sparse = links_target.map(|target| SparseLinks::new(Links::new(target, links_seed)));
 

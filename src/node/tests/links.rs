@@ -48,7 +48,9 @@ async fn members_with_few_links_follow_submit_and_join_the_committee() {
     let (sockets, _) = prepare_as(folder.path(), MEMBERS, 0, parameters);
     let start = |(number, socket)| {
         let dir = member_dir(folder.path(), number);
-        let file = OpenOptions::new().append(true).open(dir.join("member.toml"));
+        let file = OpenOptions::new()
+            .append(true)
+            .open(dir.join("member.toml"));
         writeln!(file.expect("the settings"), "links_target = 8").expect("writable");
         let mut options = Options::load(&dir).expect("valid settings");
         // The first member keeps links to everybody, like a member of an earlier release.
@@ -60,7 +62,13 @@ async fn members_with_few_links_follow_submit_and_join_the_committee() {
     let nodes: Vec<Node> = sockets.into_iter().enumerate().map(start).collect();
     let mut sequences = 1..;
     let mut write = async |node: &Node| {
-        put(node, sequences.next().expect("a number"), 1, Promise::Durable).await;
+        put(
+            node,
+            sequences.next().expect("a number"),
+            1,
+            Promise::Durable,
+        )
+        .await;
     };
     while nodes[1..].iter().filter(is_outside).count() < 2 {
         write(&nodes[0]).await;

@@ -27,7 +27,10 @@ async fn a_late_vote_is_shown_to_its_signer_only_if_it_is_valid() {
 
     let dir = member_dir(folder.path(), 3);
     let genesis = read_genesis(&dir, &crate::Config::default()).expect("a genesis file");
-    let (identity, view) = (keys::identity(&dir).expect("a key"), genesis.view().expect("a view"));
+    let (identity, view) = (
+        keys::identity(&dir).expect("a key"),
+        genesis.view().expect("a view"),
+    );
     let me = MemberId::of(&identity.public());
     let peer = |founder: &consortium_blocks::Founder| net::Peer {
         id: MemberId::of(&founder.identity).0,
@@ -58,7 +61,10 @@ async fn a_late_vote_is_shown_to_its_signer_only_if_it_is_valid() {
         seat: view.seat_of(&me).expect("a seat"),
         signature: signer.sign(&ballot.sign_bytes(&genesis.chain())),
     };
-    assert_eq!((ballots[0].height, ballots[0].regency), (Height(1), Regency(0)));
+    assert_eq!(
+        (ballots[0].height, ballots[0].regency),
+        (Height(1), Regency(0))
+    );
     let [valid, forged] = [&secret, &client()].map(|signer| vote(ballots[0], signer));
     let cases = [
         (vec![valid], vec![valid], 0),

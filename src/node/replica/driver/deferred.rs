@@ -49,8 +49,8 @@ impl Deferred {
         self.news_due = self.news_due.map(|_| Time(0));
     }
 
-    /// Removes and returns the updates for the notifier, if they are due. The callback `has_clients`
-    /// says whether any client is waiting at this member.
+    /// Removes and returns the updates for the notifier, if they are due. The callback
+    /// `has_clients` says whether any client is waiting at this member.
     pub(super) fn take_news(
         &mut self,
         now: Time,
@@ -71,7 +71,8 @@ impl Deferred {
         (self.news, self.news_due) = (news, Some(Time(0)));
     }
 
-    /// Holds back a certified height for the executor. Returns the previous one if it is still held.
+    /// Holds back a certified height for the executor. Returns the previous one if it is still
+    /// held.
     pub(super) fn hold_certified(&mut self, now: Time, height: Height) -> Option<Height> {
         let before = self.certified.replace((height, now + DELAY_MAX));
         before.map(|(height, _)| height)

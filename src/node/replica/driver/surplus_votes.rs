@@ -2,8 +2,8 @@
 //!
 //! Such a *surplus* vote cannot change any outcome. It matters only if its signer later contradicts
 //! it, or asks for its own votes after a restart. We therefore keep each member's newest surplus
-//! vote of each kind as it arrived, and verify it just before the replica handles an input for which
-//! it could matter.
+//! vote of each kind as it arrived, and verify it just before the replica handles an input for
+//! which it could matter.
 //!
 //! Invariants:
 //! - An unverified vote never reaches the replica, so it is never counted or stored as evidence.

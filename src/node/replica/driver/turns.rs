@@ -3,9 +3,10 @@
 //! A lone write passes through each member's replica about fifteen times. Waking the `replica`
 //! thread each time costs more than the work itself. While the ledger is quiet, the thread that
 //! brings an input therefore runs the turn: the network's thread for a vote, a verifier for a
-//! submission, and the executor for a block's results. It then syncs the turn's records (`log_port`)
-//! and runs another turn to send what waited for them. The `replica` thread wakes only for timers.
-//! Under load it runs every turn, so that the other threads can work in parallel with it.
+//! submission, and the executor for a block's results. It then syncs the turn's records
+//! (`log_port`) and runs another turn to send what waited for them. The `replica` thread wakes only
+//! for timers. Under load it runs every turn, so that the other threads can work in parallel with
+//! it.
 //!
 //! Invariants:
 //! - One turn runs at a time, and every queued input is seen by a turn.
@@ -200,7 +201,7 @@ impl Turns {
                 return !must_hand_over;
             }
             if has_written {
-                syncing = Syncing::Forbidden; // This thread has been away from its work long enough.
+                syncing = Syncing::Forbidden; // This thread must return to its own work.
             }
         }
         false
