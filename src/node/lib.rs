@@ -6,7 +6,8 @@
 //!
 //! A module imports only from modules that come before it in this order:
 //!
-//! 1. Helpers: `clock`, `timers`, `wakeup`, `outbound`, `signals`, `shell_quoting`.
+//! 1. Helpers: `clock`, `timers`, `wakeup`, `outbound`, `signals`, `shell_quoting`, `links`,
+//!    `unverified_vote`.
 //! 2. Files: `config`, `keys`, `identity`, `predecessor_state`, `store`.
 //! 3. Errors and setup: `error`, `progress`, `open_files`, `selftest`, `init`, `upgrade_files`.
 //! 4. What threads share: `messages`, `removal`, `peers`, `status`, `held_states`, `spawner`.
@@ -70,6 +71,7 @@ mod sync;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
 mod timers;
+mod unverified_vote;
 #[doc(hidden)]
 pub mod upgrade_files;
 mod wakeup;

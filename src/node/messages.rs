@@ -46,9 +46,9 @@ use consortium_replica::{
 use consortium_storage::{LogError, Position};
 use tokio::sync::oneshot;
 
-use super::intake::unverified_vote::UnverifiedVote;
 use super::store::index::StoredResult;
 use super::store::saved_state::StateChanges;
+use super::unverified_vote::UnverifiedVote;
 
 /// A batch of verified inputs for the replica.
 pub(crate) type Inputs = Vec<Input<Consortium>>;

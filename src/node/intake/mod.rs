@@ -2,5 +2,4 @@
 
 pub(super) mod pending_replies;
 pub(super) mod signature_cache;
-pub(super) mod unverified_vote;
 pub(super) mod verifier;

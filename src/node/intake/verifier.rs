@@ -33,9 +33,9 @@ use tokio::sync::oneshot;
 
 use super::pending_replies::{PendingReplies, Promise, Refused, Response};
 use super::signature_cache::SignatureCache;
-use super::unverified_vote::UnverifiedVote;
 use crate::messages::{CheckedGroup, FRAMES_MAX, InboxItem, Inputs, SUBMISSIONS_MAX};
 use crate::status::latest::Latest;
+use crate::unverified_vote::UnverifiedVote;
 use crate::wakeup::{Syncing, WakingSender};
 
 /// A client's signed group of transactions that is waiting to be verified.

@@ -34,13 +34,13 @@ use self::surplus_votes::SurplusVotes;
 use self::turns::Runner;
 use super::outputs::OutputPorts;
 use crate::clock::Clock;
-use crate::intake::unverified_vote::UnverifiedVote;
 use crate::messages::{
     ApplicationWork, CheckedGroup, InboxItem, KeyWork, News, SyncRequest, ToReplica,
 };
 use crate::outbound::send_overlay;
 use crate::status::SharedStatus;
 use crate::timers::Timers;
+use crate::unverified_vote::UnverifiedVote;
 use crate::wakeup::Syncing;
 
 /// A time at which everything that was held back is due.
@@ -234,7 +234,7 @@ impl Driver {
             self.surplus_votes.keep(vote);
             return has_earlier;
         }
-        for input in vote.verify(&self.ports.checks) {
+        for input in self.ports.checks.check_frames([vote.into_frame()]) {
             self.handle(input);
         }
         true
@@ -244,7 +244,7 @@ impl Driver {
     fn verify_surplus(&mut self, votes: impl IntoIterator<Item = UnverifiedVote>) {
         let view = self.replica.view().id();
         for vote in votes.into_iter().filter(|it| it.ballot().view == view) {
-            for input in vote.verify(&self.ports.checks) {
+            for input in self.ports.checks.check_frames([vote.into_frame()]) {
                 self.step(input);
             }
         }

@@ -6,14 +6,11 @@ use consortium_committee::{Ballot, Kind, MemberId, Vote};
 use consortium_fsm as fsm;
 use consortium_replica::{Consortium, Message};
 
-use super::verifier::Checks;
-use crate::messages::Inputs;
-
 /// An upper bound on the size of a frame that contains one vote.
 const VOTE_BYTES_MAX: usize = 192;
 
-/// A WRITE, ACCEPT or PERSIST vote as a peer sent it. Only [`UnverifiedVote::verify`] turns it into
-/// an input for the replica.
+/// A WRITE, ACCEPT or PERSIST vote as a peer sent it. It can reach the replica only as a frame that
+/// passes the usual checks.
 pub(crate) struct UnverifiedVote {
     from: MemberId,
     claim: Vote,
@@ -47,8 +44,8 @@ impl UnverifiedVote {
         replica.is_surplus(&self.from, &self.claim)
     }
 
-    /// Checks the vote like any other frame, and returns the resulting inputs for the replica.
-    pub(crate) fn verify(self, checks: &Checks) -> Inputs {
-        checks.check_frames([(self.from, self.frame)])
+    /// Returns the sender and the frame, for verification.
+    pub(crate) fn into_frame(self) -> (MemberId, Bytes) {
+        (self.from, self.frame)
     }
 }
