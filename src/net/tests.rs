@@ -319,8 +319,8 @@ fn headers_are_checked_before_any_payload() {
             Err(FrameError::TooLong { length: 1, max: 0 })
         );
         assert_eq!(
-            parse([0, 0, 0, 0, 9], lane),
-            Err(FrameError::Kind { kind: 9 })
+            parse([0, 0, 0, 0, 10], lane),
+            Err(FrameError::Kind { kind: 10 })
         );
     }
     let bulk = header(Kind::Payload, Lane::Bulk, 1);

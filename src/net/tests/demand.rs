@@ -49,10 +49,10 @@ fn a_link_opens_when_either_end_needs_it_and_closes_when_neither_does() {
         member.net.set_unneeded(&BTreeSet::from([id(other)]));
         assert_eq!(first.event(), Event::Down(id(2)));
         assert_eq!(second.event(), Event::Down(id(1)));
-        assert!(member.net.is_unneeded_by(&id(other)));
         for member in &members {
             member.until_net("it stops dialing", |net| !net.unlinked().is_empty());
         }
+        assert!(member.net.is_unneeded_by(&id(other)));
     }
 }
 

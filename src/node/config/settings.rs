@@ -252,6 +252,7 @@ mod tests {
             api_idle_seconds: 620,
             datagrams: false,
             datagram_loss_percent: 100,
+            links_target: 8,
             statistics_seconds: 0,
             config: Config::default(),
         };

@@ -1,11 +1,11 @@
 //! Members on loopback that keep links to only some of their peers.
 
-use std::fs::OpenOptions;
-use std::io::Write;
+use std::fs;
 
 use consortium_api::Host;
 use consortium_blocks::{Parameters, ViewRules};
 use consortium_committee::Risk;
+use futures_util::FutureExt;
 
 use super::cluster::{prepare_as, put};
 use super::removal::until;
@@ -22,9 +22,10 @@ fn is_outside(node: &&Node) -> bool {
     node.handle().overview().role == "observer"
 }
 
-/// Waits until the members have closed at least a quarter of all possible links.
+/// Waits until the members have no more links than they can need, which is 55 of the possible 66:
+/// 11 of the first member, 22 candidates, at most 16 contacts and at most 6 in the committee.
 async fn until_sparse(nodes: &[Node]) {
-    let is_sparse = || 4 * nodes.iter().map(links).sum::<usize>() < 3 * MEMBERS * (MEMBERS - 1);
+    let is_sparse = || nodes.iter().map(links).sum::<usize>() <= 2 * 55;
     until("links close", || is_sparse().then_some(())).await;
 }
 
@@ -48,10 +49,9 @@ async fn members_with_few_links_follow_submit_and_join_the_committee() {
     let (sockets, _) = prepare_as(folder.path(), MEMBERS, 0, parameters);
     let start = |(number, socket)| {
         let dir = member_dir(folder.path(), number);
-        let file = OpenOptions::new()
-            .append(true)
-            .open(dir.join("member.toml"));
-        writeln!(file.expect("the settings"), "links_target = 8").expect("writable");
+        let file = dir.join("member.toml");
+        let settings = fs::read_to_string(&file).expect("the settings");
+        fs::write(file, format!("links_target = 8\n{settings}")).expect("writable");
         let mut options = Options::load(&dir).expect("valid settings");
         // The first member keeps links to everybody, like a member of an earlier release.
         let overlay = ["hyparview", "full-gossip"][usize::from(number == 0)];
@@ -76,7 +76,10 @@ async fn members_with_few_links_follow_submit_and_join_the_committee() {
     until_sparse(&nodes).await;
     let is_complete = || (links(&nodes[0]) == MEMBERS - 1).then_some(());
     until("the first member has all its links", is_complete).await;
-    let is_ready = |node: &Node| node.handle().ready().iter().all(|check| check.ok);
+    let is_ready = |node: &Node| {
+        let checks = node.handle().ready().now_or_never();
+        matches!(checks, Some(Ok(checks)) if checks.iter().all(|check| check.ok))
+    };
     until("all are ready", || nodes.iter().all(is_ready).then_some(())).await;
 
     // A member that has closed its links dials the committee to submit, and to take a seat.

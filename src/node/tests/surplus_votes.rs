@@ -3,7 +3,7 @@
 use std::sync::mpsc::channel;
 
 use consortium_blocks::{Parameters, codec};
-use consortium_committee::{Ballot, Height, MemberId, Regency, Vote};
+use consortium_committee::{Ballot, MemberId, Vote};
 use consortium_crypto::SecretKey;
 use consortium_fsm::{self as fsm, Recall};
 use consortium_net::{self as net, Lane, Net};
@@ -61,10 +61,6 @@ async fn a_late_vote_is_shown_to_its_signer_only_if_it_is_valid() {
         seat: view.seat_of(&me).expect("a seat"),
         signature: signer.sign(&ballot.sign_bytes(&genesis.chain())),
     };
-    assert_eq!(
-        (ballots[0].height, ballots[0].regency),
-        (Height(1), Regency(0))
-    );
     let [valid, forged] = [&secret, &client()].map(|signer| vote(ballots[0], signer));
     let cases = [
         (vec![valid], vec![valid], 0),

@@ -96,7 +96,12 @@ impl Driver {
             return;
         };
         let recipients = match (to, message) {
-            (To::One(member), Message::Request(_) | Message::Fetch(_)) => vec![member],
+            // Requests go to the connected members in turn, which must not keep all of them linked.
+            (To::One(member), Message::Request(_) | Message::Fetch(_))
+                if !self.ports.net.is_up(&member.0) =>
+            {
+                vec![member]
+            }
             (To::Committee, Message::Batch(_)) => {
                 let seats = self.replica.view().seats().iter();
                 seats.map(|seat| seat.member).collect()
