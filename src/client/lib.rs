@@ -56,7 +56,6 @@ mod forgettable;
 pub mod freshness;
 mod hedge;
 mod keystore;
-mod leader_route;
 mod ledger_height;
 mod liveness;
 mod member_api;

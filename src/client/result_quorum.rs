@@ -182,15 +182,15 @@ impl<'a> ResultQuorum<'a> {
                 "the response has the wrong number of transactions",
             ));
         }
-        let bound = match self.bound(&answers) {
-            Ok(bound) => bound,
+        let proved = match self.proved_positions(&answers) {
+            Ok(proved) => proved,
             Err(error) => return Assessment::Invalid(error),
         };
         let mut others = Vec::new();
         for (index, settled) in answers.transactions.into_iter().enumerate() {
             match settled {
                 Settled::Done(mut submitted)
-                    if bound.binary_search(&index).is_ok() && self.is_about(index, &submitted) =>
+                    if proved.binary_search(&index).is_ok() && self.is_about(index, &submitted) =>
                 {
                     submitted.persistence = Wait::Durable;
                     submitted.certificate.clone_from(&answers.certificate);
@@ -230,7 +230,7 @@ impl<'a> ResultQuorum<'a> {
 
     /// Verifies the Merkle proof that the response's results share, if it has one. Returns the
     /// positions of the results that it proves, in ascending order.
-    fn bound(&self, answers: &ProvedAnswers) -> Result<Vec<usize>, ClientError> {
+    fn proved_positions(&self, answers: &ProvedAnswers) -> Result<Vec<usize>, ClientError> {
         let (Some(proof), Some(certificate)) = (&answers.proof, &answers.certificate) else {
             return Ok(Vec::new());
         };

@@ -24,7 +24,6 @@ use tokio::time::{Instant, sleep_until};
 use super::ClientError;
 use super::denial::Denials;
 use super::error::timed_out;
-use super::leader_route::LeaderRoute;
 use super::liveness::Liveness;
 use super::lock;
 use super::member_order::MemberOrder;
@@ -44,9 +43,8 @@ const PROBE_INTERVAL: Duration = Duration::from_millis(50);
 const TIMEOUTS_MAX: u32 = 3;
 
 /// What the client knows about the members, shared by all submissions in flight.
+#[derive(Debug)]
 pub(crate) struct MemberStats {
-    transport: Arc<dyn Transport>,
-    leader_route: LeaderRoute,
     member_order: Mutex<MemberOrder>,
     resend_timer: Mutex<ResendTimer>,
     liveness: Liveness,
@@ -57,9 +55,7 @@ impl MemberStats {
         Self {
             member_order: Mutex::new(MemberOrder::new(transport.members_count(), seed)),
             resend_timer: Mutex::new(ResendTimer::default()),
-            liveness: Liveness::new(Arc::clone(&transport)),
-            leader_route: LeaderRoute::default(),
-            transport,
+            liveness: Liveness::new(transport),
         }
     }
 
@@ -147,7 +143,6 @@ pub(crate) async fn route(
         }
     }
     drop(asks);
-    routing.record_response_time(start.elapsed());
     let fallback_error = routing.fallback_error(start.elapsed().min(submission.limit));
     routing.result_quorum.into_results(&fallback_error)
 }
@@ -211,20 +206,14 @@ struct Routing<'a> {
     may_be_accepted: bool,
     /// The member that was asked first.
     first: Option<usize>,
-    /// The leader, if it is asked first instead of the preferred member.
-    leader: Option<usize>,
     timeouts: u32,
     last: Option<ClientError>,
 }
 
 impl<'a> Routing<'a> {
     fn new(stats: &'a MemberStats, result_quorum: ResultQuorum<'a>) -> Self {
-        let usual = stats.member_order().preferred();
-        let is_durable = result_quorum.wait() == Wait::Durable;
-        let leader = is_durable.then(|| stats.leader_route.choose(&stats.transport, usual));
         Self {
             stats,
-            leader: leader.flatten(),
             allowed: result_quorum.members_wanted(),
             result_quorum,
             busy: Vec::new(),
@@ -260,8 +249,7 @@ impl<'a> Routing<'a> {
             &self.denied,
         ];
         let others: Vec<usize> = others.into_iter().flatten().copied().collect();
-        let leader = self.leader.filter(|_| self.first.is_none());
-        let member = leader.or_else(|| self.stats.member_order().pick(Instant::now(), &others))?;
+        let member = self.stats.member_order().pick(Instant::now(), &others)?;
         self.busy.push(member);
         self.first.get_or_insert(member);
         let executed = self.result_quorum.probably_executed();
@@ -362,9 +350,7 @@ impl<'a> Routing<'a> {
         let mut member_order = self.stats.member_order();
         match assessment {
             Assessment::Counted => {
-                if self.leader != Some(member) {
-                    member_order.answered(member);
-                }
+                member_order.answered(member);
                 drop(member_order);
                 // Every member that we asked has responded, but some outcome is still unconfirmed,
                 // so ask one more member.
@@ -437,22 +423,6 @@ impl<'a> Routing<'a> {
         self.busy.retain(|other| *other != member);
         self.abandoned.push(member);
         self.may_be_accepted = true;
-    }
-
-    /// Tells the choice between the leader and the preferred member how the submission went.
-    fn record_response_time(&self, took: Duration) {
-        let route = &self.stats.leader_route;
-        let is_answered = self.result_quorum.is_settled()
-            && self.last.is_none()
-            && self.counted.as_slice() == self.first.as_slice();
-        match self.leader {
-            Some(_) if is_answered => route.on_leader_response(took),
-            Some(_) => route.on_leader_failure(),
-            None if is_answered && self.result_quorum.wait() == Wait::Durable => {
-                route.on_usual_response(took);
-            }
-            None => {}
-        }
     }
 
     /// Returns the error for the transactions that have no outcome.

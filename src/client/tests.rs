@@ -1,6 +1,5 @@
 //! Grouping, escalation, wait levels and ids, over a simulated transport.
 
-mod leader;
 mod liars;
 mod slow;
 
@@ -64,8 +63,6 @@ struct World {
     views: Builder,
     /// Nobody shows how.
     hides: bool,
-    /// The member that all name as the leader.
-    leader: Option<usize>,
     /// Whom every overlay takes for gone.
     suspects: Mutex<Vec<usize>>,
     /// Members that can be asked.
@@ -109,7 +106,6 @@ impl World {
         Arc::new(Self {
             views: Builder::new(&genesis),
             hides: false,
-            leader: None,
             suspects: Mutex::default(),
             listed: 4,
             earlier: None,
@@ -434,17 +430,11 @@ impl Transport for World {
                 sequence: 0,
             },
             order: Order {
-                role: if self.leader == Some(member) {
-                    Role::Leader
-                } else {
-                    Role::Follower
-                },
+                role: Role::Follower,
                 state: String::new(),
                 view: self.views.view.id(),
                 regency: Regency(0),
-                leader: self
-                    .leader
-                    .map(|it| MemberId::of(&self.identities[it].public())),
+                leader: None,
                 quorum: 3,
                 faults_tolerated: 1,
             },
