@@ -161,7 +161,8 @@ fn many_rows_arrive_unchanged_whether_or_not_the_server_has_to_check_them() {
         CREATE FUNCTION public.note() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
             INSERT INTO public.used VALUES (split_part(current_query(), ' ', 1)); RETURN null;
         END $$;
-        CREATE TRIGGER note AFTER INSERT ON alice.keyed EXECUTE FUNCTION public.note()",
+        CREATE TRIGGER note AFTER INSERT ON alice.keyed
+            FOR EACH ROW WHEN (new.id % 100 = 0) EXECUTE FUNCTION public.note()",
     );
     for (first, price) in [(100, "n"), (200, "CASE n WHEN 250 THEN 'NaN' ELSE 0.5 END")] {
         rig.alice.sql("alice", &both(first, price));
@@ -169,6 +170,17 @@ fn many_rows_arrive_unchanged_whether_or_not_the_server_has_to_check_them() {
         rig.equal("keyless");
     }
     rig.copy_is("public.used", "(COPY)(INSERT)");
+    // COPY would ignore a rule.
+    rig.local("CREATE RULE note AS ON INSERT TO alice.keyed DO ALSO NOTHING");
+    rig.alice.sql("alice", &rows("keyed", 300, "n"));
+    rig.equal("keyed");
+    rig.copy_is("public.used", "(COPY)(INSERT)(INSERT)");
+    // A COPY that cannot start pauses only its member, like any other failed statement.
+    rig.local("ALTER TABLE alice.keyless RENAME note TO other");
+    rig.alice.sql("alice", &rows("keyless", 300, "n"));
+    rig.pauses("alice", "note");
+    rig.local("ALTER TABLE alice.keyless RENAME other TO note");
+    rig.equal("keyless");
     assert_eq!(rig.check().1, Some(0));
 }
 

@@ -17,6 +17,7 @@ use postgres_protocol::escape::escape_literal;
 use serde_json::{Value, json};
 use tokio_postgres::types::Type;
 
+use super::super::Halt;
 use super::super::connect::quoted;
 use super::copy::{SERIAL, TableCopy, exact_cast};
 use super::fault::{FILL_AGAIN, Trouble};
@@ -24,7 +25,7 @@ use super::inspection::inspect;
 
 /// The number of bytes of rows that are gathered before they are written.
 pub(super) const BATCH_BYTES_MAX: usize = 4 << 20;
-/// Fewer new rows are written with `INSERT`, because `COPY` takes two more round trips.
+/// Fewer new rows are written with `INSERT`, because `COPY` takes four more round trips.
 const COPY_ROWS_MIN: usize = 32;
 /// Expands the statement's parameters into rows `r` with their keys and their 1-based indexes `n`.
 const ROWS: &str = "unnest($1::jsonb[], $2) WITH ORDINALITY u(r, key, n)";
@@ -142,21 +143,46 @@ impl TableCopy<'_> {
         let update = format!("UPDATE {table} t SET ({names}) = ROW({values}) FROM {ROWS}");
         self.change_all(&format!("{update} WHERE {same}"), &updated)
             .await?;
+        let insert = format!("INSERT INTO {table} ({names}) SELECT {values} FROM {ROWS}");
         let is_many = inserted.rows.len() >= COPY_ROWS_MIN;
-        if let Some(text) = inspection.copy_text.filter(|_| is_many) {
+        if let Some(text) = inspection.copy_text.filter(|_| is_many)
+            && self.can_start_copy(&insert).await?
+        {
             let copy = format!("COPY {table} ({names}) FROM STDIN");
-            let mut sink = pin!(self.client.copy_in(&copy).await?);
+            let sink = self.client.copy_in(&copy).await;
+            // The session is unusable after this error (see `can_start_copy`), so reconnect.
+            let failed = |error| Halt::passing(format!("COPY could not start: {error}"));
+            let mut sink = pin!(sink.map_err(failed).map_err(Trouble::Halt)?);
             sink.send(Bytes::from(text)).await?;
             sink.finish().await?;
         } else if !inserted.rows.is_empty() {
-            let insert = format!("INSERT INTO {table} ({names}) SELECT {values} FROM {ROWS}");
-            let values = [
-                (&inserted.rows as _, Type::TEXT_ARRAY),
-                (&inserted.keys as _, Type::TEXT_ARRAY),
-            ];
-            self.client.execute_typed(&insert, &values).await?;
+            self.insert(&insert, &inserted).await?;
         }
         Ok(inspection.unknown_fields)
+    }
+
+    async fn insert(&self, statement: &str, rows: &Parameters<'_>) -> Result<(), Trouble> {
+        let values = [
+            (&rows.rows as _, Type::TEXT_ARRAY),
+            (&rows.keys as _, Type::TEXT_ARRAY),
+        ];
+        self.client.execute_typed(statement, &values).await?;
+        Ok(())
+    }
+
+    /// Returns whether `COPY` can take the place of the statement `insert`.
+    ///
+    /// If a `COPY` fails before the server reads its data, `tokio-postgres` sends one `Sync` too
+    /// many, and then attributes responses to the wrong requests. We therefore insert no rows
+    /// first. That takes the lock, and fails cleanly if a column or a privilege is missing or a
+    /// trigger objects. `COPY` also refuses row-level security, and would ignore rules.
+    async fn can_start_copy(&self, insert: &str) -> Result<bool, Trouble> {
+        self.insert(insert, &Parameters::default()).await?;
+        let ask = "SELECT NOT (relrowsecurity OR relhasrules) FROM pg_class \
+                   WHERE oid = $1::regclass";
+        let table = self.storage();
+        let values = [(&table as _, Type::TEXT)];
+        Ok(self.client.query_typed_one(ask, &values).await?.get(0))
     }
 
     /// Runs an update or a deletion, which must find a row for each of its parameters.
