@@ -140,7 +140,7 @@ enum Campaign {
     /// Run a very large committee through a view change and the recovery of a wiped member
     Large(large::Words),
     /// Benchmark the ledger against etcd, and print a Markdown table
-    Bench(bench::Words),
+    Bench(bench::Arguments),
     /// Time each step of a member's hot path separately, and print a Markdown table
     Pieces,
     /// Compare memory use, startup time and latency with a short and a long history
@@ -185,7 +185,7 @@ fn main() -> ExitCode {
         Campaign::Upgrade(arguments) => upgrade::run(&plan, &arguments),
         Campaign::Overlay(words) => Ok(overlay::run(&plan, &words)),
         Campaign::Large(words) => Ok(large::run(&plan, &words)),
-        Campaign::Bench(words) => bench::run(&plan, &words).map(Value::String),
+        Campaign::Bench(arguments) => bench::run(&plan, &arguments).map(Value::String),
         Campaign::Pieces => Ok(pieces::run().into()),
         Campaign::Growth(words) => growth::run(&plan, &words),
         Campaign::Records(words) => Ok(records::run(&plan, &words)),

@@ -25,6 +25,8 @@ const READ_BACK: Duration = Duration::from_secs(10);
 pub(crate) struct Findings {
     pub(crate) lost: u64,
     pub(crate) duplicated: u64,
+    /// The transactions for which neither is known, because their blocks have been pruned.
+    pub(crate) unchecked: u64,
 }
 
 /// Returns the status of the member that has executed the most transactions.
@@ -58,9 +60,9 @@ pub(crate) async fn audit(
     }
     // After checkpoints, the oldest blocks may have been pruned.
     let retained = status.retained;
-    let committed = committed
-        .iter()
-        .filter(|it| it.height >= retained.first_block);
+    let is_pruned = |it: &&Acknowledged| it.height < retained.first_block;
+    let unchecked = committed.iter().filter(is_pruned).count() as u64;
+    let committed = committed.iter().filter(|it| !is_pruned(it));
     let mut counts: BTreeMap<_, u64> = committed.map(|it| ((it.client, it.sequence), 0)).collect();
     let deadline = Instant::now() + READ_BACK;
     let members = Members::new(apis.iter().cloned(), limit);
@@ -80,6 +82,7 @@ pub(crate) async fn audit(
             return Ok(Findings {
                 lost: counts.values().filter(|count| **count == 0).count() as u64,
                 duplicated: counts.values().filter(|count| **count > 1).count() as u64,
+                unchecked,
             });
         }
         sleep(Duration::from_millis(100)).await;

@@ -15,7 +15,7 @@ use consortium_crypto::{PublicKey, SecretKey};
 use tokio::sync::mpsc;
 
 use crate::load::{IN_FLIGHT_MAX, Service};
-use crate::records::{FILL_VALUE, Records};
+use crate::workload::{FILL_VALUE, Workload};
 use crate::{BenchError, Load, Pace};
 
 /// The maximum number of client keys.
@@ -35,7 +35,7 @@ pub(crate) struct Acknowledged {
 #[derive(Clone)]
 pub(crate) struct Shared {
     pub(crate) genesis: Arc<Genesis>,
-    pub(crate) records: Records,
+    pub(crate) workload: Workload,
     /// The number of transactions whose execution the members have proved.
     pub(crate) executed: Arc<AtomicU64>,
     /// Ends the measurement if the members reject the credentials.
@@ -120,7 +120,7 @@ impl Service for Clients {
     type Id = Acknowledged;
 
     async fn put(&self, writer: usize) -> Result<Acknowledged, String> {
-        let (key, value) = self.shared.records.next();
+        let (key, value) = self.shared.workload.next();
         let submitted = self.submit(writer, put(&key, value)).await?;
         Ok(Acknowledged {
             client: submitted.client,
@@ -130,7 +130,7 @@ impl Service for Clients {
     }
 
     async fn fill(&self, writer: usize, numbers: Range<u64>) -> Result<(), String> {
-        let keys = numbers.map(|number| self.shared.records.fill_key(number));
+        let keys = numbers.map(|number| self.shared.workload.fill_key(number));
         if self.shared.genesis.parameters.application_name() != "records" {
             let puts = keys.map(|key| self.submit(writer, put(&key, FILL_VALUE)));
             return futures_util::future::try_join_all(puts).await.map(drop);

@@ -13,16 +13,19 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use consortium_admin::{FileError, ports};
+use consortium_api::Role;
 use futures_util::future::{LocalBoxFuture, join_all};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
 use tokio::process::{Child, Command};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::etcd_client::{Connection, EtcdError};
 use crate::load::{Service, fill, measure};
-use crate::records::{FILL_VALUE, Records};
 use crate::report::Figures;
 use crate::resource_usage::Gauge;
-use crate::{BenchError, Load, Progress, TempDir};
+use crate::workload::{FILL_VALUE, Workload};
+use crate::{BenchError, Load, Progress, SubmitTo, TempDir};
 
 /// Three etcd members tolerate one failure, as four members of the ledger do.
 pub const MEMBERS: usize = 3;
@@ -37,7 +40,7 @@ const DIE_WITH_PARENT: [&str; 4] = ["setpriv", "--pdeathsig", "KILL", "--"];
 pub struct Etcd {
     running: Vec<Child>,
     clients: Vec<SocketAddr>,
-    records: Records,
+    workload: Workload,
     load: Load,
     // Declared last, so that the directory is removed after the processes are killed.
     dir: TempDir,
@@ -64,7 +67,7 @@ pub fn version(program: &Path) -> Result<String, BenchError> {
 impl Etcd {
     /// Starts the cluster that will receive `load`.
     pub fn start(program: &Path, load: Load) -> Result<Self, BenchError> {
-        let records = Records::new(&load)?;
+        let workload = Workload::new(&load)?;
         let dir = TempDir::create("bench-etcd")?;
         let addresses = ports::free_pairs(MEMBERS, &Default::default())?;
         let names = addresses.iter().enumerate();
@@ -112,20 +115,26 @@ impl Etcd {
         Ok(Self {
             running,
             clients: addresses.into_iter().map(|(_, clients)| clients).collect(),
-            records,
+            workload,
             load,
             dir,
         })
     }
 
-    /// Waits until the cluster is ready, and applies the load.
+    /// Waits until the cluster is ready, and applies the load to the members in `submit_to`.
     pub fn measure<'a>(
         &'a mut self,
+        submit_to: SubmitTo,
         progress: Progress<'a>,
     ) -> LocalBoxFuture<'a, Result<Figures, BenchError>> {
         Box::pin(async move {
-            let writers = self.ready().await?;
-            fill(&*writers, self.load.fill_keys).await?;
+            let mut writers = self.ready().await?;
+            fill(&writers, self.load.fill_keys).await?;
+            if let SubmitTo::First(role) = submit_to {
+                let member = self.first_in_role(role).await?;
+                writers.connections = vec![writers.connections.swap_remove(member)];
+            }
+            let writers = Arc::new(writers);
             let gauge = Gauge {
                 pids: self.pids(),
                 ..Gauge::default()
@@ -135,8 +144,22 @@ impl Etcd {
         })
     }
 
+    /// Returns the number of the first member that has `role`.
+    async fn first_in_role(&self, role: Role) -> Result<usize, BenchError> {
+        let is_leader = u8::from(role == Role::Leader);
+        let wanted = format!("etcd_server_is_leader {is_leader}");
+        for (member, address) in self.clients.iter().enumerate() {
+            if let Ok(Ok(text)) = timeout(READY_LIMIT, metrics(*address)).await
+                && text.lines().any(|line| line == wanted)
+            {
+                return Ok(member);
+            }
+        }
+        Err(BenchError::NoMemberInRole)
+    }
+
     /// Connects to every member and waits until each accepts a write.
-    async fn ready(&mut self) -> Result<Arc<Writers>, BenchError> {
+    async fn ready(&mut self) -> Result<Writers, BenchError> {
         let mut connections = Vec::new();
         let deadline = Instant::now() + READY_LIMIT;
         for number in 0..MEMBERS {
@@ -157,12 +180,12 @@ impl Etcd {
                 sleep(READY_PAUSE).await;
             }
         }
-        Ok(Arc::new(Writers {
+        Ok(Writers {
             connections,
-            records: self.records.clone(),
+            workload: self.workload.clone(),
             limit: self.load.timeout,
             turn: AtomicUsize::new(0),
-        }))
+        })
     }
 
     /// If an etcd member has exited, returns an error that contains its last log line.
@@ -191,7 +214,7 @@ impl Etcd {
 /// The connections over which the load is sent.
 struct Writers {
     connections: Vec<Connection>,
-    records: Records,
+    workload: Workload,
     limit: Duration,
     turn: AtomicUsize,
 }
@@ -214,12 +237,12 @@ impl Service for Writers {
     type Id = ();
 
     async fn put(&self, _: usize) -> Result<(), String> {
-        let (key, value) = self.records.next();
+        let (key, value) = self.workload.next();
         self.wait(self.connection().put(&key, value)).await
     }
 
     async fn fill(&self, _: usize, numbers: Range<u64>) -> Result<(), String> {
-        let keys: Vec<_> = numbers.map(|it| self.records.fill_key(it)).collect();
+        let keys: Vec<_> = numbers.map(|it| self.workload.fill_key(it)).collect();
         self.wait(self.connection().put_all(&keys, FILL_VALUE))
             .await
     }
@@ -231,6 +254,15 @@ async fn first_put(address: SocketAddr) -> Result<Connection, EtcdError> {
         .put(b"ready", address.to_string().as_bytes())
         .await?;
     Ok(connection)
+}
+
+/// Returns a member's whole response for `/metrics`. With HTTP/1.0, it is not split into chunks.
+async fn metrics(address: SocketAddr) -> std::io::Result<String> {
+    let mut stream = TcpStream::connect(address).await?;
+    stream.write_all(b"GET /metrics HTTP/1.0\r\n\r\n").await?;
+    let mut response = String::new();
+    stream.read_to_string(&mut response).await?;
+    Ok(response)
 }
 
 fn log_file(dir: &Path) -> PathBuf {
@@ -267,7 +299,11 @@ mod tests {
         let started = Etcd::start(program, load);
         let mut etcd = started.expect("it starts");
         let (pids, dir) = (etcd.pids(), etcd.dir.path().to_owned());
-        let writers = etcd.ready().await.expect("it is ready");
+        let writers = Arc::new(etcd.ready().await.expect("it is ready"));
+        for role in [Role::Leader, Role::Follower] {
+            let member = etcd.first_in_role(role).await;
+            assert!(member.is_ok(), "{role:?}");
+        }
         fill(&*writers, 300).await.expect("it is filled");
         let outcome = drive(&writers, load.pace, load.length).await;
         let outcome = outcome.expect("it is loaded");

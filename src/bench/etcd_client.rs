@@ -12,7 +12,7 @@ use hyper::header::{CONTENT_TYPE, HeaderMap, TE};
 use hyper::{Request, StatusCode, Uri};
 use tokio::net::TcpStream;
 
-use crate::records::Key;
+use crate::workload::Key;
 
 const PUT: &str = "/etcdserverpb.KV/Put";
 const TXN: &str = "/etcdserverpb.KV/Txn";

@@ -18,9 +18,9 @@ use tokio::time::{Instant, sleep};
 use crate::audit::{STATUS_TIMEOUT, audit, newest_status};
 use crate::clients::{Acknowledged, Clients, Shared};
 use crate::load::{FILL_WRITERS, Measured, drive, fill, measure};
-use crate::records::Records;
 use crate::report::{Figures, Flooded, Report, ratio};
 use crate::resource_usage::Gauge;
+use crate::workload::Workload;
 use crate::{BenchError, Load, Pace, Profile, Progress, block_on};
 
 /// The interval at which a member is asked for its latest checkpoint.
@@ -42,7 +42,7 @@ pub struct Ledger<'a> {
 /// The members whose addresses the clients get.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SubmitTo {
-    /// All members, among which the client library chooses.
+    /// All members. A ledger's client stays with a random one, and etcd's takes them in turn.
     Any,
     /// Only the first member that has this role when the measurement starts.
     First(Role),
@@ -69,7 +69,7 @@ impl<'a> Ledger<'a> {
             let (denials, mut denied) = mpsc::channel(1);
             let shared = Shared {
                 genesis: Arc::new(self.genesis.ok_or(BenchError::NoGenesis)?.clone()),
-                records: Records::new(&load)?,
+                workload: Workload::new(&load)?,
                 executed: Arc::default(),
                 denials,
             };
@@ -109,7 +109,10 @@ impl<'a> Ledger<'a> {
             let (measured, flood_per_second) =
                 beside_flood(&clients, load, shared, flood.clients, apis).await?;
             let figures = Figures::of(&measured);
-            let p99 = |figures: &Figures| Some(figures.latency_ms.p99);
+            // Latencies cover only committed writes, so they mean nothing if some have failed.
+            let p99 = |figures: &Figures| {
+                (figures.committed > 0 && figures.failed == 0).then_some(figures.latency_ms.p99)
+            };
             report.flooded = Some(Flooded {
                 flood_clients: flood.clients,
                 flood_per_second,
@@ -123,6 +126,7 @@ impl<'a> Ledger<'a> {
         let proved = shared.executed.load(Ordering::Relaxed);
         let findings = audit(&self.apis, first, proved, &committed, load.timeout).await?;
         (report.lost, report.duplicated) = (findings.lost, findings.duplicated);
+        report.unchecked = findings.unchecked;
         Ok(report)
     }
 

@@ -17,12 +17,12 @@ mod etcd_client;
 mod ledger;
 mod load;
 mod profile;
-mod records;
 mod relay;
 pub mod report;
 mod resource_usage;
 mod temp_dir;
 mod threads;
+mod workload;
 
 use futures_util::future::LocalBoxFuture;
 
@@ -30,9 +30,9 @@ pub use self::error::BenchError;
 pub use self::ledger::{Flood, Ledger, SubmitTo};
 pub use self::load::{Load, Pace, Progress};
 pub use self::profile::{Profile, Step};
-pub use self::records::{Keys, SIZE_BYTES_MIN};
 pub use self::relay::Relay;
 pub use self::temp_dir::TempDir;
+pub use self::workload::{Keys, SIZE_BYTES_MIN};
 
 /// Runs `future` and the tasks that it spawns on the calling thread. Measurements need this,
 /// because waking another thread for each write would cost more than signing and verifying it.

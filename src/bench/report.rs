@@ -14,7 +14,7 @@ pub struct Report {
     pub mode: &'static str,
     pub members: usize,
     pub size_bytes: usize,
-    /// The order of the keys, `random` or `ascending`.
+    /// The keys that were written: `random`, `ascending` or `existing`.
     pub keys: &'static str,
     /// The number of records that were written beforehand, and how long that took.
     pub fill_keys: u64,
@@ -26,6 +26,8 @@ pub struct Report {
     pub fsyncs_per_second: Option<f64>,
     pub lost: u64,
     pub duplicated: u64,
+    /// The acknowledged transactions that could not be read back, because their blocks were pruned.
+    pub unchecked: u64,
     /// The number of 4xx responses, which under load are mostly `busy`.
     pub refusals: Option<f64>,
     pub leader_changes: Option<f64>,
@@ -161,6 +163,7 @@ impl Report {
             keys: match load.keys {
                 Keys::Random => "random",
                 Keys::Ascending => "ascending",
+                Keys::Existing => "existing",
             },
             fill_keys: load.fill_keys,
             log_bytes_per_tx: per_tx.log_bytes,

@@ -24,7 +24,7 @@ pub(crate) struct BenchArgs {
     /// Size of each operation in bytes.
     #[arg(long, default_value_t = 512)]
     pub(crate) size: usize,
-    /// Order in which keys are written.
+    /// Keys to write.
     #[arg(long, value_enum, default_value_t)]
     pub(crate) keys: KeyOrder,
     /// Write this many records of 100 bytes under random keys before the measurement.
@@ -103,6 +103,8 @@ pub(crate) enum KeyOrder {
     Random,
     /// Each key follows the previous one.
     Ascending,
+    /// Each write replaces a random one of the records of --fill.
+    Existing,
 }
 
 /// The members that the clients submit to.

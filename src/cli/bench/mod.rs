@@ -72,6 +72,10 @@ async fn measure(common: &Common, args: &BenchArgs) -> Result<(), Failure> {
         let next = "omit --api and --dir, and give a single number to --members";
         return Err(Failure::usage(what, next));
     }
+    if args.keys == KeyOrder::Existing && args.fill == 0 {
+        let what = "--keys existing overwrites the records of --fill, but there are none";
+        return Err(Failure::usage(what, "add --fill 100000, for example"));
+    }
     let mut signals = Signals::listen()?;
     // Check first that the external tools are installed, so that a missing tool does not waste a
     // measurement.
@@ -92,6 +96,7 @@ async fn measure(common: &Common, args: &BenchArgs) -> Result<(), Failure> {
             keys: match args.keys {
                 KeyOrder::Random => Keys::Random,
                 KeyOrder::Ascending => Keys::Ascending,
+                KeyOrder::Existing => Keys::Existing,
             },
             seed: u64::from_le_bytes(consortium_admin::random()?),
             fill_keys: args.fill.into(),
@@ -295,18 +300,11 @@ impl Bench<'_> {
             let apis = connect()?.apis();
             Ok::<_, Failure>(Flood { clients, apis })
         });
-        // Only the traffic between members is delayed, so a client that could reach all of them
-        // would be in every data centre at once.
-        let beside_one = self.args.round_trip_ms.map(|_| Receiver::Follower);
         let ledger = Ledger {
             apis: targets.apis(),
             genesis: targets.genesis.as_ref(),
             local: targets.members.iter().flat_map(|it| &it.known).collect(),
-            submit_to: match self.args.submit_to.or(beside_one) {
-                None | Some(Receiver::Any) => SubmitTo::Any,
-                Some(Receiver::Leader) => SubmitTo::First(Role::Leader),
-                Some(Receiver::Follower) => SubmitTo::First(Role::Follower),
-            },
+            submit_to: self.submit_to(),
             flood: flood.transpose()?,
         };
         let progress = Box::new(progress(self.common, "bench"));
@@ -319,10 +317,22 @@ impl Bench<'_> {
         }
     }
 
+    /// Returns the members that get the load, which applies to the ledger and to etcd alike.
+    fn submit_to(&self) -> SubmitTo {
+        // Only the traffic between members is delayed, so a client that could reach all of them
+        // would be in every data centre at once.
+        let default_receiver = self.args.round_trip_ms.map(|_| Receiver::Follower);
+        match self.args.submit_to.or(default_receiver) {
+            None | Some(Receiver::Any) => SubmitTo::Any,
+            Some(Receiver::Leader) => SubmitTo::First(Role::Leader),
+            Some(Receiver::Follower) => SubmitTo::First(Role::Follower),
+        }
+    }
+
     /// Starts a temporary etcd cluster and measures it.
     async fn etcd(&self, signals: &mut Signals) -> Result<Figures, Failure> {
         let mut etcd = Etcd::start(&self.args.etcd, self.load)?;
-        let measuring = etcd.measure(Box::new(progress(self.common, "etcd")));
+        let measuring = etcd.measure(self.submit_to(), Box::new(progress(self.common, "etcd")));
         let figures = until_signal(signals, async { Ok(measuring.await?) }).await;
         etcd.stop().await;
         figures

@@ -71,6 +71,7 @@ fn summary(report: &Report) -> String {
         ("fsyncs_per_second", number(report.fsyncs_per_second)),
         ("lost", report.lost.to_string()),
         ("duplicated", report.duplicated.to_string()),
+        ("unchecked", report.unchecked.to_string()),
         ("refusals", count(report.refusals)),
         ("leader_changes", count(report.leader_changes)),
         ("checkpoints", report.checkpoints.to_string()),
@@ -88,11 +89,12 @@ fn summary(report: &Report) -> String {
     }
     if let Some(flooded) = &report.flooded {
         let (clients, rate) = (flooded.flood_clients, flooded.flood_per_second);
-        let ratio = flooded.latency_p99_ratio.unwrap_or(f64::NAN);
+        let ratio = flooded.latency_p99_ratio;
+        let ratio = ratio.map_or_else(|| "-".into(), |ratio| format!("{ratio:.2}"));
         rows.extend([
             ("flood", format!("{clients} clients, {rate:.0} per second")),
             ("flooded latency_ms", latency(&flooded.latency_ms)),
-            ("flooded p99_ratio", format!("{ratio:.2}")),
+            ("flooded p99_ratio", ratio),
             ("flooded failed", flooded.failed.to_string()),
         ]);
     }

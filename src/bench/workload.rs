@@ -12,7 +12,7 @@ const FRAME_BYTES: usize = 9 + KEY_BYTES;
 pub const SIZE_BYTES_MIN: usize = FRAME_BYTES + 1;
 /// The value of the records that fill the state beforehand. With its key, each has 100 bytes.
 pub(crate) const FILL_VALUE: &[u8] = &[b'f'; 100 - KEY_BYTES];
-/// The records that fill the state are numbered from here, so that no write replaces one.
+/// The records that fill the state are numbered from here, so that no new key replaces one.
 const FILL_FIRST: u64 = 1 << 63;
 
 pub(crate) type Key = [u8; KEY_BYTES];
@@ -24,18 +24,21 @@ pub enum Keys {
     Random,
     /// Each key follows the previous one, which is the best case for an ordered tree.
     Ascending,
+    /// Each key is a random one of those that fill the state, so that every write is an overwrite.
+    Existing,
 }
 
-/// Generates records of a fixed size with distinct keys. Clones continue the same series.
+/// Generates records of a fixed size. Clones continue the same series.
 #[derive(Clone, Debug)]
-pub(crate) struct Records {
+pub(crate) struct Workload {
     seed: u64,
     keys: Keys,
+    fill_keys: u64,
     value: Arc<[u8]>,
     next: Arc<AtomicU64>,
 }
 
-impl Records {
+impl Workload {
     /// Sizes the values so that each encoded `put` has the size that `load` asks for.
     pub(crate) fn new(load: &Load) -> Result<Self, BenchError> {
         let size_bytes = load.size_bytes;
@@ -46,6 +49,7 @@ impl Records {
         Ok(Self {
             seed: load.seed,
             keys: load.keys,
+            fill_keys: load.fill_keys,
             value: letters.collect(),
             next: Arc::default(),
         })
@@ -68,6 +72,7 @@ impl Records {
         let place = match keys {
             Keys::Random => mix(self.seed.wrapping_add(number)),
             Keys::Ascending => self.seed,
+            Keys::Existing => return self.fill_key(mix(number) % self.fill_keys.max(1)),
         };
         let mut key = *b"bench/................/0................";
         write_hex(&mut key[6..22], place);
@@ -91,25 +96,40 @@ fn write_hex(digits: &mut [u8], number: u64) {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
+
     use super::*;
+
+    #[test]
+    fn overwrites_use_exactly_the_keys_that_fill_the_state() {
+        let load = Load {
+            keys: Keys::Existing,
+            fill_keys: 5,
+            ..Load::for_tests()
+        };
+        let workload = Workload::new(&load).unwrap();
+        let written: BTreeSet<Key> = (0..200).map(|_| workload.next().0).collect();
+        let filled: BTreeSet<Key> = (0..5).map(|number| workload.fill_key(number)).collect();
+        assert_eq!(written, filled);
+    }
 
     #[test]
     fn one_seed_gives_the_same_distinct_keys_in_the_chosen_order() {
         for keys in [Keys::Random, Keys::Ascending] {
             let series = || {
-                let records = Records::new(&Load {
+                let workload = Workload::new(&Load {
                     keys,
                     ..Load::for_tests()
                 })
                 .unwrap();
-                assert_eq!(records.next().1.len(), 512 - FRAME_BYTES);
-                let mut series: Vec<Key> = (0..100).map(|_| records.next().0).collect();
+                assert_eq!(workload.next().1.len(), 512 - FRAME_BYTES);
+                let mut series: Vec<Key> = (0..100).map(|_| workload.next().0).collect();
                 assert_eq!(series.is_sorted(), keys == Keys::Ascending);
-                series.extend((0..100).map(|number| records.fill_key(number)));
+                series.extend((0..100).map(|number| workload.fill_key(number)));
                 series
             };
             assert_eq!(series(), series());
-            assert_eq!(std::collections::BTreeSet::from_iter(series()).len(), 200);
+            assert_eq!(BTreeSet::from_iter(series()).len(), 200);
         }
     }
 }
