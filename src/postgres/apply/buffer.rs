@@ -2,7 +2,6 @@
 //! stops halfway uses no memory and does not block the other members. A stored part may combine the
 //! rows of several ledger operations.
 
-use bincode::config::standard;
 use consortium_tables::{Change, LargeRow, Piece, ROW_BYTES_MAX, Stamp};
 use tokio_postgres::types::Type;
 use tokio_postgres::{Client, Error};
@@ -10,11 +9,13 @@ use tokio_postgres::{Client, Error};
 use super::super::Halt;
 use super::fault::{FILL_AGAIN, Trouble};
 
-/// The first byte of a part in the binary encoding. Earlier releases stored a JSON array.
-const BINARY: u8 = 1;
+/// The first byte of a part in which each change is a JSON [`Header`] followed by its row, so that
+/// the row need not be escaped. Earlier releases stored a JSON array of changes.
+const RAW_ROWS: u8 = 1;
 
-/// The fields of a [`Change`], in the order in which they are declared.
-type Stored<'a> = (&'a str, &'a str, Option<&'a str>, bool, u64, Option<Stamp>);
+/// The fields of a [`Change`] in the order of their declaration, with the length of the row in
+/// place of the row.
+type Header<T> = (T, T, Option<usize>, bool, u64, Option<Stamp>);
 
 /// The buffered parts and pieces of one member.
 pub(super) struct Buffer<'a> {
@@ -88,28 +89,57 @@ impl Buffer<'_> {
 
 fn encode(changes: &[Change]) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(changes.iter().map(Change::bytes).sum());
-    bytes.push(BINARY);
+    bytes.push(RAW_ROWS);
     for it in changes {
-        let (row, stamp) = (it.row.as_deref(), it.stamp.clone());
-        let stored: Stored<'_> = (&it.table, &it.key, row, it.existed, it.version, stamp);
-        let written = bincode::serde::encode_into_std_write(stored, &mut bytes, standard());
-        written.expect("a row change must be encodable");
+        let (length, stamp) = (it.row.as_ref().map(String::len), it.stamp.clone());
+        let header: Header<&str> = (&it.table, &it.key, length, it.existed, it.version, stamp);
+        serde_json::to_writer(&mut bytes, &header).expect("a header must serialise to JSON");
+        bytes.extend_from_slice(it.row.as_deref().unwrap_or_default().as_bytes());
     }
     bytes
 }
 
 fn decode(bytes: &[u8]) -> Option<Vec<Change>> {
-    let Some(mut rest) = bytes.strip_prefix(&[BINARY]) else {
+    let Some(mut rest) = bytes.strip_prefix(&[RAW_ROWS]) else {
         return serde_json::from_slice(bytes).ok();
     };
     let mut changes = Vec::new();
     while !rest.is_empty() {
-        let (stored, length) = bincode::serde::borrow_decode_from_slice(rest, standard()).ok()?;
-        let (table, key, row, existed, version, stamp): Stored<'_> = stored;
-        let mut change = Change::new(table, key, row);
+        let mut values = serde_json::Deserializer::from_slice(rest).into_iter::<Header<String>>();
+        let (table, key, length, existed, version, stamp) = values.next()?.ok()?;
+        let (row, after) = rest[values.byte_offset()..].split_at_checked(length.unwrap_or(0))?;
+        let row = str::from_utf8(row).ok()?;
+        let mut change = Change::new(&table, &key, length.map(|_| row));
         (change.existed, change.version, change.stamp) = (existed, version, stamp);
         changes.push(change);
-        rest = &rest[length..];
+        rest = after;
     }
     Some(changes)
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn a_part_is_read_back_in_both_encodings(rows: Vec<(String, Option<String>, u64)>) {
+            let change = |(key, row, version): &(String, Option<String>, u64)| {
+                let mut change = Change::new("t", key, row.as_deref());
+                (change.existed, change.version) = (version.is_multiple_of(2), *version);
+                change.stamp = version.is_multiple_of(3).then(|| Stamp {
+                    height: *version,
+                    time_us: 1,
+                    signer: key.clone(),
+                });
+                change
+            };
+            let changes: Vec<Change> = rows.iter().map(change).collect();
+            let earlier = serde_json::to_vec(&changes).unwrap();
+            prop_assert_eq!(decode(&earlier), Some(changes.clone()));
+            prop_assert_eq!(decode(&encode(&changes)), Some(changes));
+        }
+    }
 }
