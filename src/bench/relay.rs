@@ -71,6 +71,10 @@ impl Drop for Relay {
 }
 
 /// Copies what arrives on `from` to `to` after the time `by`, until either side closes.
+#[expect(
+    clippy::disallowed_methods,
+    reason = "the delay is the relay's purpose, and shutdown does not wait for the thread"
+)]
 fn delay(mut from: TcpStream, mut to: TcpStream, by: Duration) -> io::Result<()> {
     to.set_nodelay(true)?;
     let (sender, chunks) = mpsc::sync_channel(CHUNKS_MAX);

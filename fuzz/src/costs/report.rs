@@ -16,13 +16,17 @@ const ROUNDS: usize = 3;
 const BLOCK_BYTES: usize = 2 << 20;
 const TRANSACTION_BYTES: usize = 24;
 
+/// Reads one kind of cost from a measurement.
+type Metric = fn(&Cost) -> u64;
+/// Builds the operation at an index of a block.
+type MakeOperation<'a> = &'a dyn Fn(usize) -> Vec<u8>;
+
 /// Returns a report on the seeds and on the inputs in `corpus`. Use an optimised build.
 pub fn costs_report(corpus: Vec<Vec<u8>>) -> String {
     let inputs = seeds().into_iter().chain(corpus);
     let all: Vec<Measured> = inputs.flat_map(|input| fastest(&input)).collect();
     let mut lines = vec![format!("{} operations were measured.", all.len())];
-    let measures: [(&str, fn(&Cost) -> u64); 2] =
-        [("time", |it| it.time_ns), ("memory", |it| it.peak_bytes)];
+    let measures: [(&str, Metric); 2] = [("time", |it| it.time_ns), ("memory", |it| it.peak_bytes)];
     for (name, of) in measures {
         lines.push(format!("The most {name} beyond that of {PUTS} puts:"));
         let mut sorted: Vec<&Measured> = all.iter().filter(|it| !it.is_removal).collect();
@@ -96,7 +100,7 @@ fn blocks() -> Vec<String> {
             execute(&mut records, puts, |_| member(0));
         }
     }
-    let kinds: [(&str, &dyn Fn(usize) -> Vec<u8>); 5] = [
+    let kinds: [(&str, MakeOperation<'_>); 5] = [
         ("long puts", &|it| plain(b'p', it, 128_000)),
         ("short puts of scattered keys", &|it| {
             plain(b's', 4 * it + 1, 0)
@@ -113,7 +117,7 @@ fn blocks() -> Vec<String> {
         0 => Signer::Key(PublicKey(Digest([9; 32]))),
         other => member(other - 1),
     };
-    let measured = |(name, make): (&str, &dyn Fn(usize) -> Vec<u8>)| {
+    let measured = |(name, make): (&str, MakeOperation<'_>)| {
         let mut bytes = 0;
         let fits = |operation: &Vec<u8>| {
             bytes += TRANSACTION_BYTES + operation.len();

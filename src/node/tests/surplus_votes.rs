@@ -1,6 +1,6 @@
 //! Votes that arrive after the quorum, from a member that the test plays over a real connection.
 
-use std::sync::mpsc::channel;
+use std::sync::mpsc::sync_channel;
 
 use consortium_blocks::{Parameters, codec};
 use consortium_committee::{Ballot, MemberId, Vote};
@@ -45,7 +45,8 @@ async fn a_late_vote_is_shown_to_its_signer_only_if_it_is_valid() {
         limits: net::Limits::default(),
         seed: 0,
     };
-    let (sender, responses) = channel();
+    // Each question gets one response, which is read before the next question is sent.
+    let (sender, responses) = sync_channel(1);
     let on_frame = move |frame: net::Inbound| {
         if let Ok(Message::Order(fsm::Message::Recall(Recall::Held(_, held)))) =
             codec::decode(&frame.payload, frame.payload.len())
