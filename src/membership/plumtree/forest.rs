@@ -468,7 +468,7 @@ impl Forest {
     ) -> Option<MemberId> {
         let is_of_use = self.lacks(&name, post) && post.is_listed(&name.origin);
         let want = self.wants.get_mut(&name)?;
-        want.holders.retain(|holder| post.is_reached(holder));
+        want.holders.retain(|holder| post.can_respond_to(holder));
         if want.holders.is_empty() || !is_of_use {
             self.wants.remove(&name);
             return None;

@@ -149,6 +149,7 @@ impl Plumtree {
         let Some((part, body)) = post.open(from, bytes) else {
             return;
         };
+        post.hear(from);
         let is_stray = !forest.has_neighbour(&from);
         let is_sound = match part {
             Part::Mesh | Part::Datagram => self.mesh.on_message(from, body, post),

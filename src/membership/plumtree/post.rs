@@ -108,6 +108,9 @@ pub struct Post {
     /// reachable.
     up: Option<BTreeSet<MemberId>>,
     down: BTreeSet<MemberId>,
+    /// The peers that have sent us a message although their link was never reported as up, or not
+    /// since it last failed. A host with few links reports only those that we may choose from.
+    heard: BTreeSet<MemberId>,
     /// The rate limiters, by a peer's index and whether a frame is relayed (`true`) or travels only
     /// one hop. Each allows [`LINK_SHARE`].
     budgets: BTreeMap<(Place, bool), Budget>,
@@ -134,6 +137,7 @@ impl Post {
             observers: Directory::default(),
             up: Some(BTreeSet::new()),
             down: BTreeSet::new(),
+            heard: BTreeSet::new(),
             budgets: BTreeMap::new(),
             budgets_cleared: Time(0),
             forwarded: Budget::default(),
@@ -162,6 +166,18 @@ impl Post {
             Some(up) => up.contains(id),
             None => !self.down.contains(id) && self.is_known(id),
         }
+    }
+
+    /// Records that a message from `id` has arrived.
+    pub(super) fn hear(&mut self, id: MemberId) {
+        if self.up.as_ref().is_some_and(|up| !up.contains(&id)) && self.is_known(&id) {
+            self.heard.insert(id);
+        }
+    }
+
+    /// Returns whether a response to a message from `id` would probably arrive.
+    pub(super) fn can_respond_to(&self, id: &MemberId) -> bool {
+        self.is_reached(id) || self.heard.contains(id)
     }
 
     /// Returns a random reachable peer that the predicate `fits` accepts.
@@ -309,6 +325,7 @@ impl Post {
         if !self.is_known(&id) {
             return false;
         }
+        self.heard.remove(&id);
         if let Some(up) = &mut self.up {
             _ = if is_up { up.insert(id) } else { up.remove(&id) };
         }
@@ -342,6 +359,7 @@ impl Post {
         let is_known = |id: &MemberId| members.place(id).or(observers.place(id)).is_some();
         self.up.iter_mut().for_each(|up| up.retain(is_known));
         self.down.retain(is_known);
+        self.heard.retain(is_known);
         self.faulted.retain(|id, _| is_known(id));
         self.budgets.clear();
     }

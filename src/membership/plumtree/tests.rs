@@ -268,3 +268,18 @@ fn whatever_peers_sign_nobody_is_suspected_and_no_stranger_is_sent_to() {
         assert!(overlay.stats().refused > 10_000 && overlay.stats().sent > 100);
     }
 }
+
+#[test]
+fn a_peer_with_an_unreported_link_gets_responses_but_is_not_drawn() {
+    let mut post = signer("hyparview", 0);
+    post.set_members(Arc::new(Directory::new(list(0..4))));
+    for _ in 0..2 {
+        assert!(!post.can_respond_to(&id(1)));
+        post.hear(id(1));
+        assert!(post.can_respond_to(&id(1)));
+        assert_eq!(post.draw(|_| true), None);
+        post.link(id(1), false);
+    }
+    post.hear(id(9));
+    assert!(!post.can_respond_to(&id(9)), "it is not a member");
+}
