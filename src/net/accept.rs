@@ -215,7 +215,7 @@ impl Reader {
     async fn next(&self, frames: &mut FrameReader<TlsStream<TcpStream>>) -> Result<(), FrameError> {
         let (kind, length) = frames.header().await?;
         if self.lane == Lane::Votes {
-            self.link.demand.on_frame();
+            self.link.demand.on_frame(matches!(kind, Kind::Payload));
         }
         match kind {
             Kind::Payload => {

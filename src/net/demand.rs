@@ -14,9 +14,9 @@ use tokio::sync::watch;
 
 use super::{Event, Inbound, Net, NetError, Options, OverlayOptions, PeerId, System, lock};
 
-/// We reopen a closed link after this many frames from the peer. It must have come to need the link
+/// We reopen a closed link after this many pings from the peer. It must have come to need the link
 /// just as we closed it, because it would otherwise have closed its own end at its next ping.
-const FRAMES_TO_REOPEN: u8 = 3;
+const PINGS_TO_REOPEN: u8 = 3;
 
 /// Tracks who needs one link.
 pub(super) struct Demand {
@@ -32,8 +32,8 @@ struct State {
     has_told: bool,
     /// Whether the peer's last pong said that it does not need the link.
     was_told: bool,
-    /// The number of frames that have arrived since we closed the link.
-    late_frames: u8,
+    /// The number of pings that have arrived since we closed the link.
+    late_pings: u8,
 }
 
 impl Demand {
@@ -77,12 +77,13 @@ impl Demand {
         self.activate(&mut state);
     }
 
-    /// Records a frame from the peer.
-    pub(super) fn on_frame(&self) {
+    /// Records a frame from the peer. A payload reopens a closed link at once, because it may need
+    /// a response.
+    pub(super) fn on_frame(&self, is_payload: bool) {
         if !self.is_active() {
             let mut state = lock(&self.state);
-            state.late_frames += 1;
-            if state.late_frames >= FRAMES_TO_REOPEN {
+            state.late_pings += 1;
+            if is_payload || state.late_pings >= PINGS_TO_REOPEN {
                 self.activate(&mut state);
             }
         }
@@ -113,7 +114,7 @@ impl Demand {
     }
 
     fn activate(&self, state: &mut State) {
-        state.late_frames = 0;
+        state.late_pings = 0;
         if !self.is_active() {
             state.has_told = false;
             self.is_active.send_replace(true);
@@ -162,5 +163,22 @@ impl Net {
         let peer_list = self.shared.peer_list();
         let unlinked = peer_list.all().filter(|link| !link.demand.is_active());
         unlinked.map(|link| link.id).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_closed_link_reopens_after_one_payload_or_three_pings() {
+        for frames in [&[true][..], &[false; 3]] {
+            let demand = Demand::new(false);
+            for is_payload in frames {
+                assert!(!demand.is_active());
+                demand.on_frame(*is_payload);
+            }
+            assert!(demand.is_active());
+        }
     }
 }
