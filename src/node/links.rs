@@ -18,6 +18,7 @@
 //!
 //! This file does no I/O. A link also stays open while the peer needs it (see `net::demand`).
 
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 
 use consortium_committee::MemberId;
@@ -37,7 +38,7 @@ const CONTACTS: usize = 2;
 /// How often the contacts change.
 const CONTACTS_LAST: Span = Span::from_ms(60_000);
 /// How long a drawn peer may be unreachable before another is drawn.
-const CONNECT_MAX: Span = Span::from_ms(5_000);
+pub(crate) const CONNECT_MAX: Span = Span::from_ms(5_000);
 /// How long a link is kept after its last use, in case it is needed again.
 const IDLE_MAX: Span = Span::from_ms(5_000);
 
@@ -78,6 +79,10 @@ pub(crate) struct Links {
     /// When each temporary link was last used.
     used: BTreeMap<MemberId, Time>,
     is_consulting: bool,
+    /// Until when the result of the previous consultation is used while a new one opens its links.
+    trusted_until: Time,
+    /// The committee members whose loss has started a consultation in the last minute, and when.
+    losses: BTreeMap<MemberId, Time>,
 }
 
 impl Links {
@@ -89,6 +94,8 @@ impl Links {
             drawn: BTreeMap::new(),
             used: BTreeMap::new(),
             is_consulting: true,
+            trusted_until: Time(0),
+            losses: BTreeMap::new(),
         }
     }
 
@@ -97,13 +104,25 @@ impl Links {
         peers > self.target
     }
 
-    /// Returns whether the last consultation reached a quorum, and nothing has cast doubt on it.
-    pub(crate) fn trusts_quorum(&self) -> bool {
-        !self.is_consulting
+    /// Returns whether the last consultation reached a quorum. A new one has [`CONNECT_MAX`] to
+    /// open its links before it counts.
+    pub(crate) fn trusts_quorum(&self, now: Time) -> bool {
+        !self.is_consulting || now < self.trusted_until
     }
 
-    /// Starts to consult the committee, because the link to one of its members has failed.
-    pub(crate) fn consult(&mut self) {
+    /// Records that a needed link to the committee member `peer` has failed. Each member can cause
+    /// only one consultation a minute, so that a hostile one cannot make us redial without end.
+    pub(crate) fn on_loss(&mut self, now: Time, peer: MemberId) {
+        if let Entry::Vacant(entry) = self.losses.entry(peer) {
+            entry.insert(now);
+            self.consult(now);
+        }
+    }
+
+    fn consult(&mut self, now: Time) {
+        if !self.is_consulting {
+            self.trusted_until = now + CONNECT_MAX;
+        }
         self.is_consulting = true;
     }
 
@@ -121,6 +140,18 @@ impl Links {
         if !self.is_sparse(peers.len()) {
             self.is_consulting = true;
             return Plan::default();
+        }
+        // A second failure within the minute was ignored, so check whether the peer is down now.
+        let is_recent = |at: &Time| now - *at < CONTACTS_LAST;
+        let is_down =
+            |peer: &MemberId| self.drawn.contains_key(peer) && !(situation.is_usable)(peer);
+        let has_doubt = self
+            .losses
+            .iter()
+            .any(|(peer, at)| !is_recent(at) && is_down(peer));
+        self.losses.retain(|_, at| is_recent(at));
+        if has_doubt {
+            self.consult(now);
         }
         self.is_consulting &= !situation.reaches_quorum;
         self.is_consulting |= situation.is_seated;
@@ -253,15 +284,28 @@ mod tests {
         member.down = members(0..20);
         assert!(member.needs(0).is_superset(&committee));
         assert!(member.needs(100).is_superset(&committee));
-        assert!(!member.links.trusts_quorum());
+        assert!(!member.links.trusts_quorum(Time(100_000_000)));
         member.down.clear();
         assert!(member.needs(110).len() <= 8);
-        assert!(member.links.trusts_quorum());
+        assert!(member.links.trusts_quorum(Time(110_000_000)));
         member.is_behind = true;
         assert!(member.needs(120).is_superset(&committee));
         member.is_behind = false;
         assert!(member.needs(121).is_superset(&committee));
         assert!(member.needs(130).len() <= 8);
+    }
+
+    #[test]
+    fn a_lost_member_causes_one_consultation_a_minute_which_has_time_to_connect() {
+        let (mut member, peer) = (Member::new(70), MemberId(Digest([1; 32])));
+        let at = |second: u64| Time(second * 1_000_000);
+        member.needs(0);
+        for (second, consults) in [(10, true), (30, false), (80, true)] {
+            member.needs(second);
+            member.links.on_loss(at(second), peer);
+            assert!(member.links.trusts_quorum(at(second + 4)));
+            assert_eq!(member.links.trusts_quorum(at(second + 5)), !consults);
+        }
     }
 
     #[test]

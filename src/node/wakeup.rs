@@ -17,14 +17,7 @@ pub(crate) trait SharedWork: Send + Sync {
     fn is_light(&self) -> bool;
 
     /// Processes the queued values on the calling thread, or wakes the owning thread to do so.
-    fn help(&self, syncing: Syncing);
-}
-
-/// Whether a thread that helps may also write and sync the resulting log records.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Syncing {
-    Allowed,
-    Forbidden,
+    fn help(&self);
 }
 
 /// Wakes the thread that owns it.
@@ -107,9 +100,9 @@ impl<T> WakingSender<T> {
 
     /// Does the reader's work on this thread if it is light, and otherwise wakes the reader. The
     /// caller must not hold a lock that this work needs.
-    pub(crate) fn help(&self, syncing: Syncing) {
+    pub(crate) fn help(&self) {
         match self.wakeup.light_work() {
-            Some(work) => work.help(syncing),
+            Some(work) => work.help(),
             None => self.wakeup.wake(),
         }
     }

@@ -7,8 +7,8 @@
 //! - Each accepted batch is completed exactly once, in submission order.
 //! - A batch is reported as successful only after the sync that covers it.
 
+use std::sync::Arc;
 use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
-use std::sync::{Arc, Mutex, Weak};
 use std::thread::{self, JoinHandle};
 
 use bytes::Bytes;
@@ -70,8 +70,6 @@ enum Job {
 /// the thread.
 pub struct GroupCommit<M: Medium = Directory> {
     jobs: Option<SyncSender<Job>>,
-    /// The commit thread owns the writer, and locks it for each group of batches.
-    writer: Weak<Mutex<Writer<M>>>,
     waiting_max: usize,
     reader: LogReader<M>,
     counts: Arc<LogCounts>,
@@ -95,23 +93,14 @@ impl<M: Medium> GroupCommit<M> {
         wake_up
             .try_send(())
             .expect("a new channel must have room for one wake-up message");
-        let owned = Arc::new(Mutex::new(Writer {
+        let writer = Writer {
             log,
             options,
             wake_up,
-        }));
-        let writer = Arc::downgrade(&owned);
-        let commit = spawn("log-commit", move || {
-            while let Ok(first) = received.recv() {
-                match owned.lock() {
-                    Ok(mut writer) => writer.write_group(first, &received),
-                    Err(_) => first.refuse(&LogError::Closed),
-                }
-            }
-        })?;
+        };
+        let commit = spawn("log-commit", move || writer.run(&received))?;
         Ok(Self {
             jobs: Some(jobs),
-            writer,
             waiting_max,
             reader,
             counts,
@@ -168,22 +157,6 @@ impl<M: Medium> GroupCommit<M> {
         answered.recv().unwrap_or(Err(LogError::Closed))
     }
 
-    /// Like [`GroupCommit::commit`], but writes and syncs on the calling thread, which saves two
-    /// wake-ups. The batch may overtake batches that are still queued. A `done` callback must not
-    /// call this.
-    #[doc(hidden)]
-    pub fn commit_on_this_thread(&self, batch: &[(u8, Bytes)]) -> Result<Vec<Position>, LogError> {
-        let writer = self.writer.upgrade().ok_or(LogError::Closed)?;
-        let mut writer = writer.lock().map_err(|_| LogError::Closed)?;
-        let file = writer.log.end().file;
-        let appended = writer.append(batch);
-        let synced = writer.log.sync();
-        if writer.log.end().file != file {
-            writer.request_spares();
-        }
-        synced.and(appended)
-    }
-
     /// Prunes the files numbered below `before`, after all work submitted so far. The callback
     /// `done` receives the number of pruned files.
     pub fn prune(&self, before: u64, done: impl FnOnce(Result<usize, LogError>) + Send + 'static) {
@@ -235,44 +208,42 @@ struct Writer<M: Medium> {
 }
 
 impl<M: Medium> Writer<M> {
-    /// Writes the job `first` and those queued behind it, with one sync.
-    fn write_group(&mut self, first: Job, jobs: &Receiver<Job>) {
-        let mut group = Vec::new();
-        let mut bytes = 0;
-        let mut next = Some(first);
-        let mut prune = None;
-        let file = self.log.end().file;
-        while let Some(job) = next {
-            match job {
-                Job::Batch(batch, done) => {
-                    bytes += batch
-                        .iter()
-                        .map(|(_, payload)| payload.len())
-                        .sum::<usize>();
-                    group.push((self.append(&batch), done));
+    fn run(mut self, jobs: &Receiver<Job>) {
+        while let Ok(first) = jobs.recv() {
+            let mut group = Vec::new();
+            let mut bytes = 0;
+            let mut next = Some(first);
+            let mut prune = None;
+            let file = self.log.end().file;
+            while let Some(job) = next {
+                match job {
+                    Job::Batch(batch, done) => {
+                        bytes += batch
+                            .iter()
+                            .map(|(_, payload)| payload.len())
+                            .sum::<usize>();
+                        group.push((self.append(&batch), done));
+                    }
+                    Job::Prune(before, done) => {
+                        prune = Some((before, done));
+                        break;
+                    }
                 }
-                Job::Prune(before, done) => {
-                    prune = Some((before, done));
-                    break;
-                }
+                let full = bytes >= self.options.group_bytes_max
+                    || group.len() >= self.options.waiting_max.max(1);
+                next = if full { None } else { jobs.try_recv().ok() };
             }
-            let full = bytes >= self.options.group_bytes_max
-                || group.len() >= self.options.waiting_max.max(1);
-            next = if full { None } else { jobs.try_recv().ok() };
+            self.finish(group);
+            let pruned = prune.is_some();
+            if let Some((before, done)) = prune {
+                done(self.log.prune(before));
+            }
+            if pruned || self.log.end().file != file {
+                // If the preallocation thread already has a wake-up pending, a second one is not
+                // needed.
+                self.wake_up.try_send(()).ok();
+            }
         }
-        self.finish(group);
-        let pruned = prune.is_some();
-        if let Some((before, done)) = prune {
-            done(self.log.prune(before));
-        }
-        if pruned || self.log.end().file != file {
-            self.request_spares();
-        }
-    }
-
-    fn request_spares(&self) {
-        // If the preallocation thread already has a wake-up pending, a second one is not needed.
-        self.wake_up.try_send(()).ok();
     }
 
     fn append(&mut self, batch: &[(u8, Bytes)]) -> Answer {

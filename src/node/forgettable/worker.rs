@@ -11,7 +11,7 @@
 //! - A member that lags fetches nothing, because it may not know what was forgotten.
 //! - No member receives more than its share of bytes and time.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -82,6 +82,8 @@ struct Running {
     /// Whether a disk operation has failed since the last scan of all keys started.
     has_failed: bool,
     peers: Vec<PeerId>,
+    /// The peers that are connected, or were until neither end needed the link any more.
+    met: BTreeSet<PeerId>,
     /// The bytes charged to each peer in the second that started at `served_since`.
     served_bytes: BTreeMap<PeerId, usize>,
     served_since: Instant,
@@ -109,6 +111,7 @@ impl Worker {
             has_lost_keys: true,
             has_failed: false,
             peers: Vec::new(),
+            met: BTreeSet::new(),
             served_bytes: BTreeMap::new(),
             served_since: Instant::now(),
         };
@@ -244,9 +247,11 @@ impl Running {
             return;
         }
         let peers = net.connected();
-        if peers.iter().any(|peer| !self.peers.contains(peer)) {
+        if peers.iter().any(|peer| !self.met.contains(peer)) {
             self.swept = None; // The new peer may have values that the others lacked.
         }
+        self.met = &self.met & &net.unlinked();
+        self.met.extend(&peers);
         self.peers = peers;
         if self.worker.shared_status.behind(self.worker.me).is_some() {
             return;

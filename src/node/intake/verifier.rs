@@ -36,7 +36,7 @@ use super::signature_cache::SignatureCache;
 use crate::messages::{CheckedGroup, FRAMES_MAX, InboxItem, Inputs, SUBMISSIONS_MAX};
 use crate::status::latest::Latest;
 use crate::unverified_vote::UnverifiedVote;
-use crate::wakeup::{Syncing, WakingSender};
+use crate::wakeup::WakingSender;
 
 /// A client's signed group of transactions that is waiting to be verified.
 pub(crate) struct Submission {
@@ -427,7 +427,7 @@ impl IntakeThreads {
             // The network thread must not wait for the replica. If the replica's inbox is full,
             // pass the frame to the verifier thread, which can wait.
             if self.inbox.try_enqueue(item).is_ok() {
-                return self.inbox.help(Syncing::Allowed);
+                return self.inbox.help();
             }
         }
         queue.open.fetch_add(1, Ordering::AcqRel);
@@ -473,7 +473,7 @@ fn listen(
             return;
         }
         open.fetch_sub(count, Ordering::AcqRel);
-        inbox.help(Syncing::Allowed);
+        inbox.help();
     }
 }
 
@@ -539,7 +539,7 @@ fn admit(
         if !groups.is_empty() && inbox.enqueue(InboxItem::Groups(groups)).is_err() {
             return;
         }
-        inbox.help(Syncing::Allowed);
+        inbox.help();
     }
 }
 

@@ -41,7 +41,6 @@ use crate::outbound::send_overlay;
 use crate::status::SharedStatus;
 use crate::timers::Timers;
 use crate::unverified_vote::UnverifiedVote;
-use crate::wakeup::Syncing;
 
 /// A time at which everything that was held back is due.
 const AT_ONCE: Time = Time(u64::MAX);
@@ -77,8 +76,6 @@ pub(crate) struct Driver {
     surplus_votes: SurplusVotes,
     /// The applied and the certified height when the membership was last tended.
     tended: (Height, Height),
-    /// Whether the driver was told to stop. It does so once no direct write is in progress.
-    is_ending: bool,
 }
 
 impl Driver {
@@ -111,7 +108,6 @@ impl Driver {
             deferred: Deferred::default(),
             surplus_votes: SurplusVotes::default(),
             tended: Default::default(),
-            is_ending: false,
         }
     }
 
@@ -125,14 +121,8 @@ impl Driver {
 
     /// Passes on everything that was held back, and says goodbye to the peers.
     fn stop(&mut self) {
-        if let Some(last) = self
-            .barrier
-            .take_last()
-            .filter(|_| self.ports.log.is_ready())
-        {
-            self.ports
-                .log
-                .save(self.clock.now(), last, Syncing::Forbidden);
+        if let Some(last) = self.barrier.take_last() {
+            self.ports.log.save(last);
         }
         self.pass_deferred(AT_ONCE, Runner::Owner);
         self.end_overlay();
@@ -158,11 +148,7 @@ impl Driver {
     /// Returns when the next turn is needed even if no input arrives.
     fn deadline(&self) -> Option<Time> {
         let timer = self.timers.next().filter(|_| !self.barrier.is_full());
-        let save = self
-            .barrier
-            .deadline()
-            .filter(|_| self.ports.log.is_ready());
-        let deadlines = [timer, save, self.deferred.deadline()];
+        let deadlines = [timer, self.barrier.deadline(), self.deferred.deadline()];
         deadlines.into_iter().flatten().min()
     }
 
@@ -178,12 +164,10 @@ impl Driver {
         let mut surplus = 0;
         while count + surplus < inputs_max {
             match sources.to_replica.try_recv() {
+                Ok(ToReplica::End) => return Ok(Drained::End),
                 Ok(message) => {
                     count += 1;
                     self.on_message(message)?;
-                    if self.is_ending && self.ports.log.is_ready() {
-                        return Ok(Drained::End);
-                    }
                     continue;
                 }
                 Err(TryRecvError::Disconnected) => return Ok(Drained::End),
@@ -253,7 +237,7 @@ impl Driver {
     /// Handles a message from one of our own threads.
     fn on_message(&mut self, message: ToReplica) -> Result<(), LogError> {
         match message {
-            ToReplica::End => self.is_ending = true,
+            ToReplica::End => unreachable!("`drain` must handle the request to stop"),
             ToReplica::Recall(client, sequence, reply) => {
                 let known = self.replica.ledger().executed(&client, sequence);
                 self.deferred.hurry();
@@ -274,7 +258,6 @@ impl Driver {
             }
             ToReplica::Prune(before) => self.ports.log.prune(before),
             ToReplica::Durable(number, positions) => {
-                self.ports.log.on_written(self.clock.now());
                 self.barrier.durable(number, positions?, &mut self.released);
                 self.carry_out();
             }
@@ -311,7 +294,9 @@ impl Driver {
         {
             return;
         }
-        if let Input::Command(Command::Connected(_)) = &input {
+        if let Input::Command(Command::Connected(member)) = &input
+            && self.may_have_restarted(member)
+        {
             self.ports.membership.upgrade.on_connected();
         }
         if let Input::Command(command) = &input {
@@ -459,14 +444,8 @@ impl Driver {
         let now = self.clock.now();
         self.ports.is_quiet = self.replica.is_quiet();
         self.pass_deferred(if self.ports.is_quiet { now } else { AT_ONCE }, runner);
-        if self.ports.log.is_ready()
-            && let Some(group) = self.barrier.take_group(now)
-        {
-            let syncing = match runner {
-                Runner::Helper(syncing) if self.ports.is_quiet => syncing,
-                Runner::Helper(_) | Runner::Owner => Syncing::Forbidden,
-            };
-            self.ports.log.save(now, group, syncing);
+        if let Some(group) = self.barrier.take_group(now) {
+            self.ports.log.save(group);
         }
         self.shared_status.set(self.overview(), self.barrier.held());
         self.shared_status.count_remembered(self.replica.ledger());

@@ -16,7 +16,7 @@ use crate::forgettable::Watch;
 use crate::messages::{ApplicationWork, CheckpointWork, TableNote, ToReplica};
 use crate::status::latest::Latest;
 use crate::store::saved_state::StateChanges;
-use crate::wakeup::{Syncing, WakingSender};
+use crate::wakeup::WakingSender;
 
 /// The application's state at the previous certified block is normally kept for readers. That state
 /// is released immediately if the next certified block is more than this many blocks later. Such a
@@ -93,7 +93,7 @@ impl Executor {
         }
         let answer = ToReplica::Command(Command::Executed(execution));
         let is_sent = self.to_replica.enqueue(answer).is_ok();
-        self.to_replica.help(Syncing::Allowed);
+        self.to_replica.help();
         is_sent
     }
 }

@@ -1,13 +1,13 @@
 //! Applies the choice of links (`node::links`) to the network, the overlay and the member's status.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use consortium_committee::MemberId;
 use consortium_machine::{Span, Time, To};
 use consortium_replica::{Change, Command, Event, Message, Overview};
 
 use super::Driver;
-use crate::links::{Links, Plan, Situation};
+use crate::links::{CONNECT_MAX, Links, Plan, Situation};
 use crate::messages::News;
 
 /// How often the needed links are determined.
@@ -17,7 +17,11 @@ const PLAN_EVERY: Span = Span::from_ms(500);
 pub(crate) struct SparseLinks {
     links: Links,
     plan: Plan,
-    planned_at: Time,
+    /// When the next plan is due.
+    plan_at: Time,
+    /// The peers whose links have closed unexpectedly, and when. A link that one end needs again
+    /// just as the other closes it soon reopens, so we wait before we report the peer.
+    closed: BTreeMap<MemberId, Time>,
     /// The peers that we have reported as unreachable.
     lost: BTreeSet<MemberId>,
 }
@@ -27,7 +31,8 @@ impl SparseLinks {
         Self {
             links,
             plan: Plan::default(),
-            planned_at: Time(0),
+            plan_at: Time(0),
+            closed: BTreeMap::new(),
             lost: BTreeSet::new(),
         }
     }
@@ -47,7 +52,7 @@ impl Driver {
     /// Makes the next turn determine the needed links, because the membership has changed.
     pub(super) fn replan_links(&mut self) {
         if let Some(sparse) = &mut self.sparse {
-            sparse.planned_at = Time(0);
+            sparse.plan_at = Time(0);
         }
     }
 
@@ -57,10 +62,10 @@ impl Driver {
         let Some(sparse) = &mut self.sparse else {
             return false;
         };
-        if now - sparse.planned_at < PLAN_EVERY {
+        if now < sparse.plan_at {
             return false;
         }
-        sparse.planned_at = now;
+        sparse.plan_at = now + PLAN_EVERY;
         let (replica, net, me) = (&self.replica, &self.ports.net, self.replica.me());
         let overview = replica.overview();
         let seats = replica.view().seats().iter().map(|seat| seat.member);
@@ -80,6 +85,18 @@ impl Driver {
             };
             sparse.links.plan(now, &situation)
         };
+        for (member, at) in std::mem::take(&mut sparse.closed) {
+            if now - at < CONNECT_MAX {
+                sparse.closed.insert(member, at);
+                continue;
+            }
+            // We do not redial a peer that we do not need, so we cannot tell whether it is down.
+            let is_needed = !sparse.plan.unneeded.contains(&member);
+            if is_needed && self.register.get(&member).is_some() && sparse.lost.insert(member) {
+                let event = Event::Changed(Change::Reached(member, false));
+                self.deferred.push(now, News::Event(event));
+            }
+        }
         sparse.lost.retain(|peer| self.others.contains(peer));
         sparse.apply(net);
         let candidates = sparse.plan.candidates.clone();
@@ -118,6 +135,13 @@ impl Driver {
         }
     }
 
+    /// Returns whether `member`, which has just connected, may have restarted. A member with few
+    /// links opens new ones all the time, so it assumes this only after a link has failed.
+    pub(super) fn may_have_restarted(&self, member: &MemberId) -> bool {
+        let sparse = self.sparse.as_ref().filter(|_| self.is_sparse());
+        sparse.is_none_or(|it| it.closed.contains_key(member) || it.lost.contains(member))
+    }
+
     /// Reports peers whose links fail or recover. The overlay cannot do this for a member with few
     /// links, because it does not know which links were closed on purpose.
     pub(super) fn on_link_change(&mut self, command: &Command) {
@@ -132,21 +156,21 @@ impl Driver {
         } else {
             return;
         };
-        let is_unneeded = sparse.plan.unneeded.contains(&member);
-        if !is_up && is_unneeded && self.ports.net.is_unneeded_by(&member.0) {
+        let now = self.clock.now();
+        if is_up {
+            sparse.closed.remove(&member);
+            if sparse.lost.remove(&member) {
+                let event = Event::Changed(Change::Reached(member, true));
+                self.deferred.push(now, News::Event(event));
+            }
             return;
         }
-        if !is_up && self.replica.view().seat_of(&member).is_some() {
-            sparse.links.consult();
+        let is_needed = !sparse.plan.unneeded.contains(&member);
+        if is_needed || !self.ports.net.is_unneeded_by(&member.0) {
+            sparse.closed.entry(member).or_insert(now);
         }
-        let has_changed = if is_up {
-            sparse.lost.remove(&member)
-        } else {
-            self.register.get(&member).is_some() && sparse.lost.insert(member)
-        };
-        if has_changed {
-            let event = Event::Changed(Change::Reached(member, is_up));
-            self.deferred.push(self.clock.now(), News::Event(event));
+        if is_needed && self.replica.view().seat_of(&member).is_some() {
+            sparse.links.on_loss(now, member);
         }
     }
 
@@ -155,7 +179,7 @@ impl Driver {
     pub(super) fn overview(&self) -> Overview {
         let mut overview = self.replica.overview();
         let sparse = self.sparse.as_ref().filter(|_| self.is_sparse());
-        if sparse.is_some_and(|sparse| sparse.links.trusts_quorum()) {
+        if sparse.is_some_and(|sparse| sparse.links.trusts_quorum(self.clock.now())) {
             let reachable = &mut overview.losses.reachable;
             *reachable = self.replica.view().sizes().q.max(*reachable);
         }

@@ -3,15 +3,17 @@
 //! A lone write passes through each member's replica about fifteen times. Waking the `replica`
 //! thread each time costs more than the work itself. While the ledger is quiet, the thread that
 //! brings an input therefore runs the turn: the network's thread for a vote, a verifier for a
-//! submission, and the executor for a block's results. It then syncs the turn's records
-//! (`log_port`) and runs another turn to send what waited for them. The `replica` thread wakes only
-//! for timers. Under load it runs every turn, so that the other threads can work in parallel with
-//! it.
+//! submission, the log's thread for a completed sync, and the executor for a block's results. The
+//! `replica` thread wakes only for timers. Under load it runs every turn, so that the other threads
+//! can work in parallel with it.
 //!
 //! Invariants:
 //! - One turn runs at a time, and every queued input is seen by a turn.
-//! - A turn never syncs the log or runs the application, so neither can delay a timer.
-//! - Only the `replica` thread waits for a turn or for a full queue.
+//! - A turn never syncs the log or runs the application, so neither can delay a timer or the
+//!   network. It does sync a small file on rare occasions, such as an upgrade or our removal.
+//! - Only the `replica` thread waits for a turn or for the notifier's queue. Any thread that runs a
+//!   turn would wait if the queue of the log, the executor or another worker were full.
+//! - No turn starts after the driver has found a reason to stop.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicBool, Ordering, fence};
@@ -22,8 +24,7 @@ use consortium_machine::{Span, Time};
 use consortium_storage::LogError;
 
 use super::{Drained, Driver, Sources};
-use crate::replica::log_port::DirectWrite;
-use crate::wakeup::{SharedWork, Syncing, Wakeup};
+use crate::wakeup::{SharedWork, Wakeup};
 
 /// The maximum number of inputs in a turn of the `replica` thread.
 const TURN_INPUTS_MAX: usize = 512;
@@ -40,14 +41,14 @@ pub(super) enum Runner {
     /// The `replica` thread.
     Owner,
     /// A thread that has brought an input.
-    Helper(Syncing),
+    Helper,
 }
 
 impl Runner {
     pub(super) fn inputs_max(self) -> usize {
         match self {
             Runner::Owner => TURN_INPUTS_MAX,
-            Runner::Helper(_) => HELP_INPUTS_MAX,
+            Runner::Helper => HELP_INPUTS_MAX,
         }
     }
 }
@@ -67,7 +68,7 @@ struct State {
     sources: Sources,
     /// When the `replica` thread will next wake by itself.
     wakes_at: Time,
-    /// The reason to stop, if another thread's turn has found one.
+    /// The reason to stop, if a turn has found one. No other thread runs a turn while it is set.
     outcome: Option<Result<(), LogError>>,
 }
 
@@ -135,6 +136,10 @@ impl Turns {
             Some(outcome) => outcome.map(|()| Drained::End),
             None => self.turn(state, Runner::Owner),
         };
+        if matches!(drained, Ok(Drained::End) | Err(_)) {
+            // The driver is unlocked for a moment before it is dropped.
+            state.outcome = Some(Ok(()));
+        }
         match drained {
             Ok(Drained::Some | Drained::More) => {
                 state.wakes_at = Time(0);
@@ -170,7 +175,7 @@ impl Turns {
     }
 
     /// Runs turns on the calling thread. Returns false if the `replica` thread must continue.
-    fn help_with_turns(&self, mut syncing: Syncing) -> bool {
+    fn help_with_turns(&self) -> bool {
         for _ in 0..HELP_TURNS_MAX {
             self.has_input.store(true, Ordering::SeqCst);
             fence(Ordering::SeqCst);
@@ -182,7 +187,7 @@ impl Turns {
             let Some(state) = locked.as_mut().filter(|state| state.outcome.is_none()) else {
                 return false;
             };
-            match self.turn(state, Runner::Helper(syncing)) {
+            match self.turn(state, Runner::Helper) {
                 Ok(Drained::Some | Drained::Nothing | Drained::More) => {}
                 Ok(Drained::End) => state.outcome = Some(Ok(())),
                 Err(error) => state.outcome = Some(Err(error)),
@@ -190,18 +195,12 @@ impl Turns {
             let sooner = state.driver.deadline().filter(|at| *at < state.wakes_at);
             state.wakes_at = sooner.unwrap_or(state.wakes_at);
             let must_hand_over = state.outcome.is_some() || !self.is_light();
-            let direct_write = state.driver.ports.log.take_direct_write();
             drop(locked);
-            let has_input = self.has_missed_input();
-            if sooner.is_some() || direct_write.is_some() && (has_input || must_hand_over) {
+            if sooner.is_some() {
                 self.wakeup.wake();
             }
-            let has_written = direct_write.map(DirectWrite::run).is_some();
-            if must_hand_over || !has_written && !has_input {
+            if must_hand_over || !self.has_missed_input() {
                 return !must_hand_over;
-            }
-            if has_written {
-                syncing = Syncing::Forbidden; // This thread must return to its own work.
             }
         }
         false
@@ -213,9 +212,9 @@ impl SharedWork for Turns {
         self.is_quiet.load(Ordering::Relaxed)
     }
 
-    fn help(&self, syncing: Syncing) {
+    fn help(&self) {
         // A panic poisons the lock. The `replica` thread then panics too, which stops the member.
-        if !catch_unwind(AssertUnwindSafe(|| self.help_with_turns(syncing))).unwrap_or(false) {
+        if !catch_unwind(AssertUnwindSafe(|| self.help_with_turns())).unwrap_or(false) {
             self.wakeup.wake();
         }
     }
