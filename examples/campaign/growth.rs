@@ -60,7 +60,7 @@ const LONE_PUTS: usize = 201;
 const PROGRESS: u64 = 500_000;
 /// 2^64 divided by the golden ratio, whose multiples are spread evenly.
 const SCATTER: u64 = 0x9e37_79b9_7f4a_7c15;
-/// The time between two checks whether a starting member is ready.
+/// The time between two checks of whether a starting member is ready.
 const POLL: Duration = Duration::from_millis(10);
 
 pub(crate) fn run(plan: &Plan, words: &Words) -> Result<Value, Lacking> {

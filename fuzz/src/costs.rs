@@ -55,7 +55,8 @@ const SERIES: u8 = 3;
 const MEMBERS: [&str; 4] = ["alice", "bob", "carol", "dave"];
 /// The default limit on the size of an operation.
 const OPERATION_BYTES_MAX: usize = 128 << 10;
-/// The most that an input stores, which is enough to reach the bound on an operation's work.
+/// The maximum number of bytes that an input stores, which is enough to reach the bound on an
+/// operation's work.
 const STORED_BYTES_MAX: usize = 6 << 20;
 /// An operation may need this many times the memory of a put of its size, plus a constant.
 const PUTS: u64 = 10;
@@ -117,7 +118,7 @@ impl<'a> Series<'a> {
     }
 }
 
-/// What one operation cost, beside a put of the same size.
+/// The cost of one operation, and that of a put of the same size.
 struct Measured {
     operation: Vec<u8>,
     code: u16,
@@ -171,7 +172,7 @@ fn measure(input: &[u8]) -> (Vec<Measured>, usize) {
             cost,
             put,
         });
-        // A removal that goes on would count towards the next operation.
+        // An unfinished removal would count towards the next operation.
         if records.reader().usage().removals > 0 {
             break;
         }
@@ -248,7 +249,7 @@ fn execute(
     results
 }
 
-/// Takes a separate branch for each step that `amount` has come towards its `limit`. Each `MEASURE`
+/// Takes a separate branch for each step by which `amount` approaches its `limit`. Each `MEASURE`
 /// has its own copy of the branches.
 fn reward<const MEASURE: u8>(amount: u64, limit: u64) {
     macro_rules! branches {

@@ -5,7 +5,7 @@ use consortium_committee::{Height, MemberId};
 use consortium_crypto::Signature;
 use serde::{Deserialize, Serialize};
 
-/// The rules in effect, and how far an upgrade has got, as one member sees it.
+/// The rules in effect, and the progress of an upgrade, as one member sees it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct UpgradeStatus {

@@ -33,7 +33,8 @@ pub struct ResourceUsage {
     pub common: u64,
     /// The unused part of the common room.
     pub common_free: u64,
-    /// The unnamed keys, the voting members, and the former members that still use some.
+    /// The unnamed keys, the voting members, and the former members that still use some of the
+    /// resource.
     pub accounts: Vec<AccountUsage>,
 }
 

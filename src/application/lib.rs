@@ -171,7 +171,7 @@ pub trait Application: Send + Sync {
     }
 
     /// Like [`Application::check`], but also accepts the operations that were added up to `rules`.
-    /// `check` itself must go on accepting exactly the operations of format 2.
+    /// `check` itself must continue to accept exactly the operations of format 2.
     ///
     /// From format 3, an operation that fails this check gets the result code 256 and is not
     /// executed. For given rules, the result must therefore be the same in every release.
@@ -324,8 +324,8 @@ pub fn newest_rules(application: &(impl Application + ?Sized)) -> LedgerRules {
 
 /// Returns whether `operation` is valid under any rules that `application` supports.
 ///
-/// From format 3, a faulty member can have any bytes ordered. An application must never see those,
-/// because it may rely on its own check when it decodes an operation.
+/// From format 3, a faulty member can get arbitrary bytes into a block. An application must never
+/// see those, because it may rely on its own check when it decodes an operation.
 fn is_ever_valid(application: &dyn Application, operation: &[u8]) -> bool {
     let revisions = (0..=application.revision()).rev();
     let mut rules = revisions.flat_map(|revision| {

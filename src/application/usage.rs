@@ -1,4 +1,4 @@
-//! What an application reports about the resources that it divides between the members.
+//! An application's report on the resources that it divides between the members.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -31,7 +31,7 @@ pub(crate) struct Acknowledged {
     pub(crate) height: Height,
 }
 
-/// What all clients of one measurement share.
+/// The state that all clients of one measurement share.
 #[derive(Clone)]
 pub(crate) struct Shared {
     pub(crate) genesis: Arc<Genesis>,

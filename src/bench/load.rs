@@ -25,7 +25,8 @@ pub(crate) const IN_FLIGHT_MAX: usize = 16_384;
 pub(crate) const FILL_WRITERS: u32 = 32;
 /// The number of records in each of those requests. etcd accepts no more by default.
 const FILL_RECORDS: u64 = 128;
-/// How often such a request is sent before the measurement is given up, and the pause in between.
+/// The number of attempts at such a request before the measurement fails, and the pause between two
+/// attempts.
 const FILL_ATTEMPTS: u32 = 20;
 const FILL_PAUSE: Duration = Duration::from_millis(50);
 /// The interval between two reports of progress.

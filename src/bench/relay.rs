@@ -11,7 +11,7 @@ use std::sync::{Arc, mpsc};
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// The most bytes that are read at once.
+/// The maximum number of bytes in one read.
 const CHUNK_BYTES: usize = 64 << 10;
 /// The number of chunks that one direction of a connection holds before the sender has to wait.
 const CHUNKS_MAX: usize = 1_024;

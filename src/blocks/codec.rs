@@ -99,7 +99,8 @@ struct ComparingWriter<'a> {
 impl Writer for ComparingWriter<'_> {
     fn write(&mut self, bytes: &[u8]) -> Result<(), EncodeError> {
         match self.rest.split_at_checked(bytes.len()) {
-            // A field that borrows from the input is the very same memory.
+            // A field that borrows from the input has the same address, so its bytes need not be
+            // compared.
             Some((next, rest)) if std::ptr::eq(next, bytes) || next == bytes => {
                 self.rest = rest;
                 Ok(())

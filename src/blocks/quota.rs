@@ -23,7 +23,7 @@ const SET_ASIDE_DIVISOR: u64 = 4;
 /// A member's default share is this many times the share of [`UNNAMED`].
 const MEMBER_WEIGHT: u64 = 4;
 
-/// Something of which a ledger has a limited amount.
+/// A resource of which a ledger has a limited amount.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
@@ -58,7 +58,8 @@ impl Resource {
     }
 
     /// Returns how much of a common room of size `common` must stay free after `account` has taken
-    /// from it. Unnamed keys cannot take the last half of the storage, which is slow to come back.
+    /// from it. Unnamed keys cannot take the last half of the storage, because storage is released
+    /// only slowly.
     pub fn held_back(self, account: &str, common: u64) -> u64 {
         if account == UNNAMED && self.is_bytes() {
             common / 2

@@ -32,7 +32,7 @@ use crate::membership::register::{Done, Refusal};
 use crate::node::shell_quoting::word;
 use crate::node::upgrade_files::write_consent;
 
-/// The interval at which a command looks whether its request has taken effect.
+/// The interval at which a command checks whether its request has taken effect.
 const POLL_EVERY: Duration = Duration::from_millis(200);
 /// The advice for a member that cannot consent with the program that it runs.
 const INSTALL_FIRST: &str = "install the new release on that member and start it, then repeat this \

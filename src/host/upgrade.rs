@@ -25,7 +25,7 @@ const REPEAT_AFTER: Span = Span::from_ms(3_600_000);
 /// only one does.
 const TURN_MS: u64 = 500;
 
-/// A member's part in an upgrade.
+/// The state that a member keeps in order to take part in an upgrade.
 #[derive(Debug)]
 pub struct Upgrader {
     me: MemberId,

@@ -44,7 +44,7 @@ pub(crate) struct Task<'a> {
     pub(crate) first_flags: u8,
     /// Further flags of the last block.
     pub(crate) last_flags: u8,
-    /// Where the caller keeps the result.
+    /// The index at which the caller stores the result.
     pub(crate) target: usize,
 }
 

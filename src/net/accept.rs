@@ -179,7 +179,7 @@ struct Reader {
     /// Whether the connecting peer understands the optional frames that report our clock and warn
     /// of a duplicate identity (see `listener_notices`).
     has_notices: bool,
-    /// Whether our pongs say if we do not need the link.
+    /// Whether our pongs tell the peer when we do not need the link.
     closes_unneeded: bool,
     /// The token that identifies this connection's datagrams, if it has any.
     token: Option<Token>,

@@ -14,11 +14,12 @@ use tokio::sync::watch;
 
 use super::{Event, Inbound, Net, NetError, Options, OverlayOptions, PeerId, System, lock};
 
-/// We reopen a closed link after this many pings from the peer. It must have come to need the link
-/// just as we closed it, because it would otherwise have closed its own end at its next ping.
+/// We reopen a closed link after this many pings from the peer. The peer must have started to need
+/// the link just as we closed it, because it would otherwise have closed its own end at its next
+/// ping.
 const PINGS_TO_REOPEN: u8 = 3;
 
-/// Tracks who needs one link.
+/// Tracks which ends of one link need it.
 pub(super) struct Demand {
     state: Mutex<State>,
     /// Whether the link's connections should be open.

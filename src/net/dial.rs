@@ -227,7 +227,7 @@ struct Writer<'a> {
 
 /// The event that ended a writer's wait.
 enum Woken {
-    /// This many bytes were read. None means that the connection has ended.
+    /// This many bytes were read. Zero means that the connection has ended.
     Read(usize),
     /// A ping is due.
     Tick,

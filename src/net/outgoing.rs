@@ -24,8 +24,8 @@ use super::link::LinkLane;
 use super::stats::add;
 use super::{Lane, Net, PeerId, lock};
 
-/// The most bytes that a sender writes itself. This is far below the size of the TLS buffer, which
-/// therefore accepts them all.
+/// The maximum number of bytes that a sender writes itself. This is far below the size of the TLS
+/// buffer, which therefore accepts them all.
 const DIRECT_BYTES_MAX: usize = 24 << 10;
 
 /// An open connection that we dialed.

@@ -14,7 +14,7 @@
 //!
 //! A member outside the committee also *consults* the whole committee when it starts, falls behind
 //! or loses a committee member. It stays linked to all of them until it reaches a quorum and is up
-//! to date. Faulty contacts can therefore neither hide blocks from it for long nor starve it.
+//! to date. Faulty contacts therefore cannot withhold blocks from it for long.
 //!
 //! This file does no I/O. A link also stays open while the peer needs it (see `net::demand`).
 
@@ -29,7 +29,7 @@ use consortium_machine::{Span, Time};
 pub(crate) const SPARSE_OVERLAYS: [&str; 3] = ["hyparview", "brahms", "basalt"];
 
 /// A member draws one candidate for this many links of its target. As many peers draw it on
-/// average, which leaves half of the target for contacts and for chance.
+/// average, which leaves half of the target for contacts and for random variation.
 const LINKS_PER_CANDIDATE: usize = 4;
 /// With fewer candidates, the links would not connect all members.
 const CANDIDATES_MIN: usize = 2;
@@ -79,7 +79,8 @@ pub(crate) struct Links {
     /// When each temporary link was last used.
     used: BTreeMap<MemberId, Time>,
     is_consulting: bool,
-    /// Until when the result of the previous consultation is used while a new one opens its links.
+    /// The time until which the result of the previous consultation is used while a new one opens
+    /// its links.
     trusted_until: Time,
     /// The committee members whose loss has started a consultation in the last minute, and when.
     losses: BTreeMap<MemberId, Time>,
@@ -99,7 +100,7 @@ impl Links {
         }
     }
 
-    /// Returns whether a member with this many peers does without links to some of them.
+    /// Returns whether a member with this many peers keeps links to only some of them.
     pub(crate) fn is_sparse(&self, peers: usize) -> bool {
         peers > self.target
     }

@@ -103,13 +103,13 @@ impl Bucket {
         self.len() + other.len() <= ENTRIES_MAX
     }
 
-    /// Requests the part of the bucket that a change reads.
+    /// Prefetches the part of the bucket that a change reads.
     pub(super) fn prefetch(&self) {
         let short = Region::of(&*self.0).first(ENTRIES_MAX * SHARED_BYTES_MAX);
         short.with_counts().prefetch();
     }
 
-    /// Requests the part of the bucket that dropping it reads.
+    /// Prefetches the part of the bucket that is read when it is dropped.
     pub(super) fn prefetch_counts(&self) {
         Region::of(&*self.0).first(0).with_counts().prefetch();
     }

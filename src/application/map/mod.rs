@@ -133,7 +133,7 @@ impl Map {
     }
 
     /// Returns the value of `key`. A short value is copied into a cache that lasts until the map
-    /// changes or is dropped, so prefer [`Map::read`] for a map that is kept for long.
+    /// changes or is dropped, so prefer [`Map::read`] for a map that lives for a long time.
     pub fn get(&self, key: &[u8]) -> Option<&Bytes> {
         let path = key_path(key);
         self.find(&path, |bucket, entry| {

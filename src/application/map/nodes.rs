@@ -103,8 +103,9 @@ impl<T> Slots<T> {
 pub(super) struct Nodes {
     branches: Slots<Branch>,
     buckets: Slots<Option<Bucket>>,
-    /// References that have ended but are still counted. They are processed in order of arrival, so
-    /// that consecutive steps do not wait for each other's memory accesses.
+    /// References that have been dropped, but not yet subtracted from the counts. They are
+    /// processed in order of arrival, so that consecutive steps do not wait for each other's memory
+    /// accesses.
     releases: VecDeque<Id>,
 }
 

@@ -33,7 +33,8 @@ fn numbers(count: u32) -> Plain {
     (0..count).map(entry).collect()
 }
 
-/// The root as the heads of `map` and `hash` define it, of entries in path order.
+/// Computes the root of `entries`, which are in path order, as the module documentation of `map`
+/// and `hash` defines it.
 fn naive(entries: &[(Digest, &[u8])]) -> Digest {
     match entries {
         [] => empty_hash(),
@@ -199,8 +200,8 @@ fn assert_is(map: &Map, plain: &Plain) {
     }
 }
 
-/// Numbers of keys in threes: the paths of three begin with the same 32 bits, more than a branch
-/// keeps of each. Found by trying.
+/// Key numbers in groups of three, found by a brute-force search. The paths in each group start
+/// with the same 32 bits, so the prefix that a branch stores cannot tell them apart.
 const ALIKE: [u32; 9] = [
     309_346, 3_238_311, 8_863_084, 800_001, 5_313_069, 9_470_668, 1_199_783, 3_646_830, 5_744_513,
 ];
@@ -223,7 +224,7 @@ fn blocks_of_changes_do_what_they_do_to_a_plain_map() {
                     0 => ALIKE[next(9) as usize],
                     _ => next(200),
                 };
-                // On both sides of what fits into a bucket, alone and with others.
+                // These lengths lie on both sides of the limit for sharing a bucket.
                 let length = [5, 5, 70, 700, 1015, 3000][next(6) as usize] + next(10) as usize;
                 let value = (next(100) >= removed).then(|| vec![next(256) as u8; length]);
                 let key = format!("key {number}").into_bytes();

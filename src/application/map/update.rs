@@ -18,10 +18,12 @@ use super::bucket::{Bucket, Entry, fits, fork};
 use super::hash::{BRANCH, BRANCH_BYTES, LEAF, LEAF_BYTES, first_difference, prefix, side};
 use super::nodes::{Branch, Id, Node, Nodes, Root};
 
-/// The releases that an update processes for each node that it creates. Freeing a node takes at
-/// most two, so old versions are freed faster than new ones appear.
+/// The number of queued releases (dropped references) that an update processes for each node that
+/// it creates. Freeing a node takes at most two, so old versions are freed faster than new ones
+/// appear.
 const RELEASES_PER_NODE: usize = 4;
-/// The releases that an update processes in addition. This covers the nodes that removals free.
+/// The number of releases that every update processes in addition. This covers the nodes that
+/// removals free.
 const RELEASES_MIN: usize = 1024;
 
 /// The number of entries in a map, and the total size of their keys and values.

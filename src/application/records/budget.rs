@@ -3,7 +3,7 @@
 //!
 //! Work is counted in bytes, from the sizes of pages and before they are read. It never depends on
 //! which pages are in memory, so all members count the same. A block's work is divided between the
-//! accounts like any other resource, so costly operations cannot hold up other accounts'. An
+//! accounts like any other resource, so costly operations cannot delay those of other accounts. An
 //! operation that does not fit into the block is [postponed](Outcome::postponed), never rejected.
 //!
 //! The constants and the rejection texts are part of certified results, so they must not change.
@@ -21,7 +21,7 @@ use super::draft::{Draft, ROWS_BYTES_MAX};
 use super::operation::Code;
 use super::rights::{SPACES_MAX, refused};
 
-/// The most conditions and changes that one transaction can have together, from format 3.
+/// The maximum total number of conditions and changes in one transaction, from format 3.
 pub const KEYS_MAX: usize = 4096;
 /// The work that any operation may do. Every operation on a single key needs less.
 pub const OPERATION_WORK: u64 = 4 << 20;
@@ -29,8 +29,9 @@ pub const OPERATION_WORK: u64 = 4 << 20;
 pub const WORK_PER_BYTE: u64 = 8;
 /// The work for each key that an operation names, in addition to the pages that it touches.
 const KEY_WORK: u64 = 1 << 10;
-/// The number of keys that the operations of a block may name. It is about what a full block of
-/// the shortest puts needs, so that transactions of many keys make no block slower than those do.
+/// The number of keys that the operations of a block may name. A full block of the shortest puts
+/// names about this many, so transactions with many keys cannot make a block slower than such puts
+/// do.
 const BLOCK_KEYS: u64 = 64 << 10;
 /// The bytes of results and of oversized pages that a block may use beyond what its operations'
 /// own sizes allow.
@@ -108,14 +109,15 @@ impl<'a> BlockWork<'a> {
     }
 }
 
-/// What the operations of one block may still use.
+/// The storage and the work that remain available to the operations of one block.
 pub(super) struct Budget<'a> {
     rooms: BTreeMap<Resource, Room<'a>>,
     keys: BlockWork<'a>,
     long_bytes: BlockWork<'a>,
     page_bytes: BlockWork<'a>,
-    /// The ordinary pages that are paid for, and the oversized ones whose rewriting is, each with
-    /// [`Draft::applications`].
+    /// The pages that this block has already counted: ordinary pages that were touched, and
+    /// oversized pages that were rewritten. Each is paired with the value of
+    /// [`Draft::applications`] at that time.
     paid: HashSet<(u64, Digest)>,
     /// The keys that had an operation postponed. Their later operations must not overtake it.
     postponed: BTreeSet<PublicKey>,
@@ -294,7 +296,8 @@ impl<'a, 'b> Meter<'a, 'b> {
             None if place.is_long_row => place.bytes,
             Some(_) | None => 0,
         };
-        // Putting a row next to a long one rewrites that too, but only once for all such rows.
+        // Putting a row next to a long row also rewrites the long row's page, but only once for all
+        // such puts.
         let rewrites = is_written && place.is_long && !budget.paid.contains(&page);
         self.long(read.max(if rewrites { place.bytes } else { 0 }))?;
         if let Some(budget) = self.budget.as_mut().filter(|_| rewrites) {

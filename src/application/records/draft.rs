@@ -319,7 +319,7 @@ impl Draft {
     }
 
     /// Drops the old versions of keys whose retention time has passed. This runs before each block,
-    /// and processes at most `EXPIRED_MAX + operations` keys. It also stops when it has done
+    /// and processes at most `EXPIRED_MAX + operations` keys. It also stops when its work reaches
     /// `work_max`, if that is given.
     pub(super) fn expire<'a>(
         &mut self,

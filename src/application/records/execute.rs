@@ -254,14 +254,16 @@ impl Step<'_, '_> {
         Ok(head)
     }
 
-    /// Makes the checks of a write that format 3 added, and counts its work on the key's history.
+    /// Runs the additional checks that format 3 requires for a write, and counts the write's work
+    /// on the key's history.
     fn check_quota_write(
         &mut self,
         key: &[u8],
         head: Option<&Head>,
         new: Option<&[u8]>,
     ) -> Result<(), Outcome> {
-        // Anyone can sign for this key, and its versions would pass for the free ones of a vote.
+        // Anyone can sign for this key, and its versions would be mistaken for those written by a
+        // vote, which are charged to no account.
         if self.signer.key() == Some(&PublicKey(Digest::ZERO)) {
             let why = "the all-zero key cannot write: sign with another key";
             return Err(refused(Code::Reserved, why));

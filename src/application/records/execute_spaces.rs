@@ -182,8 +182,9 @@ impl Step<'_, '_> {
         }
     }
 
-    /// Returns who pays for a changed space in place of its owner. An owner accepts a space with
-    /// the first change that it makes itself, if it has room. A vote needs no acceptance.
+    /// Returns the account that pays for a changed space in place of its owner. An owner accepts a
+    /// space with the first change that it makes itself, if it has room. A vote needs no
+    /// acceptance.
     fn payer_after(&mut self, before: &Space, after: &Space) -> Option<String> {
         let payer = self.spaces.payer(before).to_owned();
         let (is_vote, is_kept) = (*self.signer == Signer::Vote, before.owner == after.owner);
@@ -201,7 +202,7 @@ impl Step<'_, '_> {
     }
 
     /// Records that a joint owner asks for `operation`, in place of its earlier request. Returns
-    /// the result to give if other owners have yet to ask for the same.
+    /// the operation's result if other owners have not asked for the same operation yet.
     fn wait_for_owners(&mut self, space: &Space, operation: &[u8]) -> Option<Bytes> {
         let member = self.signer.member().filter(|_| space.owner.is_joint())?;
         let (row, wanted) = (

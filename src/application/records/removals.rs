@@ -91,7 +91,8 @@ impl Removals {
     }
 
     /// Returns whether a claim keeps `account` from putting a value at `key`. A claim that may
-    /// still fail does not stop other members, or repeating it would shut them out.
+    /// still fail does not stop other members, because an account could otherwise lock them out by
+    /// repeating the claim.
     pub(super) fn blocks_put(&self, key: &[u8], account: &str) -> bool {
         let yields = |space: Space| account != UNNAMED && account != space.first_account();
         self.is_claimed(key) && !self.unchecked_claim(key).is_some_and(yields)
@@ -167,7 +168,7 @@ pub(super) fn is_evicted(space: &Space, newest: &Version) -> bool {
         || is_own_prefix && !newest.is_voted() && !newest.is_by(owner)
 }
 
-/// Says that the block's work is used up, and where the removal continues.
+/// Signals that the block's work is used up, and contains the position at which to resume.
 struct Paused(Bytes);
 
 /// Does one block's work on the removals.
@@ -209,7 +210,7 @@ impl Remover<'_> {
                 (Err(Paused(from)), Kind::Account | Kind::Claim | Kind::Trim) => {
                     self.removals.set(self.draft, kind, target, Some(from));
                 }
-                // The rows that it has handled are gone, so it continues at its prefix.
+                // The rows that were handled are gone, so the removal can resume at the prefix.
                 (Err(_), Kind::Space) => {}
             }
         }
@@ -316,7 +317,8 @@ impl Remover<'_> {
             if payer != Some(account) && !space.owner.accounts().any(|it| it == account) {
                 continue;
             }
-            // A key has no account of its own, so its space belongs to whoever pays for it.
+            // A key has no account of its own, so its space belongs to the account that pays for
+            // it.
             if space.owner.member().is_none() && self.spaces.payer(space) != account {
                 continue;
             }
@@ -380,7 +382,8 @@ impl Remover<'_> {
     }
 
     /// Drops the account's version `number` of `key`. A history cannot have gaps, so all older
-    /// versions go too. In another owner's space, only the account's own oldest versions go.
+    /// versions are dropped too. In another owner's space, only the account's own oldest versions
+    /// are dropped.
     fn remove_earlier(
         &mut self,
         key: &[u8],
@@ -421,8 +424,8 @@ impl Remover<'_> {
         Ok(())
     }
 
-    /// Drops the oldest earlier version of `key` as long as `goes` accepts it. It stores `head` if
-    /// it pauses, and otherwise the caller must.
+    /// Drops the oldest earlier version of `key` as long as `goes` returns true for it. If the work
+    /// runs out, this stores `head`. Otherwise the caller must store it.
     fn drop_while(
         &mut self,
         key: &[u8],
@@ -477,7 +480,8 @@ impl Remover<'_> {
     }
 
     /// Calls `each` for the rows under `prefix`, starting at the row key `from`, until it returns
-    /// false. Returns whether it reached the end. `each` gets a row as it was before its batch.
+    /// false. Returns whether it reached the end. Rows are read in batches, so `each` does not see
+    /// changes that were made since the batch was read.
     fn each_row(
         &mut self,
         prefix: &[u8],

@@ -33,8 +33,8 @@ pub const SPACES_MAX: usize = 16_384;
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Spaces {
     by_prefix: BTreeMap<Bytes, Space>,
-    /// The accounts that go on paying for spaces that they handed over, until the new owners accept
-    /// them. Otherwise a member could use up another member's share with unwanted spaces.
+    /// The accounts that continue to pay for spaces that they handed over, until the new owners
+    /// accept them. Otherwise a member could use up another member's share with unwanted spaces.
     payers: BTreeMap<Bytes, String>,
     pub(super) counts: Tally,
 }

@@ -67,7 +67,7 @@ impl Waiting {
 
     /// Removes all changes, and returns them in key order.
     pub(super) fn take(&mut self) -> Vec<Change> {
-        // Keep room for a block like this one, but not for the largest that there ever was.
+        // Keep enough capacity for a similar block, but free the excess after a very large one.
         self.by_hash.clear();
         self.by_hash
             .shrink_to(2 * self.rows.len(), |(hash, _)| *hash);

@@ -162,7 +162,7 @@ impl Prefixes {
             rows,
             read_rows(reader, &rows::row(ERASED, from), 1, PAGE_ROWS),
         ];
-        // Beyond the end of either page, that page's kind of key may be missing.
+        // Stop where the first of the two pages ends, because it may omit later keys.
         let end = pages
             .iter()
             .filter_map(|page| Some(&page.last()?.0[1..]))

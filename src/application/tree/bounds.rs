@@ -13,7 +13,7 @@ use consortium_lanes::Region;
 const HEADER_BYTES: usize = 8;
 /// The size of a bound's slot: its head (u64) and the offset of its end (u32).
 const SLOT_BYTES: usize = 12;
-/// How much is requested in advance. It covers all bounds unless they are unusually long.
+/// The number of bytes that are prefetched. It covers all bounds unless they are unusually long.
 const PREFETCHED_BYTES: usize = 512;
 
 /// The header, a slot for each bound, and the bounds. Versions of a node share them until one of

@@ -15,7 +15,8 @@ use super::super::{Store, Stored};
 use super::edit::LEAF_BYTES_MAX;
 use super::page::Page;
 
-/// The fields that rewriting the parent reads come first, next to the reference count.
+/// A leaf. The fields that are read when its parent is rewritten come first, so that they are next
+/// to the reference count in memory.
 #[derive(Debug)]
 #[repr(C)]
 pub(super) struct Leaf {
@@ -28,7 +29,7 @@ pub(super) struct Leaf {
     stored: OnceLock<Box<dyn Stored>>,
 }
 
-/// What only an oversized leaf has.
+/// The additional fields of an oversized leaf.
 #[derive(Debug)]
 struct Long {
     /// The key of its only row. Looking for another key needs no read.

@@ -17,7 +17,8 @@ pub(super) use super::leaf::Leaf;
 use super::page::{Page, write_inner};
 use super::walk::Missing;
 
-/// The size of the first fields of a leaf or an inner node, which rewriting its parent reads.
+/// The size of the first fields of a leaf or an inner node, which are read when its parent is
+/// rewritten.
 const SUMMARY_BYTES: usize = 48;
 
 /// The children of an inner node. Only a node from a forged proof or snapshot has too many to be
@@ -40,7 +41,8 @@ pub(super) struct Child {
     pub(super) node: Node,
 }
 
-/// The fields that rewriting the parent reads come first, next to the reference count.
+/// The fields that are read when the parent is rewritten come first, so that they are next to the
+/// reference count in memory.
 #[derive(Debug)]
 #[repr(C)]
 pub(super) struct Inner {
@@ -89,7 +91,7 @@ impl Inner {
 
 impl Drop for Inner {
     fn drop(&mut self) {
-        // Otherwise each child's reference count would be fetched only after the one before.
+        // Prefetch the children's reference counts, so that their cache misses overlap.
         self.below.iter().for_each(Node::prefetch_summary);
     }
 }
@@ -120,7 +122,7 @@ impl Node {
         }
     }
 
-    /// Requests the node's own memory.
+    /// Prefetches the node's own memory.
     #[inline]
     pub(super) fn prefetch(&self) {
         self.region().with_counts().prefetch();
@@ -131,7 +133,7 @@ impl Node {
         self.region().first(SUMMARY_BYTES).with_counts().prefetch();
     }
 
-    /// Requests the memory that rewriting the node reads, apart from the node itself.
+    /// Prefetches the memory that is read when the node is rewritten, apart from the node itself.
     pub(super) fn prefetch_contents(&self) {
         match self {
             Self::Leaf(leaf) => leaf.page_region().prefetch(),

@@ -1,14 +1,14 @@
 //! Finds the nodes that a sorted batch of edits reaches, one level at a time.
 //!
-//! Knowing each level's nodes in advance lets the editor request a node's memory a few steps before
-//! it rewrites that node.
+//! Knowing each level's nodes in advance lets the editor prefetch a node's memory a few steps
+//! before it rewrites that node.
 
 use std::ops::Range;
 
 use super::super::Change;
 use super::node::Node;
 
-/// How many steps ahead a node is requested. What it points to is requested half as far ahead.
+/// How many steps ahead a node is prefetched. Its contents are prefetched half as far ahead.
 const STEPS_AHEAD: usize = 4;
 
 /// A node with the edits that belong to it.
@@ -58,7 +58,7 @@ impl<'a> Route<'a> {
 fn next_level<'a>(visits: &[Visit<'a>], edits: &[Change]) -> Vec<Visit<'a>> {
     let mut below = Vec::with_capacity(edits.len().min(4 * visits.len()));
     for (step, visit) in visits.iter().enumerate() {
-        // These steps are short, so they look further ahead.
+        // These steps are short, so they prefetch further ahead.
         if let Some(later) = visits.get(step + 2 * STEPS_AHEAD) {
             later.node.prefetch();
         }

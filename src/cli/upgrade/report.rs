@@ -52,7 +52,7 @@ fn progress(status: &UpgradeStatus) -> impl Ord + use<> {
 }
 
 impl Report {
-    /// Builds the report from the response that has got furthest. `found` must not be empty.
+    /// Builds the report from the response that shows the most progress. `found` must not be empty.
     pub(super) fn of(found: &[UpgradeStatus]) -> Self {
         let newest = found.iter().max_by_key(|it| progress(it));
         Self::based_on(
@@ -62,7 +62,8 @@ impl Report {
     }
 
     /// Builds the report from the responses of the members `own`, or returns `None` if there are
-    /// none. It takes the one that is furthest behind, because another member can use their ids.
+    /// none. It uses the response with the least progress, because a faulty member can put one of
+    /// their ids into its own response.
     pub(super) fn of_own(found: &[UpgradeStatus], own: &[MemberId]) -> Option<Self> {
         let responses = found.iter().filter(|it| own.contains(&it.member));
         Some(Self::based_on(

@@ -134,8 +134,8 @@ impl Pacing {
         let until = if !self.open.is_empty() {
             self.proposed_at + PAUSE_MAX.min(most)
         } else if is_crowded && has_small_clients && ready < (bytes + waited) / 8 * 7 {
-            // These clients return one by one, which takes about as long as their block did.
-            // Proposing sooner would split them into two sets that each pay for a block.
+            // These clients submit again one by one, which takes about as long as their last block
+            // did. Proposing sooner would split them into two sets that each pay for a block.
             self.answered_at + self.laps.last().min(most)
         } else if is_crowded && waited > 0 && ready < (bytes + waited) / 8 * 7 {
             // Two sets of clients are alternating: one set was served by the block that just

@@ -32,7 +32,7 @@ use crate::ledger::{Base, ByPlace, Name, Parts};
 const VERSION: u8 = 1;
 /// An upper bound on the encoded size of one remembered transaction, including the list's overhead.
 const ENTRY_BYTES: usize = 512;
-/// The remembered transactions are hashed in runs of this many bytes, because BLAKE3 is several
+/// The remembered transactions are hashed in chunks of this many bytes, because BLAKE3 is several
 /// times faster on long inputs.
 const HASHED_AT_ONCE: usize = 128 << 10;
 

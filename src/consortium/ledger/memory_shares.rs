@@ -4,14 +4,15 @@
 //! follow from the table and the register, and are the same however a member reached a height.
 //! Three things do not follow from the table, so the register stores them as *charges*:
 //!
-//! - When a key changes its account, its transactions go on using up the old account's share until
-//!   they expire. Otherwise a member could fill its share, revoke the client, and start again.
+//! - When a key changes its account, its transactions continue to use up the old account's share
+//!   until they expire. Otherwise a member could fill its share, revoke the client, and start
+//!   again.
 //! - A key that has lost its name counts for [`FORMER`] until its transactions have expired.
 //!   Otherwise revoking a client or voting out a member would move its flood to the keys without a
 //!   name. The register bounds the number of such keys for each member.
 //! - A member that has no room left can still execute [`RESERVE`] of the ledger's own operations,
-//!   such as votes. Each member has its own reserve, so it does not matter whether the operations
-//!   of one member are meant seriously.
+//!   such as votes. Each member has its own reserve, so a member that fills its reserve with junk
+//!   harms only itself.
 //!
 //! Invariants:
 //! - An account that is within its share is not rejected because of other accounts.
@@ -207,7 +208,8 @@ impl Ledger {
         };
         for (member, expiries) in reserved.iter().filter(|(_, it)| !it.is_empty()) {
             // A later copy in the block can raise a transaction's expiry, so the charge lasts as
-            // long as any transaction of the member's keys. A change of identity adds one.
+            // long as any transaction of the member's keys. A member that is changing its identity
+            // has more than one key.
             let keys = before.members().filter(|(_, it)| it.number == *member);
             let last = keys.map(|(_, it)| self.memory.of_client(&it.identity).1);
             let until = expiries.iter().copied().chain(last).max().unwrap_or(height);

@@ -145,7 +145,7 @@ struct BlockJudge<'a> {
     judgement: Judgement,
 }
 
-/// What the transactions of one signed group have in common.
+/// The data that all transactions of one signed group have in common.
 struct GroupContext<'a> {
     client: PublicKey,
     /// The client's number in [`BlockJudge::clients`].

@@ -224,7 +224,8 @@ impl Admitted {
     ) -> bool {
         let (client, mut weight) = (&queued.group.client, queued.weight());
         weight.read_bytes = read_bytes.min(self.bound.bytes);
-        // A client that has transactions here is not shut out, and must not overtake them.
+        // A client that already has admitted transactions is being served, and its new ones must
+        // not overtake them. Only governance operations are exempt.
         let tallies = [&self.known, &self.new, &self.reserved];
         let is_served = tallies.iter().any(|it| it.clients.contains_key(client));
         let used = self.lanes.get(&lane).copied().unwrap_or_default();

@@ -37,7 +37,8 @@ const SPREAD_ROUNDS_MAX: u32 = 5;
 const ECHO: Span = Span::from_ms(150);
 
 /// The batch delay while one of our batches is in flight, if the leader will embed the next one.
-/// Such a batch costs no acknowledgements and no syncs, so it is not worth collecting for long.
+/// Such a batch costs no acknowledgements and no syncs, so it is not worth waiting long for more
+/// transactions.
 const GATHER_EMBEDDED: Span = Span::from_ms(1);
 
 /// The timers that decide when this member builds, acknowledges and retransmits batches.

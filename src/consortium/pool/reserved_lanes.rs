@@ -11,13 +11,13 @@ use consortium_membership::register::{Register, is_own};
 
 use super::weight::Weight;
 
-/// The most that one lane holds. It has room for one operation of the default maximum size.
+/// The maximum size of a lane. It has room for one operation of the default maximum size.
 const LANE_MAX: Weight = Weight {
     bytes: 256 << 10,
     transactions: 256,
     read_bytes: 0,
 };
-/// The least size of a lane, which has room for a vote however many members there are.
+/// The minimum size of a lane, which has room for a vote however many members there are.
 const LANE_BYTES_MIN: usize = 1 << 10;
 /// All lanes together hold at most the pool's admission capacity divided by this number.
 const LANES_DIVISOR: usize = 2;

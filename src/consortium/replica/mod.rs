@@ -198,7 +198,8 @@ impl Consortium {
         self.ordering.handle(now, input, &mut inner);
         for output in inner.drain() {
             match output {
-                // A certificate can open further heights for voting, but those votes stay here.
+                // A certificate can open further heights for voting, but a paused replica must not
+                // send those votes.
                 Output::Send { .. } | Output::Arm { .. } | Output::Emit(_) if is_paused => {}
                 Output::Save(fsm::Record::Voter(record)) => {
                     out.save(Record::Voter(self.view.id(), record));

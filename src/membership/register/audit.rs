@@ -108,8 +108,8 @@ impl fmt::Display for Deed {
 pub struct Entry {
     /// The height of the block that made the change.
     pub height: Height,
-    /// The member that signed the transaction, or `None` if nobody caused the change directly. A
-    /// reconfiguration is an example.
+    /// The member that signed the transaction, or `None` if no member caused the change directly,
+    /// as in a reconfiguration.
     pub by: Option<MemberId>,
     /// The member affected, if any.
     pub member: Option<MemberId>,

@@ -296,7 +296,8 @@ impl Register {
     }
 
     /// Corrects the positions at which names began and ended in the block at `height`, after the
-    /// transactions at the ascending `indices` were postponed. Those have no index in the end.
+    /// transactions at the ascending `indices` were postponed. A postponed transaction has no
+    /// index, so the later ones move down.
     #[doc(hidden)]
     pub fn skip_postponed(&mut self, height: Height, indices: &[u32]) {
         if let Some(roster) = self.roster.as_mut().filter(|_| !indices.is_empty()) {

@@ -6,7 +6,7 @@
 //!
 //! Invariants:
 //! - A ballot that is bound to a request ends when the request changes or is removed. If it had
-//!   votes, the audit trail says that it fell.
+//!   votes, the audit trail records that it failed.
 //! - A request enters the audit trail only once a member has voted on it, so that strangers cannot
 //!   displace the members' history.
 
@@ -86,7 +86,8 @@ impl Register {
                 if !is_first {
                     self.end_ballot(height, ballot);
                 } else if let Some(ballot) = self.ballots.remove(&ballot) {
-                    // Votes from before there was any request are for the key, whatever it asks.
+                    // Votes that were cast before any request approve the key under any name, so
+                    // the ballot keeps them.
                     self.ballots.insert(self.ballot_id(&ballot.motion), ballot);
                 }
             }

@@ -17,7 +17,7 @@ use prometheus_client::registry::Registry;
 
 use crate::handle::Parts;
 
-/// A warning appears when less than one part in this many of some room is left.
+/// A warning appears when the free room falls below the total room divided by this number.
 const WARNING_PARTS: u64 = 5;
 
 /// Returns the use of all resources in the newest state.

@@ -102,7 +102,8 @@ impl Settlement {
     }
 }
 
-/// A [`Settlement`] with the digest of the submitted group, so that nobody hashes the group again.
+/// A [`Settlement`] with the digest of the submitted group, so that the group need not be hashed
+/// again.
 pub(crate) struct Response {
     pub(crate) settlement: Settlement,
     pub(crate) group: Digest,

@@ -74,7 +74,7 @@ impl DroppedFrames {
     }
 }
 
-/// Who gave this member an operation.
+/// The source from which this member received an operation.
 #[derive(Clone, Copy)]
 enum Origin {
     Peer,

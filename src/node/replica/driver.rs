@@ -42,7 +42,7 @@ use crate::status::SharedStatus;
 use crate::timers::Timers;
 use crate::unverified_vote::UnverifiedVote;
 
-/// A time at which everything that was held back is due.
+/// A time so late that all deferred updates are due.
 const AT_ONCE: Time = Time(u64::MAX);
 
 /// The driver's input queues.
@@ -74,7 +74,7 @@ pub(crate) struct Driver {
     released: Vec<Released<Position>>,
     deferred: Deferred,
     surplus_votes: SurplusVotes,
-    /// The applied and the certified height when the membership was last tended.
+    /// The applied and the certified height at the last check for membership changes.
     tended: (Height, Height),
 }
 

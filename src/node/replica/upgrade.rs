@@ -1,4 +1,5 @@
-//! Reads the operator's consent to an upgrade, and submits what `host::upgrade` says is due.
+//! Reads the operator's consent to an upgrade, and submits the transactions that `host::upgrade`
+//! returns.
 
 use std::path::PathBuf;
 
@@ -16,7 +17,7 @@ use crate::upgrade_files::{CONSENT_FILE, Fence, read_consent};
 /// How often the member reads the operator's consent, and looks at the consents of the others.
 const LOOK_EVERY: Span = Span::from_ms(400);
 
-/// This member's part in upgrades.
+/// The state that this member keeps in order to take part in upgrades.
 pub(crate) struct UpgradeReporter {
     upgrader: Upgrader,
     own_transaction: OwnTransaction,
@@ -50,8 +51,9 @@ impl UpgradeReporter {
         self.upgrader.on_connected();
     }
 
-    /// Keeps the fence at the rules in effect, and submits our consent or the switch if one is due.
-    /// Call this before a block under new rules is stored. The ledger must not be paused.
+    /// Makes the data directory require the rules in effect, and submits our consent or the switch
+    /// if one is due. Call this before a block under new rules is stored. The ledger must not be
+    /// paused.
     pub(crate) fn tend(&mut self, now: Time, ledger: &Ledger) -> Result<(), StoreError> {
         self.fence.raise(ledger.rules_in_effect())?;
         if self.looked_at.is_some_and(|at| now - at < LOOK_EVERY) {

@@ -1,4 +1,4 @@
-//! Gives an application a page file as its [`Store`].
+//! Implements an application's [`Store`] with a page file.
 //!
 //! `records` gets the durable page file of the local database (see `saved_state`). Any other
 //! application gets a temporary one.

@@ -34,7 +34,7 @@ pub const PAGED: &[u8] = b"runs-paged";
 /// the log never waits behind many more.
 const SYNCED_BYTES: usize = 8 << 20;
 
-/// What an application hands over after a sealed block.
+/// The changes that an application hands over after a sealed block.
 pub(crate) enum StateChanges {
     /// The changed entries.
     Entries(Vec<Change>),
@@ -67,8 +67,8 @@ impl From<Vec<Change>> for StateChanges {
     }
 }
 
-/// Gives a paged application the page file of the database in `dir`, and returns that file. Returns
-/// `None` for any other application.
+/// Passes the page file of the database in `dir` to a paged application, and returns that file.
+/// Returns `None` for any other application.
 pub fn open_pages(
     application: &mut dyn Application,
     dir: &Path,
@@ -86,8 +86,8 @@ pub fn is_paged(tables: &dyn Tables) -> Result<bool, TableError> {
     Ok(tables.get(META, STANDING)?.is_some() && tables.get(META, PAGED)?.is_some())
 }
 
-/// Gives `application` the image in the database, which is the state at `height`. This claims its
-/// pages from the file of [`open_pages`].
+/// Loads the image in the database, which is the state at `height`, into `application`. This claims
+/// its pages from the file of [`open_pages`].
 pub fn reopen(
     application: &mut dyn Application,
     tables: &dyn Tables,

@@ -48,8 +48,8 @@ pub struct Pruning {
 /// The number of buffered changes that forces a commit.
 const PENDING_MAX: usize = 100_000;
 /// The same limit for a paged application. Its changes contain no values, and a page that changes
-/// repeatedly between two commits is written only once. A put counts twice, and a restart replays
-/// this many in a few seconds.
+/// repeatedly between two commits is written only once. A put counts twice, and a restart can
+/// replay this many changes in a few seconds.
 const PAGED_PENDING_MAX: usize = 500_000;
 /// The application's state changes arrive in one set for each block header that the committee
 /// signs. A commit is forced once this many sets are buffered.

@@ -10,7 +10,7 @@
 
 use consortium_tables::split_modifiers;
 
-/// The most digits of a `numeric` that is recognised, which is far below PostgreSQL's limits.
+/// The maximum number of digits in a recognised `numeric`. It is far below PostgreSQL's limits.
 const DIGITS_MAX: usize = 1_000;
 /// The number of digits that a timestamp can have after the decimal point.
 const FRACTION_DIGITS_MAX: usize = 6;

@@ -14,8 +14,8 @@ use super::fault::{ASK_OWNER, Trouble};
 use super::fields;
 use super::rows::{BATCH_BYTES_MAX, Object, Rows};
 
-/// The most text for one `COPY`. A null takes no room in a row but three bytes here, so a batch for
-/// a very wide table could otherwise grow many times over.
+/// The maximum size of the text for one `COPY`. A null takes no room in a row but three bytes here,
+/// so a batch for a very wide table could otherwise grow many times over.
 const COPY_BYTES_MAX: usize = 4 * BATCH_BYTES_MAX;
 
 /// The result of validating some rows of one table.

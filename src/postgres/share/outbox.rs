@@ -30,13 +30,14 @@ use super::Plan;
 use super::rows::Limits;
 use super::window::{Window, Work};
 
-/// The most operations in flight. [`Window`] limits their size.
+/// The maximum number of operations in flight. [`Window`] limits their size.
 const UNDER_WAY_MAX: usize = 512;
-/// The most changes in one operation. From format 3, the ledger bounds the stored data that an
-/// operation touches, and this many fit however they are scattered, unless they replace long rows.
+/// The maximum number of changes in one operation. From format 3, the ledger bounds the stored data
+/// that an operation touches, and this many fit however they are scattered, unless they replace
+/// long rows.
 const CHANGES_MAX: usize = 256;
-/// The most changes in one operation after the ledger has rejected one as too much work. This many
-/// fit even if they all replace the longest rows.
+/// The maximum number of changes in one operation after the ledger has rejected one as too much
+/// work. This many fit even if they all replace the longest rows.
 const CAREFUL_CHANGES_MAX: usize = 8;
 /// How long operations stay that small and are sent one at a time.
 const CAREFUL_FOR: Duration = Duration::from_secs(60);
@@ -301,7 +302,7 @@ impl<'a> Outbox<'a> {
         let bytes = changes.iter().map(|(key, value)| size(key, value.as_ref()));
         let bytes: usize = bytes.sum();
         // If the new row nearly fills an operation, the old pieces are deleted in the next one.
-        // The same goes for pieces that are too many for one operation.
+        // That also happens if there are too many pieces for one operation.
         let count = first_piece + PIECE_CHANGES * (changes.len() - first_piece);
         self.make_room(bytes.min(room(self.plan)), count).await?;
         for (index, (key, value)) in changes.into_iter().enumerate() {

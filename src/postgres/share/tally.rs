@@ -9,9 +9,9 @@
 //! Watermark Based Change-Data-Capture Framework" (Andreakis and Papapanagiotou, 2020).
 //!
 //! The tally holds the key and a digest of each listed row, which is less than every member holds
-//! for it. If the stream carries all updates, it does not remember the rows that only a chunk has
-//! had, so a first copy needs no memory for each row. Such a row cannot change or move without
-//! being streamed, and the first scan therefore finds it exactly once.
+//! for it. If the stream carries all updates, the tally does not remember rows that it has seen
+//! only in a scanned chunk, so a first copy needs no memory for each row. Such a row cannot change
+//! or move without being streamed, and the first scan therefore finds it exactly once.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 

@@ -70,7 +70,7 @@ impl Window {
         self.in_flight.changes -= work.changes;
     }
 
-    /// Adjusts the window once for each block, whose first operation `took` so long.
+    /// Adjusts the window once for each block, given the time that its first operation `took`.
     pub(super) fn adjust(&mut self, took: Duration) {
         if took >= SLOW {
             self.bytes_max = BYTES_MIN.max(self.bytes_max / 2);

@@ -44,7 +44,7 @@ enum Install {
     Late(u64),
 }
 
-/// The operators' plans, and what has become of them.
+/// The operators' plans, and their progress.
 pub(crate) struct UpgradePlan {
     rng: Rng,
     /// The machines that do not have the new program yet.
@@ -149,7 +149,7 @@ impl World {
         true
     }
 
-    /// Gives the new program to every machine that lacks it, because the faults have ended.
+    /// Installs the new program on every machine that lacks it, because the faults have ended.
     pub(crate) fn install_everywhere(&mut self) {
         for index in self.upgrade_plan.waiting.clone().into_keys() {
             self.install(index);

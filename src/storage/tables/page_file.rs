@@ -197,7 +197,8 @@ impl PageFile {
             });
         }
         let mut free = lock(&self.0.free);
-        // Under the lock, any space that was freed after `reject_writes` implies the flag.
+        // Check the flag under the lock, so that space that was freed after `reject_writes` is
+        // never allocated.
         if self.0.rejects_writes.load(Ordering::Acquire) {
             return Err(io::Error::other("the local database has been closed"));
         }

@@ -1,4 +1,5 @@
-//! The map's memory layout changes no root, proof or piece, and frees what no version needs.
+//! Tests that the map's memory layout does not affect roots, proofs or snapshot pieces, and that
+//! nodes are freed once no version needs them.
 
 use std::sync::mpsc::sync_channel;
 
@@ -96,7 +97,7 @@ fn a_builder_gives_the_same_map_for_sorted_and_unsorted_paths() {
 
 #[test]
 fn paths_that_share_every_possible_prefix_need_two_nodes_each() {
-    // Nobody can find keys with these paths, which give the deepest trie that exists.
+    // These paths give the deepest possible trie. Finding keys that hash to them is infeasible.
     let path = |bit: usize| {
         let mut path = Digest::ZERO;
         path.0[bit / 8] = 0x80 >> (bit % 8);

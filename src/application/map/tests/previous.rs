@@ -1,5 +1,5 @@
-//! The map as earlier releases implemented it, with a counted pointer for each node. It is the
-//! oracle for roots, proofs and snapshot pieces, which must never change.
+//! A simple reference implementation of the map, with a reference-counted pointer for each node.
+//! Tests compare roots, proofs and snapshot pieces with it, because those must never change.
 
 mod node;
 mod part;

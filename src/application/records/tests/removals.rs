@@ -1,4 +1,4 @@
-//! From format 3, one vote undoes an abuse, and nobody can block a member's prefix.
+//! Tests that, from format 3, one vote undoes an abuse and a member's prefix cannot be blocked.
 
 use super::super::wanted::{Prefixes, StandIns};
 use super::*;

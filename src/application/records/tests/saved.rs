@@ -55,7 +55,7 @@ impl SavedEntries for btree_map::Iter<'_, Vec<u8>, Vec<u8>> {
     }
 }
 
-/// What a member keeps between restarts.
+/// The data that a member keeps between restarts.
 #[derive(Default)]
 struct Disk {
     pages: Arc<Pages>,
@@ -192,7 +192,7 @@ fn reopening_reads_no_values_and_saving_writes_only_what_has_changed() {
     let (reads, written) = disk.counts();
     ledger.records = disk.reopen(1);
     disk.image = ledger.records.image();
-    // It looks for spaces, their payers and removals.
+    // Reopening reads up to three pages, to look for spaces, their payers and removals.
     assert!(written > 200 && disk.counts().0 <= reads + 3);
     assert_eq!(disk.counts().1, written);
     ledger.block(&[put("1000", &[8; 400])]);

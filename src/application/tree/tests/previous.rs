@@ -1,5 +1,5 @@
-//! The editing of the ordered tree as earlier releases implemented it, row by row. It is the oracle
-//! for the page boundaries, which must never change.
+//! A simple reference implementation that edits the ordered tree row by row. Tests compare page
+//! boundaries with it, because those must never change.
 
 use bytes::Bytes;
 

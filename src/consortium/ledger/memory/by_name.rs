@@ -11,7 +11,7 @@ use super::slab::Number;
 use crate::lookup::hash_of;
 
 /// The number of hash tables. A table that grows must move all its slots, which pauses the replica,
-/// so many small tables keep each pause short.
+/// so the index uses many small tables to keep each pause short.
 const TABLES: usize = 64;
 
 /// The number of a client, and a sequence number.

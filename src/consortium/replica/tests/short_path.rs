@@ -1,4 +1,4 @@
-//! The work that a quiet ledger saves: late votes, and copies of small batches.
+//! Tests that a quiet ledger avoids verifying late votes and broadcasting small batches.
 
 use consortium_committee::{Ballot, Kind, Vote};
 

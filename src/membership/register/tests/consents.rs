@@ -1,4 +1,4 @@
-//! Whose consents an upgrade needs.
+//! Tests which members must consent to an upgrade.
 
 use super::super::upgrade::{Signatures, Upgrade};
 use super::*;

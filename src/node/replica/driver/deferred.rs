@@ -1,4 +1,4 @@
-//! Holds back updates for the notifier and the executor that nobody is waiting for.
+//! Defers the updates for the notifier and the executor that no client is waiting for.
 //!
 //! A block causes about five updates for the notifier. On a quiet ledger, waking that thread for
 //! each of them costs more than handling them. They therefore wait for the block's certificate,

@@ -43,7 +43,7 @@ impl SparseLinks {
 }
 
 impl Driver {
-    /// Returns whether this member does without links to some of its peers.
+    /// Returns whether this member keeps links to only some of its peers.
     fn is_sparse(&self) -> bool {
         let sparse = self.sparse.as_ref();
         sparse.is_some_and(|sparse| sparse.plan.candidates.is_some())
@@ -70,7 +70,8 @@ impl Driver {
         let overview = replica.overview();
         let seats = replica.view().seats().iter().map(|seat| seat.member);
         let committee: BTreeSet<MemberId> = seats.chain(overview.announced).collect();
-        // A removed member must hear of its removal, and of being admitted again, from anyone.
+        // A removed member keeps all links, because any peer may tell it of its removal or
+        // readmission.
         sparse.plan = if self.shared_status.removal().is_some() {
             Plan::default()
         } else {
@@ -113,7 +114,8 @@ impl Driver {
             return;
         };
         let recipients = match (to, message) {
-            // Requests go to the connected members in turn, which must not keep all of them linked.
+            // Requests go to the connected members in turn. Count only those that need a new link,
+            // or polling would keep every link open.
             (To::One(member), Message::Request(_) | Message::Fetch(_))
                 if !self.ports.net.is_up(&member.0) =>
             {

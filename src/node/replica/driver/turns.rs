@@ -103,7 +103,7 @@ impl Driver {
     }
 }
 
-/// What the `replica` thread does after a turn.
+/// The next action of the `replica` thread after a turn.
 enum Next {
     Turn,
     Sleep(Duration),

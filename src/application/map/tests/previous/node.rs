@@ -1,4 +1,4 @@
-//! The nodes of the previous map, and the batch update that builds a new trie from an old one.
+//! The nodes of the reference map, and the batch update that builds a new trie from an old one.
 
 use std::ops::Range;
 use std::sync::{Arc, OnceLock};
