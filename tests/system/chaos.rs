@@ -123,7 +123,9 @@ fn a_member_killed_while_it_starts_starts_again() {
     let mut run = Run::start();
     let killed = (run.members.leader() + 1) % MEMBERS;
     run.members.kill(killed);
-    for lines in [1, 2, 3, 4, 6, 9, 14, 20] {
+    // A start logs about five lines. Each later one reports a commit of the local database, for
+    // which a busy member waits ten seconds.
+    for lines in 1..=6 {
         let talk = run.members.start_heard(killed, "debug");
         let heard = BufReader::new(talk).lines().take(lines);
         assert_eq!(heard.flatten().count(), lines, "it ended by itself");
