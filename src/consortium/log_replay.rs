@@ -57,7 +57,7 @@ pub struct Beside<'a> {
     /// The height and header digest of each block, and whether the committee signs its header (see
     /// [`recent`]). The list starts at the newest certified height, [`LogReplay::certified`].
     pub recent: Vec<(Height, Digest, bool)>,
-    /// The saved batches that are not in any block.
+    /// The saved batches that are not in any block, or that an unapplied proposal names again.
     pub batches: Vec<Verified<CheckedBatch>>,
     /// The first view, whose committee consists of the members in the genesis file.
     pub founders: &'a View,
@@ -138,6 +138,12 @@ impl LogReplay {
     pub fn certified(&self) -> Height {
         let heights = self.certificates.values().map(|c| c.ballot.height);
         heights.max().unwrap_or_default()
+    }
+
+    /// Returns the digests of the batches that the logged proposals above `height` refer to.
+    pub fn proposed_above(&self, height: Height) -> impl Iterator<Item = Digest> {
+        let open = self.payloads.iter().filter(|(at, _)| *at > height);
+        held_by(open).into_values().flatten()
     }
 
     /// Returns the state from which the replica starts. Fails with the height of a reconfiguration

@@ -186,7 +186,7 @@ impl<'a, C: StoredChain> Replay<'a, C> {
     ///
     /// Fails if a recent block, or a block that defines the current view, is missing or unreadable.
     pub fn finish(
-        self,
+        mut self,
         secret: &dyn Fn(&View) -> Option<SecretKey>,
     ) -> Result<Restored, ReplayError<C::Error>> {
         assert_eq!(
@@ -194,6 +194,9 @@ impl<'a, C: StoredChain> Replay<'a, C> {
             self.top,
             "all blocks must have been replayed"
         );
+        // A batch with postponed transactions can be proposed again after a block has used it. If
+        // we are the only committee member, no peer could send it to us.
+        self.open.extend(self.log_replay.proposed_above(self.top));
         let batches = self.open_batches()?;
         let recent = self.recent()?;
         let unreadable = RefCell::new(None);

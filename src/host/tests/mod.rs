@@ -2,5 +2,6 @@
 
 mod quotas;
 mod recovery;
+mod replay;
 mod save_barrier;
 mod upgrade;
