@@ -40,6 +40,9 @@ pub(super) struct Entry {
     /// The committee members of the current view that have acknowledged the batch.
     pub(super) holders: SeatSet,
     pub(super) care: Care,
+    /// Set if the batch arrived again while a proposal named it. Holds the sender of that copy, and
+    /// the committee members that have acknowledged the batch since.
+    pub(super) resent: Option<(MemberId, SeatSet)>,
     /// The last height at which any of its transactions can execute.
     expiry: Height,
 }
@@ -146,6 +149,7 @@ impl BatchStore {
             since,
             holders,
             care,
+            resent: None,
             expiry,
         };
         self.ours += usize::from(care != Care::Others);

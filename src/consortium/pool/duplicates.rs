@@ -56,6 +56,15 @@ pub struct Adopted {
     pub is_saved: bool,
 }
 
+/// A copy of a batch that arrived before we had applied the block that left the batch unfinished.
+#[derive(Debug)]
+pub(crate) struct Resent {
+    pub(crate) from: MemberId,
+    pub(crate) batch: Verified<CheckedBatch>,
+    /// The committee members that have acknowledged the batch since the copy arrived.
+    pub(crate) holders: SeatSet,
+}
+
 /// When a batch was dropped because ordering it would have no effect, and which committee members
 /// have acknowledged it since.
 #[derive(Clone, Debug)]
@@ -254,7 +263,10 @@ impl Pool {
     /// Like [`Pool::commit`], for the tip of `ledger` if some of its transactions were `Busy`.
     /// Their clients will send the same groups again, which can produce the same batches. From
     /// format 3, a copy of a batch that can still execute is therefore not ignored as late.
-    pub(crate) fn commit_busy(&mut self, ledger: &Ledger, digests: &[Digest]) {
+    ///
+    /// Returns the copies that arrived while we were still executing the block, from a member that
+    /// finished it sooner. The caller must add them as if they had arrived now.
+    pub(crate) fn commit_busy(&mut self, ledger: &Ledger, digests: &[Digest]) -> Vec<Resent> {
         let has_quotas = ledger.register().rules_in_effect().has_quotas();
         let can_execute = |digest: &&Digest| {
             let stored = self.batch_store.get(digest).map(|entry| &entry.batch);
@@ -262,12 +274,24 @@ impl Pool {
             has_quotas && batch.is_some_and(|batch| !ledger.has_settled(batch))
         };
         let unfinished: Vec<&Digest> = digests.iter().filter(can_execute).collect();
+        let copy_of = |digest: &&Digest| {
+            let entry = self.batch_store.get_mut(digest)?;
+            let (from, holders) = entry.resent.take()?;
+            Some(Resent {
+                from,
+                batch: entry.batch.clone(),
+                holders,
+            })
+        };
+        let mut resent: Vec<Resent> = unfinished.iter().filter_map(copy_of).collect();
         self.commit(ledger.height(), digests);
         for digest in unfinished {
             if !self.open_proposals.contains(digest) {
                 self.committed.remove(digest);
             }
         }
+        resent.retain(|copy| !self.open_proposals.contains(&copy.batch.digest));
+        resent
     }
 
     /// Releases the pool capacity that a committed batch's transactions used. Other batches that

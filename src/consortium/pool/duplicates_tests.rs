@@ -5,8 +5,8 @@ use consortium_blocks::{Genesis, Parameters};
 use consortium_crypto::internal::vouch;
 
 use super::tests::{
-    FAR, NOW, admit, apply, batch, flush, group, groups_of, hold_by, ledger, member, one, picked,
-    pool, ready, view,
+    FAR, NOW, admit, apply, batch, flush, group, groups_of, hold_by, ledger, ledger_at, member,
+    one, picked, pool, ready, view,
 };
 use super::*;
 
@@ -373,9 +373,31 @@ fn a_postponed_group_that_is_too_large_to_pad_can_be_ordered_any_number_of_times
         assert!(other.wants(&large.digest, false, NOW));
         assert_eq!(other.add(member(1), large.clone(), NOW), Taken::New);
         for pool in [&mut origin, &mut other] {
-            pool.commit_busy(&ledger, &digests);
+            assert!(pool.commit_busy(&ledger, &digests).is_empty());
             assert!(pool.is_empty());
         }
+    }
+}
+
+#[test]
+fn a_batch_that_is_sent_again_while_its_block_executes_is_handed_back_once() {
+    for (ledger, has_quotas) in [(ledger_with_quotas(), true), (ledger_at(1), false)] {
+        let (mut pool, postponed) = (pool(), one(1, 1, 10));
+        let digests = [ready(&mut pool, 1, &postponed)];
+        pool.mark_proposed(Height(1), &digests);
+        assert_eq!(pool.add(member(1), postponed.clone(), NOW), Taken::Known);
+        hold_by(&mut pool, &digests[0], &[3]);
+        let resent = pool.commit_busy(&ledger, &digests);
+        assert_eq!(resent.len(), usize::from(has_quotas));
+        for copy in resent {
+            assert_eq!((copy.from, &copy.batch), (member(1), &postponed));
+            // The earlier acknowledgements were for the copy that has been ordered.
+            assert_eq!(Vec::from_iter(copy.holders.iter()), [Seat(3)]);
+            assert_eq!(pool.add(copy.from, copy.batch, NOW), Taken::New);
+            pool.mark_proposed(Height(1), &digests);
+            assert!(pool.commit_busy(&ledger, &digests).is_empty());
+        }
+        assert!(pool.is_empty());
     }
 }
 

@@ -257,6 +257,7 @@ impl Pool {
         for digest in &digests {
             if let Some(entry) = self.batch_store.get_mut(digest) {
                 entry.holders = own.clone();
+                entry.resent = None;
             }
             self.place(digest);
         }
@@ -415,7 +416,10 @@ impl Pool {
     /// to vote, so we accept it even if it was committed before or its sender is over quota.
     pub fn add(&mut self, origin: MemberId, batch: Verified<CheckedBatch>, now: Time) -> Taken {
         let digest = batch.digest;
-        if self.batch_store.get(&digest).is_some() {
+        if let Some(entry) = self.batch_store.get_mut(&digest) {
+            if self.open_proposals.contains(&digest) && entry.resent.is_none() {
+                entry.resent = Some((origin, SeatSet::default()));
+            }
             self.move_to_shorter_queue(&digest, origin);
             return Taken::Known;
         }
@@ -454,6 +458,9 @@ impl Pool {
     pub fn hold(&mut self, digest: &Digest, by: Seat) {
         let quorum = self.holding.quorum;
         if let Some(entry) = self.batch_store.get_mut(digest) {
+            if let Some((_, holders)) = &mut entry.resent {
+                holders.insert(by);
+            }
             if entry.holders.insert(by) && entry.holders.count() == quorum {
                 self.place(digest);
             }

@@ -190,11 +190,12 @@ impl Consortium {
         if let Some(register) = register {
             self.follow_register(now, height, &register, out);
         }
-        if has_busy {
-            self.pool.commit_busy(self.chain.ledger(), &batches);
+        let resent = if has_busy {
+            self.pool.commit_busy(self.chain.ledger(), &batches)
         } else {
             self.pool.commit(height, &batches);
-        }
+            Vec::new()
+        };
         self.pool.expire(height);
         self.pool.tidy(self.chain.ledger(), now);
         let block = Committed {
@@ -209,6 +210,13 @@ impl Consortium {
             Some(_) => self.pool.excuse(),
         }
         self.catch_up(now, Input::Applied, out);
+        for copy in resent {
+            let digest = copy.batch.digest;
+            self.on_batch(now, copy.from, copy.batch, out);
+            for seat in copy.holders.iter() {
+                self.pool.hold(&digest, seat);
+            }
+        }
         if is_sealed {
             self.seal(now, height, digest, out);
         } else {
