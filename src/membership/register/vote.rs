@@ -155,8 +155,14 @@ impl Register {
         match motion {
             Motion::Invite(identity) => {
                 // The newcomer would be called `member#N`, which is not what the voters saw.
+                let is_promised = |name: &str| {
+                    let mut others = self.members.values().filter(|it| it.identity != *identity);
+                    others.any(|other| other.name.eq_ignore_ascii_case(name))
+                };
                 let both = self.roster.as_ref().zip(name);
-                if both.is_some_and(|(roster, name)| roster.names.is_taken(name)) {
+                if both
+                    .is_some_and(|(roster, name)| roster.names.is_taken(name) || is_promised(name))
+                {
                     return Err(Refusal::AlreadyListed);
                 }
                 self.check_newcomer(identity, name, 1, false)

@@ -114,3 +114,22 @@ fn only_a_replacement_can_be_invited_under_a_name_that_is_taken() {
     let id = act.ballot().expect("it opens a ballot");
     assert_eq!(moves(&mut land, 0, &act), Ok(open(id, 1, 3)));
 }
+
+#[test]
+fn a_name_that_one_invitation_has_promised_is_not_promised_to_another_key() {
+    let mut land = Land::third(4);
+    let rival =
+        |name: &str| Act::MoveInvitation(Invitation::new(secret(102).public(), name.into(), None));
+    for founder in 0..2 {
+        moves(&mut land, founder, &rival("delta")).expect("the name is still free");
+    }
+    for founder in 0..3 {
+        moves(&mut land, founder, &named("delta", None)).expect("the name is still free");
+    }
+    // Neither the deciding vote on an open ballot nor a new ballot is accepted.
+    for name in ["delta", "Delta"] {
+        let result = moves(&mut land, 2, &rival(name));
+        assert_eq!(result, Err(Refusal::AlreadyListed), "{name}");
+    }
+    moves(&mut land, 2, &rival("echo")).expect("another name is free");
+}
