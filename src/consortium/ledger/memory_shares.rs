@@ -36,8 +36,8 @@ pub const RESERVE: u64 = 256;
 pub(super) const FORMER: &str = "former#keys";
 /// The serial number that stands for [`FORMER`].
 const FORMER_NUMBER: u32 = u32::MAX;
-/// Charges end at multiples of the longest expiry divided by this number. Rounding bounds the
-/// number of charges that the register stores for one member.
+/// Charges for transactions end at multiples of the longest expiry divided by this number. Rounding
+/// bounds the number of charges that the register stores for one member.
 const ENDS_PER_EXPIRY: u64 = 8;
 
 /// Returns the size at which the table accepts only governance transactions, whatever the shares
@@ -203,7 +203,13 @@ impl Ledger {
         let step = u64::from(self.parameters.expiry_blocks_max).div_ceil(ENDS_PER_EXPIRY);
         let mut charges: BTreeMap<(Charge, Height), u64> = BTreeMap::new();
         let mut add = |charge, count, until: Height| {
-            let until = Height(until.0.next_multiple_of(step.max(1)));
+            let until = match charge {
+                Charge::Departed(_) | Charge::Reserve(_) => {
+                    Height(until.0.next_multiple_of(step.max(1)))
+                }
+                // The register limits the number of these marks, so they need no rounding.
+                Charge::Former(_) | Charge::Retired(_) => until,
+            };
             *charges.entry((charge, until)).or_default() += count;
         };
         for (member, expiries) in reserved.iter().filter(|(_, it)| !it.is_empty()) {

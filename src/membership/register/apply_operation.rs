@@ -10,6 +10,7 @@ use consortium_crypto::{Digest, PublicKey};
 
 use super::member::{Certified, Member, Status};
 use super::operation::{Motion, Operation, Request};
+use super::quotas::RETIRED_KEYS_FOR_IDENTITY_MAX;
 use super::{Asked, Ballot, Deed, Done, LIST_BYTES_MAX, Place, REQUESTS_MAX, Refusal, Register};
 
 impl Register {
@@ -347,7 +348,7 @@ impl Register {
         if self.is_under_ballot(place.height, &id) {
             return Err(Refusal::UnderBallot);
         }
-        self.check_retired_keys(member.number, place.height)?;
+        self.check_retired_keys(member.number, place.height, RETIRED_KEYS_FOR_IDENTITY_MAX)?;
         let heir = Member {
             identity: *identity,
             key: Some(Certified::admitted(proof)),

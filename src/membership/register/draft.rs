@@ -22,6 +22,7 @@ use consortium_crypto::{Digest, PublicKey, Verifier};
 
 use super::act::{Act, ClientRefusal, Consent};
 use super::names::{CLIENTS_PER_MEMBER_MAX, Holder, Moment, NAMED_CLIENTS_MAX};
+use super::quotas::RETIRED_KEYS_MAX;
 use super::roster::{ApplicationBallot, Roster};
 use super::{
     BALLOTS_MAX, BALLOTS_PER_MEMBER_MAX, Deed, Done, Entry, Operation, Refusal, Register, Say,
@@ -219,7 +220,7 @@ impl<'a> Draft<'a> {
         if own.count() >= CLIENTS_PER_MEMBER_MAX || names.clients().count() >= NAMED_CLIENTS_MAX {
             return Err(Refusal::Full.into());
         }
-        (self.register).check_retired_keys(member.number, self.next.height)?;
+        (self.register).check_retired_keys(member.number, self.next.height, RETIRED_KEYS_MAX)?;
         let statement = Consent::statement(&self.register.chain, &member.member, &name);
         if !self.verifier.is_valid(key, &statement, signature) {
             return Err(ClientRefusal::NoConsent.into());

@@ -20,9 +20,12 @@ use super::{Refusal, Register};
 
 /// The maximum number of shares that can be set by vote at one time.
 pub const VOTED_SHARES_MAX: usize = 1024;
-/// A member cannot name another key while this many of its earlier keys have a [`Charge::Former`].
+/// A member cannot add a client while this many of its earlier keys have a [`Charge::Former`].
 /// That bounds those marks, and still lets it replace all of its clients twice within one expiry.
-const RETIRED_KEYS_MAX: u64 = 256;
+pub(super) const RETIRED_KEYS_MAX: u64 = 256;
+/// The same limit for a change of identity. Revoking clients cannot reach it, so that they never
+/// keep a member from replacing a leaked identity key.
+pub(super) const RETIRED_KEYS_FOR_IDENTITY_MAX: u64 = 2 * RETIRED_KEYS_MAX;
 
 /// A proposal to change the shares of one account.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -171,9 +174,14 @@ impl Register {
         charges.fold(0, |sum, (_, count)| sum.saturating_add(*count))
     }
 
-    /// Checks that the member with this serial number may give its name to one more key.
-    pub(super) fn check_retired_keys(&self, member: u32, height: Height) -> Result<(), Refusal> {
-        if self.charged(Charge::Retired(member), height) < RETIRED_KEYS_MAX {
+    /// Checks that the member with this serial number has fewer than `limit` marked earlier keys.
+    pub(super) fn check_retired_keys(
+        &self,
+        member: u32,
+        height: Height,
+        limit: u64,
+    ) -> Result<(), Refusal> {
+        if self.charged(Charge::Retired(member), height) < limit {
             Ok(())
         } else {
             Err(Refusal::Full)

@@ -198,8 +198,8 @@ fn the_flood_of_a_revoked_client_leaves_the_unnamed_keys_their_share() {
     assert_eq!(run.send(STRANGER, b"x", 10), 10);
 }
 
-#[test]
-fn a_member_that_has_revoked_many_busy_clients_must_wait_to_name_another() {
+/// Returns a ledger on which `MALLORY` has revoked 256 clients that had transactions.
+fn after_many_revocations() -> Run {
     let mut run = Run::new(3);
     for _ in 0..4 {
         for step in 0..3 {
@@ -213,6 +213,33 @@ fn a_member_that_has_revoked_many_busy_clients_must_wait_to_name_another() {
             assert_eq!(super::signers::codes(&applied), [0; 64]);
         }
     }
+    run
+}
+
+#[test]
+fn a_member_that_has_revoked_many_busy_clients_can_still_change_its_identity() {
+    let mut run = after_many_revocations();
+    let (chain, identity) = (run.ledger.tip().chain, secret(60));
+    let proof = KeyProof::make(&chain, ViewId(0), &Digest::ZERO, &identity, &secret(30));
+    let change = Operation::Identity(identity.public(), proof).to_bytes();
+    assert_eq!(run.code(MALLORY, &change), 0);
+}
+
+#[test]
+fn the_wait_to_name_a_client_ends_when_the_revoked_clients_transactions_expire() {
+    let mut run = after_many_revocations();
+    // The first 64 revoked clients wrote in block 2, with the expiry height 401.
+    while run.ledger.height() < Height(400) {
+        apply(&mut run.ledger, Vec::new());
+    }
+    let listing = run.listing(MALLORY, 50);
+    assert_eq!(run.code(MALLORY, &listing), Refusal::Full.code());
+    assert_eq!(run.code(MALLORY, &listing), 0);
+}
+
+#[test]
+fn a_member_that_has_revoked_many_busy_clients_must_wait_to_name_another() {
+    let mut run = after_many_revocations();
     let listing = run.listing(MALLORY, 50);
     assert_eq!(run.code(MALLORY, &listing), Refusal::Full.code());
     assert_eq!(run.code(0, &run.listing(0, 51)), 0);
