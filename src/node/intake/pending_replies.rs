@@ -216,6 +216,8 @@ struct State {
     by_digest: HashMap<Digest, Vec<u64>>,
     /// The number of submissions that wait only until they are ordered.
     awaiting_order: usize,
+    /// Whether an applied block has shown that later blocks can postpone transactions.
+    may_postpone: bool,
     /// The submissions that are now waiting only for a block certificate, each after the height
     /// that the certificate must cover.
     uncertified: BTreeSet<(Height, u64)>,
@@ -303,7 +305,8 @@ impl PendingReplies {
     /// Reports that these transactions have been ordered in the block at `height`.
     pub(crate) fn ordered(&self, height: Height, names: &[Name]) {
         let mut state = self.state();
-        if state.awaiting_order == 0 {
+        // A submission from before the switch to format 3 must now wait for its verdict too.
+        if state.awaiting_order == 0 || state.may_postpone {
             return;
         }
         for names in names.chunk_by(|one, next| one.0 == next.0) {
@@ -317,6 +320,9 @@ impl PendingReplies {
     /// Reports the verdicts of an applied block.
     pub(crate) fn applied(&self, applied: &Applied) {
         let mut state = self.state();
+        if let Some(register) = &applied.register {
+            state.may_postpone = register.rules_in_effect().has_quotas();
+        }
         let is_copy = |answer: &&Answer| matches!(answer.verdict, Verdict::Repeated(_));
         state.copies += applied.answers.iter().filter(is_copy).count() as u64;
         for answers in applied
@@ -489,7 +495,73 @@ impl State {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
+    use consortium_blocks::{Body, Genesis, LedgerRules, Transaction};
+    use consortium_committee::ViewId;
+    use consortium_replica::{Decided, Execution, Ledger};
+
     use super::*;
+
+    fn empty_block(ledger: &mut Ledger) -> Applied {
+        let height = ledger.height().next();
+        ledger.begin(Decided {
+            height,
+            view: ViewId(0),
+            proposed_us: 0,
+            is_sealed: true,
+            body: Body::Transactions(Vec::new()),
+            groups: Vec::new(),
+        });
+        let execution = Execution {
+            height,
+            outcomes: Vec::new(),
+            state: None,
+        };
+        ledger.finish(execution).expect("no results are awaited")
+    }
+
+    #[test]
+    fn a_submission_from_before_the_switch_to_format_3_learns_that_it_was_postponed() {
+        let genesis = Genesis::from_json(include_str!("../../../tests/golden/genesis.json"));
+        let genesis = genesis.expect("a valid genesis file");
+        for format in [2, 3] {
+            let (pending, client) = (PendingReplies::default(), PublicKey(Digest([1; 32])));
+            let (reply, mut response) = oneshot::channel();
+            let group = Group {
+                client,
+                digest: Digest::ZERO,
+                transactions: vec![Transaction {
+                    sequence: 1,
+                    expiry: Height(9),
+                    operation: bytes::Bytes::from_static(b"a"),
+                }],
+            };
+            assert!(pending.wait(&group, Promise::Ordered, reply));
+            let mut ledger = Ledger::genesis(&genesis);
+            let mut switch = empty_block(&mut ledger);
+            let mut register = Arc::clone(ledger.register());
+            Arc::make_mut(&mut register).switch_to(LedgerRules::new(format, 0), Height(2));
+            switch.register = Some(register);
+            pending.applied(&switch);
+
+            pending.ordered(Height(2), &[(client, 1)]);
+            let mut next = empty_block(&mut ledger);
+            next.answers.push(Answer {
+                client,
+                sequence: 1,
+                verdict: Verdict::Busy,
+            });
+            pending.applied(&next);
+            let expected = match format {
+                2 => Settled::Ordered(Height(2)),
+                _ => Settled::Answered(Verdict::Busy, next.digest),
+            };
+            let response = response.try_recv().expect("it is answered");
+            let settlement = response.expect("it is not rejected").settlement;
+            assert_eq!(settlement.transactions, [(1, expected)]);
+        }
+    }
 
     #[test]
     fn a_rejection_does_not_reach_another_client_with_identical_transactions() {
@@ -517,7 +589,7 @@ mod tests {
     #[test]
     fn submissions_that_share_transactions_are_each_answered_when_all_of_theirs_are_ordered() {
         let (pending, client) = (PendingReplies::default(), PublicKey(Digest([1; 32])));
-        let transaction = |sequence| consortium_blocks::Transaction {
+        let transaction = |sequence| Transaction {
             sequence,
             expiry: Height(9),
             operation: bytes::Bytes::from_static(b"a"),
