@@ -56,7 +56,7 @@ pub(super) async fn rejection(client: &Client, operation: &[u8], outcome: &Outco
         Code::Occupied => next![
             "choose a prefix that has no entries and overlaps none of the spaces in ",
             spaces(),
-            ". From format 3, `space create --evict` removes the entries of keys without a name. \
+            ". From format 3, the option --evict removes the entries of keys without a name. \
              Before that, a forgettable space can be removed only if nothing was written to it",
         ],
         Code::BadRules => next![

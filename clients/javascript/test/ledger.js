@@ -101,12 +101,6 @@ test("a transaction makes all changes or none", async () => {
   assert.deepEqual(pairs(await entriesOf(client.list("t/"))), ["t/b=2"]);
 });
 
-test("a put under another member's prefix is rejected with the reason", async () => {
-  const refusal = await billing.put("bob/1", "mine").catch((error) => error);
-  assert.equal(refusal.code, "reserved");
-  assert.equal(refusal.message, `reserved: ${text(refusal.proved.result)}`);
-});
-
 test("a space keeps others out, and says whose it is", async () => {
   await assert.rejects(client.createSpace("in/", { writers: ["alice"] }), { code: "denied" });
   await billing.createSpace("in/", { writers: ["bob", "alice/billing"], keepVersions: 5 });
@@ -473,6 +467,12 @@ test("events are chosen by prefix and by signer, and lead to proofs", async () =
     await all(client.events({ prefix: "none", signal: AbortSignal.timeout(200) })),
     [],
   );
+});
+
+test("a put under another member's prefix is rejected with the reason", async () => {
+  const refusal = await billing.put("bob/1", "mine").catch((error) => error);
+  assert.equal(refusal.code, "reserved");
+  assert.equal(refusal.message, `reserved: ${text(refusal.proved.result)}`);
 });
 
 test("only the genesis document of the given digest is taken from a member", async () => {
