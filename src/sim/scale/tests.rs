@@ -41,9 +41,10 @@ fn a_lone_transaction_takes_one_proposal_and_three_votes_from_each_to_each() {
         assert_eq!(figures.tx_per_block, 1.0);
         assert_eq!(block.votes, 3.0 * n * (n - 1.0));
         assert_eq!(block.proposals, n - 1.0);
-        assert_eq!(block.batches, n - 1.0);
-        assert_eq!(block.acknowledgements, n - 1.0);
-        assert_eq!(block.frames, 3.0 * (n + 1.0) * (n - 1.0));
+        // The batch goes only to the leader, which embeds it, so nobody acknowledges it.
+        assert_eq!(block.batches, 1.0);
+        assert_eq!(block.acknowledgements, 0.0);
+        assert_eq!(block.frames, block.votes + block.proposals + 1.0);
         assert_eq!(block.signatures_made, 3.0 * n + 1.0);
         // Every member checks the client; the carried certificate is made of votes that it knows.
         assert_eq!(block.signatures_checked, block.votes + block.proposals + n);

@@ -40,7 +40,7 @@ impl Siege {
         if !is_small || setting.is_complete {
             return None;
         }
-        world.ground.records_limits = Some([40_000, 400_000, 68]);
+        world.ground.records_limits = Some([15_000, 400_000, 68]);
         // Start only the members, because the random clients would use up their shares.
         (0..4).for_each(|member| world.start(member));
         world.run_for(3_000_000);
