@@ -236,7 +236,9 @@ fn one_member_and_then_all_restart_from_their_logs() {
     for member in 0..world.members.len() {
         world.start(member);
     }
-    world.run_for(5_000_000);
+    // This world's links are slow, and reconnecting alone takes seconds.
+    let deadline = world.now + 30_000_000;
+    world.run_until(deadline, |world| world.oracle.height() > before);
     assert!(world.oracle.height() > before, "the chain goes on");
     assert_settles(&mut world);
 }
