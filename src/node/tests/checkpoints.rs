@@ -12,8 +12,10 @@ use consortium_blocks::{
 use consortium_committee::{Height, Taken};
 use consortium_crypto::{Digest, Verifier};
 use consortium_membership::register;
+use consortium_net::Limits;
 use consortium_offline::{SnapshotsVerdict, VerifyDir, verify_snapshots};
 use consortium_replica::Change;
+use consortium_replica::serve::Archive;
 use consortium_storage::{Direction, Range, write_sealed};
 use futures_util::StreamExt;
 
@@ -330,8 +332,11 @@ async fn newcomers_and_who_was_away_for_long_start_from_a_checkpoint() {
     }
 }
 
-/// Three members that keep all blocks, of which there are many more bytes than in the state, and a
-/// fourth that was away meanwhile; and the last sequence.
+/// Returns three members that keep all blocks, and the last sequence number. A fourth member was
+/// away for so long that each of the three advises it to fetch a checkpoint.
+///
+/// The length of the log does not imply that advice, because it depends on the newest certified
+/// snapshot, and snapshots fall behind on a busy machine.
 async fn far_behind(folder: &Path, keeps: usize) -> (Vec<Node>, u64) {
     let (sockets, _) = prepare_as(folder, 4, 0, parameters());
     for number in 0..keeps {
@@ -344,12 +349,26 @@ async fn far_behind(folder: &Path, keeps: usize) -> (Vec<Node>, u64) {
     let away = nodes.pop().expect("four run");
     put_bytes(&nodes[0], 1, b"early", Promise::Durable).await;
     away.shutdown().expect("a clean end");
-    let is_long = |number| log_files(&member_dir(folder, number)).len() > 6;
-    let mut last = 1;
-    while !(0..3).all(is_long) {
+    let write = async |sequence: u64| {
+        let node = &nodes[usize::try_from(sequence).expect("small") % nodes.len()];
+        let value = vec![sequence as u8; VALUE];
+        executed(&put_bytes(node, sequence, &value, Promise::Durable).await).height
+    };
+    // The fourth member receives the batches in its peers' send queues as soon as it is back, and
+    // may apply their blocks before it asks a second peer. The advice must still hold after that.
+    let queued = nodes.len() * Limits::default().queue_bytes_max / VALUE;
+    let (mut last, mut reached) = (1, Height(1));
+    for _ in 0..queued {
         last += 1;
-        let node = &nodes[usize::try_from(last).expect("small") % nodes.len()];
-        put_bytes(node, last, &vec![last as u8; VALUE], Promise::Durable).await;
+        reached = write(last).await;
+    }
+    let advises = |node: &Node| {
+        let handle = node.handle();
+        Archive::shorter(&*handle.parts.index, reached.next()).is_some()
+    };
+    while !nodes.iter().all(advises) {
+        last += 1;
+        write(last).await;
     }
     (nodes, last)
 }
