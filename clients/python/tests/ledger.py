@@ -34,7 +34,8 @@ class Ledger(unittest.TestCase):
     def setUpClass(cls) -> None:
         cls.folder = Path(cls.enterClassContext(tempfile.TemporaryDirectory()))
         dev = cls.dev = cls.start("dev", "--dir", "ledger", "--names", cls.names, *cls.flags)
-        assert dev.stdout and "CONSORTIUM_READY=1\n" in dev.stdout, "it becomes ready"
+        is_ready = dev.stdout and "CONSORTIUM_READY=1\n" in dev.stdout
+        assert is_ready, (cls.folder / "talk").read_text()[-2000:]
         cls.members = json.loads((cls.folder / "ledger/cluster.json").read_text())["members"]
         cls.urls = [member["api"] for member in cls.members]
 
