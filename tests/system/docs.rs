@@ -82,6 +82,8 @@ pages! {
     reference_command_line: "docs/reference/command-line.md",
     reference_formats: "docs/reference/formats.md",
     reference_records: "docs/reference/records.md",
+    reference_rules: "docs/reference/rules.md",
+    reference_confidential: "docs/reference/confidential.md",
     reference_tables: "docs/reference/tables.md",
     reference_glossary: "docs/reference/glossary.md",
     internals_protocol: "docs/internals/protocol.md",

@@ -29,6 +29,8 @@ const DETERMINISTIC: &[&str] = &[
     "bootstrap",
     "consortium",
     "host",
+    "confidential",
+    "rules",
 ];
 
 const COLUMNS_MAX: usize = 100;
@@ -92,6 +94,7 @@ const SIGNERS: &[(&str, &str)] = &[
         "src/committee/view.rs",
         "proofs that a consensus key is held",
     ),
+    ("src/confidential/mac.rs", "HMAC, which ring calls signing"),
     ("src/blocks/transaction.rs", "groups of a client"),
     ("src/node/http/signed_reply.rs", "replies to clients"),
     (

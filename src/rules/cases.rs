@@ -1,0 +1,134 @@
+//! Reads and runs a file of example writes with their expected outcomes.
+
+use std::collections::BTreeMap;
+
+use serde::Deserialize;
+use toml::Spanned;
+
+use crate::example::Example;
+use crate::file::toml_problem;
+use crate::rejection::{Reason, Rejection};
+use crate::set::RuleSet;
+use crate::source::SourceErrorKind::Syntax;
+use crate::source::{Problem, SourceError, is_deceptive};
+use crate::value::Scratch;
+
+/// An example write with its expected outcome.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Case {
+    /// What the case shows. It contains no control characters.
+    pub name: String,
+    /// The write.
+    pub example: Example,
+    /// The message of the rule that must reject the write, or `None` if it must be accepted.
+    pub rejected: Option<String>,
+    /// Whether that rule must fail with an error instead of being false.
+    pub is_error: bool,
+}
+
+impl Case {
+    /// Checks the write as the ledger would.
+    ///
+    /// # Errors
+    ///
+    /// If the outcome is not the expected one, returns a sentence that describes both.
+    pub fn run(&self, rules: &RuleSet) -> Result<(), String> {
+        let (example, steps) = (&mut self.example.clone(), &mut self.example.steps());
+        let outcome = rules.check(example, steps, &mut Scratch::default()).err();
+        // An error does not pass for `false`, because a misspelt field also rejects every write.
+        let is_expected = |it: &Rejection| {
+            self.rejected.as_ref() == Some(&it.message)
+                && self.is_error == (it.reason != Reason::False)
+        };
+        if outcome
+            .as_ref()
+            .map_or(self.rejected.is_none(), is_expected)
+        {
+            return Ok(());
+        }
+        let expected = match &self.rejected {
+            None => "the write to be accepted".to_owned(),
+            Some(message) if self.is_error => format!("rule \"{message}\" to fail with an error"),
+            Some(message) => format!("rule \"{message}\" to be false"),
+        };
+        let actual = outcome.map_or("the write is accepted".to_owned(), |it| it.to_string());
+        Err(format!("expected {expected}, but {actual}"))
+    }
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct File {
+    #[serde(default)]
+    state: BTreeMap<String, String>,
+    case: Vec<Spanned<Entry>>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+struct Entry {
+    name: String,
+    key: String,
+    old: Option<String>,
+    new: Option<String>,
+    hidden: bool,
+    signed: Vec<String>,
+    now: i64,
+    height: i64,
+    state: BTreeMap<String, String>,
+    puts: BTreeMap<String, String>,
+    deletes: Vec<String>,
+    accepted: bool,
+    rejected: Option<String>,
+    error: bool,
+}
+
+/// Reads the text of a file of cases, as `docs/reference/rules.md` describes it.
+///
+/// # Errors
+///
+/// Returns the first [`SourceError`], with its line and column in the file.
+pub fn read_cases(text: &str) -> Result<Vec<Case>, SourceError> {
+    let file: File = toml::from_str(text).map_err(|error| toml_problem(&error).locate(text))?;
+    let cases = file.case.into_iter().map(|entry| case(entry, &file.state));
+    cases
+        .collect::<Result<_, _>>()
+        .map_err(|problem| problem.locate(text))
+}
+
+fn case(entry: Spanned<Entry>, shared: &BTreeMap<String, String>) -> Result<Case, Problem> {
+    let offset = entry.span().start;
+    let entry = entry.into_inner();
+    if entry.name.is_empty() {
+        return Err(Syntax.at(offset, "this case needs a name"));
+    }
+    if entry.accepted == entry.rejected.is_some() || entry.accepted && entry.error {
+        let message = "this case needs either accepted = true or rejected = \"the rule's message\"";
+        return Err(Syntax.at(offset, message));
+    }
+    let puts = entry
+        .puts
+        .into_iter()
+        .map(|(key, value)| (key, Some(value)));
+    Ok(Case {
+        name: entry.name.replace(is_deceptive, " "),
+        rejected: entry
+            .rejected
+            .map(|message| message.replace(is_deceptive, " ")),
+        is_error: entry.error,
+        example: Example {
+            key: entry.key,
+            old: entry.old,
+            new: entry.new,
+            is_hidden: entry.hidden,
+            signers: entry.signed,
+            now: entry.now,
+            height: entry.height,
+            state: shared.clone().into_iter().chain(entry.state).collect(),
+            changes: puts
+                .chain(entry.deletes.into_iter().map(|key| (key, None)))
+                .collect(),
+        },
+    })
+}

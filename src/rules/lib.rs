@@ -1,0 +1,47 @@
+//! Business rules: short expressions that every write to a space must satisfy.
+//!
+//! The language is a subset of the Common Expression Language (CEL), which
+//! `docs/reference/rules.md` specifies. A [`RuleSet`] is compiled once, and then checks each write.
+//! The ledger describes the write through a [`Context`], and limits the work with [`Steps`].
+//!
+//! Every member must reach the same result in every release. Everything that a result depends on
+//! is therefore frozen: which rules compile, what they evaluate to, how many steps they take, and
+//! the text of a [`Rejection`]. None of it depends on another crate. The text of a [`SourceError`]
+//! is advice for the author of a rule, which may improve and must not become part of a result.
+//!
+//! Invariants:
+//! - No rule and no value can cause a panic.
+//! - The time and memory of a check are proportional to its steps, and its recursion is bounded.
+
+#[cfg(feature = "files")]
+mod cases;
+mod context;
+mod evaluate;
+mod example;
+#[cfg(feature = "files")]
+mod file;
+mod functions;
+mod json;
+mod lexer;
+mod parser;
+mod reads;
+mod rejection;
+mod set;
+mod source;
+mod steps;
+#[cfg(test)]
+mod tests;
+mod tree;
+mod value;
+
+#[cfg(feature = "files")]
+pub use self::cases::{Case, read_cases};
+pub use self::context::{Context, Stopped, Stored, names_signer};
+pub use self::example::{Example, Trial};
+pub use self::json::JsonProblem;
+pub use self::reads::Read;
+pub use self::rejection::{Origin, Reason, Rejection};
+pub use self::set::{Expression, RULES_BYTES_MAX, RULES_MAX, Rule, RuleSet};
+pub use self::source::{SourceError, SourceErrorKind};
+pub use self::steps::Steps;
+pub use self::value::Scratch;

@@ -1,0 +1,371 @@
+//! Compiles an expression by recursive descent, following the grammar of the CEL language
+//! definition. Names are resolved here, so a misspelt name is found before the rule is stored.
+
+use crate::lexer::{INTEGER_TOO_LARGE, Token, tokens};
+use crate::source::Problem;
+use crate::source::SourceErrorKind::{Limit, Syntax, UnknownName, Unsupported};
+use crate::tree::{Binary, Input, Logic, Node, Unary};
+use crate::value::{Span, Value};
+
+/// The most expressions that can be nested in brackets, arguments and conditionals. It bounds the
+/// recursion of the parser.
+const NESTING_MAX: usize = 32;
+/// The greatest height of a compiled expression. It bounds the recursion of everything else.
+const HEIGHT_MAX: usize = 64;
+const TOO_DEEP: &str = "this expression is nested too deeply: split it into several rules";
+
+/// The binary operators, from the lowest precedence to the highest.
+const OPERATORS: [&[(&str, Binary)]; 3] = [
+    &[
+        ("==", Binary::Equal),
+        ("!=", Binary::NotEqual),
+        ("<", Binary::Less),
+        ("<=", Binary::LessOrEqual),
+        (">", Binary::Greater),
+        (">=", Binary::GreaterOrEqual),
+        ("in", Binary::In),
+    ],
+    &[("+", Binary::Add), ("-", Binary::Subtract)],
+    &[
+        ("*", Binary::Multiply),
+        ("/", Binary::Divide),
+        ("%", Binary::Remainder),
+    ],
+];
+
+/// The words that CEL does not allow as the name of a variable.
+const RESERVED: [&str; 17] = [
+    "as",
+    "break",
+    "const",
+    "continue",
+    "else",
+    "for",
+    "function",
+    "if",
+    "import",
+    "let",
+    "loop",
+    "package",
+    "namespace",
+    "return",
+    "var",
+    "void",
+    "while",
+];
+
+type Parsed = Result<Node, Problem>;
+
+/// Compiles `source`, and appends its strings and field names to `literals`.
+pub(crate) fn parse(source: &str, literals: &mut String) -> Parsed {
+    let mut tokens = tokens(source)?;
+    tokens.reverse();
+    let mut parser = Parser {
+        tokens,
+        literals,
+        variables: Vec::new(),
+        nesting: 0,
+    };
+    let node = parser.expression()?;
+    if parser.peek() != &Token::End {
+        return Err(parser.unexpected("an operator such as && or ||"));
+    }
+    Ok(node)
+}
+
+struct Parser<'a> {
+    /// The remaining tokens in reverse order. [`Token::End`] is never removed.
+    tokens: Vec<(usize, Token<'a>)>,
+    literals: &'a mut String,
+    variables: Vec<&'a str>,
+    nesting: usize,
+}
+
+impl<'a> Parser<'a> {
+    fn peek(&self) -> &Token<'a> {
+        self.tokens.last().map_or(&Token::End, |(_, token)| token)
+    }
+
+    fn offset(&self) -> usize {
+        self.tokens.last().map_or(0, |(offset, _)| *offset)
+    }
+
+    fn eat(&mut self, symbol: &str) -> bool {
+        self.tokens
+            .pop_if(|(_, token)| matches!(token, Token::Symbol(it) if *it == symbol))
+            .is_some()
+    }
+
+    fn expect(&mut self, symbol: &str) -> Result<(), Problem> {
+        self.eat(symbol)
+            .then_some(())
+            .ok_or_else(|| self.unexpected(&format!("'{symbol}'")))
+    }
+
+    fn name(&mut self, wanted: &str) -> Result<&'a str, Problem> {
+        let &Token::Name(name) = self.peek() else {
+            return Err(self.unexpected(wanted));
+        };
+        self.tokens.pop();
+        Ok(name)
+    }
+
+    fn unexpected(&self, wanted: &str) -> Problem {
+        let found = match self.peek() {
+            Token::Symbol(text) | Token::Name(text) => format!("'{text}'"),
+            Token::Magnitude(_) => "a number".to_owned(),
+            Token::String(_) => "a string".to_owned(),
+            Token::End => "the end of the rule".to_owned(),
+        };
+        Syntax.at(
+            self.offset(),
+            format!("expected {wanted}, but found {found}"),
+        )
+    }
+
+    fn literal(&mut self, text: &str) -> Span {
+        self.literals.push_str(text);
+        Span::new(self.literals.len() - text.len(), text.len())
+    }
+
+    /// Checks the height of a node. The loops that build a tree without recursion must call this.
+    fn bounded(&self, node: Node) -> Parsed {
+        (node.height() <= HEIGHT_MAX)
+            .then_some(node)
+            .ok_or_else(|| Limit.at(self.offset(), TOO_DEEP))
+    }
+
+    fn expression(&mut self) -> Parsed {
+        if self.nesting == NESTING_MAX {
+            return Err(Limit.at(self.offset(), TOO_DEEP));
+        }
+        self.nesting += 1;
+        let mut node = self.chain(Logic::Or)?;
+        if self.eat("?") {
+            let then = self.chain(Logic::Or)?;
+            self.expect(":")?;
+            node = Node::Conditional(Box::new([node, then, self.expression()?]));
+        }
+        self.nesting -= 1;
+        self.bounded(node)
+    }
+
+    fn chain(&mut self, logic: Logic) -> Parsed {
+        let (symbol, operand): (_, fn(&mut Self) -> Parsed) = match logic {
+            Logic::Or => ("||", |parser| parser.chain(Logic::And)),
+            Logic::And => ("&&", |parser| parser.binary(0)),
+        };
+        let first = operand(self)?;
+        if self.peek() != &Token::Symbol(symbol) {
+            return Ok(first);
+        }
+        let mut operands = vec![first];
+        while self.eat(symbol) {
+            operands.push(operand(self)?);
+        }
+        Ok(Node::Chain(logic, operands))
+    }
+
+    fn binary(&mut self, level: usize) -> Parsed {
+        let Some(operators) = OPERATORS.get(level) else {
+            return self.unary();
+        };
+        let mut node = self.binary(level + 1)?;
+        while let Some((_, operator)) = operators.iter().find(|(symbol, _)| self.eat(symbol)) {
+            let operands = Box::new([node, self.binary(level + 1)?]);
+            node = self.bounded(Node::Binary(*operator, operands))?;
+        }
+        Ok(node)
+    }
+
+    fn unary(&mut self) -> Parsed {
+        let operator = if self.eat("!") {
+            Unary::Not
+        } else if self.eat("-") {
+            Unary::Negate
+        } else {
+            return self.primary().and_then(|node| self.suffixes(node));
+        };
+        // Implementations of CEL disagree on `!!1`, because some drop pairs of operators.
+        if matches!(self.peek(), Token::Symbol("!" | "-")) {
+            let message = "put parentheses between two prefix operators, as in !(!x)";
+            return Err(Unsupported.at(self.offset(), message));
+        }
+        // The sign belongs to the literal, because the lowest integer has no positive counterpart.
+        if let (Unary::Negate, &Token::Magnitude(magnitude)) = (operator, self.peek()) {
+            return self
+                .integer(-i128::from(magnitude))
+                .and_then(|node| self.suffixes(node));
+        }
+        let operand = self.primary().and_then(|node| self.suffixes(node))?;
+        Ok(Node::Unary(operator, Box::new(operand)))
+    }
+
+    fn integer(&mut self, value: i128) -> Parsed {
+        let value = i64::try_from(value).map_err(|_| Limit.at(self.offset(), INTEGER_TOO_LARGE))?;
+        self.tokens.pop();
+        Ok(Node::Literal(Value::Int(value)))
+    }
+
+    fn suffixes(&mut self, mut node: Node) -> Parsed {
+        loop {
+            if self.eat("[") {
+                node = Node::Binary(Binary::Index, Box::new([node, self.expression()?]));
+                self.expect("]")?;
+            } else if self.eat(".") {
+                let offset = self.offset();
+                let name = self.name("the name of a field")?;
+                node = if self.eat("(") {
+                    self.method(node, name, offset)?
+                } else {
+                    Node::Field(Box::new(node), self.literal(name))
+                };
+            } else {
+                return Ok(node);
+            }
+            node = self.bounded(node)?;
+        }
+    }
+
+    fn primary(&mut self) -> Parsed {
+        let offset = self.offset();
+        let value = match self.peek().clone() {
+            Token::Magnitude(magnitude) => return self.integer(magnitude.into()),
+            Token::String(text) => Value::String(self.literal(&text)),
+            Token::Symbol("null") => Value::Null,
+            Token::Symbol("true") => Value::Bool(true),
+            Token::Symbol("false") => Value::Bool(false),
+            Token::Symbol(".") => {
+                return Err(Unsupported.at(offset, "a name cannot begin with '.'"));
+            }
+            Token::Symbol(_) | Token::Name(_) | Token::End => return self.compound(),
+        };
+        self.tokens.pop();
+        Ok(Node::Literal(value))
+    }
+
+    fn compound(&mut self) -> Parsed {
+        let offset = self.offset();
+        if self.eat("(") {
+            let node = self.expression()?;
+            self.expect(")").map(|()| node)
+        } else if self.eat("[") {
+            self.items("]", None).map(Node::List)
+        } else if self.eat("{") {
+            self.items("}", Some(":")).map(Node::Map)
+        } else {
+            let name = self.name("a value")?;
+            if self.eat("(") {
+                self.function(name, offset)
+            } else {
+                self.variable(name, offset)
+            }
+        }
+    }
+
+    /// Parses the rest of a list, or of a map if `between` separates its keys from its values.
+    fn items(&mut self, closing: &str, between: Option<&str>) -> Result<Vec<Node>, Problem> {
+        let mut items = Vec::new();
+        while !self.eat(closing) {
+            items.push(self.expression()?);
+            if let Some(symbol) = between {
+                self.expect(symbol)?;
+                items.push(self.expression()?);
+            }
+            if !self.eat(",") {
+                return self.expect(closing).map(|()| items);
+            }
+        }
+        Ok(items)
+    }
+
+    fn variable(&self, name: &str, offset: usize) -> Parsed {
+        if let Some(index) = self.variables.iter().rposition(|it| *it == name) {
+            return Ok(Node::Variable(index));
+        }
+        Ok(Node::Input(match name {
+            "key" => Input::Key,
+            "old" => Input::Old,
+            "new" => Input::New,
+            "now" => Input::Now,
+            "height" => Input::Height,
+            _ => {
+                let known = "use key, old, new, now or height, or put quotes around a string";
+                return Err(UnknownName.at(offset, format!("unknown name '{name}': {known}")));
+            }
+        }))
+    }
+
+    fn function(&mut self, name: &str, offset: usize) -> Parsed {
+        let function = match name {
+            "size" => Unary::Size,
+            "int" => Unary::Int,
+            "string" => Unary::String,
+            "dyn" => Unary::Dyn,
+            "signed" => Unary::Signed,
+            "get" => Unary::Get,
+            "after" => Unary::After,
+            "decimal" => {
+                let text = self.expression()?;
+                self.expect(",")?;
+                return Ok(Node::Binary(
+                    Binary::Decimal,
+                    Box::new([text, self.last_argument()?]),
+                ));
+            }
+            "has" => {
+                let Node::Field(map, field) = self.last_argument()? else {
+                    return Err(Syntax.at(offset, "has() takes a field, as in has(new.status)"));
+                };
+                return Ok(Node::Has(map, field));
+            }
+            _ => {
+                let known = "use after, decimal, get, has, int, signed, size or string";
+                return Err(UnknownName.at(offset, format!("unknown function '{name}': {known}")));
+            }
+        };
+        Ok(Node::Unary(function, Box::new(self.last_argument()?)))
+    }
+
+    fn method(&mut self, target: Node, name: &str, offset: usize) -> Parsed {
+        let method = match name {
+            "startsWith" => Binary::StartsWith,
+            "endsWith" => Binary::EndsWith,
+            "contains" => Binary::Contains,
+            "size" => {
+                return self
+                    .expect(")")
+                    .map(|()| Node::Unary(Unary::Size, Box::new(target)));
+            }
+            "all" => return self.quantifier(Logic::And, target),
+            "exists" => return self.quantifier(Logic::Or, target),
+            _ => {
+                let known = "use all, contains, endsWith, exists, size or startsWith";
+                return Err(UnknownName.at(offset, format!("unknown method '{name}': {known}")));
+            }
+        };
+        Ok(Node::Binary(
+            method,
+            Box::new([target, self.last_argument()?]),
+        ))
+    }
+
+    fn quantifier(&mut self, logic: Logic, target: Node) -> Parsed {
+        let offset = self.offset();
+        let name = self.name("a name for each element, as in all(line, line.cents > 0)")?;
+        // CEL implementations keep their own variables under names that begin with two underscores.
+        if RESERVED.contains(&name) || name.starts_with("__") {
+            return Err(Syntax.at(offset, format!("'{name}' is reserved: choose another name")));
+        }
+        self.expect(",")?;
+        self.variables.push(name);
+        let condition = self.last_argument()?;
+        self.variables.pop();
+        Ok(Node::Loop(logic, Box::new([target, condition])))
+    }
+
+    fn last_argument(&mut self) -> Parsed {
+        let node = self.expression()?;
+        self.expect(")").map(|()| node)
+    }
+}

@@ -1,0 +1,268 @@
+//! The rules of one space: compiling them, their stored form, and checking a write.
+
+use std::fmt::Write;
+
+use crate::context::Context;
+use crate::evaluate::Evaluator;
+use crate::parser::parse;
+use crate::reads::{Analysis, Read};
+use crate::rejection::{Reason, Rejection};
+use crate::source::SourceErrorKind::{Limit, Syntax};
+use crate::source::{Problem, SourceError, is_deceptive};
+use crate::steps::Steps;
+use crate::tree::{Input, Node};
+use crate::value::Scratch;
+
+/// The most rules that one space can have.
+pub const RULES_MAX: usize = 32;
+/// The maximum size of the stored form of a [`RuleSet`].
+pub const RULES_BYTES_MAX: usize = 4096;
+
+/// The first byte of the stored form, which identifies the version of the language.
+const LANGUAGE: u8 = 1;
+const MESSAGE_BYTES_MAX: usize = 200;
+/// The white space that is removed from both ends of an expression.
+pub(crate) const BLANKS: [char; 3] = [' ', '\t', '\n'];
+
+/// A condition, and the message for a write that does not meet it.
+#[derive(Clone, Debug)]
+pub struct Rule {
+    message: String,
+    expression: String,
+    root: Node,
+    uses_values: bool,
+}
+
+impl Rule {
+    /// Returns the message, which is also the rule's name.
+    pub fn message(&self) -> &str {
+        &self.message
+    }
+
+    /// Returns the condition as its author wrote it.
+    pub fn expression(&self) -> &str {
+        &self.expression
+    }
+
+    /// Returns whether the rule mentions `old` or `new`.
+    pub fn uses_values(&self) -> bool {
+        self.uses_values
+    }
+
+    pub(crate) fn check(&self, evaluator: &mut Evaluator<'_>) -> Result<(), Reason> {
+        // Read the new value even if this write does not need it. Otherwise `old == null || …`
+        // would admit a first value that is not JSON, and fail on every later change of it.
+        let read = self
+            .uses_values
+            .then(|| evaluator.input(Input::New))
+            .transpose();
+        match read.and_then(|_| evaluator.condition(&self.root, &"the test for true")) {
+            Ok(true) => Ok(()),
+            Ok(false) => Err(Reason::False),
+            Err(failure) => Err(failure.explain(evaluator.heap)),
+        }
+    }
+}
+
+impl PartialEq for Rule {
+    fn eq(&self, other: &Self) -> bool {
+        self.message == other.message && self.expression == other.expression
+    }
+}
+
+impl Eq for Rule {}
+
+/// The compiled rules of a space, in the order in which they are checked. The default has none.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct RuleSet {
+    rules: Vec<Rule>,
+    pub(crate) literals: String,
+}
+
+impl RuleSet {
+    /// Compiles a rule and appends it.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`SourceError`], with a position in `expression`, if the message or the expression
+    /// is invalid or the set would become too large. The set is then unchanged.
+    pub fn add(&mut self, message: &str, expression: &str) -> Result<(), SourceError> {
+        let checked = self.check_message(message);
+        let added = checked.and_then(|()| self.compile(message, expression));
+        added.map_err(|problem| problem.locate(expression))
+    }
+
+    pub(crate) fn check_message(&self, message: &str) -> Result<(), Problem> {
+        if !(1..=MESSAGE_BYTES_MAX).contains(&message.len()) {
+            Err(Limit.at(0, "a rule's message must have 1 to 200 bytes"))
+        } else if message.contains(is_deceptive) || message.contains('"') {
+            Err(Syntax.at(
+                0,
+                "a rule's message cannot contain '\"' or invisible characters",
+            ))
+        } else if self.rules.iter().any(|rule| rule.message == message) {
+            Err(Syntax.at(0, "two rules have this message: give each its own"))
+        } else if self.rules.len() == RULES_MAX {
+            Err(Limit.at(0, "a space can have at most 32 rules: join some with &&"))
+        } else {
+            Ok(())
+        }
+    }
+
+    pub(crate) fn compile(&mut self, message: &str, source: &str) -> Result<(), Problem> {
+        let expression = source.trim_matches(BLANKS);
+        if self.to_bytes().len() + 3 + message.len() + expression.len() > RULES_BYTES_MAX {
+            return Err(Limit.at(0, "the rules of a space can have at most 4,096 bytes"));
+        }
+        let length = self.literals.len();
+        let root =
+            parse(source, &mut self.literals).inspect_err(|_| self.literals.truncate(length))?;
+        self.rules.push(Rule {
+            message: message.to_owned(),
+            expression: expression.to_owned(),
+            uses_values: root.uses_values(),
+            root,
+        });
+        Ok(())
+    }
+
+    /// Returns the rules.
+    pub fn rules(&self) -> &[Rule] {
+        &self.rules
+    }
+
+    /// Returns whether this set has every rule of `earlier`, unchanged. If it does not, replacing
+    /// `earlier` with it counts as weakening the rules, whatever the expressions mean.
+    pub fn includes(&self, earlier: &Self) -> bool {
+        earlier.rules.iter().all(|rule| self.rules.contains(rule))
+    }
+
+    /// Returns the keys that the rules can read, if they belong to the space with this prefix.
+    pub fn reads(&self, space: &[u8]) -> Vec<Read> {
+        let mut reads = Vec::new();
+        for (rule, Rule { root, .. }) in self.rules.iter().enumerate() {
+            let literals = &self.literals;
+            Analysis {
+                rule,
+                literals,
+                space,
+            }
+            .collect(root, &mut reads);
+        }
+        reads.sort();
+        reads.dedup();
+        reads
+    }
+
+    /// Checks one write. Use the same `steps` for all the writes of an operation.
+    ///
+    /// # Errors
+    ///
+    /// Returns the [`Rejection`] of the first rule that is not true.
+    pub fn check(
+        &self,
+        context: &mut dyn Context,
+        steps: &mut Steps,
+        scratch: &mut Scratch,
+    ) -> Result<(), Rejection> {
+        let mut evaluator = Evaluator::new(&self.literals, context, steps, &mut scratch.0);
+        self.rules.iter().enumerate().try_for_each(|(index, rule)| {
+            rule.check(&mut evaluator).map_err(|reason| Rejection {
+                index,
+                message: rule.message.clone(),
+                reason,
+            })
+        })
+    }
+
+    /// Returns the stored form.
+    pub fn to_bytes(&self) -> Vec<u8> {
+        let mut out = vec![LANGUAGE, self.rules.len() as u8];
+        for rule in &self.rules {
+            out.push(rule.message.len() as u8);
+            out.extend_from_slice(rule.message.as_bytes());
+            out.extend_from_slice(&(rule.expression.len() as u16).to_le_bytes());
+            out.extend_from_slice(rule.expression.as_bytes());
+        }
+        out
+    }
+
+    /// Compiles the stored form. Returns `None` unless [`RuleSet::to_bytes`] could have written it.
+    pub fn from_bytes(bytes: &[u8]) -> Option<Self> {
+        let (&count, mut rest) = bytes.strip_prefix(&[LANGUAGE])?.split_first()?;
+        let mut set = Self::default();
+        for _ in 0..count {
+            let length = *rest.split_off_first()?;
+            let message = str::from_utf8(rest.split_off(..usize::from(length))?).ok()?;
+            let length = u16::from_le_bytes(rest.split_off(..2)?.try_into().ok()?);
+            let expression = str::from_utf8(rest.split_off(..usize::from(length))?).ok()?;
+            set.add(message, expression).ok()?;
+        }
+        (set.to_bytes() == bytes).then_some(set)
+    }
+
+    /// Returns a rule file with these rules.
+    pub fn to_file(&self) -> String {
+        let mut file = String::new();
+        for Rule {
+            message,
+            expression,
+            ..
+        } in &self.rules
+        {
+            let message = message.replace('\\', "\\\\");
+            let written = if !expression.contains(['\'', '\n']) {
+                writeln!(file, "\"{message}\" = '{expression}'")
+            } else if !expression.contains("'''") {
+                writeln!(file, "\"{message}\" = '''\n{expression}\n'''")
+            } else {
+                let escaped = expression.replace('\\', "\\\\").replace('"', "\\\"");
+                writeln!(file, "\"{message}\" = \"\"\"\n{escaped}\n\"\"\"")
+            };
+            written.expect("writing to a String must not fail");
+        }
+        file
+    }
+}
+
+/// An expression of any type, for finding out what a part of a rule evaluates to.
+#[derive(Clone, Debug)]
+pub struct Expression {
+    root: Node,
+    literals: String,
+}
+
+impl Expression {
+    /// Compiles an expression.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`SourceError`] if the expression is invalid or longer than a rule can be.
+    pub fn compile(source: &str) -> Result<Self, SourceError> {
+        if source.len() > RULES_BYTES_MAX {
+            return Err(Limit
+                .at(0, "an expression can have at most 4,096 bytes")
+                .locate(source));
+        }
+        let mut literals = String::new();
+        let root = parse(source, &mut literals).map_err(|problem| problem.locate(source))?;
+        Ok(Self { root, literals })
+    }
+
+    /// Returns the value as a literal in printable ASCII. A long value is shortened.
+    ///
+    /// # Errors
+    ///
+    /// Returns the [`Reason`] for which the expression has no value.
+    pub fn evaluate(&self, context: &mut dyn Context, steps: &mut Steps) -> Result<String, Reason> {
+        let Scratch(heap) = &mut Scratch::default();
+        let value = Evaluator::new(&self.literals, context, steps, heap).evaluate(&self.root);
+        let mut text = String::new();
+        heap.show(
+            value.map_err(|it| it.explain(heap))?,
+            RULES_BYTES_MAX,
+            &mut text,
+        );
+        Ok(text)
+    }
+}

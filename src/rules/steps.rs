@@ -1,0 +1,63 @@
+//! The budget that bounds the work of rules. The constants decide results, so they must not change.
+
+use crate::rejection::Failure;
+
+/// The steps that every operation has.
+const PER_OPERATION: u64 = 10_000;
+/// The steps that an operation has in addition for each of its bytes.
+const PER_OPERATION_BYTE: u64 = 4;
+/// The steps that each checked key adds, so that a batch of writes passes if each is ordinary.
+const PER_WRITE: u64 = 1_000;
+/// The bytes that one step copies, compares or scans.
+const BYTES_PER_STEP: usize = 32;
+/// The cost of `get` and `after`, without reading the value as JSON.
+pub(crate) const LOOKUP: u64 = 100;
+/// The cost of sorting one entry into a map.
+pub(crate) const MAP_ENTRY: u64 = 2;
+
+/// The work that the rules may still do for one operation. All its keys share one budget.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Steps {
+    limit: u64,
+    used: u64,
+}
+
+impl Steps {
+    /// Returns the budget of an operation of this size.
+    pub fn for_operation(operation_bytes: usize) -> Self {
+        let for_bytes = PER_OPERATION_BYTE.saturating_mul(operation_bytes as u64);
+        Self {
+            limit: for_bytes.saturating_add(PER_OPERATION),
+            used: 0,
+        }
+    }
+
+    /// Returns the steps that have been taken.
+    pub fn used(&self) -> u64 {
+        self.used
+    }
+
+    /// Returns the size of the budget, which grows with each checked key.
+    pub fn limit(&self) -> u64 {
+        self.limit
+    }
+
+    /// Adds the allowance for one key. It always covers reading the old value, because a writer
+    /// could otherwise store a value so long that no short operation can replace it.
+    pub(crate) fn allow_write(&mut self, old_bytes: usize) {
+        self.limit = self.limit.saturating_add(PER_WRITE + old_bytes as u64);
+    }
+
+    pub(crate) fn spend(&mut self, steps: u64) -> Result<(), Failure> {
+        if steps > self.limit - self.used {
+            self.used = self.limit;
+            return Err(Failure::OutOfSteps);
+        }
+        self.used += steps;
+        Ok(())
+    }
+
+    pub(crate) fn spend_bytes(&mut self, bytes: usize) -> Result<(), Failure> {
+        self.spend((bytes / BYTES_PER_STEP) as u64)
+    }
+}
