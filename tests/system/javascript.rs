@@ -13,6 +13,13 @@ fn its_checks_agree_with_the_vectors() {
 }
 
 #[test]
+fn its_encryption_agrees_with_the_vectors() {
+    if has_node("confidential values in JavaScript") {
+        run(&[], "clients/javascript/test/confidential.js");
+    }
+}
+
+#[test]
 fn its_follower_times_out_only_if_no_member_delivers() {
     if has_node("the JavaScript follower") {
         run(&[], "clients/javascript/test/events.js");

@@ -44,6 +44,7 @@ impl Checkout {
             .current_dir(self.folder.path())
             .env("PYTHONPATH", self.folder.path().join("installed"))
             .env("TEST_PROGRAM", env!("CARGO_BIN_EXE_consortium"))
+            .env("TEST_GOLDEN", format!("{ROOT}/tests/golden"))
             .env("TEST_PAGE", format!("{ROOT}/docs/use/python.md"))
             .output()
             .expect("Python runs");
