@@ -22,9 +22,10 @@ mod operations;
 mod pgoutput;
 mod proofs;
 mod rows;
+mod rules;
 
 /// All fuzz targets. Each has a program of the same name in `fuzz/fuzz_targets/`.
-pub const TARGETS: [&Target; 7] = [
+pub const TARGETS: [&Target; 8] = [
     &OPERATIONS,
     &COSTS,
     &PROOFS,
@@ -32,6 +33,7 @@ pub const TARGETS: [&Target; 7] = [
     &FRAMES,
     &ARCHIVES,
     &PGOUTPUT,
+    &RULES,
 ];
 
 pub use self::archives::ARCHIVES;
@@ -41,6 +43,7 @@ pub use self::operations::OPERATIONS;
 pub use self::pgoutput::PGOUTPUT;
 pub use self::proofs::PROOFS;
 pub use self::rows::ROWS;
+pub use self::rules::RULES;
 
 /// A fuzz target.
 pub struct Target {

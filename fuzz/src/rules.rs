@@ -1,0 +1,72 @@
+//! Fuzzes the language of rules. The input is a rule file or a stored set of rules, optionally
+//! followed by `ff` and a new value, and by `ff` and an old value. UTF-8 never contains that byte.
+
+use consortium_rules::{Example, RuleSet, Scratch, read_cases};
+
+use crate::budget::{Allowance, Budget};
+use crate::{Run, Target};
+
+/// The fuzz target that compiles rules, and evaluates them on arbitrary values.
+pub const RULES: Target = Target {
+    name: "rules",
+    budget: Budget::PARSER,
+    seeds,
+    body,
+};
+
+fn body(input: &[u8]) -> Run {
+    let mut parts = input.splitn(3, |byte| *byte == 0xff);
+    let source = parts.next().unwrap_or_default();
+    let text = String::from_utf8_lossy(source);
+    let is_cases = read_cases(&text).is_ok();
+    let rules = RuleSet::from_bytes(source).or_else(|| RuleSet::from_file(&text).ok());
+    let Some(rules) = rules.filter(|rules| !rules.rules().is_empty()) else {
+        return Run::accepted_if(is_cases);
+    };
+    assert_eq!(
+        RuleSet::from_bytes(&rules.to_bytes()).as_ref(),
+        Some(&rules)
+    );
+    assert_eq!(RuleSet::from_file(&rules.to_file()).as_ref(), Ok(&rules));
+    rules.reads(b"a/");
+
+    let mut example = Example::default();
+    let mut values = parts.map(|value| String::from_utf8_lossy(value).into_owned());
+    (example.key, example.new, example.old) = ("a/1".to_owned(), values.next(), values.next());
+    let scratch = &mut Scratch::default();
+    let [first, second] = [(); 2].map(|()| {
+        let mut steps = example.steps();
+        (rules.check(&mut example, &mut steps, scratch), steps)
+    });
+    assert_eq!(
+        first, second,
+        "a result must not depend on an earlier check"
+    );
+    Run {
+        is_accepted: first.0.is_ok(),
+        // Rules may do work in proportion to their steps, however short they are.
+        allowance: Allowance {
+            generated_bytes: 2 * first.1.used(),
+            ..Allowance::default()
+        },
+    }
+}
+
+fn seeds() -> Vec<Vec<u8>> {
+    let value = br#"{"s": "due\u00e9\n", "n": -12, "p": 1.50, "l": [1, {"a": null}, true]}"#;
+    let expressions = [
+        r#"old == null || new.s == old.s && !signed("bank") && has(new.n)"#,
+        r#"new.l.exists(x, x in [1] + [0x2]) && new.all(k, size(k) < 2) // comment"#,
+        r#"decimal(new.p, 2) * 2 / 3 % 7 - int("1") >= -new.n ? false : now <= height"#,
+        r#"after("a/" + string(1)).l[1] == {"a": null} && get(key) != null"#,
+        r#"key.startsWith(r"a") && key.endsWith("""\x31""") && dyn(key).contains("\057")"#,
+    ];
+    let files = expressions.map(|expression| format!("\"a rule\" = '{expression}'"));
+    let stored = RuleSet::from_file(&files[0])
+        .expect("the seed compiles")
+        .to_bytes();
+    let sources = files.map(String::into_bytes).into_iter().chain([stored]);
+    let cases = b"[[case]]\nname = 'a'\nnew = '1'\nsigned = ['bank']\naccepted = true".to_vec();
+    let checks = sources.map(|source| [&source[..], value, value].join(&0xff));
+    checks.chain([cases]).collect()
+}
