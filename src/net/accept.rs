@@ -160,6 +160,7 @@ fn register(shared: &Arc<Shared>, authenticated: Authenticated) -> Result<(), Re
         lane,
         has_notices,
         closes_unneeded: negotiated.closes_unneeded && lane == Lane::Votes,
+        has_reports: negotiated.has_reports,
         token,
         stop: shared.stop.subscribe(),
         _open: open,
@@ -181,6 +182,8 @@ struct Reader {
     has_notices: bool,
     /// Whether our pongs tell the peer when we do not need the link.
     closes_unneeded: bool,
+    /// Whether our report follows each pong.
+    has_reports: bool,
     /// The token that identifies this connection's datagrams, if it has any.
     token: Option<Token>,
     stop: watch::Receiver<bool>,
@@ -241,7 +244,8 @@ impl Reader {
             | Kind::Clock
             | Kind::Twin
             | Kind::Receipt
-            | Kind::Unneeded => {
+            | Kind::Unneeded
+            | Kind::Report => {
                 let kind = header(kind, self.lane, 0)[4];
                 Err(FrameError::Kind { kind })
             }
@@ -289,6 +293,11 @@ impl Reader {
             let receipt = datagrams.receipt(token);
             bytes.extend(header(Kind::Receipt, self.lane, receipt.len()));
             bytes.extend(receipt);
+        }
+        if self.has_reports {
+            let report = self.shared.own_report();
+            bytes.extend(header(Kind::Report, self.lane, report.len()));
+            bytes.extend(report);
         }
         self.write(frames, &bytes).await
     }

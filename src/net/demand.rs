@@ -12,6 +12,7 @@ use std::sync::Mutex;
 
 use tokio::sync::watch;
 
+use super::presence::Moment;
 use super::{Event, Inbound, Net, NetError, Options, OverlayOptions, PeerId, System, lock};
 
 /// We reopen a closed link after this many pings from the peer. The peer must have started to need
@@ -28,7 +29,8 @@ pub(super) struct Demand {
 
 #[derive(Default)]
 struct State {
-    is_unneeded: bool,
+    /// Since when our host has needed the link, or `None` if it does not.
+    needed_since: Option<Moment>,
     /// Whether we have told the peer that we do not need the link.
     has_told: bool,
     /// Whether the peer's last pong said that it does not need the link.
@@ -39,10 +41,9 @@ struct State {
 
 impl Demand {
     pub(super) fn new(is_needed: bool) -> Self {
-        let is_unneeded = !is_needed;
         Self {
             state: Mutex::new(State {
-                is_unneeded,
+                needed_since: is_needed.then(Moment::now),
                 ..State::default()
             }),
             is_active: watch::Sender::new(is_needed),
@@ -64,11 +65,16 @@ impl Demand {
     /// Records whether our host needs the link.
     pub(super) fn set_needed(&self, is_needed: bool) {
         let mut state = lock(&self.state);
-        state.is_unneeded = !is_needed;
+        state.needed_since = is_needed.then(|| state.needed_since.unwrap_or_else(Moment::now));
         if is_needed {
             state.has_told = false;
             self.activate(&mut state);
         }
+    }
+
+    /// Returns since when our host has needed the link, or `None` if it does not.
+    pub(super) fn needed_since(&self) -> Option<Moment> {
+        lock(&self.state).needed_since
     }
 
     /// Records that the peer has connected to us.
@@ -93,7 +99,7 @@ impl Demand {
     /// Returns whether our next pong must say that we do not need the link.
     pub(super) fn tell(&self) -> bool {
         let mut state = lock(&self.state);
-        state.has_told = state.is_unneeded;
+        state.has_told = state.needed_since.is_none();
         state.has_told
     }
 
@@ -109,7 +115,7 @@ impl Demand {
     /// Records that our connection has failed. `is_reading` says whether the peer's is still open.
     pub(super) fn on_failure(&self, is_reading: bool) {
         let state = lock(&self.state);
-        if state.is_unneeded && !is_reading {
+        if state.needed_since.is_none() && !is_reading {
             self.is_active.send_replace(false);
         }
     }

@@ -31,6 +31,7 @@ use super::link::{Direction, Link, Open};
 use super::listener_notices::NoticeReader;
 use super::name_lookup::Resolver;
 use super::outgoing::Outgoing;
+use super::presence::Moment;
 use super::stats::add;
 use super::tls::Negotiated;
 use super::{Lane, Refusal, Shared, lock, stopped, tls};
@@ -43,7 +44,7 @@ const GATHER_BYTES: usize = 64 << 10;
 const COPY_BYTES_MAX: usize = 16 << 10;
 
 /// The size of the buffer for reading pongs and notices.
-const NOTICE_BUFFER_BYTES: usize = 64;
+const NOTICE_BUFFER_BYTES: usize = 128;
 
 /// Keeps a connection to a peer open and sends the lane's queued payloads, whenever the link is
 /// needed and until the network stops.
@@ -81,7 +82,8 @@ pub(super) async fn keep_open(shared: Arc<Shared>, link: Arc<Link>, lane: Lane) 
             Ok((stream, negotiated)) => {
                 if lane == Lane::Votes {
                     *lock(&link.path) = path(&stream, negotiated);
-                    lock(&link.reports).keys = None;
+                    let mut reports = lock(&link.reports);
+                    (reports.keys, reports.report) = (None, None);
                 }
                 backoff.reset();
                 add(&at.counters.connects, 1);
@@ -329,6 +331,7 @@ impl<'a> Writer<'a> {
     fn on_notice_bytes(&mut self, read: &[u8]) {
         let now_us = (self.shared.system.wall_us)();
         let mut reports = lock(&self.link.reports);
+        reports.contact.on_heard(Moment::now());
         self.notices.take(read, now_us, &mut reports);
         if let Some(taken) = reports.taken.take()
             && let Some(path) = &mut *lock(&self.link.path)

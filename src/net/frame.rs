@@ -1,7 +1,7 @@
 //! Divides the byte stream of a connection into frames.
 //!
 //! A frame consists of the payload's length (u32, little-endian), a kind (one byte) and the
-//! payload. Pings and pongs have no payload, and the payloads of notices consist of 8-byte words.
+//! payload. Pings and pongs have no payload, and most notices consist of 8-byte words.
 //! The length is checked against the limit for the kind and lane before any memory is allocated.
 
 use std::time::Duration;
@@ -11,6 +11,7 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 
 use super::Lane;
 use super::keyring::KEYS_MAX;
+use super::presence::REPORT_BYTES_MAX;
 
 /// The maximum payload size on [`Lane::Votes`], which is 1 MiB.
 pub const VOTES_FRAME_BYTES_MAX: usize = 1 << 20;
@@ -55,10 +56,12 @@ pub(super) enum Kind {
     Receipt,
     /// Comes just before the clock if the listener does not need the link (see `demand`).
     Unneeded,
+    /// Follows a pong, and contains what the listener's host says about itself (see `presence`).
+    Report,
 }
 
 impl Kind {
-    const ALL: [Kind; 9] = [
+    const ALL: [Kind; 10] = [
         Kind::Payload,
         Kind::Ping,
         Kind::Pong,
@@ -68,6 +71,7 @@ impl Kind {
         Kind::Twin,
         Kind::Receipt,
         Kind::Unneeded,
+        Kind::Report,
     ];
 
     fn payload_bytes_max(self, lane: Lane) -> usize {
@@ -75,6 +79,7 @@ impl Kind {
             Kind::Payload => lane.frame_bytes_max(),
             Kind::ProcessId | Kind::Clock => NUMBER_BYTES,
             Kind::Receipt => NUMBER_BYTES * (1 + KEYS_MAX),
+            Kind::Report => REPORT_BYTES_MAX,
             Kind::Ping | Kind::Pong | Kind::Welcome | Kind::Twin | Kind::Unneeded => 0,
         }
     }
@@ -91,6 +96,7 @@ impl Kind {
             (Kind::Twin, _) => 7,
             (Kind::Receipt, _) => 8,
             (Kind::Unneeded, _) => 9,
+            (Kind::Report, _) => 10,
         }
     }
 }

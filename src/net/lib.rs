@@ -38,13 +38,14 @@ mod name_lookup;
 mod options;
 mod outgoing;
 mod overlay;
+mod presence;
 mod queue;
 mod stats;
 mod tls;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, RwLock};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -58,6 +59,8 @@ pub use options::{Limits, Listen, NetError, Options};
 use options::{check, listen};
 #[doc(hidden)]
 pub use overlay::{OverlayOptions, PeerRoute, Route};
+#[doc(hidden)]
+pub use presence::{Presence, Reach};
 use stats::Refusals;
 pub use stats::{LaneStats, PeerStats, Refusal, Stats};
 use tokio::runtime::Runtime;
@@ -242,6 +245,7 @@ impl Net {
             seed: options.seed,
             deliver: Box::new(deliver),
             notice: Box::new(notice),
+            reporter: OnceLock::new(),
             refused: Refusals::default(),
             failed: Refusals::default(),
             stop: watch::Sender::new(false),
@@ -536,6 +540,8 @@ struct Shared {
     seed: u64,
     deliver: Box<dyn Fn(Inbound) + Send + Sync>,
     notice: Box<dyn Fn(Event) + Send + Sync>,
+    /// See [`Net::report_with`].
+    reporter: OnceLock<presence::Reporter>,
     /// The numbers of incoming connections that were rejected.
     refused: Refusals,
     /// The numbers of outgoing connection attempts that failed.

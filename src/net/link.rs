@@ -17,6 +17,7 @@ use super::demand::Demand;
 use super::duplicate_identity::Processes;
 use super::listener_notices::PeerReports;
 use super::outgoing::Outgoing;
+use super::presence::Moment;
 use super::queue::Queue;
 use super::stats::{Counters, PeerStats, add};
 use super::tls::Negotiated;
@@ -251,7 +252,17 @@ impl Open {
                 .is_connected
                 .store(is_connected, Ordering::Release);
             let up = open.outgoing > 0 && open.incoming > 0;
-            if self.link.up.swap(up, Ordering::AcqRel) != up {
+            if self.link.is_up() != up {
+                // Record the time first, so that whoever sees the link closed also sees since when.
+                let mut reports = lock(&self.link.reports);
+                if up {
+                    reports.contact.on_heard(Moment::now());
+                } else {
+                    let ping_interval = self.shared.limits.ping_interval;
+                    reports.contact.on_lost(Moment::now(), ping_interval);
+                }
+                drop(reports);
+                self.link.up.store(up, Ordering::Release);
                 let id = self.link.id;
                 (self.shared.notice)(if up { Event::Up(id) } else { Event::Down(id) });
             }

@@ -1,8 +1,9 @@
 //! Reads the notices that a listener sends to the dialer along with its pongs.
 //!
 //! A notice contains the listener's clock, a warning that a second process is using our identity
-//! (see `duplicate_identity`), or a receipt for datagrams. The clock offset is estimated from the
-//! round-trip time, as in Cristian's "Probabilistic clock synchronization" (1989).
+//! (see `duplicate_identity`), a receipt for datagrams, or a report (see `presence`). The clock
+//! offset is estimated from the round-trip time, as in Cristian's "Probabilistic clock
+//! synchronization" (1989).
 //!
 //! Notices are sent only if both ends offered them in the handshake. After a malformed frame we
 //! stop parsing but keep the connection, because any byte still shows that the peer is alive.
@@ -13,6 +14,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use super::Lane;
 use super::frame::{HEADER_BYTES, Kind, NUMBER_BYTES, parse};
 use super::keyring::KeyId;
+use super::presence::Contact;
 
 /// The maximum number of unanswered pings that we record. A ping is answered when the peer sends
 /// its clock time. At this limit, we stop recording pings and parsing the peer's responses, so that
@@ -46,6 +48,10 @@ pub(super) struct PeerReports {
     /// Whether the peer's newest pong said that it does not need the link. The writer takes this
     /// value.
     pub(super) is_unneeded: Option<bool>,
+    /// The peer's newest report about itself.
+    pub(super) report: Option<Vec<u8>>,
+    /// When the peer last responded, and when it was lost.
+    pub(super) contact: Contact,
 }
 
 impl PeerReports {
@@ -130,6 +136,7 @@ impl NoticeReader {
                     reports.keys = Some(words.map(KeyId).collect());
                 }
                 (Kind::Unneeded, _) => self.is_unneeded = true,
+                (Kind::Report, _) => reports.report = Some(payload.to_vec()),
                 (Kind::Pong, _) => {}
                 (Kind::Payload | Kind::Ping | Kind::Welcome | Kind::ProcessId | Kind::Clock, _) => {
                     self.has_notices = false;

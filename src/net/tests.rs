@@ -8,6 +8,7 @@
 mod datagrams;
 mod demand;
 mod reach;
+mod reports;
 mod selves;
 
 use std::io::{Read, Write};
@@ -193,7 +194,7 @@ fn raw_member(name: u8, to: u8, at: SocketAddr, lane: Lane) -> RawClient {
     let mut config = identity.client(secret(to).public(), lane);
     // As a member of an earlier release, which tells nothing of itself.
     let offered = Arc::get_mut(&mut config).expect("it is ours alone");
-    offered.alpn_protocols.remove(0);
+    offered.alpn_protocols = offered.alpn_protocols.pop().into_iter().collect();
     let mut client = raw_dial(at, config);
     let mut welcome = [0; HEADER_BYTES];
     client.read_exact(&mut welcome).expect("a welcome");

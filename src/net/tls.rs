@@ -8,6 +8,8 @@
 //! chain is rejected at its first message. Optional features are negotiated by offering longer
 //! names. Their suffixes announce, in this order, support for notices (`listener_notices`), the
 //! overlay's name, and support for datagrams. The longest name that both ends offer is selected.
+//! Reports (`presence`) do not depend on the overlay, so the names for votes are also offered with
+//! `+reports` after the lane, and those are preferred.
 
 use std::sync::Arc;
 
@@ -59,6 +61,8 @@ pub(super) struct Negotiated {
     pub(super) has_datagrams: bool,
     /// Whether both ends close links that neither of them needs.
     pub(super) closes_unneeded: bool,
+    /// Whether a report follows each pong.
+    pub(super) has_reports: bool,
 }
 
 /// Our identity key and chain id, from which TLS configurations are built.
@@ -129,30 +133,47 @@ impl Identity {
 
     /// Returns the ALPN names that we offer for `lane`, most preferred first.
     pub(super) fn protocols(&self, lane: Lane) -> Vec<Vec<u8>> {
-        let mut name = format!("consortium/{WIRE_VERSION}/{}/{}", self.chain, lane.name());
-        let mut names = vec![name.clone().into_bytes()];
-        for offer in &self.offers {
-            name = format!("{name}/{offer}");
-            names.insert(0, name.clone().into_bytes());
-        }
-        names
+        self.choices(lane)
+            .into_iter()
+            .map(|(name, _)| name)
+            .collect()
     }
 
     /// Decodes the negotiated ALPN name. Returns `None` if it is missing or is not one of ours.
     pub(super) fn negotiated(&self, protocol: Option<&[u8]>) -> Option<Negotiated> {
-        Lane::ALL.into_iter().find_map(|lane| {
-            let mut names = self.protocols(lane).into_iter().rev();
-            let offers = names.position(|name| protocol == Some(name.as_slice()))?;
-            let closes_unneeded = self.closes_unneeded && offers == self.offers.len();
-            let offers = offers - usize::from(closes_unneeded);
-            Some(Negotiated {
+        let mut choices = Lane::ALL.into_iter().flat_map(|lane| self.choices(lane));
+        let chosen = choices.find(|(name, _)| protocol == Some(name.as_slice()));
+        chosen.map(|(_, negotiated)| negotiated)
+    }
+
+    /// Returns the ALPN names for `lane` with their meanings, most preferred first.
+    fn choices(&self, lane: Lane) -> Vec<(Vec<u8>, Negotiated)> {
+        let choice = |count: usize, has_reports: bool| {
+            let reports = if has_reports { "+reports" } else { "" };
+            let (chain, lane_name) = (self.chain, lane.name());
+            let mut name = format!("consortium/{WIRE_VERSION}/{chain}/{lane_name}{reports}");
+            for offer in &self.offers[..count] {
+                name = format!("{name}/{offer}");
+            }
+            let closes_unneeded = self.closes_unneeded && count == self.offers.len();
+            let count = count - usize::from(closes_unneeded);
+            let negotiated = Negotiated {
                 lane,
                 closes_unneeded,
-                has_notices: offers > 0,
-                shares_overlay: offers > 1,
-                has_datagrams: offers > 2,
-            })
-        })
+                has_reports,
+                has_notices: count > 0,
+                shares_overlay: count > 1,
+                has_datagrams: count > 2,
+            };
+            (name.into_bytes(), negotiated)
+        };
+        let counts = (0..=self.offers.len()).rev();
+        // A report is a notice, so it needs the first offer.
+        let reporting = counts.clone().filter(|it| lane == Lane::Votes && *it > 0);
+        let reporting = reporting.map(|count| choice(count, true));
+        reporting
+            .chain(counts.map(|count| choice(count, false)))
+            .collect()
     }
 
     /// Returns the TLS configuration for dialing the peer whose identity key is `key`.

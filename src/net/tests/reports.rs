@@ -1,0 +1,59 @@
+//! The reports that follow pongs, between members of this release and of an earlier one.
+
+use super::*;
+use crate::frame::number_frame;
+use crate::presence::REPORT_BYTES_MAX;
+
+#[test]
+fn a_report_arrives_within_its_bound_and_outlasts_the_link() {
+    let ((a, at_a), (b, at_b)) = (socket(), socket());
+    let start = |name, listener, other| {
+        let mut options = options(name, listener, vec![other]);
+        options.limits.ping_interval = Duration::from_millis(20);
+        Member::start(options)
+    };
+    let (a, b) = (start(1, a, peer(2, at_b)), start(2, b, peer(1, at_a)));
+    let is = |net: &Net, report: &[u8]| {
+        let presence = &net.presence()[&id(2)];
+        presence.reach == Reach::Up && presence.report.as_deref() == Some(report)
+    };
+    a.until_net("an empty report", |net| is(net, &[]));
+    b.net.report_with(|| vec![7; 1_000]);
+    a.until_net("the report", |net| is(net, &[7; REPORT_BYTES_MAX]));
+    drop(b);
+    a.until_net("the loss", |net| {
+        let reach = net.presence()[&id(2)].reach;
+        matches!(reach, Reach::Down { is_exact: true, .. })
+    });
+    let report = a.net.presence()[&id(2)].report.clone();
+    assert_eq!(report, Some(vec![7; REPORT_BYTES_MAX]));
+}
+
+#[test]
+fn a_peer_that_does_not_offer_reports_gets_only_the_frames_that_it_knows() {
+    let (a, at_a) = alone(|_| {});
+    a.net.report_with(|| b"report".to_vec());
+    let identity = tls::Identity::new(&secret(2), chain(1)).expect("an ed25519 key");
+    let mut config = identity.client(secret(1).public(), Lane::Votes);
+    let name = format!("consortium/1/{}/votes/tells", chain(1));
+    let offered = Arc::get_mut(&mut config).expect("it is not shared");
+    offered.alpn_protocols = vec![name.into_bytes()];
+    let mut client = raw_dial(at_a, config);
+    let ping = header(Kind::Ping, Lane::Votes, 0);
+    let process_id = number_frame(Kind::ProcessId, Lane::Votes, 1);
+    let sent = [&process_id[..], &ping, &ping].concat();
+    client.write_all(&sent).expect("it is written");
+    for expected in [
+        Kind::Welcome,
+        Kind::Pong,
+        Kind::Clock,
+        Kind::Pong,
+        Kind::Clock,
+    ] {
+        let mut head = [0; HEADER_BYTES];
+        client.read_exact(&mut head).expect("a header");
+        let (kind, length) = parse(head, Lane::Votes).expect("a valid header");
+        assert_eq!(kind, expected);
+        client.read_exact(&mut vec![0; length]).expect("a payload");
+    }
+}
