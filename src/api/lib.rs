@@ -16,6 +16,7 @@ mod data;
 mod detailed;
 #[doc(hidden)]
 pub mod exact_numbers;
+mod health;
 mod membership;
 mod overlay;
 mod problem;
@@ -34,6 +35,7 @@ pub use self::cloud_event::CloudEvent;
 pub use self::compat::*;
 pub use self::data::*;
 pub use self::detailed::*;
+pub use self::health::*;
 pub use self::membership::*;
 pub use self::overlay::*;
 pub use self::problem::{Problem, Refusal};

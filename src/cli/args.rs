@@ -140,7 +140,7 @@ pub(crate) enum Progress {
 pub(crate) enum Command {
     /// Show the role, height, lag and health of every member.
     #[command(after_help = "Example:  consortium status -o json")]
-    Status,
+    Status(super::status::StatusArgs),
     /// Show the evidence of misbehaviour that members have collected.
     ///
     /// Check exported evidence with `consortium verify --evidence`.

@@ -96,7 +96,7 @@ fn explain(error: &clap::Error) -> ExitCode {
 fn run(cli: &Cli) -> Result<ExitCode, Failure> {
     let common = &cli.common;
     match &cli.command {
-        Command::Status => on_runtime(status::run(common)),
+        Command::Status(args) => return on_runtime(status::run(common, args)),
         Command::Faults => on_runtime(faults::run(common)),
         Command::Submit(args) => return on_runtime(submit::run(common, args)),
         Command::Get(args) => on_runtime(reads::get(common, args)),

@@ -4,14 +4,23 @@
 //! ledger is live, stalled or dead. The command shows the worst condition that more than f members
 //! report, so that a few lying or partitioned members cannot raise a false alarm. See
 //! `docs/operate/monitor.md`.
+//!
+//! An operator can usually reach only one member. The command therefore also shows what that member
+//! knows about the others (`ledger_health`).
+
+mod check;
+mod ledger_health;
+mod startup;
 
 use std::cmp::Reverse;
 use std::path::Path;
+use std::process::ExitCode;
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use serde::Serialize;
 
+use self::startup::{mebibytes, progress};
 use super::args::Common;
 use super::error_probability;
 use super::failure::Failure;
@@ -21,8 +30,7 @@ use super::tables::standing;
 use super::target::{Target, Targets, median};
 use super::terminal;
 use crate::api::{
-    Bootstrap, BootstrapStage, Clocks, Condition, Role, SeatEntry, Standing, Starting, Status,
-    ViewStatus,
+    Bootstrap, Clocks, Condition, Health, Role, SeatEntry, Standing, Starting, Status, ViewStatus,
 };
 use crate::client::{AskError, Surroundings};
 use crate::committee::{Height, MemberId, Regency, Sizes, ViewId};
@@ -33,6 +41,17 @@ const STATUS_LIMIT: Duration = Duration::from_millis(450);
 /// The timeout for a member with TLS. Such a member is usually far away, and a new connection to it
 /// needs up to four round trips for the first response.
 const TLS_STATUS_LIMIT: Duration = Duration::from_secs(2);
+/// The timeout for `--check`. It is generous because a timeout raises an alarm, but it is below the
+/// ten seconds after which monitoring systems usually give up.
+const CHECK_LIMIT: Duration = Duration::from_secs(5);
+
+/// The options of `status`.
+#[derive(Debug, clap::Args)]
+pub(crate) struct StatusArgs {
+    /// Print one line, and exit with 0 (OK), 1 (warning), 2 (critical) or 3 (unknown).
+    #[arg(long)]
+    check: bool,
+}
 
 #[derive(Serialize)]
 struct Report {
@@ -47,6 +66,11 @@ struct Report {
     /// The number of the newest view (epoch).
     view: Option<ViewId>,
     committee: Vec<SeatEntry>,
+    /// All members, as one of the queried members sees them.
+    health: Option<Health>,
+    /// Why `health` is missing, although a member is running.
+    #[serde(skip)]
+    no_health: Option<String>,
 }
 
 #[derive(Serialize)]
@@ -144,7 +168,14 @@ struct Participation {
     databases: Vec<standing::Standing>,
 }
 
-pub(crate) async fn run(common: &Common) -> Result<(), Failure> {
+pub(crate) async fn run(common: &Common, args: &StatusArgs) -> Result<ExitCode, Failure> {
+    if args.check {
+        return check::run(common).await;
+    }
+    show(common).await.map(|()| ExitCode::SUCCESS)
+}
+
+async fn show(common: &Common) -> Result<(), Failure> {
     let targets = Targets::find(common)?;
     let asks = targets.members.iter().map(async |member| {
         let limit = if member.api.base().starts_with("https:") {
@@ -153,10 +184,13 @@ pub(crate) async fn run(common: &Common) -> Result<(), Failure> {
             STATUS_LIMIT
         };
         let surroundings = member.api.surroundings(limit);
-        tokio::join!(targets.standing(member, limit), surroundings)
+        let health = member.api.health(limit);
+        tokio::join!(targets.standing(member, limit), surroundings, health)
     });
-    let (answers, surroundings): (Vec<_>, Vec<_>) = join_all(asks).await.into_iter().unzip();
+    let (answers, surroundings, healths): (Vec<_>, Vec<_>, Vec<_>) =
+        join_all(asks).await.into_iter().collect();
     let mut report = Report::of(&targets.members, &answers);
+    report.add_health(healths);
     let chances = surroundings.iter().flatten().filter_map(|it| it.chance);
     let chance = chances.min_by_key(|chance| chance.error_bits);
     let rows = report.members.iter_mut().zip(&targets.members);
@@ -260,7 +294,7 @@ impl Row {
         self.position = ChainPosition {
             height: Some(status.tip.height),
             group_height: Some(status.tip.group_height),
-            lag: Some(top.0 - status.tip.height.0),
+            lag: Some(top.0.saturating_sub(status.tip.height.0)),
             digest: Some(status.tip.digest),
             state_digest: Some(status.tip.state_digest),
             last_checkpoint: Some(status.last_checkpoint),
@@ -301,8 +335,9 @@ impl Report {
             Ok(Standing::Serving(status)) => Some(&**status),
             Ok(Standing::Starting(_)) | Err(_) => None,
         });
-        let heights = serving.clone().map(|status| status.tip.height);
-        let top = heights.max().unwrap_or_default();
+        // A height that only f members report may be a lie that makes the others look behind.
+        let top = highest(serving.clone(), |status| status.tip.height);
+        let top = top.map(|status| status.tip.height).unwrap_or_default();
         let sizes = Sizes::of(members.len().max(1));
         let newest = highest(serving.clone(), |s| (s.order.view, s.tip.height));
         let quorum = newest.map(|status| status.order.quorum);
@@ -325,9 +360,53 @@ impl Report {
             members: rows
                 .map(|(target, answer)| row(target, answer, top))
                 .collect(),
+            health: None,
+            no_health: None,
         };
         report.note_dissent();
         report
+    }
+
+    /// Adds what the members know about each other, given one response for each row.
+    fn add_health(&mut self, answers: Vec<Result<Health, AskError>>) {
+        let mut reports = Vec::new();
+        for (row, answer) in self.members.iter().zip(answers) {
+            match answer {
+                _ if !row.reachable => {}
+                Ok(health) => reports.push(health),
+                Err(error) => {
+                    let why = check::why_no_report(&error);
+                    self.no_health = Some(format!("{} {why}", row.name));
+                }
+            }
+        }
+        // Of two middle values, take the lower one, which a single liar cannot have raised.
+        let certified = median(reports.iter().map(|it| Reverse(it.certified_height)));
+        let certified = certified.unwrap_or_default().0;
+        for position in self.members.iter_mut().map(|row| &mut row.position) {
+            let lag = position.height.map(|it| certified.0.saturating_sub(it.0));
+            position.lag = position.lag.max(lag);
+        }
+        self.health = ledger_health::representative(reports);
+    }
+
+    /// Formats the members that were not queried, if there are any, and the number of further
+    /// failures that the ledger survives.
+    fn health_text(&self) -> String {
+        let Some(health) = &self.health else {
+            let line = |why: &String| format!("\n{}", terminal::line(why));
+            return self.no_health.as_ref().map(line).unwrap_or_default();
+        };
+        let margin = ledger_health::margin(&health.committee);
+        let has_row = |id| self.members.iter().any(|row| row.id == Some(id));
+        if health.members.iter().all(|member| has_row(member.id)) {
+            return format!("\n{margin}");
+        }
+        let (name, table) = (
+            terminal::line(&health.name),
+            ledger_health::members_table(health),
+        );
+        format!("\n\nThe ledger as {name} sees it:\n{table}\n{margin}")
     }
 
     /// Adds a note to each member whose reported condition (live, stalled or dead) is worse than
@@ -398,7 +477,8 @@ impl Report {
             lines.extend(remarks.map(|remark| format!("{}: {remark}", row.name)));
         }
         let lines: Vec<String> = lines.iter().map(|line| terminal::line(line)).collect();
-        format!("{}\n{}", table(&heads, &rows), lines.join("\n"))
+        let (table, health) = (table(&heads, &rows), self.health_text());
+        format!("{table}\n{}{health}", lines.join("\n"))
     }
 
     /// Returns the median of the clock differences that the members report.
@@ -461,48 +541,6 @@ impl Views {
             (_, None, false) => "the next view is due when the list of members changes".into(),
         }
     }
-}
-
-fn mebibytes(bytes: u64) -> String {
-    format!("{:.1} MiB", bytes as f64 / f64::from(1 << 20))
-}
-
-/// Formats the progress of a member that is starting.
-fn progress(bootstrap: &Bootstrap) -> String {
-    let mut text = format!("bootstrapping, {}", bootstrap.brief());
-    let mut add = |more: String| text += &format!(", {more}");
-    match bootstrap.stage {
-        BootstrapStage::Open | BootstrapStage::Walk => {}
-        BootstrapStage::Anchor | BootstrapStage::Checkpoint => {}
-        BootstrapStage::Gather => {
-            add(format!(
-                "{} of {} segments",
-                bootstrap.segments_held, bootstrap.segments
-            ));
-            add(mebibytes_of(bootstrap));
-        }
-        BootstrapStage::Restore => add(mebibytes_of(bootstrap)),
-        BootstrapStage::Replay => {
-            if let (Some(height), Some(target)) = (bootstrap.height, bootstrap.target_height) {
-                add(format!("height {height} of {target}"));
-            }
-        }
-    }
-    if let Some(rate) = bootstrap.bytes_per_second {
-        add(format!("{}/s", mebibytes(rate)));
-    }
-    if let Some(seconds) = bootstrap.seconds_left {
-        add(format!("{seconds} s left"));
-    }
-    if let Some(view) = bootstrap.view {
-        add(format!("view {view} proved"));
-    }
-    text
-}
-
-fn mebibytes_of(bootstrap: &Bootstrap) -> String {
-    let (held, all) = (bootstrap.bytes_held, bootstrap.bytes);
-    format!("{} of {}", mebibytes(held), mebibytes(all))
 }
 
 impl Row {

@@ -179,6 +179,11 @@ impl Api {
         self.get("/v1/upgrade", limit).await
     }
 
+    /// Returns the health of all members, as this member sees it (`GET /v1/health`).
+    pub async fn health(&self, limit: Duration) -> Result<consortium_api::Health, AskError> {
+        self.get("/v1/health", limit).await
+    }
+
     /// Returns each member's use of the shared resources (`GET /v1/usage`).
     pub async fn usage(&self, limit: Duration) -> Result<consortium_api::Usage, AskError> {
         self.get("/v1/usage", limit).await

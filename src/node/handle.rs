@@ -5,8 +5,10 @@
 //! top of it.
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Weak};
+use std::time::Instant;
 
 use consortium_application::{Application, Reader};
 use consortium_blocks::{Genesis, SignedGroup};
@@ -24,6 +26,7 @@ use super::intake::pending_replies::{PendingReplies, Promise, Refused, Response,
 use super::intake::verifier::{DroppedFrames, Submission, SubmissionQueue};
 use super::messages::ToReplica;
 use super::overlay::board::Board;
+use super::status::commit_latency::CommitLatency;
 use super::status::latest::Latest;
 use super::status::{SharedStatus, Tip};
 use super::store::index::Index;
@@ -39,6 +42,9 @@ pub(crate) struct Counts {
     pub(crate) answered: [AtomicU64; ANSWER_CLASSES],
     /// The numbers of sync requests that were dropped because a queue was full.
     pub(crate) missed: Missed,
+    pub(crate) commit_latency: CommitLatency,
+    /// When the counting began.
+    pub(crate) started: Instant,
 }
 
 impl Counts {
@@ -48,6 +54,8 @@ impl Counts {
             log,
             missed,
             answered: Default::default(),
+            commit_latency: CommitLatency::default(),
+            started: Instant::now(),
         }
     }
 }
@@ -58,6 +66,8 @@ pub(crate) const ANSWER_CLASSES: usize = 5;
 /// The state that all handles of a member share.
 pub(crate) struct Parts {
     pub(crate) who: MemberIdentity,
+    /// The data directory.
+    pub(crate) data: PathBuf,
     pub(crate) submission_queue: SubmissionQueue,
     pub(crate) to_replica: WakingSender<ToReplica>,
     pub(crate) index: Arc<Index>,
@@ -130,6 +140,7 @@ impl Handle {
             register.rules_in_effect().has_quotas()
         };
         let is_held = promise == Promise::Ordered && may_postpone();
+        let received = Instant::now();
         let (reply, answer) = oneshot::channel();
         self.parts.submission_queue.submit(Submission {
             group,
@@ -137,6 +148,7 @@ impl Handle {
             reply,
         });
         let mut response = answer.await.unwrap_or(Err(Refused::Ending))?;
+        self.parts.counts.commit_latency.record(received.elapsed());
         if is_held {
             response.settlement.drop_new_results();
         }

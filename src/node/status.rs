@@ -4,8 +4,12 @@
 //! it without waiting for the replica. This module also logs the changes that matter to an
 //! operator, and signals shutdown to all threads.
 
+pub(crate) mod commit_latency;
+pub(crate) mod heights;
 pub(crate) mod lag;
 pub(crate) mod latest;
+pub(crate) mod members;
+pub(crate) mod report;
 pub(crate) mod view_health;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,7 +27,9 @@ use consortium_replica::ledger::Remembered;
 use consortium_replica::{Change, Fault, Ledger, Overview, Untimely};
 use tokio::sync::watch;
 
+use self::heights::Heights;
 use self::lag::{Lag, OwnPosition};
+use self::report::Report;
 use self::view_health::ViewHealth;
 use super::error::RootError;
 use super::removal::Removal;
@@ -78,16 +84,19 @@ struct State {
 }
 
 impl State {
-    /// Recounts the committee members against which there is evidence from the current view.
-    fn count_convicted(&mut self) {
+    /// Returns the committee members against which there is evidence from the current view.
+    fn convicted(&self) -> BTreeSet<MemberId> {
         let view = &self.view;
         let of_view = |fault: &&Arc<Fault>| {
             let evidence = fault.evidence.as_ref();
             evidence.is_some_and(|evidence| evidence.view() == view.id())
         };
         let seats = self.faults.iter().filter(of_view).map(|fault| fault.who);
-        let seats: BTreeSet<MemberId> = seats.filter(|who| view.seat_of(who).is_some()).collect();
-        self.health.convicted(seats.len());
+        seats.filter(|who| view.seat_of(who).is_some()).collect()
+    }
+
+    fn count_convicted(&mut self) {
+        self.health.convicted(self.convicted().len());
     }
 }
 
@@ -97,6 +106,8 @@ pub(crate) struct SharedStatus {
     state: Mutex<State>,
     /// Tracks how far this member is behind the others.
     pub(crate) lag: Lag,
+    /// Tracks the heights that show how far each member is behind.
+    pub(crate) heights: Heights,
     /// The number of transactions executed since genesis.
     executed: watch::Sender<u64>,
     /// Becomes true when the member is shutting down.
@@ -141,6 +152,7 @@ impl SharedStatus {
                 remembered: Default::default(),
             }),
             lag: Lag::new(Instant::now()),
+            heights: Heights::default(),
             executed,
             ending: watch::Sender::new(false),
         }
@@ -270,8 +282,9 @@ impl SharedStatus {
 
     /// Records a block certificate.
     pub(crate) fn certified(&self, certificate: &Certificate) {
-        let mut state = self.state();
         let height = certificate.ballot.height;
+        self.heights.on_certified(Instant::now(), height);
+        let mut state = self.state();
         let later = state.uncertified.split_off(&height.next());
         let mut ready = std::mem::replace(&mut state.uncertified, later);
         let header = ready.remove(&height);
@@ -461,6 +474,21 @@ impl SharedStatus {
     /// Returns the faults for which there is evidence.
     pub(crate) fn faults(&self) -> Vec<Arc<Fault>> {
         self.state().faults.clone()
+    }
+
+    /// Returns the committee members that evidence from the current view proves faulty.
+    pub(crate) fn convicted(&self) -> BTreeSet<MemberId> {
+        self.state().convicted()
+    }
+
+    /// Returns what this member tells its peers about itself.
+    pub(crate) fn report(&self) -> Report {
+        let state = self.state();
+        Report {
+            height: state.tip.header.height,
+            is_halted: state.halted.is_some() || state.lapsed.is_some(),
+            version: Some(env!("CARGO_PKG_VERSION").into()),
+        }
     }
 
     /// Restores the faults and the uncertified headers that were recovered from the log.

@@ -107,6 +107,12 @@ pub trait Host: Send + Sync + 'static {
     /// Returns the member's current status. Must respond from memory.
     fn status(&self) -> Answer<'_, Status>;
 
+    /// Returns the health of all members, as this member sees it. Must respond from memory.
+    fn health(&self) -> Answer<'_, crate::Health> {
+        let what = "a report on the members' health".into();
+        Box::pin(std::future::ready(Err(Refusal::NotFound { what })))
+    }
+
     /// Returns the skew between the members' clocks, if it is known. Must respond from memory.
     fn clocks(&self) -> Option<Clocks> {
         None

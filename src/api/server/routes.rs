@@ -36,6 +36,7 @@ pub(super) struct Route {
 pub(super) const ROUTES: &[Route] = &[
     route("/v1/transactions", Write, || post(submit::submit)),
     route("/v1/status", Credential, || get(status::status)),
+    route("/v1/health", Monitor, || get(status::health)),
     route("/v1/blocks/{height}", Credential, || get(reads::block)),
     route("/v1/transactions/{client}/{sequence}", SomeKeysOrWrite, || get(reads::transaction)),
     route("/v1/kv", SomeKeys, || get(reads::value_of_query)),

@@ -1,6 +1,7 @@
-//! Handlers for the status, health and metrics routes. They also work while the member starts.
+//! Handlers for the status, health and metrics routes. Most work while the member starts.
 
 use std::sync::Arc;
+use std::time::SystemTime;
 
 use axum::extract::State;
 use axum::http::header::CONTENT_TYPE;
@@ -12,8 +13,8 @@ use serde::{Deserialize, Serialize};
 use super::access::{Need, Pass};
 use super::errors::respond;
 use super::extract::{Ask, NoQuery, switch};
-use super::state::{AppState, Phase};
-use crate::{Clocks, Problem, ReadyCheck, Status};
+use super::state::{AppState, Member, Phase};
+use crate::{Clocks, Health, HealthLevel, Problem, ReadyCheck, Status};
 
 /// The content type of the OpenMetrics text format.
 const METRICS_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
@@ -70,6 +71,14 @@ pub(super) async fn status(
     })
 }
 
+pub(super) async fn health(member: Member, _: Ask<NoQuery>) -> Result<Json<Health>, Problem> {
+    let mut health = member.state.read(member.host.health()).await?;
+    for warning in [member.host.warnings(), member.state.switch.gate.warnings()].concat() {
+        health.add_problem(HealthLevel::Warning, warning);
+    }
+    Ok(Json(health))
+}
+
 pub(super) async fn live() -> &'static str {
     OK
 }
@@ -108,9 +117,24 @@ pub(super) async fn ready(
 }
 
 pub(super) async fn metrics(State(state): State<Arc<AppState>>) -> Response {
-    let text = match state.switch.phase() {
+    let mut text = match state.switch.phase() {
         Phase::Starting(startup) => startup.metrics(),
         Phase::Running(host) => host.metrics(),
     };
+    if let Some(tls) = state.switch.gate.tls() {
+        add_expiry(&mut text, tls.info().expires);
+    }
     ([(CONTENT_TYPE, METRICS_TYPE)], text).into_response()
+}
+
+/// Adds the expiry of the server's certificate, which the host does not know, to the `metrics`.
+fn add_expiry(metrics: &mut String, expires: SystemTime) {
+    const NAME: &str = "consortium_certificate_expiry_timestamp_seconds";
+    let since_epoch = expires.duration_since(SystemTime::UNIX_EPOCH);
+    let seconds = since_epoch.unwrap_or_default().as_secs();
+    let lines = format!(
+        "# HELP {NAME} when the certificate of the API expires.\n# TYPE {NAME} gauge\n\
+         {NAME} {seconds}\n"
+    );
+    metrics.insert_str(0, &lines);
 }

@@ -106,6 +106,7 @@ fn one_member_alone_names_no_view_no_committee_and_no_quorum() {
     assert_eq!(report.view, Some(ViewId(0)));
     assert_eq!((report.quorum, report.faults_tolerated), (3, 1));
     assert_eq!(report.committee.len(), 4);
+    assert!(report.members.iter().all(|row| row.position.lag == Some(0)));
 }
 
 #[test]

@@ -96,6 +96,10 @@ impl api::Host for Handle {
         })
     }
 
+    fn health(&self) -> Answer<'_, api::Health> {
+        Box::pin(async move { Ok(super::health::health(&self.parts, &ready(self))) })
+    }
+
     fn clocks(&self) -> Option<api::Clocks> {
         peer_warnings::clocks(&*self.parts.net.upgrade()?)
     }

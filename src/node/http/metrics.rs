@@ -15,11 +15,11 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 
-use super::{peer_warnings, retention};
+use super::{health_metrics, peer_warnings, retention};
 use crate::handle::Handle;
 use crate::sync::request_queue::Missed;
 
-type Labels = Vec<(&'static str, String)>;
+pub(super) type Labels = Vec<(&'static str, String)>;
 type Counters = Family<Labels, Counter>;
 
 /// Returns the metrics of a running member.
@@ -34,6 +34,7 @@ pub(crate) fn scrape(handle: &Handle) -> String {
     overlay(handle, &mut registry);
     datagrams(handle, &mut registry);
     clocks(handle, &mut registry);
+    health_metrics::register(handle, &mut registry);
     bootstrapping(&mut registry, false);
     written(&registry)
 }
@@ -42,6 +43,7 @@ pub(crate) fn scrape(handle: &Handle) -> String {
 pub(crate) fn of_start(progress: &Bootstrap) -> String {
     let mut registry = Registry::with_prefix("consortium");
     bootstrapping(&mut registry, true);
+    health_metrics::register_basics(&mut registry, false);
     let stages = Family::<Labels, Gauge>::default();
     for stage in BootstrapStage::ALL {
         let labels = vec![("stage", stage.name().to_owned())];
@@ -101,7 +103,7 @@ fn written(registry: &Registry) -> String {
     text
 }
 
-fn gauge(registry: &mut Registry, name: &str, help: &str, value: u64) {
+pub(super) fn gauge(registry: &mut Registry, name: &str, help: &str, value: u64) {
     let gauge = Gauge::<u64, AtomicU64>::default();
     gauge.set(value);
     registry.register(name, help, gauge);

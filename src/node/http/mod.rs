@@ -10,6 +10,8 @@ mod event_proof;
 mod events;
 mod forgettable;
 pub(super) mod group_proof;
+mod health;
+mod health_metrics;
 pub(super) mod host;
 pub(super) mod metrics;
 mod overlay;

@@ -19,7 +19,7 @@ use crate::status::SharedStatus;
 const LOOK_EVERY: Duration = Duration::from_secs(2);
 /// The clock offset at which we log a warning. Proposals are rejected only at the much larger
 /// offset [`SKEW_MAX`], so the operator has time to react.
-const OFF_MS: i64 = 60_000;
+pub(super) const OFF_MS: i64 = 60_000;
 
 /// A problem that the operator should fix.
 #[derive(Clone, Debug, PartialEq, Eq)]

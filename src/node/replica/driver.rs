@@ -20,7 +20,7 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, SyncSender, TryRecvError, TrySendError};
 use std::time::Instant;
 
-use consortium_committee::{Height, MemberId};
+use consortium_committee::{Height, Kind, MemberId};
 use consortium_host::save_barrier::{Released, SaveBarrier};
 use consortium_machine::{Input, Machine, Outbox, Output, Time, To};
 use consortium_membership::register::Register;
@@ -215,6 +215,10 @@ impl Driver {
         let has_earlier = earlier.is_some();
         self.verify_surplus(earlier);
         if vote.is_surplus(&self.replica) {
+            if kind == Kind::Persist {
+                let heights = &self.shared_status.heights;
+                heights.on_mentioned(vote.from(), vote.ballot().height);
+            }
             self.surplus_votes.keep(vote);
             return has_earlier;
         }
@@ -303,7 +307,9 @@ impl Driver {
             self.on_link_change(command);
         }
         let now = self.clock.now();
-        self.shared_status.lag.on_input(Instant::now(), &input);
+        let instant = Instant::now();
+        self.shared_status.lag.on_input(instant, &input);
+        self.shared_status.heights.on_input(instant, &input);
         if !self.is_foreign(now, &input) {
             self.replica.handle(now, input, &mut self.outbox);
         }

@@ -149,6 +149,8 @@ pub(super) fn start(
         router,
         &to_replica,
     )?);
+    let status = Arc::clone(&shared_status);
+    net.report_with(move || status.report().to_bytes());
     let membership = Membership {
         net: Arc::clone(&net),
         shared_status: Arc::clone(&shared_status),
@@ -325,6 +327,7 @@ pub(super) fn start(
     let name = |observer: &Observer| (MemberId::of(&observer.key), observer.name.clone());
     let handle = Handle::new(Parts {
         who,
+        data: files.store.dir().to_path_buf(),
         submission_queue,
         to_replica: to_replica.clone(),
         index,

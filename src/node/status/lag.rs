@@ -263,7 +263,7 @@ impl State {
 }
 
 /// Returns the height that a message proves with a certificate.
-fn proved(message: &Heard) -> Option<Height> {
+pub(super) fn proved(message: &Heard) -> Option<Height> {
     if let Heard::Certificate(certificate) = message {
         return Some(certificate.ballot.height);
     }
@@ -274,7 +274,7 @@ fn proved(message: &Heard) -> Option<Height> {
 }
 
 /// Returns the height that a message's sender claims to have reached.
-fn said(message: &Heard) -> Option<Height> {
+pub(super) fn said(message: &Heard) -> Option<Height> {
     if let Heard::Persist(vote) = message {
         return Some(vote.ballot.height);
     }

@@ -6,7 +6,7 @@
 //! because the unreachable members may return.
 //!
 //! A member that reaches no peer cannot tell whether it is cut off or the others are down. The
-//! `status` command finds out by asking all members.
+//! `status` command finds out if it can ask several members.
 
 use std::time::{Duration, Instant};
 
@@ -93,7 +93,7 @@ impl ViewHealth {
                     "no quorum: {k} of {n} seats reachable, {q} needed, for {seconds} s. \
                      Start the members that are down, or fix this member's network \
                      connection. A seat is a place on the committee. To see which members are \
-                     down, run consortium status against all members"
+                     down, run consortium status"
                 );
                 (Condition::Stalled, Some(why))
             }

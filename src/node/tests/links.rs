@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use consortium_api::Host;
+use consortium_api::{HealthLevel, Host, MemberState};
 use consortium_blocks::{Parameters, ViewRules};
 use consortium_committee::Risk;
 use futures_util::FutureExt;
@@ -81,6 +81,15 @@ async fn members_with_few_links_follow_submit_and_join_the_committee() {
         matches!(checks, Some(Ok(checks)) if checks.iter().all(|check| check.ok))
     };
     until("all are ready", || nodes.iter().all(is_ready).then_some(())).await;
+    until("a missing link is not a failure", || {
+        let health = |node: &Node| node.handle().health().now_or_never()?.ok();
+        let all: Vec<_> = nodes.iter().map(health).collect::<Option<_>>()?;
+        let mut members = all.iter().flat_map(|health| &health.members);
+        let is_any_unlinked = members.any(|member| member.state == MemberState::Unlinked);
+        let are_all_ok = all.iter().all(|health| health.level == HealthLevel::Ok);
+        (is_any_unlinked && are_all_ok).then_some(())
+    })
+    .await;
 
     // A member that has closed its links dials the committee to submit, and to take a seat.
     let outside: Vec<&Node> = nodes[1..].iter().filter(is_outside).collect();

@@ -223,6 +223,7 @@ fn a_member_answers_as_its_document_says() {
     door.get("/v1/receipts", &[], "?sequences=1000000");
     for path in [
         "/v1/status",
+        "/v1/health",
         "/v1/membership",
         "/v1/signers",
         "/v1/upgrade",
