@@ -22,6 +22,7 @@ mod overlay;
 mod problem;
 mod proofs;
 mod records;
+mod replication;
 mod scopes;
 #[cfg(feature = "server")]
 mod server;
@@ -41,6 +42,7 @@ pub use self::overlay::*;
 pub use self::problem::{Problem, Refusal};
 pub use self::proofs::*;
 pub use self::records::*;
+pub use self::replication::*;
 #[doc(hidden)]
 pub use self::scopes::{ScopeError, Scopes};
 #[cfg(feature = "server")]

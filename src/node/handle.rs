@@ -68,6 +68,8 @@ pub(crate) struct Parts {
     pub(crate) who: MemberIdentity,
     /// The data directory.
     pub(crate) data: PathBuf,
+    /// The member's directory.
+    pub(crate) dir: PathBuf,
     pub(crate) submission_queue: SubmissionQueue,
     pub(crate) to_replica: WakingSender<ToReplica>,
     pub(crate) index: Arc<Index>,

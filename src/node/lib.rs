@@ -56,6 +56,8 @@ mod progress;
 pub mod recovery;
 mod removal;
 mod replica;
+#[doc(hidden)]
+pub mod replication;
 pub mod selftest;
 #[doc(hidden)]
 pub mod shell_quoting;

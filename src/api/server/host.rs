@@ -195,6 +195,11 @@ pub trait Host: Send + Sync + 'static {
         crate::Usage::default()
     }
 
+    /// Returns the lag of the `share` and `apply` processes that use this member's directory.
+    fn replication(&self) -> Answer<'_, crate::Replication> {
+        Box::pin(std::future::ready(Ok(crate::Replication::default())))
+    }
+
     /// Returns what this member knows about its peers through gossip. Must respond from memory.
     fn overlay(&self) -> Answer<'_, OverlayStatus> {
         let what = "an overlay".into();

@@ -267,6 +267,13 @@ pub(super) async fn usage(member: Member, _: Ask<NoQuery>) -> Json<crate::Usage>
     Json(member.host.usage())
 }
 
+pub(super) async fn replication(
+    member: Member,
+    _: Ask<NoQuery>,
+) -> Result<Json<crate::Replication>, Problem> {
+    member.state.read(member.host.replication()).await.map(Json)
+}
+
 pub(super) async fn checkpoints(
     member: Member,
     _: Ask<NoQuery>,

@@ -57,6 +57,7 @@ pub(super) const ROUTES: &[Route] = &[
     route("/v1/signers", Credential, || get(reads::signers)),
     route("/v1/upgrade", Monitor, || get(reads::upgrade)),
     route("/v1/usage", Monitor, || get(reads::usage)),
+    route("/v1/replication", Monitor, || get(reads::replication)),
     route("/v1/overlay", Monitor, || get(overlay::status)),
     route("/v1/overlay/events", Read, || get(overlay::events)),
     route("/v1/overlay/events", Submit, || post(overlay::send)),

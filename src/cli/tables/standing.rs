@@ -1,19 +1,15 @@
 //! The status files that `share` and `apply` write into a member's directory every second.
 //!
-//! Only `status` reads them. A file that has not been updated recently means that its process has
-//! died.
+//! `status` prints them. The member reads some of their fields for `GET /v1/replication`.
 
 use std::collections::BTreeMap;
 use std::fmt;
 use std::path::Path;
-use std::time::SystemTime;
 
 use serde::{Deserialize, Serialize};
 
-/// The subdirectory of a member's directory that contains the files.
-pub(super) const FOLDER: &str = "databases";
-/// If a status file has not been updated for this long, its process counts as not running.
-const SILENT_SECONDS: u64 = 10;
+pub(super) use crate::node::replication::FOLDER;
+use crate::node::replication::{self, StatusFile};
 
 /// The status of one `share` or `apply` process.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -43,20 +39,11 @@ pub(crate) struct Standing {
 
 /// Reads all status files of the member in `dir`.
 pub(crate) fn read(dir: &Path) -> Vec<Standing> {
-    let files = std::fs::read_dir(dir.join(FOLDER)).into_iter().flatten();
-    let mut paths: Vec<_> = files.flatten().map(|file| file.path()).collect();
-    paths.retain(|path| path.extension().is_some_and(|it| it == "json"));
-    paths.sort();
-    let read = |path: &Path| {
-        let mut standing: Standing = serde_json::from_slice(&std::fs::read(path).ok()?).ok()?;
-        let written = path.metadata().and_then(|it| it.modified()).ok()?;
-        let age = SystemTime::now()
-            .duration_since(written)
-            .unwrap_or_default();
-        standing.running &= age.as_secs() < SILENT_SECONDS;
-        Some(standing)
+    let read = |file: StatusFile<Standing>| Standing {
+        running: file.status.running && file.is_recent,
+        ..file.status
     };
-    paths.iter().filter_map(|path| read(path)).collect()
+    replication::read(dir).into_iter().map(read).collect()
 }
 
 impl fmt::Display for Standing {

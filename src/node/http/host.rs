@@ -211,6 +211,10 @@ impl api::Host for Handle {
         super::usage::usage(&self.parts)
     }
 
+    fn replication(&self) -> Answer<'_, api::Replication> {
+        self.read(|parts| Ok(crate::replication::response(&parts.dir)))
+    }
+
     fn overlay(&self) -> Answer<'_, api::OverlayStatus> {
         Box::pin(std::future::ready(Ok(overlay::status(&self.parts))))
     }

@@ -68,7 +68,7 @@ pub(super) fn start(
     prefetched: Option<PrefetchedBlocks>,
     options: Options,
 ) -> Result<Node, NodeError> {
-    let config = options.config.clone();
+    let (config, member_dir) = (options.config.clone(), options.dir.clone());
     let parameters = files.genesis.parameters.clone();
     let (data, who) = (files.store.dir().to_path_buf(), files.who(&config));
     let (index, clock) = (recovered.index, Clock::start());
@@ -328,6 +328,7 @@ pub(super) fn start(
     let handle = Handle::new(Parts {
         who,
         data: files.store.dir().to_path_buf(),
+        dir: member_dir,
         submission_queue,
         to_replica: to_replica.clone(),
         index,

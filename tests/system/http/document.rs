@@ -228,6 +228,7 @@ fn a_member_answers_as_its_document_says() {
         "/v1/signers",
         "/v1/upgrade",
         "/v1/usage",
+        "/v1/replication",
         "/v1/overlay",
         "/v1/overlay/events",
         "/v1/views",
