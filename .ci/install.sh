@@ -28,6 +28,15 @@ install_toolchain() {
 # Test servers and linters are installed here, so that they do not affect the rest of the machine.
 servers=$PWD/target/servers
 
+# Unpacks a Debian package if a program is missing: unpack DIRECTORY PROGRAM PACKAGE
+# Installing the package would start a service.
+unpack() {
+    need "$2" && return
+    as_root apt-get update
+    mkdir -p "$servers/$1"
+    (cd "$servers/$1" && rm -f "$3"_*.deb && apt-get download "$3" && dpkg -x "$3"_*.deb .)
+}
+
 # Creates the virtual environment $1 with the listed packages, unless it has the program $2.
 python_with() {
     [ -x "$servers/$1/bin/$2" ] && return

@@ -17,7 +17,7 @@ use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use futures_util::future::{OptionFuture, join_all};
 use serde::Serialize;
 
 use self::startup::{mebibytes, progress};
@@ -44,6 +44,9 @@ const TLS_STATUS_LIMIT: Duration = Duration::from_secs(2);
 /// The timeout for `--check`. It is generous because a timeout raises an alarm, but it is below the
 /// ten seconds after which monitoring systems usually give up.
 const CHECK_LIMIT: Duration = Duration::from_secs(5);
+/// The number of members that are asked about the others. Each response lists all members, so
+/// asking everybody in a large ledger would take quadratic time.
+const HEALTH_REPORTS_MAX: usize = 7;
 
 /// The options of `status`.
 #[derive(Debug, clap::Args)]
@@ -177,14 +180,17 @@ pub(crate) async fn run(common: &Common, args: &StatusArgs) -> Result<ExitCode, 
 
 async fn show(common: &Common) -> Result<(), Failure> {
     let targets = Targets::find(common)?;
-    let asks = targets.members.iter().map(async |member| {
+    let health_step = targets.members.len().div_ceil(HEALTH_REPORTS_MAX);
+    let numbered = targets.members.iter().enumerate();
+    let asks = numbered.map(async |(number, member)| {
         let limit = if member.api.base().starts_with("https:") {
             TLS_STATUS_LIMIT
         } else {
             STATUS_LIMIT
         };
         let surroundings = member.api.surroundings(limit);
-        let health = member.api.health(limit);
+        let is_asked = number.is_multiple_of(health_step);
+        let health = OptionFuture::from(is_asked.then(|| member.api.health(limit)));
         tokio::join!(targets.standing(member, limit), surroundings, health)
     });
     let (answers, surroundings, healths): (Vec<_>, Vec<_>, Vec<_>) =
@@ -367,14 +373,15 @@ impl Report {
         report
     }
 
-    /// Adds what the members know about each other, given one response for each row.
-    fn add_health(&mut self, answers: Vec<Result<Health, AskError>>) {
+    /// Adds what the members know about each other, given the response of each row that was asked.
+    fn add_health(&mut self, answers: Vec<Option<Result<Health, AskError>>>) {
         let mut reports = Vec::new();
         for (row, answer) in self.members.iter().zip(answers) {
             match answer {
                 _ if !row.reachable => {}
-                Ok(health) => reports.push(health),
-                Err(error) => {
+                None => {}
+                Some(Ok(health)) => reports.push(health),
+                Some(Err(error)) => {
                     let why = check::why_no_report(&error);
                     self.no_health = Some(format!("{} {why}", row.name));
                 }

@@ -77,6 +77,7 @@ pages! {
     operate_backup: "docs/operate/backup.md",
     operate_recover: "docs/operate/recover.md",
     operate_monitor: "docs/operate/monitor.md",
+    operate_alerts: "docs/operate/alerts.md",
     operate_upgrade: "docs/operate/upgrade.md",
     operate_keys: "docs/operate/keys-and-ports.md",
     reference_command_line: "docs/reference/command-line.md",

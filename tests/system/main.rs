@@ -18,6 +18,7 @@ mod frozen;
 mod http;
 mod javascript;
 mod ledger;
+mod monitoring;
 mod observers;
 mod operations;
 mod overlay;

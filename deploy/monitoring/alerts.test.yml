@@ -1,0 +1,250 @@
+# Tests of the alert rules: promtool test rules alerts.test.yml
+# Each rule is evaluated at a time when it must be silent, and at a time when it must fire.
+rule_files: [alerts.yml]
+evaluation_interval: 1m
+tests:
+  - interval: 1m
+    input_series:
+      - series: up{instance="alice:7200", job="consortium"}
+        values: 1x9 0x30
+    alert_rule_test:
+      - {alertname: ConsortiumNotResponding, eval_time: 10m}
+      - alertname: ConsortiumNotResponding
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: {instance: "alice:7200", job: consortium, severity: critical}
+            exp_annotations:
+              summary: Prometheus cannot scrape the member at alice:7200.
+              runbook: docs/operate/alerts.md#consortiumnotresponding
+
+  - interval: 1m
+    input_series:
+      - series: >-
+          consortium_member_unreachable_since_timestamp_seconds{
+          instance="alice:7200", job="consortium", name="dave"}
+        values: _x10 590x30
+    alert_rule_test:
+      - {alertname: ConsortiumMemberUnreachable, eval_time: 10m}
+      - alertname: ConsortiumMemberUnreachable
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: {instance: "alice:7200", job: consortium, severity: warning, name: dave}
+            exp_annotations:
+              summary: >-
+                dave has been unreachable from alice:7200 since 1970-01-01 00:09:50 +0000 UTC.
+              runbook: docs/operate/alerts.md#consortiummemberunreachable
+
+  - interval: 1m
+    input_series:
+      - series: >-
+          consortium_member_state{
+          instance="alice:7200", job="consortium", name="dave", state="starting"}
+        values: 1x4 stale
+      - series: >-
+          consortium_member_state{
+          instance="alice:7200", job="consortium", name="dave", state="behind"}
+        values: _x5 1x30
+      - series: >-
+          consortium_member_state{
+          instance="alice:7200", job="consortium", name="erin", state="unlinked"}
+        values: 1x30
+      - series: >-
+          consortium_member_state{
+          instance="alice:7200", job="consortium", name="bob", state="up"}
+        values: 1x30
+    alert_rule_test:
+      - {alertname: ConsortiumMemberFailing, eval_time: 9m}
+      - alertname: ConsortiumMemberFailing
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {instance: "alice:7200", job: consortium, severity: warning, name: dave}
+            exp_annotations:
+              summary: dave is behind, starting, not voting or faulty, as seen from alice:7200.
+              runbook: docs/operate/alerts.md#consortiummemberfailing
+
+  - interval: 1m
+    input_series:
+      - series: consortium_failures_survivable{instance="alice:7200", job="consortium"}
+        values: 0x40
+      - series: consortium_committee_failed{instance="alice:7200", job="consortium"}
+        values: 0x19 1x20
+      - series: consortium_has_quorum{instance="alice:7200", job="consortium"}
+        values: 1x40
+    alert_rule_test:
+      - {alertname: ConsortiumNoFailureToSpare, eval_time: 34m}
+      - alertname: ConsortiumNoFailureToSpare
+        eval_time: 35m
+        exp_alerts:
+          - exp_labels: {instance: "alice:7200", job: consortium, severity: critical}
+            exp_annotations:
+              summary: One more failure may stop the ledger of alice:7200.
+              runbook: docs/operate/alerts.md#consortiumnofailuretospare
+
+  - interval: 1m
+    input_series:
+      - series: consortium_has_quorum{instance="alice:7200", job="consortium"}
+        values: 1x9 0x30
+    alert_rule_test:
+      - {alertname: ConsortiumNoQuorum, eval_time: 10m}
+      - alertname: ConsortiumNoQuorum
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: {instance: "alice:7200", job: consortium, severity: critical}
+            exp_annotations:
+              summary: The member at alice:7200 reaches no quorum, so it cannot commit transactions.
+              runbook: docs/operate/alerts.md#consortiumnoquorum
+
+  - interval: 1m
+    input_series:
+      - series: consortium_pool_transactions{instance="alice:7200", job="consortium"}
+        values: 5x9 0x9 5x20
+      - series: consortium_certified_height{instance="alice:7200", job="consortium"}
+        values: 0+1x9 9x30
+    alert_rule_test:
+      - {alertname: ConsortiumNotCommitting, eval_time: 22m}
+      - alertname: ConsortiumNotCommitting
+        eval_time: 23m
+        exp_alerts:
+          - exp_labels: {instance: "alice:7200", job: consortium, severity: critical}
+            exp_annotations:
+              summary: Transactions are waiting at alice:7200, but no block is certified.
+              runbook: docs/operate/alerts.md#consortiumnotcommitting
+
+  - interval: 1m
+    input_series:
+      - series: consortium_halted{instance="alice:7200", job="consortium"}
+        values: 0x9 1x30
+    alert_rule_test:
+      - {alertname: ConsortiumHalted, eval_time: 9m}
+      - alertname: ConsortiumHalted
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {instance: "alice:7200", job: consortium, severity: critical}
+            exp_annotations:
+              summary: The member at alice:7200 has stopped voting.
+              runbook: docs/operate/alerts.md#consortiumhalted
+
+  - interval: 1m
+    input_series:
+      - series: consortium_ready{instance="alice:7200", job="consortium"}
+        values: 0x2 1x6 0x30
+    alert_rule_test:
+      - {alertname: ConsortiumNotReady, eval_time: 14m}
+      - alertname: ConsortiumNotReady
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {instance: "alice:7200", job: consortium, severity: warning}
+            exp_annotations:
+              summary: The member at alice:7200 is not ready to serve requests.
+              runbook: docs/operate/alerts.md#consortiumnotready
+
+  - interval: 1m
+    input_series:
+      - series: >-
+          consortium_commit_latency_seconds_bucket{
+          instance="alice:7200", job="consortium", le="2.0"}
+        values: 0+100x19 1950+50x30
+      - series: >-
+          consortium_commit_latency_seconds_bucket{
+          instance="alice:7200", job="consortium", le="5.0"}
+        values: 0+100x50
+      - series: >-
+          consortium_commit_latency_seconds_bucket{
+          instance="alice:7200", job="consortium", le="+Inf"}
+        values: 0+100x50
+    alert_rule_test:
+      - {alertname: ConsortiumSlowCommits, eval_time: 19m}
+      - alertname: ConsortiumSlowCommits
+        eval_time: 40m
+        exp_alerts:
+          - exp_labels: {instance: "alice:7200", job: consortium, severity: warning}
+            exp_annotations:
+              summary: More than 1% of the submissions to alice:7200 take longer than 2 seconds.
+              runbook: docs/operate/alerts.md#consortiumslowcommits
+
+  - interval: 1m
+    input_series:
+      - series: consortium_disk_free_bytes{instance="alice:7200", job="consortium"}
+        values: 21474836480x9 5368709120x30
+      - series: consortium_disk_size_bytes{instance="alice:7200", job="consortium"}
+        values: 107374182400x40
+    alert_rule_test:
+      - {alertname: ConsortiumDiskLow, eval_time: 14m}
+      - alertname: ConsortiumDiskLow
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {instance: "alice:7200", job: consortium, severity: warning}
+            exp_annotations:
+              summary: The disk of alice:7200 has only 5GiB free.
+              runbook: docs/operate/alerts.md#consortiumdisklow
+
+  - interval: 1m
+    input_series:
+      - series: >-
+          consortium_certificate_expiry_timestamp_seconds{
+          instance="alice:7200", job="consortium"}
+        values: 1210170x30
+    alert_rule_test:
+      - {alertname: ConsortiumCertificateExpiring, eval_time: 9m}
+      - alertname: ConsortiumCertificateExpiring
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {instance: "alice:7200", job: consortium, severity: warning}
+            exp_annotations:
+              summary: >-
+                The certificate of alice:7200 is valid only until 1970-01-15 00:09:30 +0000 UTC.
+              runbook: docs/operate/alerts.md#consortiumcertificateexpiring
+
+  - interval: 1m
+    input_series:
+      - series: >-
+          consortium_clock_ahead_seconds{
+          instance="alice:7200", job="consortium", member="4c71"}
+        values: 1x9 -90x30
+      - series: >-
+          consortium_member_info{
+          instance="alice:7200", job="consortium", member="4c71", name="dave"}
+        values: 1x40
+    alert_rule_test:
+      - {alertname: ConsortiumClockOffset, eval_time: 14m}
+      - alertname: ConsortiumClockOffset
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels:
+              {instance: "alice:7200", job: consortium, severity: warning, member: 4c71, name: dave}
+            exp_annotations:
+              summary: The clocks of dave and alice:7200 differ by 1m 30s.
+              runbook: docs/operate/alerts.md#consortiumclockoffset
+
+  - interval: 1m
+    input_series:
+      - series: >-
+          consortium_faults_total{
+          instance="alice:7200", job="consortium", kind="equivocation"}
+        values: 0x9 1x30
+    alert_rule_test:
+      - {alertname: ConsortiumFaultObserved, eval_time: 9m}
+      - alertname: ConsortiumFaultObserved
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels:
+              {instance: "alice:7200", job: consortium, severity: warning, kind: equivocation}
+            exp_annotations:
+              summary: The member at alice:7200 has observed a fault of the kind equivocation.
+              runbook: docs/operate/alerts.md#consortiumfaultobserved
+
+  - interval: 1m
+    input_series:
+      - series: consortium_ballots_waiting{instance="alice:7200", job="consortium"}
+        values: 0x9 1x70
+      - series: consortium_upgrades_waiting{instance="alice:7200", job="consortium"}
+        values: 0x80
+    alert_rule_test:
+      - {alertname: ConsortiumDecisionWaiting, eval_time: 69m}
+      - alertname: ConsortiumDecisionWaiting
+        eval_time: 70m
+        exp_alerts:
+          - exp_labels: {instance: "alice:7200", job: consortium, severity: info}
+            exp_annotations:
+              summary: A ballot or an upgrade is waiting for the operator of alice:7200.
+              runbook: docs/operate/alerts.md#consortiumdecisionwaiting

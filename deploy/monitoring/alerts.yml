@@ -1,0 +1,136 @@
+# Prometheus alert rules for one or more members, which must be scraped under the job "consortium".
+# docs/operate/alerts.md says what to do about each alert.
+groups:
+  - name: consortium
+    rules:
+      - alert: ConsortiumNotResponding
+        expr: up{job="consortium"} == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: Prometheus cannot scrape the member at {{ $labels.instance }}.
+          runbook: docs/operate/alerts.md#consortiumnotresponding
+
+      - alert: ConsortiumMemberUnreachable
+        expr: consortium_member_unreachable_since_timestamp_seconds
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            {{ $labels.name }} has been unreachable from {{ $labels.instance }} since
+            {{ $value | humanizeTimestamp }}.
+          runbook: docs/operate/alerts.md#consortiummemberunreachable
+
+      # Dropping the label keeps the alert pending while a member moves between these states.
+      - alert: ConsortiumMemberFailing
+        expr: >-
+          count without (state)
+          (consortium_member_state{state=~"behind|starting|not_voting|faulty"})
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            {{ $labels.name }} is behind, starting, not voting or faulty, as seen from
+            {{ $labels.instance }}.
+          runbook: docs/operate/alerts.md#consortiummemberfailing
+
+      # A ledger of fewer than four members tolerates no failure even when it is healthy.
+      - alert: ConsortiumNoFailureToSpare
+        expr: >-
+          consortium_failures_survivable == 0 and consortium_committee_failed > 0
+          and consortium_has_quorum == 1
+        for: 15m
+        labels: {severity: critical}
+        annotations:
+          summary: One more failure may stop the ledger of {{ $labels.instance }}.
+          runbook: docs/operate/alerts.md#consortiumnofailuretospare
+
+      - alert: ConsortiumNoQuorum
+        expr: consortium_has_quorum == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: >-
+            The member at {{ $labels.instance }} reaches no quorum, so it cannot commit
+            transactions.
+          runbook: docs/operate/alerts.md#consortiumnoquorum
+
+      - alert: ConsortiumNotCommitting
+        expr: consortium_pool_transactions > 0 and changes(consortium_certified_height[2m]) == 0
+        for: 3m
+        labels: {severity: critical}
+        annotations:
+          summary: Transactions are waiting at {{ $labels.instance }}, but no block is certified.
+          runbook: docs/operate/alerts.md#consortiumnotcommitting
+
+      - alert: ConsortiumHalted
+        expr: consortium_halted == 1
+        labels: {severity: critical}
+        annotations:
+          summary: The member at {{ $labels.instance }} has stopped voting.
+          runbook: docs/operate/alerts.md#consortiumhalted
+
+      - alert: ConsortiumNotReady
+        expr: consortium_ready == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: The member at {{ $labels.instance }} is not ready to serve requests.
+          runbook: docs/operate/alerts.md#consortiumnotready
+
+      - alert: ConsortiumSlowCommits
+        expr: histogram_quantile(0.99, rate(consortium_commit_latency_seconds_bucket[5m])) > 2
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            More than 1% of the submissions to {{ $labels.instance }} take longer than 2 seconds.
+          runbook: docs/operate/alerts.md#consortiumslowcommits
+
+      - alert: ConsortiumDiskLow
+        expr: >-
+          consortium_disk_free_bytes < 1024 ^ 3
+          or consortium_disk_free_bytes < 0.1 * consortium_disk_size_bytes
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: The disk of {{ $labels.instance }} has only {{ $value | humanize1024 }}B free.
+          runbook: docs/operate/alerts.md#consortiumdisklow
+
+      - alert: ConsortiumCertificateExpiring
+        expr: consortium_certificate_expiry_timestamp_seconds < time() + 14 * 86400
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            The certificate of {{ $labels.instance }} is valid only until
+            {{ $value | humanizeTimestamp }}.
+          runbook: docs/operate/alerts.md#consortiumcertificateexpiring
+
+      - alert: ConsortiumClockOffset
+        expr: >-
+          abs(consortium_clock_ahead_seconds) * on (job, instance, member) group_left (name)
+          consortium_member_info > 60
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            The clocks of {{ $labels.name }} and {{ $labels.instance }} differ by
+            {{ $value | humanizeDuration }}.
+          runbook: docs/operate/alerts.md#consortiumclockoffset
+
+      - alert: ConsortiumFaultObserved
+        expr: increase(consortium_faults_total[1h]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            The member at {{ $labels.instance }} has observed a fault of the kind
+            {{ $labels.kind }}.
+          runbook: docs/operate/alerts.md#consortiumfaultobserved
+
+      - alert: ConsortiumDecisionWaiting
+        expr: consortium_ballots_waiting + consortium_upgrades_waiting > 0
+        for: 1h
+        labels: {severity: info}
+        annotations:
+          summary: A ballot or an upgrade is waiting for the operator of {{ $labels.instance }}.
+          runbook: docs/operate/alerts.md#consortiumdecisionwaiting
