@@ -8,6 +8,7 @@
 //! member implements. The server speaks HTTP/1.1, and `Limits` bounds the connections and time
 //! that clients can use. A launched member adds TLS and credentials according to its settings.
 
+mod ballots;
 mod checkpoints;
 mod cloud_event;
 mod codes;
@@ -30,6 +31,7 @@ mod startup;
 mod upgrade;
 mod usage;
 
+pub use self::ballots::*;
 pub use self::checkpoints::*;
 #[doc(hidden)]
 pub use self::cloud_event::CloudEvent;

@@ -24,6 +24,8 @@ mod registry;
 mod store;
 mod tree;
 mod usage;
+#[doc(hidden)]
+pub mod words;
 
 #[cfg(test)]
 mod tests;

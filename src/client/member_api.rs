@@ -166,6 +166,24 @@ impl Api {
         self.get(&path, limit).await
     }
 
+    /// Returns the open ballots with names, times and descriptions, and the audit trail if
+    /// `history` is set (`GET /v1/ballots`). From a member of an earlier release, it returns as
+    /// much as [`Api::membership`] tells.
+    pub async fn ballots(
+        &self,
+        history: bool,
+        limit: Duration,
+    ) -> Result<consortium_api::Ballots, AskError> {
+        let path = format!("/v1/ballots?history={history}");
+        match self.get(&path, limit).await {
+            Err(AskError::Problem(problem)) if problem.status == 404 => {
+                let membership = self.membership(history, limit).await?;
+                Ok(consortium_api::Ballots::of(&membership))
+            }
+            response => response,
+        }
+    }
+
     /// Returns the public keys of the named members and clients (`GET /v1/signers`).
     pub async fn signers(&self, limit: Duration) -> Result<Signers, AskError> {
         self.get("/v1/signers", limit).await

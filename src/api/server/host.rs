@@ -290,6 +290,13 @@ pub trait Host: Send + Sync + 'static {
     /// Returns the membership list, with the audit trail if `history` is set.
     fn membership(&self, history: bool) -> Answer<'_, Membership>;
 
+    /// Returns the ballots with names, times and descriptions, and the audit trail if `history` is
+    /// set. The default shows as much as [`Host::membership`] tells.
+    fn ballots(&self, history: bool) -> Answer<'_, crate::Ballots> {
+        let membership = self.membership(history);
+        Box::pin(async move { Ok(crate::Ballots::of(&membership.await?)) })
+    }
+
     /// Returns up to `limit` views (epochs) with their proofs, starting at the view `from`. The
     /// host may return fewer views than requested, but must return at least one if any remain.
     fn views(&self, from: ViewId, limit: u32) -> Answer<'_, Views>;

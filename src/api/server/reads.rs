@@ -229,6 +229,14 @@ pub(super) async fn membership(
     member.state.read(membership).await.map(Json)
 }
 
+pub(super) async fn ballots(
+    member: Member,
+    Ask(query): Ask<MembershipQuery>,
+) -> Result<Json<crate::Ballots>, Problem> {
+    let ballots = member.host.ballots(query.history);
+    member.state.read(ballots).await.map(Json)
+}
+
 pub(super) async fn views(
     member: Member,
     Ask(query): Ask<ViewsQuery>,

@@ -53,6 +53,7 @@ pub(super) const ROUTES: &[Route] = &[
     route("/v1/receipts", SomeKeys, || get(proofs::receipts)),
     // Ballots and the evidence of faults can contain operations.
     route("/v1/membership", Read, || get(reads::membership)),
+    route("/v1/ballots", Read, || get(reads::ballots)),
     route("/v1/faults", Read, || get(reads::faults)),
     route("/v1/signers", Credential, || get(reads::signers)),
     route("/v1/upgrade", Monitor, || get(reads::upgrade)),

@@ -37,6 +37,8 @@ mod threshold_key;
 #[doc(hidden)]
 pub mod upgrade;
 mod vote;
+#[doc(hidden)]
+pub mod words;
 
 #[cfg(test)]
 mod tests;

@@ -371,6 +371,19 @@ impl Register {
         all.iter().map(named).collect()
     }
 
+    /// Returns the names that members' identity keys have or had, former ones first.
+    #[doc(hidden)]
+    pub fn assigned_names(&self) -> impl Iterator<Item = (MemberId, &str)> {
+        let all = self.roster.iter().flat_map(|roster| {
+            let former = roster.names.former.iter();
+            former
+                .map(|((key, _), it)| (key, it))
+                .chain(&roster.names.present)
+        });
+        let members = all.filter(|(_, holder)| holder.client.is_none());
+        members.map(|(key, holder)| (MemberId::of(key), holder.member.as_str()))
+    }
+
     /// Returns the names of the voting members.
     #[doc(hidden)]
     pub fn voters_names(&self) -> BTreeSet<Arc<str>> {

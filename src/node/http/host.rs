@@ -199,6 +199,12 @@ impl api::Host for Handle {
         Box::pin(async move { Ok(membership) })
     }
 
+    fn ballots(&self, history: bool) -> Answer<'_, api::Ballots> {
+        self.read_in_turn(&PAGES, move |parts| {
+            Ok(super::audit::ballots(parts, history))
+        })
+    }
+
     fn signers(&self) -> Answer<'_, api::Signers> {
         self.read(|parts| Ok(super::signers::named(parts)))
     }

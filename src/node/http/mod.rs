@@ -4,6 +4,7 @@
 //! implemented in `host`. Submissions are passed on to `intake`.
 
 pub(super) mod answers;
+mod audit;
 mod ballots;
 mod block_readers;
 mod event_proof;

@@ -214,6 +214,16 @@ fn page_of(
 /// Returns the membership register as of the newest block.
 pub(crate) fn membership(parts: &Parts, history: bool) -> Membership {
     let (height, register) = parts.shared_status.register();
+    membership_at(parts, height, &register, history)
+}
+
+/// Converts `register`, which is the one after the block at `height`.
+pub(super) fn membership_at(
+    parts: &Parts,
+    height: Height,
+    register: &Register,
+    history: bool,
+) -> Membership {
     let count = |n: usize| u32::try_from(n).unwrap_or(u32::MAX);
     let majority = register.majority();
     Membership {
@@ -231,10 +241,10 @@ pub(crate) fn membership(parts: &Parts, history: bool) -> Membership {
         ballots: register
             .ballots()
             .filter(|(_, ballot)| !ballot.is_over(height))
-            .map(|(id, ballot)| ballot_entry(&register, id, ballot))
+            .map(|(id, ballot)| ballot_entry(register, id, ballot))
             .chain(super::ballots::of_application(
                 &*parts.application,
-                &register,
+                register,
                 height,
             ))
             .collect(),

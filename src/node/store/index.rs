@@ -23,6 +23,7 @@ use consortium_storage::{
 };
 use serde::{Deserialize, Serialize};
 
+use super::audit_notes::AuditNotes;
 use super::inline_results::InlineResults;
 use super::long_results::{self, LongResults, is_long, is_truncated};
 use super::pages::pages;
@@ -167,6 +168,7 @@ pub struct Index {
     recent: RwLock<Recent>,
     inline_results: InlineResults,
     trail: Trail,
+    audit_notes: AuditNotes,
     receipts: ReceiptLog,
     snapshot_store: Arc<SnapshotStore>,
 }
@@ -181,6 +183,7 @@ impl Index {
         snapshot_store: Arc<SnapshotStore>,
     ) -> Self {
         Self {
+            audit_notes: AuditNotes::load(&*tables),
             tables,
             log,
             files: LogOptions {
@@ -271,6 +274,11 @@ impl Index {
         &self.trail
     }
 
+    /// Returns the times, names and proposals that the membership's audit trail refers to.
+    pub(crate) fn audit_notes(&self) -> &AuditNotes {
+        &self.audit_notes
+    }
+
     /// Returns the Merkle tree of transaction receipts, from which proofs are built.
     pub(crate) fn receipt_log(&self) -> &ReceiptLog {
         &self.receipts
@@ -308,6 +316,9 @@ impl Index {
         recent.results.insert(height, kept);
         drop(recent);
         self.receipts.applied(applied);
+        if let Some(register) = &applied.register {
+            self.audit_notes.applied(&applied.block.header, register);
+        }
     }
 
     /// Drops from memory the entries that are now in the database: the records up to the log

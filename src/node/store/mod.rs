@@ -5,12 +5,13 @@
 //! the database engines, and `recovery` reads them at startup.
 
 pub(super) mod application_entries;
+pub mod audit_notes;
 pub(super) mod disk_usage;
 pub mod index;
 pub(super) mod inline_results;
 pub mod long_results;
 pub(super) mod pack_flusher;
-pub(super) mod page_store;
+pub mod page_store;
 pub mod pages;
 pub(super) mod proofs;
 pub(super) mod receipt_log;

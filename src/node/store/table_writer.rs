@@ -392,6 +392,7 @@ impl TableWriter {
         if let Some(register) = register {
             put_register(&mut batch, &register);
         }
+        self.index.audit_notes().save(&mut batch);
         self.state.put(height, &mut batch)?;
         let is_over = |(_, expiry): &mut (Height, Height)| *expiry < height;
         while self.remembered.pop_front_if(is_over).is_some() {}

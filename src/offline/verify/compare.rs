@@ -15,6 +15,7 @@ use consortium_committee::Height;
 use consortium_crypto::Digest;
 use consortium_membership::register::Register;
 use consortium_node::recovery;
+use consortium_node::store::audit_notes::AUDIT_NOTES;
 use consortium_node::store::index::{
     BATCHES, BLOCKS, CERTIFICATES, LONG_RESULTS, META, RESULTS, RUNS, SEQUENCES, row,
 };
@@ -583,8 +584,9 @@ impl Compare {
                 cursor.expect(&*self.tables, key, &value, &mut self.found);
             }
         }
-        // These rows were already checked indirectly, by comparing the data that they point to.
-        for name in [REMEMBERED, NAMED, PAGED] {
+        // The notes on the audit trail are only for display. The other rows were already checked
+        // indirectly, by comparing the data that they point to.
+        for name in [AUDIT_NOTES, REMEMBERED, NAMED, PAGED] {
             match self.tables.get(META, name) {
                 Ok(None) => {}
                 Ok(Some(value)) => cursor.expect(&*self.tables, name, &value, &mut self.found),

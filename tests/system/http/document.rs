@@ -225,6 +225,7 @@ fn a_member_answers_as_its_document_says() {
         "/v1/status",
         "/v1/health",
         "/v1/membership",
+        "/v1/ballots",
         "/v1/signers",
         "/v1/upgrade",
         "/v1/usage",

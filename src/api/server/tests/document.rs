@@ -118,6 +118,7 @@ async fn answers_have_the_fields_that_the_document_names() {
         ("/v1/kv/a?certified=true".to_owned(), "Value"),
         ("/v1/kv?key=a".to_owned(), "Value"),
         ("/v1/membership?history=true".to_owned(), "Membership"),
+        ("/v1/ballots?history=true".to_owned(), "Ballots"),
         ("/v1/faults".to_owned(), "Faults"),
         ("/v1/views".to_owned(), "Views"),
         ("/v1/checkpoints".to_owned(), "Checkpoints"),

@@ -1,0 +1,132 @@
+//! Builds the response to `GET /v1/ballots`, by adding names, times and descriptions to the ballots
+//! and the audit trail of the membership register.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use consortium_api::{Ballots, NamedMember};
+use consortium_application::words::{describe, readable_json};
+use consortium_blocks::{Founder, time};
+use consortium_committee::{Height, MemberId};
+use consortium_crypto::Digest;
+use consortium_membership::register::{Act, BALLOT_BLOCKS_MAX, Deed, Register, words};
+
+use super::responses::membership_at;
+use crate::handle::Parts;
+use crate::store::audit_notes::{Notes, Proposal};
+
+/// The audit trail repeats a proposal for each vote, so it abbreviates what is longer than this.
+const LOGGED_CHARS_MAX: usize = 300;
+
+/// Returns the open ballots as of the newest block, with the audit trail if `history` is set.
+pub(super) fn ballots(parts: &Parts, history: bool) -> Ballots {
+    let (height, register) = parts.shared_status.register();
+    let mut notes = parts.index.audit_notes().get();
+    notes.add(&register, usize::MAX);
+    let names = names(&parts.who.genesis.founders, &register, &notes);
+    let name_of = &|id: &MemberId| names.get(id).cloned();
+    let label = |id: &MemberId| name_of(id).unwrap_or_else(|| NamedMember::label(id, "", false));
+    let proposal = |id: &Digest| {
+        Some(match notes.proposals.get(id)? {
+            Proposal::Motion(motion, name) => words::motion(motion, name.as_deref(), name_of),
+            Proposal::Operation(operation) => describe_moved(parts, operation),
+        })
+    };
+    let mut times = BTreeMap::new();
+    let mut time_of = |height: Height| {
+        let noted = notes.times_us.get(&height).copied();
+        let find = || noted.or_else(|| block_time_us(parts, height));
+        times.entry(height).or_insert_with(find).map(time::write)
+    };
+
+    let mut found = Ballots::named(&membership_at(parts, height, &register, history), label);
+    for ballot in &mut found.ballots {
+        if let Some(description) = proposal(&ballot.id) {
+            ballot.description = description;
+        }
+        ballot.proposer =
+            proposer(&register, &ballot.id).map(|id| NamedMember::new(id, label(&id)));
+        ballot.opened_time = time_of(ballot.opened);
+        ballot.expires = Some(ballot.opened.plus(BALLOT_BLOCKS_MAX));
+    }
+    let mut logged = BTreeMap::new();
+    for (shown, (_, entry)) in found.history.iter_mut().zip(register.audit().entries()) {
+        if let Deed::Ballot(id, _) = entry.deed {
+            shown.ballot = Some(id);
+        }
+        let proposal = shown.ballot.and_then(|id| {
+            let describe = || proposal(&id).map(abbreviate);
+            logged.entry(id).or_insert_with(describe).clone()
+        });
+        shown.description = words::entry(entry, proposal, name_of);
+        shown.time = time_of(entry.height);
+    }
+    found
+}
+
+/// Returns the names to show for all current, former and prospective members that we know of.
+///
+/// A newcomer can choose another member's name, so a name appears on its own only if the ledger
+/// assigned it to that member, or if no other member has had it. An applicant's never does.
+fn names(founders: &[Founder], register: &Register, notes: &Notes) -> BTreeMap<MemberId, String> {
+    let assigned: BTreeSet<(MemberId, &str)> = register.assigned_names().collect();
+    let founders = founders
+        .iter()
+        .map(|it| (MemberId::of(&it.identity), it.name.as_str()));
+    let known = assigned.iter().copied().chain(founders);
+    let mut chosen: BTreeMap<_, _> = known.map(|(id, name)| (id, (name, true))).collect();
+    for (id, (name, was_member)) in &notes.names {
+        if *was_member || !chosen.contains_key(id) {
+            chosen.insert(*id, (name.as_str(), *was_member));
+        }
+    }
+    let mut counts = BTreeMap::<String, usize>::new();
+    for (name, _) in chosen.values().filter(|(_, was_member)| *was_member) {
+        *counts.entry(name.to_lowercase()).or_default() += 1;
+    }
+    let label = |(id, (name, was_member)): (MemberId, (&str, bool))| {
+        let is_unique = was_member && counts.get(&name.to_lowercase()) == Some(&1);
+        let is_own = is_unique || assigned.contains(&(id, name));
+        (id, NamedMember::label(&id, name, is_own))
+    };
+    chosen.into_iter().map(label).collect()
+}
+
+/// Returns the member that opened the ballot `id`, if it is still on the list.
+fn proposer(register: &Register, id: &Digest) -> Option<MemberId> {
+    let own = register.ballots().map(|(id, it)| (id, it.by));
+    let moved = register
+        .application_ballots()
+        .map(|(id, it)| (id, Some(it.by)));
+    let number = own.chain(moved).find(|(other, _)| *other == id)?.1?;
+    let members = register.members().filter(|(_, it)| it.number == number);
+    // A member that has changed its identity key has two entries until the next view.
+    members
+        .max_by_key(|(_, it)| it.status.has_vote())
+        .map(|(id, _)| *id)
+}
+
+fn describe_moved(parts: &Parts, operation: &[u8]) -> String {
+    if let Ok(Act::MoveShares(change)) = Act::from_bytes(operation) {
+        return format!("set the {}", words::shares(&change));
+    }
+    let name = parts.who.genesis.parameters.application_name();
+    describe(
+        name,
+        &readable_json(&*parts.application, operation),
+        usize::MAX,
+    )
+}
+
+fn abbreviate(text: String) -> String {
+    match text.char_indices().nth(LOGGED_CHARS_MAX) {
+        Some((end, _)) => format!("{}…", &text[..end]),
+        None => text,
+    }
+}
+
+/// Reads the time of a block that has no note, and notes it so that the block is read only once.
+fn block_time_us(parts: &Parts, height: Height) -> Option<u64> {
+    let header = parts.index.block_at(height).ok()??.header;
+    parts.index.audit_notes().add_time(&header);
+    Some(header.timestamp_us)
+}
