@@ -170,7 +170,8 @@ mod tests {
                 r#"set "a" to "1" if it does not exist"#,
             ),
             (
-                r#"{"transact":{"if":[{"version":{"key":"a","version":2}}],"do":[{"del":{"key":"a"}}]}}"#,
+                r#"{"transact":{"if":[{"version":{"key":"a","version":2}}],
+                    "do":[{"del":{"key":"a"}}]}}"#,
                 r#"delete "a", if "a" has version 2"#,
             ),
             (

@@ -20,6 +20,7 @@ use super::member::MemberCommand;
 use super::member::clients::ClientCommand;
 use super::member::rejoin::RejoinArgs;
 use super::overlay::OverlayCommand;
+pub(crate) use super::reads::GetArgs;
 use super::reads::TailArgs;
 use super::records::RecordsCommand;
 use super::restore::RestoreArgs;
@@ -29,7 +30,6 @@ use super::tables::TablesCommand;
 use super::upgrade::UpgradeCommand;
 #[cfg(feature = "lab")]
 use super::{bench::BenchArgs, lab::LabCommand, simulate::SimulateArgs};
-use crate::application::records::Moment;
 
 const TOP_HELP: &str = "\
 To try it, run `consortium dev --dir ledger`, and then in a second terminal:
@@ -122,6 +122,8 @@ pub(crate) enum Format {
     Table,
 
     Json,
+
+    Csv,
 }
 
 /// The format of progress reports.
@@ -370,24 +372,6 @@ pub(crate) struct SubmitArgs {
     /// The operation to submit (see below).
     #[arg(value_name = "OPERATION", required = true, num_args = 1.., allow_negative_numbers = true)]
     pub(crate) words: Vec<String>,
-}
-
-#[derive(Debug, Args)]
-pub(crate) struct GetArgs {
-    /// The key to read.
-    pub(crate) key: String,
-    /// Read KEY as hexadecimal.
-    #[arg(long)]
-    pub(crate) hex: bool,
-    /// Read the value as of this block height or time (UTC unless it has an offset).
-    #[arg(long, value_name = "HEIGHT|TIME")]
-    pub(crate) at: Option<Moment>,
-    /// Fail if no genesis file is available. Values are always verified when there is one.
-    #[arg(long)]
-    pub(crate) certified: bool,
-    /// Write a proof that can be verified offline to FILE (implies --certified).
-    #[arg(long, value_name = "FILE")]
-    pub(crate) proof: Option<PathBuf>,
 }
 
 #[derive(Debug, Args)]

@@ -47,7 +47,15 @@ pub(super) async fn current(targets: &Targets) -> Option<Chance> {
 
 /// Writes `proof` to `path`, including its error probability if the genesis file is available.
 pub(super) fn write_proof(path: &Path, proof: &Proof, targets: &Targets) -> Result<(), Failure> {
-    let genesis = targets.genesis.as_ref();
+    write_proof_of(path, proof, targets.genesis.as_ref())
+}
+
+/// Like [`write_proof`], for a command that contacts no member.
+pub(super) fn write_proof_of(
+    path: &Path,
+    proof: &Proof,
+    genesis: Option<&Genesis>,
+) -> Result<(), Failure> {
     let chance =
         genesis.and_then(|genesis| for_members(genesis, proof.members_count(genesis)).ok()?);
     let written = std::fs::write(path, proof.to_json_with(chance));

@@ -36,6 +36,11 @@ fn rules(command: &str, given: &ArgMatches) -> Vec<Rule> {
         "get" | "list" | "history" | "diff" | "tail" | "block" | "row" => {
             let why = "with --api, so the result is not verified; add --genesis FILE";
             ignore("dir", has("api") && !has("genesis"), why);
+            ignore(
+                "api",
+                has("archive"),
+                "with --archive, which contacts no member",
+            );
         }
         "dev" => {
             let dir = value::<PathBuf>(given, "dir");

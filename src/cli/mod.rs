@@ -34,6 +34,7 @@ mod lab;
 mod logging;
 mod member;
 mod next_step;
+mod operation_words;
 mod outcome;
 mod output;
 mod overlay;
@@ -44,6 +45,7 @@ mod restore;
 mod signing;
 #[cfg(feature = "lab")]
 mod simulate;
+mod spreadsheet;
 mod start;
 mod status;
 mod submit;
@@ -95,6 +97,7 @@ fn explain(error: &clap::Error) -> ExitCode {
 /// Runs the command. Most commands succeed or fail, but a few choose their own exit code.
 fn run(cli: &Cli) -> Result<ExitCode, Failure> {
     let common = &cli.common;
+    reads::check_format(common, &cli.command)?;
     match &cli.command {
         Command::Status(args) => return on_runtime(status::run(common, args)),
         Command::Faults => on_runtime(faults::run(common)),

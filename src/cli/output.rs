@@ -32,6 +32,10 @@ impl Output {
         self.format == Format::Json
     }
 
+    pub(crate) fn is_csv(self) -> bool {
+        self.format == Format::Csv
+    }
+
     /// Prints `value` as a JSON document, or as the text that the `table` callback returns.
     pub(crate) fn document<T: Serialize>(
         self,
@@ -40,7 +44,7 @@ impl Output {
     ) -> Result<(), Failure> {
         let text = match self.format {
             Format::Json => json(value, true),
-            Format::Table => table(value),
+            Format::Table | Format::Csv => table(value),
         };
         self.lines(&text)
     }
@@ -53,7 +57,7 @@ impl Output {
     ) -> Result<(), Failure> {
         let text = match self.format {
             Format::Json => json(value, false),
-            Format::Table => terminal::line(&row(value)),
+            Format::Table | Format::Csv => terminal::line(&row(value)),
         };
         self.lines(&text)
     }
@@ -118,26 +122,36 @@ const WIDTH_MAX: usize = 4096;
 
 /// Formats rows as aligned columns under upper-case headings.
 pub(crate) fn table(heads: &[&str], rows: &[Vec<String>]) -> String {
-    let mut widths: Vec<usize> = heads.iter().map(|head| head.chars().count()).collect();
-    let escape = |row: &Vec<String>| row.iter().map(|cell| terminal::line(cell)).collect();
-    let rows: Vec<Vec<String>> = rows.iter().map(escape).collect();
-    for row in &rows {
-        for (width, cell) in widths.iter_mut().zip(row) {
-            *width = (*width).max(cell.chars().count()).min(WIDTH_MAX);
+    Columns::default().format(heads, rows)
+}
+
+/// The widths of a table that is formatted in parts. A column grows if a later part needs it.
+#[derive(Debug, Default)]
+pub(crate) struct Columns(Vec<usize>);
+
+impl Columns {
+    /// Formats the next `rows`. Only the first part starts with the headings.
+    pub(crate) fn format(&mut self, heads: &[&str], rows: &[Vec<String>]) -> String {
+        let heads = heads.iter().map(|head| head.to_uppercase()).collect();
+        let heads: Option<Vec<String>> = self.0.is_empty().then_some(heads);
+        self.0.extend(heads.iter().flatten().map(|_| 0));
+        let escape = |row: &Vec<String>| row.iter().map(|cell| terminal::line(cell)).collect();
+        let rows: Vec<Vec<String>> = heads.into_iter().chain(rows.iter().map(escape)).collect();
+        for row in &rows {
+            for (width, cell) in self.0.iter_mut().zip(row) {
+                *width = (*width).max(cell.chars().count()).min(WIDTH_MAX);
+            }
         }
+        let line = |cells: &Vec<String>| {
+            let padded: Vec<String> = cells
+                .iter()
+                .zip(&self.0)
+                .map(|(cell, &width)| format!("{cell:<width$}"))
+                .collect();
+            padded.join("  ").trim_end().to_owned()
+        };
+        rows.iter().map(line).collect::<Vec<_>>().join("\n")
     }
-    let line = |cells: &[String]| {
-        let padded: Vec<String> = cells
-            .iter()
-            .zip(&widths)
-            .map(|(cell, &width)| format!("{cell:<width$}"))
-            .collect();
-        padded.join("  ").trim_end().to_owned()
-    };
-    let heads: Vec<String> = heads.iter().map(|head| head.to_uppercase()).collect();
-    let mut text = vec![line(&heads)];
-    text.extend(rows.iter().map(|row| line(row)));
-    text.join("\n")
 }
 
 /// Formats one name and value per line, with the values aligned.
@@ -197,6 +211,12 @@ impl Meter {
             total,
             start: Instant::now(),
         }
+    }
+
+    /// Like [`Meter::new`], but prints JSON lines only if `--progress json` asks for them.
+    pub(crate) fn on_terminal(common: &Common, what: &'static str, total: u64) -> Option<Self> {
+        let meter = Self::new(common, what, total);
+        (meter.bar.is_some() || common.progress == Progress::Json).then_some(meter)
     }
 
     /// Records that `done` units were completed earlier, so that they do not inflate the rate.

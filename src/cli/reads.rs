@@ -2,31 +2,41 @@
 //!
 //! If a genesis file is available, the commands verify everything that they print against it.
 //! Otherwise `get` compares the responses of several members. It also compares responses if this
-//! program cannot verify state proofs for the ledger's application.
+//! program cannot verify state proofs for the ledger's application. With `--archive`, the commands
+//! read an archive instead of asking the members.
 
 mod agreed;
+mod archive;
+mod events;
+pub(super) mod listing;
 pub(super) mod proved;
+pub(super) mod source;
 mod tail;
 
+use std::path::PathBuf;
 use std::time::Duration;
 
+use clap::Args;
 use serde::Serialize;
 
 pub(super) use self::agreed::agreed;
+use self::archive::Archive;
 use self::proved::Progress;
+use self::source::ArchiveOption;
 pub(crate) use self::tail::{TailArgs, tail};
-use super::args::{BlockArgs, Common, GetArgs};
+use super::args::{BlockArgs, Command, Common};
 use super::error_probability;
 use super::failure::Failure;
 use super::next_step::{next, on_ledger};
 use super::outcome::describe_ordered;
 use super::output::{Output, or_dash, pairs, say, short, table};
-use super::records;
+use super::records::{self, RecordsCommand};
 use super::target::Targets;
 use crate::api::{DetailedBlock, DetailedTransaction, Encoding, Value};
+use crate::application::records::Moment;
 use crate::application::{QueryError, Registry};
-use crate::blocks::{Genesis, WithChance};
-use crate::client::{Api, AskError, Rules};
+use crate::blocks::{Chance, Genesis, WithChance};
+use crate::client::{Api, AskError, Rules, Shown};
 use crate::committee::Sizes;
 use crate::crypto::Digest;
 
@@ -48,10 +58,44 @@ struct Printed {
     stale_seconds: Option<u64>,
 }
 
+#[derive(Debug, Default, Args)]
+pub(crate) struct GetArgs {
+    /// The key to read.
+    pub(crate) key: String,
+    /// Read KEY as hexadecimal.
+    #[arg(long)]
+    pub(crate) hex: bool,
+    /// Read the value as of this block height or time (UTC unless it has an offset).
+    #[arg(long, value_name = "HEIGHT|TIME")]
+    pub(crate) at: Option<Moment>,
+    /// Fail if no genesis file is available. Values are always verified when there is one.
+    #[arg(long)]
+    pub(crate) certified: bool,
+    /// Write a proof that can be verified offline to FILE (implies --certified).
+    #[arg(long, value_name = "FILE")]
+    pub(crate) proof: Option<PathBuf>,
+    #[command(flatten)]
+    pub(crate) source: ArchiveOption,
+}
+
 impl GetArgs {
     fn needs_proof(&self) -> bool {
         self.certified || self.proof.is_some()
     }
+}
+
+/// Fails if `--output` selects a format that `command` cannot write.
+pub(crate) fn check_format(common: &Common, command: &Command) -> Result<(), Failure> {
+    let writes_csv = matches!(
+        command,
+        Command::Tail(_)
+            | Command::Records(RecordsCommand::List { .. } | RecordsCommand::History { .. })
+    );
+    if Output::new(common).is_csv() && !writes_csv {
+        let what = "only the commands 'list', 'history' and 'tail' can write CSV";
+        return Err(Failure::usage(what, "use -o table or -o json"));
+    }
+    Ok(())
 }
 
 pub(crate) async fn get(common: &Common, args: &GetArgs) -> Result<(), Failure> {
@@ -66,20 +110,13 @@ pub(crate) async fn look_up(common: &Common, args: &GetArgs) -> Result<Lookup, F
     if let Some(at) = args.at {
         return records::get_at(common, args, at).await;
     }
-    let targets = Targets::find(common)?;
-    let key = &records::key_of(&args.key, args.hex)?;
-    let needs_proof = args.needs_proof();
-    let mut printed = if needs_proof {
-        let genesis = targets.need_genesis()?;
-        let progress = Progress::ask(&targets).await?;
-        certified(&targets, &progress, genesis, key, args).await?
-    } else {
-        plain(&targets, key, args).await?
+    let (output, key) = (Output::new(common), &records::key_of(&args.key, args.hex)?);
+    let (printed, chance) = match &args.source.archive {
+        Some(url) => of_archive(&Archive::at_end(common, url)?, key, args)?,
+        None => of_members(common, key, args).await?,
     };
-    printed.value = super::forgettable::reveal(&targets, key, printed.value).await?;
-    let (output, value) = (Output::new(common), &printed.value);
+    let value = &printed.value;
     if output.is_json() {
-        let chance = error_probability::current(&targets).await;
         output.document(&WithChance::new(&printed, chance), |_| String::new())?;
     } else if let Some(text) = &value.value {
         output.value(&value.encoding.read(text).unwrap_or_default())?;
@@ -87,7 +124,7 @@ pub(crate) async fn look_up(common: &Common, args: &GetArgs) -> Result<Lookup, F
     if value.value.is_some() {
         return Ok(Lookup::Found);
     }
-    let how = if needs_proof {
+    let how = if args.needs_proof() {
         "proved absent"
     } else {
         "absent"
@@ -99,6 +136,64 @@ pub(crate) async fn look_up(common: &Common, args: &GetArgs) -> Result<Lookup, F
             on_ledger("submit put KEY VALUE")
         ],
     )))
+}
+
+/// Reads `key` from the members. Also returns the error probability of finality for JSON output.
+async fn of_members(
+    common: &Common,
+    key: &[u8],
+    args: &GetArgs,
+) -> Result<(Printed, Option<Chance>), Failure> {
+    let targets = Targets::find(common)?;
+    let mut printed = if args.needs_proof() {
+        let genesis = targets.need_genesis()?;
+        let progress = Progress::ask(&targets).await?;
+        certified(&targets, &progress, genesis, key, args).await?
+    } else {
+        plain(&targets, key, args).await?
+    };
+    printed.value = super::forgettable::reveal(&targets, key, printed.value).await?;
+    if Output::new(common).is_json() {
+        return Ok((printed, error_probability::current(&targets).await));
+    }
+    Ok((printed, None))
+}
+
+/// Like [`of_members`], for an archive.
+fn of_archive(
+    archive: &Archive,
+    key: &[u8],
+    args: &GetArgs,
+) -> Result<(Printed, Option<Chance>), Failure> {
+    let (proof, shown) = archive.value(key)?;
+    let Shown::State {
+        value,
+        height,
+        root,
+        ..
+    } = shown
+    else {
+        unreachable!("the proof of a value must show a state");
+    };
+    if let Some(path) = &args.proof {
+        error_probability::write_proof_of(path, &proof, Some(&archive.genesis))?;
+    }
+    let value = value.map(|held| archive.reveal(key, held)).transpose()?;
+    let (value, encoding) = value.map(|bytes| Encoding::write(&bytes)).unzip();
+    let value = Value {
+        key: Encoding::write(key).0,
+        value,
+        encoding: encoding.unwrap_or_default(),
+        height,
+        state_root: Some(root),
+        certified: true,
+        proof: None,
+    };
+    let printed = Printed {
+        value,
+        stale_seconds: None,
+    };
+    Ok((printed, archive.chance()))
 }
 
 /// Reads `key` with a proof if that is possible.

@@ -4,30 +4,24 @@
 //! member except for `--views`, and exits with 4 if a check fails. The checks themselves are in
 //! `blocks::proof` and `offline::verify`. See `docs/use/proofs.md`.
 
+mod proof;
+mod statement;
 pub(super) mod stored;
 
-use std::fs::File;
-use std::io::Read;
 use std::path::Path;
 use std::time::Instant;
 
 use serde::Serialize;
 
+use self::proof::{DISTRUST, ProofReport, of_proof};
 use self::stored::Source;
 use super::advice::REPLACE_DATA;
 use super::args::{Common, VerifyArgs};
-use super::documents::{self, Document, kind_of};
 use super::error_probability;
 use super::failure::Failure;
 use super::next_step::{NextStep, next};
-use super::outcome::{Kind, describe};
 use super::output::{Output, pairs, say, short};
-use super::records::show;
-use crate::api::{Encoding, Outcome};
-use crate::application::records::check_answer;
-use crate::blocks::proof::{PROOF_BYTES_MAX, Proof, StateProof};
-use crate::blocks::{Chance, Genesis, Predecessor, Step, saved_text, time};
-use crate::client::{Shown, check_proof};
+use crate::blocks::{Chance, Genesis, Predecessor};
 use crate::committee::{Height, MemberId, ViewId};
 use crate::crypto::{Digest, PublicKey};
 use crate::node::member_dir;
@@ -67,7 +61,10 @@ pub(crate) struct Report {
     /// Advice for an invalid proof file.
     #[serde(skip)]
     pub(crate) next: Option<&'static str>,
-    /// The statement that a proof file proves.
+    /// What a proof file proves, in words.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) statement: Option<String>,
+    /// The facts that a proof file proves.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) proof: Option<ProofReport>,
     /// The newest view (epoch) that was verified.
@@ -112,41 +109,6 @@ pub(crate) struct Found {
     pub(crate) file: String,
     pub(crate) height: Option<Height>,
     pub(crate) what: String,
-}
-
-/// The statement that a proof file proves.
-#[derive(Clone, Debug, Serialize)]
-#[serde(rename_all = "snake_case")]
-pub(crate) enum ProofReport {
-    Transaction {
-        client: String,
-        /// The signer's name, if the signer is a founder. A proof cannot establish the names of
-        /// other keys.
-        signer: Option<String>,
-        #[serde(flatten, with = "crate::api::exact_numbers::sequence")]
-        sequence: u64,
-        height: Height,
-        /// The time of the transaction's block. It is `None` if the proof contains only the header
-        /// of a later block, because the exact time is then unknown.
-        time: Option<String>,
-        ledger_sequence: u64,
-        operation: String,
-        result: Outcome,
-    },
-    State {
-        key: String,
-        key_encoding: Encoding,
-        value: Option<String>,
-        encoding: Encoding,
-        state_root: Digest,
-    },
-    Page {
-        query: String,
-        #[serde(flatten)]
-        page: serde_json::Map<String, serde_json::Value>,
-        #[serde(skip)]
-        table: String,
-    },
 }
 
 pub(crate) fn run(common: &Common, args: &VerifyArgs) -> Result<(), Failure> {
@@ -309,106 +271,10 @@ fn differs(got: &Predecessor, want: &Predecessor) -> Option<String> {
     })
 }
 
-fn of_proof(path: &Path, genesis: &Genesis) -> Result<Report, Failure> {
-    let mut bytes = Vec::new();
-    let read = File::open(path).and_then(|file| {
-        let most = PROOF_BYTES_MAX as u64 + 1;
-        file.take(most).read_to_end(&mut bytes)
-    });
-    read.map_err(|error| Failure::file(path, &error))?;
-    // Invalid UTF-8 is reported by the parser below, like any other malformed proof.
-    let text = String::from_utf8_lossy(&bytes);
-    let mut report = Report {
-        finality: "certificate".into(),
-        ..Report::default()
-    };
-    let shown = Proof::from_json_with_chance(&text)
-        .map_err(|error| error.to_string())
-        .and_then(|(proof, named)| {
-            let shown = check_proof(&proof, genesis).map_err(|error| error.to_string())?;
-            let stated = error_probability::for_members(genesis, proof.members_count(genesis));
-            if named.is_some() && stated.is_ok_and(|stated| stated != named) {
-                return Err(
-                    "the error probability stated in the proof differs from the one that the \
-                     ledger's consensus engine guarantees"
-                        .into(),
-                );
-            }
-            Ok((proof, shown))
-        });
-    match shown {
-        Ok((proof, shown)) => {
-            report.members = Some(proof.members_count(genesis));
-            report.fill(&proof, shown, genesis);
-        }
-        Err(what) => {
-            let (what, next) = diagnose_proof(&bytes, genesis, what);
-            report.next = Some(next);
-            report.faults.push(Found {
-                file: path.display().to_string(),
-                height: None,
-                what,
-            });
-        }
-    }
-    Ok(report)
-}
-
-const DISTRUST: &str = "do not trust this file; get a new proof from a member";
-const AS_WRITTEN: &str = "get an unmodified copy of the file, for example as an attachment, and do \
-                          not save it from an editor";
-
-/// Diagnoses an invalid proof file, and returns the reason and advice. It recognizes three harmless
-/// causes: an editor rewrote the file, it is another kind of file, or it belongs to another ledger.
-/// In any other case the reason is the original error, `what`.
-fn diagnose_proof(bytes: &[u8], genesis: &Genesis, what: String) -> (String, &'static str) {
-    let text = saved_text(bytes);
-    let text = match &text {
-        Ok(text) => text,
-        Err(error) => return (error.to_string(), AS_WRITTEN),
-    };
-    let Ok(proof) = serde_json::from_str::<Proof>(text) else {
-        let next = match kind_of(text) {
-            Some(Document::Proof) | None => DISTRUST,
-            Some(_) => "create a proof with the --proof option of 'submit' or 'get'",
-        };
-        return (documents::explain(Document::Proof, text, what), next);
-    };
-    let header = match &proof {
-        Proof::Transaction(proof) => &proof.header,
-        Proof::State(proof) => &proof.header,
-    };
-    if header.chain != genesis.chain() {
-        let (of, ours) = (header.chain, genesis.chain());
-        let what = format!(
-            "this is a proof of another ledger (chain {of}), but --genesis is for chain {ours}"
-        );
-        return (what, "verify it with the genesis file of its own ledger");
-    }
-    let is_as_written = str::from_utf8(bytes).is_ok_and(|text| Proof::from_json(text).is_ok());
-    if is_as_written || check_proof(&proof, genesis).is_err() {
-        return (what, DISTRUST);
-    }
-    let what = "another program rewrote the file: its content is valid, but its white space, line \
-                ends, encoding or field order changed";
-    (what.into(), AS_WRITTEN)
-}
-
 /// Returns whether the member in `dir` belongs to a ledger with a different genesis file.
 fn is_of_other_ledger(dir: &Path, genesis: &Genesis) -> bool {
     let own = member_dir::genesis_file(dir).and_then(|path| read_genesis(&path));
     own.is_ok_and(|own| own.chain() != genesis.chain())
-}
-
-/// Returns the name of the founder whose identity key is `key`. The founder must still be a member
-/// after the committee changes in `steps`. Returns `None` for a member that joined later, because
-/// such a member could have copied another member's name, and the proof would not show that.
-fn founder_of(key: &PublicKey, genesis: &Genesis, steps: &[Step]) -> Option<String> {
-    let founders = || genesis.founders.iter();
-    let name = &founders().find(|it| it.identity == *key)?.name;
-    let alike = founders().filter(|it| it.name.eq_ignore_ascii_case(name));
-    let lists = |step: &Step| step.body.members.iter().any(|it| it.identity == *key);
-    (alike.count() == 1 && steps.last().is_none_or(lists)).then(|| name.clone())
 }
 
 impl Report {
@@ -443,61 +309,6 @@ impl Report {
         }
     }
 
-    fn fill(&mut self, proof: &Proof, shown: Shown, genesis: &Genesis) {
-        let (header, certificate, steps) = match proof {
-            Proof::Transaction(proof) => (&proof.header, &proof.certificate, &proof.views),
-            Proof::State(proof) => (&proof.header, &proof.certificate, &proof.views),
-        };
-        let in_step = |step: &Step| {
-            let fresh = step.body.seats.iter().filter(|seat| seat.fresh.is_some());
-            (step.certificate.signatures.len() + 2 * fresh.count()) as u64
-        };
-
-        self.ok = true;
-        (self.height, self.digest) = (header.height, header.digest());
-        self.time = Some(time::write(header.timestamp_us));
-        (self.blocks, self.views) = (1, header.view.0 + 1);
-        self.signatures = certificate.signatures.len() as u64;
-        self.signatures += steps.iter().map(in_step).sum::<u64>();
-        self.proof = Some(match shown {
-            Shown::Transaction(proved) => {
-                self.signatures += 1;
-                ProofReport::Transaction {
-                    client: proved.client.to_string(),
-                    signer: founder_of(&proved.client, genesis, steps),
-                    sequence: proved.transaction.sequence,
-                    height: proved.height,
-                    time: self.time.clone().filter(|_| proved.height == header.height),
-                    ledger_sequence: proved.sequence,
-                    operation: hex::encode(&proved.transaction.operation),
-                    result: Outcome::new(proved.outcome.code, &proved.outcome.bytes),
-                }
-            }
-            Shown::State {
-                key, value, root, ..
-            } => {
-                if let Proof::State(StateProof { map, .. }) = proof
-                    && let Ok((query, answer)) = check_answer(&root, map)
-                {
-                    let page = answer.to_json(&query);
-                    let table = show::page(&query, &answer);
-                    let query = show::question(&query, header.timestamp_us);
-                    self.proof = Some(ProofReport::Page { query, page, table });
-                    return;
-                }
-                let (key, key_encoding) = Encoding::write(&key);
-                let (value, encoding) = value.map(|bytes| Encoding::write(&bytes)).unzip();
-                ProofReport::State {
-                    key,
-                    key_encoding,
-                    value,
-                    encoding: encoding.unwrap_or_default(),
-                    state_root: root,
-                }
-            }
-        });
-    }
-
     pub(crate) fn table(&self) -> String {
         let mut rows = vec![
             ("ok", self.ok.to_string()),
@@ -517,6 +328,9 @@ impl Report {
                 ],
             );
         }
+        if let Some(statement) = &self.statement {
+            rows.insert(1, ("proved", statement.clone()));
+        }
         rows.extend(self.time.clone().map(|time| ("time", time)));
         if let Some(digest) = &self.state_digest {
             rows.push(("state_digest", digest.to_string()));
@@ -528,37 +342,8 @@ impl Report {
             rows.push(("finished_rounds", rounds.to_string()));
         }
         rows.push(("seconds", format!("{:.3}", self.seconds)));
-        match &self.proof {
-            Some(ProofReport::Transaction {
-                client,
-                signer,
-                sequence,
-                height,
-                time,
-                ledger_sequence,
-                operation,
-                result,
-            }) => {
-                rows.push(("client", client.clone()));
-                rows.extend(signer.clone().map(|name| ("signer", name)));
-                let when = time.as_ref().map_or("before", |_| "at");
-                let certified = self.time.as_deref().unwrap_or("-");
-                rows.push(("executed", format!("in block {height}, {when} {certified}")));
-                rows.push(("sequence", sequence.to_string()));
-                rows.push(("ledger_sequence", ledger_sequence.to_string()));
-                let kind = Kind::of(&hex::decode(operation).unwrap_or_default());
-                rows.push(("result", describe(kind, result)));
-            }
-            Some(ProofReport::State { key, value, .. }) => {
-                rows.push(("key", key.clone()));
-                rows.push(("value", value.clone().unwrap_or_else(|| "(absent)".into())));
-            }
-            Some(ProofReport::Page { query, page, .. }) => {
-                let is_whole = page.get("next").is_none_or(serde_json::Value::is_null);
-                rows.push(("query", query.clone()));
-                rows.push(("more_pages", (!is_whole).to_string()));
-            }
-            None => {}
+        if let Some(proof) = &self.proof {
+            rows.extend(proof.rows(self.time.as_deref().unwrap_or("-")));
         }
         if let Some(link) = &self.successor_of {
             let Predecessor { chain, height, .. } = link.predecessor;

@@ -10,10 +10,13 @@ pub mod forgettable_successor;
 mod verify;
 
 pub use self::archive::{ArchiveError, Archiver, Round, Tail};
+#[doc(hidden)]
+pub use self::verify::{
+    ArchiveReader, ArchivedTransaction, CertifiedState, GroupSeen, ReadArchiveError, archive_group,
+    process_on, verify_group,
+};
 pub use self::verify::{
     FAULTS_MAX, Fault, Legacy, SnapshotFault, SnapshotVerdict, SnapshotsVerdict, Verdict,
     VerifyArchive, VerifyDir, VerifyError, archive_legacy, verify_archive, verify_dir,
     verify_legacy, verify_snapshots,
 };
-#[doc(hidden)]
-pub use self::verify::{GroupSeen, archive_group, process_on, verify_group};

@@ -5,7 +5,9 @@
 
 use std::cmp::Reverse;
 use std::collections::VecDeque;
+use std::io::{self, IsTerminal};
 use std::ops::Range;
+use std::path::{Path, PathBuf};
 
 use clap::{Args, ValueEnum};
 use tokio::time::timeout;
@@ -13,15 +15,20 @@ use tokio::time::timeout;
 use super::super::args::Common;
 use super::super::error_probability;
 use super::super::failure::Failure;
-use super::super::outcome::describe_ordered;
-use super::super::output::{Output, say, short};
+use super::super::operation_words::Explainer;
+use super::super::output::{Output, say};
 use super::super::records::key_of;
 use super::super::signing::note_unknown_signers;
+use super::super::spreadsheet::Separator;
 use super::super::target::{QUICK, Targets};
+use super::archive::Archive;
+use super::events::EventPrinter;
 use super::proved;
-use crate::api::{Chosen, CloudEvent, DetailedEvent, EventFilter, Whose};
+use super::source::ArchiveOption;
+use crate::api::{Chosen, DetailedEvent, EventFilter, Whose};
 use crate::application::records::TABLES;
-use crate::client::{AskError, Rules, Tail};
+use crate::blocks::{Chance, Genesis};
+use crate::client::{Api, AskError, Rules, Shown, Tail, check_proof};
 use crate::crypto::Digest;
 use crate::tables::{Part, row_events};
 
@@ -37,7 +44,7 @@ pub(crate) struct TailArgs {
     #[arg(long, value_name = "SEQUENCE")]
     from: Option<u64>,
     /// Keep waiting for new transactions.
-    #[arg(long)]
+    #[arg(long, conflicts_with = "archive")]
     follow: bool,
     /// Show only transactions on keys that start with this prefix.
     #[arg(long)]
@@ -52,8 +59,44 @@ pub(crate) struct TailArgs {
     #[arg(long, value_enum)]
     format: Option<Form>,
     /// Print one event per changed row of a shared table, with its old and new values.
-    #[arg(long, requires = "format")]
+    #[arg(long, requires = "format", conflicts_with = "archive")]
     rows: bool,
+    /// Print only the first matching transaction, and write its proof to FILE.
+    #[arg(
+        long,
+        value_name = "FILE",
+        requires = "from",
+        conflicts_with = "follow"
+    )]
+    proof: Option<PathBuf>,
+    #[command(flatten)]
+    source: ArchiveOption,
+    /// Character between the cells of -o csv. Use semicolon where decimals have a comma.
+    #[arg(long, value_enum, default_value_t)]
+    separator: Separator,
+}
+
+impl TailArgs {
+    /// Returns the printer for the format that the options select.
+    fn printer(&self, output: Output, ledger: Ledger<'_>) -> Result<EventPrinter, Failure> {
+        match self.format {
+            Some(Form::Cloudevents) => Ok(EventPrinter::Cloud(output, ledger.chain, ledger.chance)),
+            None if output.is_csv() => {
+                let explainer = Explainer::new(ledger.application, ledger.genesis);
+                EventPrinter::csv(output, self.separator, explainer)
+            }
+            None => Ok(EventPrinter::Lines(output)),
+        }
+    }
+}
+
+/// What the output formats need to know about the ledger.
+#[derive(Clone, Copy)]
+struct Ledger<'a> {
+    chain: Digest,
+    chance: Option<Chance>,
+    application: &'a str,
+    genesis: Option<&'a Genesis>,
 }
 
 /// A standard event format.
@@ -78,6 +121,9 @@ pub(crate) async fn tail(common: &Common, args: &TailArgs) -> Result<(), Failure
         prefix
     };
     let filter = EventFilter::new(prefix, args.signer.clone());
+    if let Some(url) = &args.source.archive {
+        return of_archive(common, args, Archive::open(common, url)?, &filter);
+    }
     let targets = Targets::find(common)?;
     if let Some(Whose::Name(name)) = &args.signer {
         note_unknown_signers(&targets, std::slice::from_ref(name)).await;
@@ -101,9 +147,16 @@ pub(crate) async fn tail(common: &Common, args: &TailArgs) -> Result<(), Failure
     } else {
         None
     };
-    let print = async |event: DetailedEvent| match (args.format, &rules) {
-        (None, _) => output.line(&event, row),
-        (Some(Form::Cloudevents), Some(rules)) => {
+    let ledger = Ledger {
+        chain,
+        chance,
+        application: targets.application(),
+        genesis: targets.genesis.as_ref(),
+    };
+    let mut printer = args.printer(output, ledger)?;
+    let mut print = async |event: DetailedEvent| match &rules {
+        None => printer.print(&event),
+        Some(rules) => {
             let parts = Part::of_event(&event, |_| true).unwrap_or_else(|why| {
                 say(format!(
                     "note: skipping transaction {}: {why}",
@@ -116,11 +169,10 @@ pub(crate) async fn tail(common: &Common, args: &TailArgs) -> Result<(), Failure
             rows.iter()
                 .try_for_each(|row| output.lines(&row.to_string()))
         }
-        (Some(Form::Cloudevents), None) => {
-            let json = serde_json::to_string(&CloudEvent::new(&chain, &event, chance));
-            output.lines(&json.expect("an event should serialize to JSON"))
-        }
     };
+    if let (Some(path), Some(from)) = (&args.proof, args.from) {
+        return print(prove_first(&targets, &filter, from..kept.end, path).await?).await;
+    }
     if let Some(from) = args.from.filter(|from| *from >= kept.end) {
         say(beyond(from, kept.end, args.follow));
     }
@@ -137,6 +189,99 @@ pub(crate) async fn tail(common: &Common, args: &TailArgs) -> Result<(), Failure
     let events = open(&targets, &filter, sequences.start)?;
     read(&targets, events, sequences.end, print).await?;
     Ok(())
+}
+
+/// Prints the events of an archive while it executes the archive's blocks.
+fn of_archive(
+    common: &Common,
+    args: &TailArgs,
+    mut archive: Archive,
+    filter: &EventFilter,
+) -> Result<(), Failure> {
+    let ledger = Ledger {
+        chain: archive.genesis.chain(),
+        chance: archive.chance(),
+        application: archive.genesis.parameters.application_name(),
+        genesis: Some(&archive.genesis),
+    };
+    let mut printer = args.printer(Output::new(common), ledger)?;
+    let (from, mut last) = (args.from.unwrap_or(0), VecDeque::new());
+    let is_terminal = io::stdout().is_terminal();
+    while archive.advance()? {
+        if archive.executed() <= from {
+            continue;
+        }
+        if let EventPrinter::Cloud(.., chance) = &mut printer {
+            *chance = archive.chance();
+        }
+        let transactions = archive.transactions()?;
+        for transaction in transactions.iter().filter(|it| it.receipt.sequence >= from) {
+            let Some(event) = archive.event(transaction, filter) else {
+                continue;
+            };
+            if args.from.is_none() {
+                last.push_back(event);
+                last.drain(..last.len().saturating_sub(LAST));
+                continue;
+            }
+            if is_terminal {
+                archive.hide_progress();
+            }
+            if let Some(path) = &args.proof {
+                let proof = archive.prove(transaction)?;
+                error_probability::write_proof_of(path, &proof, Some(&archive.genesis))?;
+                return printer.print(&event);
+            }
+            printer.print(&event)?;
+        }
+    }
+    archive.hide_progress();
+    if args.proof.is_some() {
+        return Err(nothing_to_prove(from));
+    }
+    if args.from.is_some() && from >= archive.executed() {
+        say(format!(
+            "note: the archive has only {} transactions",
+            archive.executed()
+        ));
+    }
+    last.iter().try_for_each(|event| printer.print(event))
+}
+
+/// Returns the first matching event among `sequences`, and writes its proof to `path`.
+async fn prove_first(
+    targets: &Targets,
+    filter: &EventFilter,
+    sequences: Range<u64>,
+    path: &Path,
+) -> Result<DetailedEvent, Failure> {
+    let genesis = targets.need_genesis()?;
+    let mut events = open(targets, filter, sequences.start)?;
+    let detailed = next_event(targets, &mut events, sequences.end).await?;
+    let detailed = detailed.ok_or_else(|| nothing_to_prove(sequences.start))?;
+    let event = &detailed.event;
+    let ask = async |api: Api, limit| {
+        let name = (&event.client, event.client_sequence);
+        let proof = api.transaction(name, true, limit).await?.proof;
+        let is_asked =
+            |shown| matches!(shown, Shown::Transaction(it) if it.sequence == event.sequence);
+        let proof = proof.filter(|proof| check_proof(proof, genesis).is_ok_and(is_asked));
+        proof.ok_or_else(|| AskError::Malformed("it does not prove this transaction".into()))
+    };
+    let proof = targets.first(ask).await.map_err(|failure| {
+        let next =
+            "members prove a transaction only until it expires. After that, add --archive URL";
+        Failure::new(failure.exit, failure.what, next)
+    })?;
+    error_probability::write_proof(path, &proof, targets)?;
+    Ok(detailed)
+}
+
+fn nothing_to_prove(from: u64) -> Failure {
+    Failure::refused(
+        format!("no transaction from sequence number {from} on matches, so there is none to prove"),
+        "repeat the command without --proof and with a lower --from to find its sequence number",
+    )
 }
 
 /// Returns the note for a `--from` that is beyond the last transaction.
@@ -210,6 +355,18 @@ async fn read(
     end: u64,
     mut take: impl AsyncFnMut(DetailedEvent) -> Result<(), Failure>,
 ) -> Result<(), Failure> {
+    while let Some(event) = next_event(targets, &mut events, end).await? {
+        take(event).await?;
+    }
+    Ok(())
+}
+
+/// Returns the next event with a sequence number below `end`. It waits and fails like [`read`].
+async fn next_event(
+    targets: &Targets,
+    events: &mut Tail,
+    end: u64,
+) -> Result<Option<DetailedEvent>, Failure> {
     while events.position() < end {
         let step = match end {
             u64::MAX => events.step().await,
@@ -219,21 +376,8 @@ async fn read(
             },
         };
         if let Chosen::Event(event) = step.map_err(|error| proved::failure(targets, &error))? {
-            take(*event).await?;
+            return Ok(Some(*event));
         }
     }
-    Ok(())
-}
-
-fn row(detailed: &DetailedEvent) -> String {
-    let (event, signer) = (&detailed.event, detailed.signer.clone());
-    let [operation, result] = describe_ordered(&event.operation, Some(&event.result));
-    format!(
-        "{}  {}/{}  {}  {}  {operation}  {result}",
-        event.sequence,
-        event.height,
-        event.index,
-        detailed.time.as_deref().unwrap_or("-"),
-        signer.unwrap_or_else(|| short(event.client)),
-    )
+    Ok(None)
 }

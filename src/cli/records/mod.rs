@@ -1,6 +1,6 @@
 //! The commands of the `records` application and their options. See `docs/use/records.md`.
 
-mod read;
+pub(super) mod read;
 pub(super) mod show;
 mod space;
 mod usage;
@@ -15,6 +15,8 @@ use self::space::SpaceCommand;
 use super::args::Common;
 use super::failure::Failure;
 use super::forgettable::{self, ForgetArgs};
+use super::reads::source::ArchiveOption;
+use super::spreadsheet::Separator;
 use crate::application::records::{LIMIT_MAX, Moment, Query, Range};
 
 #[derive(Debug, Subcommand)]
@@ -95,6 +97,11 @@ pub(crate) struct Reading {
     /// Read keys and prefixes as hexadecimal.
     #[arg(long)]
     hex: bool,
+    #[command(flatten)]
+    source: ArchiveOption,
+    /// Character between the cells of -o csv. Use semicolon where decimals have a comma.
+    #[arg(long, value_enum, default_value_t)]
+    separator: Separator,
 }
 
 impl Reading {

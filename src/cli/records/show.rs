@@ -47,24 +47,33 @@ fn describe(query: &Query) -> String {
 
 /// Formats the answer to a query as a table with one row per item.
 pub(crate) fn page(query: &Query, answer: &Answer) -> String {
-    let entries = answer.entries.iter();
-    match query {
-        Query::History { .. } => {
-            let rows: Vec<_> = entries.map(|entry| row(entry)[1..].to_vec()).collect();
-            table(&ENTRY[1..], &rows)
-        }
-        Query::Diff(..) => {
-            let rows: Vec<_> = answer.differences.iter().map(difference).collect();
-            table(&["key", "time", "signer", "before", "after"], &rows)
-        }
-        Query::Spaces(_) => spaces(&answer.spaces),
-        Query::Get(..) | Query::List(..) | _ => {
-            table(&ENTRY, &entries.map(row).collect::<Vec<_>>())
-        }
+    match rows(query, answer) {
+        Some((heads, rows)) => table(heads, &rows),
+        None => spaces(&answer.spaces),
     }
 }
 
-const ENTRY: [&str; 6] = ["key", "version", "height", "time", "signer", "value"];
+/// The headings and the rows of a table.
+type Rows = (&'static [&'static str], Vec<Vec<String>>);
+
+/// Returns the table for one page of a query about entries, or `None` for any other query.
+pub(crate) fn rows(query: &Query, answer: &Answer) -> Option<Rows> {
+    let entries = answer.entries.iter();
+    Some(match query {
+        Query::Get(..) | Query::List(..) => (&ENTRY, entries.map(row).collect()),
+        Query::History { .. } => (
+            &ENTRY[1..],
+            entries.map(|it| row(it)[1..].to_vec()).collect(),
+        ),
+        Query::Diff(..) => (
+            &["key", "time", "signer", "before", "after"],
+            answer.differences.iter().map(difference).collect(),
+        ),
+        _ => return None,
+    })
+}
+
+static ENTRY: [&str; 6] = ["key", "version", "height", "time", "signer", "value"];
 
 fn row(entry: &Entry) -> Vec<String> {
     let cell = |of: fn(&Version) -> String| entry.version.as_ref().map_or("-".into(), of);

@@ -84,6 +84,7 @@ pub(super) async fn row(common: &Common, args: &RowArgs) -> Result<ExitCode, Fai
         at: args.at,
         certified: true,
         proof: args.proof.clone(),
+        ..GetArgs::default()
     };
     let Lookup::Absent(absent) = reads::look_up(common, &get).await? else {
         return Ok(ExitCode::SUCCESS);

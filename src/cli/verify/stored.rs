@@ -107,7 +107,12 @@ fn check_archive<T>(
         document: genesis_file,
         progress: &mut progress(common, "bytes of the archive"),
     };
-    verify(options).map_err(|error| match error {
+    verify(options).map_err(archive_failure)
+}
+
+/// Adds advice to an error that prevented an archive from being read.
+pub(crate) fn archive_failure(error: VerifyError) -> Failure {
+    match error {
         VerifyError::Objects(error) => error.into(),
         VerifyError::Carried(_) => Failure::refused(&error, advice_for_dir(&error)),
         _ if needs_newer_program(&error) => Failure::refused(&error, advice_for_dir(&error)),
@@ -122,11 +127,13 @@ fn check_archive<T>(
         | VerifyError::Application(_)
         | VerifyError::Running { .. }
         | VerifyError::Log(_)
-        | VerifyError::Tables(_)
-        | VerifyError::Io { .. } => {
+        | VerifyError::Tables(_) => {
             Failure::refused(error, "check that --genesis belongs to the archived ledger")
         }
-    })
+        VerifyError::Io { .. } => {
+            Failure::refused(error, "set TMPDIR to a writable directory with free space")
+        }
+    }
 }
 
 fn needs_newer_program(error: &VerifyError) -> bool {

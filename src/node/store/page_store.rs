@@ -4,6 +4,8 @@
 //! application gets a temporary one.
 
 use std::io;
+use std::path::Path;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use consortium_application::{PageAddress, Store, Stored};
@@ -12,6 +14,11 @@ use consortium_storage::{PageFile, PageSlot};
 /// A page file in the form that applications use.
 #[derive(Debug)]
 pub(crate) struct PageStore(pub(crate) PageFile);
+
+/// Returns a store whose file is in the private directory `dir`, and disappears when it is dropped.
+pub fn temporary(dir: &Path) -> io::Result<Arc<dyn Store>> {
+    Ok(Arc::new(PageStore(PageFile::temporary(dir)?)))
+}
 
 #[derive(Debug)]
 struct Slot(PageSlot);

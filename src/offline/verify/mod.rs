@@ -20,6 +20,7 @@ mod forgettable;
 mod group;
 mod locate;
 mod long_results;
+mod read;
 mod receipt_tiles;
 mod replay;
 mod row_differences;
@@ -53,6 +54,8 @@ use self::files::{Folder, Scratch};
 use self::findings::{Findings, Place};
 #[doc(hidden)]
 pub use self::group::GroupSeen;
+#[doc(hidden)]
+pub use self::read::{ArchiveReader, ArchivedTransaction, CertifiedState, ReadArchiveError};
 pub use self::snapshots::{SnapshotFault, SnapshotVerdict, SnapshotsVerdict, verify_snapshots};
 
 use consortium_node::config::ConfigError;

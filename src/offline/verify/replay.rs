@@ -34,7 +34,12 @@ pub(super) struct Replay {
 impl Replay {
     /// Starts at genesis.
     pub(super) fn new(context: &Context) -> Self {
-        let (mut ledger, mut application) = (Ledger::genesis(&context.genesis), (context.make)());
+        Self::of(context, (context.make)())
+    }
+
+    /// Starts at genesis with `application`, which must be empty.
+    pub(super) fn of(context: &Context, mut application: Box<dyn Application>) -> Self {
+        let mut ledger = Ledger::genesis(&context.genesis);
         if let Some(carried) = &context.carried {
             let filled = carried.fill(&mut *application);
             filled.expect("the inherited state must load, because it was checked when it was read");

@@ -1,0 +1,262 @@
+//! Reads an archive in place of the members, for the option `--archive`.
+//!
+//! `offline::ArchiveReader` executes the archived blocks. Results of queries are computed from
+//! proofs, like a member's responses, so both sources share the code that verifies and prints them.
+
+use bytes::Bytes;
+use tokio::task::block_in_place;
+
+use crate::api::{DetailedEvent, Event, EventFilter, Outcome};
+use crate::application::records::{self, Query, Range, digest_in};
+use crate::application::{QueryError, ordered_json, ordered_keys};
+use crate::blocks::proof::Proof;
+use crate::blocks::{Chance, Genesis, time};
+use crate::cli::args::Common;
+use crate::cli::error_probability;
+use crate::cli::failure::Failure;
+use crate::cli::output::{Meter, say};
+use crate::cli::records::show;
+use crate::cli::verify::{stored, trusted_genesis};
+use crate::client::{Page, Rules, Shown};
+use crate::membership::register::describe::{operation_json, operation_keys};
+use crate::node::member_dir::read_genesis;
+use crate::node::{ArchiveReader, ArchivedTransaction, CertifiedState, ReadArchiveError};
+use crate::storage::{Access, Objects};
+
+/// An archive that is being read.
+pub(crate) struct Archive {
+    pub(crate) genesis: Genesis,
+    rules: Rules,
+    /// It is `None` only while this is dropped.
+    reader: Option<ArchiveReader>,
+    meter: Option<Meter>,
+}
+
+/// The object store has its own runtime, which must not be used or dropped in asynchronous code.
+impl Drop for Archive {
+    fn drop(&mut self) {
+        block_in_place(|| drop(self.reader.take()));
+    }
+}
+
+fn failure(error: ReadArchiveError) -> Failure {
+    match error {
+        ReadArchiveError::Unreadable(error) => stored::archive_failure(error),
+        ReadArchiveError::Invalid { .. } => Failure::violation(
+            format!("the archive is invalid: {error}"),
+            "list all of its faults with `consortium verify --genesis FILE --archive URL`",
+        ),
+    }
+}
+
+fn incomplete() -> Failure {
+    Failure::refused(
+        "the archive ends before a certificate that can prove this",
+        "add the newest blocks with `consortium archive URL --dir MEMBER_DIR`",
+    )
+}
+
+impl Archive {
+    /// Opens the archive at `url`, before its first block.
+    pub(crate) fn open(common: &Common, url: &str) -> Result<Self, Failure> {
+        let file = trusted_genesis(common)?;
+        let genesis = read_genesis(file)?;
+        let rules = Rules::of(&genesis)?;
+        let reader = block_in_place(|| {
+            let objects = Objects::open(url, Access::Read)?;
+            ArchiveReader::open(objects, genesis.clone(), file).map_err(stored::archive_failure)
+        })?;
+        Ok(Self {
+            meter: Meter::on_terminal(common, "bytes of the archive", reader.progress().1),
+            reader: Some(reader),
+            genesis,
+            rules,
+        })
+    }
+
+    /// Opens the archive at `url`, and executes all of its blocks.
+    pub(crate) fn at_end(common: &Common, url: &str) -> Result<Self, Failure> {
+        let mut archive = Self::open(common, url)?;
+        while archive.advance()? {}
+        archive.hide_progress();
+        let header = &archive.state()?.header;
+        let (height, time) = (header.height, time::write(header.timestamp_us));
+        say(format!(
+            "note: this is the archived state at block {height} ({time})"
+        ));
+        Ok(archive)
+    }
+
+    fn reader(&self) -> &ArchiveReader {
+        self.reader
+            .as_ref()
+            .expect("the reader must exist until it is dropped")
+    }
+
+    fn reader_mut(&mut self) -> &mut ArchiveReader {
+        self.reader
+            .as_mut()
+            .expect("the reader must exist until it is dropped")
+    }
+
+    fn state(&self) -> Result<&CertifiedState, Failure> {
+        self.reader().state().ok_or_else(incomplete)
+    }
+
+    /// Executes the next block, and returns whether there was one.
+    pub(crate) fn advance(&mut self) -> Result<bool, Failure> {
+        let is_more = block_in_place(|| self.reader_mut().advance()).map_err(failure)?;
+        let (done, _) = self.reader().progress();
+        if let Some(meter) = &mut self.meter {
+            meter.set(done);
+        }
+        Ok(is_more)
+    }
+
+    /// Removes the progress bar, so that it does not mix with the output.
+    pub(crate) fn hide_progress(&mut self) {
+        self.meter = None;
+    }
+
+    /// Returns the number of transactions that have been executed so far.
+    pub(crate) fn executed(&self) -> u64 {
+        self.reader().header().receipts.size
+    }
+
+    /// Returns the error probability of finality, if it is probabilistic.
+    pub(crate) fn chance(&self) -> Option<Chance> {
+        error_probability::for_members(&self.genesis, self.reader().members_count()).ok()?
+    }
+
+    /// Returns the transactions of the last block.
+    pub(crate) fn transactions(&self) -> Result<Vec<ArchivedTransaction>, Failure> {
+        self.reader().transactions().map_err(failure)
+    }
+
+    /// Returns the event for a transaction of the last block, if it matches `filter`.
+    pub(crate) fn event(
+        &self,
+        it: &ArchivedTransaction,
+        filter: &EventFilter,
+    ) -> Option<DetailedEvent> {
+        let (application, header) = (self.reader().application(), self.reader().header());
+        let keys = operation_keys(&it.operation, |bytes| ordered_keys(application, bytes));
+        if !filter.takes(&keys, &it.receipt.client, it.signer.as_deref()) {
+            return None;
+        }
+        let event = Event {
+            sequence: it.receipt.sequence,
+            height: header.height,
+            index: it.index,
+            client: it.receipt.client,
+            client_sequence: it.receipt.client_sequence,
+            operation: operation_json(&it.operation, |bytes| ordered_json(application, bytes)),
+            result: Outcome::new(it.outcome.code, &it.outcome.bytes),
+        };
+        Some(DetailedEvent::new(
+            event,
+            header.timestamp_us,
+            it.signer.clone(),
+            &keys,
+        ))
+    }
+
+    /// Returns the verified proof of a transaction of the last block.
+    pub(crate) fn prove(&mut self, transaction: &ArchivedTransaction) -> Result<Proof, Failure> {
+        let proof = block_in_place(|| self.reader_mut().prove(transaction));
+        let proof = proof.map_err(failure)?.ok_or_else(incomplete)?;
+        self.rules.check_proof(&proof)?;
+        Ok(proof)
+    }
+
+    /// Returns the proof of the value of `key`, and what it shows.
+    pub(crate) fn value(&self, key: &[u8]) -> Result<(Proof, Shown), Failure> {
+        let state = self.state()?;
+        let root = state.header.state.ok_or(QueryError::Uncertified);
+        let map = root.and_then(|root| state.reader.prove(key, &root));
+        let proof = self
+            .reader()
+            .state_proof(state, key, map.map_err(unanswered)?);
+        let shown = self.rules.check_proof(&proof)?;
+        Ok((proof, shown))
+    }
+
+    /// Runs a query of `records`, and returns one page.
+    pub(crate) fn page(&self, query: &Query) -> Result<Page, Failure> {
+        let (state, name) = (self.state()?, self.genesis.parameters.application_name());
+        if name != records::PLUGIN.name {
+            return Err(Failure::refused(
+                format!("this ledger runs the application {name}, which has no lists and history"),
+                "read its transactions with `consortium tail --genesis FILE --archive URL`",
+            ));
+        }
+        let newest = state.header.height;
+        if let Some(height) = query.height().filter(|height| *height > newest.0) {
+            return Err(Failure::refused(
+                format!("height {height} is above the archive's newest certified height, {newest}"),
+                "add the newest blocks with `consortium archive URL --dir MEMBER_DIR`",
+            ));
+        }
+        let map = state.reader.query(&super::source::encode(query)?);
+        let proof = self
+            .reader()
+            .state_proof(state, &[], map.map_err(unanswered)?);
+        Ok(Page::of(proof, &self.rules)?)
+    }
+
+    /// Returns the actual value of `key`, given the bytes `held` that the ledger stores. The two
+    /// differ only in a forgettable space.
+    pub(crate) fn reveal(&self, key: &[u8], held: Bytes) -> Result<Bytes, Failure> {
+        let is_records = self.genesis.parameters.application_name() == records::PLUGIN.name;
+        let Some(digest) = digest_in(&held).filter(|_| is_records) else {
+            return Ok(held);
+        };
+        let spaces = self
+            .page(&Query::Spaces(Range::of(key.to_vec())))?
+            .answer
+            .spaces;
+        if !spaces
+            .iter()
+            .any(|it| it.rules.is_forgettable && key.starts_with(&it.prefix))
+        {
+            return Ok(held);
+        }
+        // The archive may still hold a forgotten value, if it was copied before it was erased.
+        let history = Query::History {
+            key: Bytes::copy_from_slice(key),
+            from: None,
+            limit: records::LIMIT_MAX,
+        };
+        let (mut next, mut is_forgotten) = (Some(history), None);
+        while let Some(query) = next.filter(|_| is_forgotten.is_none()) {
+            let answer = self.page(&query)?.answer;
+            let mut versions = answer.entries.iter().filter_map(|it| it.version.as_ref());
+            let version = versions.find(|it| it.value.as_ref() == Some(&held));
+            (next, is_forgotten) = (query.after(&answer), version.map(|it| it.is_forgotten));
+        }
+        let shown = show::text(key);
+        if is_forgotten == Some(true) {
+            return Err(Failure::refused(
+                format!("the value of {shown} was forgotten"),
+                "the command 'history' still shows who wrote the key and when",
+            ));
+        }
+        let found = block_in_place(|| self.reader().forgettable(key, digest));
+        found.map_err(failure)?.ok_or_else(|| {
+            Failure::refused(
+                format!("the archive does not have the forgettable value of {shown}"),
+                "add the newest values with `consortium archive URL --dir MEMBER_DIR`",
+            )
+        })
+    }
+}
+
+fn unanswered(error: QueryError) -> Failure {
+    match error {
+        QueryError::Malformed { .. } => Failure::usage(error, "a key must have 1 to 1024 bytes"),
+        QueryError::Root { .. } | QueryError::Uncertified => Failure::refused(
+            error,
+            "read its transactions with `consortium tail --genesis FILE --archive URL`",
+        ),
+    }
+}

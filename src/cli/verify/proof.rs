@@ -1,0 +1,283 @@
+//! Reads and checks a proof file, and reports the facts that it proves.
+
+use std::fs::File;
+use std::io::Read;
+use std::path::Path;
+
+use serde::Serialize;
+
+use super::{Found, Report, statement};
+use crate::api::{Encoding, Outcome};
+use crate::application::records::check_answer;
+use crate::blocks::proof::{PROOF_BYTES_MAX, Proof, StateProof};
+use crate::blocks::{Genesis, Step, saved_text, time};
+use crate::cli::documents::{self, Document, kind_of};
+use crate::cli::failure::Failure;
+use crate::cli::operation_words::Explainer;
+use crate::cli::outcome::describe_ordered;
+use crate::cli::records::show;
+use crate::cli::{error_probability, terminal};
+use crate::client::{Shown, check_proof};
+use crate::committee::Height;
+use crate::crypto::Digest;
+
+/// The facts that a proof file proves.
+#[derive(Clone, Debug, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum ProofReport {
+    Transaction {
+        client: String,
+        /// The signer's name, if the signer is a founder. A proof cannot establish the names of
+        /// other keys.
+        signer: Option<String>,
+        #[serde(flatten, with = "crate::api::exact_numbers::sequence")]
+        sequence: u64,
+        height: Height,
+        /// The time of the transaction's block. It is `None` if the proof contains only the header
+        /// of a later block, because the exact time is then unknown.
+        time: Option<String>,
+        ledger_sequence: u64,
+        /// The encoded operation, in hex.
+        operation: String,
+        /// The operation in its JSON form.
+        decoded: serde_json::Value,
+        result: Outcome,
+        #[serde(skip)]
+        keys: Vec<(&'static str, String)>,
+    },
+    State {
+        key: String,
+        key_encoding: Encoding,
+        value: Option<String>,
+        encoding: Encoding,
+        state_root: Digest,
+    },
+    Page {
+        query: String,
+        #[serde(flatten)]
+        page: serde_json::Map<String, serde_json::Value>,
+        #[serde(skip)]
+        table: String,
+    },
+}
+
+pub(super) fn of_proof(path: &Path, genesis: &Genesis) -> Result<Report, Failure> {
+    let mut bytes = Vec::new();
+    let read = File::open(path).and_then(|file| {
+        let most = PROOF_BYTES_MAX as u64 + 1;
+        file.take(most).read_to_end(&mut bytes)
+    });
+    read.map_err(|error| Failure::file(path, &error))?;
+    // Invalid UTF-8 is reported by the parser below, like any other malformed proof.
+    let text = String::from_utf8_lossy(&bytes);
+    let mut report = Report {
+        finality: "certificate".into(),
+        ..Report::default()
+    };
+    let shown = Proof::from_json_with_chance(&text)
+        .map_err(|error| error.to_string())
+        .and_then(|(proof, named)| {
+            let shown = check_proof(&proof, genesis).map_err(|error| error.to_string())?;
+            let stated = error_probability::for_members(genesis, proof.members_count(genesis));
+            if named.is_some() && stated.is_ok_and(|stated| stated != named) {
+                return Err(
+                    "the error probability stated in the proof differs from the one that the \
+                     ledger's consensus engine guarantees"
+                        .into(),
+                );
+            }
+            Ok((proof, shown))
+        });
+    match shown {
+        Ok((proof, shown)) => {
+            report.members = Some(proof.members_count(genesis));
+            report.fill(&proof, shown, genesis);
+        }
+        Err(what) => {
+            let (what, next) = diagnose_proof(&bytes, genesis, what);
+            report.next = Some(next);
+            report.faults.push(Found {
+                file: path.display().to_string(),
+                height: None,
+                what,
+            });
+        }
+    }
+    Ok(report)
+}
+
+pub(super) const DISTRUST: &str = "do not trust this file; get a new proof from a member";
+const AS_WRITTEN: &str = "get an unmodified copy of the file, for example as an attachment, and do \
+                          not save it from an editor";
+
+/// Diagnoses an invalid proof file, and returns the reason and advice. It recognizes three harmless
+/// causes: an editor rewrote the file, it is another kind of file, or it belongs to another ledger.
+/// In any other case the reason is the original error, `what`.
+fn diagnose_proof(bytes: &[u8], genesis: &Genesis, what: String) -> (String, &'static str) {
+    let text = saved_text(bytes);
+    let text = match &text {
+        Ok(text) => text,
+        Err(error) => return (error.to_string(), AS_WRITTEN),
+    };
+    let Ok(proof) = serde_json::from_str::<Proof>(text) else {
+        let next = match kind_of(text) {
+            Some(Document::Proof) | None => DISTRUST,
+            Some(_) => "create a proof with the --proof option of 'submit' or 'get'",
+        };
+        return (documents::explain(Document::Proof, text, what), next);
+    };
+    let header = match &proof {
+        Proof::Transaction(proof) => &proof.header,
+        Proof::State(proof) => &proof.header,
+    };
+    if header.chain != genesis.chain() {
+        let (of, ours) = (header.chain, genesis.chain());
+        let what = format!(
+            "this is a proof of another ledger (chain {of}), but --genesis is for chain {ours}"
+        );
+        return (what, "verify it with the genesis file of its own ledger");
+    }
+    let is_as_written = str::from_utf8(bytes).is_ok_and(|text| Proof::from_json(text).is_ok());
+    if is_as_written || check_proof(&proof, genesis).is_err() {
+        return (what, DISTRUST);
+    }
+    let what = "another program rewrote the file: its content is valid, but its white space, line \
+                ends, encoding or field order changed";
+    (what.into(), AS_WRITTEN)
+}
+
+impl Report {
+    fn fill(&mut self, proof: &Proof, shown: Shown, genesis: &Genesis) {
+        let (header, certificate, steps) = match proof {
+            Proof::Transaction(proof) => (&proof.header, &proof.certificate, &proof.views),
+            Proof::State(proof) => (&proof.header, &proof.certificate, &proof.views),
+        };
+        let in_step = |step: &Step| {
+            let fresh = step.body.seats.iter().filter(|seat| seat.fresh.is_some());
+            (step.certificate.signatures.len() + 2 * fresh.count()) as u64
+        };
+
+        self.ok = true;
+        (self.height, self.digest) = (header.height, header.digest());
+        self.time = Some(time::write(header.timestamp_us));
+        (self.blocks, self.views) = (1, header.view.0 + 1);
+        self.signatures = certificate.signatures.len() as u64;
+        self.signatures += steps.iter().map(in_step).sum::<u64>();
+        self.proof = Some(match shown {
+            Shown::Transaction(proved) => {
+                self.signatures += 1;
+                let explainer =
+                    Explainer::new(genesis.parameters.application_name(), Some(genesis));
+                let decoded = explainer.json(&proved.transaction.operation);
+                let result = Outcome::new(proved.outcome.code, &proved.outcome.bytes);
+                let [_, outcome] = describe_ordered(&decoded, Some(&result));
+                let operation = explainer.words(&decoded, statement::CHARS_MAX);
+                let words = [operation.as_str(), &outcome];
+                self.statement = Some(statement::transaction(
+                    &proved, header, genesis, steps, words,
+                ));
+                ProofReport::Transaction {
+                    client: proved.client.to_string(),
+                    signer: statement::founder_of(&proved.client, genesis, steps),
+                    sequence: proved.transaction.sequence,
+                    height: proved.height,
+                    time: self.time.clone().filter(|_| proved.height == header.height),
+                    ledger_sequence: proved.sequence,
+                    operation: hex::encode(&proved.transaction.operation),
+                    keys: key_rows(&explainer, &decoded),
+                    decoded,
+                    result,
+                }
+            }
+            Shown::State {
+                key, value, root, ..
+            } => {
+                if let Proof::State(StateProof { map, .. }) = proof
+                    && let Ok((query, answer)) = check_answer(&root, map)
+                {
+                    self.statement = Some(statement::page(&query, &answer, header));
+                    let page = answer.to_json(&query);
+                    let table = show::page(&query, &answer);
+                    let query = show::question(&query, header.timestamp_us);
+                    self.proof = Some(ProofReport::Page { query, page, table });
+                    return;
+                }
+                self.statement = Some(statement::value(&key, value.as_deref(), header));
+                let (key, key_encoding) = Encoding::write(&key);
+                let (value, encoding) = value.map(|bytes| Encoding::write(&bytes)).unzip();
+                ProofReport::State {
+                    key,
+                    key_encoding,
+                    value,
+                    encoding: encoding.unwrap_or_default(),
+                    state_root: root,
+                }
+            }
+        });
+    }
+}
+
+impl ProofReport {
+    /// Returns the lines of the table. `certified` is the time of the certified block.
+    pub(super) fn rows(&self, certified: &str) -> Vec<(&'static str, String)> {
+        let mut rows = Vec::new();
+        match self {
+            Self::Transaction {
+                client,
+                signer,
+                sequence,
+                height,
+                time,
+                ledger_sequence,
+                decoded,
+                result,
+                keys,
+                ..
+            } => {
+                rows.push(("client", client.clone()));
+                rows.extend(signer.clone().map(|name| ("signer", name)));
+                let when = time.as_ref().map_or("before", |_| "at");
+                rows.push(("executed", format!("in block {height}, {when} {certified}")));
+                rows.push(("sequence", sequence.to_string()));
+                rows.push(("ledger_sequence", ledger_sequence.to_string()));
+                rows.push(("operation", Explainer::name(decoded).to_owned()));
+                rows.extend(keys.iter().cloned());
+                let [_, result] = describe_ordered(decoded, Some(result));
+                rows.push(("result", result));
+            }
+            Self::State {
+                key,
+                key_encoding,
+                value,
+                encoding,
+                ..
+            } => {
+                let bytes =
+                    |encoding: &Encoding, text: &str| encoding.read(text).unwrap_or_default();
+                let value = value
+                    .as_ref()
+                    .map(|it| terminal::value(&bytes(encoding, it)));
+                rows.push(("key", terminal::bytes(&bytes(key_encoding, key))));
+                rows.push(("value", value.unwrap_or_else(|| "(absent)".into())));
+            }
+            Self::Page { query, page, .. } => {
+                let is_whole = page.get("next").is_none_or(serde_json::Value::is_null);
+                rows.push(("query", query.clone()));
+                rows.push(("more_pages", (!is_whole).to_string()));
+            }
+        }
+        rows
+    }
+}
+
+/// Returns the lines of the table that show the keys and values of an operation in full.
+fn key_rows(explainer: &Explainer, operation: &serde_json::Value) -> Vec<(&'static str, String)> {
+    let mut rows = Vec::new();
+    for used in explainer.keys(operation) {
+        rows.push(("key", terminal::bytes(&used.key)));
+        let deletion = (used.action == "del").then(|| "(none: a deletion)".to_owned());
+        let value = used.value.map(|value| terminal::value(&value));
+        rows.extend(value.or(deletion).map(|value| ("value", value)));
+    }
+    rows
+}

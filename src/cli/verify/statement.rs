@@ -1,0 +1,181 @@
+//! Says in words what a valid proof file proves.
+//!
+//! A statement contains only what follows from the file and the genesis file. The proof of a
+//! transaction has the signer's key but not its name, and a header that may be later than the
+//! transaction's block. The proof of a query has the names and times that the application stored.
+
+use crate::application::records::{Answer, Entry, Query, Version, digest_in};
+use crate::blocks::proof::Proved;
+use crate::blocks::{Genesis, Header, Step, time};
+use crate::cli::records::show;
+use crate::cli::terminal;
+use crate::committee::MemberId;
+use crate::crypto::PublicKey;
+
+/// A statement abbreviates longer keys and values. The lines below it show them in full.
+pub(super) const CHARS_MAX: usize = 80;
+
+/// Returns the name of the founder whose identity key is `key`. The founder must still be a member
+/// after the committee changes in `steps`. Returns `None` for a member that joined later, because
+/// such a member could have copied another member's name, and the proof would not show that.
+pub(super) fn founder_of(key: &PublicKey, genesis: &Genesis, steps: &[Step]) -> Option<String> {
+    let founders = || genesis.founders.iter();
+    let name = &founders().find(|it| it.identity == *key)?.name;
+    let alike = founders().filter(|it| it.name.eq_ignore_ascii_case(name));
+    let lists = |step: &Step| step.body.members.iter().any(|it| it.identity == *key);
+    (alike.count() == 1 && steps.last().is_none_or(lists)).then(|| name.clone())
+}
+
+/// States that a transaction executed. `operation` and `result` are already in words.
+pub(super) fn transaction(
+    proved: &Proved,
+    header: &Header,
+    genesis: &Genesis,
+    steps: &[Step],
+    [operation, result]: [&str; 2],
+) -> String {
+    let key = &proved.client;
+    let founders = genesis.founders.iter().map(|it| (&it.identity, &it.name));
+    let later = steps.iter().flat_map(|step| &step.body.members);
+    let mut listed = founders.chain(later.map(|it| (&it.identity, &it.name)));
+    let (signer, caveat) = match (
+        founder_of(key, genesis, steps),
+        listed.rfind(|it| it.0 == key),
+    ) {
+        (Some(name), _) => (format!("The member {name}"), ""),
+        (None, Some((_, name))) => (
+            format!(
+                "The key of the member {}, listed as {},",
+                MemberId::of(key),
+                terminal::quoted(name)
+            ),
+            " Members choose their own names, so compare the id.",
+        ),
+        (None, None) => (
+            format!("The key {key}"),
+            " This file does not prove a name for that key.",
+        ),
+    };
+    let when = if proved.height == header.height {
+        "at"
+    } else {
+        "before"
+    };
+    let (height, time) = (proved.height, time::write(header.timestamp_us));
+    let verdict = if proved.outcome.code == 0 {
+        "executed"
+    } else {
+        "was ordered but not carried out"
+    };
+    format!(
+        "{signer} signed a transaction to {operation}. It {verdict} in block {height}, {when} \
+         {time}, with the result: {result}.{caveat}"
+    )
+}
+
+/// States the value of a key, or its absence.
+pub(super) fn value(key: &[u8], value: Option<&[u8]>, header: &Header) -> String {
+    let (key, moment) = (quoted(key), moment(header));
+    match value {
+        Some(value) => format!("{moment}, the key {key} had {}.", described(value)),
+        None => format!("{moment}, the key {key} did not exist."),
+    }
+}
+
+/// States the answer to a query, whose items follow in a table.
+pub(super) fn page(query: &Query, answer: &Answer, header: &Header) -> String {
+    let rest = if answer.next.is_some() {
+        "None is left out between them, but more follow that this file does not show."
+    } else {
+        "There were no others."
+    };
+    let question = show::question(query, header.timestamp_us);
+    let items = |count: usize, noun: &str| {
+        let plural = if count == 1 { "" } else { "s" };
+        format!("the query '{question}' had the {count} {noun}{plural} below. {rest}")
+    };
+    let newest = answer.entries.first();
+    let fact = match query {
+        Query::Get(key, at) => {
+            let (key, at) = (
+                quoted(key),
+                at.map(|at| format!(" at {at}")).unwrap_or_default(),
+            );
+            match newest {
+                Some(entry) => format!(
+                    "the ledger showed for the key {key}{at}: {}.",
+                    change(entry)
+                ),
+                None => format!("the ledger had no version of the key {key}{at}."),
+            }
+        }
+        Query::History { .. } => {
+            let first = newest.map(|it| format!(" The newest one shown: {}.", change(it)));
+            items(answer.entries.len(), "retained version") + &first.unwrap_or_default()
+        }
+        Query::List(..) => items(answer.entries.len(), "key"),
+        Query::Diff(..) => items(answer.differences.len(), "changed key"),
+        Query::Spaces(_) => items(answer.spaces.len(), "space"),
+        _ => format!("the query '{question}' had the answer below."),
+    };
+    format!("{}, {fact}", moment(header))
+}
+
+fn moment(header: &Header) -> String {
+    format!(
+        "After block {} ({})",
+        header.height,
+        time::write(header.timestamp_us)
+    )
+}
+
+/// Describes the change that created the version in `entry`.
+fn change(entry: &Entry) -> String {
+    let Some(version) = &entry.version else {
+        return "that version is no longer retained".into();
+    };
+    let what = match &version.value {
+        Some(_) if version.is_forgotten => "wrote a value that has since been forgotten".into(),
+        Some(value) => format!("wrote {}", described(value)),
+        None => "deleted the key".into(),
+    };
+    let (number, height, time) = (version.number, version.height, time::write(version.time_us));
+    format!(
+        "{} {what} as version {number} in block {height}, at {time}",
+        signer(version)
+    )
+}
+
+fn signer(version: &Version) -> String {
+    match &version.signer {
+        Some(name) => terminal::bytes(name.as_bytes()),
+        None if version.client.as_bytes() == &[0; 32] => "a vote of the members".into(),
+        None => format!("the unnamed key {}", version.client),
+    }
+}
+
+fn described(value: &[u8]) -> String {
+    match digest_in(value) {
+        Some(_) => format!(
+            "the value {}, which has the form of a forgettable value's salted digest",
+            quoted(value)
+        ),
+        None => format!("the value {}", quoted(value)),
+    }
+}
+
+/// Formats a key or a value so that it cannot pass for a part of the sentence.
+fn quoted(bytes: &[u8]) -> String {
+    let Ok(text) = str::from_utf8(bytes) else {
+        let (start, rest) = bytes.split_at(bytes.len().min(CHARS_MAX / 2));
+        return format!(
+            "hex:{}{}",
+            hex::encode(start),
+            if rest.is_empty() { "" } else { "…" }
+        );
+    };
+    match text.char_indices().nth(CHARS_MAX) {
+        Some((end, _)) => format!("{}…", terminal::quoted(&text[..end])),
+        None => terminal::quoted(text),
+    }
+}

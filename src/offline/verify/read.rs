@@ -1,0 +1,474 @@
+//! Reads the transactions and the state of a ledger from its archive, and builds proofs of them.
+//!
+//! An archive has blocks but neither results nor state, so the reader executes the blocks again,
+//! one at a time. Unlike `verify`, it stops at the first fault, and it relies on the committee's
+//! certificates instead of checking every client's signature, as a client of a running ledger does.
+//!
+//! Invariants:
+//! - No block is executed before a certificate that covers it has been verified.
+//! - A block's transactions are returned only if executing it gave the certified header.
+//! - Only one extent and the tail are in memory, besides the ledger's and the application's state.
+
+use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::path::Path;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use consortium_application::{Application, Reader, Registry};
+use consortium_blocks::proof::{Proof, StateProof, TransactionProof};
+use consortium_blocks::receipts::{Frontier, MemoryNodes, Receipt, ReceiptTree};
+use consortium_blocks::{
+    Batch, Body, CheckedBatch, Genesis, Group, Header, Outcome, Step, ViewChain, codec,
+};
+use consortium_committee::{Certificate, Height};
+use consortium_crypto::{Digest, Verifier};
+use consortium_node::forgettable::files::{Name, Place};
+use consortium_node::store::page_store;
+use consortium_replica::{Applied, Block, Verdict};
+use consortium_storage::{Objects, ObjectsError};
+
+use super::files::Scratch;
+use super::replay::Replay;
+use super::walk::Context;
+use super::{PredecessorState, VerifyError};
+use crate::archive::{self, Extent, Kind, Listing, PROOF_BYTES_MAX, extent_bytes_max};
+
+/// The reason why an archive cannot be read.
+#[derive(Debug, thiserror::Error)]
+pub enum ReadArchiveError {
+    /// The archive is inaccessible, or this program cannot execute its blocks.
+    #[error(transparent)]
+    Unreadable(#[from] VerifyError),
+    /// An object is missing, damaged or forged.
+    #[error("{object}: {what}")]
+    Invalid {
+        /// The name of the object.
+        object: String,
+        /// What is wrong with it.
+        what: String,
+    },
+}
+
+type Result<T> = std::result::Result<T, ReadArchiveError>;
+
+fn invalid(object: &str, what: impl ToString) -> ReadArchiveError {
+    let (object, what) = (object.to_owned(), what.to_string());
+    ReadArchiveError::Invalid { object, what }
+}
+
+fn unfetched(object: &str, error: ObjectsError) -> ReadArchiveError {
+    if matches!(
+        error,
+        ObjectsError::Missing { .. } | ObjectsError::TooLong { .. }
+    ) {
+        invalid(object, error)
+    } else {
+        VerifyError::from(error).into()
+    }
+}
+
+/// An executed transaction from an archive.
+#[derive(Clone, Debug)]
+pub struct ArchivedTransaction {
+    /// Its position and its signer's key.
+    pub receipt: Receipt,
+    /// Its position among the executed transactions of its block.
+    pub index: u32,
+    /// The name that the signer had at that time.
+    pub signer: Option<String>,
+    /// The encoded operation.
+    pub operation: Bytes,
+    /// The result.
+    pub outcome: Outcome,
+}
+
+/// The application's state after a block that has its own certificate.
+#[derive(Clone)]
+pub struct CertifiedState {
+    /// The header of that block.
+    pub header: Header,
+    /// Reads the state.
+    pub reader: Arc<dyn Reader>,
+    certificate: Certificate,
+}
+
+/// The block that was executed last.
+struct Current {
+    applied: Applied,
+    batches: Vec<Bytes>,
+    /// The right edge of the tree of receipts before this block.
+    frontier: Frontier,
+}
+
+/// Executes the blocks of an archive in order.
+pub struct ArchiveReader {
+    objects: Objects,
+    context: Context,
+    replay: Replay,
+    views: ViewChain,
+    steps: Vec<Step>,
+    /// The first height, last height and size of each extent that has not been fetched yet.
+    extents: VecDeque<(Height, Height, u64)>,
+    tail: Option<Bytes>,
+    forgettable: Vec<(Place, Name)>,
+    /// The name of the object that is being executed, and its remaining blocks.
+    object: String,
+    blocks: VecDeque<Block>,
+    batches: BTreeMap<Digest, Bytes>,
+    /// The verified certificates of blocks that have not been executed yet.
+    certificates: BTreeMap<Height, Certificate>,
+    current: Option<Current>,
+    state: Option<CertifiedState>,
+    done_bytes: u64,
+    total_bytes: u64,
+}
+
+impl ArchiveReader {
+    /// Starts at genesis. If the ledger continues another one, its initial state is read from next
+    /// to `genesis_file`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the archive cannot be listed or contains nothing of this chain.
+    pub fn open(
+        objects: Objects,
+        genesis: Genesis,
+        genesis_file: &Path,
+    ) -> std::result::Result<Self, VerifyError> {
+        let (chain, bounds) = (genesis.chain(), genesis.parameters.bounds());
+        // Fetch the tail first. A writer replaces it only after writing the extents before it, so
+        // the listing then has everything that precedes this copy.
+        let tail = match objects.get(&archive::tail(&chain), extent_bytes_max(&bounds)) {
+            Err(ObjectsError::Missing { .. }) => None,
+            got => Some(got?),
+        };
+        let listing = Listing::of(&chain, &objects.list(&archive::folder(&chain))?);
+        if listing.extents.is_empty() && tail.is_none() {
+            return Err(VerifyError::NothingArchived { chain });
+        }
+        let extents = listing.extents.iter();
+        let extents = extents.filter_map(|((first, last), it)| Some((*first, *last, it.extent?)));
+        let make = Registry::standard()?
+            .get(genesis.parameters.application_name())?
+            .make;
+        let context = Context {
+            founders: genesis.view()?,
+            bounds,
+            make,
+            carried: PredecessorState::load(&genesis, genesis_file, make)?,
+            genesis,
+        };
+        // The store's file has no name, so the directory can be removed at once.
+        let scratch = Scratch::new()?;
+        let path = scratch.folder("");
+        let store = page_store::temporary(&path);
+        let mut application = make();
+        application.use_store(store.map_err(|source| VerifyError::Io { path, source })?);
+        Ok(Self {
+            replay: Replay::of(&context, application),
+            views: ViewChain::of(&context.genesis)?,
+            steps: Vec::new(),
+            extents: extents.collect(),
+            total_bytes: listing.bytes(),
+            forgettable: listing.forgettable,
+            objects,
+            context,
+            tail,
+            object: String::new(),
+            blocks: VecDeque::new(),
+            batches: BTreeMap::new(),
+            certificates: BTreeMap::new(),
+            current: None,
+            state: None,
+            done_bytes: 0,
+        })
+    }
+
+    /// Executes the next block. Returns `false` at the end of the archive.
+    ///
+    /// # Errors
+    ///
+    /// Fails if an object cannot be read or is invalid. The reader must not be used after that.
+    pub fn advance(&mut self) -> Result<bool> {
+        self.current = None;
+        if self.blocks.is_empty() {
+            self.fetch()?;
+        }
+        let Some(block) = self.blocks.pop_front() else {
+            return Ok(false);
+        };
+        let height = block.header.height;
+        let batches = block
+            .body
+            .batches()
+            .map(|it| self.batches[&it.digest()].clone());
+        let batches: Vec<Bytes> = batches.collect();
+        let (groups, frontier) = (
+            self.groups(&batches)?,
+            &self.replay.ledger().parts().frontier,
+        );
+        let frontier = frontier.clone();
+        let applied = self.replay.apply(block, groups);
+        self.replay.check_supported(Path::new("the archive"))?;
+        let applied = applied.map_err(|what| self.invalid(format!("block {height}: {what}")))?;
+        if let Some(certificate) = self.certificates.remove(&height) {
+            if certificate.ballot.digest != applied.digest {
+                return Err(self.invalid(format!("block {height} is not the certified one")));
+            }
+            self.state = Some(CertifiedState {
+                header: applied.block.header.clone(),
+                reader: self.replay.application().reader(),
+                certificate,
+            });
+        }
+        self.current = Some(Current {
+            applied,
+            batches,
+            frontier,
+        });
+        Ok(true)
+    }
+
+    /// Returns the number of bytes of the archive that have been fetched, and the total.
+    pub fn progress(&self) -> (u64, u64) {
+        (self.done_bytes, self.total_bytes.max(self.done_bytes))
+    }
+
+    /// Returns the header of the block that was executed last.
+    pub fn header(&self) -> &Header {
+        self.replay.ledger().tip()
+    }
+
+    /// Returns the application, whose state is the one after the last block.
+    pub fn application(&self) -> &dyn Application {
+        self.replay.application()
+    }
+
+    /// Returns the number of members in the newest view that has been verified.
+    pub fn members_count(&self) -> usize {
+        self.views.members_count()
+    }
+
+    /// Returns the newest state so far whose block has its own certificate.
+    pub fn state(&self) -> Option<&CertifiedState> {
+        self.state.as_ref()
+    }
+
+    /// Returns the transactions that the last block executed, in order.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the block's batches do not match its receipts.
+    pub fn transactions(&self) -> Result<Vec<ArchivedTransaction>> {
+        let Some(Current {
+            applied, batches, ..
+        }) = &self.current
+        else {
+            return Ok(Vec::new());
+        };
+        let groups = self.groups(batches)?;
+        let groups: HashMap<Digest, &Group> = groups.iter().map(|it| (it.digest, it)).collect();
+        let executed = applied.answers.iter().filter_map(|answer| {
+            let Verdict::Executed(executed) = &answer.verdict else {
+                return None;
+            };
+            Some(executed)
+        });
+        let register = self.replay.ledger().register();
+        let transactions = applied
+            .receipts
+            .iter()
+            .zip(executed)
+            .map(|(receipt, executed)| {
+                let signed = groups
+                    .get(&receipt.group)?
+                    .transactions
+                    .get(receipt.index as usize)?;
+                let signer = register.signer_at(&receipt.client, executed.height, executed.index);
+                Some(ArchivedTransaction {
+                    receipt: receipt.clone(),
+                    index: executed.index,
+                    signer: signer.name(),
+                    operation: signed.operation.clone(),
+                    outcome: executed.outcome.clone(),
+                })
+            });
+        let transactions: Option<Vec<_>> = transactions.collect();
+        transactions.ok_or_else(|| self.invalid("a receipt has no transaction"))
+    }
+
+    /// Builds the proof of `transaction`, which must be one of the last block's. This executes the
+    /// following blocks up to the next certificate. Returns `None` if the archive ends before it.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`ArchiveReader::advance`].
+    pub fn prove(&mut self, transaction: &ArchivedTransaction) -> Result<Option<Proof>> {
+        let (receipt, Some(current)) = (&transaction.receipt, &self.current) else {
+            return Ok(None);
+        };
+        let decode = |bytes: &Bytes| codec::decode::<Batch>(bytes, codec::ENCODED_BYTES_MAX).ok();
+        let mut groups = current
+            .batches
+            .iter()
+            .filter_map(decode)
+            .flat_map(|it| it.groups);
+        // Groups of two clients can have the same digest, because the client is not hashed.
+        let group = groups.find(|it| it.client == receipt.client && it.digest() == receipt.group);
+        let group = group.ok_or_else(|| self.invalid("a receipt has no transaction"))?;
+        let mut tree = ReceiptTree::resume(current.frontier.clone(), MemoryNodes::default());
+        let state = loop {
+            self.current
+                .iter()
+                .for_each(|it| tree.adopt(&it.applied.nodes));
+            if let Some(state) = self
+                .state
+                .clone()
+                .filter(|it| it.header.height.0 >= receipt.height)
+            {
+                break state;
+            }
+            if !self.advance()? {
+                return Ok(None);
+            }
+        };
+        let path = tree.inclusion_proof(receipt.sequence, state.header.receipts.size);
+        Ok(Some(Proof::Transaction(TransactionProof {
+            views: self.steps_to(&state.header),
+            header: state.header,
+            certificate: state.certificate,
+            receipt: receipt.to_bytes().to_vec().into(),
+            path: path.map_err(|error| self.invalid(error))?,
+            group,
+            outcome: transaction.outcome.clone(),
+        })))
+    }
+
+    /// Completes the application's proof `map` about `key` in `state` to a proof file.
+    pub fn state_proof(&self, state: &CertifiedState, key: &[u8], map: Vec<u8>) -> Proof {
+        Proof::State(StateProof {
+            header: state.header.clone(),
+            certificate: state.certificate.clone(),
+            views: self.steps_to(&state.header),
+            key: Bytes::copy_from_slice(key),
+            map: map.into(),
+        })
+    }
+
+    /// Returns the forgettable value of `key` with the salted digest `digest`, if the archive has
+    /// it.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the value's object cannot be read or does not match the digest.
+    pub fn forgettable(&self, key: &[u8], digest: Digest) -> Result<Option<Bytes>> {
+        let (chain, wanted) = (self.views.chain(), Place::of(key));
+        for (place, name) in self
+            .forgettable
+            .iter()
+            .filter(|(place, _)| *place == wanted)
+        {
+            if let Name::Value(number, stored) = *name
+                && stored == digest
+            {
+                let object = archive::forgettable::object(chain, place, *name);
+                let found =
+                    archive::forgettable::fetch(&self.objects, chain, place, number, digest);
+                let found = found.map_err(|error| unfetched(&object, error))?;
+                return Ok(found
+                    .map_err(|what| invalid(&object, what))?
+                    .map(|it| it.value));
+            }
+        }
+        Ok(None)
+    }
+
+    fn invalid(&self, what: impl ToString) -> ReadArchiveError {
+        invalid(&self.object, what)
+    }
+
+    /// Returns the committee changes from genesis to the view of `header`.
+    fn steps_to(&self, header: &Header) -> Vec<Step> {
+        let earlier = self.steps.iter().filter(|it| it.header.view < header.view);
+        earlier.cloned().collect()
+    }
+
+    fn groups(&self, batches: &[Bytes]) -> Result<Vec<Group>> {
+        let mut groups = Vec::new();
+        for bytes in batches {
+            let batch =
+                CheckedBatch::decode(bytes.clone(), self.views.chain(), &self.context.bounds);
+            groups.extend(batch.map_err(|error| self.invalid(error))?.0.groups);
+        }
+        Ok(groups)
+    }
+
+    /// Fetches and verifies the next extent, or the tail after the last one.
+    fn fetch(&mut self) -> Result<()> {
+        self.batches.clear();
+        let chain = *self.views.chain();
+        if let Some((first, last, bytes)) = self.extents.pop_front() {
+            let get = |name: &str, most| {
+                self.objects
+                    .get(name, most)
+                    .map_err(|it| unfetched(name, it))
+            };
+            let [name, proof_name] =
+                [Kind::Extent, Kind::Proof].map(|kind| archive::name(&chain, kind, first, last));
+            let extent = Extent::decode(&get(&name, extent_bytes_max(&self.context.bounds))?);
+            let extent = extent.map_err(|error| invalid(&name, error))?;
+            let proof = archive::Proof::decode(&get(&proof_name, PROOF_BYTES_MAX)?);
+            let proof = proof.map_err(|what| invalid(&proof_name, what))?;
+            (self.object, self.done_bytes) = (name, self.done_bytes + bytes);
+            return self.accept(extent, proof, &proof_name);
+        }
+        let Some(bytes) = self.tail.take() else {
+            return Ok(());
+        };
+        (self.object, self.done_bytes) = (archive::tail(&chain), self.total_bytes);
+        let (extent, proof) = archive::decode_tail(&bytes).map_err(|error| self.invalid(error))?;
+        if extent.opening.last <= self.header().height {
+            return Ok(());
+        }
+        self.accept(extent, proof, &archive::tail(&chain))
+    }
+
+    /// Queues the blocks of `extent` if they continue the chain and `proof` certifies them.
+    fn accept(&mut self, extent: Extent, proof: archive::Proof, proof_name: &str) -> Result<()> {
+        let (tip, first) = (self.header(), &extent.blocks[0].0.header);
+        let want = tip.height.next();
+        if first.height > want {
+            let last = first.height.minus(1);
+            return Err(self.invalid(format!("the blocks {want} to {last} before it are missing")));
+        }
+        let linked = first.follows(tip, &self.replay.good().1);
+        linked.map_err(|error| self.invalid(error))?;
+        let (last, digest) = extent.last();
+        proof
+            .covers(last, digest)
+            .map_err(|what| invalid(proof_name, what))?;
+        let (certificate, verifier) = (proof.certificate, Verifier::ed25519());
+        let checks = certificate.checks(&self.views.newest().view);
+        if !verifier.all_valid(&checks.map_err(|error| invalid(proof_name, error))?) {
+            return Err(invalid(proof_name, "a member's signature is invalid"));
+        }
+        for (block, _) in &extent.blocks {
+            block.body.check().map_err(|error| self.invalid(error))?;
+            if let Body::Reconfiguration(body) = &block.body {
+                let step = Step {
+                    header: block.header.clone(),
+                    body: body.clone(),
+                    certificate: certificate.clone(),
+                };
+                let walked = self.views.walk(std::slice::from_ref(&step), &verifier);
+                walked.map_err(|error| self.invalid(error))?;
+                self.steps.push(step);
+            }
+        }
+        self.certificates
+            .insert(certificate.ballot.height, certificate);
+        self.blocks = extent.blocks.into_iter().map(|(block, _)| block).collect();
+        self.batches = extent.batches;
+        Ok(())
+    }
+}
