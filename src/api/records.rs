@@ -1,5 +1,4 @@
-//! The read routes of the `records` application: `/v1/record`, `/v1/list`, `/v1/history`,
-//! `/v1/diff` and `/v1/spaces`.
+//! The read routes of the `records` application, such as `/v1/list` and `/v1/history`.
 //!
 //! The server interprets only the parameters `certified` and `state`, and passes all others to the
 //! application. Each response is one page of a query on a certified state.
@@ -28,7 +27,7 @@ pub struct RecordsQuery {
     /// Whether to include a proof in the response.
     pub is_certified: bool,
     /// The scopes of a caller that may not read everything. The host must leave out the spaces for
-    /// which [`Scopes::sees_space`] is false.
+    /// which [`Scopes::sees_space`] is false, and the agreements that it may not see.
     #[doc(hidden)]
     pub scopes: Option<Arc<Scopes>>,
 }

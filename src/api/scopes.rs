@@ -9,7 +9,7 @@ use std::fmt::{self, Write};
 use std::str::FromStr;
 
 use consortium_application::kv;
-use consortium_application::records::{self, Space};
+use consortium_application::records::{self, Agreement, Proposal, Space};
 use consortium_membership::register::{Act, is_own};
 use serde::{Deserialize, Serialize};
 
@@ -92,6 +92,14 @@ impl Scopes {
             || (self.writes() && space.rules.is_forgettable)
     }
 
+    /// Returns whether the credential may read every key that `agreement` names.
+    pub fn sees_agreement(&self, agreement: &Agreement) -> bool {
+        let transaction = &agreement.transaction;
+        let conditions = transaction.conditions.iter().map(|(key, _)| key);
+        let mut keys = conditions.chain(transaction.changes.iter().map(|(key, _)| key));
+        keys.all(|key| self.reads(key))
+    }
+
     /// Returns whether the credential may read every key that an operation of `kv` or `records`
     /// names. An operation without keys is visible only with the scope `read`.
     pub fn sees_operation(&self, operation: &[u8]) -> bool {
@@ -136,18 +144,30 @@ fn all_keys(operation: &[u8], holds: impl FnMut(&[u8], Use) -> bool) -> bool {
 fn all_application_keys(operation: &[u8], mut holds: impl FnMut(&[u8], Use) -> bool) -> bool {
     use kv::Operation::{CompareAndSet, Delete, Get, Put, Raw};
     use records::Operation::{
-        ChangeSpace, ClaimSpace, ClearSpace, CreateSpace, Forget, RemoveAccount, RemoveSpace,
-        Transact,
+        Accept, AnnounceReadingKey, ChangeReaders, ChangeSpace, ClaimSpace, ClearSpace,
+        CreateSpace, CreateSpaceWith, Forget, Propose, Reject, RemoveAccount, RemoveSpace,
+        SetRules, Transact,
     };
     match kv::Operation::from_bytes(operation) {
         Ok(Put { key, .. } | Delete { key }) => holds(key, Use::Write),
         Ok(Get { key } | CompareAndSet { key, .. }) => holds(key, Use::Read),
         Ok(Raw { .. }) => true,
         Err(_) => match records::Operation::from_bytes(operation) {
-            Ok(Transact(all)) => {
+            Ok(
+                Transact(all)
+                | Propose(Proposal {
+                    transaction: all, ..
+                }),
+            ) => {
                 all.conditions.iter().all(|(key, _)| holds(key, Use::Read))
                     && all.changes.iter().all(|(key, _)| holds(key, Use::Write))
             }
+            // The result tells whether the stored proposal has exactly this transaction.
+            Ok(Accept(_, all)) => {
+                all.conditions.iter().all(|(key, _)| holds(key, Use::Read))
+                    && all.changes.iter().all(|(key, _)| holds(key, Use::Read))
+            }
+            Ok(CreateSpaceWith(space)) => holds(&space.prefix, Use::Read),
             // These report whether entries exist, so they could be used to search for keys.
             Ok(
                 CreateSpace(key, _)
@@ -155,10 +175,12 @@ fn all_application_keys(operation: &[u8], mut holds: impl FnMut(&[u8], Use) -> b
                 | ChangeSpace(key, _)
                 | RemoveSpace(key)
                 | ClearSpace(key)
-                | Forget(key),
+                | Forget(key)
+                | SetRules { prefix: key, .. }
+                | ChangeReaders(key, _),
             ) => holds(&key, Use::Read),
-            // This names no key, and its result does not depend on any.
-            Ok(RemoveAccount(_)) => true,
+            // These name no key, and their results do not depend on any.
+            Ok(RemoveAccount(_) | AnnounceReadingKey(_) | Reject(_)) => true,
             Ok(_) | Err(_) => false,
         },
     }

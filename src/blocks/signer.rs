@@ -5,6 +5,8 @@
 //! reused, so an application can safely grant rights to names.
 
 use std::collections::BTreeSet;
+use std::fmt;
+use std::panic::RefUnwindSafe;
 use std::sync::Arc;
 
 use consortium_crypto::PublicKey;
@@ -78,6 +80,27 @@ pub struct Signers {
     members: Arc<BTreeSet<Arc<str>>>,
     rules: LedgerRules,
     shares: Arc<Shares>,
+    names: Names,
+}
+
+type NameLookup = dyn Fn(&PublicKey) -> Signer + Send + Sync + RefUnwindSafe;
+
+/// Access to the names in the member register. It is ignored when [`Signers`] are compared.
+#[derive(Clone, Default)]
+struct Names(Option<Arc<NameLookup>>);
+
+impl PartialEq for Names {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
+}
+
+impl Eq for Names {}
+
+impl fmt::Debug for Names {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Names").finish_non_exhaustive()
+    }
 }
 
 impl Signers {
@@ -107,6 +130,23 @@ impl Signers {
     #[must_use]
     pub fn with_shares(self, shares: Arc<Shares>) -> Self {
         Self { shares, ..self }
+    }
+
+    /// Sets the function that answers [`Signers::name_of`].
+    #[must_use]
+    pub fn with_names(
+        self,
+        name_of: impl Fn(&PublicKey) -> Signer + Send + Sync + RefUnwindSafe + 'static,
+    ) -> Self {
+        let names = Names(Some(Arc::new(name_of)));
+        Self { names, ..self }
+    }
+
+    /// Returns the name that `key` had at the start of the block, or [`Signer::Key`] if it had
+    /// none. With it, an application can tell whether an earlier signer has been revoked since.
+    pub fn name_of(&self, key: &PublicKey) -> Signer {
+        let name_of = self.names.0.as_ref();
+        name_of.map_or(Signer::Key(*key), |name_of| name_of(key))
     }
 
     /// Returns the division of `resource` between the accounts, if the ledger has `limit` of it.

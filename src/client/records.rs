@@ -9,10 +9,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use consortium_api::{Records, Submitted};
 use consortium_application::records::{
-    Answer, LIMIT, Moment, Operation, Query, Range, Transaction, check_answer,
+    Answer, LIMIT, LIMIT_MAX, Moment, Operation, Query, Range, Transaction, check_answer,
 };
 use consortium_blocks::proof::Proof;
 use consortium_committee::Height;
+use consortium_crypto::{Digest, PublicKey};
 
 use super::error::{invalid, malformed, unproved};
 use super::freshness::{Proved, State};
@@ -215,6 +216,88 @@ impl Client {
     pub async fn history(&self, key: impl Into<Bytes>) -> Result<Page, ClientError> {
         let (key, from, limit) = (key.into(), None, LIMIT);
         self.query(Query::History { key, from, limit }).await
+    }
+
+    /// Returns the business rules that the space with exactly this prefix has now, or had `at` an
+    /// earlier point, in [`Answer::rules`].
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`Client::get`].
+    pub async fn space_rules(
+        &self,
+        prefix: impl Into<Bytes>,
+        at: Option<Moment>,
+    ) -> Result<Page, ClientError> {
+        self.query(Query::Rules(prefix.into(), at)).await
+    }
+
+    /// Returns one version of `key` (by default the newest) with its signers, its space, and the
+    /// business rules that it had to satisfy.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`Client::get`].
+    pub async fn provenance(
+        &self,
+        key: impl Into<Bytes>,
+        version: Option<u64>,
+    ) -> Result<Page, ClientError> {
+        let key = key.into();
+        self.query(Query::Provenance { key, version }).await
+    }
+
+    /// Returns the confidential space that contains `key`, and the first page of the grants of
+    /// `reader`. The members see `key`, so pass the prefix if the space hides its names.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`Client::get`].
+    pub async fn confidential_space(
+        &self,
+        key: impl Into<Bytes>,
+        reader: Option<PublicKey>,
+    ) -> Result<Page, ClientError> {
+        let query = Query::Confidential {
+            key: key.into(),
+            reader,
+            from: 0,
+            limit: LIMIT_MAX,
+        };
+        self.query(query).await
+    }
+
+    /// Returns the reading keys that have been announced for 1 to 32 signing keys.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`Client::get`].
+    pub async fn reading_keys(&self, keys: Vec<PublicKey>) -> Result<Page, ClientError> {
+        self.query(Query::ReadingKeys(keys)).await
+    }
+
+    /// Returns the agreement with this id, if there is one, in [`Answer::agreements`].
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`Client::get`].
+    pub async fn agreement(&self, id: Digest) -> Result<Page, ClientError> {
+        self.query(Query::Agreement(id)).await
+    }
+
+    /// Returns the first page of the open agreements in which `member` or one of its clients is a
+    /// party or the proposer.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`Client::get`].
+    pub async fn agreements(&self, member: impl Into<String>) -> Result<Page, ClientError> {
+        let query = Query::Agreements {
+            member: member.into(),
+            from: Bytes::new(),
+            limit: LIMIT,
+        };
+        self.query(query).await
     }
 
     /// Runs `query` and returns its first page, with the same freshness as [`Client::get`].

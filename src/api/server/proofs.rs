@@ -113,10 +113,18 @@ pub(super) async fn receipts(
 fn check_query(pass: &Pass, name: &str, parameters: &Parameters) -> Result<(), Problem> {
     // The host uses the same parser, so both agree on the key whatever its encoding is.
     match Query::from_parameters(name, parameters.others.clone()) {
-        Ok(Query::Get(key, _) | Query::History { key, .. }) => pass.require_key(&key)?,
+        Ok(
+            Query::Get(key, _)
+            | Query::History { key, .. }
+            | Query::Rules(key, _)
+            | Query::Confidential { key, .. }
+            | Query::Provenance { key, .. },
+        ) => pass.require_key(&key)?,
         Ok(Query::List(range, _) | Query::Diff(range, ..)) => pass.require_key(&range.prefix)?,
-        // The host leaves out the spaces that the caller may not see.
-        Ok(Query::Spaces(_)) => {}
+        // The host leaves out the spaces and agreements that the caller may not see.
+        Ok(Query::Spaces(_) | Query::Agreement(_) | Query::Agreements { .. }) => {}
+        // These say nothing about any key or value.
+        Ok(Query::ReadingKeys(_)) => {}
         Ok(_) => pass.require(Need::Read)?,
         Err(why) => return Err(Problem::malformed(why.to_string())),
     }

@@ -9,6 +9,8 @@ use bytes::Bytes;
 
 use super::super::read::cursor_over;
 use super::super::tree::{Missing, Walk};
+use super::answer_format_3 as format_3;
+use super::paid::Stamp;
 use super::query::{Answer, Difference, Entry, Moment, Next, Query, Range};
 use super::rows::{self, ENTRY, Head, SPACE, SUCCEEDED, Version};
 use super::space::Space;
@@ -47,6 +49,43 @@ pub(super) fn answer(walk: &Walk, query: &Query) -> Result<Answer, Missing> {
         Query::History { key, from, limit } => {
             history(walk, key, *from, *limit, &mut page.entries)?
         }
+        Query::Rules(prefix, at) => {
+            let is_early = |stamp: &Stamp| past.includes(*at, stamp.height, stamp.time_us);
+            format_3::rules(walk, prefix, is_early, &mut page)?;
+            None
+        }
+        Query::Confidential {
+            key,
+            reader,
+            from,
+            limit,
+        } => {
+            page.succeeded_us = succeeded_us(walk)?;
+            page.confidential = format_3::confidential(walk, key)?;
+            match (&page.confidential, reader) {
+                (Some(space), Some(reader)) => {
+                    format_3::grants(walk, &space.id, reader, *from, *limit, &mut page.grants)?
+                }
+                (None, _) | (_, None) => None,
+            }
+        }
+        Query::ReadingKeys(keys) => {
+            page.reading_keys = format_3::reading_keys(walk, keys)?;
+            None
+        }
+        Query::Agreement(id) => {
+            page.agreements.extend(format_3::agreement(walk, id)?);
+            None
+        }
+        Query::Agreements {
+            member,
+            from,
+            limit,
+        } => format_3::agreements(walk, member, from, *limit, &mut page.agreements)?,
+        Query::Provenance { key, version } => {
+            format_3::provenance(walk, key, *version, &mut page)?;
+            None
+        }
     };
     Ok(page)
 }
@@ -54,7 +93,7 @@ pub(super) fn answer(walk: &Walk, query: &Query) -> Result<Answer, Missing> {
 /// Calls the closure `each` with the key and body of every row of the given kind in `range`. The
 /// closure returns the number of results so far, and the scan stops when that number reaches the
 /// limit. Returns the position at which the next page starts.
-fn each_row(
+pub(super) fn each_row(
     walk: &Walk,
     kind: u8,
     range: &Range,
@@ -134,13 +173,20 @@ fn history(
     Ok((next >= head.oldest).then_some(Next::Version(next)))
 }
 
-fn head(walk: &Walk, key: &[u8]) -> Result<Option<Head>, Missing> {
+pub(super) fn head(walk: &Walk, key: &[u8]) -> Result<Option<Head>, Missing> {
     let body = walk.get(&rows::row(ENTRY, key))?;
     body.as_ref().map(read_head).transpose()
 }
 
 fn read_head(body: &Bytes) -> Result<Head, Missing> {
     Head::from_body(body).or(Err(Missing))
+}
+
+/// Returns the time of this ledger's first block, if it took over the state of an earlier ledger.
+fn succeeded_us(walk: &Walk) -> Result<Option<u64>, Missing> {
+    let body = walk.get(SUCCEEDED)?;
+    let time = body.map(|body| cursor_over(&body).u64().or(Err(Missing)));
+    time.transpose()
 }
 
 /// Looks up the version that a key had at a given moment.
@@ -155,12 +201,18 @@ struct Past<'a> {
 
 impl<'a> Past<'a> {
     fn new(walk: &'a Walk, query: &Query) -> Result<Self, Missing> {
-        let row = query.height().map(|_| walk.get(SUCCEEDED)).transpose()?;
-        let time = row
-            .flatten()
-            .map(|body| cursor_over(&body).u64().or(Err(Missing)));
-        let succeeded_us = time.transpose()?.unwrap_or(0);
+        let time = query.height().map(|_| succeeded_us(walk)).transpose()?;
+        let succeeded_us = time.flatten().unwrap_or(0);
         Ok(Self { walk, succeeded_us })
+    }
+
+    /// Returns whether the state at `moment` includes the block with this height and time.
+    fn includes(&self, moment: Option<Moment>, height: u64, time_us: u64) -> bool {
+        match moment {
+            None => true,
+            Some(Moment::Time(last_us)) => time_us <= last_us,
+            Some(Moment::Height(last)) => height <= last || time_us < self.succeeded_us,
+        }
     }
 
     /// Returns the entry for `key` at `moment`, or `None` if the key had no version yet.
@@ -170,13 +222,7 @@ impl<'a> Past<'a> {
         head: &Head,
         moment: Option<Moment>,
     ) -> Result<Option<Entry>, Missing> {
-        let was_there = |version: &Version| match moment {
-            None => true,
-            Some(Moment::Time(time_us)) => version.time_us <= time_us,
-            Some(Moment::Height(height)) => {
-                version.height <= height || version.time_us < self.succeeded_us
-            }
-        };
+        let was_there = |version: &Version| self.includes(moment, version.height, version.time_us);
         let mut version = Some(head.version.clone()).filter(was_there);
         // Binary search for the first version after `moment`, which is within `low..=high`.
         let high = head.version.number;

@@ -10,6 +10,7 @@ use std::fmt::Write;
 
 use bytes::Bytes;
 use consortium_blocks::quota::Resource;
+use consortium_confidential::PRIVATE;
 use consortium_crypto::{Digest, PublicKey};
 
 use super::super::kv::{self, outcome};
@@ -37,6 +38,8 @@ pub(super) struct Step<'a, 'b> {
     pub(super) meter: Meter<'a, 'b>,
     pub(super) block: &'a Block<'a>,
     pub(super) signer: &'a Signer,
+    /// The parties that have accepted, while an agreement executes. `signer` is then its proposer.
+    pub(super) cosigners: &'a [Signer],
     pub(super) signers: &'a Signers,
     /// A cache of the values that this block's read operations have returned. A value is removed
     /// from the cache when its key changes.
@@ -121,6 +124,7 @@ impl Step<'_, '_> {
             | kv::Operation::Get { .. }
             | kv::Operation::Raw { .. } => &[],
         };
+        self.check_rules(std::iter::once((key, new)))?;
         let mut growth = Growth::default();
         growth.add(self.signer.account(), key, &head, new);
         self.take_room(growth)?;
@@ -163,6 +167,21 @@ impl Step<'_, '_> {
             Operation::RemoveSpace(prefix) => return self.remove_space(&prefix, bytes),
             Operation::ClearSpace(prefix) => self.clear_space(&prefix)?,
             Operation::RemoveAccount(account) => self.remove_account(&account)?,
+            Operation::CreateSpaceWith(space) => self.create_space_with(*space)?,
+            Operation::SetRules {
+                prefix,
+                replaces,
+                rule_set,
+            } => return self.set_rules(&prefix, replaces, &rule_set, bytes),
+            Operation::AnnounceReadingKey(key) => self.announce_reading_key(key)?,
+            Operation::ChangeReaders(prefix, change) => {
+                return self.change_readers(&prefix, &change, bytes);
+            }
+            Operation::Propose(proposal) => return self.propose(proposal, bytes),
+            Operation::Accept(id, transaction) => {
+                return self.accept(&id, transaction, bytes.len());
+            }
+            Operation::Reject(id) => self.reject(&id)?,
             Operation::Forget(key) => {
                 self.spaces.check_forget(&key, self.signer)?;
                 let head = self.head(&key, true)?;
@@ -173,7 +192,7 @@ impl Step<'_, '_> {
         Ok(Bytes::new())
     }
 
-    fn transact(&mut self, transaction: Transaction) -> Result<Bytes, Outcome> {
+    pub(super) fn transact(&mut self, transaction: Transaction) -> Result<Bytes, Outcome> {
         self.meter
             .keys(transaction.conditions.len() + transaction.changes.len())?;
         let mut growth = Growth::default();
@@ -209,6 +228,8 @@ impl Step<'_, '_> {
                 ));
             }
         }
+        let changes = transaction.changes.iter();
+        self.check_rules(changes.map(|(key, new)| (&key[..], new.as_deref())))?;
         self.take_room(growth)?;
         let reports_effects = transaction.changes.iter().any(|(key, _)| is_reserved(key));
         let mut result_text = String::new();
@@ -230,7 +251,7 @@ impl Step<'_, '_> {
     }
 
     /// Returns the newest version of `key`, after counting the work of reading or changing it.
-    fn head(&mut self, key: &[u8], is_written: bool) -> Result<Option<Head>, Outcome> {
+    pub(super) fn head(&mut self, key: &[u8], is_written: bool) -> Result<Option<Head>, Outcome> {
         let (meter, applications) = (&mut self.meter, self.draft.applications);
         self.draft.metered_head(key, |place, buffered| {
             meter.touch_at(applications, place, buffered, is_written)
@@ -238,7 +259,11 @@ impl Step<'_, '_> {
     }
 
     /// Checks that the signer may write the value `new` to `key`. Returns the key's newest version.
-    fn check_write(&mut self, key: &[u8], new: Option<&[u8]>) -> Result<Option<Head>, Outcome> {
+    pub(super) fn check_write(
+        &mut self,
+        key: &[u8],
+        new: Option<&[u8]>,
+    ) -> Result<Option<Head>, Outcome> {
         let head = self.head(key, true)?;
         if let Some(space) = self.spaces.of(key) {
             space.check_writer(self.signer)?;
@@ -248,6 +273,9 @@ impl Step<'_, '_> {
         }
         if self.has_quotas() {
             self.check_quota_write(key, head.as_ref(), new)?;
+            if key.starts_with(PRIVATE.as_bytes()) {
+                self.check_envelope(key, new)?;
+            }
         } else if new.is_some() && self.draft.is_full() {
             return Err(bare_outcome(kv::Code::Full));
         }
@@ -323,12 +351,16 @@ impl Step<'_, '_> {
 
     fn write(&mut self, key: &[u8], head: Option<Head>, value: Option<Bytes>) {
         self.returned.remove(key);
+        let mut signer = self.signer.name();
+        for cosigner in self.cosigners {
+            signer = signer.zip(cosigner.name()).map(|(all, it)| all + "," + &it);
+        }
         let next = Version {
             number: 0,
             height: self.block.height,
             time_us: self.block.timestamp_us,
             client: *self.signer.key().unwrap_or(&PublicKey(Digest::ZERO)),
-            signer: self.signer.name(),
+            signer,
             value,
             is_forgotten: false,
         };

@@ -14,6 +14,8 @@ use super::super::tree::LEAF_BYTES_MAX;
 use super::super::{Outcome, Signer};
 use super::execute::Step;
 use super::operation::{Code, SpaceChange};
+use super::paid::Paid;
+use super::reader_operations::NewSpace;
 use super::removals::{Kind, claim_body, is_evicted};
 use super::reserved;
 use super::rights::refused;
@@ -28,9 +30,34 @@ const SCAN_WORK_MAX: u64 = 1 << 20;
 
 impl Step<'_, '_> {
     pub(super) fn create_space(&mut self, prefix: Bytes, rules: Rules) -> Result<(), Outcome> {
-        let space = self.new_space(prefix, rules)?;
+        let space = self.new_space(prefix, rules, false)?;
+        self.store_new_space(space, Vec::new())
+    }
+
+    pub(super) fn create_space_with(&mut self, new: NewSpace) -> Result<(), Outcome> {
+        let space = self.new_space(new.prefix, new.rules, new.confidential.is_some())?;
+        let mut rows = Vec::new();
+        if let Some(rule_set) = &new.rule_set {
+            rows.extend(self.first_rules(&space, rule_set)?);
+        }
+        if let Some(confidential) = &new.confidential {
+            rows.extend(self.first_readers(&space, confidential)?);
+        }
+        self.store_new_space(space, rows)
+    }
+
+    /// Runs the last checks for a new space, and stores it with its paid `rows`.
+    fn store_new_space(&mut self, space: Space, rows: Vec<Paid>) -> Result<(), Outcome> {
         let deleted = self.deleted_keys(&space.prefix)?;
-        self.take_space(space.first_account())?;
+        let growth = self.paid_growth(&rows)?;
+        if let Some(budget) = &mut self.meter.budget {
+            let stored = &self.draft.counters.stored_bytes;
+            let needs = [
+                (Resource::Spaces, &self.spaces.counts, 1),
+                (Resource::StoredBytes, stored, growth),
+            ];
+            budget.take(space.first_account(), needs)?;
+        }
         // The history of deleted keys would otherwise appear to belong to the new owner.
         for (key, head) in deleted {
             if self.has_quotas() {
@@ -40,11 +67,12 @@ impl Step<'_, '_> {
             self.draft.purge(&key, head);
         }
         self.spaces.store(self.draft, space, None);
+        self.store_paid(rows);
         Ok(())
     }
 
     pub(super) fn claim_space(&mut self, prefix: Bytes, rules: Rules) -> Result<(), Outcome> {
-        let space = self.new_space(prefix, rules)?;
+        let space = self.new_space(prefix, rules, false)?;
         let (account, prefix) = (space.first_account(), &space.prefix);
         if self.removals.claim_of(account).is_some() {
             let why = "this member has a claim in progress: wait until it ends";
@@ -110,7 +138,8 @@ impl Step<'_, '_> {
         if let Some(waiting) = self.wait_for_owners(&space, operation) {
             return Ok(waiting);
         }
-        self.spaces.remove(self.draft, prefix);
+        let stamp = self.stamp();
+        self.spaces.remove(self.draft, prefix, &stamp);
         Ok(Bytes::new())
     }
 
@@ -158,13 +187,19 @@ impl Step<'_, '_> {
     }
 
     /// Validates and returns the space that the signer wants to create.
-    fn new_space(&self, prefix: Bytes, rules: Rules) -> Result<Space, Outcome> {
+    fn new_space(
+        &self,
+        prefix: Bytes,
+        rules: Rules,
+        is_confidential: bool,
+    ) -> Result<Space, Outcome> {
         reserved::check_space(&prefix, self.signer)?;
         let space = self
             .spaces
             .created(prefix, rules, self.signer, self.signers)?;
         if self.has_quotas() {
             reserved::check_member_space(&space.prefix, self.signer, self.signers)?;
+            self.check_private_prefix(&space.prefix, is_confidential)?;
             self.check_not_removed(None)?;
             if self.removals.overlaps_claim(&space.prefix) {
                 let why = "a member is creating a space that overlaps this prefix";
@@ -203,7 +238,7 @@ impl Step<'_, '_> {
 
     /// Records that a joint owner asks for `operation`, in place of its earlier request. Returns
     /// the operation's result if other owners have not asked for the same operation yet.
-    fn wait_for_owners(&mut self, space: &Space, operation: &[u8]) -> Option<Bytes> {
+    pub(super) fn wait_for_owners(&mut self, space: &Space, operation: &[u8]) -> Option<Bytes> {
         let member = self.signer.member().filter(|_| space.owner.is_joint())?;
         let (row, wanted) = (
             rows::row(APPROVALS, &space.prefix),

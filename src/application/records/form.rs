@@ -1,6 +1,7 @@
 //! Helpers that the encodings of operations, queries and spaces share.
 
 use bytes::Bytes;
+use consortium_crypto::{Digest, PublicKey};
 
 pub(super) use super::super::read::unknown;
 use super::super::read::{Bound, Cursor, ReadError};
@@ -49,4 +50,19 @@ pub(super) fn write_some<T>(
 ) -> Result<(), ReadError> {
     out.push(value.is_some().into());
     value.map_or(Ok(()), |value| write(value, out))
+}
+
+/// Reads a name with a u8 length prefix.
+pub(super) fn read_name<'a>(cursor: &mut Cursor<'a>) -> Result<&'a str, ReadError> {
+    let length = cursor.u8()?;
+    str::from_utf8(cursor.take(length.into())?).map_err(|_| unknown("name of length", length))
+}
+
+pub(super) fn write_name(name: &str, out: &mut Vec<u8>) {
+    out.push(u8::try_from(name.len()).expect("a name must be shorter than 256 bytes"));
+    out.extend_from_slice(name.as_bytes());
+}
+
+pub(super) fn read_key(cursor: &mut Cursor<'_>) -> Result<PublicKey, ReadError> {
+    cursor.array().map(|bytes| PublicKey(Digest(bytes)))
 }

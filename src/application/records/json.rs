@@ -8,17 +8,24 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use consortium_blocks::time;
+use consortium_confidential::ReadingKey;
+use consortium_crypto::{Digest, PublicKey};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
 use super::super::kv::json::{Encoding, check_error};
 use super::super::{CheckError, Outcome};
+use super::agreement::{Agreement, Proposal};
+use super::json_format_3::{ConfidentialForm, GrantForm, ReaderForm, RuleSetForm};
 use super::operation::{Condition, Operation, SpaceChange, Transaction, code_name};
 use super::query::{Answer, Entry, Next, Query};
+use super::reader_operations::{NewSpace, ReaderChange};
+use super::reader_rows::{AnnouncedKey, ConfidentialSpace, StoredGrant};
+use super::rule_rows::RuleVersion;
 use super::space::{Keep, Mode, Rules, Space, Who};
 
 /// The JSON tags of the variants of [`Form`].
-const NAMES: [&str; 7] = [
+const NAMES: [&str; 13] = [
     "transact",
     "create_space",
     "change_space",
@@ -26,19 +33,18 @@ const NAMES: [&str; 7] = [
     "forget",
     "clear_space",
     "remove_account",
+    "set_rules",
+    "announce_reading_key",
+    "change_readers",
+    "propose",
+    "accept",
+    "reject",
 ];
 
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 enum Form {
-    Transact {
-        #[serde(rename = "if", default, skip_serializing_if = "Vec::is_empty")]
-        conditions: Vec<ConditionForm>,
-        #[serde(rename = "do")]
-        changes: Vec<ChangeForm>,
-        #[serde(default, skip_serializing_if = "Encoding::is_utf8")]
-        encoding: Encoding,
-    },
+    Transact(TransactForm),
     CreateSpace {
         prefix: String,
         writers: BTreeSet<Who>,
@@ -52,6 +58,10 @@ enum Form {
         forgettable: bool,
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         evict: bool,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        rules: Option<RuleSetForm>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        confidential: Option<ConfidentialForm>,
         #[serde(default, skip_serializing_if = "Encoding::is_utf8")]
         encoding: Encoding,
     },
@@ -90,6 +100,53 @@ enum Form {
         #[serde(default, skip_serializing_if = "Encoding::is_utf8")]
         encoding: Encoding,
     },
+    SetRules {
+        prefix: String,
+        replaces: u32,
+        rules: RuleSetForm,
+        #[serde(default, skip_serializing_if = "Encoding::is_utf8")]
+        encoding: Encoding,
+    },
+    AnnounceReadingKey {
+        key: String,
+    },
+    ChangeReaders {
+        prefix: String,
+        revision: u32,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        check: Option<Digest>,
+        #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+        remove: BTreeSet<PublicKey>,
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        add: Vec<ReaderForm>,
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        grants: Vec<GrantForm>,
+        #[serde(default, skip_serializing_if = "Encoding::is_utf8")]
+        encoding: Encoding,
+    },
+    Propose {
+        parties: BTreeSet<Who>,
+        seconds: u32,
+        transact: TransactForm,
+    },
+    Accept {
+        id: Digest,
+        transact: TransactForm,
+    },
+    Reject {
+        id: Digest,
+    },
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct TransactForm {
+    #[serde(rename = "if", default, skip_serializing_if = "Vec::is_empty")]
+    conditions: Vec<ConditionForm>,
+    #[serde(rename = "do")]
+    changes: Vec<ChangeForm>,
+    #[serde(default, skip_serializing_if = "Encoding::is_utf8")]
+    encoding: Encoding,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -110,25 +167,15 @@ enum ChangeForm {
 pub(super) fn operation(operation: &Operation) -> Value {
     let named = |key: &[u8]| (Encoding::of(&[key]).write(key), Encoding::of(&[key]));
     let form = match operation.clone() {
-        Operation::Transact(transaction) => transact(&transaction),
+        Operation::Transact(transaction) => Form::Transact(TransactForm::of(&transaction)),
         Operation::ClearSpace(prefix) => {
             let (prefix, encoding) = named(&prefix);
             Form::ClearSpace { prefix, encoding }
         }
         Operation::RemoveAccount(account) => Form::RemoveAccount { account },
-        Operation::CreateSpace(prefix, rules) | Operation::ClaimSpace(prefix, rules) => {
-            let (prefix, encoding) = named(&prefix);
-            Form::CreateSpace {
-                prefix,
-                writers: rules.writers,
-                mode: rules.mode,
-                keep_versions: rules.keep.versions,
-                keep_seconds: rules.keep.seconds,
-                forgettable: rules.is_forgettable,
-                evict: matches!(operation, Operation::ClaimSpace(..)),
-                encoding,
-            }
-        }
+        Operation::CreateSpace(prefix, rules) => create_space(NewSpace::new(prefix, rules), false),
+        Operation::ClaimSpace(prefix, rules) => create_space(NewSpace::new(prefix, rules), true),
+        Operation::CreateSpaceWith(space) => create_space(*space, false),
         Operation::ChangeSpace(prefix, change) => {
             let (prefix, encoding) = named(&prefix);
             Form::ChangeSpace {
@@ -150,44 +197,120 @@ pub(super) fn operation(operation: &Operation) -> Value {
             let (key, encoding) = named(&key);
             Form::Forget { key, encoding }
         }
+        Operation::SetRules {
+            prefix,
+            replaces,
+            rule_set,
+        } => {
+            let (prefix, encoding) = named(&prefix);
+            Form::SetRules {
+                prefix,
+                replaces,
+                rules: RuleSetForm::of(&rule_set),
+                encoding,
+            }
+        }
+        Operation::AnnounceReadingKey(key) => Form::AnnounceReadingKey {
+            key: hex::encode(key.to_bytes()),
+        },
+        Operation::ChangeReaders(prefix, change) => {
+            let (prefix, encoding) = named(&prefix);
+            Form::ChangeReaders {
+                prefix,
+                revision: change.revision,
+                check: change.check.map(Digest),
+                remove: change.remove,
+                add: ReaderForm::all(&change.add),
+                grants: change.grants.iter().map(GrantForm::of).collect(),
+                encoding,
+            }
+        }
+        Operation::Propose(proposal) => Form::Propose {
+            parties: proposal.parties,
+            seconds: proposal.seconds,
+            transact: TransactForm::of(&proposal.transaction),
+        },
+        Operation::Accept(id, transaction) => Form::Accept {
+            id,
+            transact: TransactForm::of(&transaction),
+        },
+        Operation::Reject(id) => Form::Reject { id },
     };
     serde_json::to_value(form).expect("an operation must serialise to JSON")
 }
 
-fn transact(transaction: &Transaction) -> Form {
-    let mut parts: Vec<&[u8]> = Vec::new();
-    for (key, condition) in &transaction.conditions {
-        parts.push(key);
-        if let Condition::Value(value) = condition {
-            parts.push(value);
-        }
+fn create_space(space: NewSpace, evict: bool) -> Form {
+    let (rules, encoding) = (space.rules, Encoding::of(&[&space.prefix]));
+    Form::CreateSpace {
+        prefix: encoding.write(&space.prefix),
+        writers: rules.writers,
+        mode: rules.mode,
+        keep_versions: rules.keep.versions,
+        keep_seconds: rules.keep.seconds,
+        forgettable: rules.is_forgettable,
+        evict,
+        rules: space.rule_set.as_deref().map(RuleSetForm::of),
+        confidential: space.confidential.as_ref().map(ConfidentialForm::of),
+        encoding,
     }
-    for (key, value) in &transaction.changes {
-        parts.extend([&key[..], value.as_deref().unwrap_or_default()]);
-    }
-    let encoding = Encoding::of(&parts);
-    let conditions = transaction.conditions.iter().map(|(key, condition)| {
-        let key = encoding.write(key);
-        match *condition {
-            Condition::Absent => ConditionForm::Absent { key },
-            Condition::Version(version) => ConditionForm::Version { key, version },
-            Condition::Value(ref value) => {
-                let value = encoding.write(value);
-                ConditionForm::Value { key, value }
+}
+
+impl TransactForm {
+    pub(super) fn of(transaction: &Transaction) -> Self {
+        let mut parts: Vec<&[u8]> = Vec::new();
+        for (key, condition) in &transaction.conditions {
+            parts.push(key);
+            if let Condition::Value(value) = condition {
+                parts.push(value);
             }
         }
-    });
-    let changes = transaction.changes.iter().map(|(key, value)| {
-        let key = encoding.write(key);
-        match value.as_ref().map(|value| encoding.write(value)) {
-            Some(value) => ChangeForm::Put { key, value },
-            None => ChangeForm::Del { key },
+        for (key, value) in &transaction.changes {
+            parts.extend([&key[..], value.as_deref().unwrap_or_default()]);
         }
-    });
-    Form::Transact {
-        conditions: conditions.collect(),
-        changes: changes.collect(),
-        encoding,
+        let encoding = Encoding::of(&parts);
+        let conditions = transaction.conditions.iter().map(|(key, condition)| {
+            let key = encoding.write(key);
+            match *condition {
+                Condition::Absent => ConditionForm::Absent { key },
+                Condition::Version(version) => ConditionForm::Version { key, version },
+                Condition::Value(ref value) => {
+                    let value = encoding.write(value);
+                    ConditionForm::Value { key, value }
+                }
+            }
+        });
+        let changes = transaction.changes.iter().map(|(key, value)| {
+            let key = encoding.write(key);
+            match value.as_ref().map(|value| encoding.write(value)) {
+                Some(value) => ChangeForm::Put { key, value },
+                None => ChangeForm::Del { key },
+            }
+        });
+        Self {
+            conditions: conditions.collect(),
+            changes: changes.collect(),
+            encoding,
+        }
+    }
+
+    fn read(self) -> Result<Transaction, CheckError> {
+        let bytes = |text: String| self.encoding.read(&text).map(Bytes::from);
+        let mut all = Transaction::default();
+        for condition in self.conditions {
+            let (key, condition) = match condition {
+                ConditionForm::Absent { key } => (key, Condition::Absent),
+                ConditionForm::Value { key, value } => (key, Condition::Value(bytes(value)?)),
+                ConditionForm::Version { key, version } => (key, Condition::Version(version)),
+            };
+            all = all.only_if(bytes(key)?, condition);
+        }
+        for change in self.changes {
+            all = match change {
+                ChangeForm::Put { key, value } => all.put(bytes(key)?, bytes(value)?),
+                ChangeForm::Del { key } => all.delete(bytes(key)?),
+            };
+        }
+        Ok(all)
     }
 }
 
@@ -202,28 +325,7 @@ pub(super) fn parse(value: &Value) -> Option<Result<Vec<u8>, CheckError>> {
 fn read(form: Form) -> Result<Operation, CheckError> {
     let bytes = |encoding: Encoding, text: String| encoding.read(&text).map(Bytes::from);
     Ok(match form {
-        Form::Transact {
-            conditions,
-            changes,
-            encoding,
-        } => {
-            let (mut all, bytes) = (Transaction::default(), |text| bytes(encoding, text));
-            for condition in conditions {
-                let (key, condition) = match condition {
-                    ConditionForm::Absent { key } => (key, Condition::Absent),
-                    ConditionForm::Value { key, value } => (key, Condition::Value(bytes(value)?)),
-                    ConditionForm::Version { key, version } => (key, Condition::Version(version)),
-                };
-                all = all.only_if(bytes(key)?, condition);
-            }
-            for change in changes {
-                all = match change {
-                    ChangeForm::Put { key, value } => all.put(bytes(key)?, bytes(value)?),
-                    ChangeForm::Del { key } => all.delete(bytes(key)?),
-                };
-            }
-            Operation::Transact(all)
-        }
+        Form::Transact(form) => Operation::Transact(form.read()?),
         Form::CreateSpace {
             prefix,
             writers,
@@ -232,6 +334,8 @@ fn read(form: Form) -> Result<Operation, CheckError> {
             keep_seconds: seconds,
             forgettable: is_forgettable,
             evict,
+            rules: rule_set,
+            confidential,
             encoding,
         } => {
             let rules = Rules {
@@ -240,12 +344,22 @@ fn read(form: Form) -> Result<Operation, CheckError> {
                 keep: Keep { versions, seconds },
                 is_forgettable,
             };
-            let create = if evict {
-                Operation::ClaimSpace
-            } else {
-                Operation::CreateSpace
-            };
-            create(bytes(encoding, prefix)?, rules)
+            let prefix = bytes(encoding, prefix)?;
+            match (rule_set, confidential, evict) {
+                (None, None, false) => Operation::CreateSpace(prefix, rules),
+                (None, None, true) => Operation::ClaimSpace(prefix, rules),
+                (rule_set, confidential, false) => Operation::CreateSpaceWith(Box::new(NewSpace {
+                    prefix,
+                    rules,
+                    rule_set: rule_set.map(RuleSetForm::read).transpose()?,
+                    confidential: confidential.map(ConfidentialForm::read).transpose()?,
+                })),
+                (_, _, true) => {
+                    return Err(check_error(
+                        "evict cannot be combined with rules or readers: set the rules afterwards",
+                    ));
+                }
+            }
         }
         Form::ChangeSpace {
             prefix,
@@ -271,6 +385,45 @@ fn read(form: Form) -> Result<Operation, CheckError> {
         Form::ClearSpace { prefix, encoding } => Operation::ClearSpace(bytes(encoding, prefix)?),
         Form::RemoveAccount { account } => Operation::RemoveAccount(account),
         Form::Forget { key, encoding } => Operation::Forget(bytes(encoding, key)?),
+        Form::SetRules {
+            prefix,
+            replaces,
+            rules,
+            encoding,
+        } => Operation::SetRules {
+            prefix: bytes(encoding, prefix)?,
+            replaces,
+            rule_set: rules.read()?,
+        },
+        Form::AnnounceReadingKey { key } => {
+            let key = ReadingKey::from_bytes(&Encoding::Hex.read(&key)?);
+            Operation::AnnounceReadingKey(key.map_err(check_error)?)
+        }
+        Form::ChangeReaders {
+            prefix,
+            revision,
+            check,
+            remove,
+            add,
+            grants,
+            encoding,
+        } => {
+            let change = ReaderChange {
+                revision,
+                check: check.map(|check| check.0),
+                remove,
+                add: ReaderForm::read_all(add)?,
+                grants: GrantForm::read_all(grants)?,
+            };
+            Operation::ChangeReaders(bytes(encoding, prefix)?, change)
+        }
+        Form::Propose {
+            parties,
+            seconds,
+            transact,
+        } => Operation::Propose(Proposal::new(parties, seconds, transact.read()?)),
+        Form::Accept { id, transact } => Operation::Accept(id, transact.read()?),
+        Form::Reject { id } => Operation::Reject(id),
     })
 }
 
@@ -297,6 +450,43 @@ impl Answer {
                 ("entries", self.entries.iter().map(Entry::to_json).collect())
             }
             Query::Spaces(_) => ("spaces", self.spaces.iter().map(Space::to_json).collect()),
+            Query::Rules(..) => {
+                page.insert("rules_dropped".into(), self.are_rules_dropped.into());
+                (
+                    "rules",
+                    self.rules.as_ref().map(RuleVersion::to_json).into(),
+                )
+            }
+            Query::Provenance { .. } => {
+                let rules = self.rules.as_ref().map(RuleVersion::to_json);
+                page.insert("rules".into(), rules.into());
+                page.insert("rules_dropped".into(), self.are_rules_dropped.into());
+                page.insert(
+                    "spaces".into(),
+                    self.spaces.iter().map(Space::to_json).collect(),
+                );
+                ("entries", self.entries.iter().map(Entry::to_json).collect())
+            }
+            Query::Confidential { .. } => {
+                let space = self.confidential.as_ref().map(ConfidentialSpace::to_json);
+                page.insert("confidential".into(), space.into());
+                page.insert(
+                    "succeeded".into(),
+                    self.succeeded_us.map(time::write).into(),
+                );
+                (
+                    "grants",
+                    self.grants.iter().map(StoredGrant::to_json).collect(),
+                )
+            }
+            Query::ReadingKeys(_) => {
+                let keys = self.reading_keys.iter().map(AnnouncedKey::to_json);
+                ("reading_keys", keys.collect())
+            }
+            Query::Agreement(_) | Query::Agreements { .. } => {
+                let agreements = self.agreements.iter().map(Agreement::to_json);
+                ("agreements", agreements.collect())
+            }
             Query::Diff(..) => {
                 let differences = self.differences.iter().map(|difference| {
                     let side = |entry: &Option<Entry>| entry.as_ref().map(Entry::to_json);

@@ -15,28 +15,39 @@
 //! ```
 //!
 //! From format 3, `budget` enforces quotas with the help of `counters`, and `removals` carries out
-//! removals that take several blocks.
+//! removals that take several blocks. That format also adds business rules (`ruled`), confidential
+//! spaces (`confidential`) and agreements (`execute_agreements`), whose rows are `paid` rows.
 //!
 //! `docs/use/records.md` is the guide, and `docs/reference/records.md` specifies the rules and
 //! encodings.
 
+mod agreement;
 mod answer;
+mod answer_format_3;
 mod budget;
+mod confidential;
 mod counters;
 mod draft;
 mod execute;
+mod execute_agreements;
 mod execute_spaces;
 mod forgettable;
 mod form;
 mod json;
+mod json_format_3;
 mod operation;
+mod paid;
 mod parameters;
 mod proof;
 mod query;
+mod reader_operations;
+mod reader_rows;
 mod removals;
 mod reserved;
 mod rights;
 mod rows;
+mod rule_rows;
+mod ruled;
 mod saved;
 mod space;
 mod stored;
@@ -55,6 +66,9 @@ use bytes::Bytes;
 use consortium_crypto::{Digest, Domain, Hasher};
 use serde_json::Value;
 
+pub use self::agreement::{
+    Agreement, AgreementState, PARTIES_MAX, PROPOSAL_SECONDS_MAX, Party, Proposal,
+};
 use self::budget::{Budget, Limits, Meter};
 pub use self::budget::{KEYS_MAX, OPERATION_WORK, WORK_PER_BYTE};
 use self::counters::{Counters, Tally};
@@ -64,15 +78,21 @@ use self::execute::Step;
 pub use self::forgettable::{digest_in, stand_in};
 pub use self::form::FormError;
 pub use self::operation::{Code, Condition, Operation, SpaceChange, Transaction, code_name};
+pub use self::paid::Stamp;
 pub use self::proof::check_answer;
 pub use self::query::{
     Answer, Difference, Entry, LIMIT, LIMIT_MAX, Moment, MomentError, Next, Query, Range,
 };
+pub use self::reader_operations::{
+    GRANTS_MAX, Grant, NewConfidential, NewSpace, READERS_MAX, ReaderChange,
+};
+pub use self::reader_rows::{AnnouncedKey, ConfidentialSpace, SpaceReader, StoredGrant};
 use self::removals::{Removals, Remover};
 pub use self::reserved::{Effect, TABLES};
 pub use self::rights::SPACES_MAX;
 use self::rights::Spaces;
 pub use self::rows::Version;
+pub use self::rule_rows::RuleVersion;
 #[doc(hidden)]
 pub use self::saved::Image;
 pub use self::space::{Keep, Mode, Rules, Space, WRITERS_MAX, Who, WhoError};
@@ -249,6 +269,7 @@ impl Application for Records {
         let work_max = EXPIRY_WORK_MAX.min(EXPIRY_WORK + EXPIRY_WORK_PER_OPERATION * count as u64);
         if has_quotas {
             draft.end_charges(block.timestamp_us);
+            draft.expire_agreements(block.timestamp_us, count);
         }
         draft.expire(
             block.timestamp_us,
@@ -281,6 +302,7 @@ impl Application for Records {
                 meter: Meter::new(budget.as_mut(), signer, bytes.len()),
                 block,
                 signer,
+                cosigners: &[],
                 signers,
                 returned: &mut returned,
             };

@@ -6,15 +6,20 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use consortium_confidential::ReadingKey;
+use consortium_crypto::Digest;
 
 use super::super::kv;
 use super::super::map::{KEY, VALUE};
 use super::super::read::{Bound, Cursor, check_end, cursor_over};
+use super::agreement::{Proposal, read_agreed, write_agreed};
 use super::form::{FormError, copy, read_some, require, unknown, write_some};
+use super::reader_operations::{NewSpace, ReaderChange, read_reading_key};
+use super::rule_rows::RULE_SET;
 use super::space::{Mode, Rules, Who};
 
 /// The lowest tag of a `records` operation. The tags of `kv` are all below it.
-const TRANSACT: u8 = 0x10;
+pub(super) const TRANSACT: u8 = 0x10;
 const CREATE_SPACE: u8 = 0x11;
 const CHANGE_SPACE: u8 = 0x12;
 const FORGET: u8 = 0x13;
@@ -22,8 +27,15 @@ const REMOVE_SPACE: u8 = 0x14;
 const CLAIM_SPACE: u8 = 0x15;
 const CLEAR_SPACE: u8 = 0x16;
 const REMOVE_ACCOUNT: u8 = 0x17;
+const CREATE_SPACE_WITH: u8 = 0x18;
+const SET_RULES: u8 = 0x19;
+const ANNOUNCE_READING_KEY: u8 = 0x1a;
+const CHANGE_READERS: u8 = 0x1b;
+const PROPOSE: u8 = 0x1c;
+const ACCEPT: u8 = 0x1d;
+const REJECT: u8 = 0x1e;
 
-const PREFIX: Bound = Bound {
+pub(super) const PREFIX: Bound = Bound {
     field: "prefix",
     ..KEY
 };
@@ -64,6 +76,29 @@ pub enum Operation {
     /// Removes the spaces and entries of the member with this name, or those of the unnamed keys if
     /// it is empty. This can take many blocks. It requires a vote of the members and format 3.
     RemoveAccount(String),
+    /// Like [`Operation::CreateSpace`], for a space with business rules or readers. This and all
+    /// the following operations require format 3.
+    CreateSpaceWith(Box<NewSpace>),
+    /// Replaces the business rules of a space.
+    SetRules {
+        /// The space's prefix.
+        prefix: Bytes,
+        /// The number of the prefix's newest rule set, or 0 if it never had one.
+        replaces: u32,
+        /// The rules, in the form of [`RuleSet::to_bytes`](consortium_rules::RuleSet::to_bytes).
+        rule_set: Bytes,
+    },
+    /// Publishes the key to which the signer's grants are to be encrypted.
+    AnnounceReadingKey(ReadingKey),
+    /// Changes the readers, the grants or the epoch of the confidential space with this prefix.
+    ChangeReaders(Bytes, ReaderChange),
+    /// Proposes an agreement. The result is its id in hex.
+    Propose(Proposal),
+    /// Accepts the agreement with this id, and repeats its transaction. The signer thus signs what
+    /// it accepts, and followers see the changes in the operation that makes them.
+    Accept(Digest, Transaction),
+    /// Rejects or withdraws the open agreement with this id.
+    Reject(Digest),
 }
 
 /// A set of changes that is applied atomically. It takes effect only if all its conditions hold and
@@ -125,7 +160,7 @@ impl Transaction {
         self
     }
 
-    fn write(&self, out: &mut Vec<u8>) -> Result<(), FormError> {
+    pub(super) fn write(&self, out: &mut Vec<u8>) -> Result<(), FormError> {
         write_count(self.conditions.len(), out)?;
         for (key, condition) in &self.conditions {
             KEY.write(key, out)?;
@@ -149,7 +184,7 @@ impl Transaction {
         self.check_keys()
     }
 
-    fn read(cursor: &mut Cursor<'_>) -> Result<Self, FormError> {
+    pub(super) fn read(cursor: &mut Cursor<'_>) -> Result<Self, FormError> {
         let mut transaction = Self::default();
         for _ in 0..cursor.u16()? {
             let key = copy(cursor, KEY)?;
@@ -219,7 +254,7 @@ impl Operation {
 
     /// Returns whether `bytes` has the tag of an operation that format 3 added.
     pub(super) fn has_format_3_tag(bytes: &[u8]) -> bool {
-        matches!(bytes.first(), Some(CLAIM_SPACE..=REMOVE_ACCOUNT))
+        matches!(bytes.first(), Some(CLAIM_SPACE..=REJECT))
     }
 
     /// Returns whether `bytes` starts like a transaction with at least one condition.
@@ -246,17 +281,36 @@ impl Operation {
         Some(conditions + usize::from(cursor.u16().ok()?))
     }
 
-    /// Returns the keys or the prefix that the operation changes.
+    /// Returns the transaction that the operation executes, proposes or accepts.
+    pub fn transaction(&self) -> Option<&Transaction> {
+        if let Self::Transact(transaction)
+        | Self::Propose(Proposal { transaction, .. })
+        | Self::Accept(_, transaction) = self
+        {
+            Some(transaction)
+        } else {
+            None
+        }
+    }
+
+    /// Returns the keys or the prefix that the operation changes, or that its agreement would.
     pub fn keys(&self) -> Vec<Bytes> {
         match self {
-            Self::Transact(all) => all.changes.iter().map(|(key, _)| key.clone()).collect(),
+            Self::Transact(all)
+            | Self::Propose(Proposal {
+                transaction: all, ..
+            })
+            | Self::Accept(_, all) => all.changes.iter().map(|(key, _)| key.clone()).collect(),
+            Self::CreateSpaceWith(space) => vec![space.prefix.clone()],
             Self::CreateSpace(key, _)
             | Self::ChangeSpace(key, _)
             | Self::Forget(key)
             | Self::RemoveSpace(key)
             | Self::ClaimSpace(key, _)
-            | Self::ClearSpace(key) => vec![key.clone()],
-            Self::RemoveAccount(_) => Vec::new(),
+            | Self::ClearSpace(key)
+            | Self::SetRules { prefix: key, .. }
+            | Self::ChangeReaders(key, _) => vec![key.clone()],
+            Self::RemoveAccount(_) | Self::AnnounceReadingKey(_) | Self::Reject(_) => Vec::new(),
         }
     }
 
@@ -303,6 +357,42 @@ impl Operation {
                 out.push(FORGET);
                 KEY.write(key, &mut out)?;
             }
+            Self::CreateSpaceWith(space) => {
+                out.push(CREATE_SPACE_WITH);
+                space.write(&mut out)?;
+            }
+            Self::SetRules {
+                prefix,
+                replaces,
+                rule_set,
+            } => {
+                out.push(SET_RULES);
+                PREFIX.write(prefix, &mut out)?;
+                out.extend_from_slice(&replaces.to_le_bytes());
+                RULE_SET.write(rule_set, &mut out)?;
+            }
+            Self::AnnounceReadingKey(key) => {
+                out.push(ANNOUNCE_READING_KEY);
+                out.extend_from_slice(&key.to_bytes());
+            }
+            Self::ChangeReaders(prefix, change) => {
+                out.push(CHANGE_READERS);
+                PREFIX.write(prefix, &mut out)?;
+                change.write(&mut out)?;
+            }
+            Self::Propose(proposal) => {
+                out.push(PROPOSE);
+                proposal.write(&mut out)?;
+            }
+            Self::Accept(id, transaction) => {
+                out.push(ACCEPT);
+                out.extend_from_slice(id.as_bytes());
+                write_agreed(transaction, &mut out)?;
+            }
+            Self::Reject(id) => {
+                out.push(REJECT);
+                out.extend_from_slice(id.as_bytes());
+            }
         }
         Ok(out)
     }
@@ -330,6 +420,19 @@ impl Operation {
                         .to_owned(),
                 )
             }
+            CREATE_SPACE_WITH => Self::CreateSpaceWith(Box::new(NewSpace::read(cursor)?)),
+            SET_RULES => Self::SetRules {
+                prefix: copy(cursor, PREFIX)?,
+                replaces: cursor.u32()?,
+                rule_set: copy(cursor, RULE_SET)?,
+            },
+            ANNOUNCE_READING_KEY => Self::AnnounceReadingKey(read_reading_key(cursor)?),
+            CHANGE_READERS => {
+                Self::ChangeReaders(copy(cursor, PREFIX)?, ReaderChange::read(cursor)?)
+            }
+            PROPOSE => Self::Propose(Proposal::read(cursor)?),
+            ACCEPT => Self::Accept(Digest(cursor.array()?), read_agreed(cursor)?),
+            REJECT => Self::Reject(Digest(cursor.array()?)),
             value => return Err(unknown("operation", value).into()),
         };
         check_end(cursor.rest())?;
@@ -376,9 +479,17 @@ pub enum Code {
     /// The ledger reserves the prefix, the signing key or the form of the value for another use, or
     /// a removal in progress holds it. The text says what to do instead.
     Reserved = 15,
+    /// A business rule of the space is not satisfied. The text has the rule's message.
+    Rule = 16,
+    /// The operation breaks a rule of confidential spaces, for example by writing a plain value.
+    Confidential = 17,
+    /// The value is not encrypted for the confidential space's current epoch.
+    StaleEpoch = 18,
+    /// The agreement is invalid, does not exist, or is no longer open.
+    Agreement = 19,
 }
 
-const CODES: [(Code, &str); 10] = [
+const CODES: [(Code, &str); 14] = [
     (Code::Denied, "denied"),
     (Code::Fixed, "fixed"),
     (Code::Unmet, "unmet"),
@@ -389,6 +500,10 @@ const CODES: [(Code, &str); 10] = [
     (Code::Forgettable, "forgettable"),
     (Code::Costly, "costly"),
     (Code::Reserved, "reserved"),
+    (Code::Rule, "rule"),
+    (Code::Confidential, "confidential"),
+    (Code::StaleEpoch, "stale_epoch"),
+    (Code::Agreement, "agreement"),
 ];
 
 impl TryFrom<u16> for Code {

@@ -6,6 +6,7 @@ use std::fmt::Display;
 use std::str::FromStr;
 
 use bytes::Bytes;
+use consortium_crypto::PublicKey;
 
 use super::super::QueryError;
 use super::query::{LIMIT, LIMIT_MAX, Query, Range};
@@ -42,6 +43,41 @@ impl Query {
                     key(it),
                     [from, Some(("limit", limit.to_string()))],
                 )
+            }
+            Self::Rules(prefix, at) => {
+                let prefix = vec![("prefix", hex::encode(prefix))];
+                ("rules", prefix, [moment("at", at), None])
+            }
+            Self::Confidential {
+                key: it,
+                reader,
+                from,
+                limit,
+            } => {
+                let page = vec![("from", from.to_string()), ("limit", limit.to_string())];
+                let reader = some("reader", reader.map(|reader| reader.to_string()));
+                ("confidential", [key(it), page].concat(), [reader, None])
+            }
+            Self::ReadingKeys(keys) => {
+                let keys = Vec::from_iter(keys.iter().map(ToString::to_string));
+                ("reading-keys", vec![("keys", keys.join(","))], [None, None])
+            }
+            Self::Agreement(id) => ("agreement", vec![("id", id.to_string())], [None, None]),
+            Self::Agreements {
+                member,
+                from,
+                limit,
+            } => {
+                let all = vec![
+                    ("member", member.clone()),
+                    ("from", hex::encode(from)),
+                    ("limit", limit.to_string()),
+                ];
+                ("agreements", all, [None, None])
+            }
+            Self::Provenance { key: it, version } => {
+                let version = some("version", version.map(|number| number.to_string()));
+                ("provenance", key(it), [version, None])
             }
         };
         all.extend(more.into_iter().flatten());
@@ -82,6 +118,24 @@ impl Query {
                 from: given.parsed("from")?,
                 limit: given.limit()?,
             },
+            "rules" => Self::Rules(given.bytes("prefix")?, given.parsed("at")?),
+            "confidential" => Self::Confidential {
+                key: given.bytes("key")?,
+                reader: given.parsed("reader")?,
+                from: given.parsed("from")?.unwrap_or(0),
+                limit: given.limit()?,
+            },
+            "reading-keys" => Self::ReadingKeys(given.keys()?),
+            "agreement" => Self::Agreement(given.parsed("id")?.ok_or("id is missing")?),
+            "agreements" => Self::Agreements {
+                member: given.parsed("member")?.ok_or("member is missing")?,
+                from: given.bytes("from")?,
+                limit: given.limit()?,
+            },
+            "provenance" => Self::Provenance {
+                key: given.bytes("key")?,
+                version: given.parsed("version")?,
+            },
             _ => return Err("there is no such query".into()),
         };
         if let Some(left) = given.parameters.keys().next() {
@@ -112,6 +166,12 @@ impl Unconsumed {
             text.into_bytes()
         };
         Ok(bytes.into())
+    }
+
+    fn keys(&mut self) -> Result<Vec<PublicKey>, String> {
+        let text = self.parameters.remove("keys").ok_or("keys is missing")?;
+        let keys: Result<_, _> = text.split(',').map(str::parse::<PublicKey>).collect();
+        keys.map_err(|why| format!("keys: {why}"))
     }
 
     fn limit(&mut self) -> Result<u16, String> {

@@ -6,12 +6,18 @@ use std::fmt;
 use std::str::FromStr;
 
 use bytes::Bytes;
-use consortium_blocks::time;
+use consortium_blocks::{NAME_BYTES_MAX, time};
+use consortium_crypto::{Digest, PublicKey};
 
 use super::super::map::{KEY, KEY_BYTES_MAX};
 use super::super::read::{Bound, Cursor, check_end, cursor_over};
-use super::form::{FormError, copy, read_some, require, unknown};
+use super::agreement::Agreement;
+use super::form::{FormError, copy, read_key, read_some, require, unknown};
+use super::operation;
+use super::reader_operations::READERS_MAX;
+use super::reader_rows::{AnnouncedKey, ConfidentialSpace, StoredGrant};
 use super::rows::Version;
+use super::rule_rows::RuleVersion;
 use super::space::Space;
 
 /// The maximum number of items in one page of results.
@@ -25,6 +31,12 @@ const LIST: u8 = 0x21;
 const HISTORY: u8 = 0x22;
 const DIFF: u8 = 0x23;
 const SPACES: u8 = 0x24;
+const RULES: u8 = 0x25;
+const CONFIDENTIAL: u8 = 0x26;
+const READING_KEYS: u8 = 0x27;
+const AGREEMENT: u8 = 0x28;
+const AGREEMENTS: u8 = 0x29;
+const PROVENANCE: u8 = 0x2a;
 
 const PREFIX: Bound = Bound {
     field: "prefix",
@@ -37,6 +49,11 @@ const FROM: Bound = Bound {
     field: "from",
     min: 0,
     max: KEY_BYTES_MAX + 1,
+};
+const MEMBER: Bound = Bound {
+    field: "member",
+    min: 1,
+    max: NAME_BYTES_MAX,
 };
 
 /// A point in the ledger's history, given as a block height or a time. The bound is inclusive: the
@@ -136,6 +153,39 @@ pub enum Query {
     Diff(Range, Moment, Option<Moment>),
     /// The spaces that overlap the prefix.
     Spaces(Range),
+    /// The business rules that the space with exactly this prefix had at a point in history.
+    Rules(Bytes, Option<Moment>),
+    /// The confidential space that contains a key, with one reader's grants.
+    Confidential {
+        /// The space's prefix, or a stored key in it.
+        key: Bytes,
+        /// The signing key of the reader whose grants are requested.
+        reader: Option<PublicKey>,
+        /// The epoch at which the page of grants starts.
+        from: u32,
+        /// The maximum number of grants, from 1 to [`LIMIT_MAX`].
+        limit: u16,
+    },
+    /// The reading keys that have been announced for 1 to 32 signing keys.
+    ReadingKeys(Vec<PublicKey>),
+    /// The agreement with this id.
+    Agreement(Digest),
+    /// The open agreements in which a member or one of its clients is a party or the proposer.
+    Agreements {
+        /// The member's name.
+        member: String,
+        /// The position at which the page starts. It is empty for the first page.
+        from: Bytes,
+        /// The maximum number of agreements, from 1 to [`LIMIT_MAX`].
+        limit: u16,
+    },
+    /// One version of a key, with the key's space and the business rules that applied to it.
+    Provenance {
+        /// The key.
+        key: Bytes,
+        /// The version number, or `None` for the newest.
+        version: Option<u64>,
+    },
 }
 
 impl Query {
@@ -146,9 +196,15 @@ impl Query {
 
     fn moments(&self) -> [Option<Moment>; 2] {
         match self {
-            Self::Get(_, at) | Self::List(_, at) => [*at, None],
+            Self::Get(_, at) | Self::List(_, at) | Self::Rules(_, at) => [*at, None],
             Self::Diff(_, since, until) => [Some(*since), *until],
-            Self::History { .. } | Self::Spaces(_) => [None; 2],
+            Self::History { .. }
+            | Self::Spaces(_)
+            | Self::Confidential { .. }
+            | Self::ReadingKeys(_)
+            | Self::Agreement(_)
+            | Self::Agreements { .. }
+            | Self::Provenance { .. } => [None; 2],
         }
     }
 
@@ -174,8 +230,14 @@ impl Query {
             Self::List(range, _) | Self::Diff(range, ..) | Self::Spaces(range) => {
                 range.limit = most
             }
-            Self::History { limit, .. } => *limit = most,
-            Self::Get(..) => {}
+            Self::History { limit, .. }
+            | Self::Confidential { limit, .. }
+            | Self::Agreements { limit, .. } => *limit = most,
+            Self::Get(..)
+            | Self::Rules(..)
+            | Self::ReadingKeys(_)
+            | Self::Agreement(_)
+            | Self::Provenance { .. } => {}
         }
         self
     }
@@ -191,6 +253,10 @@ impl Query {
             ) => {
                 range.from = key;
             }
+            (Self::Confidential { from, .. }, Next::Version(epoch)) => {
+                *from = epoch.try_into().ok()?;
+            }
+            (Self::Agreements { from, .. }, Next::Key(key)) => *from = key,
             _ => return None,
         }
         Some(query)
@@ -235,6 +301,48 @@ impl Query {
                 out.push(SPACES);
                 range.write(&mut out)?;
             }
+            Self::Rules(prefix, at) => {
+                out.push(RULES);
+                operation::PREFIX.write(prefix, &mut out)?;
+                write_moment(*at, &mut out);
+            }
+            Self::Confidential {
+                key,
+                reader,
+                from,
+                limit: most,
+            } => {
+                out.push(CONFIDENTIAL);
+                KEY.write(key, &mut out)?;
+                out.push(reader.is_some().into());
+                out.extend(reader.iter().flat_map(PublicKey::as_bytes));
+                out.extend_from_slice(&from.to_le_bytes());
+                out.extend_from_slice(&limit(*most)?.to_le_bytes());
+            }
+            Self::ReadingKeys(keys) => {
+                out.extend([READING_KEYS, key_count(keys.len())? as u8]);
+                out.extend(keys.iter().flat_map(PublicKey::as_bytes));
+            }
+            Self::Agreement(id) => {
+                out.push(AGREEMENT);
+                out.extend_from_slice(id.as_bytes());
+            }
+            Self::Agreements {
+                member: name,
+                from,
+                limit: most,
+            } => {
+                out.push(AGREEMENTS);
+                MEMBER.write(member(name.as_bytes())?.as_bytes(), &mut out)?;
+                FROM.write(from, &mut out)?;
+                out.extend_from_slice(&limit(*most)?.to_le_bytes());
+            }
+            Self::Provenance { key, version } => {
+                out.push(PROVENANCE);
+                KEY.write(key, &mut out)?;
+                out.push(version.is_some().into());
+                out.extend(version.iter().flat_map(|number| number.to_le_bytes()));
+            }
         }
         Ok(out)
     }
@@ -260,6 +368,27 @@ impl Query {
                 read_moment(cursor)?,
             ),
             SPACES => Self::Spaces(Range::read(cursor)?),
+            RULES => Self::Rules(copy(cursor, operation::PREFIX)?, read_moment(cursor)?),
+            CONFIDENTIAL => Self::Confidential {
+                key: copy(cursor, KEY)?,
+                reader: read_some(cursor, read_key)?,
+                from: cursor.u32()?,
+                limit: limit(cursor.u16()?)?,
+            },
+            READING_KEYS => {
+                let keys = (0..key_count(cursor.u8()?.into())?).map(|_| read_key(cursor));
+                Self::ReadingKeys(keys.collect::<Result<_, _>>()?)
+            }
+            AGREEMENT => Self::Agreement(Digest(cursor.array()?)),
+            AGREEMENTS => Self::Agreements {
+                member: member(MEMBER.read(cursor)?)?.to_owned(),
+                from: copy(cursor, FROM)?,
+                limit: limit(cursor.u16()?)?,
+            },
+            PROVENANCE => Self::Provenance {
+                key: copy(cursor, KEY)?,
+                version: read_some(cursor, Cursor::u64)?,
+            },
             value => return Err(unknown("query", value).into()),
         };
         check_end(cursor.rest())?;
@@ -269,6 +398,18 @@ impl Query {
 
 fn limit(limit: u16) -> Result<u16, FormError> {
     require((1..=LIMIT_MAX).contains(&limit), "limit must be 1 to 1000").map(|()| limit)
+}
+
+fn key_count(count: usize) -> Result<usize, FormError> {
+    let is_valid = (1..=READERS_MAX).contains(&count);
+    require(is_valid, "there must be 1 to 32 keys").map(|()| count)
+}
+
+fn member(name: &[u8]) -> Result<&str, FormError> {
+    let name = str::from_utf8(name).ok().filter(|name| !name.contains('/'));
+    name.ok_or(FormError::Rule(
+        "member must be a member's name, without a client",
+    ))
 }
 
 fn write_moment(moment: Option<Moment>, out: &mut Vec<u8>) {
@@ -290,16 +431,30 @@ fn read_moment(cursor: &mut Cursor<'_>) -> Result<Option<Moment>, FormError> {
     }
 }
 
-/// One page of results. A query fills only one of the three lists, depending on its kind.
+/// One page of results. A query fills only the fields that belong to its kind.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Answer {
-    /// The results of a get, list or history query.
+    /// The results of a get, list, history or provenance query.
     pub entries: Vec<Entry>,
     /// The results of a diff query.
     pub differences: Vec<Difference>,
-    /// The results of a spaces query.
+    /// The results of a spaces query, or the key's space for a provenance query.
     pub spaces: Vec<Space>,
+    /// The rule set that a rules or provenance query has found.
+    pub rules: Option<RuleVersion>,
+    /// Whether `rules` is `None` because the rule set is no longer retained.
+    pub are_rules_dropped: bool,
+    /// The space that a confidential query has found.
+    pub confidential: Option<ConfidentialSpace>,
+    /// For a confidential query on a successor ledger, the time of that ledger's first block.
+    pub succeeded_us: Option<u64>,
+    /// The reader's grants for a confidential query, in the order of their epochs.
+    pub grants: Vec<StoredGrant>,
+    /// The results of a query for reading keys. A key that has announced none is left out.
+    pub reading_keys: Vec<AnnouncedKey>,
+    /// The results of a query for one agreement or for a member's agreements.
+    pub agreements: Vec<Agreement>,
     /// The start of the next page, or `None` if this is the last.
     pub next: Option<Next>,
 }
@@ -330,8 +485,8 @@ pub struct Difference {
 /// The start of the next page.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Next {
-    /// The value for [`Range::from`].
+    /// The value for [`Range::from`], or for the `from` field of [`Query::Agreements`].
     Key(Bytes),
-    /// The value for the `from` field of [`Query::History`].
+    /// The value for the `from` field of [`Query::History`] or [`Query::Confidential`].
     Version(u64),
 }

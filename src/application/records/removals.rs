@@ -16,12 +16,16 @@ use bytes::Bytes;
 use consortium_blocks::quota::UNNAMED;
 use consortium_crypto::{Digest, PublicKey};
 
-use super::super::Block;
+use super::super::{Block, Signer};
 use super::draft::Draft;
+use super::paid::{PAID_KINDS, Paid, Stamp};
 use super::reserved::first_segment;
 use super::rights::Spaces;
-use super::rows::{self, EARLIER, ENTRY, ERASED, Head, REMOVAL, SPACE, Version};
+use super::rows::{
+    self, AGREEMENT, EARLIER, ENTRY, ERASED, Head, REMOVAL, RULE_SET, SPACE, Version,
+};
 use super::space::Space;
+use super::{confidential, ruled};
 
 /// The work that all removals together do in one block.
 const BLOCK_WORK: u64 = 16 << 20;
@@ -249,7 +253,8 @@ impl Remover<'_> {
         self.each_head(prefix, &[], |this, key, head| {
             this.remove_key(key, head).map(|()| true)
         })?;
-        self.spaces.remove(self.draft, prefix);
+        let stamp = Stamp::new(self.block, &Signer::Vote);
+        self.spaces.remove(self.draft, prefix, &stamp);
         Ok(())
     }
 
@@ -276,11 +281,15 @@ impl Remover<'_> {
         trimmed.map(drop)
     }
 
-    /// Removes the account's spaces, then the keys that it wrote last, and then its earlier
+    /// Removes the account's spaces, its paid rows, the keys that it wrote last, and then its older
     /// versions. The first byte of `from` says which of these steps has been reached.
     fn remove_account(&mut self, account: &str, mut from: &[u8]) -> Result<(), Paused> {
         if let [SPACE, prefix @ ..] = from {
             self.remove_spaces_of(account, prefix)?;
+            from = &[AGREEMENT];
+        }
+        if from.first().is_some_and(|kind| PAID_KINDS.contains(kind)) {
+            self.remove_paid_rows(account, from)?;
             from = &[ENTRY];
         }
         let has_more = |this: &Self| this.draft.counters.stored_bytes.of(account) > 0;
@@ -304,6 +313,31 @@ impl Remover<'_> {
             Ok(has_more(this))
         });
         scanned.map(drop)
+    }
+
+    /// Removes the rows that the account pays for, except those that others still depend on.
+    fn remove_paid_rows(&mut self, account: &str, from: &[u8]) -> Result<(), Paused> {
+        for kind in PAID_KINDS
+            .into_iter()
+            .filter(|kind| Some(kind) >= from.first())
+        {
+            self.each_row(&[kind], from, |this, row, body| {
+                let paid = Paid::read(row, body).expect("a stored paid row must decode");
+                if paid.account != account || paid.amount == 0 {
+                    return Ok(true);
+                }
+                if kind == AGREEMENT {
+                    this.work += this.draft.drop_agreement(row);
+                } else if kind == RULE_SET && ruled::may_drop(this.spaces, &paid)
+                    || kind != RULE_SET && confidential::may_drop(this.spaces, &paid)
+                {
+                    this.work += this.draft.row_work(row);
+                    this.draft.remove_paid(row);
+                }
+                Ok(true)
+            })?;
+        }
+        Ok(())
     }
 
     fn remove_spaces_of(&mut self, account: &str, from: &[u8]) -> Result<(), Paused> {
@@ -340,7 +374,8 @@ impl Remover<'_> {
                 self.removals
                     .set(self.draft, Kind::Space, &prefix, Some(Bytes::new()));
             } else if !self.removals.has(Kind::Space, &prefix) {
-                self.spaces.remove(self.draft, &prefix);
+                let stamp = Stamp::new(self.block, &Signer::Vote);
+                self.spaces.remove(self.draft, &prefix, &stamp);
             }
         }
         Ok(())

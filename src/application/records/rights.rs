@@ -18,11 +18,15 @@ use consortium_blocks::quota::UNNAMED;
 use consortium_crypto::{Digest, PublicKey};
 
 use super::super::{Outcome, Signer, Signers, kv};
+use super::confidential::ConfidentialSpaces;
 use super::counters::Tally;
 use super::draft::Draft;
 use super::forgettable::digest_in;
+use super::form::FormError;
 use super::operation::{Code, SpaceChange};
-use super::rows::{self, APPROVALS, PAYER, SPACE};
+use super::paid::{Paid, Stamp};
+use super::rows::{self, APPROVALS, CONFIDENTIAL, PAYER, RULE_SET, SPACE};
+use super::ruled::RuleSets;
 use super::space::{Mode, Rules, Space, WRITERS_MAX, Who};
 
 /// The limit on the number of spaces in a ledger. Below format 3, creating another fails with
@@ -37,6 +41,8 @@ pub(super) struct Spaces {
     /// accept them. Otherwise a member could use up another member's share with unwanted spaces.
     payers: BTreeMap<Bytes, String>,
     pub(super) counts: Tally,
+    pub(super) ruled: RuleSets,
+    pub(super) confidential: ConfidentialSpaces,
 }
 
 impl Spaces {
@@ -96,8 +102,21 @@ impl Spaces {
         self.insert(space, payer);
     }
 
-    /// Removes a space and its rows. Its entries stay.
-    pub(super) fn remove(&mut self, draft: &mut Draft, prefix: &[u8]) {
+    /// Takes note of a paid row that was loaded or written.
+    pub(super) fn load_paid(&mut self, paid: &Paid) -> Result<(), FormError> {
+        match paid.row.first() {
+            Some(&RULE_SET) => self.ruled.load(paid),
+            Some(&CONFIDENTIAL) => self.confidential.load(paid),
+            _ => Ok(()),
+        }
+    }
+
+    /// Removes a space and its rows. Its entries stay. `by` says who removes it.
+    pub(super) fn remove(&mut self, draft: &mut Draft, prefix: &[u8], by: &Stamp) {
+        if let Some(space) = self.by_prefix.get(prefix) {
+            self.ruled.on_remove(draft, space, by);
+            self.confidential.on_remove(draft, space);
+        }
         self.take_out(draft, prefix);
         draft.set(rows::row(SPACE, prefix), None);
     }

@@ -44,6 +44,20 @@ pub(super) const DUE: u8 = b'x';
 /// The time at which the charge ends (big-endian u64) and the account follow, and the body is the
 /// amount (u64).
 pub(super) const CHARGE: u8 = b'y';
+/// The first byte of the paid row for an agreement. Its id follows.
+pub(super) const AGREEMENT: u8 = b'a';
+/// The first byte of an empty row that schedules the expiry or the removal of an agreement.
+pub(super) const DEADLINE: u8 = b'd';
+/// The first byte of an empty row that puts an open agreement into a member's list.
+pub(super) const OPEN_AGREEMENT: u8 = b'w';
+/// The first byte of the paid row for a grant.
+pub(super) const GRANT: u8 = b'g';
+/// The first byte of the paid row for a reading key. The signing key follows.
+pub(super) const READING_KEY: u8 = b'k';
+/// The first byte of the paid row for a confidential space's readers. The prefix follows.
+pub(super) const CONFIDENTIAL: u8 = b'n';
+/// The first byte of the paid row for a set of business rules.
+pub(super) const RULE_SET: u8 = b'r';
 
 /// Returns the key of a row, which is the byte `kind` followed by the entry's key.
 pub(super) fn row(kind: u8, key: &[u8]) -> Bytes {
@@ -103,6 +117,61 @@ pub(super) fn read_charge<'a>(row: &'a [u8], body: &[u8]) -> Option<(u64, &'a st
     ))
 }
 
+/// Returns the common start of the row keys for the rule sets of `prefix`.
+pub(super) fn rule_sets(prefix: &[u8]) -> Bytes {
+    let length = u16::try_from(prefix.len()).expect("a prefix's length must fit in u16");
+    [&[RULE_SET], &length.to_be_bytes()[..], prefix]
+        .concat()
+        .into()
+}
+
+/// Returns the row key for a rule set of `prefix`. The sets of a prefix sort newest first.
+pub(super) fn rule_set(prefix: &[u8], number: u32) -> Bytes {
+    [&rule_sets(prefix), &(!number).to_be_bytes()[..]]
+        .concat()
+        .into()
+}
+
+/// Returns the row key for a reader's grant in the confidential space `id`.
+pub(super) fn grant(id: &[u8; 32], reader: &PublicKey, epoch: u32) -> Bytes {
+    let parts: [&[u8]; 4] = [&[GRANT], id, reader.as_bytes(), &epoch.to_be_bytes()];
+    parts.concat().into()
+}
+
+/// Returns the common start of the row keys for the open agreements in the list of `member` that
+/// `account` has proposed.
+pub(super) fn open_agreements(member: &str, account: &str) -> Bytes {
+    row(OPEN_AGREEMENT, format!("{member}/{account}/").as_bytes())
+}
+
+/// Returns the row key for an open agreement in the list of `member`. It is text, because a query
+/// returns it as the start of its next page.
+pub(super) fn open_agreement(member: &str, account: &str, id: &Digest) -> Bytes {
+    [&open_agreements(member, account), id.to_string().as_bytes()]
+        .concat()
+        .into()
+}
+
+/// Returns the key of the row that has the agreement `id` expired or removed at `time_us`.
+pub(super) fn deadline(time_us: u64, id: &Digest) -> Bytes {
+    [&[DEADLINE], &time_us.to_be_bytes()[..], id.as_bytes()]
+        .concat()
+        .into()
+}
+
+/// Parses the key of a [`DEADLINE`] row into its time and the agreement's id.
+pub(super) fn read_deadline(row: &[u8]) -> Option<(u64, Digest)> {
+    let (time, id) = row.strip_prefix(&[DEADLINE])?.split_first_chunk()?;
+    Some((u64::from_be_bytes(*time), Digest(id.try_into().ok()?)))
+}
+
+/// Returns the member in a signer's name, or that of the proposer in the names of an agreement's
+/// signers.
+pub(super) fn member_of(name: &str) -> &str {
+    let end = name.bytes().position(|byte| matches!(byte, b'/' | b','));
+    end.map_or(name, |end| &name[..end])
+}
+
 /// The result of one change to a key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -115,7 +184,9 @@ pub struct Version {
     pub time_us: u64,
     /// The key that signed the change, or all zeros for a vote of the members.
     pub client: PublicKey,
-    /// The signer's name at that time, such as `alice` or `alice/billing`.
+    /// The signer's name at that time, such as `alice` or `alice/billing`. If an agreement made the
+    /// change, this has the names of all its signers, and `client` is the proposer's key. See
+    /// [`Version::signers`].
     pub signer: Option<String>,
     /// The value, or `None` if the key was deleted.
     pub value: Option<Bytes>,
@@ -125,10 +196,15 @@ pub struct Version {
 }
 
 impl Version {
+    /// Returns the names of the signers. There are several if an agreement made the change, and the
+    /// first is then its proposer.
+    pub fn signers(&self) -> impl Iterator<Item = &str> {
+        self.signer.iter().flat_map(|names| names.split(','))
+    }
+
     /// Returns the account of this version's signer.
     pub(super) fn account(&self) -> &str {
-        let name = self.signer.as_deref().unwrap_or(UNNAMED);
-        name.split_once('/').map_or(name, |(member, _)| member)
+        member_of(self.signer.as_deref().unwrap_or(UNNAMED))
     }
 
     /// Returns whether the members made this change by vote, in which case no account pays for it.

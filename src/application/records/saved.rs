@@ -27,9 +27,10 @@ use super::super::{Paged, Pieces, PutEntry, RestoreError, SavedEntries, Store};
 use super::Records;
 use super::counters::{COUNTING_VERSION, Counters, Tally};
 use super::draft::State;
+use super::paid::Paid;
 use super::removals::Removals;
 use super::rights::Spaces;
-use super::rows::{PAYER, REMOVAL, SPACE};
+use super::rows::{CONFIDENTIAL, PAYER, REMOVAL, RULE_SET, SPACE};
 use super::space::Space;
 use super::stored::{self, Loaded};
 
@@ -258,6 +259,17 @@ fn reopen(entries: &mut dyn SavedEntries, store: &dyn Store) -> Result<Loaded, R
 fn read_spaces(tree: &Tree) -> Result<Spaces, ReadError> {
     let (mut spaces, payers) = (Spaces::default(), rows_of(tree, PAYER));
     let payers: BTreeMap<_, _> = payers.iter().map(|(row, body)| (&row[1..], body)).collect();
+    for kind in [CONFIDENTIAL, RULE_SET] {
+        // There can be many earlier rule sets, so the rows are not collected first.
+        let mut is_valid = true;
+        tree.scan(&[kind], |row, body| {
+            is_valid = Paid::read(&row, &body).is_ok_and(|paid| spaces.load_paid(&paid).is_ok());
+            is_valid
+        });
+        if !is_valid {
+            return Err(unknown("row", kind));
+        }
+    }
     for (row, body) in rows_of(tree, SPACE) {
         let space = Space::from_body(&row[1..], &body).or(Err(unknown("row", SPACE)))?;
         let payer = payers.get(&row[1..]);

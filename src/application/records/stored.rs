@@ -18,6 +18,7 @@ use super::super::{Change, Chunks, RestoreError, TableEntries};
 use super::counters::Counters;
 use super::draft::State;
 use super::form::unknown;
+use super::paid::{PAID_KINDS, Paid};
 use super::removals::Removals;
 use super::rights::Spaces;
 use super::rows::{self, CHARGE, EARLIER, ENTRY, Head, PAYER, REMOVAL, SPACE, Version};
@@ -184,6 +185,13 @@ impl<'a> StateBuilder<'a> {
             [REMOVAL, _, ..] => {
                 self.removals
                     .load(Bytes::copy_from_slice(&key), Bytes::copy_from_slice(&body));
+            }
+            [kind, ..] if PAID_KINDS.contains(kind) => {
+                let paid = Paid::read(&key, &body)?;
+                self.counters.stored_bytes.add(&paid.account, paid.amount);
+                self.spaces
+                    .load_paid(&paid)
+                    .or(Err(unknown("row", *kind)))?;
             }
             key_of_fence if Loader::is_fence(key_of_fence) => self.fences.push(key.clone()),
             _ => {}

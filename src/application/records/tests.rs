@@ -20,6 +20,8 @@ use super::super::tree::tests::Counted;
 use super::*;
 
 const SECOND: u64 = 1_000_000;
+/// The signers that have a name before they first sign.
+const NAMED: [&str; 4] = ["alice", "bob", "alice/shop", "bob/shop"];
 
 /// A machine with a store, whose blocks are a second apart unless a test says otherwise.
 struct Ledger {
@@ -27,6 +29,8 @@ struct Ledger {
     time_us: u64,
     format: u8,
     shares: Shares,
+    /// The names that keys had in earlier blocks and have not lost.
+    names: BTreeMap<PublicKey, Signer>,
 }
 
 impl Ledger {
@@ -41,6 +45,7 @@ impl Ledger {
             time_us: 0,
             format,
             shares: Shares::default(),
+            names: BTreeMap::from(NAMED.map(|who| (key_of(who), signer(who)))),
         }
     }
 
@@ -56,10 +61,19 @@ impl Ledger {
             operations: &bytes,
             sealed: true,
         };
+        let names = self.names.clone();
         let signers = Signers::new(each, Arc::new(members))
             .under(LedgerRules::new(self.format, 0))
-            .with_shares(Arc::new(self.shares.clone()));
+            .with_shares(Arc::new(self.shares.clone()))
+            .with_names(move |key| names.get(key).cloned().unwrap_or(Signer::Key(*key)));
+        let signed = operations.iter().map(|(who, _)| (key_of(who), signer(who)));
+        self.names.extend(signed);
         self.records.execute_signed(&block, &signers).results
+    }
+
+    /// Takes the name `who` from its key, until that key signs again.
+    fn revoked(&mut self, who: &str) {
+        self.names.remove(&key_of(who));
     }
 
     /// Has `who` do `operation` in a block of its own; what is refused must change nothing.
@@ -99,6 +113,7 @@ impl Ledger {
         Self {
             records,
             shares: self.shares.clone(),
+            names: self.names.clone(),
             ..*self
         }
     }
@@ -124,6 +139,11 @@ impl Ledger {
             all.entries.append(&mut page.entries);
             all.differences.append(&mut page.differences);
             all.spaces.append(&mut page.spaces);
+            all.grants.append(&mut page.grants);
+            all.reading_keys.append(&mut page.reading_keys);
+            all.agreements.append(&mut page.agreements);
+            (all.rules, all.are_rules_dropped) = (page.rules, page.are_rules_dropped);
+            (all.confidential, all.succeeded_us) = (page.confidential, page.succeeded_us);
         }
         all
     }

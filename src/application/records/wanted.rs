@@ -87,13 +87,14 @@ fn is_forgettable(prefix: &[u8], body: &[u8]) -> bool {
 #[doc(hidden)]
 pub fn plain_keys(operation: &[u8]) -> Vec<Bytes> {
     let is_plain = |value: &[u8]| digest_in(value).is_none();
-    if let Ok(Operation::Transact(transaction)) = Operation::from_bytes(operation) {
-        let conditions = transaction.conditions.into_iter();
+    let decoded = Operation::from_bytes(operation).ok();
+    if let Some(transaction) = decoded.as_ref().and_then(Operation::transaction) {
+        let conditions = transaction.conditions.iter().cloned();
         let conditions = conditions.map(|(key, condition)| match condition {
             Condition::Value(value) => (key, Some(value)),
             Condition::Absent | Condition::Version(_) => (key, None),
         });
-        let named = conditions.chain(transaction.changes);
+        let named = conditions.chain(transaction.changes.iter().cloned());
         let plain = named.filter(|(_, value)| value.as_deref().is_some_and(is_plain));
         return plain.map(|(key, _)| key).collect();
     }

@@ -59,6 +59,22 @@ impl Walk {
         get(&self.root, key, |node| self.open(node))
     }
 
+    /// Returns the first row from the key `from` onwards. Unlike a scan, it does not count as an
+    /// answer after which the proof may end.
+    pub(crate) fn first_from(&self, from: &[u8]) -> Result<Option<(Bytes, Bytes)>, Missing> {
+        let mut first = None;
+        scan(
+            &self.root,
+            from,
+            &|node| self.open(node),
+            &mut |key, body| {
+                first = Some((key, body));
+                Ok(false)
+            },
+        )?;
+        Ok(first)
+    }
+
     /// Passes the rows from the key `from` onwards to a closure, until the closure returns false.
     pub(crate) fn scan(
         &self,

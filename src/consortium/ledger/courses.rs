@@ -48,7 +48,8 @@ pub(super) fn sort(ledger: &Ledger, height: Height, fresh: &[Fresh]) -> (Vec<Byt
     let (signers, drafted) = (
         Signers::new(signers, Arc::clone(&ledger.voters))
             .under(ledger.register.rules_in_effect())
-            .with_shares(Arc::clone(&ledger.shares)),
+            .with_shares(Arc::clone(&ledger.shares))
+            .with_names(ledger.register.name_lookup()),
         draft.finish(),
     );
     (operations, signers, Own { places, drafted })

@@ -323,6 +323,17 @@ impl Register {
         self.signer_between(key, moment, moment)
     }
 
+    /// Returns a function that gives the current name of a key, and that later changes to the
+    /// register do not affect.
+    #[doc(hidden)]
+    pub fn name_lookup(&self) -> impl Fn(&PublicKey) -> Signer + use<> {
+        let roster = self.roster.clone();
+        move |key| {
+            let holder = roster.as_ref().and_then(|it| it.names.present.get(key));
+            holder.map_or(Signer::Key(*key), |holder| holder.signer(key))
+        }
+    }
+
     fn signer_between(&self, key: &PublicKey, from: Moment, to: Moment) -> Signer {
         let signer = match &self.roster {
             Some(roster) => roster.names.between(key, from, to).map(|it| it.signer(key)),

@@ -120,12 +120,15 @@ fn read(
     is_certified: bool,
     scopes: Option<&Scopes>,
 ) -> Result<(api::Records, bool), Refusal> {
-    let (answer, proof) = match (query, scopes) {
+    let (mut answer, proof) = match (query, scopes) {
         (Query::Spaces(range), Some(scopes)) => {
             (visible_spaces(state, range, scopes)?, Bytes::new())
         }
         _ => run(state, query)?,
     };
+    if let Some(scopes) = scopes {
+        answer.agreements.retain(|it| scopes.sees_agreement(it));
+    }
     let certified = &state.certified;
     let header = &certified.header;
     let proof = is_certified.then(|| proofs::state(&parts.index, certified, &[], proof.to_vec()));
