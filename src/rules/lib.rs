@@ -43,5 +43,5 @@ pub use self::reads::Read;
 pub use self::rejection::{Origin, Reason, Rejection};
 pub use self::set::{Expression, RULES_BYTES_MAX, RULES_MAX, Rule, RuleSet};
 pub use self::source::{SourceError, SourceErrorKind};
-pub use self::steps::Steps;
+pub use self::steps::{OPERATION_STEPS_MAX, Steps};
 pub use self::value::Scratch;

@@ -16,6 +16,8 @@ pub struct Read {
     pub prefix: Vec<u8>,
     /// Whether the prefix is the whole key.
     pub is_exact: bool,
+    /// Whether the rule does more with the value than compare it with `null`.
+    pub uses_contents: bool,
 }
 
 /// Analyses one rule of the space with the prefix `space`.
@@ -26,19 +28,20 @@ pub(crate) struct Analysis<'a> {
 }
 
 impl Analysis<'_> {
-    pub(crate) fn collect(&self, node: &Node, reads: &mut Vec<Read>) {
+    /// Adds the reads in `node`. `uses_contents` says how the parent of `node` uses its value.
+    pub(crate) fn collect(&self, node: &Node, uses_contents: bool, reads: &mut Vec<Read>) {
         if let Node::Unary(Unary::Get | Unary::After, key) = node {
-            self.collect_key(key, reads);
+            self.collect_key(key, uses_contents, reads);
         }
         for child in node.children() {
-            self.collect(child, reads);
+            self.collect(child, !node.is_null_test(), reads);
         }
     }
 
-    fn collect_key(&self, key: &Node, reads: &mut Vec<Read>) {
+    fn collect_key(&self, key: &Node, uses_contents: bool, reads: &mut Vec<Read>) {
         if let Node::Conditional(parts) = key {
-            self.collect_key(&parts[1], reads);
-            self.collect_key(&parts[2], reads);
+            self.collect_key(&parts[1], uses_contents, reads);
+            self.collect_key(&parts[2], uses_contents, reads);
             return;
         }
         let mut prefix = Vec::new();
@@ -47,6 +50,7 @@ impl Analysis<'_> {
             rule: self.rule,
             prefix,
             is_exact,
+            uses_contents,
         });
     }
 

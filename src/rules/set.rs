@@ -49,6 +49,12 @@ impl Rule {
         self.uses_values
     }
 
+    /// Returns whether the rule does more with `old` or `new` than compare it with `null`, which
+    /// fails if the value is hidden.
+    pub fn uses_contents(&self) -> bool {
+        self.root.uses_contents()
+    }
+
     pub(crate) fn check(&self, evaluator: &mut Evaluator<'_>) -> Result<(), Reason> {
         // Read the new value even if this write does not need it. Otherwise `old == null || …`
         // would admit a first value that is not JSON, and fail on every later change of it.
@@ -147,7 +153,7 @@ impl RuleSet {
                 literals,
                 space,
             }
-            .collect(root, &mut reads);
+            .collect(root, true, &mut reads);
         }
         reads.sort();
         reads.dedup();

@@ -8,6 +8,9 @@ const PER_OPERATION: u64 = 10_000;
 const PER_OPERATION_BYTE: u64 = 4;
 /// The steps that each checked key adds, so that a batch of writes passes if each is ordinary.
 const PER_WRITE: u64 = 1_000;
+/// The most steps of one operation beyond one for each of its bytes, however many keys it changes.
+/// The ledger gives each account this many in every block, so that any operation fits into a block.
+pub const OPERATION_STEPS_MAX: u64 = 1 << 20;
 /// The bytes that one step copies, compares or scans.
 const BYTES_PER_STEP: usize = 32;
 /// The cost of `get` and `after`, without reading the value as JSON.
@@ -19,6 +22,8 @@ pub(crate) const MAP_ENTRY: u64 = 2;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Steps {
     limit: u64,
+    /// The size up to which the checked keys can raise `limit`.
+    limit_max: u64,
     used: u64,
 }
 
@@ -26,8 +31,10 @@ impl Steps {
     /// Returns the budget of an operation of this size.
     pub fn for_operation(operation_bytes: usize) -> Self {
         let for_bytes = PER_OPERATION_BYTE.saturating_mul(operation_bytes as u64);
+        let limit_max = OPERATION_STEPS_MAX.saturating_add(operation_bytes as u64);
         Self {
-            limit: for_bytes.saturating_add(PER_OPERATION),
+            limit: for_bytes.saturating_add(PER_OPERATION).min(limit_max),
+            limit_max,
             used: 0,
         }
     }
@@ -42,10 +49,11 @@ impl Steps {
         self.limit
     }
 
-    /// Adds the allowance for one key. It always covers reading the old value, because a writer
+    /// Adds the allowance for one key. It covers reading the old value, because a writer
     /// could otherwise store a value so long that no short operation can replace it.
     pub(crate) fn allow_write(&mut self, old_bytes: usize) {
-        self.limit = self.limit.saturating_add(PER_WRITE + old_bytes as u64);
+        let raised = self.limit.saturating_add(PER_WRITE + old_bytes as u64);
+        self.limit = raised.min(self.limit_max);
     }
 
     pub(crate) fn spend(&mut self, steps: u64) -> Result<(), Failure> {

@@ -90,6 +90,21 @@ impl Node {
         1 + self.children().iter().map(Self::height).max().unwrap_or(0)
     }
 
+    /// Returns whether the node is `==` or `!=` with the literal `null` on one side. That is the
+    /// only use of a hidden value that does not fail.
+    pub(crate) fn is_null_test(&self) -> bool {
+        let is_null = |node: &Self| matches!(node, Self::Literal(Value::Null));
+        matches!(self, Self::Binary(Binary::Equal | Binary::NotEqual, _))
+            && self.children().iter().any(is_null)
+    }
+
+    /// Returns whether the expression does more with `old` or `new` than compare it with `null`.
+    pub(crate) fn uses_contents(&self) -> bool {
+        let is_only_tested = |child: &Self| self.is_null_test() && matches!(child, Self::Input(_));
+        matches!(self, Self::Input(Input::Old | Input::New))
+            || (self.children().iter()).any(|child| !is_only_tested(child) && child.uses_contents())
+    }
+
     /// Returns whether the expression mentions `old` or `new`.
     pub(crate) fn uses_values(&self) -> bool {
         matches!(self, Self::Input(Input::Old | Input::New))

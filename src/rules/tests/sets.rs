@@ -246,3 +246,25 @@ fn the_keys_that_a_rule_reads_are_known_in_advance() {
         assert_eq!(Vec::from_iter(reads), expected, "{source}");
     }
 }
+
+#[test]
+fn comparing_a_value_with_null_does_not_use_its_contents() {
+    for (source, of_own, of_other) in [
+        ("old == null && null != new && get('a') != null", false, false),
+        ("new.cents == null || after('a') == null", true, false),
+        ("old == new || get('a').cents != null", true, true),
+        ("get(new.order) != null", true, false),
+        ("signed('bank') && get('a') == 1", false, true),
+    ] {
+        let set = compile(&[("a", source)]);
+        assert_eq!(set.rules()[0].uses_contents(), of_own, "{source}");
+        assert_eq!(set.reads(b"in/")[0].uses_contents, of_other, "{source}");
+    }
+}
+
+#[test]
+fn many_keys_cannot_raise_the_budget_without_bound() {
+    let mut steps = crate::Steps::for_operation(100);
+    (0..4096).for_each(|_| steps.allow_write(4096));
+    assert_eq!(steps.limit(), crate::OPERATION_STEPS_MAX + 100);
+}
