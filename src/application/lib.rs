@@ -136,6 +136,14 @@ pub trait Reader: Send + Sync {
         0
     }
 
+    /// Returns the outcome that the only operation of `block` would have in this state, and the
+    /// keys on which it depends. Returns `None` if the application cannot try that operation.
+    #[doc(hidden)]
+    fn dry_run(&self, block: &Block<'_>, signers: &Signers) -> Option<(Outcome, Vec<Bytes>)> {
+        let _ = (block, signers);
+        None
+    }
+
     /// Returns each account's use of the resources that the application divides between the
     /// members. It is called for every scrape of the metrics, so it should not read the disk.
     fn usage(&self) -> Usage {

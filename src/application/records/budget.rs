@@ -12,6 +12,7 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use consortium_blocks::quota::{Division, Resource, UNNAMED, beyond_share};
 use consortium_crypto::{Digest, PublicKey};
+use consortium_rules::OPERATION_STEPS_MAX;
 
 use super::super::kv::{self, STATE_BYTES_MAX};
 use super::super::tree::{LEAF_BYTES_MAX, Place};
@@ -20,6 +21,7 @@ use super::counters::Tally;
 use super::draft::{Draft, ROWS_BYTES_MAX};
 use super::operation::Code;
 use super::rights::{SPACES_MAX, refused};
+use super::rule_checks::BlockChecks;
 
 /// The maximum total number of conditions and changes in one transaction, from format 3.
 pub const KEYS_MAX: usize = 4096;
@@ -43,6 +45,9 @@ const BLOCK_PAGE_BYTES: u64 = 32 << 20;
 const PUT_PAGE_BYTES: u64 = 3 * LEAF_BYTES_MAX as u64;
 /// Each account has at least this much of both bounds on bytes, which is enough for any operation.
 const SHARE_BYTES_MIN: u64 = OPERATION_WORK;
+/// The steps that rules may take in a block, beyond one for each byte of their operation. The
+/// slowest known kind of step takes about 80 ns, so these take at most a third of a second.
+const BLOCK_STEPS: u64 = 4 << 20;
 /// The bytes of a result that never count towards [`BLOCK_LONG_BYTES`].
 const SHORT_RESULT_BYTES: u64 = 256;
 
@@ -115,6 +120,10 @@ pub(super) struct Budget<'a> {
     keys: BlockWork<'a>,
     long_bytes: BlockWork<'a>,
     page_bytes: BlockWork<'a>,
+    steps: BlockWork<'a>,
+    /// The accounts whose rules have taken more steps than the block had left for them.
+    out_of_steps: BTreeSet<String>,
+    pub(super) checks: BlockChecks,
     /// The pages that this block has already counted: ordinary pages that were touched, and
     /// oversized pages that were rewritten. Each is paired with the value of
     /// [`Draft::applications`] at that time.
@@ -149,6 +158,9 @@ impl<'a> Budget<'a> {
             keys: BlockWork::new(BLOCK_KEYS, KEYS_MAX as u64, signers),
             long_bytes: BlockWork::new(BLOCK_LONG_BYTES, SHARE_BYTES_MIN, signers),
             page_bytes: BlockWork::new(BLOCK_PAGE_BYTES, SHARE_BYTES_MIN, signers),
+            steps: BlockWork::new(BLOCK_STEPS, OPERATION_STEPS_MAX, signers),
+            out_of_steps: BTreeSet::new(),
+            checks: BlockChecks::default(),
             paid: HashSet::new(),
             postponed: BTreeSet::new(),
             work: 0,
@@ -211,6 +223,8 @@ pub(super) fn costly() -> Outcome {
 pub(super) struct Meter<'a, 'b> {
     pub(super) budget: Option<&'a mut Budget<'b>>,
     signer: &'a Signer,
+    /// The size of the encoded operation.
+    pub(super) operation_bytes: usize,
     /// The work that the operation may still do.
     left: u64,
     /// The bytes of results and oversized pages that the operation's own size still allows.
@@ -235,6 +249,7 @@ impl<'a, 'b> Meter<'a, 'b> {
         Self {
             budget,
             signer,
+            operation_bytes: bytes,
             left: OPERATION_WORK + by_size,
             prepaid: SHORT_RESULT_BYTES + by_size,
             prepaid_pages: PUT_PAGE_BYTES + by_size,
@@ -333,6 +348,33 @@ impl<'a, 'b> Meter<'a, 'b> {
             Some(budget) => budget.long_bytes.take(self.signer, unpaid),
             None => Ok(()),
         }
+    }
+
+    /// Postpones the operation if the signer's account has run out of steps in this block. Rules
+    /// must not be evaluated then, because their work could no longer be charged.
+    pub(super) fn check_steps_left(&self) -> Result<(), Outcome> {
+        let budget = self
+            .budget
+            .as_ref()
+            .filter(|_| *self.signer != Signer::Vote);
+        if budget.is_some_and(|it| it.out_of_steps.contains(self.signer.account())) {
+            Err(Outcome::postponed())
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Counts all the steps that the operation takes to evaluate or compile rules.
+    pub(super) fn steps(&mut self, steps: u64) -> Result<(), Outcome> {
+        let Some(budget) = &mut self.budget else {
+            return Ok(());
+        };
+        let unpaid = steps.saturating_sub(self.operation_bytes as u64);
+        let taken = budget.steps.take(self.signer, unpaid);
+        if taken.is_err() {
+            budget.out_of_steps.insert(self.signer.account().to_owned());
+        }
+        taken
     }
 
     fn spend(&mut self, work: u64) -> Result<(), Outcome> {

@@ -43,7 +43,12 @@ impl Step<'_, '_> {
         if let Some(confidential) = &new.confidential {
             rows.extend(self.first_readers(&space, confidential)?);
         }
-        self.store_new_space(space, rows)
+        let prefix = space.prefix.clone();
+        self.store_new_space(space, rows)?;
+        if new.rule_set.is_some() {
+            self.start_rules(&prefix);
+        }
+        Ok(())
     }
 
     /// Runs the last checks for a new space, and stores it with its paid `rows`.

@@ -28,6 +28,7 @@ mod budget;
 mod confidential;
 mod counters;
 mod draft;
+mod dry_run;
 mod execute;
 mod execute_agreements;
 mod execute_spaces;
@@ -46,6 +47,7 @@ mod removals;
 mod reserved;
 mod rights;
 mod rows;
+mod rule_checks;
 mod rule_rows;
 mod ruled;
 mod saved;
@@ -352,6 +354,7 @@ impl Application for Records {
             state: self.draft.state.clone(),
             sealed: self.sealed.clone(),
             usage: self.usage(),
+            derived: Some(dry_run::Derived::of(self)),
         })
     }
 

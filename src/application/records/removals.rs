@@ -328,9 +328,9 @@ impl Remover<'_> {
                 }
                 if kind == AGREEMENT {
                     this.work += this.draft.drop_agreement(row);
-                } else if kind == RULE_SET && ruled::may_drop(this.spaces, &paid)
-                    || kind != RULE_SET && confidential::may_drop(this.spaces, &paid)
-                {
+                } else if kind == RULE_SET {
+                    this.work += ruled::drop_row(this.draft, this.spaces, &paid);
+                } else if confidential::may_drop(this.spaces, &paid) {
                     this.work += this.draft.row_work(row);
                     this.draft.remove_paid(row);
                 }

@@ -11,6 +11,7 @@
 
 use std::collections::BTreeMap;
 use std::ops::Bound::{Included, Unbounded};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use consortium_blocks::is_signer_name;
@@ -33,13 +34,13 @@ use super::space::{Mode, Rules, Space, WRITERS_MAX, Who};
 /// `Full`. From format 3, it is divided between the members.
 pub const SPACES_MAX: usize = 16_384;
 
-/// All spaces, and the accounts to which they are charged.
-#[derive(Debug, Default, PartialEq, Eq)]
+/// All spaces, and the accounts to which they are charged. Cloning it takes constant time.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Spaces {
-    by_prefix: BTreeMap<Bytes, Space>,
+    by_prefix: Arc<BTreeMap<Bytes, Arc<Space>>>,
     /// The accounts that continue to pay for spaces that they handed over, until the new owners
     /// accept them. Otherwise a member could use up another member's share with unwanted spaces.
-    payers: BTreeMap<Bytes, String>,
+    payers: Arc<BTreeMap<Bytes, Arc<str>>>,
     pub(super) counts: Tally,
     pub(super) ruled: RuleSets,
     pub(super) confidential: ConfidentialSpaces,
@@ -50,18 +51,18 @@ impl Spaces {
     pub(super) fn of(&self, key: &[u8]) -> Option<&Space> {
         let mut below = self.by_prefix.range::<[u8], _>((Unbounded, Included(key)));
         let (prefix, space) = below.next_back()?;
-        key.starts_with(prefix).then_some(space)
+        key.starts_with(prefix).then_some(&**space)
     }
 
     /// Returns the space with exactly this prefix.
     pub(super) fn at(&self, prefix: &[u8]) -> Option<&Space> {
-        self.by_prefix.get(prefix)
+        self.by_prefix.get(prefix).map(Arc::as_ref)
     }
 
     /// Returns the first space whose prefix is not below `from`.
     pub(super) fn first_from(&self, from: &[u8]) -> Option<&Space> {
         let mut above = self.by_prefix.range::<[u8], _>((Included(from), Unbounded));
-        above.next().map(|(_, space)| space)
+        above.next().map(|(_, space)| &**space)
     }
 
     /// Returns a space that overlaps `prefix`.
@@ -74,7 +75,7 @@ impl Spaces {
 
     /// Returns the account that pays for the space at `prefix` although it has handed it over.
     pub(super) fn unaccepted_payer(&self, prefix: &[u8]) -> Option<&str> {
-        self.payers.get(prefix).map(String::as_str)
+        self.payers.get(prefix).map(Arc::as_ref)
     }
 
     /// Returns the account to which `space` is charged.
@@ -87,9 +88,10 @@ impl Spaces {
     pub(super) fn insert(&mut self, space: Space, payer: Option<String>) {
         self.counts
             .add(payer.as_deref().unwrap_or(space.first_account()), 1);
-        self.payers
-            .extend(payer.map(|payer| (space.prefix.clone(), payer)));
-        self.by_prefix.insert(space.prefix.clone(), space);
+        if let Some(payer) = payer {
+            Arc::make_mut(&mut self.payers).insert(space.prefix.clone(), payer.into());
+        }
+        Arc::make_mut(&mut self.by_prefix).insert(space.prefix.clone(), Arc::new(space));
     }
 
     /// Adds or replaces a space and its rows.
@@ -123,10 +125,10 @@ impl Spaces {
 
     /// Forgets the space at `prefix`, its payer, and the changes that its owners have asked for.
     fn take_out(&mut self, draft: &mut Draft, prefix: &[u8]) {
-        let Some(space) = self.by_prefix.remove(prefix) else {
+        let Some(space) = Arc::make_mut(&mut self.by_prefix).remove(prefix) else {
             return;
         };
-        let payer = self.payers.remove(prefix);
+        let payer = Arc::make_mut(&mut self.payers).remove(prefix);
         self.counts
             .subtract(payer.as_deref().unwrap_or(space.first_account()), 1);
         if payer.is_some() {

@@ -31,6 +31,7 @@ use super::paid::Paid;
 use super::removals::Removals;
 use super::rights::Spaces;
 use super::rows::{CONFIDENTIAL, PAYER, REMOVAL, RULE_SET, SPACE};
+use super::ruled::is_superseded;
 use super::space::Space;
 use super::stored::{self, Loaded};
 
@@ -261,9 +262,11 @@ fn read_spaces(tree: &Tree) -> Result<Spaces, ReadError> {
     let payers: BTreeMap<_, _> = payers.iter().map(|(row, body)| (&row[1..], body)).collect();
     for kind in [CONFIDENTIAL, RULE_SET] {
         // There can be many earlier rule sets, so the rows are not collected first.
-        let mut is_valid = true;
+        let (mut is_valid, mut previous) = (true, Bytes::new());
         tree.scan(&[kind], |row, body| {
-            is_valid = Paid::read(&row, &body).is_ok_and(|paid| spaces.load_paid(&paid).is_ok());
+            is_valid = is_superseded(&previous, &row)
+                || Paid::read(&row, &body).is_ok_and(|paid| spaces.load_paid(&paid).is_ok());
+            previous = row;
             is_valid
         });
         if !is_valid {

@@ -22,6 +22,7 @@ use super::paid::{PAID_KINDS, Paid};
 use super::removals::Removals;
 use super::rights::Spaces;
 use super::rows::{self, CHARGE, EARLIER, ENTRY, Head, PAYER, REMOVAL, SPACE, Version};
+use super::ruled::is_superseded;
 use super::space::Space;
 
 const VERSION: u8 = 1;
@@ -189,9 +190,10 @@ impl<'a> StateBuilder<'a> {
             [kind, ..] if PAID_KINDS.contains(kind) => {
                 let paid = Paid::read(&key, &body)?;
                 self.counters.stored_bytes.add(&paid.account, paid.amount);
-                self.spaces
-                    .load_paid(&paid)
-                    .or(Err(unknown("row", *kind)))?;
+                if !is_superseded(&self.last, &key) {
+                    let loaded = self.spaces.load_paid(&paid);
+                    loaded.or(Err(unknown("row", *kind)))?;
+                }
             }
             key_of_fence if Loader::is_fence(key_of_fence) => self.fences.push(key.clone()),
             _ => {}
@@ -222,6 +224,9 @@ impl<'a> StateBuilder<'a> {
 
     fn finish(mut self) -> Loaded {
         self.hash_values();
+        for (account, amount) in self.spaces.ruled.charges() {
+            self.counters.key_bytes.add(account, amount);
+        }
         Loaded {
             state: State::new(self.map.finish(self.map_bytes), self.loader.finish()),
             spaces: self.spaces,

@@ -6,6 +6,7 @@ mod quotas;
 mod reads;
 mod removals;
 mod rights;
+mod ruled;
 mod saved;
 mod state;
 

@@ -9,8 +9,9 @@ use consortium_crypto::Digest;
 
 use super::super::kv::view::{malformed, requested_key};
 use super::super::map::KEY;
-use super::super::{QueryError, Reader, Usage, kv};
+use super::super::{Block, Outcome, QueryError, Reader, Signers, Usage, kv};
 use super::draft::State;
+use super::dry_run::Derived;
 use super::operation::Operation;
 use super::proof;
 use super::query::Query;
@@ -26,6 +27,8 @@ pub(super) struct View {
     pub(super) sealed: Sealed,
     /// The usage in the newest state. It is empty in a view of a past state.
     pub(super) usage: Usage,
+    /// What a dry run needs. A view of a past state lacks it.
+    pub(super) derived: Option<Derived>,
 }
 
 impl View {
@@ -84,7 +87,12 @@ impl Reader for View {
             state: state.clone(),
             sealed: [(height, (*root, state.clone()))].into(),
             usage: Usage::default(),
+            derived: None,
         }))
+    }
+
+    fn dry_run(&self, block: &Block<'_>, signers: &Signers) -> Option<(Outcome, Vec<Bytes>)> {
+        self.derived.as_ref()?.dry_run(&self.state, block, signers)
     }
 
     fn usage(&self) -> Usage {

@@ -45,6 +45,15 @@ impl Cache {
         }
     }
 
+    /// Creates a cache for a temporary copy of a tree. It counts as full, so that reading through
+    /// it leaves no page in memory that the original's cache does not know about.
+    pub(crate) fn full() -> Self {
+        Self {
+            held: MEMORY_BYTES + 1,
+            ..Self::default()
+        }
+    }
+
     /// Returns the body of a row in a leaf that is probably about to change. The page stays in
     /// memory unless it is oversized, so that the change does not read it again.
     pub(super) fn load(&mut self, leaf: &Arc<Leaf>, key: &[u8]) -> Option<Bytes> {
