@@ -327,7 +327,7 @@ If --dir is a member's directory, that member signs. In a `dev` directory, its m
 Examples that add and remove a member:
   consortium member join --dir delta --api http://127.0.0.1:7200
   consortium member approve ID --dir ledger
-  consortium member remove ID --dir ledger";
+  consortium member remove delta --dir ledger";
 
 #[cfg(feature = "lab")]
 const BENCH_HELP: &str = "\
@@ -565,6 +565,19 @@ pub(crate) fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Cli
     let cli = Cli::from_arg_matches(&matches).map_err(|error| error.format(&mut command))?;
     let notes = super::ignored_options::notes(&matches);
     Ok(Cli { notes, ..cli })
+}
+
+/// Returns the grammar and the values of the innermost command in `arguments`, if they are valid.
+pub(crate) fn innermost(arguments: &[OsString]) -> Option<(clap::Command, clap::ArgMatches)> {
+    let mut command = command();
+    let matches = command
+        .clone()
+        .try_get_matches_from(spread_urls(arguments.to_vec()));
+    let mut matches = matches.ok()?;
+    while let Some((name, inner)) = matches.remove_subcommand() {
+        (command, matches) = (command.find_subcommand(name)?.clone(), inner);
+    }
+    Some((command, matches))
 }
 
 /// If `error` is about an unknown command that an optional feature provides, says which feature.

@@ -5,8 +5,11 @@
 //! `membership::register` defines its effect. See `docs/operate/members.md`.
 
 mod application_ballot;
+pub(super) mod arguments;
 pub(super) mod clients;
 mod gone;
+pub(super) mod lookup;
+pub(super) mod pending;
 pub(super) mod rejoin;
 mod show;
 pub(super) mod submit_operation;
@@ -25,17 +28,15 @@ use self::submit_operation::{OperationResult, outcome, submit, submit_as};
 use super::address::reachable;
 use super::args::Common;
 use super::failure::Failure;
-use super::next_step::{next, on_ledger};
 use super::output::{Output, say};
 use super::overlay::members;
 use super::target::Targets;
 use super::{faults, keys, signing};
-use crate::api::{BallotEntry, HistoryEntry, Membership};
+use crate::api::{AuditEntry, Ballots, Membership};
 use crate::blocks::{Clients, ViewRules};
 use crate::bootstrap::Pin;
 use crate::client::Api;
-use crate::committee::MemberId;
-use crate::crypto::{Digest, PublicKey};
+use crate::crypto::PublicKey;
 use crate::membership::register::{Act, Invitation, Marks, Motion, Operation, Request};
 use crate::node::shell_quoting::word;
 use crate::node::{Config, member_dir};
@@ -48,6 +49,13 @@ pub(crate) enum MemberCommand {
         /// Also print the audit log.
         #[arg(long)]
         history: bool,
+    },
+    /// List the ballots, upgrades and agreements that wait for a member.
+    #[command(after_help = "Example:  consortium member pending --dir ledger/alice")]
+    Pending {
+        /// The member's name or id [default: the members in --dir, or those at --api].
+        #[arg(value_name = "NAME|ID")]
+        member: Option<String>,
     },
     /// Propose a new member by its identity key. This counts as an approval.
     #[command(after_help = "Example:  consortium member invite KEY --dir ledger")]
@@ -82,29 +90,31 @@ pub(crate) enum MemberCommand {
     /// Vote for a ballot.
     #[command(after_help = "Example:  consortium member approve ID --dir ledger")]
     Approve {
-        /// The id of the ballot, or of the member that it is about.
-        id: Digest,
+        /// The ballot's id or its first digits, or the member that it is about.
+        id: String,
     },
     /// Vote against a ballot.
     #[command(after_help = "Example:  consortium member reject ID --dir ledger/member-0")]
     Reject {
-        /// The id of the ballot, or of the member that it is about.
-        id: Digest,
+        /// The ballot's id or its first digits, or the member that it is about.
+        id: String,
     },
     /// Propose to exclude a member.
-    #[command(after_help = "Example:  consortium member remove ID --dir ledger")]
+    #[command(after_help = "Example:  consortium member remove bob --dir ledger")]
     Remove {
-        /// The member's id.
-        id: MemberId,
+        /// The member's name, or its id or the first digits of it.
+        #[arg(value_name = "NAME|ID")]
+        id: String,
         /// Attach other members' signed statements that it is unreachable.
         #[arg(long)]
         gone: bool,
     },
     /// Propose to replace a member with a new one, once the new one has caught up.
-    #[command(after_help = "Example:  consortium member replace ID KEY --dir ledger")]
+    #[command(after_help = "Example:  consortium member replace bob KEY --dir ledger")]
     Replace {
-        /// The id of the member to replace.
-        old: MemberId,
+        /// The member to replace, by name, or by its id or the first digits of it.
+        #[arg(value_name = "NAME|ID")]
+        old: String,
         /// The identity key of the new member.
         #[arg(value_name = "KEY")]
         new: PublicKey,
@@ -112,10 +122,11 @@ pub(crate) enum MemberCommand {
         invited: InvitedName,
     },
     /// Propose to change a member's weight in committee sampling.
-    #[command(after_help = "Example:  consortium member weight ID 2 --dir ledger")]
+    #[command(after_help = "Example:  consortium member weight bob 2 --dir ledger")]
     Weight {
-        /// The member's id.
-        id: MemberId,
+        /// The member's name, or its id or the first digits of it.
+        #[arg(value_name = "NAME|ID")]
+        id: String,
         /// The new weight, from 0 (never on the committee) to 256.
         weight: u32,
     },
@@ -165,11 +176,11 @@ pub(crate) enum MemberCommand {
         evidence: PathBuf,
     },
     /// Print the newest 1,024 entries of the membership audit log.
-    #[command(after_help = "Example:  consortium member log --member ID -o json")]
+    #[command(after_help = "Example:  consortium member log --member bob -o json")]
     Log {
-        /// Show only the entries by or about this member.
-        #[arg(long, value_name = "ID")]
-        member: Option<MemberId>,
+        /// Show only the entries by or about this current or former member, by name or id.
+        #[arg(long, value_name = "NAME|ID")]
+        member: Option<String>,
     },
 }
 
@@ -266,16 +277,20 @@ impl PinOption {
 
 pub(crate) async fn run(common: &Common, command: &MemberCommand) -> Result<(), Failure> {
     let targets = &Targets::find(common)?;
+    let member = async |text: &str| lookup::member(targets, text).await;
     let operation = match command {
         MemberCommand::List { history } => return list(common, targets, *history).await,
-        MemberCommand::Log { member } => return log(common, targets, *member).await,
+        MemberCommand::Log { member } => return log(common, targets, member.as_deref()).await,
+        MemberCommand::Pending { member } => {
+            return pending::run(common, targets, member.as_deref()).await;
+        }
         MemberCommand::Identity { heir, address } => {
             return identity(common, targets, heir, address).await;
         }
         MemberCommand::Convict { evidence } => return convict(common, targets, evidence).await,
         MemberCommand::Approve { id } => return approve(common, targets, id).await,
         MemberCommand::Remove { id, gone: true } => {
-            return gone::remove(common, targets, *id).await;
+            return gone::remove(common, targets, member(id).await?).await;
         }
         MemberCommand::Invite { identity, invited } => match invited.name.clone() {
             Some(name) => {
@@ -301,15 +316,18 @@ pub(crate) async fn run(common: &Common, command: &MemberCommand) -> Result<(), 
             Operation::Join(request)
         }
         MemberCommand::CaughtUp => caught_up(targets).await?,
-        MemberCommand::Reject { id } => Operation::Reject(ballot(targets, id).await?.id),
-        MemberCommand::Remove { id, .. } => Operation::Move(Motion::Exclude(*id)),
+        MemberCommand::Reject { id } => Operation::Reject(lookup::ballot(targets, id).await?.id),
+        MemberCommand::Remove { id, .. } => Operation::Move(Motion::Exclude(member(id).await?)),
         MemberCommand::Replace { old, new, invited } => match invited.name.clone() {
             Some(name) => {
-                return invite(common, targets, Invitation::new(*new, name, Some(*old))).await;
+                let invitation = Invitation::new(*new, name, Some(member(old).await?));
+                return invite(common, targets, invitation).await;
             }
-            None => Operation::Move(Motion::Replace(*old, *new)),
+            None => Operation::Move(Motion::Replace(member(old).await?, *new)),
         },
-        MemberCommand::Weight { id, weight } => Operation::Move(Motion::Weight(*id, *weight)),
+        MemberCommand::Weight { id, weight } => {
+            Operation::Move(Motion::Weight(member(id).await?, *weight))
+        }
         MemberCommand::Leave => Operation::Leave,
         MemberCommand::Address { address } => Operation::Address(reachable(address)?),
         MemberCommand::Client(AccessCommand::Admit { key }) => {
@@ -366,8 +384,8 @@ async fn invite(common: &Common, targets: &Targets, invitation: Invitation) -> R
 /// Votes for a ballot (a proposal that members vote on). Ballots on application operations are
 /// handled separately, because the deciding vote also executes the operation. That vote returns the
 /// application's result instead of the ballot's state.
-async fn approve(common: &Common, targets: &Targets, id: &Digest) -> Result<(), Failure> {
-    let ballot = ballot(targets, id).await?;
+async fn approve(common: &Common, targets: &Targets, id: &str) -> Result<(), Failure> {
+    let ballot = lookup::ballot(targets, id).await?;
     if ballot.kind == "application" {
         return application_ballot::approve(common, targets, ballot.id).await;
     }
@@ -462,30 +480,50 @@ async fn convict(common: &Common, targets: &Targets, path: &Path) -> Result<(), 
 }
 
 async fn list(common: &Common, targets: &Targets, history: bool) -> Result<(), Failure> {
-    let (found, overlay) = tokio::join!(membership(targets, history), members::known(targets));
+    let (found, described, overlay) = tokio::join!(
+        membership(targets, false),
+        ballots(targets, history),
+        members::known(targets)
+    );
     let listed = Listed {
         membership: found?,
         overlay,
+        described: described?,
     };
-    Output::new(common).document(&listed, Listed::table)
+    Output::new(common).document(&listed.json(), |_| listed.table())
 }
 
-async fn log(common: &Common, targets: &Targets, member: Option<MemberId>) -> Result<(), Failure> {
-    let found = membership(targets, true).await?;
-    let mut history = found.history;
-    let is_about =
-        |id: MemberId, entry: &HistoryEntry| entry.by == Some(id) || entry.member == Some(id);
-    history.retain(|entry| member.is_none_or(|id| is_about(id, entry)));
-    if let Some(id) =
-        member.filter(|id| history.is_empty() && found.members.iter().all(|it| it.id != *id))
-    {
-        say(format!("note: there is no member with the id {id}"));
+async fn log(common: &Common, targets: &Targets, member: Option<&str>) -> Result<(), Failure> {
+    let mut found = ballots(targets, true).await?;
+    if let Some(text) = member {
+        let list = membership(targets, false).await?;
+        let ids = lookup::in_log(text, &list, &found)?;
+        let is_about = |entry: &AuditEntry| {
+            entry
+                .by
+                .iter()
+                .chain(&entry.member)
+                .any(|it| ids.contains(&it.id))
+        };
+        found.history.retain(is_about);
+        if found.history.is_empty() && !list.members.iter().any(|it| ids.contains(&it.id)) {
+            say(format!("note: there is no member with the id {text}"));
+        }
     }
     let log = Log {
         height: found.height,
-        history,
+        history: found.history,
     };
-    Output::new(common).document(&log, Log::table)
+    Output::new(common).document(&log.json(), |_| log.table())
+}
+
+/// Like [`membership`], for the ballots and the audit log with their names and descriptions.
+async fn ballots(targets: &Targets, history: bool) -> Result<Ballots, Failure> {
+    let ask = async |api: Api, limit| api.ballots(history, limit).await;
+    let is_same = |a: &Ballots, b: &Ballots| {
+        (a.votes_needed, &a.ballots, &a.history) == (b.votes_needed, &b.ballots, &b.history)
+    };
+    super::reads::agreed(targets, ask, |it| it.height, is_same).await
 }
 
 /// Returns the newest member list on which f + 1 members agree. Several members' lists are compared
@@ -558,26 +596,4 @@ async fn caught_up(targets: &Targets) -> Result<Operation, Failure> {
         .first(async |api, limit| api.block(height.0, 0, limit).await)
         .await?;
     Ok(Operation::CaughtUp(height, found.digest))
-}
-
-/// Looks up a ballot by `id`. If `id` is a member's id instead, returns the only open ballot about
-/// that member.
-async fn ballot(targets: &Targets, id: &Digest) -> Result<BallotEntry, Failure> {
-    let found = membership(targets, false).await?;
-    if let Some(ballot) = found.ballots.iter().find(|ballot| ballot.id == *id) {
-        return Ok(ballot.clone());
-    }
-    let mut ballots = found.ballots;
-    ballots.retain(|ballot| ballot.member == Some(MemberId(*id)));
-    match ballots.as_slice() {
-        [one] => Ok(one.clone()),
-        [] => Err(Failure::refused(
-            format!("no open ballot has the id {id} or is about a member with that id"),
-            next!["list the open ballots with ", on_ledger("member list")],
-        )),
-        _ => Err(Failure::usage(
-            format!("there are {} open ballots about member {id}", ballots.len()),
-            next!["give the id of one ballot from ", on_ledger("member list")],
-        )),
-    }
 }

@@ -72,7 +72,16 @@ use tokio::runtime::{Builder, Runtime};
 
 /// Runs the command in `arguments`, which start with the program's name, and returns its exit code.
 pub fn main(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
-    let cli = match args::parse(arguments) {
+    let arguments: Vec<OsString> = arguments.into_iter().collect();
+    let parsed = match args::parse(arguments.clone()) {
+        Ok(cli) => match member::arguments::with_names(&cli.common, &arguments) {
+            Ok(None) => Ok(cli),
+            Ok(Some(arguments)) => args::parse(arguments),
+            Err(failure) => return failure.report(&cli.common),
+        },
+        Err(error) => Err(error),
+    };
+    let cli = match parsed {
         Ok(cli) => cli,
         Err(error) => return explain(&error),
     };

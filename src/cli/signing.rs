@@ -12,9 +12,11 @@ use consortium_admin::Cluster;
 
 use super::args::Common;
 use super::failure::Failure;
+use super::member::lookup::starts_id;
 use super::output::say;
 use super::target::{QUICK, Targets};
 use crate::client::Keystore;
+use crate::committee::MemberId;
 use crate::crypto::SecretKey;
 use crate::node::member_dir;
 
@@ -147,6 +149,16 @@ fn members(common: &Common) -> Result<Vec<(String, PathBuf)>, Failure> {
 fn folder_of(common: &Common, name: &str) -> Result<PathBuf, Failure> {
     let members = members(common)?;
     if let Some((_, folder)) = members.iter().find(|(known, _)| known == name) {
+        return Ok(folder.clone());
+    }
+    let has_id = |folder: &Path| {
+        identity(folder).is_ok_and(|secret| starts_id(name, MemberId::of(&secret.public())))
+    };
+    let by_id: Vec<_> = members
+        .iter()
+        .filter(|(_, folder)| has_id(folder))
+        .collect();
+    if let [(_, folder)] = by_id[..] {
         return Ok(folder.clone());
     }
     let names: Vec<&str> = members.iter().map(|(name, _)| &name[..]).collect();

@@ -19,11 +19,13 @@ use std::time::Duration;
 
 use futures_util::future::{OptionFuture, join_all};
 use serde::Serialize;
+use tokio::time::Instant;
 
 use self::startup::{mebibytes, progress};
 use super::args::Common;
 use super::error_probability;
 use super::failure::Failure;
+use super::member::pending::Count;
 use super::next_step::fill_member_note;
 use super::output::{or_dash, short, table};
 use super::tables::standing;
@@ -74,6 +76,9 @@ struct Report {
     /// Why `health` is missing, although a member is running.
     #[serde(skip)]
     no_health: Option<String>,
+    /// The decisions that wait for the queried members.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pending: Vec<Count>,
 }
 
 #[derive(Serialize)]
@@ -190,13 +195,22 @@ async fn show(common: &Common) -> Result<(), Failure> {
         };
         let surroundings = member.api.surroundings(limit);
         let is_asked = number.is_multiple_of(health_step);
-        let health = OptionFuture::from(is_asked.then(|| member.api.health(limit)));
+        let deadline = Instant::now() + limit;
+        let health = async {
+            let health = OptionFuture::from(is_asked.then(|| member.api.health(limit))).await;
+            let count = health.iter().flatten().next();
+            let count = count.map(|health| Count::of(&member.api, health, deadline));
+            let count = OptionFuture::from(count).await.flatten();
+            (health, count)
+        };
         tokio::join!(targets.standing(member, limit), surroundings, health)
     });
     let (answers, surroundings, healths): (Vec<_>, Vec<_>, Vec<_>) =
         join_all(asks).await.into_iter().collect();
     let mut report = Report::of(&targets.members, &answers);
+    let (healths, counts): (Vec<_>, Vec<_>) = healths.into_iter().unzip();
     report.add_health(healths);
+    report.pending = counts.into_iter().flatten().collect();
     let chances = surroundings.iter().flatten().filter_map(|it| it.chance);
     let chance = chances.min_by_key(|chance| chance.error_bits);
     let rows = report.members.iter_mut().zip(&targets.members);
@@ -368,6 +382,7 @@ impl Report {
                 .collect(),
             health: None,
             no_health: None,
+            pending: Vec::new(),
         };
         report.note_dissent();
         report
@@ -483,6 +498,7 @@ impl Report {
                 .chain(row.bootstrap.iter().map(progress));
             lines.extend(remarks.map(|remark| format!("{}: {remark}", row.name)));
         }
+        lines.extend(self.pending.iter().map(Count::line));
         let lines: Vec<String> = lines.iter().map(|line| terminal::line(line)).collect();
         let (table, health) = (table(&heads, &rows), self.health_text());
         format!("{table}\n{}{health}", lines.join("\n"))

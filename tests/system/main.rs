@@ -5,6 +5,7 @@
 
 mod access;
 mod archive;
+mod auditing;
 mod browser;
 mod chaos;
 mod checkpoints;

@@ -2,22 +2,30 @@
 //! full.
 
 use serde::Serialize;
+use serde_json::{Value, json};
 
-use super::super::output::{short, table};
+use super::super::output::{or_dash, table};
 use super::super::overlay::members;
-use crate::api::{HistoryEntry, Membership, OverlayStatus};
-use crate::committee::{Height, MemberId};
+use crate::api::{AuditEntry, Ballots, Membership, NamedMember, OverlayStatus};
+use crate::committee::Height;
+
+/// A cell names this many members, and only counts the others.
+const NAMES_MAX: usize = 5;
 
 /// The output of `member log`.
-#[derive(Serialize)]
 pub(super) struct Log {
     /// The height of the state that was read.
     pub(super) height: Height,
     /// The entries of the audit log, oldest first.
-    pub(super) history: Vec<HistoryEntry>,
+    pub(super) history: Vec<AuditEntry>,
 }
 
 impl Log {
+    pub(super) fn json(&self) -> Value {
+        let history: Vec<Value> = self.history.iter().map(entry_json).collect();
+        json!({ "height": self.height, "history": history })
+    }
+
     pub(super) fn table(&self) -> String {
         if self.history.is_empty() {
             "the audit log has no matching entries".to_owned()
@@ -25,6 +33,16 @@ impl Log {
             history(&self.history)
         }
     }
+}
+
+/// Returns an entry with the fields of `HistoryEntry`, in which members are ids, and the others.
+fn entry_json(entry: &AuditEntry) -> Value {
+    let mut json = json!(entry);
+    for (field, member) in [("by", &entry.by), ("member", &entry.member)] {
+        json[field] = json!(member.as_ref().map(|it| it.id));
+        json[format!("{field}_name")] = json!(member.as_ref().map(|it| &it.name));
+    }
+    json
 }
 
 /// The output of `member list`.
@@ -36,11 +54,30 @@ pub(super) struct Listed {
     /// only broadcasts.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) overlay: Option<OverlayStatus>,
+    /// The ballots with names, and the audit log if it was requested.
+    #[serde(skip)]
+    pub(super) described: Ballots,
 }
 
 impl Listed {
+    pub(super) fn json(&self) -> Value {
+        let mut json = json!(self);
+        for (index, ballot) in self.membership.ballots.iter().enumerate() {
+            if let Some(found) = self.described.ballots.iter().find(|it| it.id == ballot.id) {
+                let ballot = &mut json["ballots"][index];
+                ballot["description"] = json!(found.description);
+                ballot["opened_time"] = json!(found.opened_time);
+                ballot["waiting_for"] = found.waiting_for.iter().map(|it| json!(it.id)).collect();
+            }
+        }
+        if !self.described.history.is_empty() {
+            json["history"] = self.described.history.iter().map(entry_json).collect();
+        }
+        json
+    }
+
     pub(super) fn table(&self) -> String {
-        let text = shown(&self.membership);
+        let text = shown(&self.membership, &self.described);
         match &self.overlay {
             Some(overlay) => format!("{text}\n\n{}", members::shown(overlay)),
             None => text,
@@ -48,8 +85,19 @@ impl Listed {
     }
 }
 
+/// Formats a cell with the names of `members`.
+pub(super) fn names(members: &[NamedMember]) -> String {
+    let (first, others) = members.split_at(members.len().min(NAMES_MAX));
+    let first: Vec<&str> = first.iter().map(|it| it.name.as_str()).collect();
+    match (first.join(","), others.len()) {
+        (first, _) if first.is_empty() => "-".into(),
+        (first, 0) => first,
+        (first, others) => format!("{first} and {others} more"),
+    }
+}
+
 /// Formats the members, the open ballots, and the audit log if it was requested.
-fn shown(found: &Membership) -> String {
+fn shown(found: &Membership, described: &Ballots) -> String {
     let heads = [
         "id",
         "name",
@@ -71,44 +119,44 @@ fn shown(found: &Membership) -> String {
         ]
     });
     let mut text = table(&heads, &rows.collect::<Vec<_>>());
-    if !found.ballots.is_empty() {
+    if !described.ballots.is_empty() {
         let heads = [
             "ballot",
-            "what",
-            "member",
-            "name",
+            "opened",
+            "by",
             "approvals",
-            "rejections",
+            "rejected_by",
+            "waiting_for",
+            "what",
         ];
-        let rows = found.ballots.iter().map(|ballot| {
-            let member = ballot.member.map(|id| id.to_string());
+        let rows = described.ballots.iter().map(|ballot| {
+            let block = || format!("block {}", ballot.opened);
             vec![
                 ballot.id.to_string(),
-                ballot.what.clone(),
-                member.unwrap_or_default(),
-                ballot.name.clone().unwrap_or_default(),
-                format!("{} of {}", ballot.approvals.len(), found.votes_needed),
-                ballot.rejections.len().to_string(),
+                ballot.opened_time.clone().unwrap_or_else(block),
+                names(ballot.proposer.as_slice()),
+                format!("{} of {}", ballot.approvals.len(), described.votes_needed),
+                names(&ballot.rejections),
+                names(&ballot.waiting_for),
+                ballot.description.clone(),
             ]
         });
         text = format!("{text}\n\n{}", table(&heads, &rows.collect::<Vec<_>>()));
     }
-    if !found.history.is_empty() {
-        text = format!("{text}\n\n{}", history(&found.history));
+    if !described.history.is_empty() {
+        text = format!("{text}\n\n{}", history(&described.history));
     }
     text
 }
 
-fn history(entries: &[HistoryEntry]) -> String {
-    let heads = ["height", "by", "member", "what"];
-    let id = |id: Option<MemberId>| id.map_or_else(|| "-".into(), short);
+fn history(entries: &[AuditEntry]) -> String {
     let rows = entries.iter().map(|entry| {
         vec![
             entry.height.to_string(),
-            id(entry.by),
-            id(entry.member),
-            entry.what.clone(),
+            or_dash(entry.time.as_ref()),
+            names(entry.by.as_slice()),
+            entry.description.clone(),
         ]
     });
-    table(&heads, &rows.collect::<Vec<_>>())
+    table(&["height", "time", "by", "what"], &rows.collect::<Vec<_>>())
 }

@@ -28,7 +28,7 @@ pub(crate) struct Progress {
     /// At least one correct member has reached this height.
     pub(super) height: Height,
     /// True if a majority of the members responded and none of them has a block after genesis.
-    pub(super) is_at_genesis: bool,
+    pub(crate) is_at_genesis: bool,
 }
 
 impl Progress {

@@ -24,7 +24,8 @@ use crate::tables::{LargeRow, Place, Row, Schema, join_key};
 
 #[derive(Debug, Args)]
 pub(crate) struct RowArgs {
-    /// The table, as MEMBER.TABLE.
+    /// The table, after the name of the member that shares it.
+    #[arg(value_name = "MEMBER.TABLE")]
     table: String,
     /// The value of each primary key column, as psql prints it.
     #[arg(required = true, allow_negative_numbers = true)]

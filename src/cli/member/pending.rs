@@ -1,0 +1,297 @@
+//! `member pending`, which lists the ballots, upgrades and agreements that wait for a member, and
+//! the line in `status` that counts them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, SystemTime};
+
+use bytes::Bytes;
+use serde::Serialize;
+use tokio::time::{Instant, timeout_at};
+
+use super::super::args::Common;
+use super::super::failure::Failure;
+use super::super::output::{Output, or_dash, say, table};
+use super::super::reads::proved;
+use super::super::signing::identity;
+use super::super::target::Targets;
+use super::super::terminal;
+use super::show::names;
+use super::{ballots, folders, lookup};
+use crate::api::{Health, NamedMember};
+use crate::application::records::{self, Agreement, AgreementState, LIMIT_MAX, Query};
+use crate::application::words;
+use crate::blocks::time;
+use crate::client::{Api, AskError, Members, Page, Rules};
+use crate::committee::MemberId;
+use crate::crypto::Digest;
+use crate::node::member_dir;
+
+/// The table abbreviates longer values in an agreement. `accept` shows them in full.
+const VALUE_CHARS_MAX: usize = 40;
+/// The table abbreviates a longer description of an agreement.
+const AGREEMENT_CHARS_MAX: usize = 200;
+
+/// The output of `member pending`.
+#[derive(Serialize)]
+struct Pending {
+    pending: Vec<Decision>,
+}
+
+/// Something that a member has been asked to decide.
+#[derive(Serialize)]
+struct Decision {
+    /// One of `ballot`, `upgrade` and `agreement`.
+    kind: &'static str,
+    id: Option<Digest>,
+    since: Option<String>,
+    proposer: Option<String>,
+    /// Those of the selected members that have not decided.
+    waiting_for: Vec<NamedMember>,
+    description: String,
+}
+
+/// Lists what waits for `member`, or else for the members in `--dir` or at the given addresses.
+pub(super) async fn run(
+    common: &Common,
+    targets: &Targets,
+    member: Option<&str>,
+) -> Result<(), Failure> {
+    let own = match member {
+        Some(text) => [lookup::member(targets, text).await?].into(),
+        None => own_ids(common, targets).await?,
+    };
+    let mut pending = Vec::new();
+    for mut ballot in ballots(targets, false).await?.ballots {
+        ballot.waiting_for.retain(|it| own.contains(&it.id));
+        pending.push(Decision {
+            kind: "ballot",
+            id: Some(ballot.id),
+            since: ballot.opened_time,
+            proposer: ballot.proposer.map(|it| it.name),
+            waiting_for: ballot.waiting_for,
+            description: ballot.description,
+        });
+    }
+    pending.extend(upgrades(targets, &own).await?);
+    pending.extend(agreements(targets, &own).await?);
+    pending.retain(|it| !it.waiting_for.is_empty());
+    let pending = Pending { pending };
+    Output::new(common).document(&pending, Pending::table)?;
+    let answers = [
+        (
+            "ballot",
+            "vote with `consortium member approve ID` or `consortium member reject ID`",
+        ),
+        ("upgrade", "consent with `consortium upgrade consent`"),
+        (
+            "agreement",
+            "answer with `consortium accept ID` or `consortium reject ID`",
+        ),
+    ];
+    for (kind, answer) in answers {
+        if pending.pending.iter().any(|it| it.kind == kind) {
+            say(format!("next: {answer}"));
+        }
+    }
+    Ok(())
+}
+
+/// Returns the members whose keys are in `--dir`, or else the members that are contacted.
+async fn own_ids(common: &Common, targets: &Targets) -> Result<BTreeSet<MemberId>, Failure> {
+    let mut folders = folders(common)?;
+    folders.retain(|folder| member_dir::has_keys(folder));
+    if !folders.is_empty() {
+        let ids = folders
+            .iter()
+            .map(|it| Ok(MemberId::of(&identity(it)?.public())));
+        return ids.collect();
+    }
+    let statuses = targets.every(async |api, limit| api.status(limit).await);
+    let statuses = targets.responses(statuses.await)?;
+    Ok(statuses.iter().map(|it| it.member.id).collect())
+}
+
+/// Returns the upgrades to which another member has consented.
+async fn upgrades(targets: &Targets, own: &BTreeSet<MemberId>) -> Result<Vec<Decision>, Failure> {
+    let mut answers = targets
+        .every(async |api, limit| api.upgrade(limit).await)
+        .await;
+    // A member of an earlier release does not know of upgrades.
+    answers.retain(|it| !matches!(it, Err(AskError::Problem(problem)) if problem.status == 404));
+    if answers.is_empty() {
+        return Ok(Vec::new());
+    }
+    let mut statuses = targets.responses(answers)?;
+    statuses.sort_by_key(|it| (own.contains(&it.member), it.height));
+    let Some(status) = statuses.pop() else {
+        return Ok(Vec::new());
+    };
+    let steps = status.steps.iter().filter(|it| !it.consents.is_empty());
+    let decisions = steps.map(|step| {
+        let members = status
+            .members
+            .iter()
+            .map(|it| NamedMember::new(it.id, it.name.clone()));
+        let has_consented = |it: &NamedMember| step.consents.iter().any(|by| by.member == it.id);
+        let (consenting, mut missing): (Vec<_>, Vec<_>) = members.partition(has_consented);
+        missing.retain(|it| own.contains(&it.id));
+        Decision {
+            kind: "upgrade",
+            id: None,
+            since: None,
+            proposer: Some(names(&consenting)),
+            waiting_for: missing,
+            description: format!("upgrade the ledger to {}", step.to),
+        }
+    });
+    Ok(decisions.collect())
+}
+
+async fn agreements(targets: &Targets, own: &BTreeSet<MemberId>) -> Result<Vec<Decision>, Failure> {
+    // A query would make a ledger without blocks create one.
+    if targets.application() != records::PLUGIN.name
+        || proved::Progress::ask(targets).await?.is_at_genesis
+    {
+        return Ok(Vec::new());
+    }
+    let (rules, mut found) = (targets.rules().await?, BTreeMap::new());
+    let signers = lookup::signers(targets).await?;
+    for (id, name) in signers.iter().filter(|(id, _)| own.contains(id)) {
+        let mut next = targets.asks().query(query(name), &rules).await.map(Some);
+        // An earlier release, or another application than we assumed, has no agreements.
+        if matches!(&next, Err(AskError::Problem(problem)) if matches!(problem.status, 404 | 422)) {
+            break;
+        }
+        while let Some(page) = next.map_err(|error| proved::failure(targets, &error))? {
+            for agreement in waiting(&page, name) {
+                let entry = found.entry((agreement.proposer.time_us, agreement.id));
+                let decision = entry.or_insert_with(|| decision(agreement));
+                decision
+                    .waiting_for
+                    .push(NamedMember::new(*id, name.clone()));
+            }
+            next = targets.asks().next_page(&page, &rules).await;
+        }
+    }
+    Ok(found.into_values().collect())
+}
+
+fn query(member: &str) -> Query {
+    Query::Agreements {
+        member: member.to_owned(),
+        from: Bytes::new(),
+        limit: LIMIT_MAX,
+    }
+}
+
+/// Returns the agreements in `page` that `member` or one of its clients has yet to answer.
+fn waiting<'a>(page: &'a Page, member: &'a str) -> impl Iterator<Item = &'a Agreement> {
+    // An idle ledger has no recent block whose time would show that a deadline has passed.
+    let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+    let now_us = page
+        .time_us
+        .max(u64::try_from(now.as_micros()).unwrap_or(u64::MAX));
+    page.answer.agreements.iter().filter(move |it| {
+        it.state_at(now_us) == AgreementState::Open
+            && it.missing().any(|who| who.member() == Some(member))
+    })
+}
+
+fn decision(agreement: &Agreement) -> Decision {
+    let operation = records::Operation::Transact(agreement.transaction.clone()).to_json();
+    let mut what = words::describe(records::PLUGIN.name, &operation, VALUE_CHARS_MAX);
+    if let Some((end, _)) = what.char_indices().nth(AGREEMENT_CHARS_MAX) {
+        what.replace_range(end.., "…");
+    }
+    Decision {
+        kind: "agreement",
+        id: Some(agreement.id),
+        since: Some(time::write(agreement.proposer.time_us)),
+        proposer: agreement.proposer.signer.clone(),
+        waiting_for: Vec::new(),
+        description: format!("until {}: {what}", time::write(agreement.deadline_us)),
+    }
+}
+
+impl Pending {
+    fn table(&self) -> String {
+        if self.pending.is_empty() {
+            return "no ballot, upgrade or agreement is waiting".into();
+        }
+        let rows = self.pending.iter().map(|it| {
+            vec![
+                it.kind.to_owned(),
+                or_dash(it.id),
+                or_dash(it.since.as_ref()),
+                or_dash(it.proposer.as_ref()),
+                names(&it.waiting_for),
+                it.description.clone(),
+            ]
+        });
+        let heads = ["kind", "id", "since", "from", "waiting_for", "what"];
+        table(&heads, &rows.collect::<Vec<_>>())
+    }
+}
+
+/// How many decisions wait for one member, as `status` shows it.
+#[derive(Clone, Debug, Serialize)]
+pub(crate) struct Count {
+    name: String,
+    ballots: usize,
+    upgrades: usize,
+    /// At most one page of them. It is 0 if the caller may not read them.
+    agreements: usize,
+}
+
+impl Count {
+    /// Counts what waits for the member at `api` by its own report, `health`. Returns `None` if
+    /// nothing does. Agreements are left out if they cannot be read by `deadline`.
+    pub(crate) async fn of(api: &Api, health: &Health, deadline: Instant) -> Option<Self> {
+        let agreements = count_agreements(api, health, deadline - Instant::now());
+        let count = Self {
+            name: health.name.clone(),
+            ballots: health.waiting.ballots.len(),
+            upgrades: health.waiting.upgrades.len(),
+            agreements: timeout_at(deadline, agreements)
+                .await
+                .ok()
+                .flatten()
+                .unwrap_or(0),
+        };
+        (count.ballots + count.upgrades + count.agreements > 0).then_some(count)
+    }
+
+    /// Returns the line for `status`.
+    pub(crate) fn line(&self) -> String {
+        let kinds = [
+            (self.ballots, "ballot"),
+            (self.upgrades, "upgrade"),
+            (self.agreements, "agreement"),
+        ];
+        let kinds = kinds.iter().filter(|(count, _)| *count > 0);
+        let kinds = kinds
+            .map(|(count, kind)| format!("{count} {kind}{}", if *count == 1 { "" } else { "s" }));
+        let (name, kinds) = (
+            terminal::line(&self.name),
+            kinds.collect::<Vec<_>>().join(", "),
+        );
+        format!("waiting for {name}: {kinds} (see `consortium member pending`)")
+    }
+}
+
+async fn count_agreements(api: &Api, health: &Health, limit: Duration) -> Option<usize> {
+    // A query would make a ledger without blocks create one.
+    if health.counters.transactions == 0 {
+        return None;
+    }
+    let mut signers = api.signers(limit).await.ok()?.signers.into_iter();
+    let name = signers
+        .find(|it| MemberId::of(&it.key) == health.member)?
+        .member;
+    let (member, rules) = (
+        Members::new([api.clone()], limit),
+        Rules::unchecked(Digest::ZERO, 1),
+    );
+    let page = member.query(query(&name), &rules).await.ok()?;
+    Some(waiting(&page, &name).count())
+}

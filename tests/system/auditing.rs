@@ -1,0 +1,286 @@
+//! Tests what an auditor sees: names in the membership's records, proofs in words, CSV files, and
+//! archives that are read without any member.
+
+use std::fs;
+use std::io::Read;
+use std::process::Stdio;
+
+use serde_json::{Value, json};
+
+use crate::support::{Dev, Place, code, err, with_changed};
+
+const ONLINE: &str = "--dir ledger";
+const OFFLINE: &str = "--genesis ledger/genesis.json --archive backup";
+/// Enough keys for three pages.
+const BULK_KEYS: usize = 2100;
+
+fn words(line: &str) -> Vec<&str> {
+    line.split(' ').collect()
+}
+
+/// Returns the statement of the valid proof in `file`.
+fn statement(place: &Place, file: &str) -> String {
+    let verify = format!("verify --genesis ledger/genesis.json --proof {file}");
+    let report = place.json(&words(&verify));
+    let statement = report["statement"].as_str().expect("a statement");
+    assert!(place.done(&words(&verify)).contains(statement));
+    statement.to_owned()
+}
+
+fn assert_has(text: &str, part: &str) {
+    assert!(text.contains(part), "{part:?} is not in {text}");
+}
+
+fn rows(file: &str) -> Vec<Vec<String>> {
+    let file = file.strip_prefix('\u{feff}').expect("a byte order mark");
+    let records = csv::Reader::from_reader(file.as_bytes()).into_records();
+    let cells = |record: csv::StringRecord| record.iter().map(str::to_owned).collect();
+    records.map(|it| cells(it.expect("a row"))).collect()
+}
+
+#[test]
+fn members_are_named_in_commands_ballots_and_the_log() {
+    let place = Place::new();
+    let _dev = Dev::start(&place, &["--names", "alice,bob,carol,dave"]);
+    let done = |line: &str| place.done(&words(line));
+    let json = |line: &str| place.json(&words(line));
+    // The next command asks a member that may not have executed the previous one yet.
+    let settle = || place.agree(&words(ONLINE), 4);
+    let list = json("member list --dir ledger");
+    let members = list["members"].as_array().expect("members");
+    let id = |name: &str| {
+        let member = members.iter().find(|it| it["name"] == name).expect(name);
+        member["id"].as_str().expect("an id")
+    };
+
+    let moved = json("member remove dave --dir ledger/alice");
+    let ballot = moved["ballot"].as_str().expect("an open ballot");
+    settle();
+    let listed = &json("member list --dir ledger")["ballots"][0];
+    assert_eq!(listed["what"], format!("exclude {}", id("dave")));
+    assert_eq!(listed["description"], "remove dave");
+    assert!(listed["opened_time"].is_string(), "{listed}");
+    assert_has(&done("member list --dir ledger"), "bob,carol,dave");
+    assert_eq!(
+        json("member pending --dir ledger/alice"),
+        json!({ "pending": [] })
+    );
+    let pending = &json("member pending bob --dir ledger/alice")["pending"][0];
+    assert_eq!(
+        (&pending["id"], &pending["proposer"]),
+        (&json!(ballot), &json!("alice"))
+    );
+    place.until("status counts the ballot", || {
+        let status = place.run(&words("status --dir ledger/bob")).stdout;
+        String::from_utf8_lossy(&status)
+            .contains("waiting for bob: 1 ballot (")
+            .then_some(())
+    });
+
+    let unknown = place.run(&words("member weight erin 2 --dir ledger/bob"));
+    assert_eq!(code(&unknown), 1);
+    assert_has(&err(&unknown), "no member is named 'erin'");
+    let (alice, bob) = (&id("alice")[..12], &id("bob")[..12]);
+    let space = json(&format!(
+        "space create s/ --writers {bob} --as {alice} --dir ledger"
+    ));
+    assert_eq!(
+        (&space["owner"], &space["writers"]),
+        (&json!("alice"), &json!(["bob"]))
+    );
+
+    done("member approve dave --dir ledger/bob");
+    done(&format!(
+        "member approve {} --dir ledger/carol",
+        &ballot[..12]
+    ));
+    let log = place.until("dave is off the list", || {
+        let log = done("member log --dir ledger/alice");
+        log.contains("dave is no longer on the list").then_some(log)
+    });
+    assert_has(&log, "ballot passed: remove dave");
+    let log = json("member log --member dave --dir ledger/alice");
+    let first = &log["history"][0];
+    assert_eq!(
+        (&first["by"], &first["by_name"]),
+        (&json!(id("alice")), &json!("alice"))
+    );
+    assert_eq!(first["what"], format!("opened {ballot}"));
+    assert_eq!(first["description"], "proposed: remove dave");
+    assert_eq!(first["time"], listed["opened_time"]);
+}
+
+#[test]
+fn an_archive_answers_like_the_members_and_proves_its_answers() {
+    let place = Place::new();
+    let dev = Dev::start(&place, &["--names", "alice"]);
+    let done = |line: &str| place.done(&words(&format!("{line} {ONLINE}")));
+    done("space create people/ --writers alice --forgettable");
+    for line in ["people/1 Ada", "people/2 Bea", "invoices/17 open"] {
+        done(&format!("submit --as alice put {line}"));
+    }
+    done("forget people/2 --as alice");
+    // A new view ends an extent, and proofs after it need the committee change.
+    place.done(&words("key rotate --dir ledger/alice"));
+    place.until("the next view", || {
+        (place.json(&words("member list --dir ledger"))["view"] == 1).then_some(())
+    });
+    done("submit --as alice --proof put.proof put invoices/17 =paid");
+    let said = statement(&place, "put.proof");
+    assert_has(
+        &said,
+        r#"The member alice signed a transaction to set "invoices/17" to "=paid""#,
+    );
+    let value = "x".repeat(500);
+    let lines = (0..BULK_KEYS).map(|number| format!("put bulk/{number:04} {value}\n"));
+    fs::write(place.path("bulk"), lines.collect::<String>()).expect("written");
+    let input = fs::File::open(place.path("bulk")).expect("a file");
+    let bulk = place
+        .program(&words("submit - --dir ledger"))
+        .stdin(input)
+        .output();
+    assert_eq!(code(&bulk.expect("it runs")), 0);
+    let height = place.json(&words("submit put last one --dir ledger"))["height"].as_u64();
+    place.until("the archive has everything", || {
+        let archived = place.json(&words("archive backup --dir ledger/alice"));
+        let value = place.run(&words(&format!("get people/1 {OFFLINE}"))).stdout;
+        (archived["height"].as_u64() >= height && value == b"Ada\n").then_some(())
+    });
+
+    let questions = [
+        "get invoices/17",
+        "list invoices/",
+        "list -o csv",
+        "history invoices/17 -o csv --separator semicolon",
+        "tail -o json",
+        "tail --from 0 --prefix people/ -o json",
+        "tail --from 0 --signer alice -o csv",
+    ];
+    let answers = questions.map(done);
+    let all = place.json(&words("list bulk/ --dir ledger"));
+    assert_eq!(all["entries"].as_array().map(Vec::len), Some(BULK_KEYS));
+    assert_eq!(
+        (&all["next"], &all["certified"]),
+        (&Value::Null, &json!(true))
+    );
+    let entries = rows(&answers[2]);
+    let invoice = entries
+        .iter()
+        .find(|row| row[0] == "invoices/17")
+        .expect("a row");
+    assert_eq!(
+        [&invoice[1], &invoice[4], &invoice[7]],
+        ["2", "alice", "'=paid"]
+    );
+    let paid = rows(&answers[6]).pop().expect("a row");
+    assert_eq!(
+        paid[5..10],
+        ["put", "invoices/17", "'=paid", "0", "done (updated)"]
+    );
+    done(&format!("tail --from {} --proof again.proof", paid[0]));
+    assert_has(
+        &statement(&place, "again.proof"),
+        r#"set "invoices/17" to "=paid""#,
+    );
+    assert_eq!(code(&place.run(&words("status -o csv --dir ledger"))), 2);
+
+    stop_during_a_listing(&place, dev);
+    for (question, answer) in questions.iter().zip(&answers) {
+        assert_eq!(
+            place.done(&words(&format!("{question} {OFFLINE}"))),
+            *answer,
+            "{question}"
+        );
+    }
+    check_offline_proofs(&place);
+    check_damage(&place);
+}
+
+/// A listing prints its first page before it fetches the last, so its memory is bounded.
+fn stop_during_a_listing(place: &Place, dev: Dev) {
+    let mut list = place.program(&words("list bulk/ -o csv --dir ledger"));
+    let list = list.stdout(Stdio::piped()).stderr(Stdio::null()).spawn();
+    let mut list = list.expect("it runs");
+    let mut pipe = list.stdout.take().expect("a pipe");
+    pipe.read_exact(&mut [0; 3]).expect("the output starts");
+    // The pipe is full, so the command waits in its first pages.
+    assert_eq!(dev.0.end("INT"), Some(0));
+    let mut printed = String::new();
+    pipe.read_to_string(&mut printed).expect("text");
+    assert!(!list.wait().expect("it ends").success());
+    assert!((2..BULK_KEYS).contains(&printed.lines().count()));
+}
+
+fn check_offline_proofs(place: &Place) {
+    for (question, want) in [
+        (
+            "get invoices/17",
+            r#"the key "invoices/17" had the value "=paid""#,
+        ),
+        (
+            "history invoices/17",
+            r#"alice wrote the value "=paid" as version 2"#,
+        ),
+        (
+            "list bulk/ --limit 2",
+            "more follow that this file does not show",
+        ),
+        (
+            "tail --from 0 --prefix invoices/",
+            r#"alice signed a transaction to set "invoices/17" to "open""#,
+        ),
+        (
+            "tail --from 1000",
+            "This file does not prove a name for that key",
+        ),
+    ] {
+        place.done(&words(&format!(
+            "{question} --proof offline.proof {OFFLINE}"
+        )));
+        assert_has(&statement(place, "offline.proof"), want);
+    }
+    for (question, want) in [
+        ("get people/2", "was forgotten"),
+        ("get nothing", "is absent"),
+        (
+            "list --at 999999",
+            "above the archive's newest certified height",
+        ),
+    ] {
+        let output = place.run(&words(&format!("{question} {OFFLINE}")));
+        assert_eq!(code(&output), 1, "{question}");
+        assert_has(&err(&output), want);
+    }
+}
+
+/// Nothing from a damaged or missing object is printed.
+fn check_damage(place: &Place) {
+    let first = |dir| {
+        fs::read_dir(dir)
+            .expect("a directory")
+            .flatten()
+            .map(|it| it.path())
+    };
+    let chain = first(place.path("backup")).next().expect("a chain");
+    let extent = first(chain.clone()).find(|it| it.extension().is_some_and(|it| it == "extent"));
+    let extent = extent.expect("the first view's blocks");
+    let tail = || place.run(&words(&format!("tail --from 0 {OFFLINE}")));
+    let flip = |bytes: &mut Vec<u8>| *bytes.last_mut().expect("bytes") ^= 1;
+    let output = with_changed(&chain.join("tail"), flip, tail);
+    let printed = String::from_utf8_lossy(&output.stdout);
+    assert_eq!(code(&output), 4, "{}", err(&output));
+    assert!(
+        printed.contains("open") && !printed.contains("=paid"),
+        "{printed}"
+    );
+    for missing in [extent.with_extension("proof"), extent] {
+        fs::remove_file(missing).expect("removed");
+        let output = tail();
+        assert_eq!(
+            (code(&output), output.stdout.len()),
+            (4, 0),
+            "{}",
+            err(&output)
+        );
+    }
+}
