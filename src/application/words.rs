@@ -4,7 +4,7 @@
 //! that a voter sees everything that would change. Keys and values are quoted, so that they cannot
 //! pass for a part of the sentence. The wording is for people and may change between releases.
 
-use serde_json::{Map, Value};
+use serde_json::{Map, Value, json};
 
 use super::{Application, kv, ordered_json, records};
 
@@ -108,7 +108,8 @@ impl Words {
             {
                 Some(subject) => text = format!("{text} {}", self.bytes(subject)),
                 None => {
-                    let inner = value.get("transact").and_then(|_| self.operation(value));
+                    let nested = (field == "transact").then(|| json!({ "transact": value }));
+                    let inner = nested.and_then(|nested| self.operation(&nested));
                     let value = inner.unwrap_or_else(|| self.abbreviate(value.to_string()));
                     details.push(format!("{}: {value}", field.replace('_', " ")));
                 }
@@ -182,12 +183,16 @@ mod tests {
                 r#"{"get":{"key":"0123456789abcdefg"}}"#,
                 r#"read "0123456789abcde"…"#,
             ),
+            (
+                r#"{"accept":{"id":"ab","transact":{"do":[{"del":{"key":"a"}}]}}}"#,
+                r#"accept "ab" (transact: delete "a")"#,
+            ),
             (r#""00ff""#, r#"execute "00ff""#),
         ] {
             let json = serde_json::from_str(json).expect(json);
             assert_eq!(describe("records", &json, 16), want);
         }
-        let foreign = serde_json::json!({"del": {"key": "a"}});
+        let foreign = json!({"del": {"key": "a"}});
         assert_eq!(
             describe("bank", &foreign, 99),
             r#"execute {"del":{"key":"a"}}"#

@@ -10,6 +10,9 @@ use crate::membership::register::describe::operation_json;
 use crate::membership::register::upgrade::Payload;
 use crate::membership::register::{self, is_own};
 
+/// The operations of the built-in applications that act on one key.
+const KEY_OPERATIONS: [&str; 5] = ["put", "del", "get", "cas", "forget"];
+
 /// Explains the operations of one ledger.
 pub(crate) struct Explainer {
     name: String,
@@ -87,21 +90,26 @@ impl Explainer {
         if !words::is_built_in(&self.name) {
             return Vec::new();
         }
-        let is_hex = json[Self::name(json)]["encoding"] == "hex";
+        let name = Self::name(json);
+        // `propose` and `accept` contain a transaction, which may or may not execute.
+        let (fields, stage) = match json[name].get("transact") {
+            Some(inner) => (inner, format!("{name} ")),
+            None => (&json[name], String::new()),
+        };
         let bytes = |text: &Value| match text.as_str()? {
-            text if is_hex => hex::decode(text).ok(),
+            text if fields["encoding"] == "hex" => hex::decode(text).ok(),
             text => Some(text.as_bytes().to_vec()),
         };
         let key_use = |json: &Value| {
-            let action = Self::name(json);
+            let action = Some(Self::name(json)).filter(|it| KEY_OPERATIONS.contains(it))?;
             let fields = &json[action];
             Some(KeyUse {
-                action: action.to_owned(),
+                action: format!("{stage}{action}"),
                 key: bytes(&fields["key"])?,
                 value: bytes(&fields["value"]).or_else(|| bytes(&fields["new"])),
             })
         };
-        match json["transact"]["do"].as_array() {
+        match fields["do"].as_array() {
             Some(changes) => changes.iter().filter_map(key_use).collect(),
             None => key_use(json).into_iter().collect(),
         }

@@ -4,6 +4,7 @@
 //! member except for `--views`, and exits with 4 if a check fails. The checks themselves are in
 //! `blocks::proof` and `offline::verify`. See `docs/use/proofs.md`.
 
+mod format_3;
 mod proof;
 mod statement;
 pub(super) mod stored;

@@ -299,6 +299,15 @@ fn restarted(place: &Place, number: usize) {
         place.agree(&["--dir", "ledger"], 4);
         let value = place.done(&["get", "more-8", "--dir", member]);
         assert_eq!(value, "value\n", "{how}");
+        if how == "as it is" {
+            // The ballot has ended and its blocks are pruned, so only the member's notes have this.
+            let first = &place.json(&["member", "log", "--dir", member])["history"][0];
+            assert_eq!(
+                first["description"],
+                "proposed: set the weight of member-1 to 2"
+            );
+            assert!(first["time"].is_string(), "{first}");
+        }
         running.end("TERM");
     }
 }
@@ -326,6 +335,9 @@ fn killed(place: &Place, number: usize) {
 fn members_checkpoint_prune_and_start_behind_it() {
     let place = Place::new();
     let _dev = start(&place);
+    place.done(&["member", "weight", "member-1", "2", "--dir", MEMBERS[0]]);
+    place.agree(&["--dir", "ledger"], 4);
+    place.done(&["member", "reject", "member-1", "--dir", "ledger"]);
     pruned(&place);
     asked_for(&place);
     place.until("that all are equal", || {

@@ -195,9 +195,9 @@ impl Report {
                 if let Proof::State(StateProof { map, .. }) = proof
                     && let Ok((query, answer)) = check_answer(&root, map)
                 {
-                    self.statement = Some(statement::page(&query, &answer, header));
+                    let (statement, table) = statement::page(&query, &answer, header);
+                    self.statement = Some(statement);
                     let page = answer.to_json(&query);
-                    let table = show::page(&query, &answer);
                     let query = show::question(&query, header.timestamp_us);
                     self.proof = Some(ProofReport::Page { query, page, table });
                     return;
@@ -275,7 +275,7 @@ fn key_rows(explainer: &Explainer, operation: &serde_json::Value) -> Vec<(&'stat
     let mut rows = Vec::new();
     for used in explainer.keys(operation) {
         rows.push(("key", terminal::bytes(&used.key)));
-        let deletion = (used.action == "del").then(|| "(none: a deletion)".to_owned());
+        let deletion = (used.action.ends_with("del")).then(|| "(none: a deletion)".to_owned());
         let value = used.value.map(|value| terminal::value(&value));
         rows.extend(value.or(deletion).map(|value| ("value", value)));
     }

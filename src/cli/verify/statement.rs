@@ -4,7 +4,8 @@
 //! transaction has the signer's key but not its name, and a header that may be later than the
 //! transaction's block. The proof of a query has the names and times that the application stored.
 
-use crate::application::records::{Answer, Entry, Query, Version, digest_in};
+use super::format_3;
+use crate::application::records::{Answer, Entry, Query, digest_in};
 use crate::blocks::proof::Proved;
 use crate::blocks::{Genesis, Header, Step, time};
 use crate::cli::records::show;
@@ -82,12 +83,19 @@ pub(super) fn value(key: &[u8], value: Option<&[u8]>, header: &Header) -> String
     }
 }
 
-/// States the answer to a query, whose items follow in a table.
-pub(super) fn page(query: &Query, answer: &Answer, header: &Header) -> String {
+/// States the answer to a query. Also returns its items, which follow the report.
+pub(super) fn page(query: &Query, answer: &Answer, header: &Header) -> (String, String) {
+    let (fact, items) = format_3::page(query, answer, header.timestamp_us)
+        .unwrap_or_else(|| (listing(query, answer, header), show::page(query, answer)));
+    (format!("{}, {fact}", moment(header)), items)
+}
+
+fn listing(query: &Query, answer: &Answer, header: &Header) -> String {
+    // A page says nothing about the items before its start, which the question names.
     let rest = if answer.next.is_some() {
         "None is left out between them, but more follow that this file does not show."
     } else {
-        "There were no others."
+        "It had no others."
     };
     let question = show::question(query, header.timestamp_us);
     let items = |count: usize, noun: &str| {
@@ -95,7 +103,7 @@ pub(super) fn page(query: &Query, answer: &Answer, header: &Header) -> String {
         format!("the query '{question}' had the {count} {noun}{plural} below. {rest}")
     };
     let newest = answer.entries.first();
-    let fact = match query {
+    match query {
         Query::Get(key, at) => {
             let (key, at) = (
                 quoted(key),
@@ -117,8 +125,7 @@ pub(super) fn page(query: &Query, answer: &Answer, header: &Header) -> String {
         Query::Diff(..) => items(answer.differences.len(), "changed key"),
         Query::Spaces(_) => items(answer.spaces.len(), "space"),
         _ => format!("the query '{question}' had the answer below."),
-    };
-    format!("{}, {fact}", moment(header))
+    }
 }
 
 fn moment(header: &Header) -> String {
@@ -130,7 +137,7 @@ fn moment(header: &Header) -> String {
 }
 
 /// Describes the change that created the version in `entry`.
-fn change(entry: &Entry) -> String {
+pub(super) fn change(entry: &Entry) -> String {
     let Some(version) = &entry.version else {
         return "that version is no longer retained".into();
     };
@@ -142,15 +149,20 @@ fn change(entry: &Entry) -> String {
     let (number, height, time) = (version.number, version.height, time::write(version.time_us));
     format!(
         "{} {what} as version {number} in block {height}, at {time}",
-        signer(version)
+        signer(version.signer.as_deref(), &version.client)
     )
 }
 
-fn signer(version: &Version) -> String {
-    match &version.signer {
-        Some(name) => terminal::bytes(name.as_bytes()),
-        None if version.client.as_bytes() == &[0; 32] => "a vote of the members".into(),
-        None => format!("the unnamed key {}", version.client),
+/// Describes a signer. An agreement has several `names`, of which the first is its proposer.
+pub(super) fn signer(names: Option<&str>, key: &PublicKey) -> String {
+    let shown = |names: &str| terminal::bytes(names.as_bytes());
+    match names.map(|names| names.split_once(',').ok_or(names)) {
+        Some(Err(name)) => shown(name),
+        Some(Ok((proposer, others))) => {
+            format!("{}, in agreement with {},", shown(proposer), shown(others))
+        }
+        None if key.as_bytes() == &[0; 32] => "a vote of the members".into(),
+        None => format!("the unnamed key {key}"),
     }
 }
 
@@ -165,7 +177,7 @@ fn described(value: &[u8]) -> String {
 }
 
 /// Formats a key or a value so that it cannot pass for a part of the sentence.
-fn quoted(bytes: &[u8]) -> String {
+pub(super) fn quoted(bytes: &[u8]) -> String {
     let Ok(text) = str::from_utf8(bytes) else {
         let (start, rest) = bytes.split_at(bytes.len().min(CHARS_MAX / 2));
         return format!(
