@@ -5,7 +5,7 @@
 
 import { AccessError, chainOf, isWithheld } from "./access.js";
 import { agreed, forgettableSpaces, isAbsent } from "./agreement.js";
-import { checkCall, checkNoSurplus } from "./arguments.js";
+import { checkCall, checkNoSurplus, checkOptions } from "./arguments.js";
 import {
   bytes,
   hex,
@@ -20,24 +20,35 @@ import {
   uint,
   unhex,
 } from "./bytes.js";
+import { followChanges } from "./changes.js";
 import { isBare } from "./credentials.js";
+import { ConfidentialError } from "./disclosure.js";
 import { LedgerError, need } from "./errors.js";
 import { follow } from "./events.js";
 import { deriveSalt, fetchValue, handOver } from "./forgettable.js";
+import * as format3 from "./format3.js";
 import { readNewest } from "./freshness.js";
 import { statement } from "./genesis.js";
 import { hash } from "./hashes.js";
 import { randomBytes } from "./key.js";
-import { backoffMs, Members, pause } from "./members.js";
+import { Keyring } from "./keyring.js";
+import { backoffMs, isRefusal, Members, pause } from "./members.js";
+import { Opener } from "./opening.js";
 import * as operations from "./operations.js";
+import { Pins } from "./pins.js";
 import { Verifier } from "./proofs.js";
+import { Agreements } from "./proposals.js";
 import { momentOf, pathOf, rangeOf, writeQuery } from "./queries.js";
+import { Confidential, createConfidential } from "./readers.js";
 import { EventVerifier } from "./receipts.js";
+import { BusinessRules } from "./rules.js";
+import { Sealer } from "./sealing.js";
 import { faultsOf } from "./views.js";
 
 /** @import { Data } from "./bytes.js" */
 /** @import { Access } from "./credentials.js" */
 /** @import { Key } from "./key.js" */
+/** @import { Connection } from "./connection.js" */
 /** @import { Ask } from "./members.js" */
 /** @import { Proved, ProvedPage } from "./proofs.js" */
 /** @import { Query, When } from "./queries.js" */
@@ -47,7 +58,7 @@ import { faultsOf } from "./views.js";
 const EXPIRY_BLOCKS = 5000;
 const ID_BYTES_MAX = 128;
 /** The codes of `records` whose result says why, in words. */
-const [WORDS_FROM, WORDS_TO] = [6, 15];
+const [WORDS_FROM, WORDS_TO] = [6, 19];
 
 export class Client {
   #members;
@@ -58,14 +69,38 @@ export class Client {
   #warnedAt = -1;
   /** Whether the members have said that the credentials may not read every key. */
   #isScoped = false;
+  #connection;
+  #keyring;
+  #opener;
+  #sealer;
 
   /** Take `connect`. @param {Members} members @param {Verifier} verifier @param {Key} [key] */
-  constructor(members, verifier, key) {
+  constructor(members, verifier, key, pins = new Map()) {
     this.#members = members;
     this.#key = key;
     this.#seen = { height: 0, seats: verifier.genesis.founders.length };
     /** Checks proofs of this ledger. */
     this.verifier = verifier;
+    /** @type {Connection} */
+    const ledger = (this.#connection = {
+      members,
+      verifier,
+      key,
+      ownKey: () => this.#ownKey(),
+      page: (query) => this.#page(query),
+      pages: (query) => this.#pages(query),
+      agreed: (question) => this.#agreed(question),
+      events: (following) => this.#events(following),
+      forgettable: (keys) => this.#forgettable(keys),
+      lookUp: (id) => this.#lookUp(id),
+      submit: (operation, once) => this.submit(operation, once),
+    });
+    this.#keyring = new Keyring(ledger, new Pins(pins, verifier.genesis.chain));
+    this.#opener = new Opener(ledger, this.#keyring);
+    this.#sealer = new Sealer(ledger, this.#keyring, this.#opener);
+    this.rules = new BusinessRules(ledger, this.#sealer, this.#opener);
+    this.agreements = new Agreements(ledger, this.#sealer, this.#opener);
+    this.confidential = new Confidential(ledger, this.#keyring, this.#opener);
   }
 
   /**
@@ -79,11 +114,12 @@ export class Client {
    * @param {Access["credentials"]} [options.credentials] Without `members`, they list the members.
    * @param {Access["headers"]} [options.headers] Sent to every member.
    * @param {Access["fetch"]} [options.fetch] Replaces the global `fetch`.
+   * @param {import("./pins.js").PinStore} [options.pins] Remembers confidential spaces.
    */
   static async connect(options, ...surplus) {
     const known = ["members", "genesis", "chain", "key", "timeoutMs"];
-    checkCall("connect(", [...known, "credentials", "headers", "fetch"], options, surplus);
-    const { members: addresses, genesis, chain, key, timeoutMs = 30000 } = options ?? {};
+    checkCall("connect(", [...known, "credentials", "headers", "fetch", "pins"], options, surplus);
+    const { members: addresses, genesis, chain, key, pins, timeoutMs = 30000 } = options ?? {};
     if (key && typeof key.sign !== "function") {
       throw new TypeError(
         "key must be a Key: use await Key.generate() or await Key.fromText(text)",
@@ -91,14 +127,14 @@ export class Client {
     }
     if (!(timeoutMs > 0)) throw new RangeError("timeoutMs must be a positive number");
     const members = new Members(addresses, timeoutMs, options);
-    if (genesis !== undefined) return new Client(members, new Verifier(genesis, chain), key);
+    if (genesis !== undefined) return new Client(members, new Verifier(genesis, chain), key, pins);
     if (!/^[0-9a-f]{64}$/.test(chain ?? "")) {
       throw new TypeError("pass the content of genesis.json as genesis, or the chain id as chain");
     }
     const verifier = await members.any(async (ask) => {
       return new Verifier((await ask("v1/genesis")).text, chain);
     });
-    return new Client(members, verifier, key);
+    return new Client(members, verifier, key, pins);
   }
 
   /**
@@ -116,13 +152,13 @@ export class Client {
   /** @param {Data} key @param {Data} value @param {Once} [once] */
   async put(key, value, once, ...surplus) {
     checkCall("put(key, value", ["id"], once, surplus);
-    return this.submit(operations.put(key, value), once);
+    return this.#sealer.submit(operations.put(key, value), once);
   }
 
   /** Throws `absent` where nothing is there. @param {Data} key @param {Once} [once] */
   async delete(key, once, ...surplus) {
     checkCall("delete(key", ["id"], once, surplus);
-    return this.submit(operations.del(key), once);
+    return this.#sealer.submit(operations.del(key), once);
   }
 
   /**
@@ -134,7 +170,7 @@ export class Client {
    */
   async compareAndSet(key, old, value, once, ...surplus) {
     checkCall("compareAndSet(key, old, value", ["id"], once, surplus);
-    return this.submit(operations.cas(key, old, value), once);
+    return this.#sealer.submit(operations.cas(key, old, value), once);
   }
 
   /**
@@ -144,18 +180,29 @@ export class Client {
    */
   async transact(transaction, once, ...surplus) {
     checkCall("transact(transaction", ["id"], once, surplus);
-    return this.submit(operations.transact(transaction), once);
+    return this.#sealer.submit(operations.transact(transaction), once);
   }
 
   /**
    * The key must be a member's, or one that a member lists; it then owns the space.
    * @param {Data} prefix
-   * @param {operations.Rules} rules
+   * @param {operations.Rules & {rules?: format3.RuleList, readers?: string[], hideKeys?: boolean}}
+   *   rules
    * @param {Once} [once]
    */
   async createSpace(prefix, rules, once, ...surplus) {
     checkCall("createSpace(prefix, rules", ["id"], once, surplus);
-    return this.submit(operations.createSpace(prefix, rules), once);
+    const known = ["writers", "mode", "keepVersions", "keepSeconds", "forgettable"];
+    checkOptions("the rules of a space", rules, [...known, "rules", "readers", "hideKeys"]);
+    const { rules: list, readers, hideKeys = false, ...settings } = rules;
+    const ruleSet = list === undefined ? null : format3.ruleSet(list);
+    if (readers !== undefined) {
+      const space = { settings, rules: ruleSet, readers, hideKeys: Boolean(hideKeys) };
+      return createConfidential(this.#connection, this.#keyring, bytes(prefix), space, once?.id);
+    }
+    if (hideKeys) throw new TypeError("hideKeys needs the option readers");
+    if (ruleSet) return this.submit(format3.createSpace(prefix, settings, ruleSet, null), once);
+    return this.submit(operations.createSpace(prefix, settings), once);
   }
 
   /** @param {Data} prefix @param {operations.SpaceChange} change @param {Once} [once] */
@@ -237,6 +284,7 @@ export class Client {
       const help = `The key and the value of a put can have ${room} bytes together.`;
       throw Object.assign(new LedgerError("too_large", message, help), { status: 413 });
     }
+    this.#keepOutPrivateValues(operation);
     const client = unhex(key.public);
     const sequence = await sequenceOf(client, once.id);
     const height = await this.#present();
@@ -260,7 +308,8 @@ export class Client {
   async send(signed, ...surplus) {
     checkNoSurplus("send(signed)", surplus);
     const { operation } = readSigned(signed);
-    if (operations.plainKeys(operation).length > 0) {
+    this.#keepOutPrivateValues(operation);
+    if (format3.keysToLookUp(operation).length > 0) {
       // A forgettable space may have been created since these bytes were signed.
       await this.#present();
       await this.#keepOutPlainValues(operation);
@@ -300,6 +349,7 @@ export class Client {
     const help = "The rejection is recorded in the ledger. To try again, use a new id.";
     throw Object.assign(new LedgerError(proved.codeName, `${proved.codeName}: ${reason}`, help), {
       proved,
+      rule: format3.ruleIn(proved.codeName, reason),
     });
   }
 
@@ -321,6 +371,12 @@ export class Client {
   async get(key, ...surplus) {
     checkNoSurplus("get(key); to read the past, use record(key, {at})", surplus);
     operations.keyPart(key);
+    if (this.#opener.isNeeded(bytes(key))) {
+      const { entry, ...proved } = await this.record(key);
+      if (entry?.error) throw entry.error;
+      const kind = /** @type {const} */ ("value");
+      return { kind, key: bytes(key), value: entry?.value ?? null, ...proved };
+    }
     const path = `v1/kv?certified=true&encoding=hex&key=${hex(bytes(key))}`;
     const prove = async (/** @type {Ask} */ ask) =>
       this.verifier.value((await ask(path)).json.proof, key);
@@ -347,7 +403,8 @@ export class Client {
   async record(key, options = {}, ...surplus) {
     checkCall("record(key", ["at"], options, surplus);
     const { at } = options;
-    const page = await this.#page({ name: "record", key: bytes(key), at: momentOf(at) });
+    const query = { name: "record", key: bytes(key), at: momentOf(at) };
+    const { value: page } = await this.#opener.pages(query).next();
     const { entries, certified, proof, stale } = page;
     return { entry: entries.at(0) ?? null, certified, proof, ...(stale && { stale }) };
   }
@@ -377,7 +434,8 @@ export class Client {
    */
   list(prefix, options = {}, ...surplus) {
     checkCall("list(prefix", ["from", "limit", "at"], options, surplus);
-    return this.#pages({ name: "list", ...rangeOf(prefix, options), at: momentOf(options.at) });
+    const range = rangeOf(prefix, options);
+    return this.#opener.pages({ name: "list", ...range, at: momentOf(options.at) });
   }
 
   /**
@@ -388,7 +446,7 @@ export class Client {
   history(key, options = {}, ...surplus) {
     checkCall("history(key", ["from", "limit"], options, surplus);
     const { from, limit = 100 } = options;
-    return this.#pages({ name: "history", key: bytes(key), from: from ?? null, limit });
+    return this.#opener.pages({ name: "history", key: bytes(key), from: from ?? null, limit });
   }
 
   /**
@@ -400,7 +458,7 @@ export class Client {
     checkCall("diff(prefix", ["since", "until", "from", "limit"], options, surplus);
     const [since, until] = [momentOf(options?.since), momentOf(options?.until)];
     if (!since) throw new TypeError("diff needs the option since, which is a height or a time");
-    return this.#pages({ name: "diff", ...rangeOf(prefix, options), since, until });
+    return this.#opener.pages({ name: "diff", ...rangeOf(prefix, options), since, until });
   }
 
   /** The spaces that have keys of `prefix`. @param {Data} [prefix] @param {Paging} [options] */
@@ -414,16 +472,32 @@ export class Client {
    * @param {import("./events.js").Following} [following]
    */
   events(following = {}, ...surplus) {
-    checkCall("events(", ["from", "prefix", "signer", "signal"], following, surplus);
+    checkCall("events(", ["from", "prefix", "signer", "party", "signal"], following, surplus);
     const { from = 0, prefix, signer = "" } = following;
     if (!Number.isSafeInteger(from) || from < 0) {
       throw new RangeError("from must be the sequence of an event, as a number");
     }
     bytes(prefix ?? "");
     bytes(signer);
+    bytes(following.party ?? "");
+    return followChanges(this.#connection, this.#opener, { ...following });
+  }
+
+  /** @param {import("./events.js").Following} following */
+  #events(following) {
     const { urls, timeoutMs } = this.#members;
     const verifier = new EventVerifier(urls, this.verifier, this.#seen.seats, { ...following });
     return follow(urls, verifier, following, timeoutMs);
+  }
+
+  /** Returns this key's transaction with that id, if a member proves one. @param {string} [id] */
+  async #lookUp(id) {
+    if (id === undefined) return undefined;
+    const { public: client } = this.#ownKey();
+    const clientSequence = await sequenceOf(unhex(client), id);
+    return this.transaction({ client, clientSequence }).catch((error) => {
+      if (!isRefusal(error)) throw error;
+    });
   }
 
   /** @param {Ask} ask @param {string} client @param {bigint} sequence */
@@ -440,7 +514,7 @@ export class Client {
     while (page.next !== null) {
       const next = /** @type {Query} */ ({ ...page.query, from: page.next });
       page = await this.#page(next, page.certified.height).catch((error) => {
-        if (error.code !== "pruned" || next.name === "spaces") throw error;
+        if (error.code !== "pruned" || ["spaces", "agreements"].includes(next.name)) throw error;
         return this.#page(lookingBack(next, first));
       });
       const entries = [...page.entries, ...page.differences.map(({ after }) => after)];
@@ -584,10 +658,18 @@ export class Client {
    * @param {Uint8Array} operation
    */
   async #keepOutPlainValues(operation) {
-    if ((await this.#forgettable(operations.plainKeys(operation))).length > 0) {
+    if ((await this.#forgettable(format3.keysToLookUp(operation))).length > 0) {
       const message = "a forgettable space does not accept plain values; nothing was sent";
       throw new LedgerError("forgettable", message, "Use putForgettable.");
     }
+  }
+
+  /** Throws if `operation` has a plain value under `_private/`. @param {Uint8Array} operation */
+  #keepOutPrivateValues(operation) {
+    const isRecords = this.verifier.genesis.application === "records";
+    if (!isRecords || !format3.hasPlainPrivateValue(operation)) return;
+    const message = "a value under _private/ must be encrypted, so nothing was sent";
+    throw new ConfidentialError("plain_value", `${message}: write it with put or transact`);
   }
 
   /**

@@ -113,9 +113,9 @@ export class EpochKeys {
     return keysOf(space, 1, await randomBytes(32), await randomBytes(32));
   }
 
-  /** Creates the following epoch. Its secret is independent of all earlier ones. */
-  async nextEpoch() {
-    return keysOf(this.space, this.epoch.number + 1, await randomBytes(32), this.#nameKey);
+  /** Creates the epoch that follows `current`. Its secret is independent of all earlier ones. */
+  async nextEpoch(current = this.epoch.number) {
+    return keysOf(this.space, current + 1, await randomBytes(32), this.#nameKey);
   }
 
   /**

@@ -4,7 +4,8 @@
 // `docs/reference/confidential.md` specifies both. Like the other proofs, a disclosure is verified
 // without Web Cryptography, which a page that is served over plain HTTP does not have.
 
-import { bytes, hex, join, littleEndian, part, same, startsWith, uint } from "./bytes.js";
+import { bytes, hex, join, littleEndian, part, same, startsWith, text, uint } from "./bytes.js";
+import { printable } from "./errors.js";
 import { sha256 } from "./hashes.js";
 
 /** @typedef {{names: number, epoch: number, salt: Uint8Array, commitment: Uint8Array}} Header */
@@ -33,20 +34,27 @@ export const HEADER_BYTES = 69;
 export const LENGTHS_BYTES = 6;
 const OVERHEAD_BYTES = HEADER_BYTES + 16;
 
-/** A reading key, grant, envelope or disclosure from another party is invalid. */
+/** A value cannot be sealed or opened, or a disclosure is invalid. */
 export class ConfidentialError extends Error {
   name = "ConfidentialError";
 
   /**
    * @param {"reading_key" | "grant_unreadable" | "grant_mismatch" | "not_envelope" | "other_epoch"
-   *   | "envelope_unreadable" | "disclosure"} code
+   *   | "envelope_unreadable" | "disclosure" | "plain_value" | "no_space" | "not_reader"
+   *   | "no_grant" | "unknown_name" | "no_reading_key" | "revoked_reader" | "changed"} code
    * @param {string} message
    */
   constructor(code, message) {
-    super(message);
+    super(printable(message));
     this.code = code;
   }
 }
+
+/** @param {Uint8Array} key */
+export const isPrivate = (key) => startsWith(key, PRIVATE);
+
+/** Returns a key as messages show it. @param {Uint8Array} key */
+export const shown = (key) => `'${text(key) ?? hex(key)}'`;
 
 /** Returns the input of HMAC. @param {string} label @param {Uint8Array[]} fields */
 export function encode(label, fields) {
@@ -59,18 +67,27 @@ export function padded(length) {
   return Math.min(Math.ceil(length / unit) * unit, LENGTHS_BYTES + CONTENT_BYTES_MAX);
 }
 
+/** Returns the size of the envelope for a name and a value. @param {number} contentBytes */
+export const envelopeBytes = (contentBytes) =>
+  OVERHEAD_BYTES + padded(LENGTHS_BYTES + contentBytes);
+
+/** Returns whether `value` has the form of an envelope. @param {Uint8Array} value */
+export function isEnvelope(value) {
+  const [names, body] = [value[0], value.length - OVERHEAD_BYTES];
+  return body > 0 && padded(body) === body && (names === VISIBLE || names === HIDDEN);
+}
+
 /**
  * Reads the header, and checks that `envelope` has the form of an envelope.
  * @param {Uint8Array} envelope
  * @returns {Header}
  */
 export function readHeader(envelope) {
-  const [names, body] = [envelope[0], envelope.length - OVERHEAD_BYTES];
-  if (body <= 0 || padded(body) !== body || (names !== VISIBLE && names !== HIDDEN)) {
+  if (!isEnvelope(envelope)) {
     throw new ConfidentialError("not_envelope", "the value is not an envelope");
   }
   return {
-    names,
+    names: envelope[0],
     epoch: Number(littleEndian(envelope.subarray(1, 5))),
     salt: envelope.subarray(5, 37),
     commitment: envelope.subarray(37, HEADER_BYTES),
@@ -116,7 +133,7 @@ export function verifyDisclosure(disclosure, place, envelope) {
     startsWith(prefix, PRIVATE) &&
     prefix.length + name.length <= KEY_BYTES_MAX &&
     content <= CONTENT_BYTES_MAX &&
-    envelope.length === OVERHEAD_BYTES + padded(LENGTHS_BYTES + content) &&
+    envelope.length === envelopeBytes(content) &&
     opening.length === 32 &&
     same(header.commitment, mac(opening, "commit", committed(header, place, disclosure)));
   if (!isValid) {

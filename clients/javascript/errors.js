@@ -28,6 +28,8 @@ export class LedgerError extends Error {
    * @type {import("./proofs.js").ProvedTransaction | undefined}
    */
   proved;
+  /** The message of the business rule that rejected it. @type {string | undefined} */
+  rule;
   /** The HTTP status, where a member refused. @type {number | undefined} */
   status;
   /** How long that member wants to be left alone. */

@@ -25,6 +25,7 @@ import { backoffMs, isRefusal, open, pause, refusalOf, textOf, unreachable } fro
  * @property {number} [from] The first sequence; 0 without it.
  * @property {import("./bytes.js").Data} [prefix] Only what is about keys that begin so.
  * @property {string} [signer] Only of this key, member, or member/client.
+ * @property {string} [party] Only the steps of agreements that may concern this name.
  * @property {AbortSignal} [signal] Ends it.
  */
 
@@ -43,8 +44,10 @@ const PASSED_MAX = 1 << 20;
  * @param {URL[]} urls @param {import("./receipts.js").EventVerifier} verifier
  * @param {Following} following @param {number} timeoutMs @returns {AsyncGenerator<Event>}
  */
-export async function* follow(urls, verifier, { from = 0, prefix, signer, signal }, timeoutMs) {
+export async function* follow(urls, verifier, following, timeoutMs) {
+  const { from = 0, prefix, signer, party, signal } = following;
   const filter = new URLSearchParams(signer === undefined ? {} : { signer });
+  if (party !== undefined) filter.set("party", party);
   if (prefix?.length) {
     filter.set("prefix", hex(bytes(prefix)));
     filter.set("encoding", "hex");
@@ -201,7 +204,7 @@ export async function* messages(url, path, signal) {
     const [reader, decoder] = [response.body.getReader(), new TextDecoder()];
     // Only a whole message is a sign of life, or a member could stall a reader with single bytes.
     let deadline = performance.now() + SILENCE_MS;
-    for (let held = ""; held.length <= EVENT_LENGTH_MAX && performance.now() < deadline; ) {
+    for (let held = ""; held.length <= EVENT_LENGTH_MAX && performance.now() < deadline;) {
       const { done, value } = await within(deadline - performance.now(), reader.read());
       if (done) return;
       const whole = (held + decoder.decode(value, { stream: true })).split("\n\n");

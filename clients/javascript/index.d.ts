@@ -51,6 +51,14 @@ interface ConnectBase {
   key?: Key;
   /** How long the members are asked for one thing. The default is 30,000. */
   timeoutMs?: number;
+  /** Where the client remembers confidential spaces. By default it does so in memory. */
+  pins?: PinStore;
+}
+
+/** For example a `Map`, or `pinFiles()` from `consortium-client/node`. */
+export interface PinStore {
+  get(name: string): string | null | undefined | Promise<string | null | undefined>;
+  set(name: string, text: string): unknown;
 }
 
 /** The client trusts only `genesis` (the content of `genesis.json`), or its digest `chain`. */
@@ -105,6 +113,15 @@ export interface Rules {
   /** How long to retain a version after it has been replaced. 0 means no limit. */
   keepSeconds?: number;
   forgettable?: boolean;
+}
+
+export interface NewSpace extends Rules {
+  /** The business rules that every write must meet. */
+  rules?: RuleList;
+  /** Makes the space confidential. The signer is always a reader too. */
+  readers?: string[];
+  /** Hides the names of the keys from everyone but the readers. */
+  hideKeys?: boolean;
 }
 
 export interface SpaceChange {
@@ -183,8 +200,20 @@ export interface Version {
   height: number;
   time: string;
   client: string;
-  /** The name that the key `client` had at the time. */
+  /** The name that `client` had at the time, or an agreement's signers separated by commas. */
   signer: string | null;
+  /** In a confidential space, the key that the ledger stores. */
+  storedKey?: Uint8Array;
+  /** In a confidential space, the value that the ledger stores. */
+  envelope?: Uint8Array;
+  error?: undefined;
+}
+
+/** A confidential version that this client cannot open. A hidden `key` is the stored one. */
+export interface UnreadableVersion extends Omit<Version, "state" | "value" | "error"> {
+  state: "unreadable";
+  value: null;
+  error: ConfidentialError;
 }
 
 /** A version that existed, but is no longer retained. */
@@ -197,9 +226,10 @@ export interface DroppedVersion {
   time?: undefined;
   client?: undefined;
   signer?: undefined;
+  error?: undefined;
 }
 
-export type Entry = Version | DroppedVersion;
+export type Entry = Version | DroppedVersion | UnreadableVersion;
 
 export interface ProvedRecord extends Proved {
   /** Null if the key had never been written. */
@@ -232,7 +262,13 @@ export type Query =
   | { name: "history"; key: Uint8Array; from: number | null; limit: number }
   | ({ name: "list"; at: Moment } & Range)
   | ({ name: "diff"; since: Moment; until: Moment } & Range)
-  | ({ name: "spaces" } & Range);
+  | ({ name: "spaces" } & Range)
+  | { name: "rules"; prefix: Uint8Array; at: Moment }
+  | { name: "confidential"; key: Uint8Array; reader: string | null; from: number; limit: number }
+  | { name: "reading-keys"; keys: string[] }
+  | { name: "agreement"; id: string }
+  | { name: "agreements"; member: string; from: Uint8Array; limit: number }
+  | { name: "provenance"; key: Uint8Array; version: number | null };
 
 /** One page of results. Only the list that belongs to the query has items. */
 export interface ProvedPage extends Proved {
@@ -243,6 +279,16 @@ export interface ProvedPage extends Proved {
   spaces: Space[];
   /** The `from` of the next page, or null on the last page. */
   next: Uint8Array | number | null;
+  /** This and the following fields exist only for the query that asks for them. */
+  ruleSet?: RuleSet | null;
+  areRulesDropped?: boolean;
+  provenance?: Provenance | null;
+  agreements?: Agreement[];
+  confidential?: ConfidentialSpace | null;
+  /** With `confidential`: the time of this ledger's first block, if it succeeds another ledger. */
+  succeeded?: string | null;
+  grants?: Grant[];
+  readingKeys?: AnnouncedKey[];
 }
 
 export interface Paging {
@@ -259,6 +305,8 @@ export interface EventOptions {
   prefix?: Data;
   /** Selects the transactions of a member, of `member/client`, or of a key in hex. */
   signer?: string;
+  /** Selects the proposals of or for this name, and every acceptance and rejection. */
+  party?: string;
   /** Ends the stream. */
   signal?: AbortSignal;
 }
@@ -274,7 +322,209 @@ export interface LedgerEvent {
   /** The operation in the application's JSON, for example `{put: {key, value}}`. */
   operation: any;
   result: { code: number; code_name?: string; value: string; encoding: string };
+  /** What it did to an agreement. If it executed one, `operation` is the agreed `{transact}`. */
+  agreement?: {
+    id: string;
+    step: "proposed" | "accepted" | "executed" | "rejected";
+    /** For `executed`, the proposer followed by those who accepted. */
+    signers?: string[];
+  };
+  /** The confidential changes that did not open. `operation` has them as they are stored. */
+  unreadable?: Unreadable[];
 }
+
+// --- Business rules ---
+
+/** Who signed an operation, and when it executed. */
+export interface Stamp {
+  height: number;
+  time: string;
+  client: string;
+  signer: string | null;
+}
+
+export interface Rule {
+  /** The text of a rejection by this rule. */
+  message: string;
+  /** What must be true, in the language of docs/reference/rules.md. */
+  expression: string;
+}
+
+/** A list of rules, or their expressions by message as in a rule file. */
+export type RuleList = Rule[] | Record<string, string>;
+
+/** The rules that a space had from one block on. */
+export interface RuleSet extends Stamp {
+  prefix: Uint8Array;
+  /** Counts the rule sets of the prefix, from 1. */
+  number: number;
+  owner: string;
+  rules: Rule[];
+}
+
+export interface FoundRules {
+  ruleSet: RuleSet | null;
+  /** Whether `ruleSet` is null because it is no longer retained. */
+  areRulesDropped: boolean;
+}
+
+/** One version of a key, with its signers and the rules that it had to meet. */
+export interface Provenance extends FoundRules {
+  entry: Entry;
+  signers: string[];
+}
+
+/** One member's opinion, which has no proof. */
+export interface DryRun {
+  wouldPass: boolean;
+  code: number;
+  codeName: string;
+  /** The text of the result. It comes from the member, so print it with `printable`. */
+  message: string;
+  /** The message of the rule that would reject the transaction. */
+  rule: string | null;
+  height: number;
+}
+
+export interface BusinessRules {
+  /** Returns the rules that the space with exactly this prefix has, or had at a moment. */
+  get(prefix: Data, options?: { at?: When }): Promise<Proved & FoundRules>;
+  /** Replaces all rules, if the rule set still has the number `replaces` (0 for none). */
+  set(
+    prefix: Data,
+    rules: RuleList,
+    options?: WriteOptions & { replaces?: number },
+  ): Promise<ProvedTransaction>;
+  /** `provenance` is null if the key has no such version. The default is the newest. */
+  provenance(
+    key: Data,
+    options?: { version?: number },
+  ): Promise<Proved & { provenance: Provenance | null }>;
+  /** Asks whether a transaction would succeed now. `signer` is a name or a public key. */
+  dryRun(transaction: Transaction, options?: { signer?: string }): Promise<DryRun>;
+}
+
+// --- Agreements ---
+
+export interface Agreement {
+  id: string;
+  state: "open" | "executed" | "rejected" | "expired";
+  proposer: Stamp;
+  deadline: string;
+  /** Who rejected it, or whose acceptance executed it. */
+  closedBy: Stamp | null;
+  parties: { name: string; acceptance: Stamp | null }[];
+  /** The transaction as the ledger stores it. */
+  operation: Uint8Array;
+  transaction: {
+    if: { key: Uint8Array; value?: Uint8Array | null; version?: bigint }[];
+    do: { key: Uint8Array; value: Uint8Array | null }[];
+  };
+}
+
+/** An agreement whose `transaction` has plain keys and values, except those in `unreadable`. */
+export interface OpenedAgreement extends Agreement {
+  unreadable: Unreadable[];
+}
+
+export interface Agreements {
+  /** Records a transaction for `parties` to accept within `seconds`, by default 7 days. */
+  propose(
+    parties: string[],
+    transaction: Transaction,
+    options?: WriteOptions & { seconds?: number },
+  ): Promise<ProvedTransaction & { agreement: string }>;
+  /** Accepts the agreement with this id. Throws if one of its envelopes does not open. */
+  accept(
+    agreement: string,
+    options?: WriteOptions,
+  ): Promise<ProvedTransaction & { isExecuted: boolean; waitingFor: string[] }>;
+  /** Closes an open agreement, as one of its parties or as its proposer. */
+  reject(agreement: string, options?: WriteOptions): Promise<ProvedTransaction>;
+  get(agreement: string): Promise<Proved & { agreement: OpenedAgreement | null }>;
+  /** Yields the open agreements in which a member or one of its clients takes part. */
+  list(
+    member: string,
+    options?: Paging,
+  ): AsyncGenerator<Omit<ProvedPage, "agreements"> & { agreements: OpenedAgreement[] }>;
+}
+
+// --- Confidential spaces ---
+
+export interface ConfidentialSpace {
+  prefix: Uint8Array;
+  /** The chain id of the ledger on which it was created. */
+  origin: string;
+  hidesNames: boolean;
+  id: string;
+  created: string;
+  isRemoved: boolean;
+  /** Rises with each change of the readers. */
+  revision: number;
+  epoch: number;
+  check: string;
+  /** `firstEpoch` is the lowest epoch that the reader was granted, or 0 if it has none yet. */
+  readers: { name: string; key: string; firstEpoch: number }[];
+}
+
+export interface Grant {
+  reader: string;
+  epoch: number;
+  generation: number;
+  check: string;
+  grant: string;
+  granter: string;
+}
+
+export interface AnnouncedKey extends Stamp {
+  readingKey: string;
+  generation: number;
+}
+
+/** A change whose envelope this client cannot open. */
+export interface Unreadable {
+  /** The stored key. */
+  key: Uint8Array;
+  /** The name of the envelope's signer, or its public key. */
+  signer: string;
+  error: ConfidentialError;
+}
+
+export interface ReaderChange {
+  add?: string[];
+  /** Removing a reader starts a new epoch. */
+  remove?: string[];
+  /** Starts a new epoch, and gives the added readers no earlier one. */
+  fromNow?: boolean;
+  newEpoch?: boolean;
+}
+
+/** One confidential version that a reader has revealed. */
+export interface ProvedDisclosure extends Proved {
+  kind: "disclosure";
+  key: Uint8Array;
+  storedKey: Uint8Array;
+  value: Uint8Array;
+  /** Who wrote it and when. Its `entry` has the stored key and the envelope. */
+  provenance: Provenance;
+}
+
+export interface Confidential {
+  /** Announces this key's reading key unless it has one, and returns its generation. */
+  announce(): Promise<number>;
+  /** Announces a new reading key for future grants, and returns its generation. */
+  replaceReadingKey(): Promise<number>;
+  /** Returns the confidential space that contains `key`. */
+  space(key: Data): Promise<Proved & { space: ConfidentialSpace }>;
+  /** Adds and removes readers (owner only). Repeating the call completes an interrupted one. */
+  changeReaders(prefix: Data, change: ReaderChange): Promise<ProvedTransaction>;
+  /** Accepts the space as it is now, after an error with the code `changed`. */
+  trust(prefix: Data): Promise<ConfidentialSpace>;
+  /** Reveals one version, by default the newest. The result's `proof` is the file's content. */
+  disclose(key: Data, options?: { version?: number }): Promise<ProvedDisclosure>;
+}
+
+// --- The client ---
 
 /** Writes to a ledger, reads from it and follows its events, and verifies every response. */
 export class Client {
@@ -283,6 +533,9 @@ export class Client {
   static connect(options: ConnectOptions): Promise<Client>;
   /** Verifies proofs of this ledger. */
   readonly verifier: Verifier;
+  readonly rules: BusinessRules;
+  readonly agreements: Agreements;
+  readonly confidential: Confidential;
 
   /** Returns the text that `member` needs for `consortium client add NAME TEXT`. */
   consent(member: string, name: string): Promise<string>;
@@ -298,7 +551,7 @@ export class Client {
   ): Promise<ProvedTransaction>;
   /** Applies all changes if every condition is met, and otherwise throws the code `unmet`. */
   transact(transaction: Transaction, options?: WriteOptions): Promise<ProvedTransaction>;
-  createSpace(prefix: Data, rules: Rules, options?: WriteOptions): Promise<ProvedTransaction>;
+  createSpace(prefix: Data, rules: NewSpace, options?: WriteOptions): Promise<ProvedTransaction>;
   changeSpace(
     prefix: Data,
     change: SpaceChange,
@@ -395,11 +648,14 @@ export class Verifier {
   /** `genesis` is the content of `genesis.json`. If `chain` is given, it must be its digest. */
   constructor(genesis: Data, chain?: string);
   readonly genesis: Genesis;
+  /** Whether the ledger may have data from before format 3, when `_private/` was not reserved. */
+  readonly hasOlderData: boolean;
   /** Returns what `proof` proves. Check that it is about the key or query that you expect. */
-  check(proof: Proof): ProvedTransaction | ProvedValue | ProvedPage;
+  check(proof: Proof): ProvedTransaction | ProvedValue | ProvedPage | ProvedDisclosure;
   transaction(proof: Proof, client: string, clientSequence: bigint): ProvedTransaction;
   value(proof: Proof, key: Data): ProvedValue;
   page(proof: Proof, query: Query): ProvedPage;
+  disclosure(proof: Proof): ProvedDisclosure;
   /** Verifies that a quorum of the view that `views` lead to has certified `header`. */
   certified(header: Header, certificate: Certificate, views: string[]): Certified;
   /** Verifies a view chain that starts at the founders, and returns its last view. */
@@ -422,6 +678,8 @@ export class LedgerError extends Error {
   help: string;
   /** The proof, if a transaction executed and changed nothing. */
   proved: ProvedTransaction | undefined;
+  /** The message of the business rule that rejected the transaction, if `code` is `rule`. */
+  rule: string | undefined;
   /** The HTTP status, if a member rejected the request. */
   status: number | undefined;
   /** How long that member asked the client to wait. */
@@ -434,6 +692,12 @@ export class AccessError extends LedgerError {
   constructor(code: string, causes: Record<string, string>, help: string);
   /** What went wrong, by the member's URL. */
   causes: Record<string, string>;
+}
+
+/** A confidential value cannot be sealed or opened. The manual lists the codes. */
+export class ConfidentialError extends Error {
+  constructor(code: string, message: string);
+  code: string;
 }
 
 // Without this, declarations that lack `export` would be exported too.

@@ -4,6 +4,7 @@ export { AccessError } from "./access.js";
 export { hex, text, unhex } from "./bytes.js";
 export { Client } from "./client.js";
 export { Credentials } from "./credentials.js";
+export { ConfidentialError } from "./disclosure.js";
 export { LedgerError, printable, ProofError } from "./errors.js";
 export { Key } from "./key.js";
 export { Verifier } from "./proofs.js";

@@ -1,6 +1,6 @@
 // The types of `consortium-client/node`, which works only in Node.js.
 
-import type { Credentials, Fetch } from "./index.js";
+import type { Credentials, Fetch, PinStore } from "./index.js";
 
 /** The contents of PEM files. */
 export interface TlsOptions {
@@ -14,6 +14,9 @@ export interface TlsOptions {
 
 /** Returns a `fetch` for `Client.connect` or `Credentials` that uses these certificates. */
 export function tlsFetch(options: TlsOptions): Fetch;
+
+/** Stores pins in the command line's files, in `home`, `CONSORTIUM_HOME` or `~/.consortium`. */
+export function pinFiles(home?: string): PinStore;
 
 /** Reads a credentials file, by default the one that `CONSORTIUM_CREDENTIALS` names. */
 export function loadCredentials(path?: string): Credentials[];

@@ -15,6 +15,8 @@ import { checkOptions } from "./arguments.js";
 import { parseExactly } from "./bytes.js";
 import { Credentials } from "./credentials.js";
 
+export { pinFiles } from "./node-pins.js";
+
 /** @import { IncomingMessage } from "node:http" */
 /** @import { Fetch } from "./credentials.js" */
 

@@ -40,7 +40,9 @@ const ENTRY_PROPERTIES = ["state", "version", "height", "time", "client", "signe
 /** @type {Mode[]} */
 const MODES = ["change", "grow", "once"];
 const CODES = `done absent mismatch full malformed raw denied fixed unmet occupied needs_vote
-  bad_rules no_space forgettable costly reserved`.split(/\s+/);
+  bad_rules no_space forgettable costly reserved rule confidential stale_epoch agreement`.split(
+  /\s+/,
+);
 /** What a value of a forgettable space begins with. */
 const MARK = "forgettable:";
 
@@ -97,7 +99,7 @@ function modePart(mode) {
 }
 
 /** @param {string[]} names */
-function writersPart(names) {
+export function writersPart(names) {
   if (!Array.isArray(names)) throw new TypeError('writers must be an array, such as ["alice"]');
   const sorted = [...new Set(names)].map(bytes).sort(compare);
   return join([uint(8, sorted.length), ...sorted.map((name) => part(name))]);

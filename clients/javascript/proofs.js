@@ -3,8 +3,10 @@
 // Source: docs/reference/formats.md, "Proof files". Holds: what is given out was read from bytes
 // that the certificate binds; whatever is wrong with a file is a `ProofError`.
 
+import { answerFormat3 } from "./answers.js";
 import { checkNoSurplus } from "./arguments.js";
 import { bytes, hex, parseExactly, Reader, same, timeOf, uint, unhex } from "./bytes.js";
+import { verifyDisclosure } from "./disclosure.js";
 import { isSigned } from "./ed25519.js";
 import { need, ProofError } from "./errors.js";
 import { headerDigest, readGenesis, statement } from "./genesis.js";
@@ -38,8 +40,13 @@ import { certifiers, foundingView, nextView } from "./views.js";
  */
 /** @typedef {Proved & {kind: "value", key: Uint8Array, value: Uint8Array | null}} ProvedValue */
 /** @typedef {Proved & {kind: "page"} & import("./records.js").Answer} ProvedPage */
+/**
+ * @typedef {Proved & {kind: "disclosure", key: Uint8Array, storedKey: Uint8Array, value:
+ *   Uint8Array, provenance: import("./answers.js").Provenance}} ProvedDisclosure
+ */
 
 const [TRANSACTION, STATE] = ["consortium transaction 1", "consortium state 1"];
+const DISCLOSURE = "consortium disclosure 1";
 const PROOF_BYTES_MAX = 64 << 20;
 /** Steps that are remembered as checked, at most; when full, they are checked anew. */
 const STEPS_MAX = 65536;
@@ -77,18 +84,23 @@ export class Verifier {
       `the genesis document is that of another ledger, with chain id ${this.genesis.chain}`,
     );
     this.#founding = foundingView(this.genesis);
+    const { version, successor_of } = parseExactly(json.replace(/^\uFEFF/, ""));
+    /** Whether the ledger may have data from before format 3, when `_private/` was not reserved. */
+    this.hasOlderData = version < 3 || Boolean(successor_of);
   }
 
   /**
-   * What `proof` proves: a transaction, the value of a key, or a page of records. See that it is
-   * about what you asked, or take the three methods below.
-   * @param {Proof} proof @returns {ProvedTransaction | ProvedValue | ProvedPage}
+   * What `proof` proves: a transaction, the value of a key, a page of records or a disclosure. See
+   * that it is about what you asked, or take the methods below.
+   * @param {Proof} proof @returns {ProvedTransaction | ProvedValue | ProvedPage | ProvedDisclosure}
    */
   check(proof, ...surplus) {
     checkNoSurplus("check(proof)", surplus);
     return refusing("the proof is malformed", () => {
       const file = fileOf(proof);
       const { header, certificate, views = [], ...rest } = JSON.parse(file);
+      if (rest.proof === DISCLOSURE)
+        return { ...disclosed(rest, this.check(rest.state)), proof: file };
       const certified = this.certified(header, certificate, views);
       const { application } = this.genesis;
       const shown = rest.proof === STATE ? stateIn : transactionIn;
@@ -120,6 +132,14 @@ export class Verifier {
     const proved = this.check(proof);
     need(proved.kind === "page", "the proof is not about a query");
     need(same(writeQuery(proved.query), writeQuery(query)), "the proof is for another query");
+    return proved;
+  }
+
+  /** @param {Proof} proof */
+  disclosure(proof, ...surplus) {
+    checkNoSurplus("disclosure(proof)", surplus);
+    const proved = this.check(proof);
+    need(proved.kind === "disclosure", "the proof is not a disclosure");
     return proved;
   }
 
@@ -190,11 +210,51 @@ function fileOf(given) {
   const isFile = typeof given === "string";
   need(!isFile || given.length <= PROOF_BYTES_MAX, "the proof file is too long");
   const proof = isFile ? parseExactly(given) : given;
+  const form = proof.proof === DISCLOSURE ? disclosureForm(proof) : formOf(proof);
+  const file = `${JSON.stringify(form, null, 2)}\n`;
+  need(!isFile || given === file, "the formatting of the file is not as the ledger writes it");
+  return file;
+}
+
+/** @type {(from: any, names: string) => any} */
+const pick = (from, names) => Object.fromEntries(names.split(" ").map((it) => [it, from[it]]));
+
+/** @param {any} proof */
+function disclosureForm(proof) {
+  need(proof.state.proof === STATE, "the disclosure contains no proof of a state");
+  const state = formOf({ ...proof.state, chance: undefined });
+  return { proof: DISCLOSURE, state, ...pick(proof, "opening name_secret name value") };
+}
+
+/**
+ * Returns the text of a disclosure file.
+ * @param {string} state The proof of a version's provenance.
+ * @param {import("./disclosure.js").Disclosure} content
+ */
+export function disclosureFile(state, { opening, nameSecret, name, value }) {
+  const secrets = { opening: hex(opening), name_secret: nameSecret && hex(nameSecret) };
+  const content = { name: hex(name), value: hex(value) };
+  return fileOf({ proof: DISCLOSURE, state: JSON.parse(state), ...secrets, ...content });
+}
+
+/** @param {any} file @param {ReturnType<Verifier["check"]>} page What its `state` proves. */
+function disclosed(file, page) {
+  const provenance = page.kind === "page" && page.provenance;
+  need(provenance && provenance.entry.value, "the disclosure's proof shows no value");
+  const { key: storedKey, client, value: envelope } = provenance.entry;
+  const nameSecret = file.name_secret === null ? null : unhex(file.name_secret, 32);
+  const [opening, name, value] = [unhex(file.opening, 32), unhex(file.name), unhex(file.value)];
+  const place = { storedKey, signer: unhex(client) };
+  const key = verifyDisclosure({ opening, nameSecret, name, value }, place, envelope);
+  const kind = /** @type {const} */ ("disclosure");
+  return { kind, key, storedKey, value, provenance, certified: page.certified };
+}
+
+/** The fields of a proof, in the order of its file. @param {any} proof */
+function formOf(proof) {
   need([TRANSACTION, STATE].includes(proof.proof), "the proof is of an unknown kind");
-  /** @type {(from: any, names: string) => any} */
-  const pick = (from, names) => Object.fromEntries(names.split(" ").map((it) => [it, from[it]]));
   const { header, certificate } = proof;
-  const form = {
+  return {
     proof: proof.proof,
     header: {
       ...pick(header, "version chain height view previous body"),
@@ -222,9 +282,6 @@ function fileOf(given) {
       chance: pick(proof.chance, "error_bits members"),
     }),
   };
-  const file = `${JSON.stringify(form, null, 2)}\n`;
-  need(!isFile || given === file, "the formatting of the file is not as the ledger writes it");
-  return file;
 }
 
 /** @param {any} proof @param {import("./genesis.js").Header} header @param {string} application */
@@ -267,14 +324,16 @@ function transactionIn({ receipt: written, path, group, outcome }, header, appli
 }
 
 /** @param {any} proof @param {import("./genesis.js").Header} header @param {string} application */
-function stateIn(proof, { state, height }, application) {
+function stateIn(proof, { state, height, timestamp_us }, application) {
   need(state !== null && hasKeys(application), "only states of kv and records can be verified");
   const [key, way] = [unhex(proof.key), unhex(proof.map)];
   if (key.length > 0) {
     return { kind: /** @type {const} */ ("value"), key, value: mapValue(state, key, way) };
   }
   need(application === "records", "only a ledger that runs records supports queries");
-  const answer = checkAnswer(state, way);
+  const answer = checkAnswer(state, way, (walk, page) =>
+    answerFormat3(walk, page, timeOf(timestamp_us)),
+  );
   // Nobody signs the query. A height that lies ahead would be answered with the present.
   for (const field of Object.values(answer.query)) {
     const isAhead = field instanceof Object && "height" in field && field.height > height;

@@ -5,6 +5,7 @@
 
 import { bytes, hex, join, part, Reader, timeOf, uint } from "./bytes.js";
 import { need } from "./errors.js";
+import { digestBytes, READERS_MAX } from "./format3.js";
 import { keyPart } from "./operations.js";
 
 /** @typedef {{height: number} | {microseconds: number} | null} Moment Null is the present. */
@@ -15,11 +16,20 @@ import { keyPart } from "./operations.js";
  *   | {name: "history", key: Uint8Array, from: number | null, limit: number}
  *   | {name: "list", at: Moment} & Range
  *   | {name: "diff", since: Moment, until: Moment} & Range
- *   | {name: "spaces"} & Range} Query
+ *   | {name: "spaces"} & Range
+ *   | {name: "rules", prefix: Uint8Array, at: Moment}
+ *   | {name: "confidential", key: Uint8Array, reader: string | null, from: number, limit: number}
+ *   | {name: "reading-keys", keys: string[]}
+ *   | {name: "agreement", id: string}
+ *   | {name: "agreements", member: string, from: Uint8Array, limit: number}
+ *   | {name: "provenance", key: Uint8Array, version: number | null}} Query
  */
 
 /** By their first bytes, from 0x20 on. */
-const NAMES = /** @type {const} */ (["record", "list", "history", "diff", "spaces"]);
+const NAMES = /** @type {const} */ ([
+  ...["record", "list", "history", "diff", "spaces"],
+  ...["rules", "confidential", "reading-keys", "agreement", "agreements", "provenance"],
+]);
 const FIRST = 0x20;
 const LIMIT_MAX = 1000;
 /** ISO 8601, also with the spaces and short offsets that `psql` and `date --rfc-3339` print. */
@@ -50,13 +60,29 @@ export function momentOf(when) {
 export function writeQuery(query) {
   const tag = [FIRST + NAMES.indexOf(query.name)];
   if (query.name === "record") return join([tag, keyPart(query.key), writeMoment(query.at)]);
+  if (query.name === "rules") return join([tag, keyPart(query.prefix), writeMoment(query.at)]);
+  if (query.name === "agreement") return join([tag, digestBytes(query.id, "an agreement's id")]);
+  if (query.name === "provenance") return join([tag, keyPart(query.key), optional(query.version)]);
+  if (query.name === "reading-keys") {
+    if (query.keys.length < 1 || query.keys.length > READERS_MAX) {
+      throw new RangeError(`there must be 1 to ${READERS_MAX} keys`);
+    }
+    return join([tag, [query.keys.length], ...query.keys.map((key) => digestBytes(key, "a key"))]);
+  }
   if (!(query.limit >= 1 && query.limit <= LIMIT_MAX)) {
     throw new RangeError(`limit must be between 1 and ${LIMIT_MAX}`);
   }
   const limit = uint(16, query.limit);
-  if (query.name === "history") {
-    const from = query.from === null ? [0] : join([[1], uint(64, query.from)]);
-    return join([tag, keyPart(query.key), from, limit]);
+  if (query.name === "history") return join([tag, keyPart(query.key), optional(query.from), limit]);
+  if (query.name === "confidential") {
+    const reader = query.reader === null ? [0] : join([[1], digestBytes(query.reader, "a reader")]);
+    return join([tag, keyPart(query.key), reader, uint(32, query.from), limit]);
+  }
+  if (query.name === "agreements") {
+    if (typeof query.member !== "string" || !/^[^/]+$/.test(query.member)) {
+      throw new RangeError("member must be a member's name, without a client");
+    }
+    return join([tag, part(query.member), part(query.from), limit]);
   }
   const fields = [tag, part(query.prefix), part(query.from), limit];
   if (query.name === "list") fields.push(writeMoment(query.at));
@@ -78,6 +104,17 @@ export function readQuery(data) {
     history: () => ({ key: reader.part(), from: from(), limit: reader.uint(16) }),
     diff: () => ({ ...range(), since: moment(), until: moment() }),
     spaces: range,
+    rules: () => ({ prefix: reader.part(), at: moment() }),
+    confidential: () => ({
+      key: reader.part(),
+      reader: reader.flag() ? reader.digest() : null,
+      from: reader.uint(32),
+      limit: reader.uint(16),
+    }),
+    "reading-keys": () => ({ keys: reader.list(8, () => reader.digest()) }),
+    agreement: () => ({ id: reader.digest() }),
+    agreements: () => ({ member: reader.text(), from: reader.part(), limit: reader.uint(16) }),
+    provenance: () => ({ key: reader.part(), version: from() }),
   };
   const query = /** @type {Query} */ ({ name, ...fields[name]() });
   reader.end();
@@ -97,6 +134,7 @@ export function pathOf({ name, ...fields }, state) {
   for (const [field, value] of Object.entries({ ...fields, state })) {
     if (value instanceof Uint8Array) parameters.set(field, hex(value));
     else if (typeof value === "number") parameters.set(field, String(value));
+    else if (typeof value === "string" || Array.isArray(value)) parameters.set(field, `${value}`);
     else if (value && "height" in value) parameters.set(field, String(value.height));
     else if (value) parameters.set(field, timeOf(value.microseconds));
   }
@@ -111,6 +149,11 @@ export function pathOf({ name, ...fields }, state) {
  */
 export function rangeOf(prefix, { from = "", limit = 100 }) {
   return { prefix: bytes(prefix), from: bytes(from), limit };
+}
+
+/** @param {number | null} version */
+function optional(version) {
+  return version === null ? [0] : join([[1], uint(64, version)]);
 }
 
 /** @param {Moment} moment */

@@ -27,8 +27,9 @@ import { mapValue, Walk } from "./trees.js";
 /**
  * @typedef {{prefix: Uint8Array, owner: string} & Required<import("./operations.js").Rules>} Space
  */
+/** @typedef {Lists & import("./answers.js").Fields} Answer */
 /**
- * @typedef {object} Answer One page. Of its lists the one that belongs to the query is filled.
+ * @typedef {object} Lists One page. Of its lists the one that belongs to the query is filled.
  * @property {Query} query
  * @property {Entry[]} entries
  * @property {Difference[]} differences
@@ -43,9 +44,10 @@ const [ENTRY, EARLIER, SUCCEEDED, SPACE] = ["e", "h", "m", "s"].map(bytes);
  * What the state of `root` answers to the query in `proof`.
  * @param {string} root
  * @param {Uint8Array} proof
+ * @param {(walk: Walk, page: Answer) => Answer["next"]} [answerOther] For the queries of format 3.
  * @returns {Answer}
  */
-export function checkAnswer(root, proof) {
+export function checkAnswer(root, proof, answerOther) {
   const reader = new Reader(proof);
   const [version, digest, asked] = [reader.uint(8), reader.take(32), reader.part()];
   need(version === 2 && same(digest, hash("map", [7], asked)), "the page has an unknown format");
@@ -56,7 +58,9 @@ export function checkAnswer(root, proof) {
   const walk = new Walk(hex(tree), pages);
   /** @type {Answer} */
   const page = { query, entries: [], differences: [], spaces: [], next: null };
-  page.next = answer(walk, page);
+  const next = answer(walk, page);
+  need(next !== undefined || answerOther, "the query is of an unknown kind");
+  page.next = next === undefined ? answerOther(walk, page) : next;
   walk.end();
   return page;
 }
@@ -109,7 +113,7 @@ function answer(walk, { query, entries, differences, spaces }) {
  * @param {Walk} walk @param {Uint8Array} kind @param {Range} range
  * @param {(key: Uint8Array, body: Uint8Array) => number} each
  */
-function eachRow(walk, kind, { prefix, from, limit }, each) {
+export function eachRow(walk, kind, { prefix, from, limit }, each) {
   const wanted = join([kind, prefix]);
   let [last, count] = [/** @type {Uint8Array | null} */ (null), 0];
   try {
@@ -155,27 +159,37 @@ function history(walk, { key, from, limit }, found) {
 }
 
 /**
+ * Returns a function that tells whether the state at a moment includes a block.
+ * @param {Walk} walk @param {Moment[]} moments Those that will be asked for.
+ * @returns {(block: {height: number, time: string}, moment: Moment) => boolean}
+ */
+export function wasThereAt(walk, moments) {
+  const row = moments.some((moment) => moment && "height" in moment) && walk.get(SUCCEEDED);
+  // Versions before this time are a predecessor's, and so older than every height here.
+  const succeeded = timeOf(row ? new Reader(row).uint(64) : 0);
+  // Times are written so that their text sorts as they do.
+  return ({ height, time }, moment) =>
+    !moment ||
+    ("height" in moment
+      ? height <= moment.height || time < succeeded
+      : time <= timeOf(moment.microseconds));
+}
+
+/**
  * Finds the newest version of a key at a moment; null where it had none yet.
  * @param {Walk} walk @param {Moment[]} moments Those that will be asked for.
  * @returns {(head: Head, moment: Moment) => Entry | null}
  */
 function past(walk, moments) {
-  const row = moments.some((moment) => moment && "height" in moment) && walk.get(SUCCEEDED);
-  // Versions before this time are a predecessor's, and so older than every height here.
-  const succeeded = timeOf(row ? new Reader(row).uint(64) : 0);
+  const includes = wasThereAt(walk, moments);
   return ({ oldest, forgotten, newest }, moment) => {
-    // Times are written so that their text sorts as they do.
-    const wasThere = (/** @type {Version} */ { height, time }) =>
-      !moment ||
-      ("height" in moment
-        ? height <= moment.height || time < succeeded
-        : time <= timeOf(moment.microseconds));
+    const wasThere = (/** @type {Version} */ version) => includes(version, moment);
     if (wasThere(newest)) return newest;
     const key = newest.key;
     /** @type {Entry | null} */
     let found = oldest > 1 ? { key, state: "not_kept", value: null, version: null } : null;
     // The first version that was not there is from `low` to `high`.
-    for (let [low, high] = [oldest, newest.version]; low < high; ) {
+    for (let [low, high] = [oldest, newest.version]; low < high;) {
       const middle = low + Math.floor((high - low) / 2);
       const body = walk.get(earlier(key, middle));
       need(body, "the proof lacks a version");
@@ -188,13 +202,13 @@ function past(walk, moments) {
 }
 
 /** The row of a version that was replaced. @param {Uint8Array} key @param {number} version */
-function earlier(key, version) {
+export function earlier(key, version) {
   const inverted = uint(64, version).map((byte) => ~byte);
   return join([EARLIER, uint(16, key.length).reverse(), key, inverted.reverse()]);
 }
 
 /** @param {Uint8Array} key @param {Uint8Array} body @returns {Head} */
-function readHead(key, body) {
+export function readHead(key, body) {
   const reader = new Reader(body);
   const [oldest, forgotten] = [reader.uint(64), reader.uint(64), reader.flag()];
   const newest = readVersion(key, reader, forgotten);
@@ -203,7 +217,7 @@ function readHead(key, body) {
 }
 
 /** @param {Uint8Array} key @param {Reader} reader @param {number} forgotten @returns {Version} */
-function readVersion(key, reader, forgotten) {
+export function readVersion(key, reader, forgotten) {
   const [version, height, time] = [reader.uint(64), reader.uint(64), timeOf(reader.uint(64))];
   const [client, signer] = [reader.digest(), reader.text(8) || null];
   const value = reader.flag() ? reader.rest : null;
@@ -213,7 +227,7 @@ function readVersion(key, reader, forgotten) {
 }
 
 /** @param {Uint8Array} prefix @param {Uint8Array} body @returns {Space} */
-function readSpace(prefix, body) {
+export function readSpace(prefix, body) {
   const reader = new Reader(body);
   const space = { prefix, owner: reader.text(), ...readRules(reader) };
   reader.end();

@@ -16,7 +16,11 @@ const WRITER_FIELDS = ["writers", "add_writers", "remove_writers"];
 export function renderOperation(data, application) {
   const isKnown = hasKeys(application) && (application !== "kv" || data[0] <= KV_TAG_MAX);
   const operation = isKnown ? readOperation(data) : null;
-  if (!operation) return null;
+  return operation && renderDecoded(operation);
+}
+
+/** @param {{name: string, [field: string]: any}} operation The result of `readOperation`. */
+export function renderDecoded(operation) {
   const steps = operation.name === "transact" ? [...operation.if, ...operation.do] : [operation];
   const parts = steps.flatMap(Object.values).filter((part) => part instanceof Uint8Array);
   const isHex = operation.name !== "raw" && parts.some((part) => text(part) === null);

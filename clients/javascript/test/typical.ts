@@ -4,6 +4,7 @@ import { readFileSync } from "node:fs";
 import {
   AccessError,
   Client,
+  ConfidentialError,
   Credentials,
   hex,
   Key,
@@ -15,7 +16,7 @@ import {
   Verifier,
 } from "consortium-client";
 import type { LedgerEvent, ProvedTransaction } from "consortium-client";
-import { loadCredentials, tlsFetch } from "consortium-client/node";
+import { loadCredentials, pinFiles, tlsFetch } from "consortium-client/node";
 
 const genesis = readFileSync("genesis.json");
 const key = await Key.fromText(await (await Key.generate()).toText());
@@ -30,6 +31,7 @@ const client = await Client.connect({
   headers: { "x-trace": "1" },
   fetch,
   timeoutMs: 5000,
+  pins: pinFiles(),
 });
 
 await client.consent("alice", "erp");
@@ -72,6 +74,29 @@ try {
 
 const proved = new Verifier(genesis, client.verifier.genesis.chain).check(done.proof);
 if (proved.kind === "value") console.log(text(proved.value));
+
+await client.createSpace("invoices/", { writers: ["alice"], rules: { stays: "new != null" } });
+const { ruleSet } = await client.rules.get("invoices/", { at: 3 });
+await client.rules.set("invoices/", ruleSet?.rules ?? [], { replaces: ruleSet?.number });
+console.log((await client.rules.provenance("invoices/1")).provenance?.signers);
+const change = { do: [{ key: "invoices/1", value: null }] };
+console.log((await client.rules.dryRun(change, { signer: "bob" })).rule);
+
+const { agreement } = await client.agreements.propose(["bob"], change, { seconds: 60 });
+console.log((await client.agreements.get(agreement)).agreement?.unreadable[0].signer);
+for await (const { agreements } of client.agreements.list("bob")) console.log(agreements[0].state);
+if (!(await client.agreements.accept(agreement)).isExecuted)
+  await client.agreements.reject(agreement);
+
+const deals = "_private/alice/deals/";
+const generation: number = await client.confidential.announce();
+await client.createSpace(deals, { writers: ["alice"], readers: ["bob"], hideKeys: true });
+await client.confidential.changeReaders(deals, { add: ["carol"], fromNow: true });
+console.log(generation, (await client.confidential.space(deals)).space.epoch);
+const { entry: deal } = await client.record(`${deals}17`);
+if (deal?.error instanceof ConfidentialError) console.log(deal.error.code, deal.signer);
+const { proof } = await client.confidential.disclose(`${deals}17`, { version: 1 });
+console.log(text(client.verifier.disclosure(proof).value));
 
 // @ts-expect-error The client must be told which ledger to trust.
 await Client.connect({ members: "https://alice.example" });

@@ -37,9 +37,10 @@ const FILES: &[(&str, &str)] = files! {
         "page.css" "app.js" "blocks.js" "dom.js" "entries.js" "member.js" "overview.js"
         "places.js" "search.js" "shown.js" "token.js" "transaction.js" "trust.js";
     "../../../clients/javascript/":
-        "access.js" "arguments.js" "bytes.js" "credentials.js" "ed25519.js" "errors.js"
-        "forgettable.js" "freshness.js" "genesis.js" "hashes.js" "members.js" "operations.js"
-        "proofs.js" "queries.js" "records.js" "trees.js" "views.js";
+        "access.js" "answers.js" "arguments.js" "bytes.js" "credentials.js" "disclosure.js"
+        "ed25519.js" "errors.js" "forgettable.js" "format3.js" "freshness.js" "genesis.js"
+        "hashes.js" "members.js" "operations.js" "proofs.js" "queries.js" "records.js" "trees.js"
+        "views.js";
 };
 
 /// The Content Security Policy. [`INDEX`] has one inline script, which loads the other scripts. The

@@ -1,0 +1,286 @@
+// @ts-check
+// Replays the queries about business rules, confidential spaces and agreements on a proof's pages.
+//
+// As in records.js, a proof contains no result, and every page of it must be used. The order of the
+// reads is therefore part of the format (docs/reference/records-format-3.md).
+
+import { bytes, hex, join, Reader, startsWith, text, timeOf, uint, unhex } from "./bytes.js";
+import { need, ProofError } from "./errors.js";
+import * as format3 from "./format3.js";
+import { eachRow, earlier, readHead, readSpace, readVersion, wasThereAt } from "./records.js";
+
+/** @import { Query } from "./queries.js" */
+/** @import { Answer, Entry } from "./records.js" */
+/** @import { Walk } from "./trees.js" */
+/** @typedef {{height: number, time: string, client: string, signer: string | null}} Stamp */
+/**
+ * @typedef {Stamp & {prefix: Uint8Array, number: number, owner: string, rules: format3.Rule[]}}
+ *   RuleSet
+ */
+/** @typedef {{ruleSet: RuleSet | null, areRulesDropped: boolean}} FoundRules */
+/** @typedef {FoundRules & {entry: Entry, signers: string[]}} Provenance */
+/** @typedef {format3.Grant & {check: string, granter: string}} StoredGrant */
+/**
+ * @typedef {object} ConfidentialSpace
+ * @property {Uint8Array} prefix
+ * @property {string} origin
+ * @property {boolean} hidesNames
+ * @property {string} id
+ * @property {string} created
+ * @property {boolean} isRemoved
+ * @property {number} revision
+ * @property {number} epoch
+ * @property {string} check
+ * @property {(format3.NamedKey & {firstEpoch: number})[]} readers
+ */
+/** @typedef {Stamp & {readingKey: string, generation: number}} AnnouncedKey */
+/**
+ * @typedef {object} Agreement
+ * @property {string} id
+ * @property {"open" | "executed" | "rejected" | "expired"} state
+ * @property {Stamp} proposer
+ * @property {string} deadline
+ * @property {Stamp | null} closedBy
+ * @property {{name: string, acceptance: Stamp | null}[]} parties
+ * @property {Uint8Array} operation The encoded transaction.
+ * @property {format3.Steps} transaction
+ */
+/**
+ * The fields that a page has if its query is one of this module.
+ * @typedef {Partial<FoundRules & {provenance: Provenance | null, confidential: ConfidentialSpace |
+ *   null, succeeded: string | null, grants: StoredGrant[], readingKeys: AnnouncedKey[],
+ *   agreements: Agreement[]}>} Fields
+ */
+
+const STATES = /** @type {const} */ (["open", "executed", "rejected", "expired"]);
+
+/** @param {string} kind @param {ArrayLike<number>[]} parts */
+const row = (kind, ...parts) => join([bytes(kind), ...parts]);
+
+/**
+ * Fills `page`, and returns the start of the next page.
+ * @param {Walk} walk @param {Answer} page @param {string} now The time of the certified block.
+ */
+export function answerFormat3(walk, page, now) {
+  const { query } = page;
+  switch (query.name) {
+    case "rules": {
+      const wasThere = wasThereAt(walk, [query.at]);
+      const isEarly = (/** @type {Stamp} */ stamp) => wasThere(stamp, query.at);
+      Object.assign(page, findRules(walk, query.prefix, isEarly));
+      return null;
+    }
+    case "provenance":
+      page.provenance = provenance(walk, query, page);
+      return null;
+    case "confidential": {
+      const succeeded = walk.get(bytes("m"));
+      page.succeeded = succeeded && timeOf(new Reader(succeeded).uint(64));
+      page.confidential = findConfidential(walk, query.key);
+      page.grants = [];
+      if (!page.confidential || !query.reader) return null;
+      return grants(walk, row("g", unhex(page.confidential.id + query.reader)), query, page.grants);
+    }
+    case "reading-keys":
+      page.readingKeys = query.keys.flatMap((key) => {
+        const body = walk.get(row("k", unhex(key)));
+        return body ? [readAnnouncedKey(body)] : [];
+      });
+      return null;
+    case "agreement": {
+      const body = walk.get(row("a", unhex(query.id)));
+      page.agreements = body ? [readAgreement(query.id, body, now)] : [];
+      return null;
+    }
+    case "agreements": {
+      const found = (page.agreements = /** @type {Agreement[]} */ ([]));
+      const range = { ...query, prefix: bytes(`${query.member}/`) };
+      return eachRow(walk, bytes("w"), range, (key) => {
+        const id = text(key.subarray(-64)) ?? "";
+        const body = walk.get(row("a", unhex(id, 32)));
+        need(body, "the proof lacks a listed agreement");
+        return found.push(readAgreement(id, body, now));
+      });
+    }
+    default:
+      throw new ProofError("the query is of an unknown kind");
+  }
+}
+
+/**
+ * Finds the newest rule set of `prefix` for which `isEarly` is true.
+ * @param {Walk} walk @param {Uint8Array} prefix @param {(stamp: Stamp) => boolean} isEarly
+ * @returns {FoundRules}
+ */
+function findRules(walk, prefix, isEarly) {
+  const start = row("r", uint(16, prefix.length).reverse(), prefix);
+  const [first] = walk.scan(start);
+  /** @type {FoundRules} */
+  let found = { ruleSet: null, areRulesDropped: false };
+  if (!first || !startsWith(first.key, start)) return found;
+  const count = ~bigEndian(first.key.subarray(start.length)) >>> 0;
+  const newest = readRuleSet(prefix, count, first.body);
+  if (isEarly(newest)) return { ruleSet: newest, areRulesDropped: false };
+  // The first set that is too new is within `low` to `high`. A dropped set counts as early.
+  for (let [low, high] = [1, count]; low < high;) {
+    const middle = low + Math.floor((high - low) / 2);
+    const body = walk.get(join([start, uint(32, ~middle >>> 0).reverse()]));
+    const ruleSet = body && readRuleSet(prefix, middle, body);
+    if (ruleSet && !isEarly(ruleSet)) high = middle;
+    else [low, found] = [middle + 1, { ruleSet, areRulesDropped: !ruleSet }];
+  }
+  return found;
+}
+
+/**
+ * @param {Walk} walk @param {Query & {name: "provenance"}} query @param {Answer} page
+ * @returns {Provenance | null}
+ */
+function provenance(walk, { key, version }, { entries, spaces }) {
+  const head = walk.get(row("e", key));
+  if (!head) return null;
+  const { oldest, forgotten, newest } = readHead(key, head);
+  const number = version ?? newest.version;
+  if (number === 0 || number > newest.version) return null;
+  const withoutRules = { ruleSet: null, areRulesDropped: false };
+  if (number < oldest) {
+    entries.push({ key, state: "not_kept", value: null, version: null });
+    return { entry: entries[0], signers: [], ...withoutRules };
+  }
+  let entry = newest;
+  if (number < newest.version) {
+    const body = walk.get(earlier(key, number));
+    need(body, "the proof lacks a version");
+    entry = readVersion(key, new Reader(body), forgotten);
+  }
+  entries.push(entry);
+  const written = { entry, signers: entry.signer?.split(",") ?? [] };
+  for (let length = 1; length <= key.length; length++) {
+    const prefix = key.subarray(0, length);
+    const body = walk.get(row("s", prefix));
+    if (!body) continue;
+    spaces.push(readSpace(prefix, body));
+    return { ...written, ...findRules(walk, prefix, ({ time }) => time < entry.time) };
+  }
+  return { ...written, ...withoutRules };
+}
+
+/**
+ * Returns the confidential space that contains `key`. Removed spaces can overlap others, so it
+ * prefers the one that exists, and then the one that was created last.
+ * @param {Walk} walk @param {Uint8Array} key
+ */
+function findConfidential(walk, key) {
+  const rank = (/** @type {ConfidentialSpace} */ it) => `${Number(!it.isRemoved)}${it.created}`;
+  let best = null;
+  for (let length = 1; length <= key.length; length++) {
+    const body = walk.get(row("n", key.subarray(0, length)));
+    const space = body && readConfidential(key.slice(0, length), body);
+    if (space && (!best || rank(space) >= rank(best))) best = space;
+  }
+  return best;
+}
+
+/**
+ * @param {Walk} walk @param {Uint8Array} prefix The start of the rows of one reader's grants.
+ * @param {Query & {name: "confidential"}} query @param {StoredGrant[]} found
+ */
+function grants(walk, prefix, { from, limit }, found) {
+  try {
+    for (const { key, body } of walk.scan(join([prefix, uint(32, from).reverse()]))) {
+      if (!startsWith(key, prefix)) break;
+      const epoch = bigEndian(key.subarray(prefix.length));
+      if (found.length >= limit) return epoch;
+      found.push({ reader: hex(prefix.subarray(-32)), epoch, ...readGrant(body) });
+    }
+    return null;
+  } catch (error) {
+    // A member ends a page early if its proof gets too long, but never before one row.
+    if (!(error instanceof ProofError) || found.length === 0) throw error;
+    return found[found.length - 1].epoch + 1;
+  }
+}
+
+/** @param {Uint8Array} data */
+function bigEndian(data) {
+  need(data.length === 4, "the key of a row is malformed");
+  return new Reader(data.slice().reverse()).uint(32);
+}
+
+/**
+ * Decodes the body of a row, which begins with the account that pays for it and the amount.
+ * @template T @param {Uint8Array} body @param {(reader: Reader) => T} read
+ */
+function paid(body, read) {
+  const reader = new Reader(body);
+  reader.part(8);
+  reader.take(8);
+  const content = read(reader);
+  reader.end();
+  return content;
+}
+
+/** @param {Reader} reader @returns {Stamp} */
+function readStamp(reader) {
+  const [height, time] = [reader.uint(64), timeOf(reader.uint(64))];
+  return { height, time, client: reader.digest(), signer: reader.text(8) || null };
+}
+
+/** @param {Uint8Array} prefix @param {number} number @param {Uint8Array} body @returns {RuleSet} */
+export const readRuleSet = (prefix, number, body) =>
+  paid(body, (reader) => ({
+    prefix,
+    number,
+    ...readStamp(reader),
+    owner: reader.text(),
+    rules: format3.readRuleSet(reader.part()),
+  }));
+
+/** @param {Uint8Array} body @returns {AnnouncedKey} */
+export const readAnnouncedKey = (body) =>
+  paid(body, (reader) => {
+    const [stamp, key] = [readStamp(reader), reader.take(format3.READING_KEY_BYTES)];
+    return { ...stamp, readingKey: hex(key), generation: new Reader(key.subarray(1)).uint(32) };
+  });
+
+/** @param {Uint8Array} body */
+export const readGrant = (body) =>
+  paid(body, (reader) => ({
+    generation: reader.uint(32),
+    check: reader.digest(),
+    grant: hex(reader.take(format3.GRANT_BYTES)),
+    granter: reader.digest(),
+  }));
+
+/** @param {Uint8Array} prefix @param {Uint8Array} body @returns {ConfidentialSpace} */
+export const readConfidential = (prefix, body) =>
+  paid(body, (reader) => ({
+    prefix,
+    origin: reader.digest(),
+    hidesNames: format3.readHidesNames(reader),
+    id: reader.digest(),
+    created: timeOf(reader.uint(64)),
+    isRemoved: reader.flag(),
+    revision: reader.uint(32),
+    epoch: reader.uint(32),
+    check: reader.digest(),
+    readers: reader.list(8, () => {
+      return { name: reader.text(), key: reader.digest(), firstEpoch: reader.uint(32) };
+    }),
+  }));
+
+/** @param {string} id @param {Uint8Array} body @param {string} now @returns {Agreement} */
+export const readAgreement = (id, body, now) =>
+  paid(body, (reader) => {
+    const stamp = () => (reader.flag() ? readStamp(reader) : null);
+    const [proposer, deadline] = [readStamp(reader), timeOf(reader.uint(64))];
+    const recorded = STATES[reader.uint(8)];
+    need(recorded, "an agreement has an unknown state");
+    // The ledger may record an expiry some blocks after the deadline.
+    const state = recorded === "open" && now >= deadline ? "expired" : recorded;
+    const closedBy = stamp();
+    const parties = reader.list(8, () => ({ name: reader.text(), acceptance: stamp() }));
+    const operation = reader.part();
+    const transaction = format3.readTransaction(operation);
+    return { id, state, proposer, deadline, closedBy, parties, operation, transaction };
+  });

@@ -1,0 +1,25 @@
+// @ts-check
+// The part of a `Client` on which its rules, agreements and confidential spaces are built.
+
+/** @import { Question } from "./agreement.js" */
+/** @import { Event, Following } from "./events.js" */
+/** @import { Key } from "./key.js" */
+/** @import { ProvedPage, ProvedTransaction, Verifier } from "./proofs.js" */
+/** @import { Query } from "./queries.js" */
+/**
+ * Keys and values are those that the ledger stores. No read is older than an earlier read or write.
+ * @typedef {object} Connection
+ * @property {import("./members.js").Members} members
+ * @property {Verifier} verifier
+ * @property {Key | undefined} key
+ * @property {() => Key} ownKey Throws if the client has no key.
+ * @property {(query: Query) => Promise<ProvedPage>} page
+ * @property {(query: Query) => AsyncGenerator<ProvedPage>} pages
+ * @property {<T>(question: Question<T>) => Promise<{answer: T}>} agreed
+ * @property {(following: Following) => AsyncGenerator<Event>} events
+ * @property {(keys: Uint8Array[]) => Promise<{prefix: Uint8Array}[]>} forgettable
+ * @property {(id?: string) => Promise<ProvedTransaction | undefined>} lookUp
+ * @property {(operation: Uint8Array, once?: {id?: string}) => Promise<ProvedTransaction>} submit
+ */
+
+export {};

@@ -1,0 +1,279 @@
+// @ts-check
+// Finds confidential spaces on the ledger, and opens this client's grants.
+//
+// Invariants:
+// - Spaces, epochs and grants come only from verified proofs.
+// - No request contains a name that may be hidden. A space is found by listing its member's spaces.
+// - `current` returns only a state that a single faulty member cannot have chosen.
+
+import { bytes, hex, startsWith, unhex } from "./bytes.js";
+import { ReadingSecret } from "./confidential.js";
+import { ConfidentialError, PRIVATE, shown } from "./disclosure.js";
+import { need } from "./errors.js";
+import { transact } from "./operations.js";
+import { difference } from "./pins.js";
+import { faultsOf } from "./views.js";
+
+/** @import { ConfidentialSpace, StoredGrant } from "./answers.js" */
+/** @import { Connection } from "./connection.js" */
+/** @import { EpochKeys } from "./confidential.js" */
+/** @import { NamedKey } from "./format3.js" */
+/** @import { Pins } from "./pins.js" */
+/** @import { ProvedPage } from "./proofs.js" */
+/**
+ * @typedef {object} View A confidential space in one certified state.
+ * @property {ConfidentialSpace} space
+ * @property {ProvedPage} page
+ * @property {StoredGrant[]} grants This client's grants for the epochs from `from` up to `until`.
+ * @property {number} from
+ * @property {number} until
+ */
+
+/** The most spaces, and the most epochs, that are cached. A full cache is emptied. */
+const CACHE_MAX = 4096;
+const GRANTS_PER_PAGE = 100;
+const SLASH = 0x2f;
+
+/** Returns `_private/MEMBER/`, or `_private/` if `key` names no member. @param {Uint8Array} key */
+export function memberPrefix(key) {
+  return key.subarray(0, Math.max(key.indexOf(SLASH, PRIVATE.length) + 1, PRIVATE.length));
+}
+
+/** @template K, V @param {Map<K, V>} cache @param {K} key @param {V} value */
+export function remember(cache, key, value) {
+  if (cache.size >= CACHE_MAX) cache.clear();
+  cache.set(key, value);
+  return value;
+}
+
+export class Keyring {
+  #ledger;
+  /** The last view of each space, by its prefix in hex. @type {Map<string, View>} */
+  #views = new Map();
+  /** Opened grants, by `ID/EPOCH`. `ID` alone has any of them. @type {Map<string, EpochKeys>} */
+  #keys = new Map();
+
+  /** @param {Connection} ledger @param {Pins} pins */
+  constructor(ledger, pins) {
+    this.#ledger = ledger;
+    this.pins = pins;
+  }
+
+  /** The public key whose grants this client can open, if it has one. */
+  get reader() {
+    const { key } = this.#ledger;
+    return typeof key?.toText === "function" ? key.public : null;
+  }
+
+  /** @param {number} generation */
+  async readingSecret(generation) {
+    const file = await this.#ledger.ownKey().toText();
+    return ReadingSecret.derive(unhex(file.trim().slice(-64)), generation);
+  }
+
+  /** Returns the last view of the space that contains `key`. @param {Uint8Array} key */
+  cached(key) {
+    const views = [...this.#views.values()].filter(({ space }) => startsWith(key, space.prefix));
+    return views.sort((a, b) => b.page.certified.height - a.page.certified.height).at(0);
+  }
+
+  /**
+   * Reads the space that contains `storedKey`, which is sent to the members.
+   * @param {Uint8Array} storedKey @param {number} from The first epoch whose grant is needed.
+   * @returns {Promise<View | null>}
+   */
+  async load(storedKey, from) {
+    const query = { key: storedKey, reader: this.reader, from, limit: GRANTS_PER_PAGE };
+    const page = await this.#ledger.page({ name: "confidential", ...query }).catch((error) => {
+      // Members of an earlier release have no confidential spaces.
+      if (error.code !== "unknown_path" || !this.#ledger.verifier.hasOlderData) throw error;
+    });
+    if (!page?.confidential) return null;
+    const { confidential: space, grants = [], next } = page;
+    const until = typeof next === "number" ? next : Infinity;
+    return remember(this.#views, hex(space.prefix), { space, page, grants, from, until });
+  }
+
+  /**
+   * Reads the space that contains a key or prefix, without sending it to the members. Returns null
+   * if it is in no confidential space and may be sent, and throws `no_space` if it may not.
+   * @param {Uint8Array} key @param {boolean} [isPrefix]
+   */
+  async find(key, isPrefix = false) {
+    const known = this.cached(key)?.space;
+    const again = known && !known.isRemoved && (await this.load(known.prefix, known.epoch));
+    if (again && !again.space.isRemoved) return again;
+    const base = memberPrefix(key);
+    let [isPublic, isConfirmed] = [isPrefix && key.length <= base.length, true];
+    const query = { prefix: base, from: bytes(""), limit: 1000 };
+    for await (const page of this.#ledger.pages({ name: "spaces", ...query })) {
+      const covering = page.spaces.find(({ prefix }) => startsWith(key, prefix));
+      if (covering) return this.load(covering.prefix, 0);
+      isPublic ||= isPrefix && page.spaces.some(({ prefix }) => startsWith(prefix, key));
+      isConfirmed &&= this.#isConfirmed(page);
+    }
+    if (isPublic) return null;
+    // The entries of a removed space stay readable. An old state would deny the space and so get
+    // a part of the name, which is why only a confirmed one leads here.
+    for (let end = base.length; isConfirmed && end > 0; end = key.indexOf(SLASH, end) + 1) {
+      const removed = await this.load(key.subarray(0, end), 0);
+      if (removed) return removed;
+    }
+    if (this.#ledger.verifier.hasOlderData && !known) return null;
+    throw noSpace(key);
+  }
+
+  /**
+   * Returns the newest state of the space that contains `key`, for sealing or granting.
+   * @param {Uint8Array} key @param {boolean} [isTrusted] Replaces the pin instead of checking it.
+   */
+  async current(key, isTrusted = false) {
+    let view = await this.#confirmed(key);
+    if (isTrusted) {
+      await this.pins.replace(view.space);
+      return view;
+    }
+    const pin = await this.pins.find(view.space.prefix, key);
+    // Another call may have pinned a newer state since this one was read.
+    if (pin && difference(pin, view.space)) view = await this.#confirmed(key);
+    await this.pins.check(pin, view.space);
+    return view;
+  }
+
+  /** @param {Uint8Array} key */
+  async #confirmed(key) {
+    let view = await this.existing(key);
+    if (!this.#isConfirmed(view.page)) {
+      // Its block did not exist before this call, and later reads are at least as new as it.
+      await this.#ledger.submit(transact({ do: [] }));
+      view = await this.existing(key);
+    }
+    const { space, page } = view;
+    const isInherited = page.succeeded && space.created < page.succeeded;
+    if (space.origin !== this.#ledger.verifier.genesis.chain && !isInherited) {
+      const message = `the space ${shown(space.prefix)} was made for another ledger`;
+      throw new ConfidentialError("changed", `${message}: ask its owner to create it again`);
+    }
+    return view;
+  }
+
+  /** Like `find`, but throws unless a confidential space exists there. @param {Uint8Array} key */
+  async existing(key) {
+    const view = await this.find(key);
+    if (!view || view.space.isRemoved) throw noSpace(key);
+    return view;
+  }
+
+  /** Returns whether a correct member was among those that answered. @param {ProvedPage} page */
+  #isConfirmed({ stale, certified }) {
+    const listed = this.#ledger.members.urls.length;
+    return !stale && listed > faultsOf(Math.max(certified.seats, listed));
+  }
+
+  /**
+   * Returns what `pick` makes of the named keys, on which f + 1 members must agree. They have no
+   * proof, so no secret may depend on the result alone.
+   * @template T @param {(signers: NamedKey[]) => T} pick
+   */
+  async names(pick) {
+    const { answer } = await this.#ledger.agreed(async (ask) => {
+      const { json } = await ask("v1/signers");
+      const isSound = (/** @type {NamedKey} */ { name, key }) =>
+        typeof name === "string" && typeof key === "string" && /^[0-9a-f]{64}$/.test(key);
+      need(json.signers.every(isSound), "the list of signers is malformed");
+      return { answer: pick(json.signers), height: json.height };
+    });
+    return answer;
+  }
+
+  /**
+   * Throws if a reader's key has lost its name, because it may have been stolen.
+   * @param {Uint8Array} prefix @param {NamedKey[]} readers
+   */
+  async checkNamed(prefix, readers) {
+    const [revoked] = await this.names((signers) => {
+      const named = new Set(signers.map(({ name, key }) => `${key}${name}`));
+      return readers.filter(({ name, key }) => !named.has(`${key}${name}`));
+    });
+    if (!revoked) return;
+    const message = `the key of the reader ${revoked.name} of ${shown(prefix)} has lost its name`;
+    throw new ConfidentialError("revoked_reader", `${message}: the owner must remove that reader`);
+  }
+
+  /** Returns the secrets of one epoch. @param {View} view @param {number} epoch */
+  async keys(view, epoch) {
+    const { space } = view;
+    const known = this.#keys.get(`${space.id}/${epoch}`);
+    if (known) return known;
+    const isCovered = epoch >= view.from && epoch < view.until;
+    const other = isCovered ? view : await this.load(space.prefix, epoch);
+    const grant = other?.space.id === space.id && other.grants.find((it) => it.epoch === epoch);
+    if (!grant) throw this.#noGrant(space, epoch);
+    return this.open(space, grant);
+  }
+
+  /** Returns the secrets of any epoch, which all have the same name key. @param {View} view */
+  async nameKeys({ space }) {
+    const known = this.#keys.get(space.id);
+    if (known) return known;
+    let failure = this.#noGrant(space, space.epoch);
+    for await (const grant of this.grants(space)) {
+      try {
+        return await this.open(space, grant);
+      } catch (error) {
+        if (!(error instanceof ConfidentialError)) throw error;
+        failure = error;
+      }
+    }
+    throw failure;
+  }
+
+  /** Yields this client's grants in the order of their epochs. @param {ConfidentialSpace} space */
+  async *grants(space, first = 0) {
+    for (let from = first; from < Infinity;) {
+      const view = await this.load(space.prefix, from);
+      if (view?.space.id !== space.id) return;
+      yield* view.grants;
+      from = view.until;
+    }
+  }
+
+  /** @param {ConfidentialSpace} space @param {StoredGrant} grant */
+  async open({ origin, prefix, hidesNames, id }, { reader, generation, epoch, ...stored }) {
+    const secret = await this.readingSecret(generation);
+    const space = { origin: unhex(origin), prefix, hidesNames, id: unhex(id) };
+    const facts = { number: epoch, check: unhex(stored.check) };
+    try {
+      const keys = await secret.openGrant(space, facts, unhex(reader), unhex(stored.grant));
+      return remember(this.#keys, id, remember(this.#keys, `${id}/${epoch}`, keys));
+    } catch (error) {
+      if (!(error instanceof ConfidentialError)) throw error;
+      const which = `epoch ${epoch} of ${shown(prefix)}, granted by ${stored.granter}`;
+      throw new ConfidentialError(error.code, `${which}: ${error.message}`);
+    }
+  }
+
+  /** @param {ConfidentialSpace} space @param {number} epoch */
+  #noGrant({ prefix, readers }, epoch) {
+    if (!readers.some(({ key }) => key === this.reader)) return notReader(prefix);
+    const message = `this key has no grant for epoch ${epoch} of ${shown(prefix)}`;
+    return new ConfidentialError("no_grant", `${message}: ask the owner to add it with the past`);
+  }
+
+  /** Returns the stored form of `key`. @param {View} view @param {Uint8Array} key */
+  async storedKey(view, key) {
+    return view.space.hidesNames ? (await this.nameKeys(view)).storedKey(key) : key;
+  }
+}
+
+/** @param {Uint8Array} key The space's prefix, or a stored key in it. */
+export function notReader(key) {
+  const message = `this client is not a reader of ${shown(key)}: ask the space's owner to add it`;
+  return new ConfidentialError("not_reader", message);
+}
+
+/** @param {Uint8Array} key */
+export function noSpace(key) {
+  const message = `${shown(key)} is in no confidential space: create one with the option readers`;
+  return new ConfidentialError("no_space", message);
+}

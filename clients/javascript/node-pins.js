@@ -1,0 +1,36 @@
+// @ts-check
+// Stores the pins of confidential spaces in the same files as the command line.
+
+import { randomUUID } from "node:crypto";
+import { mkdir, open, readFile, rename } from "node:fs/promises";
+import { homedir } from "node:os";
+import { dirname, join } from "node:path";
+
+/**
+ * Returns a store for the option `pins`, in `home`, `CONSORTIUM_HOME` or `~/.consortium`.
+ * @param {string} [home] @returns {import("./pins.js").PinStore}
+ */
+export function pinFiles(home) {
+  const root = home ?? (process.env.CONSORTIUM_HOME || join(homedir(), ".consortium"));
+  const pathOf = (/** @type {string} */ name) => join(root, "confidential", name);
+  return {
+    async get(name) {
+      return readFile(pathOf(name), "utf8").catch((error) => {
+        if (error.code !== "ENOENT") throw error;
+        return null;
+      });
+    },
+    async set(name, text) {
+      const draft = `${pathOf(name)}.${randomUUID()}.draft`;
+      await mkdir(dirname(draft), { recursive: true, mode: 0o700 });
+      const file = await open(draft, "wx", 0o600);
+      try {
+        await file.writeFile(text);
+        await file.sync();
+      } finally {
+        await file.close();
+      }
+      await rename(draft, pathOf(name));
+    },
+  };
+}

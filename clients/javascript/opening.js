@@ -1,0 +1,280 @@
+// @ts-check
+// Decrypts the confidential entries of verified pages and transactions.
+//
+// Any writer can store an envelope that does not open. Such an entry becomes an item with an error
+// that names its signer, so that it never stops a listing or a stream. Failures of the network or
+// of a proof are thrown as usual.
+
+import { AccessError } from "./access.js";
+import { hex, same, startsWith, text, unhex } from "./bytes.js";
+import {
+  ConfidentialError,
+  isEnvelope,
+  isPrivate,
+  readHeader,
+  shown,
+  TAG_DIGITS,
+} from "./disclosure.js";
+import { noSpace, notReader, remember } from "./keyring.js";
+import { pause } from "./members.js";
+
+/** @import { Connection } from "./connection.js" */
+/** @import { Steps } from "./format3.js" */
+/** @import { Keyring, View } from "./keyring.js" */
+/** @import { ProvedPage } from "./proofs.js" */
+/** @import { Query } from "./queries.js" */
+/** @import { Entry } from "./records.js" */
+/** @typedef {{client: string, signer: string | null}} Writer */
+/** @typedef {{key: Uint8Array, signer: string, error: ConfidentialError}} Unreadable */
+/**
+ * @typedef {Omit<Entry, "state"> & {state: string, storedKey?: Uint8Array, envelope?: Uint8Array,
+ *   error?: ConfidentialError}} OpenedEntry
+ */
+
+/** A new reader gets its grants one transaction after it was added, so it waits for them. */
+const [GRANT_TRIES, GRANT_PAUSE_MS] = [20, 250];
+/** How many versions of a deleted key are searched for its hidden name. */
+const NAME_VERSIONS_MAX = 20;
+
+/** Returns whether a stored key may be the tag of a name under `prefix`. @param {Uint8Array} key */
+function mayHide(key, prefix = key) {
+  const isTag = /^[0-9a-f]{64}$/.test(text(key.subarray(-TAG_DIGITS)) ?? "");
+  return isTag && isPrivate(key) && startsWith(prefix, key.subarray(0, -TAG_DIGITS));
+}
+
+export class Opener {
+  #ledger;
+  #keyring;
+  /** The keys behind stored keys, both in hex. @type {Map<string, string>} */
+  #names = new Map();
+  /** The epochs whose grant has been waited for. @type {Map<string, boolean>} */
+  #awaited = new Map();
+
+  /** @param {Connection} ledger @param {Keyring} keyring */
+  constructor(ledger, keyring) {
+    this.#ledger = ledger;
+    this.#keyring = keyring;
+  }
+
+  /** Returns whether reading `key` involves this module. @param {Uint8Array} key */
+  isNeeded(key) {
+    return isPrivate(key) && this.#ledger.verifier.genesis.application === "records";
+  }
+
+  /**
+   * Returns whether a key of a transaction is under `prefix`, or is a tag that may be.
+   * @param {Uint8Array} key @param {Uint8Array} prefix
+   */
+  mayMatch(key, prefix) {
+    if (startsWith(key, prefix)) return true;
+    return mayHide(key, prefix) && this.#keyring.cached(key)?.space.hidesNames !== false;
+  }
+
+  /** Returns the key under which the ledger stores `key`. @param {Uint8Array} key */
+  async storedKey(key) {
+    const view = this.isNeeded(key) && (await this.#keyring.find(key));
+    return view ? this.#keyring.storedKey(view, key) : key;
+  }
+
+  /**
+   * Yields the pages of a query with plain keys, and opens their entries.
+   * @param {Query & {name: "record" | "history" | "list" | "diff"}} query
+   */
+  async *pages(query) {
+    if ("key" in query) {
+      const key = await this.storedKey(query.key);
+      if (!same(key, query.key)) remember(this.#names, hex(key), hex(query.key));
+      for await (const page of this.#ledger.pages({ ...query, key })) yield await this.page(page);
+      return;
+    }
+    const view = this.isNeeded(query.prefix) && (await this.#keyring.find(query.prefix, true));
+    // A reader's listing should fail, and not be full of errors, if it has no access at all.
+    if (view) await this.#keyring.nameKeys(view);
+    const prefix = view && view.space.hidesNames ? view.space.prefix : query.prefix;
+    await this.#checkStart(query.from);
+    const isWanted = (/** @type {Uint8Array} */ key, /** @type {OpenedEntry | null} */ entry) =>
+      startsWith(key, query.prefix) || entry?.state === "unreadable" || mayHide(key, query.prefix);
+    for await (const stored of this.#ledger.pages({ ...query, prefix })) {
+      const page = await this.page(stored);
+      const entries = page.entries.filter((entry) => isWanted(entry.key, entry));
+      const differences = page.differences.filter(({ key }) => isWanted(key, null));
+      yield { ...page, entries, differences };
+    }
+  }
+
+  /** Throws if the start of a listing is a hidden name. @param {Uint8Array} from */
+  async #checkStart(from) {
+    const isStored = mayHide(from) || mayHide(from.subarray(0, -1));
+    const view = this.isNeeded(from) && !isStored && (await this.#keyring.find(from, true));
+    if (view && view.space.hidesNames && from.length > view.space.prefix.length) {
+      throw new RangeError("hidden names have no order, so from must be the next of a page");
+    }
+  }
+
+  /** Returns `page` with plain keys and values. Its proof is unchanged. @param {ProvedPage} page */
+  async page(page) {
+    const { height } = page.certified;
+    const entries = [];
+    const differences = [];
+    for (const entry of page.entries) entries.push(await this.entry(entry, height));
+    for (const difference of page.differences) {
+      const before = difference.before && (await this.entry(difference.before, height));
+      const after = difference.after && (await this.entry(difference.after, height));
+      const named = [after, before].find((it) => it && !same(it.key, difference.key));
+      differences.push({ key: (named ?? difference).key, before, after });
+    }
+    return { ...page, entries, differences };
+  }
+
+  /** @param {Entry} entry @param {number} height @returns {Promise<OpenedEntry>} */
+  async entry(entry, height) {
+    const { key: storedKey, value: envelope } = entry;
+    if (!this.isNeeded(storedKey)) return entry;
+    if (!envelope) {
+      const key = await this.#nameOf(storedKey, height);
+      return same(key, storedKey) ? entry : { ...entry, key, storedKey };
+    }
+    if (!isEnvelope(envelope)) return entry;
+    const opened = await this.#open(storedKey, envelope, entry, height);
+    if (!(opened instanceof ConfidentialError)) return { ...entry, ...opened, storedKey, envelope };
+    const key = unhex(this.#names.get(hex(storedKey)) ?? hex(storedKey));
+    return { ...entry, key, state: "unreadable", value: null, storedKey, envelope, error: opened };
+  }
+
+  /**
+   * Opens the changes of a transaction. A change that does not open stays as it is.
+   * @param {Steps} steps @param {Writer} writer @param {number} height
+   */
+  async transaction(steps, writer, height) {
+    /** @type {Steps} */
+    const transaction = { if: [], do: [] };
+    /** @type {Unreadable[]} */
+    const unreadable = [];
+    /** @type {(step: Steps["do"][number]) => Promise<Steps["do"][number]>} */
+    const named = async (step) => ({ ...step, key: await this.#nameOf(step.key, height) });
+    for (const step of steps.do) {
+      const { key, value } = step;
+      if (!value) transaction.do.push(await named(step));
+      else if (!this.isNeeded(key) || !isEnvelope(value)) transaction.do.push(step);
+      else {
+        const opened = await this.#open(key, value, writer, height);
+        const isOpen = !(opened instanceof ConfidentialError);
+        if (!isOpen)
+          unreadable.push({ key, signer: writer.signer ?? writer.client, error: opened });
+        transaction.do.push(isOpen ? opened : step);
+      }
+    }
+    for (const step of steps.if) transaction.if.push(await named(step));
+    return { transaction, unreadable };
+  }
+
+  /**
+   * Returns what an outsider needs to verify an envelope, or throws.
+   * @param {Uint8Array} storedKey @param {Uint8Array} envelope @param {Writer} writer
+   * @param {number} height A height at which the envelope existed.
+   */
+  async disclose(storedKey, envelope, { client, signer }, height) {
+    const { epoch } = readHeader(envelope);
+    return this.#withView(storedKey, epoch, height, async (view) => {
+      const keys = await this.#keys(view, epoch);
+      try {
+        const content = await keys.disclose({ storedKey, signer: unhex(client) }, envelope);
+        return { space: view.space, ...content };
+      } catch (error) {
+        if (!(error instanceof ConfidentialError)) throw error;
+        const which = `${shown(storedKey)}, signed by ${signer ?? client}`;
+        throw new ConfidentialError(error.code, `${which}: ${error.message}`);
+      }
+    });
+  }
+
+  /**
+   * @param {Uint8Array} storedKey @param {Uint8Array} envelope @param {Writer} writer
+   * @param {number} height
+   */
+  async #open(storedKey, envelope, writer, height) {
+    try {
+      const { space, name, value } = await this.disclose(storedKey, envelope, writer, height);
+      if (!space.hidesNames) return { key: storedKey, value };
+      return {
+        key: unhex(remember(this.#names, hex(storedKey), hex(space.prefix) + hex(name))),
+        value,
+      };
+    } catch (error) {
+      if (error instanceof ConfidentialError) return error;
+      throw error;
+    }
+  }
+
+  /**
+   * Runs `use` on the cached view, and again on a new one if it fails and is older than `height`.
+   * @template T
+   * @param {Uint8Array} storedKey @param {number} epoch @param {number} height
+   * @param {(view: View) => Promise<T>} use
+   */
+  async #withView(storedKey, epoch, height, use) {
+    if (!this.#keyring.reader) throw notReader(storedKey);
+    const cached = this.#keyring.cached(storedKey);
+    try {
+      if (cached) return await use(cached);
+    } catch (error) {
+      const isOld = cached && cached.page.certified.height < height;
+      if (!(error instanceof ConfidentialError && isOld)) throw error;
+    }
+    const view = await this.#keyring.load(storedKey, epoch).catch((error) => {
+      if (!(error instanceof AccessError) || error.status !== 403) throw error;
+      const message = `opening ${shown(storedKey)} needs a token with the scope read`;
+      throw new ConfidentialError("no_grant", message);
+    });
+    if (!view) throw noSpace(storedKey);
+    return use(view);
+  }
+
+  /** @param {View} view @param {number} epoch */
+  async #keys(view, epoch) {
+    const { id, prefix, readers } = view.space;
+    const isNew = readers.some(
+      ({ key, firstEpoch }) => key === this.#keyring.reader && !firstEpoch,
+    );
+    if (isNew && epoch === view.space.epoch && !this.#awaited.has(`${id}/${epoch}`)) {
+      remember(this.#awaited, `${id}/${epoch}`, true);
+      for (let tries = 0; tries < GRANT_TRIES && view.grants.length === 0; tries++) {
+        await pause(GRANT_PAUSE_MS);
+        view = (await this.#keyring.load(prefix, epoch)) ?? view;
+      }
+    }
+    return this.#keyring.keys(view, epoch);
+  }
+
+  /**
+   * Returns the key behind a stored key that has no envelope, or the stored key if no earlier
+   * version shows it.
+   * @param {Uint8Array} storedKey @param {number} height
+   */
+  async #nameOf(storedKey, height) {
+    const isTag = this.isNeeded(storedKey) && mayHide(storedKey);
+    if (isTag && !this.#names.has(hex(storedKey)) && (await this.#hides(storedKey, height))) {
+      const query = { key: storedKey, from: null, limit: NAME_VERSIONS_MAX };
+      const page = await this.#ledger.page({ name: "history", ...query });
+      for (const entry of page.entries) {
+        if (entry.value && !(await this.entry(entry, page.certified.height)).error) break;
+      }
+    }
+    const known = isTag && this.#names.get(hex(storedKey));
+    return known ? unhex(known) : storedKey;
+  }
+
+  /** Returns whether this client can read a name behind it. @param {Uint8Array} storedKey */
+  async #hides(storedKey, height = 0) {
+    try {
+      return await this.#withView(storedKey, 0, height, async (view) => {
+        if (!view.space.hidesNames) return false;
+        if (view.from === 0 && view.grants.length === 0) throw notReader(view.space.prefix);
+        return Boolean(await this.#keyring.nameKeys(view));
+      });
+    } catch (error) {
+      if (error instanceof ConfidentialError) return false;
+      throw error;
+    }
+  }
+}

@@ -1,0 +1,110 @@
+// @ts-check
+// `client.agreements`: transactions that execute only when all their parties have accepted them.
+//
+// Invariant: an acceptance repeats a transaction that this client has read from a proof, and all of
+// whose envelopes it has opened. A writer can commit to a value that only an auditor can see, so an
+// envelope that does not open must never be accepted.
+
+import { checkCall, checkNoSurplus } from "./arguments.js";
+import { bytes, text } from "./bytes.js";
+import { LedgerError } from "./errors.js";
+import * as format3 from "./format3.js";
+import { transact } from "./operations.js";
+
+/** @import { Agreement } from "./answers.js" */
+/** @import { Data } from "./bytes.js" */
+/** @import { Connection } from "./connection.js" */
+/** @import { Opener } from "./opening.js" */
+/** @import { Transaction } from "./operations.js" */
+/** @import { Sealer } from "./sealing.js" */
+
+/** How long the parties have by default, which is 7 days. */
+const SECONDS = 7 * 86400;
+
+export class Agreements {
+  #ledger;
+  #sealer;
+  #opener;
+
+  /** @param {Connection} ledger @param {Sealer} sealer @param {Opener} opener */
+  constructor(ledger, sealer, opener) {
+    this.#ledger = ledger;
+    this.#sealer = sealer;
+    this.#opener = opener;
+  }
+
+  /**
+   * Records a transaction for `parties` to accept. The proposer counts as having accepted.
+   * @param {string[]} parties @param {Transaction} transaction
+   * @param {{seconds?: number, id?: string}} [options] @param {unknown[]} surplus
+   */
+  async propose(parties, transaction, options = {}, ...surplus) {
+    checkCall("agreements.propose(parties, transaction", ["seconds", "id"], options, surplus);
+    const { seconds = SECONDS, id } = options;
+    const operation = format3.propose(parties, seconds, transact(transaction));
+    const proved = await this.#sealer.submit(operation, { id });
+    return { ...proved, agreement: text(proved.result) ?? "" };
+  }
+
+  /** @param {string} agreement @param {{id?: string}} [once] @param {unknown[]} surplus */
+  async accept(agreement, once, ...surplus) {
+    checkCall("agreements.accept(agreement", ["id"], once, surplus);
+    const { agreement: found } = await this.get(agreement);
+    if (!found) {
+      const help = "Check the id. An agreement is dropped 30 days after it was closed.";
+      throw new LedgerError("not_found", `no agreement has the id ${agreement}`, help);
+    }
+    if (found.unreadable.length > 0) throw found.unreadable[0].error;
+    const proved = await this.#ledger.submit(format3.accept(agreement, found.operation), once);
+    const [, missing] = /^waiting for (.*)/.exec(text(proved.result) ?? "") ?? [];
+    return { ...proved, isExecuted: !missing, waitingFor: missing?.split(",") ?? [] };
+  }
+
+  /**
+   * Closes an open agreement, as one of its parties or as its proposer.
+   * @param {string} agreement @param {{id?: string}} [once] @param {unknown[]} surplus
+   */
+  async reject(agreement, once, ...surplus) {
+    checkCall("agreements.reject(agreement", ["id"], once, surplus);
+    return this.#ledger.submit(format3.reject(agreement), once);
+  }
+
+  /** @param {string} id @param {unknown[]} surplus */
+  async get(id, ...surplus) {
+    checkNoSurplus("agreements.get(agreement)", surplus);
+    const { agreements, certified, proof, stale } = await this.#ledger.page({
+      name: "agreement",
+      id,
+    });
+    const agreement = agreements?.length ? await this.#open(agreements[0], certified.height) : null;
+    return { agreement, certified, proof, ...(stale && { stale }) };
+  }
+
+  /**
+   * Yields the open agreements in which a member or one of its clients takes part.
+   * @param {string} member @param {{from?: Data, limit?: number}} [options]
+   * @param {unknown[]} surplus
+   */
+  list(member, options = {}, ...surplus) {
+    checkCall("agreements.list(member", ["from", "limit"], options, surplus);
+    const { from = "", limit = 100 } = options;
+    return this.#pages({ name: "agreements", member, from: bytes(from), limit });
+  }
+
+  /** @param {import("./queries.js").Query} query */
+  async *#pages(query) {
+    for await (const page of this.#ledger.pages(query)) {
+      const agreements = [];
+      for (const agreement of page.agreements ?? []) {
+        agreements.push(await this.#open(agreement, page.certified.height));
+      }
+      yield { ...page, agreements };
+    }
+  }
+
+  /** @param {Agreement} agreement @param {number} height */
+  async #open(agreement, height) {
+    const { transaction, proposer } = agreement;
+    return { ...agreement, ...(await this.#opener.transaction(transaction, proposer, height)) };
+  }
+}

@@ -1,0 +1,196 @@
+// @ts-check
+// Turns a write with plain keys and values into one that may be sent, and submits it.
+//
+// Invariants:
+// - Values are sealed only with the epoch that `Keyring.current` has just confirmed, unless the
+//   ledger already has the same bytes.
+// - A condition on a value becomes a condition on the version that has that value.
+// - With an id, the same input gives the same bytes, so a repeated write executes once.
+
+import { bytes, hex, join, same, startsWith, uint, unhex } from "./bytes.js";
+import {
+  ConfidentialError,
+  envelopeBytes,
+  HIDDEN,
+  isEnvelope,
+  isPrivate,
+  readHeader,
+  VISIBLE,
+} from "./disclosure.js";
+import { LedgerError } from "./errors.js";
+import { describeOperation, propose, stepsOf } from "./format3.js";
+import { sha256 } from "./hashes.js";
+import * as operations from "./operations.js";
+
+/** @import { Connection } from "./connection.js" */
+/** @import { Step, Steps } from "./format3.js" */
+/** @import { Keyring, View } from "./keyring.js" */
+/** @import { Opener } from "./opening.js" */
+/**
+ * @typedef {object} Attempt
+ * @property {View[]} views The spaces that have been read so far.
+ * @property {Uint8Array} [nonce]
+ * @property {Steps | null} [saved] What an earlier call with the same id has sent.
+ * @property {boolean} [isBlank] Zeros take the place of ciphertext, for a dry run.
+ */
+
+/** No key ever has this version, so a condition on it is false. */
+const NO_VERSION = 2n ** 64n - 1n;
+/** How often a write is sealed if the space keeps starting new epochs. */
+const ATTEMPTS_MAX = 3;
+
+export class Sealer {
+  #ledger;
+  #keyring;
+  #opener;
+
+  /** @param {Connection} ledger @param {Keyring} keyring @param {Opener} opener */
+  constructor(ledger, keyring, opener) {
+    this.#ledger = ledger;
+    this.#keyring = keyring;
+    this.#opener = opener;
+  }
+
+  /** @param {Uint8Array} operation */
+  #isConfidential(operation) {
+    const steps = this.#ledger.verifier.genesis.application === "records" && stepsOf(operation);
+    return steps && [...steps.if, ...steps.do].some(({ key }) => isPrivate(key));
+  }
+
+  /**
+   * Submits a put, a deletion, a compare-and-set, a transaction or a proposal.
+   * @param {Uint8Array} plain @param {{id?: string}} [once]
+   */
+  async submit(plain, { id } = {}) {
+    if (!this.#isConfidential(plain)) return this.#ledger.submit(plain, { id });
+    const idDigest = id === undefined ? undefined : sha256(bytes(id));
+    const nonce = idDigest && join([idDigest, sha256(plain)]);
+    for (let number = 1, attemptId = id; ; number++) {
+      const earlier = await this.#ledger.lookUp(attemptId);
+      const saved = earlier && stepsOf(earlier.operation);
+      /** @type {Attempt} */
+      const attempt = { views: [], nonce, saved };
+      const sealed = await this.#seal(plain, attempt);
+      if (earlier && !same(sealed, earlier.operation)) throw conflict();
+      try {
+        return await this.#ledger.submit(sealed, { id: attemptId });
+      } catch (error) {
+        if (!(error instanceof LedgerError && error.proved)) throw error;
+        const isCas = operations.readOperation(plain)?.name === "cas";
+        if (isCas && error.code === "unmet") throw mismatch(error);
+        const isStale = error.code === "stale_epoch" && number < ATTEMPTS_MAX;
+        if (!isStale || !(await this.#hasNewEpoch(sealed))) throw error;
+      }
+      const warning =
+        "a confidential write was sealed again, because its space has started a new epoch; " +
+        "a reader that was just removed can open the rejected attempt";
+      globalThis.process?.emitWarning?.(warning, "EpochWarning");
+      attemptId = idDigest && `resealed-${number + 1}-${hex(idDigest)}`;
+    }
+  }
+
+  /** Returns an operation that a member checks like `plain`. @param {Uint8Array} plain */
+  async blank(plain) {
+    return this.#isConfidential(plain) ? this.#seal(plain, { views: [], isBlank: true }) : plain;
+  }
+
+  /** @param {Uint8Array} sealed */
+  async #hasNewEpoch(sealed) {
+    for (const { key, value } of stepsOf(sealed)?.do ?? []) {
+      if (!value || !isPrivate(key)) continue;
+      const { epoch } = readHeader(value);
+      if (((await this.#keyring.load(key, epoch))?.space.epoch ?? 0) > epoch) return true;
+    }
+    return false;
+  }
+
+  /** @param {Uint8Array} plain @param {Attempt} attempt */
+  async #seal(plain, attempt) {
+    const steps = /** @type {Steps} */ (stepsOf(plain));
+    /** @type {any} */
+    const sealed = { if: [], do: [] };
+    // Values come first, so that the views that `attempt` collects for them are the current ones.
+    for (const [at, step] of steps.do.entries()) {
+      if (step.value) sealed.do[at] = await this.#put(step.key, step.value, at, attempt);
+    }
+    for (const [at, step] of steps.do.entries()) {
+      if (!step.value) sealed.do[at] = { ...step, key: await this.#storedKey(step.key, attempt) };
+    }
+    for (const [at, step] of steps.if.entries()) {
+      sealed.if.push(await this.#condition(step, at, attempt));
+    }
+    const operation = operations.readOperation(plain) ?? describeOperation(plain);
+    const [{ key, value } = sealed.if[0]] = sealed.do;
+    if (operation?.name === "put") return operations.put(key, value);
+    if (operation?.name === "del") return operations.del(key);
+    if (operation?.name === "cas" && !operation.old) return operations.cas(key, null, value);
+    const transaction = operations.transact(sealed);
+    if (operation?.name !== "propose") return transaction;
+    return propose(operation.parties, operation.seconds, transaction);
+  }
+
+  /**
+   * @param {Uint8Array} key @param {Uint8Array} value
+   * @param {number} at The position among the changes. @param {Attempt} attempt
+   */
+  async #put(key, value, at, attempt) {
+    if (!isPrivate(key)) return { key, value };
+    const { views, nonce, saved, isBlank } = attempt;
+    let view = views.find(({ space }) => startsWith(key, space.prefix));
+    if (!view) {
+      const isSent = !saved && !isBlank;
+      view = await (isSent ? this.#keyring.current(key) : this.#keyring.existing(key));
+      if (isSent) await this.#keyring.checkNamed(view.space.prefix, view.space.readers);
+      views.push(view);
+    }
+    const { prefix, hidesNames, epoch } = view.space;
+    if (isBlank) {
+      const name = hidesNames ? key.length - prefix.length : 0;
+      const blank = new Uint8Array(envelopeBytes(name + value.length));
+      blank.set([hidesNames ? HIDDEN : VISIBLE, ...uint(32, epoch)]);
+      return { key: await this.#keyring.storedKey(view, key), value: blank };
+    }
+    const before = saved?.do[at]?.value;
+    if (saved && !(before && isEnvelope(before))) throw conflict();
+    const keys = await this.#keyring.keys(view, before ? readHeader(before).epoch : epoch);
+    const signer = unhex(this.#ledger.ownKey().public);
+    const { storedKey, envelope } = await keys.seal(key, signer, value, nonce);
+    return { key: storedKey, value: envelope };
+  }
+
+  /** @param {Uint8Array} key @param {Attempt} attempt */
+  async #view(key, { views }) {
+    if (!isPrivate(key)) return null;
+    const known = views.find(({ space }) => startsWith(key, space.prefix));
+    const view = known ?? (await this.#keyring.find(key));
+    if (view && !known) views.push(view);
+    return view;
+  }
+
+  /** @param {Uint8Array} key @param {Attempt} attempt */
+  async #storedKey(key, attempt) {
+    const view = await this.#view(key, attempt);
+    return view ? this.#keyring.storedKey(view, key) : key;
+  }
+
+  /** @param {Step} step @param {number} at @param {Attempt} attempt @returns {Promise<Step>} */
+  async #condition(step, at, attempt) {
+    const key = await this.#storedKey(step.key, attempt);
+    if (!step.value || !isPrivate(key)) return { ...step, key };
+    if (attempt.saved) return { key, version: attempt.saved.if[at]?.version ?? NO_VERSION };
+    const page = await this.#ledger.page({ name: "record", key, at: null });
+    const [entry] = (await this.#opener.page(page)).entries;
+    if (entry?.error instanceof ConfidentialError) throw entry.error;
+    const isEqual = entry?.value && same(entry.value, step.value);
+    return { key, version: isEqual ? BigInt(entry.version ?? 0) : NO_VERSION };
+  }
+}
+
+function conflict() {
+  return new LedgerError("conflict", "this id was used for another operation", "Use a new id.");
+}
+
+/** Reports a false condition as a plain `compareAndSet` does. @param {LedgerError} it */
+function mismatch({ help, proved }) {
+  return Object.assign(new LedgerError("mismatch", "mismatch: nothing changed", help), { proved });
+}
