@@ -65,6 +65,14 @@ impl Space {
         })
     }
 
+    /// Returns whether `stored_key` has the form that keys under `prefix` have on the ledger.
+    pub fn has_stored_form(prefix: &[u8], names: Names, stored_key: &[u8]) -> bool {
+        let is_digit = |byte: &u8| matches!(byte, b'0'..=b'9' | b'a'..=b'f');
+        let is_tag = |name: &[u8]| name.len() == TAG_DIGITS && name.iter().all(is_digit);
+        let name = stored_key.strip_prefix(prefix);
+        name.is_some_and(|name| names == Names::Visible || is_tag(name))
+    }
+
     fn id_for(&self, name_key: &Secret) -> [u8; 32] {
         mac(
             name_key,
@@ -130,7 +138,17 @@ impl EpochKeys {
     ///
     /// Returns [`Error::LastEpoch`] if the epoch's number cannot grow.
     pub fn next_epoch(&self, rng: &mut impl CryptoRng) -> Result<Self, Error> {
-        let number = self.epoch.number.checked_add(1).ok_or(Error::LastEpoch)?;
+        self.epoch_after(self.epoch.number, rng)
+    }
+
+    /// Creates the epoch that follows the one numbered `current`. The keys of any epoch will do, so
+    /// a bad grant for the current one cannot lock an owner out.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Error::LastEpoch`] if the epoch's number cannot grow.
+    pub fn epoch_after(&self, current: u32, rng: &mut impl CryptoRng) -> Result<Self, Error> {
+        let number = current.checked_add(1).ok_or(Error::LastEpoch)?;
         Ok(Self::from_secrets(
             self.space.clone(),
             number,

@@ -100,7 +100,7 @@ impl Step<'_, '_> {
             kv::Operation::Put { key, value: new }
             | kv::Operation::CompareAndSet { key, new, .. } => (key, Some(new)),
         };
-        if is_reserved(key) {
+        if self.is_table_key(key) {
             return Err(reserved::refusal());
         }
         self.meter.keys(1)?;
@@ -175,7 +175,7 @@ impl Step<'_, '_> {
             } => return self.set_rules(&prefix, replaces, &rule_set, bytes),
             Operation::AnnounceReadingKey(key) => self.announce_reading_key(key)?,
             Operation::ChangeReaders(prefix, change) => {
-                return self.change_readers(&prefix, &change, bytes);
+                return self.change_readers(&prefix, &change);
             }
             Operation::Propose(proposal) => return self.propose(proposal, bytes),
             Operation::Accept(id, transaction) => {
@@ -231,7 +231,8 @@ impl Step<'_, '_> {
         let changes = transaction.changes.iter();
         self.check_rules(changes.map(|(key, new)| (&key[..], new.as_deref())))?;
         self.take_room(growth)?;
-        let reports_effects = transaction.changes.iter().any(|(key, _)| is_reserved(key));
+        let mut keys = transaction.changes.iter();
+        let reports_effects = keys.any(|(key, _)| self.is_table_key(key));
         let mut result_text = String::new();
         // A transaction changes each key once, so the entries from the checks are still current.
         for ((key, new), kept) in transaction.changes.into_iter().zip(heads) {
@@ -343,6 +344,12 @@ impl Step<'_, '_> {
             ),
         ];
         budget.take(self.signer.account(), needs)
+    }
+
+    /// Returns whether `key` belongs to a shared table, which only transactions may write.
+    pub(super) fn is_table_key(&self, key: &[u8]) -> bool {
+        key.first() == Some(&b'_')
+            && (is_reserved(key) || self.has_quotas() && reserved::is_private_table(key))
     }
 
     pub(super) fn has_quotas(&self) -> bool {

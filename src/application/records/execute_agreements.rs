@@ -23,7 +23,6 @@ use super::draft::Draft;
 use super::execute::Step;
 use super::operation::{Code, Transaction};
 use super::paid::{Paid, Stamp};
-use super::reserved::is_reserved;
 use super::rights::refused;
 use super::rows::{self, AGREEMENT, DEADLINE, member_of};
 use super::space::Who;
@@ -202,7 +201,7 @@ impl Step<'_, '_> {
     /// Rejects keys whose followers or whose storage expect writes to be ordinary operations.
     fn check_agreed_keys(&self, transaction: &Transaction) -> Result<(), Outcome> {
         for (key, _) in &transaction.changes {
-            if is_reserved(key) {
+            if self.is_table_key(key) {
                 return Err(rejection("an agreement cannot change a shared table"));
             }
             if let Some(space) = self.spaces.of(key).filter(|it| it.rules.is_forgettable) {

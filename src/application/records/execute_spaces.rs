@@ -113,6 +113,7 @@ impl Step<'_, '_> {
             return Ok(Bytes::new());
         }
         self.check_not_removed(Some(&before))?;
+        self.check_confidential_change(&before, &space)?;
         if let Some(waiting) = self.wait_for_owners(&before, operation) {
             return Ok(waiting);
         }

@@ -39,6 +39,7 @@ mod json_format_3;
 mod operation;
 mod paid;
 mod parameters;
+mod private;
 mod proof;
 mod query;
 mod reader_operations;
@@ -81,6 +82,7 @@ pub use self::forgettable::{digest_in, stand_in};
 pub use self::form::FormError;
 pub use self::operation::{Code, Condition, Operation, SpaceChange, Transaction, code_name};
 pub use self::paid::Stamp;
+pub use self::private::{needs_reader, plain_private_key, private_key_with_value};
 pub use self::proof::check_answer;
 pub use self::query::{
     Answer, Difference, Entry, LIMIT, LIMIT_MAX, Moment, MomentError, Next, Query, Range,
@@ -244,12 +246,12 @@ impl Application for Records {
                 "a transaction can have at most {KEYS_MAX} conditions and changes together, \
                  so split it into smaller ones"
             )))
-        } else if Operation::has_records_tag(operation) {
-            Operation::from_bytes(operation)
-                .map(drop)
-                .map_err(check_error)
         } else {
-            Kv::new().check(operation)
+            let plain = private::find(operation, private::is_plain)?;
+            if plain.is_some() && rules.has_quotas() {
+                return Err(check_error(private::PLAIN));
+            }
+            Ok(())
         }
     }
 

@@ -11,6 +11,7 @@ use std::fmt;
 use std::str::FromStr;
 
 use consortium_blocks::NAME_BYTES_MAX;
+use consortium_confidential::PRIVATE;
 
 use super::super::{Outcome, Signer, Signers};
 use super::operation::Code;
@@ -21,6 +22,13 @@ pub const TABLES: &str = "_tables/";
 
 pub(super) fn is_reserved(key: &[u8]) -> bool {
     key.starts_with(TABLES.as_bytes())
+}
+
+/// Returns whether `key` lies under `_private/MEMBER/_tables/`, where a member shares tables with
+/// some readers only. From format 3, such keys are written like those under [`TABLES`].
+pub(super) fn is_private_table(key: &[u8]) -> bool {
+    let rest = key.strip_prefix(PRIVATE.as_bytes()).unwrap_or_default();
+    first_segment(rest).is_some_and(|member| is_reserved(&rest[member.len() + 1..]))
 }
 
 /// Checks the prefix of a new space (owned key prefix). It may overlap `_tables/` only if it is

@@ -1,5 +1,6 @@
 //! `records` as its signers, readers and hosts see it.
 
+mod confidential;
 mod forms;
 mod past;
 mod quotas;

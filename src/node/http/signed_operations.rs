@@ -6,9 +6,11 @@
 //!   the operation twice.
 //! - A value that must stay erasable (a forgettable value) never gets into a block, because an
 //!   operation that contains such a value is not signed.
+//! - Nothing that only a reader of a confidential space may sign is signed for a caller.
 
 use consortium_api::{self as api, Refusal};
 use consortium_application::records::wanted::{forgettable_space, plain_keys};
+use consortium_application::records::{self, needs_reader};
 use consortium_blocks::{SignedGroup, Signer, Transaction};
 use consortium_committee::Height;
 use consortium_crypto::{Domain, Hasher, PublicKey, SecretKey};
@@ -63,6 +65,14 @@ fn sign_with(
         reason: error.reason,
     })?;
     check_forgettable(parts, &bytes)?;
+    let is_records = parts.who.genesis.parameters.application_name() == records::PLUGIN.name;
+    if is_records && needs_reader(&bytes) {
+        let reason = "a member does not sign values under _private/, reading keys or changes of \
+                      readers for a caller. Use consortium submit or a client library, which \
+                      encrypt and sign with the caller's own key";
+        let reason = reason.into();
+        return Err(Refusal::Invalid { reason });
+    }
     let sequence = sequence(&secret.public(), operation.id.as_deref())?;
     let ahead = u64::from(parts.who.genesis.parameters.expiry_blocks_max);
     let ahead = EXPIRY_BLOCKS.min(ahead - ahead / 10).max(1);
