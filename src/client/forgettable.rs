@@ -275,7 +275,8 @@ impl Client {
         value: &[u8],
     ) -> Result<Submitted, ClientError> {
         let put = |value| kv::Operation::Put { key, value }.to_bytes();
-        put(value).map_err(invalid)?;
+        let plain = put(value).map_err(invalid)?;
+        self.shared.refuse_private_values(&plain)?;
         let spaces = self.forgettable_spaces(Bytes::copy_from_slice(key)).await?;
         let space = spaces.iter().find(|space| key.starts_with(&space.prefix));
         let space = space.ok_or_else(|| invalid(NO_SPACE))?;

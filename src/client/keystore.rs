@@ -180,6 +180,14 @@ impl Keystore {
         Ok(kept.unwrap_or(fresh))
     }
 
+    /// Returns the private directory for files of one `kind` about `chain`, which it creates.
+    #[cfg(feature = "confidential")]
+    pub(crate) fn directory(&self, kind: &str, chain: &Digest) -> Result<PathBuf, ClientError> {
+        let directory = self.folder.join(kind).join(chain.to_string());
+        make_private(&self.folder)?;
+        make_private(&directory).map(|()| directory)
+    }
+
     fn id_path(&self, chain: &Digest, client: &PublicKey, id: &str) -> PathBuf {
         let name = id_digest(client, id);
         let ids = self.folder.join("ids").join(chain.to_string());

@@ -5,6 +5,7 @@
 //! - [`Api`] calls one member's HTTP API, without retries or verification.
 //! - [`Credentials`] and [`CredentialsFile`] hold the token and the certificates for each member.
 //! - [`Rules`] says what responses are verified against, which is normally the genesis file.
+//! - [`confidential`] encrypts and decrypts the values of confidential spaces.
 //! - [`Keystore`] stores keys, and the transactions that have an idempotency key.
 //!
 //! Operations that arrive while a request is in flight are batched into one *transaction group*,
@@ -43,6 +44,7 @@ mod block_pace;
 mod certified;
 mod checked;
 mod compat;
+pub mod confidential;
 mod connect;
 mod credentials;
 mod denial;
@@ -275,6 +277,7 @@ impl Client {
         wait: Wait,
     ) -> Result<oneshot::Receiver<Result<Box<Submitted>, ClientError>>, ClientError> {
         self.shared.check_length(&operation)?;
+        self.shared.refuse_unsealed(&operation)?;
         let (reply, receiver) = oneshot::channel();
         let job = Job {
             operation,
@@ -304,6 +307,7 @@ impl Client {
     ) -> Result<Submitted, ClientError> {
         let (shared, start) = (&self.shared, Instant::now());
         shared.check_length(&operation)?;
+        shared.refuse_unsealed(&operation)?;
         if id.is_empty() || id.len() > ID_BYTES_MAX {
             return Err(ClientError::TooLong {
                 what: "an id",

@@ -1,0 +1,127 @@
+//! The file with which a reader proves one version of one confidential value to an outsider.
+//!
+//! It joins the proof of that version's envelope with the opening of the envelope's commitment.
+
+use bytes::Bytes;
+use consortium_application::records::{Query, Version};
+use consortium_blocks::proof::{PROOF_BYTES_MAX, Proof};
+use consortium_confidential::Disclosure;
+use consortium_crypto::Digest;
+use serde::{Deserialize, Serialize};
+
+use crate::error::unproved;
+use crate::{ClientError, Page, Rules};
+
+const KIND: &str = "consortium disclosure 1";
+
+/// A claim about one version of one confidential value. Trust it only after
+/// [`DisclosureFile::verify`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DisclosureFile {
+    pub(super) state: Proof,
+    pub(super) disclosure: Disclosure,
+}
+
+/// What a verified [`DisclosureFile`] shows.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Disclosed {
+    /// The whole key as the writer gave it.
+    pub key: Bytes,
+    /// The decrypted value.
+    pub value: Bytes,
+    /// The version, which says who wrote the value and when. Its own `value` is the envelope.
+    pub version: Version,
+    /// The proved answer that contains the version.
+    pub page: Page,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Fields {
+    proof: String,
+    state: Proof,
+    opening: Digest,
+    name_secret: Option<Digest>,
+    name: String,
+    value: String,
+}
+
+impl DisclosureFile {
+    /// Returns whether `text` claims to be a disclosure, as opposed to another kind of proof.
+    pub fn is_named_in(text: &str) -> bool {
+        #[derive(Deserialize)]
+        struct Kind {
+            proof: String,
+        }
+
+        serde_json::from_str(text).is_ok_and(|Kind { proof }| proof == KIND)
+    }
+
+    /// Parses a file without verifying it.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`ClientError::Unproved`] unless `text` is a disclosure in the canonical layout.
+    pub fn from_json(text: &str) -> Result<Self, ClientError> {
+        if text.len() > PROOF_BYTES_MAX {
+            return Err(unproved("the file is too long to be a disclosure"));
+        }
+        let fields: Fields = serde_json::from_str(text).map_err(unproved)?;
+        let bytes = |digits: &str| hex::decode(digits).map_err(unproved);
+        let file = Self {
+            disclosure: Disclosure::new(
+                fields.opening.0,
+                fields.name_secret.map(|secret| secret.0),
+                bytes(&fields.name)?,
+                bytes(&fields.value)?,
+            ),
+            state: fields.state,
+        };
+        if file.to_json() != text {
+            return Err(unproved(
+                "the file is not a disclosure in its original layout, so it has been edited",
+            ));
+        }
+        Ok(file)
+    }
+
+    /// Returns the canonical JSON of the file.
+    pub fn to_json(&self) -> String {
+        let text = serde_json::to_string_pretty(&Fields {
+            proof: KIND.to_owned(),
+            state: self.state.clone(),
+            opening: Digest(self.disclosure.opening),
+            name_secret: self.disclosure.name_secret.map(Digest),
+            name: hex::encode(&self.disclosure.name),
+            value: hex::encode(&self.disclosure.value),
+        });
+        text.expect("a disclosure should serialize to JSON") + "\n"
+    }
+
+    /// Verifies the file against the genesis file in `rules`. This needs no key and no member.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`ClientError::Unproved`] if the proof is invalid, or if the envelope that it proves
+    /// does not contain the disclosed value.
+    pub fn verify(&self, rules: &Rules) -> Result<Disclosed, ClientError> {
+        if !rules.is_checked() {
+            return Err(unproved("verifying a disclosure needs the genesis file"));
+        }
+        let page = Page::of(self.state.clone(), rules)?;
+        let none = || unproved("the proof does not show one version of one value");
+        let (Query::Provenance { .. }, [entry]) = (&page.query, &page.answer.entries[..]) else {
+            return Err(none());
+        };
+        let version = entry.version.clone().ok_or_else(none)?;
+        let envelope = version.value.as_ref().ok_or_else(none)?;
+        let signer = version.client.as_bytes();
+        let key = self.disclosure.verify(&entry.key, signer, envelope);
+        Ok(Disclosed {
+            key: key.map_err(unproved)?.into(),
+            value: self.disclosure.value.clone().into(),
+            version,
+            page,
+        })
+    }
+}

@@ -1,0 +1,152 @@
+//! The errors of reading and writing confidential spaces. They never contain a value or a secret.
+
+use bytes::Bytes;
+use consortium_application::records::Who;
+use consortium_crypto::PublicKey;
+
+use crate::ClientError;
+
+/// The reason why a confidential space could not be read, written or changed.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum ConfidentialError<E = ClientError> {
+    /// A request to the ledger failed.
+    #[error("{0}")]
+    Client(E),
+    /// The key is under `_private/`, but in no confidential space.
+    #[error("no confidential space contains {}", key.escape_ascii())]
+    NoSpace {
+        /// The key.
+        key: Bytes,
+    },
+    /// The client's key is not one of the space's readers.
+    #[error("this key is not a reader of the space {}", prefix.escape_ascii())]
+    NotReader {
+        /// The space's prefix.
+        prefix: Bytes,
+    },
+    /// The client is a reader, but was not given this epoch. It was added without the past, or the
+    /// owner has not finished adding it.
+    #[error("this reader has no grant for epoch {epoch} of the space {}", prefix.escape_ascii())]
+    NoGrant {
+        /// The space's prefix.
+        prefix: Bytes,
+        /// The number of the epoch.
+        epoch: u32,
+    },
+    /// The reader's grant does not contain the epoch's secrets.
+    #[error(
+        "the grant for epoch {epoch} of the space {}, which the key {granter} made, does not open",
+        prefix.escape_ascii()
+    )]
+    BadGrant {
+        /// The space's prefix.
+        prefix: Bytes,
+        /// The number of the epoch.
+        epoch: u32,
+        /// The key that signed the grant.
+        granter: PublicKey,
+    },
+    /// The space's secrets were made for another ledger, from which someone has copied them.
+    #[error("the space {} was copied from another ledger", prefix.escape_ascii())]
+    OtherLedger {
+        /// The space's prefix.
+        prefix: Bytes,
+    },
+    /// The envelope does not open with the keys of its epoch, which is its signer's fault.
+    #[error("the value that the key {signer} wrote to {} does not open", key.escape_ascii())]
+    Unreadable {
+        /// The stored key.
+        key: Bytes,
+        /// The key that signed the envelope.
+        signer: PublicKey,
+    },
+    /// No member or named client has this name.
+    #[error("{who} cannot be a reader, because no member or named client has that name")]
+    UnknownName {
+        /// The name.
+        who: Who,
+    },
+    /// A reader has not announced a reading key.
+    #[error("{who} has not announced a reading key")]
+    NoReadingKey {
+        /// The reader.
+        who: Who,
+    },
+    /// A reader's key has been revoked or replaced, so the owner must remove it.
+    #[error("the key of {who}, a reader of the space {}, has lost its name", prefix.escape_ascii())]
+    RevokedReader {
+        /// The space's prefix.
+        prefix: Bytes,
+        /// The reader.
+        who: Who,
+    },
+    /// The space differs from what the client remembers of it. See
+    /// [`Keyring::trust`](super::Keyring::trust).
+    #[error("the space {} has changed unexpectedly: {what}", prefix.escape_ascii())]
+    Changed {
+        /// The space's prefix.
+        prefix: Bytes,
+        /// The difference.
+        what: String,
+    },
+    /// The key has no such version with a value.
+    #[error("{} has no such value", key.escape_ascii())]
+    Absent {
+        /// The key.
+        key: Bytes,
+    },
+    /// The request is invalid, so nothing was sent.
+    #[error("{reason}")]
+    Invalid {
+        /// What is wrong with it.
+        reason: String,
+    },
+}
+
+impl<E> ConfidentialError<E> {
+    /// Returns whether the error concerns one entry or space, so that others can still be read.
+    pub fn is_about_content(&self) -> bool {
+        matches!(
+            self,
+            Self::NoSpace { .. }
+                | Self::NotReader { .. }
+                | Self::NoGrant { .. }
+                | Self::BadGrant { .. }
+                | Self::OtherLedger { .. }
+                | Self::Unreadable { .. }
+        )
+    }
+
+    pub(super) fn invalid(reason: impl ToString) -> Self {
+        let reason = reason.to_string();
+        Self::Invalid { reason }
+    }
+
+    pub(super) fn no_space(key: &[u8]) -> Self {
+        let key = Bytes::copy_from_slice(key);
+        Self::NoSpace { key }
+    }
+}
+
+impl From<ClientError> for ConfidentialError {
+    fn from(error: ClientError) -> Self {
+        Self::Client(error)
+    }
+}
+
+/// A version in an answer that could not be decrypted. The answer still has its envelope.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Unreadable<E = ClientError> {
+    /// The key that the version has in the answer.
+    pub key: Bytes,
+    /// The version's number.
+    pub version: u64,
+    /// The key that signed the version.
+    pub client: PublicKey,
+    /// The signer's name at that time.
+    pub signer: Option<String>,
+    /// Why the version could not be decrypted.
+    pub error: ConfidentialError<E>,
+}

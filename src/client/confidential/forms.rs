@@ -1,0 +1,116 @@
+//! Presents every operation on keys as a transaction, so that one routine seals or opens them all.
+
+use bytes::Bytes;
+use consortium_application::kv;
+use consortium_application::records::{Condition, Operation, Proposal, Transaction};
+use consortium_crypto::Digest;
+
+use super::{ConfidentialError, is_private};
+
+/// What an operation is, apart from its keys and values.
+pub(super) enum Form {
+    Get,
+    /// A put, a deletion or a compare-and-set.
+    Write,
+    Transact,
+    Propose(Proposal),
+    Accept(Digest),
+}
+
+/// Takes `operation` apart. Returns `None` if it has neither conditions nor changes.
+pub(super) fn split(operation: &[u8]) -> Option<(Form, Transaction)> {
+    let (empty, copy) = (Transaction::default(), Bytes::copy_from_slice);
+    if let Ok(read) = Operation::from_bytes(operation) {
+        let transaction = read.transaction()?.clone();
+        let form = match read {
+            Operation::Propose(proposal) => Form::Propose(proposal),
+            Operation::Accept(id, _) => Form::Accept(id),
+            _ => Form::Transact,
+        };
+        return Some((form, transaction));
+    }
+    Some(match kv::Operation::from_bytes(operation).ok()? {
+        kv::Operation::Get { key } => (Form::Get, empty.only_if(copy(key), Condition::Absent)),
+        kv::Operation::Put { key, value } => (Form::Write, empty.put(copy(key), copy(value))),
+        kv::Operation::Delete { key } => (Form::Write, empty.delete(copy(key))),
+        kv::Operation::CompareAndSet { key, old, new } => {
+            let condition = old.map_or(Condition::Absent, |old| Condition::Value(copy(old)));
+            let guarded = empty.only_if(copy(key), condition);
+            (Form::Write, guarded.put(copy(key), copy(new)))
+        }
+        kv::Operation::Raw { .. } => return None,
+    })
+}
+
+/// Reverses [`split`]. A compare-and-set whose condition is now on a version becomes a transaction.
+pub(super) fn join<E>(form: Form, all: Transaction) -> Result<Bytes, ConfidentialError<E>> {
+    let single = match (&form, &all.conditions[..], &all.changes[..]) {
+        (Form::Get, [(key, _)], []) => Some(kv::Operation::Get { key }),
+        (Form::Write, [], [(key, Some(value))]) => Some(kv::Operation::Put { key, value }),
+        (Form::Write, [], [(key, None)]) => Some(kv::Operation::Delete { key }),
+        (Form::Write, [(_, Condition::Absent)], [(key, Some(new))]) => {
+            let old = None;
+            Some(kv::Operation::CompareAndSet { key, old, new })
+        }
+        (Form::Write, [(_, Condition::Value(old))], [(key, Some(new))]) => {
+            let old = Some(&old[..]);
+            Some(kv::Operation::CompareAndSet { key, old, new })
+        }
+        _ => None,
+    };
+    if let Some(single) = single {
+        let bytes = single.to_bytes().map_err(ConfidentialError::invalid)?;
+        return Ok(bytes.into());
+    }
+    let operation = match form {
+        Form::Get | Form::Write | Form::Transact => Operation::Transact(all),
+        Form::Propose(mut proposal) => {
+            proposal.transaction = all;
+            Operation::Propose(proposal)
+        }
+        Form::Accept(id) => Operation::Accept(id, all),
+    };
+    let bytes = operation.to_bytes().map_err(ConfidentialError::invalid)?;
+    Ok(bytes.into())
+}
+
+/// Returns the keys under `_private/` in the conditions and changes of `operation`.
+pub fn private_keys(operation: &[u8]) -> Vec<Bytes> {
+    let mentioned = memchr::memmem::find(operation, super::PRIVATE.as_bytes());
+    let Some((_, all)) = mentioned.and_then(|_| split(operation)) else {
+        return Vec::new();
+    };
+    let read = all.conditions.into_iter().map(|(key, _)| key);
+    let keys = read.chain(all.changes.into_iter().map(|(key, _)| key));
+    keys.filter(|key| is_private(key)).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_operation_that_is_taken_apart_is_put_together_unchanged() {
+        let (key, value, new) = (&b"k"[..], &b"v"[..], &b"w"[..]);
+        let cas = |old| kv::Operation::CompareAndSet { key, old, new };
+        let singles = [
+            kv::Operation::Get { key },
+            kv::Operation::Put { key, value },
+            kv::Operation::Delete { key },
+            cas(None),
+            cas(Some(value)),
+        ];
+        let all = Transaction::default().put("a", "1");
+        let parties = ["bob".parse().unwrap()].into();
+        let others = [
+            Operation::Transact(all.clone()),
+            Operation::Propose(Proposal::new(parties, 60, all.clone())),
+            Operation::Accept(Digest::ZERO, all),
+        ];
+        let singles = singles.map(|it| it.to_bytes().unwrap()).into_iter();
+        for bytes in singles.chain(others.map(|it| it.to_bytes().unwrap())) {
+            let (form, transaction) = split(&bytes).unwrap();
+            assert_eq!(join::<()>(form, transaction), Ok(bytes.into()));
+        }
+    }
+}

@@ -1,0 +1,316 @@
+//! The keyring, and how it makes sure that it knows the current state of a space.
+//!
+//! Every member keeps a rejected envelope, so a writer must not rely on the ledger to reject an old
+//! epoch: a removed reader could open the attempt. A proof shows only that a state once existed.
+//! The keyring therefore takes a state as current only if f + 1 members answered, if its block is
+//! recent, or if it includes a transaction that the keyring has just submitted.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, SystemTime};
+
+use bytes::Bytes;
+use consortium_api::{Signers, Submitted, Wait};
+use consortium_application::records::{
+    Answer, ConfidentialSpace, Operation, Query, Transaction, Version,
+};
+use consortium_confidential::{EpochKeys, Opened};
+use consortium_crypto::PublicKey;
+use tokio::time::{Instant, sleep};
+
+use super::opener::{Opener, Pages, SPACE_AGE, Seen};
+use super::pins::Pins;
+use super::{ConfidentialError, DisclosureFile, OpenedAnswer, Sealer, Unreadable};
+use crate::error::timed_out;
+use crate::{Client, ClientError, Keystore, Page, lock};
+
+/// How long a read waits for the certificate of a block that the members have executed.
+const CERTIFIED_WITHIN: Duration = Duration::from_secs(1);
+const RETRY: Duration = Duration::from_millis(10);
+
+/// Reads and writes confidential spaces with the key of a [`Client`], which must have a genesis
+/// file.
+///
+/// Its methods take and return plain keys and values, and leave those outside `_private/` as they
+/// are. Clones share one cache of spaces and secrets.
+///
+/// ```no_run
+/// # use consortium_client::application::records::{NewSpace, Rules, Who};
+/// # use consortium_client::confidential::{Keyring, Names};
+/// # use consortium_client::{Client, Keystore};
+/// # async fn example(client: Client) -> Result<(), Box<dyn std::error::Error>> {
+/// let keyring = Keyring::new(&client, Some(Keystore::from_environment()?));
+/// let partners: [Who; 2] = ["alice".parse()?, "bob".parse()?];
+/// let rules = Rules { writers: partners.clone().into(), ..Rules::default() };
+/// let space = NewSpace::new("_private/alice/deals/", rules);
+/// keyring.create_space(space, &partners, Names::Visible).await?;
+/// keyring.put(b"_private/alice/deals/17", b"price 120").await?;
+/// let deal = keyring.get(b"_private/alice/deals/17").await?;
+/// # Ok(())
+/// # }
+/// ```
+#[derive(Clone)]
+pub struct Keyring(pub(super) Arc<Inner>);
+
+pub(super) struct Inner {
+    pub(super) opener: Opener<Ledger>,
+    pub(super) pins: Pins,
+    /// The sealers by prefix, each with the time at which its epoch was current.
+    pub(super) sealers: Mutex<BTreeMap<Bytes, (Instant, Sealer)>>,
+    /// Lets many concurrent writes share one request for the current epoch.
+    pub(super) refreshing: tokio::sync::Mutex<()>,
+}
+
+/// The members, as a source of states that include the keyring's own transactions.
+pub(super) struct Ledger {
+    client: Client,
+    /// The height of the keyring's newest transaction.
+    floor: AtomicU64,
+}
+
+impl Ledger {
+    /// Returns a number of transactions that at least one correct member has executed.
+    async fn executed(&self) -> u64 {
+        let Ok(members) = self.client.members() else {
+            return 0;
+        };
+        let statuses = members.ask_most(|api, limit| async move { api.status(limit).await });
+        let executed = statuses.await.into_iter().flatten();
+        let newest = members.newest(executed.map(|it| it.tip.sequence), |it| *it);
+        newest.unwrap_or_default()
+    }
+}
+
+impl Pages for Ledger {
+    type Error = ClientError;
+
+    async fn first(&self, query: Query) -> Result<Page, ClientError> {
+        let (floor, limit) = (
+            self.floor.load(Ordering::Relaxed),
+            self.client.shared.options.limit,
+        );
+        let executed = self.executed().await;
+        let start = Instant::now();
+        loop {
+            let page = self.client.query(query.clone()).await?;
+            let is_recent = page.sequence >= executed || start.elapsed() >= CERTIFIED_WITHIN;
+            if page.height.0 >= floor && is_recent {
+                return Ok(page);
+            }
+            if page.height.0 < floor && start.elapsed() >= limit {
+                let shown = page.height;
+                return Err(timed_out(
+                    limit,
+                    format!("the members prove only height {shown}, but {floor} is certified"),
+                ));
+            }
+            sleep(RETRY.max(start.elapsed() / 4)).await;
+        }
+    }
+
+    async fn next(&self, page: &Page) -> Result<Option<Page>, ClientError> {
+        self.client.next_page(page).await
+    }
+}
+
+impl Keyring {
+    /// Creates a keyring for the key of `client`.
+    ///
+    /// The keyring remembers each space that it writes to, in order to notice a takeover or an old
+    /// epoch. With a `keystore`, that memory outlasts the process.
+    pub fn new(client: &Client, keystore: Option<Keystore>) -> Self {
+        let (chain, secret) = (*client.shared.rules.chain(), client.shared.secret.clone());
+        let ledger = Ledger {
+            client: client.clone(),
+            floor: AtomicU64::new(0),
+        };
+        Self(Arc::new(Inner {
+            opener: Opener::new(ledger, chain, Some(secret)),
+            pins: Pins::new(keystore, chain),
+            sealers: Mutex::default(),
+            refreshing: tokio::sync::Mutex::default(),
+        }))
+    }
+
+    /// Returns the client that signs for this keyring.
+    pub fn client(&self) -> &Client {
+        &self.0.opener.pages.client
+    }
+
+    /// Makes the next use of each space read it again. Call this after the result code
+    /// `stale_epoch` if you submit sealed operations yourself.
+    pub fn expire(&self) {
+        lock(&self.0.sealers).clear();
+        self.0.opener.expire();
+    }
+
+    /// Returns the confidential space that contains `key`, which may have been removed. The answer
+    /// can be up to five seconds old.
+    pub async fn space(&self, key: &[u8]) -> Result<Option<ConfidentialSpace>, ConfidentialError> {
+        self.0.opener.space(key).await
+    }
+
+    /// Returns the confidential spaces that overlap `prefix`, which is sent to the members.
+    pub async fn spaces(&self, prefix: &[u8]) -> Result<Vec<ConfidentialSpace>, ConfidentialError> {
+        let mut spaces = Vec::new();
+        for prefix in self.0.opener.prefixes(prefix).await? {
+            let seen = self.0.opener.load(&prefix, 1).await?;
+            let seen = seen.filter(|it| !it.space.is_removed);
+            spaces.extend(seen.map(|it| it.space.clone()));
+        }
+        Ok(spaces)
+    }
+
+    /// Accepts the space at `prefix` as it is now, after [`ConfidentialError::Changed`]. Ask its
+    /// owner first whether the change was intended.
+    pub async fn trust(&self, prefix: &[u8]) -> Result<(), ConfidentialError> {
+        Ok(self.0.pins.trust(&self.current(prefix).await?.space)?)
+    }
+
+    /// Returns the key under which the ledger stores `key`.
+    pub async fn stored_key(&self, key: &[u8]) -> Result<Bytes, ConfidentialError> {
+        self.0.opener.stored_key(key).await
+    }
+
+    /// Returns the newest version of `key` with its decrypted value, or `None` if it has no value.
+    pub async fn get(&self, key: &[u8]) -> Result<Option<Version>, ConfidentialError> {
+        let query = Query::Get(Bytes::copy_from_slice(key), None);
+        let mut opened = self.query(query).await?;
+        if let Some(unreadable) = opened.unreadable.pop() {
+            return Err(unreadable.error);
+        }
+        let version = opened.answer.entries.pop().and_then(|it| it.version);
+        Ok(version.filter(|it| it.value.is_some()))
+    }
+
+    /// Reads and decrypts all pages of a get, list, history or diff query. In a space with hidden
+    /// names, a list or a diff reads the whole space and selects the range itself.
+    pub async fn query(&self, query: Query) -> Result<OpenedAnswer, ConfidentialError> {
+        self.0.opener.query(query).await
+    }
+
+    /// Returns `query` as the members may see it, for reading page by page with
+    /// [`Client::query`] and [`Keyring::open_answer`].
+    pub async fn stored_query(&self, query: Query) -> Result<Query, ConfidentialError> {
+        self.0.opener.stored_query(query).await
+    }
+
+    /// Decrypts the keys and values in `answer`, and returns the versions that do not open.
+    pub async fn open_answer(
+        &self,
+        answer: &mut Answer,
+    ) -> Result<Vec<Unreadable>, ConfidentialError> {
+        self.0.opener.open_answer(answer).await
+    }
+
+    /// Decrypts the envelope that `signer` wrote to `stored_key`. All three must come from a
+    /// verified answer or event.
+    pub async fn open(
+        &self,
+        stored_key: &[u8],
+        signer: &PublicKey,
+        envelope: &[u8],
+    ) -> Result<Opened, ConfidentialError> {
+        self.0.opener.open(stored_key, signer, envelope).await
+    }
+
+    /// Returns the secrets of one epoch of the space that contains the public `key`.
+    #[doc(hidden)]
+    pub async fn epoch_keys(
+        &self,
+        key: &[u8],
+        epoch: u32,
+    ) -> Result<Arc<EpochKeys>, ConfidentialError> {
+        self.0.opener.epoch_keys(key, epoch).await
+    }
+
+    /// Decrypts a transaction that `signer` sealed, and fails if any envelope does not open. Call
+    /// this before you accept an agreement.
+    pub async fn open_transaction(
+        &self,
+        sealed: &Transaction,
+        signer: &PublicKey,
+    ) -> Result<Transaction, ConfidentialError> {
+        self.0.opener.open_transaction(sealed, signer).await
+    }
+
+    /// Decrypts the operation of an event, which `signer` sealed. For the acceptance of an
+    /// agreement, that is the proposer.
+    pub async fn open_operation(
+        &self,
+        operation: &[u8],
+        signer: &PublicKey,
+    ) -> Result<Bytes, ConfidentialError> {
+        self.0.opener.open_operation(operation, signer).await
+    }
+
+    /// Returns the file that proves one version of `key`, by default the newest, to an outsider.
+    pub async fn disclose(
+        &self,
+        key: &[u8],
+        version: Option<u64>,
+    ) -> Result<DisclosureFile, ConfidentialError> {
+        self.0.opener.disclose(key, version).await
+    }
+
+    /// Returns the current state of the space that contains `key`.
+    pub(super) async fn current(&self, key: &[u8]) -> Result<Arc<Seen>, ConfidentialError> {
+        let none = || ConfidentialError::no_space(key);
+        let seen = self.0.opener.existing(key).await?.ok_or_else(none)?;
+        let shared = &self.client().shared;
+        let is_agreed = !seen.is_stale && shared.transport.members_count() > shared.rules.faults();
+        let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+        if is_agreed || now.abs_diff(Duration::from_micros(seen.time_us)) < SPACE_AGE {
+            return Ok(seen);
+        }
+        self.execute(&Operation::Transact(Transaction::default()))
+            .await?;
+        self.0.opener.existing(key).await?.ok_or_else(none)
+    }
+
+    /// Submits an operation that needs no sealing, and waits until it is durable.
+    pub(super) async fn execute(
+        &self,
+        operation: &Operation,
+    ) -> Result<Submitted, ConfidentialError> {
+        let bytes = operation.to_bytes().map_err(<ConfidentialError>::invalid)?;
+        let submitted = self.client().submit(bytes.into(), Wait::Durable).await?;
+        self.note(&submitted);
+        Ok(submitted)
+    }
+
+    /// Makes later reads include `submitted`. Its height is verified only if it has a result.
+    pub(super) fn note(&self, submitted: &Submitted) {
+        if submitted.result.is_some() {
+            let floor = &self.0.opener.pages.floor;
+            floor.fetch_max(submitted.height.0, Ordering::Relaxed);
+        }
+    }
+
+    /// Returns the members' lists of named keys, which come without a proof.
+    pub(super) async fn signers(&self) -> Vec<Signers> {
+        let Ok(members) = self.client().members() else {
+            return Vec::new();
+        };
+        let lists = members.ask_most(|api, limit| async move { api.signers(limit).await });
+        lists.await.into_iter().flatten().collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::{Change, Verified};
+    use super::*;
+
+    /// This only has to compile: a program must be able to use a keyring in a spawned task.
+    fn _futures_are_send(keyring: &Keyring, opener: &Opener<Verified>, query: &Query) {
+        fn is_send(_: impl Send) {}
+        is_send(keyring.put(b"", b""));
+        is_send(keyring.change_readers(b"", &Change::default()));
+        is_send(keyring.query(query.clone()));
+        is_send(keyring.open_operation(b"", &keyring.client().public()));
+        is_send(keyring.disclose(b"", None));
+        is_send(opener.query(query.clone()));
+    }
+}

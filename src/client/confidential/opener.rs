@@ -1,0 +1,433 @@
+//! Finds confidential spaces and a reader's grants in verified state, and caches them.
+//!
+//! The state comes from any source of [`Pages`], so that members and archives are read alike.
+//!
+//! Invariant: a request never contains the part of a caller's key that follows its space's prefix,
+//! because that name may be hidden. Stored keys are public and may be sent.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound::{Included, Unbounded};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use bytes::Bytes;
+use consortium_application::records::{ConfidentialSpace, LIMIT_MAX, Query, Range, StoredGrant};
+use consortium_committee::Height;
+use consortium_confidential::{
+    Disclosure, Epoch, EpochKeys, Header, Names, Opened, PRIVATE, ReadingSecret, Space,
+};
+use consortium_crypto::{Digest, PublicKey, SecretKey};
+use tokio::time::Instant;
+
+use super::{ConfidentialError, is_private};
+use crate::{AskError, Members, Page, Rules, lock};
+
+/// How long what was read of a space is used. This bounds how long a writer can miss a new epoch.
+pub(super) const SPACE_AGE: Duration = Duration::from_secs(5);
+/// The number of grants that one request fetches, because neighbouring epochs are often needed.
+const GRANTS_PER_REQUEST: u16 = 32;
+/// The number of cached spaces, and of one space's cached epochs, at which the cache starts over.
+const CACHED_MAX: usize = 1024;
+
+pub(super) type Failed<P> = ConfidentialError<<P as Pages>::Error>;
+
+/// A source of verified answers to queries.
+pub trait Pages {
+    /// The error of a failed request.
+    type Error;
+
+    /// Returns the first page of the answer to `query`, from the newest state.
+    fn first(&self, query: Query) -> impl Future<Output = Result<Page, Self::Error>>;
+
+    /// Returns the page after `page`, or `None` after the last one.
+    fn next(&self, page: &Page) -> impl Future<Output = Result<Option<Page>, Self::Error>>;
+}
+
+/// The members as a source of pages, for a reader that has no [`Client`](crate::Client).
+#[derive(Clone, Debug)]
+pub struct Verified {
+    members: Members,
+    rules: Rules,
+}
+
+impl Verified {
+    /// Creates the source. `rules` must come from a genesis file.
+    pub fn new(members: Members, rules: Rules) -> Self {
+        Self { members, rules }
+    }
+}
+
+impl Pages for Verified {
+    type Error = AskError;
+
+    async fn first(&self, query: Query) -> Result<Page, AskError> {
+        self.members.query(query, &self.rules).await
+    }
+
+    async fn next(&self, page: &Page) -> Result<Option<Page>, AskError> {
+        self.members.next_page(page, &self.rules).await
+    }
+}
+
+/// A space as one state showed it.
+#[derive(Debug)]
+pub(super) struct Seen {
+    pub(super) space: ConfidentialSpace,
+    /// When the request was sent.
+    pub(super) at: Instant,
+    pub(super) height: Height,
+    pub(super) time_us: u64,
+    pub(super) is_stale: bool,
+    is_of_other_ledger: bool,
+}
+
+/// A space with the reader's grants that have been fetched.
+struct Cached {
+    seen: Arc<Seen>,
+    grants: BTreeMap<u32, StoredGrant>,
+    keys: BTreeMap<u32, Arc<EpochKeys>>,
+    /// The epochs for which the state in `seen` has no grant.
+    missing: BTreeSet<u32>,
+    is_expired: bool,
+}
+
+impl Cached {
+    fn is_recent(&self) -> bool {
+        !self.is_expired && self.seen.at.elapsed() < SPACE_AGE
+    }
+}
+
+/// Decrypts what one reader may read. Without a key, it only recognises confidential spaces.
+pub struct Opener<P> {
+    pub(super) pages: P,
+    chain: Digest,
+    secret: Option<SecretKey>,
+    cache: Mutex<BTreeMap<Bytes, Cached>>,
+}
+
+impl<P: Pages> Opener<P> {
+    /// Creates an opener for the ledger `chain`, and for the reader that signs with `secret`.
+    pub fn new(pages: P, chain: Digest, secret: Option<SecretKey>) -> Self {
+        Self {
+            pages,
+            chain,
+            secret,
+            cache: Mutex::default(),
+        }
+    }
+
+    /// Returns the space that contains `key`. For a reader, this can be one that was removed.
+    pub async fn space(&self, key: &[u8]) -> Result<Option<ConfidentialSpace>, Failed<P>> {
+        Ok(self.find(key).await?.map(|seen| seen.space.clone()))
+    }
+
+    /// Returns the key under which the ledger stores `key`. A key that is in no confidential space
+    /// is stored as it is.
+    pub async fn stored_key(&self, key: &[u8]) -> Result<Bytes, Failed<P>> {
+        let Some(seen) = self.find(key).await? else {
+            return Ok(Bytes::copy_from_slice(key));
+        };
+        let ConfidentialSpace { prefix, names, .. } = &seen.space;
+        // Someone who is not a reader can only mean the stored key.
+        let is_stored = self.secret.is_none() && Space::has_stored_form(prefix, *names, key);
+        if *names == Names::Visible || is_stored {
+            return Ok(Bytes::copy_from_slice(key));
+        }
+        let stored = self.any_keys(&seen).await?.stored_key(key);
+        Ok(stored.map_err(ConfidentialError::invalid)?.into())
+    }
+
+    /// Decrypts the envelope that `signer` wrote to `stored_key`.
+    pub async fn open(
+        &self,
+        stored_key: &[u8],
+        signer: &PublicKey,
+        envelope: &[u8],
+    ) -> Result<Opened, Failed<P>> {
+        let open = |keys: &EpochKeys| keys.open(stored_key, signer.as_bytes(), envelope).ok();
+        self.with_keys(stored_key, signer, envelope, open).await
+    }
+
+    /// Returns the secrets of one epoch of the space that contains the public `key`.
+    pub async fn epoch_keys(&self, key: &[u8], epoch: u32) -> Result<Arc<EpochKeys>, Failed<P>> {
+        let seen = self.of_stored(key, epoch).await?;
+        let seen = seen.ok_or_else(|| ConfidentialError::no_space(key))?;
+        self.keys(&seen, epoch).await
+    }
+
+    /// Like [`Opener::open`], but returns what an outsider needs to verify the content.
+    pub(super) async fn opening(
+        &self,
+        stored_key: &[u8],
+        signer: &PublicKey,
+        envelope: &[u8],
+    ) -> Result<Disclosure, Failed<P>> {
+        let open = |keys: &EpochKeys| keys.disclose(stored_key, signer.as_bytes(), envelope).ok();
+        self.with_keys(stored_key, signer, envelope, open).await
+    }
+
+    /// Calls `open` with the keys of the envelope's epoch.
+    async fn with_keys<T>(
+        &self,
+        stored_key: &[u8],
+        signer: &PublicKey,
+        envelope: &[u8],
+        open: impl Fn(&EpochKeys) -> Option<T>,
+    ) -> Result<T, Failed<P>> {
+        let unreadable = || ConfidentialError::Unreadable {
+            key: Bytes::copy_from_slice(stored_key),
+            signer: *signer,
+        };
+        let epoch = Header::read(envelope).map_err(|_| unreadable())?.epoch;
+        let cached = self.cached(stored_key, |it| it.keys.get(&epoch).cloned());
+        if let Some(opened) = cached.and_then(|keys| open(&keys)) {
+            return Ok(opened);
+        }
+        let seen = self.of_stored(stored_key, epoch).await?;
+        let seen = seen.ok_or_else(|| ConfidentialError::no_space(stored_key))?;
+        if !(1..=seen.space.epoch).contains(&epoch) {
+            return Err(unreadable());
+        }
+        open(&*self.keys(&seen, epoch).await?).ok_or_else(unreadable)
+    }
+
+    pub(super) fn public(&self) -> Option<PublicKey> {
+        self.secret.as_ref().map(SecretKey::public)
+    }
+
+    pub(super) fn is_reader(&self, space: &ConfidentialSpace) -> bool {
+        let public = self.public();
+        public.is_some_and(|key| space.readers.contains_key(&key))
+    }
+
+    /// Makes the next use of each space read it again.
+    pub fn expire(&self) {
+        let mut cache = lock(&self.cache);
+        cache.values_mut().for_each(|it| it.is_expired = true);
+    }
+
+    fn cached<T>(&self, key: &[u8], get: impl FnOnce(&Cached) -> Option<T>) -> Option<T> {
+        get(covering(&lock(&self.cache), key)?)
+    }
+
+    /// Returns the space of a stored key, from a state that has `epoch` if there is one.
+    pub(super) async fn of_stored(
+        &self,
+        stored_key: &[u8],
+        epoch: u32,
+    ) -> Result<Option<Arc<Seen>>, Failed<P>> {
+        let is_usable = |it: &Cached| it.is_recent() && epoch <= it.seen.space.epoch;
+        match self.cached(stored_key, |it| is_usable(it).then(|| it.seen.clone())) {
+            Some(seen) => Ok(Some(seen)),
+            None => self.load(stored_key, epoch).await,
+        }
+    }
+
+    /// Returns the space of a caller's key.
+    pub(super) async fn find(&self, key: &[u8]) -> Result<Option<Arc<Seen>>, Failed<P>> {
+        if !is_private(key) {
+            return Ok(None);
+        }
+        if let Some(seen) = self.cached(key, |it| it.is_recent().then(|| it.seen.clone())) {
+            return Ok(Some(seen));
+        }
+        let existing = self.existing(key).await?;
+        if existing.is_some() || self.secret.is_none() {
+            return Ok(existing);
+        }
+        // A removed space is in no list, so try the prefixes that it is likely to have.
+        for end in memchr::memchr_iter(b'/', key).skip(1) {
+            if let Some(seen) = self.load(&key[..=end], 1).await? {
+                return Ok(Some(seen));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Reads the space of a caller's key from the newest state, unless it has been removed.
+    pub(super) async fn existing(&self, key: &[u8]) -> Result<Option<Arc<Seen>>, Failed<P>> {
+        let exists = |seen: &Arc<Seen>| !seen.space.is_removed;
+        if let Some(known) = self.cached(key, |it| Some(it.seen.clone())).filter(exists) {
+            let again = self.load(&known.space.prefix, known.space.epoch).await?;
+            if let Some(seen) = again.filter(exists) {
+                return Ok(Some(seen));
+            }
+        }
+        let Some(end) = memchr::memchr_iter(b'/', key).nth(1) else {
+            return Ok(None);
+        };
+        let prefixes = self.prefixes(&key[..=end]).await?;
+        match prefixes.iter().find(|prefix| key.starts_with(prefix)) {
+            Some(prefix) => Ok(self.load(prefix, 1).await?.filter(exists)),
+            None => Ok(None),
+        }
+    }
+
+    /// Returns the prefixes of the spaces under `_private/` that overlap the public `prefix`.
+    pub(super) async fn prefixes(&self, prefix: &[u8]) -> Result<Vec<Bytes>, Failed<P>> {
+        let is_above = PRIVATE.as_bytes().starts_with(prefix);
+        let prefix = if is_above { PRIVATE.as_bytes() } else { prefix };
+        let query = Query::Spaces(Range::of(Bytes::copy_from_slice(prefix))).limited(LIMIT_MAX);
+        let (mut next, mut prefixes) = (Some(self.first(query).await?), Vec::new());
+        while let Some(page) = next {
+            next = self.next(&page).await?;
+            prefixes.extend(page.answer.spaces.into_iter().map(|space| space.prefix));
+        }
+        prefixes.retain(|prefix| prefix.len() > PRIVATE.len() && is_private(prefix));
+        Ok(prefixes)
+    }
+
+    /// Reads the space that covers the public `key`, with the reader's grants from epoch `from`.
+    pub(super) async fn load(&self, key: &[u8], from: u32) -> Result<Option<Arc<Seen>>, Failed<P>> {
+        let at = Instant::now();
+        let query = Query::Confidential {
+            key: Bytes::copy_from_slice(key),
+            reader: self.public(),
+            from,
+            limit: GRANTS_PER_REQUEST,
+        };
+        let page = self.first(query).await?;
+        let Some(space) = page.answer.confidential else {
+            return Ok(None);
+        };
+        let is_inherited = Some(space.created_us) < page.answer.succeeded_us;
+        let seen = Arc::new(Seen {
+            is_of_other_ledger: space.origin != self.chain.0 && !is_inherited,
+            space,
+            at,
+            height: page.height,
+            time_us: page.time_us,
+            is_stale: page.stale_for.is_some(),
+        });
+        let mut cache = lock(&self.cache);
+        let (prefix, id) = (&seen.space.prefix, seen.space.id);
+        let is_kept = |it: &Cached| it.seen.space.id == id && it.grants.len() < CACHED_MAX;
+        let earlier = cache.remove(prefix).filter(is_kept);
+        let (mut grants, keys) = earlier.map(|it| (it.grants, it.keys)).unwrap_or_default();
+        let fetched = page.answer.grants.into_iter();
+        grants.extend(fetched.map(|stored| (stored.grant.epoch, stored)));
+        if cache.len() >= CACHED_MAX {
+            cache.clear();
+        }
+        // Spaces that overlap this one have been removed, or this one has.
+        cache.retain(|other, _| !other.starts_with(prefix) && !prefix.starts_with(other));
+        let cached = Cached {
+            seen: seen.clone(),
+            missing: BTreeSet::from_iter((!grants.contains_key(&from)).then_some(from)),
+            grants,
+            keys,
+            is_expired: false,
+        };
+        cache.insert(prefix.clone(), cached);
+        Ok(Some(seen))
+    }
+
+    /// Calls `get` with the cached state of exactly this space.
+    fn of<T>(&self, seen: &Seen, get: impl FnOnce(&mut Cached) -> Option<T>) -> Option<T> {
+        let mut cache = lock(&self.cache);
+        let cached = cache.get_mut(&seen.space.prefix);
+        get(cached.filter(|it| it.seen.space.id == seen.space.id)?)
+    }
+
+    /// Returns the reader's keys for `epoch`.
+    pub(super) async fn keys(&self, seen: &Seen, epoch: u32) -> Result<Arc<EpochKeys>, Failed<P>> {
+        let (space, prefix) = (&seen.space, seen.space.prefix.clone());
+        if seen.is_of_other_ledger {
+            return Err(ConfidentialError::OtherLedger { prefix });
+        }
+        let Some(secret) = &self.secret else {
+            return Err(ConfidentialError::NotReader { prefix });
+        };
+        if let Some(keys) = self.of(seen, |it| it.keys.get(&epoch).cloned()) {
+            return Ok(keys);
+        }
+        let Some(stored) = self.grant(seen, epoch).await? else {
+            return Err(self.without_grant(space, epoch));
+        };
+        let reading = ReadingSecret::derive(secret.seed(), stored.grant.generation);
+        // The current epoch's check comes from the space, on which all its readers agree.
+        let is_current = epoch == space.epoch;
+        let check = if is_current {
+            space.check
+        } else {
+            stored.check
+        };
+        let opened = Space::new(space.origin, &prefix, space.names, space.id).and_then(|public| {
+            let (epoch, reader) = (Epoch::new(epoch, check), secret.public());
+            reading.open_grant(&public, epoch, reader.as_bytes(), &stored.grant.bytes)
+        });
+        let keys = Arc::new(opened.map_err(|_| ConfidentialError::BadGrant {
+            prefix,
+            epoch,
+            granter: stored.granter,
+        })?);
+        self.of(seen, |it| it.keys.insert(epoch, keys.clone()));
+        Ok(keys)
+    }
+
+    async fn grant(&self, seen: &Seen, epoch: u32) -> Result<Option<StoredGrant>, Failed<P>> {
+        let stored = |it: &mut Cached| it.grants.get(&epoch).cloned();
+        if let Some(stored) = self.of(seen, stored) {
+            return Ok(Some(stored));
+        }
+        let missing = self.of(seen, |it| it.is_recent().then(|| it.missing.clone()));
+        let mut missing = missing.unwrap_or_default();
+        if missing.contains(&epoch) {
+            return Ok(None);
+        }
+        self.load(&seen.space.prefix, epoch).await?;
+        // A list can alternate between epochs for which the reader has no grant.
+        Ok(self.of(seen, |it| {
+            if missing.len() < CACHED_MAX {
+                it.missing.append(&mut missing);
+            }
+            stored(it)
+        }))
+    }
+
+    /// Returns the keys of any epoch, which is enough to compute stored keys or start an epoch.
+    pub(super) async fn any_keys(&self, seen: &Seen) -> Result<Arc<EpochKeys>, Failed<P>> {
+        if let Some(keys) = self.of(seen, |it| it.keys.values().next().cloned()) {
+            return Ok(keys);
+        }
+        let error = match self.keys(seen, seen.space.epoch).await {
+            Err(error) if error.is_about_content() && self.secret.is_some() => error,
+            done => return done,
+        };
+        self.load(&seen.space.prefix, 1).await?;
+        let epochs = self.of(seen, |it| Some(Vec::from_iter(it.grants.keys().copied())));
+        for epoch in epochs.unwrap_or_default() {
+            if let Ok(keys) = self.keys(seen, epoch).await {
+                return Ok(keys);
+            }
+        }
+        Err(error)
+    }
+
+    fn without_grant(&self, space: &ConfidentialSpace, epoch: u32) -> Failed<P> {
+        let prefix = space.prefix.clone();
+        if self.is_reader(space) {
+            ConfidentialError::NoGrant { prefix, epoch }
+        } else {
+            ConfidentialError::NotReader { prefix }
+        }
+    }
+
+    pub(super) async fn first(&self, query: Query) -> Result<Page, Failed<P>> {
+        query.to_bytes().map_err(ConfidentialError::invalid)?;
+        let page = self.pages.first(query).await;
+        page.map_err(ConfidentialError::Client)
+    }
+
+    pub(super) async fn next(&self, page: &Page) -> Result<Option<Page>, Failed<P>> {
+        let next = self.pages.next(page).await;
+        next.map_err(ConfidentialError::Client)
+    }
+}
+
+/// Returns the item whose prefix covers `key`. The prefixes must not overlap.
+pub(super) fn covering<'a, T>(by_prefix: &'a BTreeMap<Bytes, T>, key: &[u8]) -> Option<&'a T> {
+    let mut below = by_prefix.range::<[u8], _>((Unbounded, Included(key)));
+    let (prefix, item) = below.next_back()?;
+    key.starts_with(prefix).then_some(item)
+}

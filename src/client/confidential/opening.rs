@@ -1,0 +1,272 @@
+//! Decrypts the answers to queries and the operations in events, and makes disclosures.
+//!
+//! An envelope that does not open never fails an answer, because one hostile writer could then stop
+//! every list of its space. It stays as it is, and is reported with its signer.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use consortium_application::records::{
+    Answer, Condition, Entry, LIMIT, LIMIT_MAX, Query, Range, Transaction, Version,
+};
+use consortium_committee::Height;
+use consortium_confidential::{Header, Names};
+use consortium_crypto::PublicKey;
+
+use super::opener::{Failed, Opener, Pages};
+use super::{ConfidentialError, DisclosureFile, Unreadable, forms, is_private};
+use crate::{ClientError, Page};
+
+/// All pages of an answer, decrypted.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct OpenedAnswer<E = ClientError> {
+    /// The items. If the query lies in a space with hidden names, they are sorted by those names.
+    pub answer: Answer,
+    /// The versions in `answer` that could not be decrypted.
+    pub unreadable: Vec<Unreadable<E>>,
+    /// The height of the certified state that was read.
+    pub height: Height,
+    /// The first page, as the ledger stores and proves it.
+    pub first: Page,
+}
+
+/// Returns the envelope in `version`. An entry from before format 3 can have a plain value instead.
+fn envelope(version: &Version) -> Option<&Bytes> {
+    version.value.as_ref().filter(|it| Header::read(it).is_ok())
+}
+
+fn range_of(query: &mut Query) -> Option<&mut Range> {
+    match query {
+        Query::List(range, _) | Query::Diff(range, ..) => Some(range),
+        _ => None,
+    }
+}
+
+impl<P: Pages> Opener<P> {
+    /// Returns the prefix of the space that contains `prefix`, if that space hides its names.
+    pub async fn hiding(&self, prefix: &[u8]) -> Result<Option<Bytes>, Failed<P>> {
+        let seen = self.find(prefix).await?;
+        let hiding = seen.filter(|seen| seen.space.names == Names::Hidden);
+        Ok(hiding.map(|seen| seen.space.prefix.clone()))
+    }
+
+    /// Returns `query` as the members may see it. A range of hidden names becomes its whole space.
+    pub async fn stored_query(&self, mut query: Query) -> Result<Query, Failed<P>> {
+        if let Query::Get(key, _) | Query::History { key, .. } | Query::Provenance { key, .. } =
+            &mut query
+        {
+            *key = self.stored_key(key).await?;
+        } else if let Some(range) = range_of(&mut query)
+            && let Some(prefix) = self.hiding(&range.prefix).await?
+        {
+            *range = Range::of(prefix);
+            range.limit = LIMIT_MAX;
+        }
+        Ok(query)
+    }
+
+    /// Reads and decrypts all pages of the answer to `query`.
+    pub async fn query(&self, mut query: Query) -> Result<OpenedAnswer<P::Error>, Failed<P>> {
+        let first = self.first(self.stored_query(query.clone()).await?).await?;
+        let range = range_of(&mut query).cloned();
+        let hidden = match range {
+            Some(range) => self.hiding(&range.prefix).await?.map(|_| range),
+            None => None,
+        };
+        let (mut all, mut unreadable) = (Answer::default(), Vec::new());
+        let mut next = Some(first.clone());
+        while let Some(page) = next {
+            next = self.next(&page).await?;
+            let mut answer = page.answer;
+            let failed = self.open_answer(&mut answer).await?;
+            if let Some(range) = &hidden {
+                // An entry whose name is unknown may be in the range.
+                let unknown = BTreeSet::from_iter(failed.iter().map(|it| &it.key));
+                let is_kept = |key: &Bytes| {
+                    key.starts_with(&range.prefix) && *key >= range.from || unknown.contains(key)
+                };
+                answer.entries.retain(|it| is_kept(&it.key));
+                answer.differences.retain(|it| is_kept(&it.key));
+            }
+            all.entries.append(&mut answer.entries);
+            all.differences.append(&mut answer.differences);
+            unreadable.extend(failed);
+        }
+        if hidden.is_some() {
+            all.entries.sort_by(|one, next| one.key.cmp(&next.key));
+            all.differences.sort_by(|one, next| one.key.cmp(&next.key));
+        }
+        Ok(OpenedAnswer {
+            answer: all,
+            unreadable,
+            height: first.height,
+            first,
+        })
+    }
+
+    /// Decrypts the keys and values in `answer`, and returns the versions that do not open.
+    pub async fn open_answer(
+        &self,
+        answer: &mut Answer,
+    ) -> Result<Vec<Unreadable<P::Error>>, Failed<P>> {
+        let mut entries: Vec<&mut Entry> = answer.entries.iter_mut().collect();
+        for difference in &mut answer.differences {
+            entries.extend(difference.before.as_mut());
+            entries.extend(difference.after.as_mut());
+        }
+        entries.retain(|entry| is_private(&entry.key));
+        let (mut names, mut unreadable) = (BTreeMap::new(), Vec::new());
+        for Entry { key, version, .. } in entries.iter_mut().map(|entry| &mut **entry) {
+            let Some(version) = version else { continue };
+            let Some(envelope) = envelope(version) else {
+                continue;
+            };
+            match self.open(key, &version.client, envelope).await {
+                Ok(opened) => {
+                    names.insert(key.clone(), Bytes::from(opened.key));
+                    version.value = Some(opened.value.into());
+                }
+                Err(error) if error.is_about_content() => unreadable.push(Unreadable {
+                    key: key.clone(),
+                    version: version.number,
+                    client: version.client,
+                    signer: version.signer.clone(),
+                    error,
+                }),
+                Err(error) => return Err(error),
+            }
+        }
+        for entry in entries {
+            let is_deletion = entry.version.as_ref().is_some_and(|it| it.value.is_none());
+            if is_deletion && !names.contains_key(&entry.key) {
+                names.insert(entry.key.clone(), self.name_of(&entry.key).await?);
+            }
+        }
+        let rename = |key: &mut Bytes| *key = names.get(key).unwrap_or(key).clone();
+        answer.entries.iter_mut().for_each(|it| rename(&mut it.key));
+        for difference in &mut answer.differences {
+            rename(&mut difference.key);
+            let sides = difference.before.iter_mut().chain(&mut difference.after);
+            sides.for_each(|entry| rename(&mut entry.key));
+        }
+        unreadable.iter_mut().for_each(|it| rename(&mut it.key));
+        Ok(unreadable)
+    }
+
+    /// Decrypts the keys and values of a transaction that `signer` sealed. It fails if any of its
+    /// envelopes does not open.
+    pub async fn open_transaction(
+        &self,
+        sealed: &Transaction,
+        signer: &PublicKey,
+    ) -> Result<Transaction, Failed<P>> {
+        let (all, errors) = self.open_changes(sealed, signer).await?;
+        errors.into_iter().next().map_or(Ok(all), Err)
+    }
+
+    /// Decrypts what it can of a transaction, and also returns why the rest does not open.
+    async fn open_changes(
+        &self,
+        sealed: &Transaction,
+        signer: &PublicKey,
+    ) -> Result<(Transaction, Vec<Failed<P>>), Failed<P>> {
+        let (mut all, mut names, mut errors) = (sealed.clone(), BTreeMap::new(), Vec::new());
+        for (key, value) in &mut all.changes {
+            let stored_key = key.clone();
+            match value {
+                _ if !is_private(key) => continue,
+                // An operation from before format 3 can have a plain value.
+                Some(plain) if Header::read(plain).is_err() => {}
+                Some(envelope) => match self.open(key, signer, envelope).await {
+                    Ok(opened) => (*key, *envelope) = (opened.key.into(), opened.value.into()),
+                    Err(error) if error.is_about_content() => errors.push(error),
+                    Err(error) => return Err(error),
+                },
+                None => *key = self.name_of(key).await?,
+            }
+            names.insert(stored_key, key.clone());
+        }
+        for (key, condition) in &mut all.conditions {
+            // A condition on a value would be on its envelope, and stays with the stored key.
+            if is_private(key) && !matches!(condition, Condition::Value(_)) {
+                *key = match names.get(key) {
+                    Some(name) => name.clone(),
+                    None => self.name_of(key).await?,
+                };
+            }
+        }
+        Ok((all, errors))
+    }
+
+    /// Decrypts the keys and values in an operation that `signer` sealed. It fails if any of its
+    /// envelopes does not open.
+    pub async fn open_operation(
+        &self,
+        operation: &[u8],
+        signer: &PublicKey,
+    ) -> Result<Bytes, Failed<P>> {
+        let (opened, errors) = self.open_partly(operation, signer).await?;
+        errors.into_iter().next().map_or(Ok(opened), Err)
+    }
+
+    /// Decrypts what it can of an operation, and also returns why the rest does not open.
+    pub async fn open_partly(
+        &self,
+        operation: &[u8],
+        signer: &PublicKey,
+    ) -> Result<(Bytes, Vec<Failed<P>>), Failed<P>> {
+        let Some((form, sealed)) = forms::split(operation) else {
+            return Ok((Bytes::copy_from_slice(operation), Vec::new()));
+        };
+        let (all, errors) = self.open_changes(&sealed, signer).await?;
+        Ok((forms::join(form, all)?, errors))
+    }
+
+    /// Returns the writer's key for a stored key, from a recent version that has a value. Returns
+    /// the stored key if there is no such version that opens.
+    async fn name_of(&self, stored_key: &Bytes) -> Result<Bytes, Failed<P>> {
+        let seen = self.of_stored(stored_key, 1).await?;
+        if seen.is_some_and(|it| it.space.names == Names::Hidden && self.is_reader(&it.space)) {
+            let (key, from, limit) = (stored_key.clone(), None, LIMIT);
+            let history = self.first(Query::History { key, from, limit }).await?;
+            for entry in history.answer.entries {
+                let Some(version) = entry.version else {
+                    continue;
+                };
+                let Some(envelope) = envelope(&version) else {
+                    continue;
+                };
+                match self.open(stored_key, &version.client, envelope).await {
+                    Ok(opened) => return Ok(opened.key.into()),
+                    Err(error) if error.is_about_content() => {}
+                    Err(error) => return Err(error),
+                }
+            }
+        }
+        Ok(stored_key.clone())
+    }
+
+    /// Returns the file that proves one version of `key`, by default the newest, to an outsider.
+    pub async fn disclose(
+        &self,
+        key: &[u8],
+        version: Option<u64>,
+    ) -> Result<DisclosureFile, Failed<P>> {
+        if self.find(key).await?.is_none() {
+            return Err(ConfidentialError::no_space(key));
+        }
+        let absent = || ConfidentialError::Absent {
+            key: Bytes::copy_from_slice(key),
+        };
+        let key = self.stored_key(key).await?;
+        let page = self.first(Query::Provenance { key, version }).await?;
+        let entry = page.answer.entries.first().ok_or_else(absent)?;
+        let version = entry.version.as_ref().ok_or_else(absent)?;
+        let envelope = version.value.as_ref().ok_or_else(absent)?;
+        Ok(DisclosureFile {
+            disclosure: self.opening(&entry.key, &version.client, envelope).await?,
+            state: page.proof,
+        })
+    }
+}

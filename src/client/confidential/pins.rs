@@ -1,0 +1,177 @@
+//! Remembers what a client has seen of each confidential space, so that it notices a takeover.
+//!
+//! A vote can remove a space or give a reader's name to another key, and a faulty member can serve
+//! an old epoch. A client compares each space with its *pin* before it encrypts anything for it.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::Mutex;
+use std::{fs, io};
+
+use bytes::Bytes;
+use consortium_application::records::{ConfidentialSpace, Who};
+use consortium_crypto::{Digest, PublicKey, sha256};
+use consortium_util::fs::{FileMode, write_then_rename};
+use serde::{Deserialize, Serialize};
+
+use super::ConfidentialError;
+use crate::error::bad_file;
+use crate::keystore::random_bytes;
+use crate::{ClientError, Keystore, lock};
+
+/// The number of names in a pin above which those of former readers are dropped.
+const NAMES_MAX: usize = 256;
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct Pin {
+    id: Digest,
+    epoch: u32,
+    readers: BTreeMap<Who, PublicKey>,
+}
+
+impl Pin {
+    fn of(space: &ConfidentialSpace) -> Self {
+        let readers = space.readers.iter();
+        Self {
+            id: Digest(space.id),
+            epoch: space.epoch,
+            readers: readers.map(|(key, it)| (it.who.clone(), *key)).collect(),
+        }
+    }
+
+    /// Describes how `now` contradicts this pin, if it does.
+    fn contradiction(&self, now: &Self) -> Option<String> {
+        if now.id != self.id {
+            return Some("it was removed and created again".to_owned());
+        }
+        if now.epoch < self.epoch {
+            let (seen, shown) = (self.epoch, now.epoch);
+            return Some(format!(
+                "the members show epoch {shown}, but this client has seen epoch {seen}"
+            ));
+        }
+        let mut readers = now.readers.iter();
+        let (who, key) =
+            readers.find(|(who, key)| self.readers.get(who).is_some_and(|it| it != *key))?;
+        Some(format!("the reader {who} now has the key {key}"))
+    }
+
+    /// Adds the former readers in `earlier`, so that a name cannot return with another key.
+    fn keeping(mut self, earlier: Self) -> Self {
+        for (who, key) in earlier.readers {
+            if self.readers.len() < NAMES_MAX {
+                self.readers.entry(who).or_insert(key);
+            }
+        }
+        self
+    }
+}
+
+/// The pins of one ledger, in a keystore if there is one and otherwise in memory.
+#[derive(Debug)]
+pub(super) struct Pins {
+    keystore: Option<Keystore>,
+    chain: Digest,
+    in_memory: Mutex<BTreeMap<Bytes, Pin>>,
+}
+
+impl Pins {
+    pub(super) fn new(keystore: Option<Keystore>, chain: Digest) -> Self {
+        Self {
+            keystore,
+            chain,
+            in_memory: Mutex::default(),
+        }
+    }
+
+    /// Fails if `space` contradicts its pin, and otherwise brings the pin up to date.
+    pub(super) fn check(&self, space: &ConfidentialSpace) -> Result<(), ConfidentialError> {
+        let now = Pin::of(space);
+        let Some(earlier) = self.read(&space.prefix)? else {
+            return Ok(self.write(&space.prefix, now)?);
+        };
+        if let Some(what) = earlier.contradiction(&now) {
+            let prefix = space.prefix.clone();
+            return Err(ConfidentialError::Changed { prefix, what });
+        }
+        let now = now.keeping(earlier.clone());
+        if now != earlier {
+            self.write(&space.prefix, now)?;
+        }
+        Ok(())
+    }
+
+    /// Replaces the pin of `space` with what it is now.
+    pub(super) fn trust(&self, space: &ConfidentialSpace) -> Result<(), ClientError> {
+        // A damaged file is replaced too.
+        let earlier = self.read(&space.prefix).unwrap_or_default();
+        let now = match earlier.filter(|it| it.id.0 == space.id) {
+            Some(earlier) => Pin::of(space).keeping(earlier),
+            None => Pin::of(space),
+        };
+        self.write(&space.prefix, now)
+    }
+
+    fn path(&self, prefix: &[u8]) -> Result<Option<PathBuf>, ClientError> {
+        let path = |keystore: &Keystore| {
+            let directory = keystore.directory("confidential", &self.chain)?;
+            Ok(directory.join(format!("{}.json", sha256(&[prefix]))))
+        };
+        self.keystore.as_ref().map(path).transpose()
+    }
+
+    fn read(&self, prefix: &[u8]) -> Result<Option<Pin>, ClientError> {
+        let Some(path) = self.path(prefix)? else {
+            return Ok(lock(&self.in_memory).get(prefix).cloned());
+        };
+        match fs::read(&path) {
+            Ok(text) => serde_json::from_slice(&text)
+                .map(Some)
+                .map_err(|error| bad_file(&path, format!("the file is damaged: {error}"))),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            Err(error) => Err(bad_file(&path, error)),
+        }
+    }
+
+    fn write(&self, prefix: &Bytes, pin: Pin) -> Result<(), ClientError> {
+        let Some(path) = self.path(prefix)? else {
+            lock(&self.in_memory).insert(prefix.clone(), pin);
+            return Ok(());
+        };
+        let text = serde_json::to_string_pretty(&pin).expect("a pin should serialize to JSON");
+        // Several processes can write at once, so each needs a draft of its own.
+        let draft = path.with_extension(format!("{}.draft", hex::encode(random_bytes::<8>()?)));
+        write_then_rename(&draft, &path, (text + "\n").as_bytes(), FileMode::OwnerOnly)
+            .map_err(|error| bad_file(&path, error))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn pin(id: u8, epoch: u32, readers: &[(&str, u8)]) -> Pin {
+        let reader =
+            |(who, key): &(&str, u8)| (who.parse().unwrap(), PublicKey(Digest([*key; 32])));
+        Pin {
+            id: Digest([id; 32]),
+            epoch,
+            readers: readers.iter().map(reader).collect(),
+        }
+    }
+
+    #[test]
+    fn only_new_epochs_and_new_names_pass_a_pin() {
+        let pinned = pin(1, 2, &[("alice", 1)]).keeping(pin(1, 1, &[("bob", 2)]));
+        for (now, passes) in [
+            (pin(1, 2, &[("alice", 1)]), true),
+            (pin(1, 3, &[("alice", 1), ("bob", 2), ("carol", 3)]), true),
+            (pin(2, 2, &[("alice", 1)]), false),
+            (pin(1, 1, &[("alice", 1)]), false),
+            (pin(1, 2, &[("alice", 9)]), false),
+            (pin(1, 3, &[("alice", 1), ("bob", 9)]), false),
+        ] {
+            assert_eq!(pinned.contradiction(&now).is_none(), passes, "{now:?}");
+        }
+    }
+}

@@ -1,0 +1,323 @@
+//! Announces reading keys, creates confidential spaces, and changes their readers.
+//!
+//! The members' lists of names come without a proof, and a rejected operation stays in its block.
+//! A secret that is in use must therefore never be encrypted to a key that the ledger has not
+//! confirmed as a reader. So readers are first added without any grant, and get their grants in a
+//! second step. The secrets of a new space or epoch need no such care, because nobody uses them if
+//! the operation is rejected.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use consortium_api::Submitted;
+use consortium_application::records::{
+    ConfidentialSpace, GRANTS_MAX, Grant, NewConfidential, NewSpace, Operation, Query, READERS_MAX,
+    ReaderChange, Who,
+};
+use consortium_confidential::{EpochKeys, Names, ReadingKey, ReadingSecret};
+use consortium_crypto::PublicKey;
+use rand::SeedableRng;
+use rand::rngs::ChaCha12Rng;
+
+use super::opener::Seen;
+use super::{ConfidentialError, Keyring};
+use crate::ClientError;
+use crate::keystore::random_bytes;
+
+type Readers = BTreeMap<PublicKey, Who>;
+type ReadingKeys = BTreeMap<PublicKey, ReadingKey>;
+
+/// A change to the readers of a confidential space. The default changes nothing.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Change {
+    add: BTreeSet<Who>,
+    remove: BTreeSet<Who>,
+    is_from_now: bool,
+    starts_epoch: bool,
+}
+
+impl Change {
+    /// Adds a reader, who can also read the past unless [`Change::from_now`] is used.
+    #[must_use]
+    #[expect(clippy::should_implement_trait, reason = "it is not arithmetic")]
+    pub fn add(mut self, who: Who) -> Self {
+        self.add.insert(who);
+        self
+    }
+
+    /// Removes a reader, and starts an epoch that it cannot read. Removing and adding the same
+    /// name gives its place to the key that has that name now.
+    #[must_use]
+    pub fn remove(mut self, who: Who) -> Self {
+        self.remove.insert(who);
+        self
+    }
+
+    /// Lets the added readers read only what is written from now on.
+    #[must_use]
+    #[expect(clippy::wrong_self_convention, reason = "it is not a conversion")]
+    pub fn from_now(mut self) -> Self {
+        self.is_from_now = true;
+        self
+    }
+
+    /// Starts an epoch even if no reader is removed, for example for a replaced reading key.
+    #[must_use]
+    pub fn new_epoch(mut self) -> Self {
+        self.starts_epoch = true;
+        self
+    }
+}
+
+impl Keyring {
+    /// Announces the reading key of the keyring's client, unless it has one. Owners can then make
+    /// it a reader. Returns whether it had to announce one.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the client's key is neither a member's identity key nor a named client.
+    pub async fn announce(&self) -> Result<bool, ConfidentialError> {
+        let is_new = self.announced().await?.is_none();
+        if is_new {
+            self.announce_generation(0).await?;
+        }
+        Ok(is_new)
+    }
+
+    /// Announces a new reading key, and returns its generation. It protects a space only from that
+    /// space's next epoch, and it does not help if the signing key was stolen.
+    pub async fn replace_reading_key(&self) -> Result<u32, ConfidentialError> {
+        let announced = self.announced().await?;
+        let generation = announced.map_or(0, |key| key.generation().saturating_add(1));
+        self.announce_generation(generation).await?;
+        Ok(generation)
+    }
+
+    /// Creates a confidential space that the keyring's client owns. The client and `readers` can
+    /// read it, and each of `readers` must have announced a reading key. As with any operation,
+    /// check the code in the result.
+    pub async fn create_space(
+        &self,
+        mut space: NewSpace,
+        readers: &[Who],
+        names: Names,
+    ) -> Result<Submitted, ConfidentialError> {
+        let (origin, rng) = (self.client().shared.rules.chain().0, &mut rng()?);
+        let keys = EpochKeys::create(origin, &space.prefix, names, rng);
+        let keys = keys.map_err(<ConfidentialError>::invalid)?;
+        self.announce().await?;
+        let own = Who::Key(self.client().public());
+        let readers = self.resolve([readers, &[own]].concat()).await?;
+        let mut confidential = NewConfidential::new(keys.space(), keys.epoch().check);
+        confidential.grants = grants(&keys, &self.reading_keys(&readers).await?, rng);
+        confidential.readers = readers;
+        space.confidential = Some(confidential);
+        let prefix = space.prefix.clone();
+        let operation = Operation::CreateSpaceWith(Box::new(space));
+        let submitted = self.execute(&operation).await?;
+        if is_applied(&submitted) {
+            self.pin_own(&prefix, keys.space().id).await?;
+        }
+        Ok(submitted)
+    }
+
+    /// Changes the readers of the space at `prefix`, which the keyring's client must own. The cost
+    /// depends on the numbers of readers and epochs, and never on what the space holds.
+    ///
+    /// If the space has joint owners, the result is `waiting for NAME` until each has made the same
+    /// change. If the call is interrupted, repeat it to give the added readers their grants.
+    pub async fn change_readers(
+        &self,
+        prefix: &[u8],
+        change: &Change,
+    ) -> Result<Submitted, ConfidentialError> {
+        let mut seen = self.current(prefix).await?;
+        let space = &seen.space;
+        if space.prefix != prefix {
+            let whole = space.prefix.escape_ascii();
+            let reason = format!("the prefix of this confidential space is {whole}");
+            return Err(ConfidentialError::Invalid { reason });
+        }
+        self.0.pins.check(space)?;
+        let added = self.resolve(change.add.iter().cloned().collect()).await?;
+        let (prefix, id) = (space.prefix.clone(), space.id);
+        let first = self.first_step(&seen, change, &added).await?;
+        let mut last = None;
+        if first != ReaderChange::new(space.revision) || added.is_empty() {
+            let operation = Operation::ChangeReaders(prefix.clone(), first);
+            let submitted = self.execute(&operation).await?;
+            if !is_applied(&submitted) {
+                return Ok(submitted);
+            }
+            seen = self.pin_own(&prefix, id).await?;
+            last = Some(submitted);
+        }
+        let granted = self.grant_all(&seen, &added, change.is_from_now).await?;
+        granted.or(last).ok_or_else(|| {
+            let epoch = seen.space.epoch;
+            ConfidentialError::NoGrant { prefix, epoch }
+        })
+    }
+
+    /// Returns the change that removes and adds the readers, and starts an epoch if it must.
+    async fn first_step(
+        &self,
+        seen: &Seen,
+        change: &Change,
+        added: &Readers,
+    ) -> Result<ReaderChange, ConfidentialError> {
+        let (keys, space) = (self.0.opener.any_keys(seen).await?, &seen.space);
+        let (mut staying, mut step) = (readers_of(space), ReaderChange::new(space.revision));
+        for who in &change.remove {
+            let mut readers = staying.iter();
+            let found = readers.find(|(key, name)| *name == who || Who::Key(**key) == *who);
+            let Some((&key, _)) = found else {
+                let reason = format!("{who} is not a reader of this space");
+                return Err(ConfidentialError::Invalid { reason });
+            };
+            staying.remove(&key);
+            step.remove.insert(key);
+        }
+        step.add = added.clone();
+        step.add.retain(|key, who| staying.get(key) != Some(who));
+        self.reading_keys(&step.add).await?;
+        if change.starts_epoch || change.is_from_now || !step.remove.is_empty() {
+            let rng = &mut rng()?;
+            let next = keys.epoch_after(space.epoch, rng);
+            let next = next.map_err(<ConfidentialError>::invalid)?;
+            step.check = Some(next.epoch().check);
+            step.grants = grants(&next, &self.reading_keys(&staying).await?, rng);
+        }
+        Ok(step)
+    }
+
+    /// Grants the readers in `added` the current epoch, and the earlier ones unless `is_from_now`.
+    /// Returns the result of the last operation, and stops at a rejected one.
+    async fn grant_all(
+        &self,
+        seen: &Seen,
+        added: &Readers,
+        is_from_now: bool,
+    ) -> Result<Option<Submitted>, ConfidentialError> {
+        let (space, rng) = (&seen.space, &mut rng()?);
+        let mut confirmed = readers_of(space);
+        confirmed.retain(|key, _| added.contains_key(key));
+        if confirmed.is_empty() {
+            return Ok(None);
+        }
+        let reading_keys = self.reading_keys(&confirmed).await?;
+        let own = space.readers.get(&self.client().public());
+        let oldest = own.filter(|_| !is_from_now).map(|own| own.first_epoch);
+        let (mut next, oldest) = (space.epoch, oldest.unwrap_or(space.epoch).max(1));
+        let mut last = None;
+        // The newest epochs go first, so that the readers can work after the first operation.
+        while next >= oldest && last.as_ref().is_none_or(is_applied) {
+            let count = (GRANTS_MAX / reading_keys.len()) as u32;
+            let lowest = oldest.max(next.saturating_sub(count - 1));
+            let mut step = ReaderChange::new(space.revision);
+            for epoch in lowest..=next {
+                match self.0.opener.keys(seen, epoch).await {
+                    Ok(keys) => step.grants.extend(grants(&keys, &reading_keys, rng)),
+                    // The owner can pass on only the past that it can read itself.
+                    Err(error) if error.is_about_content() && epoch < space.epoch => {}
+                    Err(error) => return Err(error),
+                }
+            }
+            let operation = Operation::ChangeReaders(space.prefix.clone(), step);
+            (last, next) = (Some(self.execute(&operation).await?), lowest - 1);
+        }
+        Ok(last)
+    }
+
+    /// Reads a space that the keyring has just created or changed, and pins it.
+    async fn pin_own(&self, prefix: &Bytes, id: [u8; 32]) -> Result<Arc<Seen>, ConfidentialError> {
+        self.expire();
+        let seen = self.0.opener.load(prefix, 1).await?;
+        let seen = seen.filter(|it| it.space.id == id && !it.space.is_removed);
+        let seen = seen.ok_or_else(|| <ConfidentialError>::no_space(prefix))?;
+        self.0.pins.trust(&seen.space)?;
+        Ok(seen)
+    }
+
+    async fn announced(&self) -> Result<Option<ReadingKey>, ConfidentialError> {
+        let query = Query::ReadingKeys(vec![self.client().public()]);
+        let page = self.0.opener.first(query).await?;
+        Ok(page.answer.reading_keys.first().map(|it| it.key))
+    }
+
+    async fn announce_generation(&self, generation: u32) -> Result<(), ConfidentialError> {
+        let key = ReadingSecret::derive(self.client().shared.secret.seed(), generation).public();
+        let submitted = self.execute(&Operation::AnnounceReadingKey(key)).await?;
+        // Another process with the same key may have announced it a moment earlier.
+        if is_applied(&submitted) || self.announced().await? == Some(key) {
+            return Ok(());
+        }
+        let why = submitted.result.map(|it| it.value).unwrap_or_default();
+        let reason = format!("the ledger rejected the reading key: {why}");
+        Err(ConfidentialError::Invalid { reason })
+    }
+
+    /// Returns the keys and names of `wanted`, which may be given by either. Each is what most
+    /// members say, or among equals the most recent one. The ledger checks them again.
+    async fn resolve(&self, wanted: Vec<Who>) -> Result<Readers, ConfidentialError> {
+        let (lists, mut readers) = (self.signers().await, Readers::new());
+        for who in wanted {
+            let (mut votes, name) = (BTreeMap::new(), who.to_string());
+            for list in &lists {
+                let mut signers = list.signers.iter();
+                let found = signers.find(|it| it.name == name || Who::Key(it.key) == who);
+                if let Some(it) = found {
+                    let (count, height) = votes.entry((it.key, &it.name)).or_insert((0, 0));
+                    (*count, *height) = (*count + 1, list.height.0.max(*height));
+                }
+            }
+            let best = votes.into_iter().max_by_key(|(_, votes)| *votes);
+            let found = best.and_then(|((key, name), _)| Some((key, name.parse().ok()?)));
+            let (key, name) = found.ok_or(ConfidentialError::UnknownName { who })?;
+            readers.insert(key, name);
+        }
+        Ok(readers)
+    }
+
+    /// Returns the proved reading key of each of `readers`.
+    async fn reading_keys(&self, readers: &Readers) -> Result<ReadingKeys, ConfidentialError> {
+        if readers.len() > READERS_MAX {
+            let reason = format!("a space can have at most {READERS_MAX} readers");
+            return Err(ConfidentialError::Invalid { reason });
+        }
+        let mut found = ReadingKeys::new();
+        if !readers.is_empty() {
+            let query = Query::ReadingKeys(readers.keys().copied().collect());
+            let announced = self.0.opener.first(query).await?.answer.reading_keys;
+            found.extend(announced.iter().map(|it| (it.stamp.client, it.key)));
+        }
+        match readers.iter().find(|(key, _)| !found.contains_key(key)) {
+            Some((_, who)) => Err(ConfidentialError::NoReadingKey { who: who.clone() }),
+            None => Ok(found),
+        }
+    }
+}
+
+fn readers_of(space: &ConfidentialSpace) -> Readers {
+    let readers = space.readers.iter();
+    readers.map(|(key, it)| (*key, it.who.clone())).collect()
+}
+
+fn grants(keys: &EpochKeys, readers: &ReadingKeys, rng: &mut ChaCha12Rng) -> Vec<Grant> {
+    let grant = |(reader, key): (&PublicKey, &ReadingKey)| {
+        let bytes = keys.grant(reader.as_bytes(), key, rng);
+        Grant::new(*reader, key.generation(), keys.epoch().number, bytes)
+    };
+    readers.iter().map(grant).collect()
+}
+
+/// Returns whether an operation has taken effect, as opposed to failing or waiting for an owner.
+fn is_applied(submitted: &Submitted) -> bool {
+    let result = submitted.result.as_ref();
+    result.is_some_and(|it| it.code == 0 && it.value.is_empty())
+}
+
+fn rng() -> Result<ChaCha12Rng, ClientError> {
+    random_bytes().map(ChaCha12Rng::from_seed)
+}

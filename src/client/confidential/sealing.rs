@@ -1,0 +1,324 @@
+//! Encrypts the confidential values of an operation, and submits it.
+//!
+//! Invariants:
+//! - A value under `_private/` is signed only as an envelope, and never as a condition.
+//! - The same id and operation give the same bytes again, even after a new epoch has started.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use consortium_api::{Signers, Submitted, Wait};
+use consortium_application::kv;
+use consortium_application::records::wanted::plain_keys;
+use consortium_application::records::{Code, Condition, Operation, Query, Transaction};
+use consortium_confidential::{EpochKeys, Header, Sealed};
+use consortium_crypto::{PublicKey, sha256};
+
+use super::forms::{self, Form};
+use super::opener::{SPACE_AGE, Seen, covering};
+use super::{ConfidentialError, Keyring, is_private};
+use crate::keystore::random_bytes;
+use crate::{Keystore, lock};
+
+/// How often an operation is sealed if new epochs keep overtaking it.
+const ATTEMPTS_MAX: u32 = 3;
+/// A condition that no key fulfils.
+const NEVER: Condition = Condition::Version(u64::MAX);
+
+/// Encrypts values for one epoch of one space. Use it at once, and ask
+/// [`Keyring::sealer`] again for the next operation.
+#[derive(Clone, Debug)]
+pub struct Sealer {
+    keys: Arc<EpochKeys>,
+    signer: PublicKey,
+}
+
+impl Sealer {
+    /// Returns the number of the epoch.
+    pub fn epoch(&self) -> u32 {
+        self.keys.epoch().number
+    }
+
+    /// Returns the key under which the ledger stores `key`.
+    pub fn stored_key(&self, key: &[u8]) -> Result<Vec<u8>, ConfidentialError> {
+        let stored = self.keys.stored_key(key);
+        stored.map_err(ConfidentialError::invalid)
+    }
+
+    /// Encrypts `value` for a transaction that the keyring's client signs. Pass 32 random bytes as
+    /// `nonce`, or the transaction's id if a retry must produce the same bytes.
+    pub fn seal(
+        &self,
+        key: &[u8],
+        value: &[u8],
+        nonce: &[u8],
+    ) -> Result<Sealed, ConfidentialError> {
+        let sealed = self.keys.seal(key, self.signer.as_bytes(), value, nonce);
+        sealed.map_err(ConfidentialError::invalid)
+    }
+}
+
+impl Keyring {
+    /// Encrypts `value`, sets `key` to it, and waits until that is durable.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`Keyring::submit`].
+    pub async fn put(&self, key: &[u8], value: &[u8]) -> Result<Submitted, ConfidentialError> {
+        self.write(kv::Operation::Put { key, value }).await
+    }
+
+    /// Like [`Keyring::put`], but only if the value of `key` is `old`, where `None` means that the
+    /// key is absent. If it has another value, the result code is `unmet`.
+    pub async fn cas(
+        &self,
+        key: &[u8],
+        old: Option<&[u8]>,
+        new: &[u8],
+    ) -> Result<Submitted, ConfidentialError> {
+        let cas = kv::Operation::CompareAndSet { key, old, new };
+        self.write(cas).await
+    }
+
+    /// Deletes `key`, and waits until that is durable.
+    pub async fn delete(&self, key: &[u8]) -> Result<Submitted, ConfidentialError> {
+        self.write(kv::Operation::Delete { key }).await
+    }
+
+    /// Applies all changes atomically, and waits until the result is durable. They can be in
+    /// several confidential spaces and outside them.
+    pub async fn transact(&self, all: Transaction) -> Result<Submitted, ConfidentialError> {
+        let bytes = Operation::Transact(all).to_bytes();
+        let bytes = bytes.map_err(<ConfidentialError>::invalid)?;
+        self.submit(bytes.into(), None, Wait::Durable).await
+    }
+
+    async fn write(&self, operation: kv::Operation<'_>) -> Result<Submitted, ConfidentialError> {
+        let bytes = operation.to_bytes().map_err(<ConfidentialError>::invalid)?;
+        self.submit(bytes.into(), None, Wait::Durable).await
+    }
+
+    /// Seals and submits `operation`, with the idempotency id in `named` if there is one. If a new
+    /// epoch overtakes it, it is sealed again.
+    ///
+    /// # Errors
+    ///
+    /// Fails before anything is signed if a key under `_private/` is in no confidential space, or
+    /// if the client is not one of its readers. Otherwise it fails like
+    /// [`Client::submit_named`](crate::Client::submit_named).
+    pub async fn submit(
+        &self,
+        operation: Bytes,
+        named: Option<(&Keystore, &str)>,
+        wait: Wait,
+    ) -> Result<Submitted, ConfidentialError> {
+        let client = self.client();
+        let forgettable = if plain_keys(&operation).is_empty() {
+            Vec::new()
+        } else {
+            client.forgettable_spaces(Bytes::new()).await?
+        };
+        let mut rejected: Option<(Submitted, Vec<u32>)> = None;
+        for attempt in 1.. {
+            let id = named.map(|(_, id)| id_of_attempt(id, attempt));
+            let keystore = named.map(|(keystore, _)| keystore);
+            let retried = keystore.zip(id.as_deref());
+            let sealed = match named.zip(retried) {
+                Some(((_, id), (keystore, retry))) => {
+                    let nonce = [sha256(&[id.as_bytes()]).0, sha256(&[&operation]).0].concat();
+                    let earlier = self.saved(keystore, retry)?;
+                    self.seal_like(&operation, &nonce, earlier.as_ref()).await?
+                }
+                None => self.seal(&operation).await?,
+            };
+            if let Some((submitted, _)) = rejected.take_if(|(_, old)| *old == epochs(&sealed)) {
+                return Ok(submitted);
+            }
+            let submitted = client.submit_salting(&forgettable, retried, sealed.clone(), wait);
+            let submitted = submitted.await?;
+            self.note(&submitted);
+            let code = submitted.result.as_ref().map(|result| result.code);
+            if code != Some(Code::StaleEpoch as u16) {
+                return Ok(submitted);
+            }
+            self.expire();
+            if attempt == ATTEMPTS_MAX {
+                return Ok(submitted);
+            }
+            rejected = Some((submitted, epochs(&sealed)));
+        }
+        unreachable!("the last attempt returns")
+    }
+
+    /// Returns `operation` with its confidential keys and values encrypted. A condition on such a
+    /// value is checked here, and becomes a condition on the key's version.
+    pub async fn seal(&self, operation: &[u8]) -> Result<Bytes, ConfidentialError> {
+        let nonce = random_bytes::<32>()?;
+        self.seal_like(operation, &nonce, None).await
+    }
+
+    /// Like [`Keyring::seal`], for a transaction.
+    pub async fn seal_transaction(
+        &self,
+        all: Transaction,
+    ) -> Result<Transaction, ConfidentialError> {
+        self.seal_all(all, &random_bytes::<32>()?, None).await
+    }
+
+    /// Returns the sealer for the current epoch of the space that contains `key`.
+    pub async fn sealer(&self, key: &[u8]) -> Result<Sealer, ConfidentialError> {
+        let cached = || {
+            let sealers = lock(&self.0.sealers);
+            let recent = covering(&sealers, key).filter(|(at, _)| at.elapsed() < SPACE_AGE);
+            recent.map(|(_, sealer)| sealer.clone())
+        };
+        if let Some(sealer) = cached() {
+            return Ok(sealer);
+        }
+        let _alone = self.0.refreshing.lock().await;
+        if let Some(sealer) = cached() {
+            return Ok(sealer);
+        }
+        let seen = self.current(key).await?;
+        let sealer = self.sealer_of(&seen, seen.space.epoch).await?;
+        self.0.pins.check(&seen.space)?;
+        self.check_names(&seen).await?;
+        let mut sealers = lock(&self.0.sealers);
+        sealers.retain(|_, (at, _)| at.elapsed() < SPACE_AGE);
+        sealers.insert(seen.space.prefix.clone(), (seen.at, sealer.clone()));
+        Ok(sealer)
+    }
+
+    async fn sealer_of(&self, seen: &Seen, epoch: u32) -> Result<Sealer, ConfidentialError> {
+        Ok(Sealer {
+            keys: self.0.opener.keys(seen, epoch).await?,
+            signer: self.client().public(),
+        })
+    }
+
+    /// Fails if a correct member says that a reader's key has lost its name. The ledger would
+    /// reject the write, but whoever has stolen that key could open the attempt.
+    async fn check_names(&self, seen: &Seen) -> Result<(), ConfidentialError> {
+        let (lists, shared) = (self.signers().await, &self.client().shared);
+        let enough = (shared.rules.faults() + 1).min(shared.transport.members_count());
+        for (key, reader) in &seen.space.readers {
+            let name = reader.who.to_string();
+            let lacks = |list: &&Signers| {
+                let mut signers = list.signers.iter();
+                list.height >= seen.height && !signers.any(|it| it.key == *key && it.name == name)
+            };
+            if lists.iter().filter(lacks).count() >= enough.max(1) {
+                let (prefix, who) = (seen.space.prefix.clone(), reader.who.clone());
+                return Err(ConfidentialError::RevokedReader { prefix, who });
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the conditions and changes that were sealed and saved under `id`.
+    fn saved(
+        &self,
+        keystore: &Keystore,
+        id: &str,
+    ) -> Result<Option<Transaction>, ConfidentialError> {
+        let (client, shared) = (self.client().public(), &self.client().shared);
+        let kept = keystore.kept(shared.rules.chain(), &client, id)?;
+        Ok(kept.and_then(|kept| {
+            let transactions = kept.group.transactions(&shared.bounds).ok()?;
+            Some(forms::split(&transactions.first()?.operation)?.1)
+        }))
+    }
+
+    /// Seals `operation` with the epochs and versions in `earlier`, or else with the current ones.
+    async fn seal_like(
+        &self,
+        operation: &[u8],
+        nonce: &[u8],
+        earlier: Option<&Transaction>,
+    ) -> Result<Bytes, ConfidentialError> {
+        match forms::split(operation) {
+            // An acceptance repeats what the proposer has sealed.
+            Some((Form::Accept(_), _)) | None => Ok(Bytes::copy_from_slice(operation)),
+            Some((form, all)) => forms::join(form, self.seal_all(all, nonce, earlier).await?),
+        }
+    }
+
+    async fn seal_all(
+        &self,
+        mut all: Transaction,
+        nonce: &[u8],
+        earlier: Option<&Transaction>,
+    ) -> Result<Transaction, ConfidentialError> {
+        for (index, (key, condition)) in all.conditions.iter_mut().enumerate() {
+            if !is_private(key) {
+                continue;
+            }
+            let stored_key = self.key_to_sign(key).await?;
+            if let Condition::Value(expected) = condition {
+                *condition = match earlier.map(|it| it.conditions.get(index)) {
+                    Some(Some((_, Condition::Version(number)))) => Condition::Version(*number),
+                    Some(_) => NEVER,
+                    None => match self.get(key).await? {
+                        Some(it) if it.value.as_ref() == Some(&*expected) => {
+                            Condition::Version(it.number)
+                        }
+                        Some(_) | None => NEVER,
+                    },
+                };
+            }
+            *key = stored_key;
+        }
+        for (index, (key, value)) in all.changes.iter_mut().enumerate() {
+            if !is_private(key) {
+                continue;
+            }
+            let Some(value) = value else {
+                *key = self.key_to_sign(key).await?;
+                continue;
+            };
+            let saved = earlier.and_then(|it| it.changes.get(index)?.1.as_deref());
+            let sealer = match saved.and_then(|envelope| Header::read(envelope).ok()) {
+                Some(header) => {
+                    let seen = self.0.opener.find(key).await?;
+                    let seen = seen.ok_or_else(|| <ConfidentialError>::no_space(key))?;
+                    self.sealer_of(&seen, header.epoch).await?
+                }
+                None => self.sealer(key).await?,
+            };
+            let sealed = sealer.seal(key, value, nonce)?;
+            (*key, *value) = (sealed.stored_key.into(), sealed.envelope.into());
+        }
+        Ok(all)
+    }
+
+    /// Returns the stored key for a deletion or a condition. A key outside every space must exist,
+    /// because it may otherwise be a hidden name with a mistyped prefix.
+    async fn key_to_sign(&self, key: &Bytes) -> Result<Bytes, ConfidentialError> {
+        let opener = &self.0.opener;
+        if opener.find(key).await?.is_none() {
+            let page = opener.first(Query::Get(key.clone(), None)).await?;
+            if page.answer.entries.is_empty() {
+                return Err(ConfidentialError::no_space(key));
+            }
+        }
+        opener.stored_key(key).await
+    }
+}
+
+/// Returns the id of an attempt. A rejected attempt has used up its id.
+fn id_of_attempt(id: &str, attempt: u32) -> String {
+    if attempt == 1 {
+        id.to_owned()
+    } else {
+        format!("resealed-{attempt}-{}", sha256(&[id.as_bytes()]))
+    }
+}
+
+/// Returns the epoch of each envelope in a sealed operation.
+fn epochs(operation: &[u8]) -> Vec<u32> {
+    let changes = forms::split(operation).map(|(_, all)| all.changes);
+    let changes = changes.into_iter().flatten();
+    let private = changes.filter(|(key, _)| is_private(key));
+    let headers = private.filter_map(|(_, value)| Header::read(&value?).ok());
+    headers.map(|header| header.epoch).collect()
+}
