@@ -30,6 +30,7 @@ use rustls::{
 use super::frame::{
     FRAME_CHARGE_BYTES, FrameError, FrameReader, HEADER_BYTES, Kind, header, parse,
 };
+use super::presence::REPORT_BYTES_MAX;
 use super::*;
 
 /// How long a test waits for what must come; reached only when it fails.
@@ -320,8 +321,13 @@ fn headers_are_checked_before_any_payload() {
             Err(FrameError::TooLong { length: 1, max: 0 })
         );
         assert_eq!(
-            parse([0, 0, 0, 0, 10], lane),
-            Err(FrameError::Kind { kind: 10 })
+            parse([0, 0, 0, 0, 11], lane),
+            Err(FrameError::Kind { kind: 11 })
+        );
+        let (length, max) = (REPORT_BYTES_MAX + 1, REPORT_BYTES_MAX);
+        assert_eq!(
+            parse(header(Kind::Report, lane, length), lane),
+            Err(FrameError::TooLong { length, max })
         );
     }
     let bulk = header(Kind::Payload, Lane::Bulk, 1);

@@ -2,7 +2,6 @@
 
 use super::*;
 use crate::frame::number_frame;
-use crate::presence::REPORT_BYTES_MAX;
 
 #[test]
 fn a_report_arrives_within_its_bound_and_outlasts_the_link() {
