@@ -402,6 +402,11 @@ impl World {
         if self.is_calm {
             return;
         }
+        for (operation, outcome) in self.oracle.outcomes.drain(..) {
+            if let Some(spaces) = &mut self.clients.spaces {
+                spaces.business.observe(&operation, &outcome);
+            }
+        }
         let submission: Submission = self.clients.submit(self.oracle.height());
         let member = self.rng.index(self.ground.options.members);
         self.input(member, Input::Command(Command::Submit(submission)));

@@ -82,7 +82,7 @@ pub(crate) struct Clients {
     /// How many of a thousand operations carry a large value.
     large: u64,
     /// The generator of `records` operations, or `None` if the application is `kv`.
-    spaces: Option<Spaces>,
+    pub(crate) spaces: Option<Spaces>,
     /// For each submitted group of transactions, the identifiers of its transactions and the latest
     /// of their expiry heights.
     sent: BTreeMap<Digest, (Vec<Name>, Height)>,

@@ -1,6 +1,7 @@
 //! The participants of a simulation run: members, clients, operators and bootstrapping members.
 
 pub(super) mod abuser;
+pub(super) mod business;
 pub(super) mod caught_up;
 pub(super) mod checkpoint_hints;
 mod checkpoints;

@@ -13,6 +13,7 @@ use consortium_blocks::Genesis;
 use consortium_crypto::{Digest, SecretKey};
 use consortium_membership::register::{self, Act, Consent};
 
+use super::business::Business;
 use crate::rng::Rng;
 
 /// The number of spaces (key prefixes with an owner) that the generator creates.
@@ -21,6 +22,8 @@ const SPACES: u8 = 4;
 const KEYS: u64 = 6;
 /// The names that members give their clients.
 const NAMES: [&str; 2] = ["billing", "audit"];
+/// How many of a thousand operations come from [`Business`].
+const BUSINESS_PER_MILLE: u64 = 500;
 
 /// The generator's state.
 pub(crate) struct Spaces {
@@ -33,6 +36,8 @@ pub(crate) struct Spaces {
     /// writes only under these prefixes, because a prefix that already has entries cannot become a
     /// space.
     asked: u8,
+    /// The generator of rules, agreements and confidential writes.
+    pub(crate) business: Business,
 }
 
 impl Spaces {
@@ -42,6 +47,7 @@ impl Spaces {
             members: genesis.founders.iter().map(|f| f.name.clone()).collect(),
             clients,
             asked: 0,
+            business: Business::new(genesis),
         }
     }
 
@@ -52,6 +58,11 @@ impl Spaces {
         if founder.is_some() && self.asked < SPACES {
             self.asked += 1;
             return Some(self.create(self.asked - 1, rng));
+        }
+        if rng.per_mille(BUSINESS_PER_MILLE)
+            && let Some(operation) = self.business.operation(founder, rng)
+        {
+            return Some(operation);
         }
         match (founder, rng.below(4)) {
             (Some(founder), 1..) => Some(self.govern(founder, rng)),
@@ -149,7 +160,7 @@ fn prefix(space: u8) -> Bytes {
     format!("s{space}/").into()
 }
 
-fn bytes_of(operation: &Operation) -> Bytes {
+pub(super) fn bytes_of(operation: &Operation) -> Bytes {
     operation
         .to_bytes()
         .expect("the operation must be within the size limits")

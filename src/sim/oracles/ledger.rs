@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use consortium_blocks::body::{Listed, Reconfiguration};
-use consortium_blocks::{Body, Group, Parameters};
+use consortium_blocks::{Body, Group, Outcome, Parameters};
 use consortium_committee::{Certificate, Height, MemberId, View, ViewId};
 use consortium_crypto::{Digest, PublicKey, Verifier};
 use consortium_replica::ledger::Effect;
@@ -77,6 +77,8 @@ pub(crate) struct Oracle {
     chain: Vec<Canonical>,
     /// Every transaction that was ever executed.
     executed: BTreeMap<Name, Executed>,
+    /// The digests and outcomes of the operations that have executed since the clients last looked.
+    pub(crate) outcomes: Vec<(Digest, Outcome)>,
     /// The transactions that a block executed or rejected, each with that block's height.
     answered: BTreeMap<Name, Height>,
     /// The resubmitted transactions that a member answered from its cache of earlier results,
@@ -122,6 +124,7 @@ impl Oracle {
             parameters,
             chain: Vec::new(),
             executed: BTreeMap::new(),
+            outcomes: Vec::new(),
             answered: BTreeMap::new(),
             recalled: BTreeSet::new(),
             expiries: BTreeMap::new(),
@@ -414,6 +417,8 @@ impl Oracle {
                     return Err("the transaction's result names a different block");
                 }
                 self.executed.insert(name, executed.clone());
+                self.outcomes
+                    .push((executed.operation, executed.outcome.clone()));
                 Ok(())
             }
             Verdict::Repeated(executed) => match before {

@@ -1,6 +1,8 @@
 //! Worlds of version 2 with the application `records`: names, votes and history are state like any
 //! other, through restarts, snapshots and newcomers.
 
+use std::collections::BTreeMap;
+
 use consortium_membership::register::{Deed, Say};
 
 use super::*;
@@ -32,9 +34,10 @@ fn clients_are_named_ballots_pass_and_spaces_are_written_to() {
     );
 }
 
+/// The oracle compares each block's digest, which covers its results, between all members.
 #[test]
-fn members_that_restart_or_fetch_a_snapshot_have_the_state_of_the_others() {
-    let mut fetched = 0;
+fn members_that_restart_or_fetch_a_snapshot_agree_on_rules_agreements_and_the_state() {
+    let (mut fetched, mut results) = (0, BTreeMap::<_, u64>::new());
     for seed in [2, 3, 9] {
         let options = Options {
             membership: Some(6),
@@ -42,8 +45,35 @@ fn members_that_restart_or_fetch_a_snapshot_have_the_state_of_the_others() {
             ..records(seed, "all")
         };
         assert!(options.replay().ends_with(" --application records"));
-        let report = assert_clean(&options);
+        let mut world = World::new(&options);
+        world.run();
+        let report = world.report();
+        assert!(report.violations.is_empty(), "{:#?}", report.violations);
+        assert!(report.blocks > 0, "no chain: {report:?}");
         fetched += times(&report, "snapshots fetched");
+        let spaces = world.clients.spaces.expect("the run uses records");
+        for (kind, count) in spaces.business.results {
+            *results.entry(kind).or_default() += count;
+        }
     }
     assert!(fetched > 0, "somebody fetched one");
+    println!("{results:#?}");
+    for expected in [
+        ("write", "done"),
+        ("write", "rule"),
+        ("set rules", "done"),
+        ("set rules", "needs_vote"),
+        ("set rules", "voted"),
+        ("propose", "done"),
+        ("accept", "waiting"),
+        ("accept", "done"),
+        ("accept", "rule"),
+        ("accept", "agreement"),
+        ("reject", "done"),
+        ("set readers", "done"),
+        ("write privately", "done"),
+        ("write privately", "stale_epoch"),
+    ] {
+        assert!(results.contains_key(&expected), "never met: {expected:?}");
+    }
 }
