@@ -15,6 +15,7 @@ mod codes;
 mod compat;
 mod data;
 mod detailed;
+mod dry_run;
 #[doc(hidden)]
 pub mod exact_numbers;
 mod health;
@@ -38,6 +39,7 @@ pub use self::cloud_event::CloudEvent;
 pub use self::compat::*;
 pub use self::data::*;
 pub use self::detailed::*;
+pub use self::dry_run::*;
 pub use self::health::*;
 pub use self::membership::*;
 pub use self::overlay::*;

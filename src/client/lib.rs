@@ -48,6 +48,7 @@ pub mod confidential;
 mod connect;
 mod credentials;
 mod denial;
+mod dry_run;
 mod error;
 #[doc(hidden)]
 pub mod event_check;

@@ -462,7 +462,7 @@ impl Api {
     }
 
     /// Sends one request, and returns the status and the body of its response.
-    async fn exchange(
+    pub(super) async fn exchange(
         &self,
         method: Method,
         path: &str,
@@ -576,7 +576,7 @@ async fn read_body(response: Response<Incoming>) -> Result<Vec<u8>, AskError> {
     Ok(body)
 }
 
-fn parse<T: DeserializeOwned>(status: u16, body: &[u8]) -> Result<T, AskError> {
+pub(super) fn parse<T: DeserializeOwned>(status: u16, body: &[u8]) -> Result<T, AskError> {
     if status != 200 {
         return Err(problem(status, body));
     }

@@ -74,6 +74,27 @@ impl Client {
             .await
     }
 
+    /// Returns `operation` with salted digests in place of its forgettable values, which are lost.
+    pub(super) async fn with_stand_ins(&self, operation: &[u8]) -> Result<Vec<u8>, ClientError> {
+        let shared = |one: Bytes, other: Bytes| {
+            one.slice(..one.iter().zip(&other).take_while(|(a, b)| a == b).count())
+        };
+        let spaces = match plain_keys(operation).into_iter().reduce(shared) {
+            Some(prefix) => self.forgettable_spaces(prefix).await?,
+            None => Vec::new(),
+        };
+        if !needs_salt(&spaces, operation) {
+            return Ok(operation.to_vec());
+        }
+        let mut salting = Salting {
+            client: self,
+            spaces: &spaces,
+            id: None,
+            values: Vec::new(),
+        };
+        salting.operation(operation).await
+    }
+
     pub(super) async fn submit_as(
         &self,
         named: Option<(&Keystore, &str)>,

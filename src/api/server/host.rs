@@ -235,6 +235,16 @@ pub trait Host: Send + Sync + 'static {
         Box::pin(std::future::ready(Err(Refusal::Invalid { reason })))
     }
 
+    /// Returns the result that a write would have in the newest state, without submitting it.
+    ///
+    /// # Errors
+    ///
+    /// [`Refusal::Invalid`] if the signer or the operation is invalid, or cannot be tried.
+    fn dry_run(&self, _request: crate::DryRunRequest) -> Answer<'_, crate::DryRun> {
+        let reason = "this member does not support dry runs".into();
+        Box::pin(std::future::ready(Err(Refusal::Invalid { reason })))
+    }
+
     /// Returns the store of forgettable (erasable) values, if this member has one.
     fn forgettable(&self) -> Option<&dyn ForgettableHost> {
         None

@@ -10,6 +10,7 @@
 pub mod access;
 mod allowed_hosts;
 mod deferred;
+mod dry_run;
 mod errors;
 mod events;
 mod extract;

@@ -22,7 +22,7 @@ use super::access::Need::{
 use super::access::{Pass, Peer, Rejection};
 use super::slots::{Authenticated, Caller};
 use super::state::{AppState, Member, Phase};
-use super::{events, forgettable, overlay, page, proofs, reads, status, submit};
+use super::{dry_run, events, forgettable, overlay, page, proofs, reads, status, submit};
 use crate::Problem;
 
 /// A path, the handler for one of its methods, and what a caller needs to reach that handler.
@@ -35,6 +35,7 @@ pub(super) struct Route {
 #[rustfmt::skip]
 pub(super) const ROUTES: &[Route] = &[
     route("/v1/transactions", Write, || post(submit::submit)),
+    route("/v1/dry-run", Write, || post(dry_run::dry_run)),
     route("/v1/status", Credential, || get(status::status)),
     route("/v1/health", Monitor, || get(status::health)),
     route("/v1/blocks/{height}", Credential, || get(reads::block)),

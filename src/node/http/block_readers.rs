@@ -18,6 +18,8 @@ pub(super) static PAGES: BlockReaders = BlockReaders::new();
 pub(super) static EVENTS: BlockReaders = BlockReaders::new();
 /// The queue for proofs of transactions and responses to repeated submissions.
 pub(super) static TRANSACTIONS: BlockReaders = BlockReaders::new();
+/// The queue for dry runs. They decode no block, but rules can make them as costly.
+pub(super) static DRY_RUNS: BlockReaders = BlockReaders::new();
 
 /// A queue of work that decodes blocks.
 pub(super) struct BlockReaders(Semaphore);

@@ -17,7 +17,7 @@ use futures_util::TryStreamExt;
 use tokio::task::JoinError;
 
 use super::answers::{answers, has_repeats, proved, transaction};
-use super::block_readers::{BlockReaders, EVENTS, PAGES, TRANSACTIONS};
+use super::block_readers::{BlockReaders, DRY_RUNS, EVENTS, PAGES, TRANSACTIONS};
 use super::readiness::{behind, ready, refuse_if_removed, status};
 use super::signed_operations::{sign, sign_as};
 use super::values::{certified_value, present_value, state_proofs};
@@ -163,6 +163,12 @@ impl api::Host for Handle {
 
     fn records(&self, query: api::RecordsQuery) -> Answer<'_, api::Records> {
         Box::pin(records::page(self, query))
+    }
+
+    fn dry_run(&self, request: api::DryRunRequest) -> Answer<'_, api::DryRun> {
+        self.read_in_turn(&DRY_RUNS, move |parts| {
+            super::dry_run::dry_run(parts, &request)
+        })
     }
 
     fn events(&self, from: u64) -> Answer<'_, api::Events> {

@@ -7,6 +7,7 @@ pub(super) mod answers;
 mod audit;
 mod ballots;
 mod block_readers;
+mod dry_run;
 mod event_proof;
 mod events;
 mod forgettable;

@@ -44,6 +44,7 @@ fn scopes_limit_what_a_caller_learns_and_does() {
     spaces_are_filtered(&place, &mut billing);
     results_reveal_only_readable_keys(&place, &mut billing);
     only_sign_as_gets_operations_signed(&place, &mut billing);
+    a_dry_run_needs_the_keys_that_its_rules_read(&place, &mut billing);
     a_rate_counts_transactions(&place);
     revocation_and_expiry_end_open_streams(&place, billing);
 }
@@ -52,6 +53,22 @@ fn set_signs_operations(place: &Place) {
     let settings = read(place, "member.toml");
     let changed = settings.replace("signs_operations = false", "signs_operations = true");
     write(place, "member.toml", &changed);
+}
+
+fn a_dry_run_needs_the_keys_that_its_rules_read(place: &Place, billing: &mut Caller) {
+    fs::write(place.path("rules"), "known = 'get(new) != null'").expect("written");
+    run(place, "space create a/r/ --writers alice --rules rules");
+    let mut dry_run = |key: &str, read: &str| {
+        let operation = json!({"put": {"key": key, "value": json!(read).to_string()}});
+        let body = json!({"signer": "alice", "operation": operation}).to_string();
+        let sent = billing.try_send("POST", "/v1/dry-run", "application/json", body.as_bytes());
+        sent.expect("a response")
+    };
+    assert_eq!(dry_run("a/r/1", "a/2").ok()["result"]["code"], 0);
+    assert_eq!(dry_run("a/r/1", "a/none").ok()["result"]["code"], 16);
+    for (key, read) in [("a/r/1", "a0"), ("a/r/1", "b/none"), ("a0", "a/2")] {
+        dry_run(key, read).is(403, "forbidden", "read:PREFIX");
+    }
 }
 
 fn transact(transaction: records::Transaction) -> Vec<u8> {

@@ -269,6 +269,7 @@ fn a_member_answers_as_its_document_says() {
     operations_of_records(&mut door);
     pages(&place, &mut door);
     forgettable(&place, &mut door);
+    dry_runs(&mut door);
     files(&mut door);
     orders(&mut door);
     other_application(&mut door);
@@ -423,6 +424,32 @@ fn forgettable(place: &Place, door: &mut Door) {
     verb(&["forget", "f/1"]);
     until(door, "forgotten");
     assert_eq!(put(door, octets, &body)["code"], "forgotten");
+}
+
+/// Dry runs with both forms of an operation, and requests that no member takes.
+fn dry_runs(door: &mut Door) {
+    let path = "/v1/dry-run";
+    let put = Operation::Put {
+        key: b"dry",
+        value: b"1",
+    };
+    let put = json!(hex::encode(put.to_bytes().expect("in bounds")));
+    let mut ask = |signer: &str, operation: &Value| {
+        let body = json!({"signer": signer, "operation": operation});
+        let request = door.client.post(format!("{}{path}", door.base));
+        door.ask(path, "post", request.json(&body))
+    };
+    assert_eq!(ask("member-1", &put)["result"]["code"], 0);
+    let deletion = json!({"del": {"key": "dry"}});
+    assert_eq!(ask("member-1", &deletion)["result"]["code_name"], "absent");
+    assert_eq!(ask("nobody", &put)["code"], "invalid");
+    for operation in [json!("zz"), json!("ff"), json!({"get": {"key": "k"}})] {
+        assert_eq!(ask("member-1", &operation)["code"], "invalid");
+    }
+    let request = door.client.post(format!("{}{path}", door.base)).body("{");
+    assert_eq!(door.ask(path, "post", request)["code"], "malformed");
+    let (status, told) = declared(&door.base, "POST /v1/dry-run", 1 << 40);
+    (door.contract).hold(path, "post", status, "application/json", &told);
 }
 
 /// The genesis document, the page, and its files.

@@ -1,0 +1,56 @@
+//! The request and the response of `POST /v1/dry-run`, which tells whether a write would pass now.
+
+use bytes::Bytes;
+use consortium_committee::Height;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use super::data::Outcome;
+
+/// A write to try, and who would sign it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct DryRunRequest {
+    /// A public key in hex, or the name of a member or of one of its clients.
+    pub signer: String,
+    /// The encoded operation as a string of hex digits, or the operation's JSON form.
+    pub operation: Value,
+}
+
+impl DryRunRequest {
+    /// Creates the request for an encoded operation.
+    pub fn new(signer: impl ToString, operation: &[u8]) -> Self {
+        Self {
+            signer: signer.to_string(),
+            operation: hex::encode(operation).into(),
+        }
+    }
+}
+
+/// The result that a write would have in one member's newest state. It comes without a proof, and
+/// another write can change it at any time.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct DryRun {
+    /// The height of the state on which the write was tried.
+    pub height: Height,
+    /// The result that the write would have. Its code is 0 if the write would pass.
+    pub result: Outcome,
+    /// The keys on which the result depends, so that the server can check the caller's scopes.
+    #[doc(hidden)]
+    #[serde(skip)]
+    pub keys: Vec<Bytes>,
+}
+
+impl DryRun {
+    /// Creates the response of a member.
+    #[doc(hidden)]
+    pub fn new(height: Height, result: Outcome, keys: Vec<Bytes>) -> Self {
+        Self {
+            height,
+            result,
+            keys,
+        }
+    }
+}

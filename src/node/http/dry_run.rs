@@ -1,0 +1,73 @@
+//! Tries a write on the newest state, as if it were the only operation of the next block.
+
+use std::sync::Arc;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use consortium_api::{DryRun, DryRunRequest, Outcome, Refusal};
+use consortium_application::Block;
+use consortium_blocks::{Signer, Signers};
+use consortium_committee::Height;
+use consortium_crypto::PublicKey;
+use consortium_membership::register::Register;
+
+use crate::handle::Parts;
+
+/// Returns the result that the operation in `request` would have.
+pub(super) fn dry_run(parts: &Parts, request: &DryRunRequest) -> Result<DryRun, Refusal> {
+    let (height, register) = parts.shared_status.register();
+    let signer = signer(&register, height.next(), &request.signer)?;
+    let operation = match request.operation.as_str() {
+        Some(digits) => hex::decode(digits).map_err(|why| format!("the operation: {why}")),
+        None => (parts.application.operation_from_json(&request.operation)).map_err(|it| it.reason),
+    };
+    let operation = operation.map_err(invalid)?;
+    let bytes_max = parts.who.genesis.parameters.transaction_bytes_max as usize;
+    if operation.len() > bytes_max {
+        let bytes = operation.len();
+        return Err(invalid(format!(
+            "the operation has {bytes} bytes, but at most {bytes_max} are allowed"
+        )));
+    }
+    let rules = register.rules_in_effect();
+    let checked = parts.application.check_under(rules, &operation);
+    checked.map_err(|error| invalid(error.reason))?;
+
+    let signers = Signers::new(vec![signer], Arc::new(register.voters_names()))
+        .under(rules)
+        .with_shares(Arc::new(register.shares()));
+    let reader = parts.latest.get();
+    let clock = SystemTime::now().duration_since(UNIX_EPOCH);
+    let clock_us = clock.map_or(0, |since| since.as_micros() as u64);
+    let tip = parts.shared_status.tip();
+    let block = Block {
+        height: reader.height().max(tip.header.height.0) + 1,
+        timestamp_us: clock_us.max(tip.header.timestamp_us + 1),
+        operations: &[&operation],
+        sealed: false,
+    };
+    let unsupported = "a dry run needs the records application, and one of the operations put, \
+                       del, cas and transact";
+    let tried = reader.dry_run(&block, &signers);
+    let (outcome, keys) = tried.ok_or_else(|| invalid(unsupported.into()))?;
+    let result = Outcome::new(outcome.code, &outcome.bytes);
+    Ok(DryRun::new(Height(block.height - 1), result, keys))
+}
+
+/// Returns the signer that the key or name in `text` stands for in the block at `height`.
+fn signer(register: &Register, height: Height, text: &str) -> Result<Signer, Refusal> {
+    if let Ok(key) = text.parse::<PublicKey>() {
+        return Ok(register.signer(&key, height));
+    }
+    let named = register.named();
+    let found = named
+        .iter()
+        .find(|it| it.signer.name().as_deref() == Some(text));
+    let unknown = "the signer is neither a public key nor the name of a member or client";
+    found
+        .map(|it| it.signer.clone())
+        .ok_or_else(|| invalid(unknown.into()))
+}
+
+fn invalid(reason: String) -> Refusal {
+    Refusal::Invalid { reason }
+}
