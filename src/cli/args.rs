@@ -24,6 +24,7 @@ pub(crate) use super::reads::GetArgs;
 use super::reads::TailArgs;
 use super::records::RecordsCommand;
 use super::restore::RestoreArgs;
+use super::rules::RulesCommand;
 use super::signing::Signing;
 use super::start::StartArgs;
 use super::tables::TablesCommand;
@@ -165,6 +166,12 @@ pub(crate) enum Command {
     Tail(TailArgs),
     #[command(flatten)]
     Records(RecordsCommand),
+    /// Try and test a file of rules for a space, without a ledger.
+    #[command(
+        subcommand,
+        after_help = "Example:  consortium rules try orders.toml --new order.json --signed bob"
+    )]
+    Rules(RulesCommand),
     #[command(flatten)]
     Tables(TablesCommand),
     /// Run a test ledger on this machine, with one process per member.
@@ -369,6 +376,9 @@ pub(crate) struct SubmitArgs {
     /// With cas: set the key only if it does not exist.
     #[arg(long)]
     pub(crate) absent: bool,
+    /// Only tell whether the write would pass now, without signing or submitting it.
+    #[arg(long, conflicts_with = "proof")]
+    pub(crate) dry_run: bool,
     /// The operation to submit (see below).
     #[arg(value_name = "OPERATION", required = true, num_args = 1.., allow_negative_numbers = true)]
     pub(crate) words: Vec<String>,

@@ -21,7 +21,7 @@ const GROUPS: [(&str, &[&str]); 9] = [
     ),
     (
         "Controlling who may write",
-        &["space", "client", "forget", "usage"],
+        &["space", "rules", "client", "forget", "usage"],
     ),
     ("Sharing PostgreSQL tables", &["share", "apply", "row"]),
     (

@@ -80,6 +80,8 @@ fn rules(command: &str, given: &ArgMatches) -> Vec<Rule> {
             let is_weaker = value(given, "wait") != Some(WaitFor::Durable);
             let why = "with --proof, which always waits until the transaction is durable";
             ignore("wait", has("proof") && is_weaker, why);
+            let why = "with --dry-run, which submits nothing";
+            ignore("wait id expiry", value(given, "dry_run") == Some(true), why);
         }
         "space" => {
             let why = "with --vote, because members vote with their identity keys";

@@ -42,6 +42,7 @@ mod reads;
 mod records;
 mod rejection;
 mod restore;
+mod rules;
 mod signing;
 #[cfg(feature = "lab")]
 mod simulate;
@@ -129,6 +130,7 @@ fn run(cli: &Cli) -> Result<ExitCode, Failure> {
         Command::Upgrade(command) => on_runtime(upgrade::run(common, command)),
         Command::Checkpoint(command) => checkpoint::run(common, command),
         Command::Records(command) => on_runtime(records::run(common, command)),
+        Command::Rules(command) => rules::run(common, command),
         Command::Overlay(command) => on_runtime(overlay::run(common, command)),
         Command::Tables(command) => return tables::run(common, command),
         Command::Verify(args) => verify::run(common, args),

@@ -66,6 +66,7 @@ pub(super) async fn rejection(client: &Client, operation: &[u8], outcome: &Outco
             spaces(),
         ],
         Code::Fixed => "write to a new key, or append to the value if the space allows it".into(),
+        Code::Rule => next!["see the rules with ", on_ledger("space show PREFIX")],
         Code::Unmet => "read the keys in the conditions again, then retry".into(),
         Code::NoSpace | Code::Forgettable | _ => next!["list the spaces with ", spaces()],
     };

@@ -42,6 +42,10 @@ pub(crate) async fn run(common: &Common, args: &SubmitArgs) -> Result<ExitCode, 
             "submit the operation that needs a proof on its own",
         ));
     }
+    if is_lines && args.dry_run {
+        let what = "--dry-run needs a single operation, so nothing was sent";
+        return Err(Failure::usage(what, "try each operation on its own"));
+    }
     let as_json = match args.words.as_slice() {
         [word] if word.starts_with(['{', '[', '"']) => Some(word),
         _ => None,
@@ -87,6 +91,10 @@ pub(crate) async fn run(common: &Common, args: &SubmitArgs) -> Result<ExitCode, 
         };
         return submit_lines::submit(common, &sender).await;
     };
+    if args.dry_run {
+        super::rules::dry_run::run(common, &client, &operation).await?;
+        return Ok(ExitCode::SUCCESS);
+    }
     let wait = match args.proof {
         Some(_) => Wait::Durable,
         None => args.wait.into(),

@@ -55,6 +55,7 @@ pages! {
     threat_model: "docs/threat-model.md",
     use_http: "docs/use/http.md",
     use_records: "docs/use/records.md",
+    use_rules: "docs/use/rules.md",
     use_postgres: "docs/use/postgres.md",
     use_migrations: "docs/use/migrations.md",
     use_proofs: "docs/use/proofs.md",

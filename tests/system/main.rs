@@ -33,6 +33,7 @@ mod recovery;
 mod refusals;
 mod restore;
 mod rights;
+mod rules;
 mod signers;
 mod standing;
 mod upgrade;

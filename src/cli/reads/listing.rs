@@ -105,6 +105,11 @@ impl Listing {
         }
     }
 
+    /// Adds a field to the JSON document.
+    pub(crate) fn add_field(&mut self, name: &str, value: Value) {
+        self.fields.insert(name.into(), value);
+    }
+
     /// Ends the listing. `chance` is the error probability of finality, if it is probabilistic.
     pub(crate) fn finish(self, chance: Option<Chance>) -> Result<(), Failure> {
         let document = WithChance::new(Value::from(self.fields), chance);

@@ -3,6 +3,7 @@
 pub(super) mod read;
 pub(super) mod show;
 mod space;
+mod space_rules;
 mod usage;
 
 use std::path::PathBuf;
@@ -15,7 +16,7 @@ use self::space::SpaceCommand;
 use super::args::Common;
 use super::failure::Failure;
 use super::forgettable::{self, ForgetArgs};
-use super::reads::source::ArchiveOption;
+use super::reads::source::{ArchiveOption, Source};
 use super::spreadsheet::Separator;
 use crate::application::records::{LIMIT_MAX, Moment, Query, Range};
 
@@ -105,6 +106,11 @@ pub(crate) struct Reading {
 }
 
 impl Reading {
+    /// Returns the members or the archive that these options select.
+    async fn source(&self, common: &Common) -> Result<Source, Failure> {
+        Source::find(common, &self.source, self.certified || self.proof.is_some()).await
+    }
+
     /// Returns how many items to request after `count` have been received.
     fn page_limit(&self, count: usize) -> u16 {
         let left = self.limit.map(|limit| limit.saturating_sub(count as u64));

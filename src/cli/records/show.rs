@@ -3,6 +3,7 @@
 use super::super::output::{short, table};
 use super::super::terminal;
 pub(crate) use super::super::terminal::{bytes as text, is_plain};
+use super::space_rules;
 use crate::application::records::{Answer, Difference, Entry, Keep, Query, Space, Version};
 use crate::blocks::time;
 
@@ -35,6 +36,11 @@ fn describe(query: &Query) -> String {
             let from = from.map(|number| format!(" from version {number}"));
             return format!("history {}{}", text(key), from.unwrap_or_default());
         }
+        Query::Rules(prefix, then) => return format!("rules {}{}", text(prefix), at("at", then)),
+        Query::Provenance { key, version } => {
+            let number = version.map(|number| format!(", version {number}"));
+            return format!("provenance {}{}", text(key), number.unwrap_or_default());
+        }
         Query::List(range, then) => (format!("list{}", at("at", then)), range),
         Query::Diff(range, since, until) => (format!("diff {since}{}", at("to", until)), range),
         Query::Spaces(range) => ("spaces".to_owned(), range),
@@ -47,6 +53,13 @@ fn describe(query: &Query) -> String {
 
 /// Formats the answer to a query as a table with one row per item.
 pub(crate) fn page(query: &Query, answer: &Answer) -> String {
+    if let Query::Rules(..) = query {
+        return space_rules::describe(query, answer);
+    }
+    if let Query::Provenance { .. } = query {
+        let version = table(&ENTRY, &Vec::from_iter(answer.entries.iter().map(row)));
+        return format!("{version}\n\n{}", space_rules::describe(query, answer));
+    }
     match rows(query, answer) {
         Some((heads, rows)) => table(heads, &rows),
         None => spaces(&answer.spaces),

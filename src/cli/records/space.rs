@@ -5,20 +5,27 @@
 //! members' approval is submitted as a ballot instead. See `docs/use/records.md`.
 
 use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use clap::{Args, Subcommand};
+use consortium_rules::RuleSet;
 
 use super::super::args::Common;
 use super::super::failure::Failure;
 use super::super::next_step::{next, on_ledger};
 use super::super::output::{Output, say};
+use super::super::reads::source::Source;
 use super::super::rejection::rejection;
+use super::super::rules::file;
+use super::super::rules::warnings::Access;
 use super::super::signing::{self, Signing};
-use super::read::{self, Reader};
-use super::{Reading, key_of, show, usage};
+use super::read::Reader;
+use super::{Reading, key_of, show, space_rules, usage};
 use crate::api::Wait;
-use crate::application::records::{Keep, Mode, Operation, Query, Range, Rules, SpaceChange, Who};
+use crate::application::records::{
+    Code, Keep, Mode, Moment, NewSpace, Operation, Query, Range, Rules, SpaceChange, Who,
+};
 use crate::blocks::NAME_BYTES_MAX;
 use crate::cli::member::move_application;
 use crate::client::Options;
@@ -29,6 +36,7 @@ WHO is a member (alice), one of its clients (alice/billing), a public key, or 'e
 Examples:
   consortium space create invoices/ --writers alice,bob --once --as alice
   consortium space change invoices/ --add-writers carol
+  consortium space change invoices/ --rules invoices.toml
   consortium space show";
 
 #[derive(Debug, Subcommand)]
@@ -53,7 +61,7 @@ pub(crate) enum SpaceCommand {
         #[command(flatten)]
         terms: Terms,
     },
-    /// List the spaces that overlap a prefix.
+    /// List the spaces that overlap a prefix, with their rules.
     #[command(
         alias = "list",
         after_help = "Example:  consortium space show invoices/"
@@ -62,6 +70,12 @@ pub(crate) enum SpaceCommand {
         /// The prefix to look at [default: all spaces].
         #[arg(default_value = "", hide_default_value = true)]
         prefix: String,
+        /// Print only the rules that this space had at a block height or time, as a rule file.
+        #[arg(long, value_name = "HEIGHT|TIME")]
+        at: Option<Moment>,
+        /// Read PREFIX as a key, and print its version N with the rules that it had to meet.
+        #[arg(long, value_name = "N", conflicts_with = "at")]
+        for_version: Option<u64>,
         #[command(flatten)]
         how: Reading,
     },
@@ -110,6 +124,9 @@ pub(crate) enum SpaceCommand {
 /// The options that `create` and `change` share.
 #[derive(Debug, Args)]
 pub(crate) struct Terms {
+    /// File with the rules that every write must meet (see `consortium rules --help`).
+    #[arg(long, value_name = "FILE")]
+    rules: Option<PathBuf>,
     /// Write-once: an entry can never be changed or deleted.
     #[arg(long, conflicts_with = "grow")]
     once: bool,
@@ -160,8 +177,25 @@ fn seconds(text: &str) -> Result<u32, String> {
 pub(super) async fn run(common: &Common, command: &SpaceCommand) -> Result<(), Failure> {
     let all = |named: &[Who]| named.iter().cloned().collect::<BTreeSet<_>>();
     match command {
-        SpaceCommand::Show { prefix, how } => {
-            read::print(common, Query::Spaces(how.range(prefix, None)?), how).await
+        SpaceCommand::Show {
+            prefix,
+            at,
+            for_version,
+            how,
+        } => {
+            let range = how.range(prefix, None)?;
+            let (key, version) = (range.prefix.clone(), *for_version);
+            let query = match (at, version) {
+                (None, None) => return space_rules::list(common, range, how).await,
+                _ if key.is_empty() => {
+                    let what = "--at needs a space's prefix, and --for-version needs a key";
+                    let next = next!["list the spaces with ", on_ledger("space show")];
+                    return Err(Failure::usage(what, next));
+                }
+                (Some(_), _) => Query::Rules(key, *at),
+                (None, Some(_)) => Query::Provenance { key, version },
+            };
+            space_rules::print_past(common, query, how).await
         }
         SpaceCommand::Create {
             prefix,
@@ -179,14 +213,8 @@ pub(super) async fn run(common: &Common, command: &SpaceCommand) -> Result<(), F
                 },
                 is_forgettable: *forgettable,
             };
-            let prefix = key_of(prefix, terms.hex)?;
-            let create = if *evict {
-                Operation::ClaimSpace
-            } else {
-                Operation::CreateSpace
-            };
-            let operation = create(prefix.clone(), rules);
-            submit(common, prefix, bytes_of(&operation)?, &terms.signing).await?;
+            let new = NewSpace::new(key_of(prefix, terms.hex)?, rules);
+            create(common, new, *evict, terms).await?;
             say(if *forgettable {
                 "note: the owner can erase values in this space with `consortium forget KEY`, but \
                  keys are permanent"
@@ -213,6 +241,14 @@ pub(super) async fn run(common: &Common, command: &SpaceCommand) -> Result<(), F
                 keep_versions: terms.keep_versions,
                 keep_seconds: terms.keep_for,
             };
+            if let Some(path) = &terms.rules {
+                if change != SpaceChange::default() {
+                    let what = "--rules cannot be combined with other changes";
+                    return Err(Failure::usage(what, "run one command for each"));
+                }
+                let (prefix, rules) = (key_of(prefix, terms.hex)?, file::rules(path)?);
+                return set_rules(common, prefix, (path, &rules), &terms.signing, *vote).await;
+            }
             if change == SpaceChange::default() {
                 let next = "see `consortium space change --help` for the options";
                 return Err(Failure::usage("no change was specified", next));
@@ -243,6 +279,77 @@ pub(super) async fn run(common: &Common, command: &SpaceCommand) -> Result<(), F
     }
 }
 
+/// Creates the space `new`, with the rules that `terms` names.
+async fn create(
+    common: &Common,
+    mut new: NewSpace,
+    evicts: bool,
+    terms: &Terms,
+) -> Result<(), Failure> {
+    let (prefix, signing) = (new.prefix.clone(), &terms.signing);
+    let rules = terms.rules.as_deref().map(file::some_rules).transpose()?;
+    if evicts {
+        let claim = Operation::ClaimSpace(prefix.clone(), new.rules);
+        submit(common, prefix.clone(), &claim, signing, None).await?;
+        // A claim cannot carry rules, so they follow as soon as the space exists.
+        let Some(rules) = terms.rules.as_deref().zip(rules.as_ref()) else {
+            return Ok(());
+        };
+        return set_rules(common, prefix, rules, signing, false).await;
+    }
+    if let Some(rules) = &rules {
+        let own = Access {
+            prefix: &prefix,
+            rules: &new.rules,
+        };
+        space_rules::warn(&members(common).await?, rules, own).await?;
+        new.rule_set = Some(rules.to_bytes().into());
+    }
+    let operation = if new.rule_set.is_some() {
+        Operation::CreateSpaceWith(Box::new(new))
+    } else {
+        Operation::CreateSpace(new.prefix, new.rules)
+    };
+    submit(common, prefix, &operation, signing, None).await
+}
+
+/// Replaces the rules of the space at `prefix` with those that were read from a file.
+async fn set_rules(
+    common: &Common,
+    prefix: Bytes,
+    (path, rules): (&Path, &RuleSet),
+    signing: &Signing,
+    is_voted: bool,
+) -> Result<(), Failure> {
+    let source = members(common).await?;
+    let listed = source.first(Query::Spaces(Range::of(prefix.clone())));
+    let spaces = listed.await?.answer.spaces;
+    let space = spaces.iter().find(|it| it.prefix == prefix);
+    let own = space_rules::access(space.ok_or_else(no_space)?);
+    space_rules::warn(&source, rules, own).await?;
+    let current = source.first(Query::Rules(prefix.clone(), None)).await?;
+    let operation = Operation::SetRules {
+        prefix: prefix.clone(),
+        replaces: current.answer.rules.map_or(0, |set| set.number),
+        rule_set: rules.to_bytes().into(),
+    };
+    if is_voted {
+        decide(common, prefix, operation, signing, true).await
+    } else {
+        submit(common, prefix, &operation, signing, Some(path)).await
+    }
+}
+
+async fn members(common: &Common) -> Result<Source, Failure> {
+    let reader = Reader::find(common, false).await?;
+    Ok(Source::Members(Box::new(reader)))
+}
+
+fn no_space() -> Failure {
+    let next = next!["list the spaces with ", on_ledger("space show")];
+    Failure::refused("no space has this prefix", next)
+}
+
 /// Submits an operation on the space (registered key prefix) at `prefix`. If the `is_voted` flag is
 /// set, asks the members to vote on the operation instead.
 async fn decide(
@@ -252,11 +359,10 @@ async fn decide(
     signing: &Signing,
     is_voted: bool,
 ) -> Result<(), Failure> {
-    let operation = bytes_of(&operation)?;
     if !is_voted {
-        submit(common, prefix, operation, signing).await?;
-        return Ok(());
+        return submit(common, prefix, &operation, signing, None).await;
     }
+    let operation = bytes_of(&operation)?;
     // Validate the prefix before opening the ballot. The operation executes only with the last
     // vote, so without this check only the last voter would see the error.
     let reader = Reader::find(common, false).await?;
@@ -264,8 +370,7 @@ async fn decide(
         .first(Query::Spaces(Range::of(prefix.clone())))
         .await?;
     if found.answer.spaces.iter().all(|it| it.prefix != prefix) {
-        let next = next!["list the spaces with ", on_ledger("space show")];
-        return Err(Failure::refused("no space has this prefix", next));
+        return Err(no_space());
     }
     note_unknown_names(&reader, &operation).await;
     move_application(&signing.of_member(common)?, operation).await
@@ -282,13 +387,15 @@ fn bytes_of(operation: &Operation) -> Result<Bytes, Failure> {
 }
 
 /// Submits an operation on the space (registered key prefix) at `prefix`, and prints the space's
-/// resulting settings.
+/// resulting settings. If the operation replaces rules, `rule_file` is where they came from.
 async fn submit(
     common: &Common,
     prefix: Bytes,
-    operation: Bytes,
+    operation: &Operation,
     signing: &Signing,
+    rule_file: Option<&Path>,
 ) -> Result<(), Failure> {
+    let operation = bytes_of(operation)?;
     let reader = Reader::find(common, false).await?;
     let query = Query::Spaces(Range::of(prefix.clone()));
     // Read the current settings to find the owner. As a side benefit, this query gives a clear
@@ -306,7 +413,14 @@ async fn submit(
     let client = reader.targets.client_of(secret, options).await?;
     let submitted = client.submit(operation.clone(), Wait::Durable).await?;
     if let Some(refusal) = submitted.result.as_ref().filter(|result| result.code != 0) {
-        return Err(rejection(&client, &operation, refusal).await);
+        let mut failure = rejection(&client, &operation, refusal).await;
+        if let Some(path) = rule_file.filter(|_| refusal.code == Code::NeedsVote as u16) {
+            failure.next = next![
+                "keep every current rule unchanged in the file, or start the vote with ",
+                space_rules::vote_command(&prefix, path),
+            ];
+        }
+        return Err(failure);
     }
     let is_claim = matches!(
         Operation::from_bytes(&operation),
@@ -328,6 +442,11 @@ async fn submit(
             "note: the space is owned jointly and is unchanged so far. It is {waiting} to \
              run the same command"
         ));
+    } else if let Some(path) = rule_file {
+        say(format!(
+            "note: the space now has the rules in {}",
+            path.display()
+        ));
     }
     let document = after.first().map(|space| space.to_json());
     Output::new(common).document(&document, |_| show::spaces(&after))
@@ -344,6 +463,7 @@ async fn note_unknown_names(reader: &Reader, operation: &[u8]) {
         Ok(Operation::CreateSpace(_, rules) | Operation::ClaimSpace(_, rules)) => {
             rules.writers.into_iter().collect()
         }
+        Ok(Operation::CreateSpaceWith(new)) => new.rules.writers.into_iter().collect(),
         Ok(Operation::ChangeSpace(_, change)) => {
             change.add_writers.into_iter().chain(change.owner).collect()
         }

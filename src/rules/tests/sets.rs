@@ -250,7 +250,11 @@ fn the_keys_that_a_rule_reads_are_known_in_advance() {
 #[test]
 fn comparing_a_value_with_null_does_not_use_its_contents() {
     for (source, of_own, of_other) in [
-        ("old == null && null != new && get('a') != null", false, false),
+        (
+            "old == null && null != new && get('a') != null",
+            false,
+            false,
+        ),
         ("new.cents == null || after('a') == null", true, false),
         ("old == new || get('a').cents != null", true, true),
         ("get(new.order) != null", true, false),

@@ -1,0 +1,184 @@
+//! The parts of the `space` commands that show, prove and change business rules.
+//! See `docs/use/rules.md`.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use bytes::Bytes;
+use consortium_rules::RuleSet;
+
+use super::super::args::Common;
+use super::super::failure::Failure;
+use super::super::next_step::{Piece, next, on_ledger};
+use super::super::output::{Output, say};
+use super::super::reads::listing::Listing;
+use super::super::reads::source::Source;
+use super::super::rules::warnings::{self, Access};
+use super::super::terminal;
+use super::{Reading, read, show};
+use crate::application::kv::KEY_BYTES_MAX;
+use crate::application::records::{Answer, Query, Range, RuleVersion, Space};
+use crate::blocks::time;
+use crate::client::{AskError, Page};
+use crate::node::shell_quoting::word;
+
+/// `space show` prints rules only if it lists at most this many spaces, because each needs a query.
+const SHOWN_MAX: usize = 32;
+
+/// Lists the spaces in `range`, followed by their rules.
+pub(super) async fn list(common: &Common, range: Range, how: &Reading) -> Result<(), Failure> {
+    let source = how.source(common).await?;
+    let page = source.first(Query::Spaces(range)).await?;
+    let spaces = &page.answer.spaces;
+    if page.answer.next.is_some() || spaces.len() > SHOWN_MAX {
+        read::print(common, page.query, how).await?;
+        say("note: to see the rules of a space, name its prefix");
+        return Ok(());
+    }
+    let mut sets = Vec::new();
+    for space in spaces {
+        sets.extend(current(&source, &space.prefix, &page).await?);
+    }
+    let mut listing = start(common, &source, &page, how)?;
+    listing.add_field("rules", sets.iter().map(RuleVersion::to_json).collect());
+    let output = Output::new(common);
+    for set in sets.iter().filter(|_| !output.is_json()) {
+        output.lines(&format!("\n{}", as_file(set)))?;
+    }
+    listing.finish(source.chance().await)?;
+    if let ([space], Some(rules)) = (&spaces[..], sets.first().and_then(RuleVersion::compile)) {
+        warn(&source, &rules, access(space)).await?;
+    }
+    Ok(())
+}
+
+/// Returns the rules of the space at `prefix`, if it has any, from a state as new as `listed`.
+async fn current(
+    source: &Source,
+    prefix: &Bytes,
+    listed: &Page,
+) -> Result<Option<RuleVersion>, Failure> {
+    let query = Query::Rules(prefix.clone(), None);
+    let mut page = None;
+    if let Source::Members(reader) = source {
+        match (reader.targets.asks().query(query.clone(), &reader.rules)).await {
+            // Members of earlier releases lack this route, and their ledger has no rules.
+            Err(AskError::Problem(problem)) if problem.status == 404 => return Ok(None),
+            found => page = found.ok().filter(|it| it.height >= listed.height),
+        }
+    }
+    let page = match page {
+        Some(page) => page,
+        None => source.first(query).await?,
+    };
+    let has_rules = |set: &RuleVersion| set.compile() != Some(RuleSet::default());
+    Ok(page.answer.rules.filter(has_rules))
+}
+
+/// Prints the rules that a space had at some time, or that a version of a key had to meet.
+pub(super) async fn print_past(
+    common: &Common,
+    query: Query,
+    how: &Reading,
+) -> Result<(), Failure> {
+    let source = how.source(common).await?;
+    let page = source.first(query).await?;
+    if let Query::Provenance { key, .. } = &page.query
+        && page.answer.entries.iter().all(|it| it.version.is_none())
+    {
+        return Err(Failure::refused(
+            format!(
+                "{} has no retained version with that number",
+                show::text(key)
+            ),
+            next!["list the retained versions with ", on_ledger("history KEY")],
+        ));
+    }
+    start(common, &source, &page, how)?.finish(source.chance().await)?;
+    if page.answer.are_rules_dropped {
+        let what = "the rules of that time were removed together with the account that set them";
+        return Err(Failure::refused(what, "look for them in an archive"));
+    }
+    Ok(())
+}
+
+/// Prints `page`, and writes its proof if `how` asks for that.
+fn start(common: &Common, source: &Source, page: &Page, how: &Reading) -> Result<Listing, Failure> {
+    if let Some(path) = &how.proof {
+        source.write_proof(path, &page.proof)?;
+    }
+    let is_certified = source.genesis().is_some();
+    let mut listing = Listing::new(Output::new(common), how.separator, page, is_certified);
+    listing.page(page)?;
+    Ok(listing)
+}
+
+/// Formats the rules in `answer` as a rule file. `query` is the question that it answers.
+pub(super) fn describe(query: &Query, answer: &Answer) -> String {
+    let is_in_no_space = matches!(query, Query::Provenance { .. }) && answer.spaces.is_empty();
+    match &answer.rules {
+        Some(set) => as_file(set),
+        None if answer.are_rules_dropped => "# The rules of that time are not retained.".into(),
+        None if is_in_no_space => "# No rules are known, because no space has this version.".into(),
+        None => "# There were no rules.".into(),
+    }
+}
+
+fn as_file(set: &RuleVersion) -> String {
+    let (stamp, prefix) = (&set.stamp, show::text(&set.prefix));
+    let signer = match &stamp.signer {
+        Some(name) => show::text(name.as_bytes()),
+        None if stamp.client.as_bytes() == &[0; 32] => "a vote".into(),
+        None => format!("the key {}", stamp.client),
+    };
+    let (number, height, time) = (set.number, stamp.height, time::write(stamp.time_us));
+    let file = match set.compile() {
+        Some(rules) if rules.rules().is_empty() => "# There are none.".into(),
+        Some(rules) => rules.to_file(),
+        None => "# They cannot be read by this program.".into(),
+    };
+    format!(
+        "# Rules of {prefix} (number {number}), set by {signer} in block {height}, {time}\n{file}"
+    )
+}
+
+pub(super) fn access(space: &Space) -> Access<'_> {
+    let (prefix, rules) = (&space.prefix[..], &space.rules);
+    Access { prefix, rules }
+}
+
+/// Prints the warnings about `rules` in the space `own`, which need not exist yet.
+pub(super) async fn warn(source: &Source, rules: &RuleSet, own: Access<'_>) -> Result<(), Failure> {
+    if own.hides_values() {
+        warnings::of_hidden_values(rules);
+    }
+    let mut overlapping: BTreeMap<Bytes, Vec<Space>> = BTreeMap::new();
+    for read in rules.reads(own.prefix) {
+        let prefix = Bytes::copy_from_slice(&read.prefix[..read.prefix.len().min(KEY_BYTES_MAX)]);
+        let space = if prefix.starts_with(own.prefix) {
+            Some(own)
+        } else {
+            if !overlapping.contains_key(&prefix) {
+                let query = Query::Spaces(Range::of(prefix.clone())).limited(1);
+                overlapping.insert(prefix.clone(), source.first(query).await?.answer.spaces);
+            }
+            let mut spaces = overlapping[&prefix].iter();
+            spaces.find(|it| prefix.starts_with(&it.prefix)).map(access)
+        };
+        if let Some(warning) = warnings::of_read(rules, &read, space) {
+            say(warning);
+        }
+    }
+    Ok(())
+}
+
+/// Returns the command that asks the members to vote for the rules in `file`.
+pub(super) fn vote_command(prefix: &[u8], file: &Path) -> Piece {
+    let text = str::from_utf8(prefix).ok();
+    let prefix = match text.filter(|text| terminal::is_plain(text) && !text.starts_with('-')) {
+        Some(text) => word(Path::new(text)),
+        None => format!("--hex {}", hex::encode(prefix)),
+    };
+    let file = word(file);
+    on_ledger(format!("space change {prefix} --rules {file} --vote"))
+}

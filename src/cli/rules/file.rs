@@ -1,0 +1,106 @@
+//! Reads rule files, files of cases and example values, as editors on any system save them.
+
+use std::path::Path;
+
+use consortium_rules::{Case, RuleSet, SourceError, read_cases};
+
+use super::super::failure::Failure;
+use crate::blocks::{lookalike, saved_text};
+
+/// The most characters that an error shows on each side of its position.
+const CONTEXT_CHARACTERS: usize = 45;
+
+/// Compiles a rule file, which may have no rules.
+pub(in crate::cli) fn rules(path: &Path) -> Result<RuleSet, Failure> {
+    let text = text(path)?;
+    RuleSet::from_file(&text).map_err(|error| invalid(path, &text, &error))
+}
+
+/// Compiles a rule file that must have at least one rule.
+pub(in crate::cli) fn some_rules(path: &Path) -> Result<RuleSet, Failure> {
+    let rules = rules(path)?;
+    if rules.rules().is_empty() {
+        return Err(Failure::usage(
+            format!("{} has no rules", path.display()),
+            "write each rule on a line of its own, as in \"orders stay\" = 'new != null'",
+        ));
+    }
+    Ok(rules)
+}
+
+/// Reads a file of cases.
+pub(super) fn cases(path: &Path) -> Result<Vec<Case>, Failure> {
+    let text = text(path)?;
+    read_cases(&text).map_err(|error| invalid(path, &text, &error))
+}
+
+/// Returns the example value in `argument`, or in the file that it names.
+pub(super) fn value(argument: &str) -> Result<String, Failure> {
+    let path = Path::new(argument);
+    let is_json = serde_json::from_str::<serde::de::IgnoredAny>(argument).is_ok();
+    if !is_json && (path.exists() || argument.ends_with(".json")) {
+        text(path)
+    } else {
+        Ok(argument.to_owned())
+    }
+}
+
+fn text(path: &Path) -> Result<String, Failure> {
+    let bytes = std::fs::read(path).map_err(|error| Failure::file(path, &error))?;
+    saved_text(&bytes).map_err(|why| Failure::usage(format!("{}: {why}", path.display()), ""))
+}
+
+/// Describes `error` with the line in which it occurs, and a mark under its column.
+fn invalid(path: &Path, text: &str, error: &SourceError) -> Failure {
+    let line = text.lines().nth(error.line - 1).unwrap_or_default();
+    let skipped = error.column.saturating_sub(1 + CONTEXT_CHARACTERS);
+    let shown = line.chars().skip(skipped).take(2 * CONTEXT_CHARACTERS);
+    let shown = shown.collect::<String>().replace('\t', " ");
+    let indent = " ".repeat(error.column - 1 - skipped);
+    let hint = lookalike(line).map_or_else(String::new, |hint| format!("; {hint}"));
+    Failure::usage(
+        format!("{}, {error}{hint}\n{shown}\n{indent}^", path.display()),
+        "correct the file. docs/reference/rules.md describes its form and the language",
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const FILE: &str = "# Orders\n\"größer\" = '''\n  new.cents > 0\n    && new != null\n'''\n";
+
+    fn read(bytes: &[u8]) -> Result<RuleSet, Failure> {
+        let file = tempfile::NamedTempFile::new().expect("a file");
+        std::fs::write(file.path(), bytes).expect("it is writable");
+        some_rules(file.path())
+    }
+
+    #[test]
+    fn a_file_has_the_same_rules_however_it_was_saved() {
+        let windows = format!("\u{feff}{}", FILE.replace('\n', "\r\n"));
+        let wide = windows.encode_utf16().flat_map(u16::to_le_bytes).collect();
+        let expected = read(FILE.as_bytes()).expect("valid rules");
+        assert_eq!(expected.rules()[0].message(), "größer");
+        for bytes in [wide, windows.into_bytes(), FILE.replace('\n', "\r").into()] {
+            assert_eq!(read(&bytes).expect("valid rules"), expected);
+        }
+    }
+
+    #[test]
+    fn an_error_marks_its_column_in_a_line_of_any_length() {
+        for padding in [String::new(), "true && ".repeat(30)] {
+            let text = format!("\u{feff}# Orders\r\n\"é\" = '{padding}nwe != null'\r\n");
+            let failure = read(text.as_bytes()).expect_err("a misspelt name");
+            let [first, shown, mark] = failure.what.lines().collect::<Vec<_>>()[..] else {
+                panic!("{}", failure.what);
+            };
+            let place = format!("line 2, column {}: ", 8 + padding.len());
+            assert!(first.contains(&place), "{first}");
+            let marked: String = shown.chars().skip(mark.len() - 1).collect();
+            assert_eq!(marked, "nwe != null'");
+        }
+        let empty = read(b"# nothing yet\n").expect_err("no rules");
+        assert!(empty.what.ends_with("has no rules"), "{}", empty.what);
+    }
+}

@@ -1,0 +1,166 @@
+//! Rules on running members, and the example that is built on them. The test of
+//! `docs/use/rules.md` runs the ordinary commands, so this file has what must fail or warn.
+
+use std::fs;
+use std::path::Path;
+
+use serde_json::json;
+
+use crate::support::{Dev, Place, code, err};
+
+const EXAMPLE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/examples/supply-chain");
+
+#[test]
+fn the_supply_chain_runs_and_its_three_abuses_are_rejected_by_their_rules() {
+    let place = Place::new();
+    let program = Path::new(env!("CARGO_BIN_EXE_consortium"));
+    let programs = program.parent().expect("a directory").display();
+    let path = format!("{programs}:{}", std::env::var("PATH").unwrap_or_default());
+    let mut script = place.other(&Path::new(EXAMPLE).join("run.sh"), &[]);
+    let output = script.env("PATH", path).output().expect("it runs");
+    let printed = String::from_utf8_lossy(&output.stdout);
+    assert_eq!(code(&output), 0, "{printed}\n{}", err(&output));
+    for rule in [
+        "both parties sign an order",
+        "only the bank marks an invoice paid",
+        "a new invoice is due and names an order",
+    ] {
+        let rejection = format!("rule \"{rule}\" is not met");
+        assert!(printed.contains(&rejection), "{printed}");
+    }
+    assert!(printed.contains("buyer,maker"), "{printed}");
+    assert!(!err(&output).contains("warning"), "{}", err(&output));
+}
+
+#[test]
+fn the_tutorial_shows_the_rule_files_of_the_example() {
+    let tutorial = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/tutorial.md");
+    let tutorial = fs::read_to_string(tutorial).expect("the tutorial");
+    for name in ["orders.toml", "invoices.toml"] {
+        let file = fs::read_to_string(Path::new(EXAMPLE).join(name)).expect(name);
+        let block = format!("```toml {name}\n{file}```\n");
+        assert!(tutorial.contains(&block), "{name}");
+    }
+}
+
+/// Runs a command on the ledger, checks its exit code, and returns its standard error.
+fn run(place: &Place, line: &str, exit: i32) -> String {
+    let words = Vec::from_iter(line.split(' ').chain(["--dir", "ledger"]));
+    let output = place.run(&words);
+    assert_eq!(code(&output), exit, "{line}: {}", err(&output));
+    err(&output)
+}
+
+fn says(place: &Place, line: &str, exit: i32, expected: &str) {
+    let said = run(place, line, exit);
+    assert!(said.contains(expected), "{line}: {said}");
+}
+
+/// Returns the messages of the rules that `space show` prints with these arguments.
+fn shown(place: &Place, arguments: &str) -> Vec<String> {
+    let line = format!("space show {arguments} --dir ledger");
+    let text = place.done(&Vec::from_iter(line.split(' ')));
+    let lines = text.lines().filter_map(|line| line.strip_prefix('"'));
+    let messages = lines.filter_map(|line| Some(line.split_once('"')?.0.to_owned()));
+    messages.collect()
+}
+
+#[test]
+fn rules_are_set_tried_weakened_and_proved_from_the_command_line() {
+    let place = Place::new();
+    let _dev = Dev::start(&place, &["--names", "alice,bob"]);
+    let (positive, small) = ("positive = 'new > 0'\r\n", "small = 'new < 10'\r\n");
+    for (name, text) in [
+        ("one rule", format!("\u{feff}{positive}")),
+        ("one", positive.into()),
+        ("two", format!("{positive}{small}")),
+        ("none", String::new()),
+        ("reading", "known = 'get(\"open/\" + key) == new'".into()),
+    ] {
+        fs::write(place.path(name), text).expect("written");
+    }
+    run(&place, "space create n/ --writers alice --rules two", 0);
+    run(&place, "submit --as alice put n/1 5", 0);
+    dry_runs_change_nothing(&place);
+    a_sole_owner_is_told_how_to_start_the_vote(&place);
+    joint_owners_weaken_rules_together(&place);
+    unprotected_reads_cause_warnings(&place);
+}
+
+fn dry_runs_change_nothing(place: &Place) {
+    run(place, "space create f/ --writers alice --forgettable", 0);
+    let tried = |operation: &str, exit, expected| {
+        says(
+            place,
+            &format!("submit --dry-run {operation}"),
+            exit,
+            expected,
+        );
+    };
+    tried("--as alice put n/1 6", 0, "nothing was submitted");
+    tried("--as alice put f/1 secret", 0, "nothing was submitted");
+    tried("--as alice put n/1 60", 1, "rule \"small\" is not met");
+    tried("--as alice put n/1 six", 1, "is not valid JSON");
+    tried("--as alice cas n/1 4 6", 1, "mismatch");
+    tried("--as bob put n/1 6", 1, "only alice may write");
+    tried("-", 2, "single operation");
+    let events = place.done(&["tail", "--prefix", "n/1", "--dir", "ledger"]);
+    assert_eq!(events.matches("\"put\"").count(), 1, "{events}");
+}
+
+fn a_sole_owner_is_told_how_to_start_the_vote(place: &Place) {
+    let history = place.json(&["history", "n/1", "--dir", "ledger"]);
+    let height = &history["entries"][0]["height"];
+    let weaken = ["space", "change", "n/", "--rules", "one rule"];
+    let refused = place.run(&[&weaken[..], &["--dir", "ledger"]].concat());
+    assert_eq!(code(&refused), 1, "{}", err(&refused));
+    assert_eq!(shown(place, "n/"), ["positive", "small"]);
+
+    let advice = err(&refused);
+    let command = advice.split('`').find(|it| it.starts_with("consortium "));
+    let command = shlex::split(command.expect(&advice)).expect("a shell command");
+    place.done(&Vec::from_iter(command[1..].iter().map(String::as_str)));
+    run(place, "submit --as alice put n/1 60", 0);
+    assert_eq!(shown(place, "n/"), ["positive"]);
+    let then = shown(place, &format!("n/ --at {height}"));
+    assert_eq!(then, ["positive", "small"]);
+    let listed = place.json(&["space", "show", "n/", "--dir", "ledger"]);
+    let expected = json!([{"message": "positive", "expression": "new > 0"}]);
+    assert_eq!(listed["rules"][0]["rules"], expected);
+
+    for (version, has_small) in [(1, true), (2, false)] {
+        let rules = shown(place, &format!("n/1 --for-version {version} --proof p"));
+        assert_eq!(rules.len(), 1 + usize::from(has_small));
+        let verified = place.done(&["verify", "--genesis", "ledger/genesis.json", "--proof", "p"]);
+        assert!(verified.contains("new > 0"), "{verified}");
+        assert_eq!(verified.contains("new < 10"), has_small, "{verified}");
+    }
+    says(place, "space show n/1 --for-version 3", 1, "no retained");
+}
+
+fn joint_owners_weaken_rules_together(place: &Place) {
+    run(place, "space create j/ --writers alice --as alice", 0);
+    run(place, "space change j/ --owner alice,bob", 0);
+    for (file, expected) in [("one", &["positive"][..]), ("none", &[])] {
+        let change = format!("space change j/ --rules {file} --as");
+        says(place, &format!("{change} alice"), 0, "waiting for bob");
+        assert_ne!(shown(place, "j/"), expected);
+        run(place, &format!("{change} bob"), 0);
+        assert_eq!(shown(place, "j/"), expected);
+    }
+}
+
+fn unprotected_reads_cause_warnings(place: &Place) {
+    let create = "space create w/ --writers alice --forgettable --evict --rules reading";
+    let said = run(place, create, 0);
+    assert!(said.contains("no single space protects"), "{said}");
+    assert!(said.contains("uses the contents of old or new"), "{said}");
+    run(place, "space create open/ --writers everybody", 0);
+    says(place, "space show w/", 0, "which everybody may write");
+    says(
+        place,
+        "space create e/ --writers bob --rules none",
+        2,
+        "no rules",
+    );
+}
