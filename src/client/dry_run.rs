@@ -28,13 +28,15 @@ impl Client {
     /// if this client submitted it now. Nothing is signed or stored.
     ///
     /// The result is one member's advice, without a proof, and another write can change it at any
-    /// time. Forgettable values are replaced with salted digests, as they would be in a write.
+    /// time. Forgettable values are replaced with salted digests, as they would be in a write. An
+    /// operation on a confidential space must first be sealed with a `Keyring`.
     ///
     /// # Errors
     ///
     /// [`ClientError::Refused`] if the operation is invalid or of another kind, or if the client's
     /// token may not read a key on which the result depends. Otherwise fails like [`Client::get`].
     pub async fn dry_run(&self, operation: &[u8]) -> Result<DryRun, ClientError> {
+        self.shared.refuse_unsealed(operation)?;
         let operation = self.with_stand_ins(operation).await?;
         let request = &DryRunRequest::new(self.public(), &operation);
         // Ask most members, because a single one may not have executed this client's last write.
