@@ -147,6 +147,12 @@ function subtree(key, data, chunk, flags) {
   return value;
 }
 
+/** BLAKE3 without a key, which covers the pieces of a large row. @param {Uint8Array} data */
+export function blake3(data) {
+  const words = subtree(IV, data, 0, ROOT);
+  return new Uint8Array(32).map((_, i) => words[i >> 2] >>> (8 * (i & 3)));
+}
+
 /** The key of each domain that was used. @type {Map<string, Int32Array>} */
 const KEYS = new Map();
 

@@ -9,13 +9,14 @@ import { Ledger } from "../../clients/javascript/test/support.js";
 import { Browser } from "./driver.mjs";
 
 const browser = new Browser();
-let ledger, writer, url, full, narrow, reader;
+let ledger, writer, url, full, narrow, reader, monitor;
 
 before(async () => {
   ledger = await Ledger.start("--names", "alice", "--members", "1");
   await ledger.restartWithTls(async () => {
     [full] = await ledger.addTokens("full", "read,submit");
     [narrow] = await ledger.addTokens("narrow", "read:mine/");
+    [monitor] = await ledger.addTokens("monitor", "monitor");
     [reader] = await ledger.addTokens("reader", "read");
   });
   const [ca] = ledger.certificates;
@@ -73,6 +74,9 @@ test("an open page says that its token was revoked", async () => {
 
 test("a prefix token checks its keys, and is told which scope it lacks", async () => {
   await enter("secret", narrow);
+  await browser.sees(/1 of 1.*Throughput.*needs the scope monitor.*needs the scope read/s);
+  await browser.picture("token-overview");
+  await browser.open(`${url}/#/tables`);
   await browser.sees(/lack a scope.*read/s);
   await browser.picture("token-scope");
   await enter("chain", ledger.chain);
@@ -87,6 +91,19 @@ test("a prefix token checks its keys, and is told which scope it lacks", async (
   assert.doesNotMatch(await browser.sees(/reports that the key has no value/), /Checked in/);
   await browser.open(`${url}/#/key/live/1`);
   assert.doesNotMatch(await browser.sees(/lack a scope/), /\bnew\b/);
+});
+
+test("a monitoring token shows the members' health, and is told what it lacks", async () => {
+  await enter("secret", monitor);
+  await browser.sees(/lack a scope/);
+  await browser.open(`${url}/#/`);
+  await browser.sees(/Commit latency.*alice.*\sup\s.*blocks needs the scope read/s);
+  await browser.open(`${url}/#/members`);
+  await browser.sees(/alice.*\sup\s.*membership list needs the scope read/s);
+  await browser.open(`${url}/#/ballots`);
+  await browser.sees(/lack a scope/);
+  await enter("secret", narrow);
+  await browser.sees(/lack a scope/);
 });
 
 test("forgetting the token removes it and what it showed", async () => {

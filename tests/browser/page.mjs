@@ -380,6 +380,11 @@ test("a ledger that runs kv has values with proofs, and says what it lacks", asy
   await (await kv.client()).put("greeting", "hello");
   const url = `${kv.apis[0]}/`;
   await visit("keys", /need the application records/, url);
+  for (const place of ["tables", "agreements", "space/a"]) {
+    await visit(place, /need the application records/, url);
+  }
+  await visit("", /Throughput.*Members.*\sup\s.*greeting/s, url);
+  await visit("ballots", /No ballot is open/, url);
   await trust(kv.chain);
   await visit("key/greeting", /Checked.*hello.*keeps no history/s, url);
   await visit("search/greeting", /Keys.*greeting\s+hello/s, url);

@@ -417,6 +417,11 @@ fn share_says_what_to_run_harms_no_write_and_leaves_nothing() {
         .find_map(|line| line.strip_prefix("metrics at "));
     let scraped = run(std::process::Command::new("curl").args(["-sf", url.expect("an address")]));
     assert_says(&scraped.expect("metrics"), "consortium_share_lag_rows 0");
+    let [_, api, _] = rig.apply_without_member("bob");
+    let url = format!("{}/v1/replication", api.trim_start_matches("--api="));
+    let reported = run(std::process::Command::new("curl").args(["-sf", &url]));
+    let process = r#""command":"share","database":"alice""#;
+    assert_says(&reported.expect("the member responds"), process);
 
     // While the ledger is away the slot grows up to its bound.
     rig.kill("apply");

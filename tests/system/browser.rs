@@ -18,7 +18,7 @@ const APART: &[&str] = &[
     "sh",
 ];
 
-fn has_browser(what: &str) -> bool {
+pub(crate) fn has_browser(what: &str) -> bool {
     let need = "chromedriver (apt-get install chromium chromium-driver)";
     has_node(what) && has(&["chromedriver", "--version"], what, need)
 }
@@ -27,6 +27,13 @@ fn has_browser(what: &str) -> bool {
 fn the_page_uses_a_token_over_tls() {
     if has_browser("the page with a token") {
         run(&[], "tests/browser/access.mjs");
+    }
+}
+
+#[test]
+fn the_page_is_a_console_for_operators_and_auditors() {
+    if has_browser("the page as a console") {
+        run(&[], "tests/browser/console.mjs");
     }
 }
 

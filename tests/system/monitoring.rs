@@ -12,7 +12,8 @@ use consortium::blocks::time;
 use serde_json::{Value, json};
 
 use self::prometheus::{Prometheus, read_shipped, shipped};
-use crate::node::has;
+use crate::browser::has_browser;
+use crate::node::{has, run};
 use crate::support::{Frozen, Place, code, err};
 
 const ALICE: &str = "ledger/alice";
@@ -138,6 +139,18 @@ fn one_member_tells_which_partner_is_down_and_since_when() {
     check_dashboard(&place, &prometheus, address);
     let ballots = prometheus.query("consortium_ballots_open + consortium_ballots_waiting");
     assert_eq!(ballots[0]["value"][1], "2");
+
+    // The web page.
+    if has_browser("the page of a member whose partner is down") {
+        let env = [
+            "env",
+            &format!("MEMBER_URL=https://{address}"),
+            &format!("CERTIFICATE_FILE={}", place.path("api.crt").display()),
+            &format!("TOKEN_FILE={}", place.path("prometheus.token").display()),
+            &format!("DOWN_SINCE={since}"),
+        ];
+        run(&env, "tests/browser/partner-down.mjs");
+    }
 }
 
 /// Checks that every rule can be evaluated, and that the metrics that it names exist.

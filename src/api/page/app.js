@@ -4,34 +4,54 @@
 // than the reader named; a view that follows the ledger leaves focus and selection where they are.
 
 import { AccessError } from "./access.js";
+import { agreement, agreements } from "./agreements.js";
+import { ballots } from "./ballots.js";
 import { block, blocks } from "./blocks.js";
 import { text } from "./bytes.js";
 import { asking, button, el, facts, heading, inert, link, nodes, note } from "./dom.js";
 import { key, keys, spaces } from "./entries.js";
 import { LedgerError, ProofError } from "./errors.js";
+import { members } from "./health.js";
 import { Member } from "./member.js";
 import { pause } from "./members.js";
 import { about, overview } from "./overview.js";
 import { here, to } from "./places.js";
+import { row } from "./row.js";
 import { client, search } from "./search.js";
 import { digest, words } from "./shown.js";
+import { space } from "./space.js";
+import { tableRows, tables } from "./tables.js";
 import { denied, startWithStoredToken, tokenBar } from "./token.js";
 import { transaction } from "./transaction.js";
 import { trustBar, trustedChain } from "./trust.js";
+import { acceptFiles, verify } from "./verify.js";
 
 /** @import { Content } from "./dom.js" */
 /** @import { Place } from "./places.js" */
 /** @typedef {(member: Member, place: Place) => Promise<Content[]>} View */
 
 /** @type {Map<string, View>} */
-const VIEWS = new Map(
-  Object.entries({ "": overview, blocks, block, transaction, key, keys, spaces, search, client }),
-);
-const MENU = { Overview: "", Keys: "keys", Spaces: "spaces", Blocks: "blocks" };
+const VIEWS = new Map([
+  ...Object.entries({ "": overview, members, ballots, blocks, block, transaction, search, client }),
+  ...Object.entries({ key, keys, space, spaces, tables, table: tableRows, row }),
+  ...Object.entries({ agreement, agreements, verify }),
+]);
+/** Each item of the menu opens the first of its views, and is marked on all of them. */
+const MENU = {
+  Overview: [""],
+  Members: ["members"],
+  Tables: ["tables", "table", "row"],
+  Keys: ["keys", "key"],
+  Spaces: ["spaces", "space"],
+  Agreements: ["agreements", "agreement"],
+  Ballots: ["ballots"],
+  Blocks: ["blocks", "block", "transaction"],
+  Verify: ["verify"],
+};
 /** Between two looks of the overview, or at a member that does not answer. */
 const AGAIN_MS = 3000;
 
-const menu = Object.entries(MENU).map(([name, view]) => link(to(view), name));
+const menu = Object.entries(MENU).map(([name, [view]]) => link(to(view), name));
 const [bar, shown] = [
   el("section", { id: "trust", "aria-label": "Trusted chain id" }),
   el("div", { id: "view" }),
@@ -41,7 +61,7 @@ const main = el("main", {}, bar, tokenBar, shown);
 let visit = new AbortController();
 
 export function start() {
-  const name = "Key, prefix, client, height or digest";
+  const name = "Key, table, client, height or digest";
   const field = { type: "search", id: "search", "aria-label": name, placeholder: name };
   const form = asking(field, "Search", (typed) => {
     if (!typed) return;
@@ -56,7 +76,7 @@ export function start() {
   const origin = "This page is served by one member and contacts no others. ";
   document.body.append(
     skip,
-    el("header", {}, el("div", {}, brand, el("nav", {}, menu), form)),
+    el("header", {}, el("div", {}, brand, form, el("nav", {}, menu))),
     main,
     el("footer", {}, origin, link(to("about"), "What is checked, and what is not")),
   );
@@ -67,6 +87,7 @@ export function start() {
     event.preventDefault();
     form.querySelector("input")?.select();
   });
+  acceptFiles(() => show(true));
   askForTrust();
   startWithStoredToken(() => {
     shown.replaceChildren();
@@ -91,8 +112,8 @@ async function show(takesFocus) {
   visit.abort();
   visit = new AbortController();
   const [{ signal }, place] = [visit, here()];
-  for (const item of menu) {
-    item.ariaCurrent = item.getAttribute("href") === to(place.view) ? "page" : null;
+  for (const [i, views] of Object.values(MENU).entries()) {
+    menu[i].ariaCurrent = views.includes(place.view) ? "page" : null;
   }
   const field = /** @type {HTMLInputElement} */ (document.getElementById("search"));
   field.value = inert((place.view === "search" && text(place.subject)) || "");
@@ -168,7 +189,7 @@ async function look(place, signal) {
       ],
     };
   }
-  return { content: await view(member, place), goesOn: view === overview };
+  return { content: await view(member, place), goesOn: view === overview || view === members };
 }
 
 /** What stands in place of a view that failed. @param {any} error */

@@ -10,7 +10,10 @@ import { digestIn, hasKeys } from "./operations.js";
 import { meant, numberIn, to, typed } from "./places.js";
 import { rangeOf } from "./queries.js";
 import * as show from "./shown.js";
+import { readersOf } from "./space.js";
+import { placeOf } from "./table-format.js";
 import { verdict } from "./trust.js";
+import { usage } from "./usage.js";
 
 /** @import { View } from "./app.js" */
 /** @import { Member } from "./member.js" */
@@ -19,14 +22,15 @@ import { verdict } from "./trust.js";
 const PAGE = 50;
 
 /** Said in place of a view that only `records` has. @param {Member} member @param {string} title */
-function lacking({ genesis: { application } }, title) {
+export function lacking({ genesis: { application } }, title) {
   const instead = hasKeys(application)
     ? "Search for a whole key to see its value with a proof."
     : "Its transactions are in the blocks, each with a proof.";
+  const features = "Lists, history, tables, spaces and agreements";
   const runs = ["This ledger runs ", el("code", {}, show.words(application)), ". "];
   return [
     heading("", title),
-    note("plain", "Lists, history and spaces need the application records.", runs, instead),
+    note("plain", `${features} need the application records.`, runs, instead),
   ];
 }
 
@@ -49,7 +53,7 @@ export async function key(member, place) {
     heading("Key", show.data(place.subject)),
     proved && verdict(member, proved, "value"),
     proved?.value
-      ? show.whole(proved.value, "card")
+      ? (show.sealed(place.subject, proved.value) ?? show.whole(proved.value, "card"))
       : note("plain", "Absent.", "This member reports that the key has no value."),
     note("open", "Histories and proofs of absence need the scope read,", why),
   ];
@@ -93,7 +97,8 @@ async function keyWithHistory(member, { subject, options }) {
   const values = await Promise.all(versions.map((it) => revealed(member, it, space)));
   const rows = versions.map((it, i) => {
     const value = values[i];
-    const shown = value instanceof Uint8Array ? show.brief(value) : value;
+    const shown =
+      value instanceof Uint8Array ? (show.sealed(subject, value) ?? show.brief(value)) : value;
     return [
       show.number(it.version),
       shown,
@@ -103,6 +108,7 @@ async function keyWithHistory(member, { subject, options }) {
     ];
   });
   const [newest, oldest] = [values[0], versions.at(-1)?.version ?? 1];
+  const current = newest instanceof Uint8Array ? (show.sealed(subject, newest) ?? newest) : newest;
   const none =
     from === null
       ? "This key has no value, and no earlier version of it is retained."
@@ -111,10 +117,11 @@ async function keyWithHistory(member, { subject, options }) {
     title,
     verdict(member, page, "history"),
     from === null &&
-      newest &&
-      (newest instanceof Uint8Array
-        ? show.whole(newest, "card")
-        : el("p", { class: "note" }, newest)),
+      current &&
+      (current instanceof Uint8Array
+        ? show.whole(current, "card")
+        : el("p", { class: "note" }, current)),
+    asTable(subject),
     el("h2", {}, "History"),
     table(["Version", "Value", "Signer", "Time", "Block"], rows, none),
     page.next === null && oldest > 1 && remark(`Versions before ${oldest} are no longer retained.`),
@@ -128,6 +135,16 @@ async function keyWithHistory(member, { subject, options }) {
       ? spaceFacts(space)
       : el("p", { class: "note" }, "Any client may write this key, because it is in no space."),
   ];
+}
+
+/** Links from a key of a shared table to its row or table. @param {Uint8Array} key */
+function asTable(key) {
+  const place = placeOf(key);
+  if (!place) return null;
+  const table = `${place.owner}/${place.table}`;
+  return place.row === null
+    ? pager({ "Show the table": to("table", table) })
+    : pager({ "Show as a row": to("row", `${table}/${place.row}`) });
 }
 
 /**
@@ -148,10 +165,10 @@ async function revealed(member, version, space) {
 }
 
 /** @param {Space} space */
-function spaceFacts(space) {
+export function spaceFacts(space) {
   const { entries, history } = show.rulesOf(space);
   return facts({
-    Space: link(to("keys", space.prefix), show.data(space.prefix)),
+    Space: link(to("space", space.prefix), show.data(space.prefix)),
     Owner: show.words(space.owner),
     Writers: show.listed(space.writers),
     Entries: entries,
@@ -167,7 +184,7 @@ export function entriesTable(entries, none) {
     const isPlain = it.state === "present" && it.value;
     return [
       show.keyLink(it.key),
-      isPlain ? show.brief(isPlain) : tag("open", it.state),
+      isPlain ? (show.sealed(it.key, isPlain) ?? show.brief(isPlain)) : tag("open", it.state),
       show.signer(it),
       show.time(it.time),
     ];
@@ -179,7 +196,7 @@ export function entriesTable(entries, none) {
  * Where a page begins, and the height of the state that the first one was of.
  * @param {URLSearchParams} options
  */
-function paging(options) {
+export function paging(options) {
   const digits = options.get("from") ?? "";
   return {
     from: /^([0-9a-f]{2})+$/.test(digits) ? unhex(digits) : bytes(""),
@@ -226,22 +243,25 @@ export async function spaces(member, { options }) {
   if (member.genesis.application !== "records") return lacking(member, "Spaces");
   const { from } = paging(options);
   const page = await member.page({ name: "spaces", ...rangeOf("", { from, limit: PAGE }) });
-  const rows = page.spaces.map((space) => {
+  const readers = await Promise.all(page.spaces.map(({ prefix }) => readersOf(member, prefix)));
+  const rows = page.spaces.map((space, i) => {
     const { entries, history } = show.rulesOf(space);
-    const prefix = link(to("keys", space.prefix), show.data(space.prefix, show.BRIEF));
+    const prefix = link(to("space", space.prefix), show.data(space.prefix, show.BRIEF));
     const rule = [
       entries,
       space.forgettable && " ",
       space.forgettable && tag("open", "forgettable"),
     ];
-    return [prefix, show.words(space.owner), show.listed(space.writers), rule, history];
+    const name = [prefix, readers[i] && [" ", tag("sealed", "confidential")]];
+    return [name, show.words(space.owner), show.listed(space.writers), rule, history];
   });
   const none =
     "There are no spaces yet. A member can create one with: consortium space create PREFIX";
   return [
     heading("", "Spaces"),
     remark(
-      "A space is a key prefix with an owner and rules. Any client may write keys outside spaces.",
+      "A space is a key prefix with an owner and rules. Any client may write keys outside spaces. ",
+      "Open a space to see its rules, readers and usage.",
     ),
     verdict(member, page, "spaces"),
     table(["Prefix", "Owner", "Writers", "Entries", "History"], rows, none),
@@ -249,5 +269,7 @@ export async function spaces(member, { options }) {
       "First page": from.length > 0 && to("spaces"),
       "Next page": page.next !== null && to("spaces", "", { from: page.next }),
     }),
+    el("h2", {}, "Usage"),
+    await usage(member),
   ];
 }

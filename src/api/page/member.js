@@ -21,6 +21,13 @@ const [LOOK_BLOCKS, LOOK_TRANSACTIONS] = [200, 20000];
 /** Of the document that the member gave. @type {Verifier | undefined} */
 let verifier;
 
+/**
+ * The paths that each view was denied. A view that updates itself does not ask for them again,
+ * because the member logs every denial.
+ * @type {WeakMap<AbortSignal, Set<string>>}
+ */
+const FORBIDDEN = new WeakMap();
+
 /** The member, as one view sees it. */
 export class Member {
   /** @param {AbortSignal} signal @param {any} status @param {Verifier} ledger */
@@ -29,6 +36,8 @@ export class Member {
     this.status = status;
     this.verifier = ledger;
     this.genesis = ledger.genesis;
+    this.forbidden = FORBIDDEN.get(signal) ?? new Set();
+    FORBIDDEN.set(signal, this.forbidden);
   }
 
   /** Gives the status alone where the member is starting. @param {AbortSignal} signal */
@@ -44,6 +53,16 @@ export class Member {
   /** What the member says. @param {string} path */
   async said(path) {
     return (await ask(path, this.signal)).json;
+  }
+
+  /** Like `said`, but null if the reader's credentials lack the scope. @param {string} path */
+  async ifPermitted(path) {
+    if (this.forbidden.has(path)) return null;
+    return this.said(path).catch((error) => {
+      if (error.code !== "forbidden") throw error;
+      this.forbidden.add(path);
+      return null;
+    });
   }
 
   /** The proof in its answer. @param {string} path @returns {Promise<object>} */

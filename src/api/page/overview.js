@@ -1,85 +1,53 @@
 // The first view: how the ledger and its members stand, and the newest blocks; and what is checked.
 
+import { activity } from "./activity.js";
+import { waitingAgreements } from "./agreements.js";
+import { waitingBallots } from "./ballots.js";
 import { blocksTable } from "./blocks.js";
-import { el, facts, heading, link, note, pager, remark, table, tag } from "./dom.js";
+import { el, facts, heading, note, pager } from "./dom.js";
+import { memberList, summary } from "./health.js";
 import { to } from "./places.js";
-import { count, digest, number, short, words } from "./shown.js";
-import { hearsay } from "./trust.js";
+import { processTable } from "./replication.js";
+import { digest, words } from "./shown.js";
+import { lacksScope } from "./token.js";
+import { hearsay, unproved } from "./trust.js";
 
 /** @import { View } from "./app.js" */
 
-const NEWEST_BLOCKS = 8;
+const NEWEST_BLOCKS = 5;
 
 /** @type {View} */
 export async function overview(member) {
   const { status, genesis } = member;
-  const [membership, blocks] = await Promise.all([
-    member.said("v1/membership"),
-    member.blocks(status.height, NEWEST_BLOCKS, 1),
-  ]);
-  const { condition, reason, reachable, committee } = status.views;
-  const figures = Object.entries({
-    Ordering: condition === "live" && reachable < status.quorum ? "no quorum" : condition,
-    "Committee reachable": `${reachable} of ${committee.length}`,
-    Height: number(status.height),
-    Transactions: number(status.sequence),
-  }).map(([name, it]) => el("div", { class: "card" }, el("dt", {}, name), el("dd", {}, words(it))));
-  const warnings = [reason, status.note, ...(status.warnings ?? [])].filter(Boolean);
-  const members = [...membership.members].sort((a, b) =>
-    a.name.localeCompare(b.name, "en", { numeric: true }),
+  const [health, membership, replication] = await Promise.all(
+    ["health", "membership", "replication"].map((name) => member.ifPermitted(`v1/${name}`)),
   );
+  // The membership list and the content of blocks need the same scope.
+  const blocks = membership && (await member.blocks(status.height, NEWEST_BLOCKS, 1));
+  const processes = replication && processTable(replication.processes);
   const first = el("code", {}, "consortium submit put greeting hello");
   return [
-    heading("Ledger", words(genesis.name)),
-    el("dl", { class: "figures" }, figures),
-    el(
-      "div",
-      {},
-      warnings.map((it) => note("open", "This member warns:", words(it.message ?? it))),
-    ),
+    el("div", { class: "title" }, heading("Ledger", words(genesis.name)), unproved(status.name)),
+    summary(status, health),
+    el("div", {}, waitingBallots(health), await waitingAgreements(member)),
+    activity(member, health),
+    el("h2", {}, "Members"),
+    el("div", {}, memberList(status, health, membership)),
+    el("div", {}, processes && [el("h2", {}, "Replication"), processes]),
     el("h2", {}, "Newest blocks"),
     el(
       "div",
       {},
       status.sequence === 0 && note("plain", "Nothing is written yet.", "Try ", first, "."),
     ),
-    blocksTable(blocks),
-    pager({ "All blocks": to("blocks") }),
-    el("h2", {}, "Members"),
-    table(
-      ["Name", "Status", "Address", "Identity key"],
-      members.map((it) => memberRow(status, it)),
-    ),
-    remark(
-      `${status.quorum} signatures form a quorum in view ${status.view}, and `,
-      `${count(status.faults_tolerated, "member")} may fail. `,
-      membership.ballots.length > 0 && `Open ballots: ${membership.ballots.length}.`,
-    ),
+    blocks ? blocksTable(blocks) : lacksScope("The content of blocks", "read"),
+    pager({ "All blocks": blocks && to("blocks") }),
     facts({
       Application: words(genesis.application),
       "Chain id": digest(genesis.chain),
       "This member": [words(status.name), ", version ", words(status.version)],
     }),
     hearsay("This overview"),
-  ];
-}
-
-/** @param {any} status @param {any} entry */
-function memberRow(status, { id, name, identity, addresses, status: standing }) {
-  const isLost = status.views.committee.some((/** @type {any} */ it) => it.id === id && it.lost);
-  const tone = standing === "seated" ? "good" : standing === "excluded" ? "bad" : "open";
-  const tags = [
-    tag(tone, words(standing.replaceAll("_", " "))),
-    isLost && tag("bad", "key lost"),
-    id === status.leader && tag("plain", "leader"),
-    id === status.id && tag("plain", "serves this page"),
-  ];
-  const address = el("code", {}, words(addresses.join(", ")));
-  return [
-    link(to("client", name), words(name)),
-    tags.map((it) => [it, " "]),
-    address,
-    short(identity),
   ];
 }
 
@@ -100,12 +68,14 @@ export function about() {
     facts({
       Checked:
         "Everything below a green “Checked” banner: transactions and their results, values, " +
-        "histories with names and times, lists and spaces. Your browser starts at the founders' " +
+        "histories with names and times, lists, shared tables, agreements, spaces with their " +
+        "rules and readers, and the files that you verify. Your browser starts at the founders' " +
         "keys, follows every change of the committee, verifies a quorum's signatures, and shows " +
         "the data from the Merkle proof. A member cannot omit an entry from a checked list.",
       "Not checked":
-        "The overview, blocks, a client's transactions and search results are shown as this " +
-        "member reports them. Follow a link to a key or a transaction to see its proof.",
+        "The overview, the members' health, replication lag, ballots, usage, blocks, a client's " +
+        "transactions and search results are shown as this member reports them. " +
+        "Follow a link to a key or a transaction to see its proof.",
       "Not provable":
         "A proof cannot show that nothing newer exists. The page warns you if the member reports " +
         "that it has lost contact with a quorum. To be sure, compare with another member.",

@@ -12,6 +12,7 @@ import { hasKeys } from "./operations.js";
 import { meant, numberIn, to } from "./places.js";
 import { rangeOf } from "./queries.js";
 import * as show from "./shown.js";
+import { searchTables } from "./tables.js";
 import { transactionIn } from "./transaction.js";
 import { hearsay } from "./trust.js";
 
@@ -31,8 +32,9 @@ export async function search(member, place) {
   const [word, key] = [typed.trim(), meant(typed)];
   const digits = /^[0-9a-f]{8,64}$/i.test(word) ? word.toLowerCase() : null;
   const height = numberIn(word.replaceAll(",", "")) ?? Infinity;
-  const [named, keys, look] = await Promise.all([
+  const [named, tables, keys, look] = await Promise.all([
     names(member, word, digits),
+    word && member.genesis.application === "records" && tablesOf(member, word),
     key.length > 0 && key.length <= KEY_BYTES_MAX && keysOf(member, key),
     digits ? recent(member, place, (it) => [it.digest, it.client].some(begins(digits))) : null,
   ]);
@@ -46,12 +48,13 @@ export async function search(member, place) {
   if (client && named.length === 0) named.push(["Client", show.signer(client.transaction)]);
   const found = [
     table(["What", "Found"], named),
+    section("Shared tables", tables),
     section("Keys", keys),
     section("Blocks", blocks.length > 0 && blocksTable(blocks)),
     section("Transactions", look && transactionsTable(look.found)),
   ];
   const hint =
-    "Try a key or a prefix (hex:00ff for binary keys), a name such as alice/billing, " +
+    "Try a key or a prefix (hex:00ff for binary keys), a table, a name such as alice/billing, " +
     "a block height, or at least 8 digits of a client's key or a digest.";
   return [
     heading("Search", show.words(typed)),
@@ -105,6 +108,15 @@ async function signers(member) {
   ];
 }
 
+/** The shared tables or rows that `word` names. @param {Member} member @param {string} word */
+async function tablesOf(member, word) {
+  const found = await searchTables(member, word, undefined, SHOWN_KEYS).catch((error) => {
+    if (!isWithheld(error) && error.code !== "forbidden") throw error;
+  });
+  const more = pager({ "More tables": found?.next && to("tables", word) });
+  return (found?.content || more) && [found?.content, more];
+}
+
 /**
  * The key itself, and the first ones that begin with it.
  * @param {Member} member
@@ -115,7 +127,8 @@ async function keysOf(member, key) {
   if (!hasKeys(application)) return null;
   const wholeKey = async () => {
     const value = (await valueInScope(member, key))?.value;
-    return value && table(["Key", "Value"], [[show.keyLink(key), show.brief(value)]]);
+    const shown = value && (show.sealed(key, value) ?? show.brief(value));
+    return shown && table(["Key", "Value"], [[show.keyLink(key), shown]]);
   };
   if (application === "kv") return wholeKey();
   const [own, list] = await Promise.all([

@@ -3,8 +3,10 @@
 // Holds: what users wrote is shown and never obeyed. A character that is invisible, or that turns
 // the text around it, stands as its number in a frame, which no text can imitate.
 
-import { bytes, hex, text, timeOf, unhex } from "./bytes.js";
+import { bytes, hex, startsWith, text, timeOf, unhex } from "./bytes.js";
+import { HIDDEN, PRIVATE, readHeader } from "./disclosure.js";
 import { el, link, nodes, soft, tag } from "./dom.js";
+import { describeOperation } from "./format3.js";
 import { to } from "./places.js";
 
 /** @import { Content } from "./dom.js" */
@@ -65,6 +67,24 @@ export function brief(value) {
   return details;
 }
 
+export const encrypted = () => tag("sealed", "encrypted");
+
+/**
+ * What is public about a value of a confidential space. Null for every other value.
+ * @param {Uint8Array} key @param {Uint8Array} value
+ */
+export function sealed(key, value) {
+  if (!startsWith(key, PRIVATE)) return null;
+  try {
+    const { names, epoch } = readHeader(value);
+    const known = ` ${count(value.length, "byte")} with padding, key epoch ${number(epoch)}`;
+    return el("span", {}, encrypted(), soft(known, names === HIDDEN && ", hidden name"));
+  } catch {
+    // It was written before the prefix was reserved.
+    return null;
+  }
+}
+
 /** @param {Uint8Array} key */
 export const keyLink = (key, most = BRIEF) => link(to("key", key), data(key, most));
 
@@ -90,12 +110,18 @@ export const short = (digits) => el("code", { title: digits }, words(digits.slic
 export function time(when) {
   const written = typeof when === "number" ? timeOf(when) : when;
   const shown = `${written.slice(0, 19).replace("T", " ")} UTC`;
-  return el("time", { datetime: `${written.slice(0, 23)}Z`, title: written }, shown);
+  const datetime = `${written.slice(0, 23).replace("Z", "")}Z`;
+  return el("time", { datetime, title: written }, shown);
 }
 
 /** Who signed: by name where it has one. @param {{client: string, signer?: string | null}} by */
 export function signer({ client, signer: name }) {
   if (/^0+$/.test(client)) return soft("the members' vote");
+  // A version that an agreement wrote names all parties, and the key is only the proposer's.
+  if (name?.includes(",")) {
+    const links = name.split(",").map((it) => link(to("client", it), words(it)));
+    return el("span", {}, ...links.map((it, i) => [i > 0 && ", ", it]));
+  }
   return el(
     "a",
     { href: to("client", client), title: client, class: "signer" },
@@ -123,6 +149,13 @@ export function summary(operation) {
       " ",
       ...nodes([about]),
     ];
+  }
+  // Members write the operations of format 3 in hex, because older clients cannot read them.
+  const isDigits = typeof operation === "string" && /^1[89a-e]([0-9a-f]{2})*$/.test(operation);
+  const newer = isDigits && describeOperation(unhex(operation));
+  if (newer) {
+    const about = newer.prefix ?? newer.transaction?.do[0]?.key;
+    return [newer.name.replaceAll("_", " "), about && " ", about && data(about, BRIEF)];
   }
   const [name, fields] = (operation instanceof Object && Object.entries(operation)[0]) || [];
   const [first, ...more] = Array.isArray(fields?.do) ? fields.do : [];

@@ -79,6 +79,10 @@ export function denied(error) {
   ];
 }
 
+/** Stands in for a part of a view that the member denied. @param {string} what */
+export const lacksScope = (what, /** @type {string} */ scope) =>
+  el("p", { class: "note soft" }, `${what} needs the scope ${scope}, which your credentials lack.`);
+
 /** @param {string} lead */
 function tokenForm(lead) {
   if (!isPrivate(BASE)) {

@@ -2,6 +2,7 @@
 
 import { text } from "./bytes.js";
 import { el, facts, heading, link, note, remark, soft, table } from "./dom.js";
+import { describeOperation } from "./format3.js";
 import { hasKeys, readOperation } from "./operations.js";
 import { to } from "./places.js";
 import * as show from "./shown.js";
@@ -39,11 +40,9 @@ export async function transaction(member, { subject }) {
     ];
   }
   const proved = member.verifier.transaction(proof, client, sequence);
-  const operation = hasKeys(member.genesis.application) ? readOperation(proved.operation) : null;
+  const operation = operationOf(proved, member.genesis.application);
   const other = proved.operation[0] === 0 ? "ledger operation" : "operation";
   const isOwnBlock = proved.height === proved.certified.height;
-  // A put says in one byte whether it replaced something.
-  const result = operation?.name === "put" && proved.code === 0 ? null : proved.result;
   const { time, signer } = await besides(member, proved);
   const besidesFacts = {
     Signer: signer && show.words(signer),
@@ -52,6 +51,32 @@ export async function transaction(member, { subject }) {
   return [
     heading("Transaction", operation ? operation.name.replaceAll("_", " ") : other),
     verdict(member, proved, "transaction"),
+    provedFacts(proved, operation),
+    Object.values(besidesFacts).some(Boolean) && [
+      el("h2", {}, "Not covered by the proof"),
+      facts(besidesFacts),
+      hearsay("These details"),
+    ],
+  ].flat();
+}
+
+/** @param {import("./proofs.js").ProvedTransaction} proved @param {string} application */
+export function operationOf({ operation }, application) {
+  const newer = application === "records" ? describeOperation(operation) : null;
+  return newer ?? (hasKeys(application) ? readOperation(operation) : null);
+}
+
+/**
+ * What the proof says about a transaction.
+ * @param {import("./proofs.js").ProvedTransaction} proved
+ * @param {ReturnType<typeof readOperation>} operation
+ */
+export function provedFacts(proved, operation) {
+  const { client, clientSequence: sequence } = proved;
+  const isOwnBlock = proved.height === proved.certified.height;
+  // A put says in one byte whether it replaced something.
+  const result = operation?.name === "put" && proved.code === 0 ? null : proved.result;
+  return [
     facts({
       Outcome: [
         show.outcome(proved.code, proved.codeName),
@@ -66,12 +91,8 @@ export async function transaction(member, { subject }) {
       "Position in the ledger": show.number(proved.sequence),
     }),
     operation?.name === "transact" && steps(operation),
-    Object.values(besidesFacts).some(Boolean) && [
-      el("h2", {}, "Not covered by the proof"),
-      facts(besidesFacts),
-      hearsay("These details"),
-    ],
-  ].flat();
+    operation?.transaction && steps(operation.transaction),
+  ];
 }
 
 /**
@@ -90,13 +111,14 @@ function fields(operation) {
   const { name, key, prefix, value, old, owner, mode, keepVersions, keepSeconds } = operation;
   const names = (/** @type {string[] | undefined} */ all) =>
     Boolean(all?.length) && show.listed(all ?? []);
+  const readers = operation.confidential?.readers ?? operation.add;
   const bound = (/** @type {number | null} */ most) =>
     typeof most === "number" && (most ? show.number(most) : "no limit");
   return {
-    Key: key && show.keyLink(key, Infinity),
+    Key: key instanceof Uint8Array && show.keyLink(key, Infinity),
     Prefix: prefix && link(to("keys", prefix), show.data(prefix)),
     "Expected value": name === "cas" && (old ? show.whole(old) : soft("nothing")),
-    Value: value && show.whole(value),
+    Value: value && ((key && show.sealed(key, value)) || show.whole(value)),
     "New owner": owner && show.words(owner),
     Writers: names(operation.writers),
     "Writers added": names(operation.addWriters),
@@ -105,6 +127,13 @@ function fields(operation) {
     "Versions kept": bound(keepVersions),
     "Seconds kept": bound(keepSeconds),
     Values: operation.forgettable && "forgettable",
+    Agreement: operation.id && link(to("agreement", operation.id), show.digest(operation.id)),
+    Parties: names(operation.parties),
+    Readers: names(readers?.map((/** @type {any} */ it) => it.name)),
+    "Readers removed": names(operation.remove),
+    Rules: operation.rules?.map((/** @type {any} */ it) =>
+      el("div", {}, show.words(it.message), ": ", el("code", {}, show.words(it.expression))),
+    ),
   };
 }
 
@@ -112,15 +141,16 @@ function fields(operation) {
  * The conditions and changes of a transaction of several.
  * @param {Record<string, any>} operation
  */
-function steps(operation) {
+export function steps(operation) {
   const conditions = operation.if.map((/** @type {any} */ { key, value, version }) => {
     const held = value
-      ? show.brief(value)
+      ? (show.sealed(key, value) ?? show.brief(value))
       : soft(version === undefined ? "nothing" : `version ${version}`);
     return ["only if", show.keyLink(key), held];
   });
   const changes = operation.do.map((/** @type {any} */ { key, value }) => {
-    return [value ? "put" : "del", show.keyLink(key), value ? show.brief(value) : soft("–")];
+    const shown = value ? (show.sealed(key, value) ?? show.brief(value)) : soft("–");
+    return [value ? "put" : "del", show.keyLink(key), shown];
   });
   return table(["Step", "Key", "Value"], [...conditions, ...changes]);
 }

@@ -7,7 +7,7 @@ import { asking, button, el, link, note, remark } from "./dom.js";
 import { hasQuorum, NO_QUORUM, staleness } from "./freshness.js";
 import { BASE } from "./member.js";
 import { to } from "./places.js";
-import { blockLink, listed, short, time } from "./shown.js";
+import { blockLink, listed, short, time, words } from "./shown.js";
 
 /** One host may have several ledgers below different paths. */
 const STORED = `consortium chain ${BASE.pathname}`;
@@ -49,8 +49,8 @@ export function trustBar(changed) {
       changed();
     });
     const where = isPinned ? ", pinned in this browser." : ", for this tab.";
-    const words = el("span", {}, "You trust the chain id ", short(trusted), where);
-    return el("div", { class: "row" }, words, forget);
+    const said = el("span", {}, "You trust the chain id ", short(trusted), where);
+    return el("div", { class: "row" }, said, forget);
   }
   const [pin, wrong] = [el("input", { type: "checkbox" }), el("p", { role: "alert" })];
   const name = "Chain id: the digest of the genesis document";
@@ -71,8 +71,9 @@ export function trustBar(changed) {
 
 /**
  * Says what `proved` is worth, and offers its file.
- * @param {import("./member.js").Member} member @param {import("./proofs.js").Proved} proved
- * @param {string} file
+ * @param {{genesis: {chain: string}, status?: any}} member
+ * @param {import("./proofs.js").Proved} proved
+ * @param {string} [file] Without it, the proof cannot be saved.
  */
 export function verdict({ genesis, status }, { certified, proof }, file) {
   const { signers, seats, height } = certified;
@@ -95,13 +96,38 @@ export function verdict({ genesis, status }, { certified, proof }, file) {
     el("a", { href, download: `${file}-${height}.proof.json` }).click();
     setTimeout(() => URL.revokeObjectURL(href), 60000);
   });
-  const isStale = !hasQuorum(status);
+  const isStale = status && !hasQuorum(status);
   if (isStale) {
     said.append(el("br", {}), el("strong", {}, "Warning:"), ` ${staleness(certified, NO_QUORUM)}.`);
   }
   const tone = isStale ? "open" : isChecked ? "good" : "plain";
-  return el("div", { class: `verdict note row ${tone}` }, said, save);
+  return el("div", { class: `verdict note row ${tone}` }, said, file && save);
 }
+
+/**
+ * The verdict on a view that is made of several proofs. It names the oldest of their blocks.
+ * @param {import("./member.js").Member} member @param {import("./proofs.js").Proved[]} proofs
+ * @param {string} [file] Offers the first proof under this name.
+ */
+export function verdictOfAll(member, proofs, file) {
+  const [{ certified }] = [...proofs].sort((a, b) => a.certified.height - b.certified.height);
+  return verdict(member, { certified, proof: proofs[0].proof }, file);
+}
+
+/**
+ * The verdict on a file that the reader chose, and the sentence that says what is in it.
+ * @param {import("./member.js").Member} member @param {import("./proofs.js").Proved} proved
+ * @param {Node} statement
+ */
+export function verdictOfFile({ genesis }, proved, statement) {
+  const lead = `This file ${trusted === genesis.chain ? "proves" : "claims"} that `;
+  // Without the status there is no warning about this member, which did not supply the file.
+  return [verdict({ genesis }, proved), el("p", { class: "note statement" }, lead, statement)];
+}
+
+/** Marks a whole view as one member's claim. @param {string} name */
+export const unproved = (name) =>
+  el("span", { class: "tag claim" }, "as ", words(name), " reports it, not proved");
 
 /** Stands below what has no proof. @param {string} what */
 export const hearsay = (what) => remark(`${what}: reported by this member, without a proof.`);

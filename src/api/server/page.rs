@@ -34,8 +34,11 @@ macro_rules! files {
 /// that the page imports.
 const FILES: &[(&str, &str)] = files! {
     "../page/":
-        "page.css" "app.js" "blocks.js" "dom.js" "entries.js" "member.js" "overview.js"
-        "places.js" "search.js" "shown.js" "token.js" "transaction.js" "trust.js";
+        "page.css" "activity.js" "agreements.js" "app.js" "ballots.js" "blocks.js" "charts.js"
+        "dom.js" "entries.js" "grid.js" "health.js" "member.js" "overview.js" "places.js"
+        "replication.js" "row.js" "search.js" "shown.js" "space.js" "statements.js"
+        "table-format.js" "tables.js" "token.js" "transaction.js" "trust.js" "units.js" "usage.js"
+        "verify.js";
     "../../../clients/javascript/":
         "access.js" "answers.js" "arguments.js" "bytes.js" "credentials.js" "disclosure.js"
         "ed25519.js" "errors.js" "forgettable.js" "format3.js" "freshness.js" "genesis.js"

@@ -1,0 +1,135 @@
+// @ts-check
+// The open agreements of one member, and one agreement with its parties and its transaction.
+
+import { text } from "./bytes.js";
+import { asking, el, facts, heading, link, note, pager, remark, soft, table, tag } from "./dom.js";
+import { lacking, paging } from "./entries.js";
+import { to } from "./places.js";
+import * as show from "./shown.js";
+import { steps } from "./transaction.js";
+import { verdict } from "./trust.js";
+
+/** @import { View } from "./app.js" */
+/** @import { Content, Tone } from "./dom.js" */
+/** @import { Agreement } from "./answers.js" */
+/** @import { Member } from "./member.js" */
+
+const PAGE = 25;
+/** Agreements can be large, so the overview asks for them less often than for the rest. */
+const RECOUNT_MS = 30_000;
+const ID = /^[0-9a-f]{64}$/;
+/** @type {Record<string, Tone>} */
+const TONES = { open: "open", executed: "good", rejected: "bad", expired: "plain" };
+
+/** @param {Agreement} agreement */
+const missing = ({ parties }) => parties.flatMap((it) => (it.acceptance ? [] : [it.name]));
+
+/** @param {Agreement[]} all @param {string} [none] */
+export function agreementsTable(all, none) {
+  const rows = all.map((it) => {
+    const [[first, ...more], state] = [it.transaction.do, it.state];
+    return [
+      link(to("agreement", it.id), show.short(it.id)),
+      [show.data(first.key, show.BRIEF), more.length > 0 && soft(` and ${more.length} more`)],
+      show.signer(it.proposer),
+      state === "open" ? el("span", {}, show.listed(missing(it))) : tag(TONES[state], state),
+      show.time(it.deadline),
+    ];
+  });
+  return table(["Agreement", "Changes", "Proposed by", "Waits for", "Deadline"], rows, none);
+}
+
+/** @param {Agreement} it @returns {Content[]} */
+export function agreementFacts(it) {
+  const { state } = it;
+  const parties = it.parties.map(({ name, acceptance }) => [
+    show.words(name),
+    acceptance ? tag("good", "accepted") : tag("plain", "has not accepted"),
+    acceptance ? show.signer(acceptance) : soft("–"),
+    acceptance ? show.time(acceptance.time) : soft("–"),
+  ]);
+  const command = (/** @type {string} */ verb) =>
+    el("div", {}, el("code", {}, `consortium ${verb} ${it.id}`));
+  return [
+    facts({
+      State: [
+        tag(TONES[state], state),
+        state === "open" && el("span", {}, " waits for ", show.listed(missing(it))),
+        it.closedBy && [" by ", show.signer(it.closedBy), ", ", show.time(it.closedBy.time)],
+      ].flat(),
+      Id: show.digest(it.id),
+      Proposed: ["by ", show.signer(it.proposer), ", ", show.time(it.proposer.time)],
+      Deadline: show.time(it.deadline),
+      "To decide": state === "open" && [command("accept"), command("reject")],
+    }),
+    table(["Party", "Decision", "Signer", "Time"], parties),
+    el("h2", {}, "Transaction"),
+    steps(it.transaction),
+  ];
+}
+
+/** The last count for the overview. @type {{signal: AbortSignal, ms: number, page: any}} */
+let counted;
+
+/** Says on the overview how many agreements wait for this member. @param {Member} member */
+export async function waitingAgreements(member) {
+  const { signal, status, genesis } = member;
+  if (genesis.application !== "records") return null;
+  if (counted?.signal !== signal || performance.now() - counted.ms > RECOUNT_MS) {
+    const path = `v1/agreements?${new URLSearchParams({ member: status.name, limit: `${PAGE}` })}`;
+    // A member that lags refuses this query, and its overview must still say so.
+    const page = await member.ifPermitted(path).catch(() => null);
+    counted = { signal, ms: performance.now(), page };
+  }
+  const { agreements: all = [], next = null } = counted.page ?? {};
+  const isOurs = (/** @type {any} */ party) =>
+    !party.accepted_by && party.name.split("/")[0] === status.name;
+  const { length } = all.filter(
+    (/** @type {any} */ it) => Date.parse(it.deadline) > Date.now() && it.parties.some(isOurs),
+  );
+  const details = link(to("agreements"), "See the agreements");
+  if (next !== null) return note("open", "This member has many open agreements.", details);
+  const lead = `${show.count(length, "agreement")} ${length === 1 ? "waits" : "wait"}`;
+  return length > 0 && note("open", `${lead} for this member.`, details);
+}
+
+/** @type {View} */
+export async function agreements(member, { subject, options }) {
+  if (member.genesis.application !== "records") return lacking(member, "Agreements");
+  const [name, { from }] = [text(subject) || String(member.status.name), paging(options)];
+  const page = await member.page({ name: "agreements", member: name, from, limit: PAGE });
+  const label = "A member's name, or the id of an agreement";
+  const field = { id: "party", "aria-label": label, placeholder: label };
+  const find = (/** @type {string} */ typed) => {
+    const word = typed.trim().replace(/\p{Surrogate}/gu, "\uFFFD");
+    location.assign(ID.test(word) ? to("agreement", word) : to("agreements", word.split("/")[0]));
+  };
+  return [
+    heading("Open agreements of", show.words(name)),
+    remark(
+      "An agreement is a transaction that executes only when all its parties have accepted it.",
+    ),
+    asking(field, "Show", find),
+    verdict(member, page, "agreements"),
+    agreementsTable(page.agreements ?? [], "No agreement of this member is open."),
+    pager({
+      "First page": from.length > 0 && to("agreements", name),
+      "Next page": page.next !== null && to("agreements", name, { from: page.next }),
+    }),
+  ];
+}
+
+/** @type {View} */
+export async function agreement(member, { subject }) {
+  if (member.genesis.application !== "records") return lacking(member, "Agreement");
+  const id = text(subject) ?? "";
+  if (!ID.test(id)) return [heading("", "No such agreement"), remark("An id has 64 hex digits.")];
+  const page = await member.page({ name: "agreement", id });
+  const found = page.agreements?.[0];
+  const why = "The ledger drops an agreement 30 days after it has closed.";
+  return [
+    heading("Agreement", show.short(id)),
+    verdict(member, page, "agreement"),
+    ...(found ? agreementFacts(found) : [note("plain", "There is no such agreement.", why)]),
+  ];
+}

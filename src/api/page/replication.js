@@ -1,0 +1,65 @@
+// @ts-check
+// The lag of the `share` and `apply` processes that use the directory of this member.
+
+import { el, remark, soft, table, tag } from "./dom.js";
+import { pause } from "./members.js";
+import { count, listed, words } from "./shown.js";
+import { lacksScope } from "./token.js";
+import { duration, size } from "./units.js";
+
+/** @import { Content } from "./dom.js" */
+/** @import { Member } from "./member.js" */
+
+const REFRESH_MS = 3000;
+
+/** @param {any} process */
+function stateOf({ running, waiting, table_problems: problems, paused, lag_rows: rows }) {
+  if (!running) return tag("bad", "not running");
+  if (waiting) return [tag("bad", "waiting"), " for the database or the ledger"];
+  if (paused.length > 0) return [tag("open", "paused"), " for ", el("span", {}, listed(paused))];
+  if (problems > 0) return [tag("open", "incomplete"), ` for ${count(problems, "table")}`];
+  return tag("good", rows > 0 ? "copying" : "up to date");
+}
+
+/** Returns a table of the processes, or nothing if there are none. @param {any[]} processes */
+export function processTable(processes) {
+  const rows = processes.map((it) => {
+    const amount = soft(` (${count(it.lag_rows, "row")}, ${size(it.lag_bytes)})`);
+    const direction = it.command === "share" ? " to the ledger" : " from the ledger";
+    return [
+      [el("code", {}, words(it.command)), soft(direction)],
+      words(it.database),
+      stateOf(it),
+      it.running ? [duration(it.lag_ms), amount] : soft("unknown"),
+    ];
+  });
+  return table(["Process", "Database", "State", "Replication lag"], rows);
+}
+
+/** Returns a section that updates itself until the reader leaves. @param {Member} member */
+export async function replication(member) {
+  /** @returns {Promise<Content[]>} */
+  const look = async () => {
+    const said = await member.ifPermitted("v1/replication");
+    if (!said) return [lacksScope("The replication lag", "monitor")];
+    const others = "Only a table's owner knows how far the ledger lags behind its database.";
+    const rest =
+      said.processes.length > 0
+        ? "This member reports its own processes, without a proof. "
+        : "This member reports that it runs neither share nor apply. ";
+    return [processTable(said.processes), remark(rest, others)];
+  };
+  const shown = el("div", {}, ...(await look()));
+  const refresh = async () => {
+    for (;;) {
+      await pause(REFRESH_MS, member.signal);
+      if (member.signal.aborted) return;
+      if (document.hidden) continue;
+      const failed = () => [remark("The replication lag is unknown: this member does not answer.")];
+      const fresh = el("div", {}, ...(await look().catch(failed)));
+      if (!fresh.isEqualNode(shown)) shown.replaceChildren(...fresh.childNodes);
+    }
+  };
+  void refresh();
+  return el("section", {}, el("h2", {}, "Replication"), shown);
+}

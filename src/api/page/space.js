@@ -1,0 +1,126 @@
+// @ts-check
+// One space: who may write it, its rules now or earlier, its readers, and its usage.
+
+import { bytes, same, startsWith } from "./bytes.js";
+import { PRIVATE } from "./disclosure.js";
+import { el, heading, link, note, pager, remark, table } from "./dom.js";
+import { lacking, spaceFacts } from "./entries.js";
+import { numberIn, to } from "./places.js";
+import { rangeOf } from "./queries.js";
+import * as show from "./shown.js";
+import { verdict } from "./trust.js";
+import { size } from "./units.js";
+import { usage } from "./usage.js";
+
+/** @import { View } from "./app.js" */
+/** @import { ConfidentialSpace, FoundRules } from "./answers.js" */
+/** @import { Content } from "./dom.js" */
+/** @import { Member } from "./member.js" */
+/** @import { ProvedPage } from "./proofs.js" */
+
+/** The ledger keeps no total for a space, so the page counts this many of its keys at most. */
+const KEYS_COUNTED = 200;
+
+/** Returns the proved readers if the space is confidential. @param {Member} member */
+export async function readersOf(member, /** @type {Uint8Array} */ prefix) {
+  if (!startsWith(prefix, PRIVATE)) return null;
+  const query = /** @type {const} */ ({ name: "confidential", reader: null, from: 1, limit: 1 });
+  const proved = await member.page({ ...query, key: prefix });
+  const found = proved.confidential;
+  return found && !found.isRemoved && same(found.prefix, prefix) ? { ...found, proved } : null;
+}
+
+/** @param {Partial<FoundRules>} found @returns {Content} */
+export function rulesTable({ ruleSet: set, areRulesDropped }) {
+  if (areRulesDropped) return el("p", { class: "note" }, "Those rules are no longer retained.");
+  if (!set || set.rules.length === 0) {
+    return el("p", { class: "note" }, "No rules restrict what the writers may write.");
+  }
+  const rows = set.rules.map(({ message, expression }) => [
+    show.words(message),
+    el("code", {}, show.words(expression, "\n\t")),
+  ]);
+  return [
+    table(["Message of a rejection", "What must be true"], rows),
+    remark(
+      `Rule set ${set.number}, signed by `,
+      show.signer(set),
+      " at ",
+      show.time(set.time),
+      ".",
+    ),
+  ];
+}
+
+/** @param {ConfidentialSpace} space @returns {Content} */
+export function readersTable({ readers, epoch, hidesNames }) {
+  const rows = readers.map(({ name, key, firstEpoch }) => [
+    show.words(name),
+    link(to("client", key), show.short(key)),
+    ["nothing yet", "everything"][firstEpoch] ?? `what was written from key epoch ${firstEpoch} on`,
+  ]);
+  const what = hidesNames ? "Values and the names of keys are" : "Values are";
+  const known = `signers, times${hidesNames ? "" : ", keys"} and approximate sizes`;
+  return [
+    table(["Reader", "Signing key", "May read"], rows),
+    remark(
+      `${what} encrypted, currently in key epoch ${epoch}. Everyone can see ${known}. `,
+      "This page never asks for a private key, so read the values with ",
+      el("code", {}, "consortium get"),
+      ".",
+    ),
+  ];
+}
+
+/** @param {ProvedPage} list */
+function contents({ entries, next }) {
+  const total = entries.reduce((sum, { key, value }) => sum + key.length + (value?.length ?? 0), 0);
+  const least = next === null ? "" : "at least ";
+  const keys = show.count(entries.length, "key");
+  return `The space holds ${least}${keys}, with ${least}${size(total)} in current keys and values.`;
+}
+
+/** @type {View} */
+export async function space(member, { subject, options }) {
+  if (member.genesis.application !== "records") return lacking(member, "Space");
+  const page = await member.page({ name: "spaces", ...rangeOf(subject, { limit: 1 }) });
+  const found = page.spaces.find(({ prefix }) => prefix.length <= subject.length);
+  if (!found) {
+    const none = note("plain", "There is no such space.", link(to("spaces"), "All spaces"));
+    return [heading("Space", show.data(subject)), verdict(member, page, "space"), none];
+  }
+  const [{ prefix }, height] = [found, numberIn(options.get("at"))];
+  const owners = found.owner.split(",").map((name) => name.split("/")[0]);
+  const writers = found.writers.map((name) => name.split("/")[0]);
+  const [rules, readers, list, accounts] = await Promise.all([
+    member.page({ name: "rules", prefix, at: height === undefined ? null : { height } }),
+    readersOf(member, prefix),
+    member.page({ name: "list", ...rangeOf(prefix, { limit: KEYS_COUNTED }), at: null }),
+    usage(member, [...owners, ...writers]),
+  ]);
+  const set = rules.ruleSet;
+  return [
+    heading(readers ? "Confidential space" : "Space", show.data(prefix)),
+    verdict(member, page, "space"),
+    spaceFacts(found),
+    pager({
+      "List its keys": to("keys", prefix),
+      "Shared tables": startsWith(prefix, bytes("_tables/")) && to("tables"),
+    }),
+    el("h2", {}, "Rules", height !== undefined && [" at block ", show.blockLink(height)]),
+    verdict(member, rules, "rules"),
+    rulesTable(rules),
+    pager({
+      "Current rules": height !== undefined && to("space", prefix),
+      "Earlier rules": set && set.number > 1 && to("space", prefix, { at: set.height - 1 }),
+    }),
+    el("h2", {}, "Readers"),
+    readers && verdict(member, readers.proved, "readers"),
+    readers
+      ? readersTable(readers)
+      : el("p", { class: "note" }, "Every member can read this space. It is not encrypted."),
+    el("h2", {}, "Usage"),
+    el("p", {}, contents(list), " Storage is charged to the accounts of its owner and writers:"),
+    accounts,
+  ];
+}

@@ -1,0 +1,191 @@
+// @ts-check
+// Says in words what a verified file proves. Each sentence continues "This file proves that".
+//
+// A sentence claims only what the proof covers. For example, the proof of a transaction has the
+// signer's key but not its name, and a page of a list covers only part of a prefix.
+
+import { agreementFacts, agreementsTable } from "./agreements.js";
+import { el, remark, soft, table } from "./dom.js";
+import { entriesTable, spaceFacts } from "./entries.js";
+import { digestIn } from "./operations.js";
+import * as show from "./shown.js";
+import { readersTable, rulesTable } from "./space.js";
+import { operationOf, provedFacts } from "./transaction.js";
+
+/** @import { FoundRules } from "./answers.js" */
+/** @import { Content } from "./dom.js" */
+/** @import { ProvedPage, ProvedTransaction, Verifier } from "./proofs.js" */
+/** @import { Moment } from "./queries.js" */
+/** @import { Entry, Version } from "./records.js" */
+/** @typedef {[HTMLElement, ...Content[]]} Statement A sentence, and the details for it. */
+
+const KEY_CHARACTERS = 200;
+
+/**
+ * A template for a part of a sentence. Bytes in it are shown as a key.
+ * @param {TemplateStringsArray} fixed @param {(Content | Uint8Array)[]} values
+ */
+function say(fixed, ...values) {
+  const shown = values.map((it) => (it instanceof Uint8Array ? show.data(it, KEY_CHARACTERS) : it));
+  return el("span", {}, ...fixed.flatMap((piece, i) => [piece, shown[i]]));
+}
+
+/** @param {Uint8Array} key @param {Uint8Array} value @returns {Content} */
+function valueOf(key, value) {
+  const sealed = show.sealed(key, value);
+  if (sealed) return el("p", { class: "note" }, sealed);
+  const isDigest = digestIn(value) && remark("This is the digest of a forgettable value.");
+  return [show.whole(value, "card"), isDigest];
+}
+
+/** @param {Moment} moment @param {number} height That of the proof. */
+function when(moment, height) {
+  if (moment && "microseconds" in moment) return say`at ${show.time(moment.microseconds)}`;
+  return say`at block ${show.number(moment?.height ?? height)}`;
+}
+
+/** Says who wrote a version and when. @param {Version} it */
+function wrote(it, key = it.key) {
+  const what = `${it.value ? "wrote" : "deleted the value in"} version ${show.number(it.version)}`;
+  return say`${show.signer(it)} ${what} of ${key} at ${show.time(it.time)}`;
+}
+
+/** @param {Entry | null} entry */
+function briefly(entry) {
+  if (!entry?.value) return soft(entry?.state === "not_kept" ? "no longer retained" : "no value");
+  return show.sealed(entry.key, entry.value) ?? show.brief(entry.value);
+}
+
+/** @param {FoundRules | null | undefined} found @returns {Content[]} */
+function appliedRules(found) {
+  if (!found?.ruleSet?.rules.length && !found?.areRulesDropped) return [];
+  return [el("h2", {}, "Rules that applied to it"), rulesTable(found)];
+}
+
+/** @param {ProvedTransaction} proved @param {string} application @returns {Statement} */
+function ofTransaction(proved, application) {
+  const operation = operationOf(proved, application);
+  const subject = [operation?.key, operation?.prefix].find((it) => it instanceof Uint8Array);
+  const what = operation
+    ? say`the operation ${el("code", {}, operation.name)}${subject && say` of ${subject}`}`
+    : "an operation";
+  const signed = say`the key ${show.short(proved.client)} signed ${what}`;
+  const outcome = proved.code === 0 ? "executed" : "rejected";
+  return [
+    say`${signed}, which the ledger ${outcome} in block ${show.number(proved.height)}.`,
+    ...provedFacts(proved, operation),
+  ];
+}
+
+/** @param {ProvedPage} page @returns {Statement} */
+function ofPage(page) {
+  const { query, entries, certified, next, agreements = [], readingKeys = [] } = page;
+  const now = when(null, certified.height);
+  const at = "at" in query ? when(query.at, certified.height) : now;
+  const first = /** @type {Version | undefined} */ (entries[0]);
+  const hasStart = "from" in query && query.from instanceof Uint8Array && query.from.length > 0;
+  const part = (next !== null || hasStart) && " It covers only one page, so there may be others.";
+  const under = "prefix" in query && query.prefix.length > 0 && say` under ${query.prefix}`;
+
+  switch (query.name) {
+    case "record":
+    case "provenance": {
+      if (query.name === "record" && !first) return [say`${query.key} had no value ${at}.`];
+      if (!first?.version)
+        return [say`the ledger did not have that version of ${query.key} ${now}.`];
+      const newest = query.name === "record" && say`, which was its newest version ${at}`;
+      const value = first.value && valueOf(first.key, first.value);
+      return [say`${wrote(first)}${newest}.`, value, ...appliedRules(page.provenance)];
+    }
+    case "history": {
+      const rows = /** @type {Version[]} */ (entries).map((it) => {
+        return [show.number(it.version), briefly(it), show.signer(it), show.time(it.time)];
+      });
+      const rest = (next !== null || query.from !== null) && " It may have others.";
+      return [
+        say`${query.key} had ${first ? "these" : "no retained"} versions ${now}.${rest}`,
+        table(["Version", "Value", "Signer", "Time"], rows),
+      ];
+    }
+    case "list": {
+      // A key whose version is no longer retained may have had no value at that time.
+      const known = entries.filter(({ state }) => state !== "not_kept").length;
+      const isExact = !part && known === entries.length;
+      const keys = `${isExact ? "exactly" : "at least"} ${show.count(known, "key")}`;
+      return [say`the ledger had ${keys}${under} ${at}.${part}`, entriesTable(entries)];
+    }
+    case "diff": {
+      const rows = page.differences.map(({ key, before, after }) => {
+        return [show.keyLink(key), briefly(before), briefly(after)];
+      });
+      const [since, until] = [query.since, query.until].map((it) => when(it, certified.height));
+      const those = rows.length > 0 ? "only these keys" : "no keys";
+      return [
+        say`${those}${under} differ between the states ${since} and ${until}.${part}`,
+        table(["Key", "Before", "After"], rows),
+      ];
+    }
+    case "spaces": {
+      const spaces = show.count(page.spaces.length, "space");
+      return [say`${spaces} covered the keys${under} ${now}.${part}`, page.spaces.map(spaceFacts)];
+    }
+    case "rules":
+      return [say`this was the state of the rules of ${query.prefix} ${at}.`, rulesTable(page)];
+    case "confidential": {
+      const space = page.confidential;
+      if (!space || space.isRemoved)
+        return [say`${query.key} was in no confidential space ${now}.`];
+      return [say`${space.prefix} had these readers ${now}.`, readersTable(space)];
+    }
+    case "reading-keys": {
+      const rows = readingKeys.map((it) => [show.signer(it), show.time(it.time)]);
+      const those = `${rows.length} of ${show.count(query.keys.length, "key")}`;
+      return [say`${those} had announced a reading key ${now}.`, table(["Signer", "Time"], rows)];
+    }
+    case "agreements": {
+      const those = show.count(agreements.length, "unfinished agreement");
+      const sentence = say`${show.words(query.member)} had ${those} ${now}.${part}`;
+      return [sentence, agreementsTable(agreements)];
+    }
+    case "agreement": {
+      const [found] = agreements;
+      if (!found) return [say`the ledger had no agreement ${show.short(query.id)} ${now}.`];
+      const parties = show.listed(found.parties.map(({ name }) => name));
+      const outcome =
+        found.state === "executed"
+          ? "All parties accepted it, and the ledger executed it."
+          : say`It had not executed ${now}, and was ${found.state}.`;
+      return [
+        say`${show.signer(found.proposer)} proposed this transaction to ${parties}. ${outcome}`,
+        ...agreementFacts(found),
+      ];
+    }
+  }
+}
+
+/**
+ * @param {ReturnType<Verifier["check"]>} proved @param {string} application
+ * @returns {Statement}
+ */
+export function statementOf(proved, application) {
+  switch (proved.kind) {
+    case "transaction":
+      return ofTransaction(proved, application);
+    case "value": {
+      const [{ key, value }, now] = [proved, when(null, proved.certified.height)];
+      return [say`${key} had ${value ? "this" : "no"} value ${now}.`, value && valueOf(key, value)];
+    }
+    case "page":
+      return ofPage(proved);
+    case "disclosure": {
+      const { key, value, provenance } = proved;
+      const version = /** @type {Version} */ (provenance.entry);
+      return [
+        say`${wrote(version, key)}, with this confidential value.`,
+        show.whole(value, "card"),
+        remark("A reader has disclosed this version, and no other encrypted value."),
+        ...appliedRules(provenance),
+      ];
+    }
+  }
+}

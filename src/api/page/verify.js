@@ -1,0 +1,90 @@
+// @ts-check
+// Checks a proof file or a disclosure file that the reader drops on the page or chooses.
+//
+// The file stays in the browser. Everything that is shown is read from the verified proof.
+
+import { el, heading, note, remark } from "./dom.js";
+import { ProofError } from "./errors.js";
+import { clipped } from "./grid.js";
+import { here, to } from "./places.js";
+import { words } from "./shown.js";
+import { statementOf } from "./statements.js";
+import { verdictOfFile } from "./trust.js";
+import { size } from "./units.js";
+
+/** @import { View } from "./app.js" */
+/** @import { Content } from "./dom.js" */
+/** @import { Member } from "./member.js" */
+
+/** The largest proof file that the ledger writes. A larger file is not even read. */
+const FILE_BYTES_MAX = 64 << 20;
+
+/** @type {File | undefined} */
+let chosen;
+let showAgain = () => {};
+
+/** @param {File | undefined} file */
+function choose(file) {
+  if (!file) return;
+  chosen = file;
+  if (here().view === "verify") showAgain();
+  else location.assign(to("verify"));
+}
+
+/** Lets the reader drop a file on any view. @param {() => void} show Shows the view again. */
+export function acceptFiles(show) {
+  showAgain = show;
+  for (const type of /** @type {const} */ (["dragover", "dragleave", "drop"])) {
+    addEventListener(type, (event) => {
+      if (!event.dataTransfer?.types.includes("Files")) return;
+      // The browser would otherwise leave the page and open the file.
+      event.preventDefault();
+      document.body.classList.toggle("dragging", type === "dragover");
+      if (type === "drop") choose(event.dataTransfer.files[0]);
+    });
+  }
+  // A disclosed value should not reappear when someone opens this view later.
+  addEventListener("hashchange", () => {
+    if (here().view !== "verify") chosen = undefined;
+  });
+}
+
+/** @param {Member} member @param {File} file @returns {Promise<Content[]>} */
+async function check(member, file) {
+  const invalid = (/** @type {Content} */ why) => [
+    note("bad", "This file proves nothing:", why, "."),
+  ];
+  if (file.size > FILE_BYTES_MAX) return invalid(`a proof has at most ${size(FILE_BYTES_MAX)}`);
+  const content = await file.text().catch(() => null);
+  if (content === null) return [note("bad", "The file cannot be read.", "Choose it again.")];
+  let proved;
+  try {
+    proved = member.verifier.check(content);
+  } catch (error) {
+    if (!(error instanceof ProofError)) throw error;
+    return invalid(words(error.message.slice(0, 300)));
+  }
+  const [sentence, ...details] = statementOf(proved, member.genesis.application);
+
+  return [
+    verdictOfFile(member, proved, sentence),
+    ...details,
+    remark("A proof describes the ledger at one block. It says nothing about later changes."),
+  ];
+}
+
+/** @type {View} */
+export async function verify(member) {
+  const input = el("input", { type: "file", id: "file" });
+  input.onchange = () => choose(input.files?.[0]);
+  const file = chosen;
+  const picker = el(
+    "label",
+    { class: "note drop" },
+    el("div", {}, `Drop ${file ? "another" : "a"} proof or disclosure file here, or choose one.`),
+    el("div", { class: "soft" }, "It is checked in your browser, and is not sent anywhere."),
+    input,
+  );
+  if (!file) return [heading("", "Verify a file"), picker];
+  return [heading("File", clipped(file.name)), ...(await check(member, file)), picker];
+}
