@@ -173,6 +173,8 @@ pub(crate) enum Command {
     )]
     Rules(RulesCommand),
     #[command(flatten)]
+    Confidential(super::confidential::ConfidentialCommand),
+    #[command(flatten)]
     Tables(TablesCommand),
     /// Run a test ledger on this machine, with one process per member.
     ///

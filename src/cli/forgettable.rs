@@ -163,8 +163,9 @@ impl Cached {
     }
 }
 
-fn expects_value(operation: &[u8]) -> bool {
-    if let Ok(Operation::Transact(transaction)) = Operation::from_bytes(operation) {
+pub(super) fn expects_value(operation: &[u8]) -> bool {
+    let decoded = Operation::from_bytes(operation).ok();
+    if let Some(transaction) = decoded.as_ref().and_then(Operation::transaction) {
         let mut conditions = transaction.conditions.iter();
         return conditions.any(|(_, condition)| matches!(condition, Condition::Value(_)));
     }

@@ -10,7 +10,7 @@ use clap::Command;
 const GLOBAL_OPTIONS: &str = "Global options";
 
 /// The headings of the top-level help, with the commands under each.
-const GROUPS: [(&str, &[&str]); 9] = [
+const GROUPS: [(&str, &[&str]); 10] = [
     (
         "Getting started",
         &["dev", "submit", "get", "tail", "status"],
@@ -23,6 +23,7 @@ const GROUPS: [(&str, &[&str]); 9] = [
         "Controlling who may write",
         &["space", "rules", "client", "forget", "usage"],
     ),
+    ("Keeping values confidential", &["reading-key", "disclose"]),
     ("Sharing PostgreSQL tables", &["share", "apply", "row"]),
     (
         "Running a member",

@@ -17,6 +17,7 @@ mod args;
 #[cfg(feature = "lab")]
 mod bench;
 mod checkpoint;
+mod confidential;
 mod connections;
 mod dev;
 mod documents;
@@ -131,6 +132,7 @@ fn run(cli: &Cli) -> Result<ExitCode, Failure> {
         Command::Checkpoint(command) => checkpoint::run(common, command),
         Command::Records(command) => on_runtime(records::run(common, command)),
         Command::Rules(command) => rules::run(common, command),
+        Command::Confidential(command) => on_runtime(confidential::run(common, command)),
         Command::Overlay(command) => on_runtime(overlay::run(common, command)),
         Command::Tables(command) => return tables::run(common, command),
         Command::Verify(args) => verify::run(common, args),

@@ -25,6 +25,7 @@ use self::proved::Progress;
 use self::source::ArchiveOption;
 pub(crate) use self::tail::{TailArgs, tail};
 use super::args::{BlockArgs, Command, Common};
+use super::confidential::reading::{self, ReadAs};
 use super::error_probability;
 use super::failure::Failure;
 use super::next_step::{next, on_ledger};
@@ -50,12 +51,12 @@ pub(crate) enum Lookup {
 
 /// A value as `get` prints it in JSON.
 #[derive(Serialize)]
-struct Printed {
+pub(super) struct Printed {
     #[serde(flatten)]
-    value: Value,
+    pub(super) value: Value,
     /// The age of the value's block, if the value may be out of date.
     #[serde(skip_serializing_if = "Option::is_none")]
-    stale_seconds: Option<u64>,
+    pub(super) stale_seconds: Option<u64>,
 }
 
 #[derive(Debug, Default, Args)]
@@ -76,6 +77,8 @@ pub(crate) struct GetArgs {
     pub(crate) proof: Option<PathBuf>,
     #[command(flatten)]
     pub(crate) source: ArchiveOption,
+    #[command(flatten)]
+    pub(crate) reader: ReadAs,
 }
 
 impl GetArgs {
@@ -111,9 +114,10 @@ pub(crate) async fn look_up(common: &Common, args: &GetArgs) -> Result<Lookup, F
         return records::get_at(common, args, at).await;
     }
     let (output, key) = (Output::new(common), &records::key_of(&args.key, args.hex)?);
-    let (printed, chance) = match &args.source.archive {
-        Some(url) => of_archive(&Archive::at_end(common, url)?, key, args)?,
-        None => of_members(common, key, args).await?,
+    let (printed, chance) = match (reading::get(common, key, args).await?, &args.source.archive) {
+        (Some(decrypted), _) => decrypted,
+        (None, Some(url)) => of_archive(&Archive::at_end(common, url)?, key, args)?,
+        (None, None) => of_members(common, key, args).await?,
     };
     let value = &printed.value;
     if output.is_json() {

@@ -65,6 +65,9 @@ pub(super) async fn rejection(client: &Client, operation: &[u8], outcome: &Outco
             " and the current writers with ",
             spaces(),
         ],
+        Code::Confidential | Code::StaleEpoch => {
+            next!["see who may read with ", on_ledger("space readers PREFIX")]
+        }
         Code::Fixed => "write to a new key, or append to the value if the space allows it".into(),
         Code::Rule => next!["see the rules with ", on_ledger("space show PREFIX")],
         Code::Unmet => "read the keys in the conditions again, then retry".into(),
@@ -126,6 +129,8 @@ async fn denying_space(client: &Client, keys: Vec<Bytes>, outcome: &Outcome) -> 
     let named = reason.strip_prefix(b"space ")?;
     let shared = |key: &Bytes| key.iter().zip(named).take_while(|(a, b)| a == b).count();
     let key = keys.into_iter().max_by_key(shared)?;
+    // The rest of the key may be a hidden name, which must not be sent.
+    let key = key.slice(..shared(&key));
     let page = client.query(Query::Spaces(Range::of(key))).await.ok()?;
     let mut spaces = page.answer.spaces.into_iter();
     spaces.find(|space| named.starts_with(&space.prefix))

@@ -32,6 +32,11 @@ pub(crate) struct Signing {
 }
 
 impl Signing {
+    /// Returns the name that the options give for the key.
+    pub(crate) fn name(&self) -> Option<&str> {
+        self.member.as_deref().or(self.key.as_deref())
+    }
+
     /// Returns the key that the options name, or the client key called `default`.
     pub(crate) fn secret(&self, common: &Common) -> Result<SecretKey, Failure> {
         if let Some(name) = &self.member {
@@ -131,7 +136,7 @@ pub(super) fn identity(folder: &Path) -> Result<SecretKey, Failure> {
 }
 
 /// Returns the name and directory of each member whose identity key is under `--dir`.
-fn members(common: &Common) -> Result<Vec<(String, PathBuf)>, Failure> {
+pub(super) fn members(common: &Common) -> Result<Vec<(String, PathBuf)>, Failure> {
     let folder = common.dir.as_deref().unwrap_or(Path::new("."));
     if let Some(cluster) = Cluster::read(folder)? {
         // The paths in `cluster.json` are stale if the directory was moved.

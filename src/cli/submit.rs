@@ -8,6 +8,7 @@ use std::process::ExitCode;
 use bytes::Bytes;
 
 use super::args::{Common, SubmitArgs, WaitFor};
+use super::confidential;
 use super::error_probability;
 use super::failure::{Failure, SIZE_LIMIT};
 use super::forgettable;
@@ -83,6 +84,7 @@ pub(crate) async fn run(common: &Common, args: &SubmitArgs) -> Result<ExitCode, 
     let keystore = keystore.transpose()?;
     let Some(operation) = operation else {
         let sender = Sender {
+            sealing: confidential::Sealing::new(&targets, &client, &args.signing),
             client,
             chance,
             wait: args.wait.into(),
@@ -101,8 +103,9 @@ pub(crate) async fn run(common: &Common, args: &SubmitArgs) -> Result<ExitCode, 
     };
     let spaces = forgettable::spaces_of(&client, &operation).await?;
     let named = keystore.as_ref().zip(args.id.as_deref());
-    let submitted = client
-        .submit_salting(&spaces, named, operation.clone(), wait)
+    let sealing = confidential::Sealing::new(&targets, &client, &args.signing);
+    let submitted = sealing
+        .submit(&spaces, named, operation.clone(), wait)
         .await?;
     if let Some(path) = &args.proof {
         let genesis = targets.genesis.as_ref();

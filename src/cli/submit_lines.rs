@@ -17,6 +17,7 @@ use futures_util::stream::FuturesOrdered;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader, Split, Stdin};
 
 use super::args::Common;
+use super::confidential::{LineOrder, Sealing};
 use super::failure::Failure;
 use super::forgettable::KnownSpaces;
 use super::outcome::Kind;
@@ -27,7 +28,8 @@ use super::submit_line::operation_of_line;
 use crate::api::{Outcome, Submitted, Wait};
 use crate::application::{kv, records};
 use crate::blocks::{Chance, WithChance, saved_text};
-use crate::client::{Client, ClientError, ForgettableSpace, Keystore};
+use crate::client::confidential::private_keys;
+use crate::client::{Client, ForgettableSpace, Keystore};
 
 /// The maximum number of lines in flight.
 const IN_FLIGHT_MAX: usize = 4_096;
@@ -35,6 +37,7 @@ const IN_FLIGHT_MAX: usize = 4_096;
 /// The client and the options that apply to every line.
 pub(crate) struct Sender {
     pub(crate) client: Client,
+    pub(crate) sealing: Sealing,
     pub(crate) wait: Wait,
     /// The error probability to print with each result, if finality is probabilistic.
     pub(crate) chance: Option<Chance>,
@@ -46,13 +49,13 @@ pub(crate) struct Sender {
 }
 
 impl Sender {
-    async fn send(&self, line: Line, wait: Wait) -> (Line, Result<Submitted, ClientError>) {
+    async fn send(&self, line: Line, wait: Wait) -> (Line, Result<Submitted, Failure>) {
         let (keystore, id) = self.named.as_ref().map(|(keys, id)| (keys, id)).unzip();
         let id = id.map(|id| format!("{id}:{}", line.number));
         let named = keystore.zip(id.as_deref());
         let result = self
-            .client
-            .submit_salting(&line.spaces, named, line.operation.clone(), wait)
+            .sealing
+            .submit(&line.spaces, named, line.operation.clone(), wait)
             .await;
         (line, result)
     }
@@ -66,12 +69,13 @@ struct Line {
     /// keys.
     spaces: Arc<[ForgettableSpace]>,
     /// The keys that no other line in flight may name. Lines with ids are separate requests, so a
-    /// later one could otherwise overtake one that the ledger has postponed.
+    /// later one could otherwise overtake one that the ledger has postponed. A line with a
+    /// confidential value can be overtaken while it is sealed again.
     keys: Vec<Bytes>,
 }
 
 /// Returns the keys that an operation of `kv` or `records` reads or writes.
-fn keys_of(operation: &[u8]) -> Vec<Bytes> {
+pub(super) fn keys_of(operation: &[u8]) -> Vec<Bytes> {
     match records::Operation::from_bytes(operation) {
         Ok(records::Operation::Transact(all)) => {
             let read = all.conditions.into_iter().map(|(key, _)| key);
@@ -94,7 +98,7 @@ pub(crate) async fn submit(common: &Common, sender: &Sender) -> Result<ExitCode,
     let mut source = Source::open(&sender.application).await?;
     let mut in_flight = FuturesOrdered::new();
     let (mut code, mut failure) = (ExitCode::SUCCESS, None);
-    let mut known = KnownSpaces::default();
+    let (mut known, mut order) = (KnownSpaces::default(), LineOrder::default());
     let mut rejections = Rejections::default();
     // Some lines must be sent alone, for example one that creates a key prefix with erasable
     // values. Such a line waits for all earlier lines, and later lines wait for its result.
@@ -117,7 +121,7 @@ pub(crate) async fn submit(common: &Common, sender: &Sender) -> Result<ExitCode,
         tokio::select! {
             biased;
             Some(result) = in_flight.next(), if !in_flight.is_empty() => {
-                let (line, result): (Line, Result<Submitted, ClientError>) = result;
+                let (line, result): (Line, Result<Submitted, Failure>) = result;
                 for key in &line.keys {
                     busy_keys.remove(key);
                 }
@@ -133,7 +137,7 @@ pub(crate) async fn submit(common: &Common, sender: &Sender) -> Result<ExitCode,
                     }
                     Err(error) => {
                         // Later lines may still execute, so keep waiting for their results.
-                        let error = at_line(line.number, error.into());
+                        let error = at_line(line.number, error);
                         match &failure {
                             None => failure = Some(error),
                             Some(_) => error.print(),
@@ -146,7 +150,9 @@ pub(crate) async fn submit(common: &Common, sender: &Sender) -> Result<ExitCode,
                     Ok(Some((number, operation))) => {
                         let found = known.for_line(&sender.client, &operation).await;
                         let keys = sender.named.as_ref().map(|_| keys_of(&operation));
-                        let keys = keys.unwrap_or_default();
+                        let keys = keys.unwrap_or_else(|| private_keys(&operation));
+                        let must_wait = order.must_be_alone(&operation);
+                        let found = found.map(|(spaces, alone)| (spaces, alone || must_wait));
                         let line = |spaces| Line { number, operation, spaces, keys };
                         match found {
                             Ok((spaces, true)) => waiting = Some(line(spaces)),

@@ -4,6 +4,7 @@
 //! member except for `--views`, and exits with 4 if a check fails. The checks themselves are in
 //! `blocks::proof` and `offline::verify`. See `docs/use/proofs.md`.
 
+mod disclosure;
 mod format_3;
 mod proof;
 mod statement;
@@ -358,7 +359,9 @@ impl Report {
         for found in &self.faults {
             rows.push(("fault", format!("{}: {}", found.file, found.what)));
         }
-        if let Some(ProofReport::Page { table, .. }) = &self.proof {
+        if let Some(ProofReport::Page { table, .. } | ProofReport::Disclosure { table, .. }) =
+            &self.proof
+        {
             return format!("{}\n\n{table}", pairs(&rows));
         }
         pairs(&rows)

@@ -11,6 +11,7 @@ mod chaos;
 mod checkpoints;
 mod cli;
 mod client;
+mod confidential;
 mod credentials;
 mod docs;
 mod engines;

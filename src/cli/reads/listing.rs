@@ -132,8 +132,14 @@ impl Listing {
 fn csv_row(entry: &Entry) -> Vec<Vec<u8>> {
     let version = entry.version.as_ref();
     let cell = |of: fn(&Version) -> String| version.map(of).unwrap_or_default().into_bytes();
+    let is_encrypted = show::is_encrypted(entry);
+    let state = if is_encrypted {
+        "encrypted"
+    } else {
+        entry.state()
+    };
     let value = version
-        .filter(|it| !it.is_forgotten)
+        .filter(|it| !it.is_forgotten && !is_encrypted)
         .and_then(|it| it.value.as_deref());
     vec![
         entry.key.to_vec(),
@@ -142,7 +148,7 @@ fn csv_row(entry: &Entry) -> Vec<Vec<u8>> {
         cell(|version| time::write(version.time_us)),
         cell(|version| version.signer.clone().unwrap_or_default()),
         cell(|version| version.client.to_string()),
-        entry.state().into(),
+        state.into(),
         value.unwrap_or_default().to_vec(),
     ]
 }

@@ -13,6 +13,7 @@ use clap::{Args, ValueEnum};
 use tokio::time::timeout;
 
 use super::super::args::Common;
+use super::super::confidential::reading::{Decrypter, ReadAs};
 use super::super::error_probability;
 use super::super::failure::Failure;
 use super::super::operation_words::Explainer;
@@ -24,7 +25,7 @@ use super::super::target::{QUICK, Targets};
 use super::archive::Archive;
 use super::events::EventPrinter;
 use super::proved;
-use super::source::ArchiveOption;
+use super::source::{ArchiveOption, Source};
 use crate::api::{Chosen, DetailedEvent, EventFilter, Whose};
 use crate::application::records::TABLES;
 use crate::blocks::{Chance, Genesis};
@@ -71,6 +72,8 @@ pub(crate) struct TailArgs {
     proof: Option<PathBuf>,
     #[command(flatten)]
     source: ArchiveOption,
+    #[command(flatten)]
+    reader: ReadAs,
     /// Character between the cells of -o csv. Use semicolon where decimals have a comma.
     #[arg(long, value_enum, default_value_t)]
     separator: Separator,
@@ -120,9 +123,19 @@ pub(crate) async fn tail(common: &Common, args: &TailArgs) -> Result<(), Failure
     } else {
         prefix
     };
-    let filter = EventFilter::new(prefix, args.signer.clone());
+    let mut source = None;
+    let mut decrypter = None;
+    if args.reader.concerns(&prefix) {
+        let source = source.insert(Source::find(common, &args.source, false).await?);
+        decrypter = Some(args.reader.of(common, source, &prefix)?);
+    }
+    let mut filter = EventFilter::new(prefix, args.signer.clone());
+    if let Some(decrypter) = &mut decrypter {
+        decrypter.hide(&mut filter.prefix).await?;
+    }
+    let decrypt = async |event| Decrypter::event(decrypter.as_ref(), event).await;
     if let Some(url) = &args.source.archive {
-        return of_archive(common, args, Archive::open(common, url)?, &filter);
+        return of_archive(common, args, Archive::open(common, url)?, &filter, decrypt).await;
     }
     let targets = Targets::find(common)?;
     if let Some(Whose::Name(name)) = &args.signer {
@@ -155,7 +168,9 @@ pub(crate) async fn tail(common: &Common, args: &TailArgs) -> Result<(), Failure
     };
     let mut printer = args.printer(output, ledger)?;
     let mut print = async |event: DetailedEvent| match &rules {
-        None => printer.print(&event),
+        None => decrypt(event)
+            .await?
+            .map_or(Ok(()), |it| printer.print(&it)),
         Some(rules) => {
             let parts = Part::of_event(&event, |_| true).unwrap_or_else(|why| {
                 say(format!(
@@ -192,11 +207,12 @@ pub(crate) async fn tail(common: &Common, args: &TailArgs) -> Result<(), Failure
 }
 
 /// Prints the events of an archive while it executes the archive's blocks.
-fn of_archive(
+async fn of_archive(
     common: &Common,
     args: &TailArgs,
     mut archive: Archive,
     filter: &EventFilter,
+    decrypt: impl AsyncFn(DetailedEvent) -> Result<Option<DetailedEvent>, Failure>,
 ) -> Result<(), Failure> {
     let ledger = Ledger {
         chain: archive.genesis.chain(),
@@ -217,6 +233,9 @@ fn of_archive(
         let transactions = archive.transactions()?;
         for transaction in transactions.iter().filter(|it| it.receipt.sequence >= from) {
             let Some(event) = archive.event(transaction, filter) else {
+                continue;
+            };
+            let Some(event) = decrypt(event).await? else {
                 continue;
             };
             if args.from.is_none() {

@@ -14,6 +14,7 @@ use clap::{Args, Subcommand};
 pub(super) use self::read::get_at;
 use self::space::SpaceCommand;
 use super::args::Common;
+use super::confidential::reading::ReadAs;
 use super::failure::Failure;
 use super::forgettable::{self, ForgetArgs};
 use super::reads::source::{ArchiveOption, Source};
@@ -39,6 +40,8 @@ pub(crate) enum RecordsCommand {
         at: Option<Moment>,
         #[command(flatten)]
         how: Reading,
+        #[command(flatten)]
+        reader: ReadAs,
     },
     /// Show the versions of a key with their times and signers, newest first.
     #[command(after_help = "Example:  consortium history invoices/17 --proof history.proof")]
@@ -53,6 +56,8 @@ pub(crate) enum RecordsCommand {
         at: Option<Moment>,
         #[command(flatten)]
         how: Reading,
+        #[command(flatten)]
+        reader: ReadAs,
     },
     /// Show the keys that changed between two block heights or times.
     #[command(after_help = "Example:  consortium diff 2026-12-01 2027-01-01 --prefix invoices/")]
@@ -71,6 +76,8 @@ pub(crate) enum RecordsCommand {
         from: Option<String>,
         #[command(flatten)]
         how: Reading,
+        #[command(flatten)]
+        reader: ReadAs,
     },
     /// Erase all past and current values of a key in a forgettable space (owner only).
     #[command(after_help = "Example:  consortium forget people/17 --as alice")]
@@ -151,22 +158,28 @@ pub(crate) async fn run(common: &Common, command: &RecordsCommand) -> Result<(),
             from,
             at,
             how,
+            reader,
         } => {
             let query = Query::List(how.range(prefix, from.as_deref())?, *at);
-            read::print(common, query, how).await
+            read::print(common, query, how, reader).await
         }
-        RecordsCommand::History { key, from, at, how } => {
-            read::history(common, key_of(key, how.hex)?, *from, *at, how).await
-        }
+        RecordsCommand::History {
+            key,
+            from,
+            at,
+            how,
+            reader,
+        } => read::history(common, key_of(key, how.hex)?, *from, *at, how, reader).await,
         RecordsCommand::Diff {
             since,
             until,
             prefix,
             from,
             how,
+            reader,
         } => {
             let query = Query::Diff(how.range(prefix, from.as_deref())?, *since, *until);
-            read::print(common, query, how).await
+            read::print(common, query, how, reader).await
         }
     }
 }

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use indicatif::ProgressBar;
 
 use super::super::args::{Common, GetArgs, Progress};
+use super::super::confidential::reading::{Decrypter, ReadAs};
 use super::super::failure::Failure;
 use super::super::next_step::{next, on_ledger};
 use super::super::output::{Output, say};
@@ -56,10 +57,11 @@ impl Reader {
 async fn print_all(
     common: &Common,
     source: &Source,
+    pages: &Decrypter<'_>,
     query: Query,
     how: &Reading,
 ) -> Result<usize, Failure> {
-    let mut page = source.first(query).await?;
+    let mut page = pages.first(query, how.limit).await?;
     if let Some(path) = &how.proof {
         source.write_proof(path, &page.proof)?;
     }
@@ -78,7 +80,7 @@ async fn print_all(
             break;
         }
         page.query = page.query.limited(how.page_limit(printed));
-        let Some(next) = source.next(&page).await? else {
+        let Some(next) = pages.next(&page).await? else {
             break;
         };
         page = next;
@@ -86,6 +88,10 @@ async fn print_all(
         bar.tick();
     }
     bar.finish_and_clear();
+    let unreadable = pages.unreadable();
+    if !unreadable.is_empty() {
+        listing.add_field("unreadable", unreadable.into());
+    }
     listing.finish(source.chance().await)?;
     match &page.answer.next {
         Some(Next::Version(number)) => say(format!(
@@ -115,9 +121,19 @@ fn from(key: &[u8], is_hex: bool) -> String {
 }
 
 /// Runs `query` and prints all of its pages.
-pub(super) async fn print(common: &Common, query: Query, how: &Reading) -> Result<(), Failure> {
+pub(super) async fn print(
+    common: &Common,
+    query: Query,
+    how: &Reading,
+    reader: &ReadAs,
+) -> Result<(), Failure> {
     let source = Source::find(common, &how.source, how.certified || how.proof.is_some()).await?;
-    print_all(common, &source, query, how).await?;
+    let prefix = match &query {
+        Query::List(range, _) | Query::Diff(range, ..) => &range.prefix[..],
+        _ => &[],
+    };
+    let pages = reader.of(common, &source, prefix)?;
+    print_all(common, &source, &pages, query, how).await?;
     Ok(())
 }
 
@@ -129,10 +145,13 @@ pub(super) async fn history(
     mut from: Option<u64>,
     at: Option<Moment>,
     how: &Reading,
+    reader: &ReadAs,
 ) -> Result<(), Failure> {
     let source = Source::find(common, &how.source, how.certified || how.proof.is_some()).await?;
+    let pages = reader.of(common, &source, &key)?;
     if at.is_some() {
-        let then = source.first(Query::Get(key.clone(), at)).await?;
+        let then = pages.first(Query::Get(key.clone(), at), None).await?;
+        pages.unreadable();
         let version = then
             .answer
             .entries
@@ -142,7 +161,7 @@ pub(super) async fn history(
     }
     let (shown, limit) = (show::text(&key), how.page_limit(0));
     let query = Query::History { key, from, limit };
-    match print_all(common, &source, query, how).await? {
+    match print_all(common, &source, &pages, query, how).await? {
         0 => Err(Failure::refused(
             format!("{shown} has no retained version in that range"),
             next![
@@ -160,7 +179,8 @@ pub(super) async fn history(
 pub(crate) async fn get_at(common: &Common, args: &GetArgs, at: Moment) -> Result<Lookup, Failure> {
     let source = Source::find(common, &args.source, args.certified || args.proof.is_some()).await?;
     let key = key_of(&args.key, args.hex)?;
-    let page = source.first(Query::Get(key.clone(), Some(at))).await?;
+    let pages = args.reader.of(common, &source, &key)?;
+    let page = pages.only(Query::Get(key.clone(), Some(at))).await?;
     if let Some(path) = &args.proof {
         source.write_proof(path, &page.proof)?;
     }

@@ -6,6 +6,7 @@ pub(crate) use super::super::terminal::{bytes as text, is_plain};
 use super::space_rules;
 use crate::application::records::{Answer, Difference, Entry, Keep, Query, Space, Version};
 use crate::blocks::time;
+use crate::client::confidential::{Header, is_private};
 
 /// Longer values are truncated in tables. `get` and JSON output show them in full.
 const VALUE_MAX: usize = 60;
@@ -117,6 +118,12 @@ fn signer(version: &Version) -> String {
     name.unwrap_or_else(|| format!("(key {})", short(version.client)))
 }
 
+/// Returns whether `entry` has a confidential value that has not been decrypted.
+pub(crate) fn is_encrypted(entry: &Entry) -> bool {
+    let value = entry.version.as_ref().and_then(|it| it.value.as_ref());
+    is_private(&entry.key) && value.is_some_and(|value| Header::read(value).is_ok())
+}
+
 fn value(entry: Option<&Entry>) -> String {
     let Some(entry) = entry else {
         return "(absent)".into();
@@ -125,6 +132,9 @@ fn value(entry: Option<&Entry>) -> String {
     let Some(value) = version.and_then(|version| version.value.as_ref()) else {
         return format!("({})", entry.state().replace('_', " "));
     };
+    if is_encrypted(entry) {
+        return format!("(encrypted, {} bytes)", value.len());
+    }
     let shown = terminal::value(value);
     match shown.char_indices().nth(VALUE_MAX) {
         Some((end, _)) => format!("{}… ({} bytes)", &shown[..end], value.len()),

@@ -12,6 +12,7 @@ use clap::{Args, Subcommand};
 use consortium_rules::RuleSet;
 
 use super::super::args::Common;
+use super::super::confidential::spaces::{self, NewReaders, ReaderChanges, ReadersCommand};
 use super::super::failure::Failure;
 use super::super::next_step::{next, on_ledger};
 use super::super::output::{Output, say};
@@ -37,6 +38,7 @@ Examples:
   consortium space create invoices/ --writers alice,bob --once --as alice
   consortium space change invoices/ --add-writers carol
   consortium space change invoices/ --rules invoices.toml
+  consortium space create _private/alice/deals/ --readers alice,bob --writers alice,bob
   consortium space show";
 
 #[derive(Debug, Subcommand)]
@@ -59,6 +61,8 @@ pub(crate) enum SpaceCommand {
         #[arg(long)]
         evict: bool,
         #[command(flatten)]
+        readers: NewReaders,
+        #[command(flatten)]
         terms: Terms,
     },
     /// List the spaces that overlap a prefix, with their rules.
@@ -79,7 +83,7 @@ pub(crate) enum SpaceCommand {
         #[command(flatten)]
         how: Reading,
     },
-    /// Change the owner, writers or rules of a space. Relaxing its rules requires --vote.
+    /// Change the owner, writers, readers or rules of a space. Relaxing its rules requires --vote.
     #[command(after_help = "Example:  consortium space change invoices/ --add-writers carol")]
     Change {
         /// The prefix of the space.
@@ -100,6 +104,8 @@ pub(crate) enum SpaceCommand {
         #[arg(long)]
         vote: bool,
         #[command(flatten)]
+        readers: ReaderChanges,
+        #[command(flatten)]
         terms: Terms,
     },
     /// Remove an unused space. With --vote, remove a used one and leave its entries unprotected.
@@ -119,6 +125,8 @@ pub(crate) enum SpaceCommand {
         #[command(flatten)]
         signing: Signing,
     },
+    #[command(flatten)]
+    Readers(ReadersCommand),
 }
 
 /// The options that `create` and `change` share.
@@ -177,6 +185,7 @@ fn seconds(text: &str) -> Result<u32, String> {
 pub(super) async fn run(common: &Common, command: &SpaceCommand) -> Result<(), Failure> {
     let all = |named: &[Who]| named.iter().cloned().collect::<BTreeSet<_>>();
     match command {
+        SpaceCommand::Readers(command) => spaces::run(common, command).await,
         SpaceCommand::Show {
             prefix,
             at,
@@ -202,6 +211,7 @@ pub(super) async fn run(common: &Common, command: &SpaceCommand) -> Result<(), F
             writers,
             forgettable,
             evict,
+            readers,
             terms,
         } => {
             let rules = Rules {
@@ -214,7 +224,10 @@ pub(super) async fn run(common: &Common, command: &SpaceCommand) -> Result<(), F
                 is_forgettable: *forgettable,
             };
             let new = NewSpace::new(key_of(prefix, terms.hex)?, rules);
-            create(common, new, *evict, terms).await?;
+            create(common, new, *evict, readers, terms).await?;
+            if readers.is_given() {
+                return Ok(());
+            }
             say(if *forgettable {
                 "note: the owner can erase values in this space with `consortium forget KEY`, but \
                  keys are permanent"
@@ -231,6 +244,7 @@ pub(super) async fn run(common: &Common, command: &SpaceCommand) -> Result<(), F
             remove_writers,
             changeable,
             vote,
+            readers,
             terms,
         } => {
             let change = SpaceChange {
@@ -242,12 +256,22 @@ pub(super) async fn run(common: &Common, command: &SpaceCommand) -> Result<(), F
                 keep_seconds: terms.keep_for,
             };
             if let Some(path) = &terms.rules {
-                if change != SpaceChange::default() {
+                if change != SpaceChange::default() || readers.is_given() {
                     let what = "--rules cannot be combined with other changes";
                     return Err(Failure::usage(what, "run one command for each"));
                 }
                 let (prefix, rules) = (key_of(prefix, terms.hex)?, file::rules(path)?);
                 return set_rules(common, prefix, (path, &rules), &terms.signing, *vote).await;
+            }
+            if readers.is_given() {
+                let (prefix, is_last) =
+                    (key_of(prefix, terms.hex)?, change == SpaceChange::default());
+                readers
+                    .apply(common, prefix, &terms.signing, is_last)
+                    .await?;
+                if is_last {
+                    return Ok(());
+                }
             }
             if change == SpaceChange::default() {
                 let next = "see `consortium space change --help` for the options";
@@ -284,6 +308,7 @@ async fn create(
     common: &Common,
     mut new: NewSpace,
     evicts: bool,
+    readers: &NewReaders,
     terms: &Terms,
 ) -> Result<(), Failure> {
     let (prefix, signing) = (new.prefix.clone(), &terms.signing);
@@ -304,6 +329,9 @@ async fn create(
         };
         space_rules::warn(&members(common).await?, rules, own).await?;
         new.rule_set = Some(rules.to_bytes().into());
+    }
+    if readers.is_given() {
+        return readers.create(common, new, signing).await;
     }
     let operation = if new.rule_set.is_some() {
         Operation::CreateSpaceWith(Box::new(new))

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use consortium_rules::RuleSet;
 
 use super::super::args::Common;
+use super::super::confidential::reading::ReadAs;
 use super::super::failure::Failure;
 use super::super::next_step::{Piece, next, on_ledger};
 use super::super::output::{Output, say};
@@ -31,7 +32,7 @@ pub(super) async fn list(common: &Common, range: Range, how: &Reading) -> Result
     let page = source.first(Query::Spaces(range)).await?;
     let spaces = &page.answer.spaces;
     if page.answer.next.is_some() || spaces.len() > SHOWN_MAX {
-        read::print(common, page.query, how).await?;
+        read::print(common, page.query, how, &ReadAs::default()).await?;
         say("note: to see the rules of a space, name its prefix");
         return Ok(());
     }

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use serde::Serialize;
 
-use super::{Found, Report, statement};
+use super::{Found, Report, disclosure, statement};
 use crate::api::{Encoding, Outcome};
 use crate::application::records::check_answer;
 use crate::blocks::proof::{PROOF_BYTES_MAX, Proof, StateProof};
@@ -17,6 +17,7 @@ use crate::cli::operation_words::Explainer;
 use crate::cli::outcome::describe_ordered;
 use crate::cli::records::show;
 use crate::cli::{error_probability, terminal};
+use crate::client::confidential::DisclosureFile;
 use crate::client::{Shown, check_proof};
 use crate::committee::Height;
 use crate::crypto::Digest;
@@ -59,6 +60,19 @@ pub(crate) enum ProofReport {
         #[serde(skip)]
         table: String,
     },
+    Disclosure {
+        key: String,
+        key_encoding: Encoding,
+        value: String,
+        encoding: Encoding,
+        version: u64,
+        height: u64,
+        time: String,
+        client: String,
+        signer: Option<String>,
+        #[serde(skip)]
+        table: String,
+    },
 }
 
 pub(super) fn of_proof(path: &Path, genesis: &Genesis) -> Result<Report, Failure> {
@@ -74,6 +88,10 @@ pub(super) fn of_proof(path: &Path, genesis: &Genesis) -> Result<Report, Failure
         finality: "certificate".into(),
         ..Report::default()
     };
+    if DisclosureFile::is_named_in(&text) {
+        disclosure::check(&mut report, path, &text, genesis);
+        return Ok(report);
+    }
     let shown = Proof::from_json_with_chance(&text)
         .map_err(|error| error.to_string())
         .and_then(|(proof, named)| {
@@ -147,7 +165,7 @@ fn diagnose_proof(bytes: &[u8], genesis: &Genesis, what: String) -> (String, &'s
 }
 
 impl Report {
-    fn fill(&mut self, proof: &Proof, shown: Shown, genesis: &Genesis) {
+    pub(super) fn fill(&mut self, proof: &Proof, shown: Shown, genesis: &Genesis) {
         let (header, certificate, steps) = match proof {
             Proof::Transaction(proof) => (&proof.header, &proof.certificate, &proof.views),
             Proof::State(proof) => (&proof.header, &proof.certificate, &proof.views),
@@ -260,6 +278,7 @@ impl ProofReport {
                 rows.push(("key", terminal::bytes(&bytes(key_encoding, key))));
                 rows.push(("value", value.unwrap_or_else(|| "(absent)".into())));
             }
+            Self::Disclosure { .. } => {}
             Self::Page { query, page, .. } => {
                 let is_whole = page.get("next").is_none_or(serde_json::Value::is_null);
                 rows.push(("query", query.clone()));

@@ -167,16 +167,10 @@ impl Keyring {
 
     /// Returns the sealer for the current epoch of the space that contains `key`.
     pub async fn sealer(&self, key: &[u8]) -> Result<Sealer, ConfidentialError> {
-        let cached = || {
-            let sealers = lock(&self.0.sealers);
-            let recent = covering(&sealers, key).filter(|(at, _)| at.elapsed() < SPACE_AGE);
-            recent.map(|(_, sealer)| sealer.clone())
-        };
-        if let Some(sealer) = cached() {
-            return Ok(sealer);
-        }
+        // The lock is fair, so concurrent writes continue in the order in which they started.
         let _alone = self.0.refreshing.lock().await;
-        if let Some(sealer) = cached() {
+        let cached = covering(&lock(&self.0.sealers), key).cloned();
+        if let Some((_, sealer)) = cached.filter(|(at, _)| at.elapsed() < SPACE_AGE) {
             return Ok(sealer);
         }
         let seen = self.current(key).await?;

@@ -1,0 +1,80 @@
+//! Submits the operations of `submit`, and first encrypts those that have keys under `_private/`.
+
+use bytes::Bytes;
+
+use super::{explain, keyring};
+use crate::api::{Submitted, Wait};
+use crate::cli::failure::Failure;
+use crate::cli::forgettable::expects_value;
+use crate::cli::signing::Signing;
+use crate::cli::submit_lines::keys_of;
+use crate::cli::target::Targets;
+use crate::client::confidential::{Keyring, is_possible, private_keys};
+use crate::client::{Client, ForgettableSpace, Keystore};
+
+/// A client, with a keyring for the operations that need one.
+pub(crate) struct Sealing {
+    client: Client,
+    /// `None` if the ledger cannot have confidential spaces. A failure is reported only when an
+    /// operation needs the keyring.
+    keyring: Option<Result<Keyring, Failure>>,
+    /// The name of the signing key.
+    signer: String,
+}
+
+impl Sealing {
+    pub(crate) fn new(targets: &Targets, client: &Client, signing: &Signing) -> Self {
+        let what = "keys under _private/ are confidential, and encrypting for them needs the \
+                    genesis file, so nothing was sent";
+        let keyring = || match &targets.genesis {
+            Some(_) => keyring(client),
+            None => Err(Failure::usage(what, "add --genesis FILE")),
+        };
+        Self {
+            client: client.clone(),
+            keyring: is_possible(targets.genesis.as_ref()).then(keyring),
+            signer: signing.name().unwrap_or("the default key").to_owned(),
+        }
+    }
+
+    fn keyring_for(&self, operation: &[u8]) -> Result<Option<&Keyring>, Failure> {
+        let keyring = self.keyring.as_ref();
+        let needed = keyring.filter(|_| !private_keys(operation).is_empty());
+        let needed = needed.map(|keyring| keyring.as_ref().map_err(Failure::clone));
+        needed.transpose()
+    }
+
+    /// Submits `operation`. `spaces` are the forgettable spaces that its other keys may lie in.
+    pub(crate) async fn submit(
+        &self,
+        spaces: &[ForgettableSpace],
+        named: Option<(&Keystore, &str)>,
+        operation: Bytes,
+        wait: Wait,
+    ) -> Result<Submitted, Failure> {
+        let Some(keyring) = self.keyring_for(&operation)? else {
+            let submitted = self.client.submit_salting(spaces, named, operation, wait);
+            return Ok(submitted.await?);
+        };
+        let submitted = keyring.submit(operation, named, wait).await;
+        submitted.map_err(|error| explain(error, Some(&self.signer)))
+    }
+}
+
+/// Keeps the lines of `submit -` in order, although a confidential one may have to wait for keys.
+#[derive(Default)]
+pub(crate) struct LineOrder {
+    was_confidential: bool,
+}
+
+impl LineOrder {
+    /// Returns whether the next line must be sent alone. That is so if it compares a confidential
+    /// value, mixes confidential keys with others, or is of another kind than the previous line.
+    pub(crate) fn must_be_alone(&mut self, operation: &[u8]) -> bool {
+        let private = private_keys(operation);
+        let is_confidential = !private.is_empty();
+        let was_confidential = std::mem::replace(&mut self.was_confidential, is_confidential);
+        is_confidential != was_confidential
+            || is_confidential && (expects_value(operation) || private != keys_of(operation))
+    }
+}

@@ -1,0 +1,68 @@
+//! Checks the disclosure of a confidential value, and says what it proves.
+
+use std::path::Path;
+
+use super::proof::ProofReport;
+use super::{Found, Report, statement};
+use crate::api::Encoding;
+use crate::application::records::Query;
+use crate::blocks::{Genesis, time};
+use crate::client::confidential::{Disclosed, DisclosureFile};
+use crate::client::{ClientError, Proved, Rules};
+
+/// Fills `report` from the disclosure `text`, which is the content of the file at `path`.
+pub(super) fn check(report: &mut Report, path: &Path, text: &str, genesis: &Genesis) {
+    if let Err(error) = fill(report, text, genesis) {
+        report.next = Some(
+            "do not trust this file; check that --genesis belongs to its ledger, and ask the \
+             sender for an unmodified disclosure",
+        );
+        report.faults.push(Found {
+            file: path.display().to_string(),
+            height: None,
+            what: error.to_string(),
+        });
+    }
+}
+
+fn fill(report: &mut Report, text: &str, genesis: &Genesis) -> Result<(), ClientError> {
+    let rules = Rules::of(genesis)?;
+    let Disclosed {
+        key,
+        value,
+        version,
+        page,
+        ..
+    } = DisclosureFile::from_json(text)?.verify(&rules)?;
+    report.members = Some(page.proof.members_count(genesis));
+    report.fill(&page.proof, rules.check_proof(&page.proof)?, genesis);
+
+    // State the proved version as if its key and value had never been encrypted.
+    let mut answer = page.answer.clone();
+    for entry in &mut answer.entries {
+        entry.key = key.clone();
+        let versions = entry.version.iter_mut();
+        versions.for_each(|it| it.value = Some(value.clone()));
+    }
+    let query = Query::Provenance {
+        key: key.clone(),
+        version: Some(version.number),
+    };
+    let (sentence, table) = statement::page(&query, &answer, page.header());
+    report.statement =
+        Some(sentence + " The value is confidential, and a reader has disclosed it.");
+    let ((key, key_encoding), (value, encoding)) = (Encoding::write(&key), Encoding::write(&value));
+    report.proof = Some(ProofReport::Disclosure {
+        key,
+        key_encoding,
+        value,
+        encoding,
+        version: version.number,
+        height: version.height,
+        time: time::write(version.time_us),
+        client: version.client.to_string(),
+        signer: version.signer,
+        table,
+    });
+    Ok(())
+}
