@@ -60,6 +60,7 @@ pages! {
     use_migrations: "docs/use/migrations.md",
     use_proofs: "docs/use/proofs.md",
     use_export: "docs/use/export.md",
+    use_confidential: "docs/use/confidential.md",
     use_forgetting: "docs/use/forgetting.md",
     use_client: "docs/use/write-a-client.md",
     use_python: "docs/use/python.md",
