@@ -9,6 +9,9 @@ use std::process::Stdio;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
+use consortium::blocks::Genesis;
+use consortium::client::Rules;
+use consortium::client::confidential::DisclosureFile;
 use serde_json::{Value, json};
 
 use self::front::Front;
@@ -43,13 +46,7 @@ struct Four {
 impl Four {
     fn start() -> Self {
         let place = Place::new();
-        let names = [
-            "--names",
-            "alice,bob,carol,dave",
-            "--checkpoint-blocks",
-            "8",
-        ];
-        let _dev = Dev::start(&place, &names);
+        let _dev = Dev::start(&place, &["--names", "alice,bob,carol,dave"]);
         Self { place, _dev }
     }
 
@@ -289,9 +286,25 @@ fn visible_names(shell: &Shell<'_>) {
     );
     let file = fs::read_to_string(shell.place.path("p")).expect("a disclosure");
     assert!(!contains(file.as_bytes(), "price 135"));
+    no_changed_digit_passes(shell, &file);
     let forged = file.replace(&hex::encode("price 120"), &hex::encode("price 100"));
     fs::write(shell.place.path("p"), forged).expect("a file");
     assert_eq!(code(&shell.place.run(&verify)), 4);
+}
+
+/// Changes the last digit of each field of a disclosure, and any digit in every 97th place.
+fn no_changed_digit_passes(shell: &Shell<'_>, file: &str) {
+    let genesis = fs::read_to_string(shell.place.path("ledger/genesis.json")).expect("a ledger");
+    let rules = Rules::of(&Genesis::from_json(&genesis).expect("JSON")).expect("a genesis file");
+    let check = |text: &str| DisclosureFile::from_json(text)?.verify(&rules);
+    assert_eq!(check(file).expect("it is valid").value, "price 120");
+    let digits = file.match_indices(|letter: char| letter.is_ascii_digit());
+    for (at, digit) in digits.filter(|(at, _)| at % 97 == 0 || file[at + 1..].starts_with("\",\n"))
+    {
+        let other = if digit == "1" { "2" } else { "1" };
+        let changed = [&file[..at], other, &file[at + 1..]].concat();
+        assert!(check(&changed).is_err(), "the digit at {at} in {file}");
+    }
 }
 
 fn hidden_names(shell: &Shell<'_>) {

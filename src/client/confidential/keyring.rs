@@ -261,7 +261,8 @@ impl Keyring {
         let shared = &self.client().shared;
         let is_agreed = !seen.is_stale && shared.transport.members_count() > shared.rules.faults();
         let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
-        if is_agreed || now.abs_diff(Duration::from_micros(seen.time_us)) < SPACE_AGE {
+        let is_recent = now.abs_diff(Duration::from_micros(seen.time_us)) < SPACE_AGE;
+        if (is_agreed || is_recent) && !self.0.pins.is_ahead_of(&seen.space) {
             return Ok(seen);
         }
         self.execute(&Operation::Transact(Transaction::default()))

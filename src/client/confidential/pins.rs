@@ -101,6 +101,12 @@ impl Pins {
         Ok(())
     }
 
+    /// Returns whether the client has seen a later epoch of `space`.
+    pub(super) fn is_ahead_of(&self, space: &ConfidentialSpace) -> bool {
+        let pin = self.read(&space.prefix).unwrap_or_default();
+        pin.is_some_and(|pin| pin.id.0 == space.id && pin.epoch > space.epoch)
+    }
+
     /// Replaces the pin of `space` with what it is now.
     pub(super) fn trust(&self, space: &ConfidentialSpace) -> Result<(), ClientError> {
         // A damaged file is replaced too.

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use consortium::api::Wait;
 use consortium::application::kv;
 use consortium::application::records::{Operation, ReaderChange, Transaction};
-use consortium::blocks::{Genesis, SignedGroup, codec};
+use consortium::blocks::{SignedGroup, codec};
 use consortium::client::confidential::{Header, Keyring};
-use consortium::client::{Api, Bytes, Client, ClientError, Doors, Options, Rules};
+use consortium::client::{Api, Bytes, Client, ClientError, Doors, Options};
 use consortium::node::keys;
 use tokio::runtime::Runtime;
 
