@@ -18,7 +18,7 @@ use consortium::blocks::{Genesis, Step, ViewChain};
 use consortium::crypto::{Digest, Verifier};
 
 use crate::budget::{Budget, Cost};
-use crate::fixture::put;
+use crate::fixture::{KEYS, put};
 use crate::{Run, Target};
 
 /// The fuzz target that verifies proof files, committee changes, and Merkle proofs of values,
@@ -235,7 +235,7 @@ fn seeds() -> Vec<Vec<u8>> {
 }
 
 /// Returns one query of each kind about `key`.
-pub(crate) fn queries(key: &'static [u8]) -> [Query; 5] {
+pub(crate) fn queries(key: &'static [u8]) -> [Query; 11] {
     [
         Query::Get(key.into(), Some(Moment::Height(1))),
         Query::List(Range::of(key), None),
@@ -246,5 +246,23 @@ pub(crate) fn queries(key: &'static [u8]) -> [Query; 5] {
         },
         Query::Diff(Range::of(key), Moment::Time(1), None),
         Query::Spaces(Range::of("")),
+        Query::Rules(key.into(), Some(Moment::Height(1))),
+        Query::Confidential {
+            key: key.into(),
+            reader: Some(KEYS[0].identity.public()),
+            from: 0,
+            limit: 10,
+        },
+        Query::ReadingKeys(vec![KEYS[0].identity.public()]),
+        Query::Agreement(Digest::ZERO),
+        Query::Agreements {
+            member: "a".into(),
+            from: Default::default(),
+            limit: 10,
+        },
+        Query::Provenance {
+            key: key.into(),
+            version: Some(1),
+        },
     ]
 }

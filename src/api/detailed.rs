@@ -8,6 +8,7 @@ use std::str::FromStr;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use consortium_application::records::{Operation, Who};
 use consortium_blocks::{Header, time};
 use consortium_committee::MemberId;
 use consortium_crypto::{Digest, PublicKey};
@@ -71,6 +72,9 @@ pub struct EventFilter {
     pub prefix: Bytes,
     /// Selects the transactions of this signer.
     pub signer: Option<Whose>,
+    /// Selects the steps of agreements that can concern this member or client. See
+    /// [`EventFilter::takes_agreement`].
+    pub party: Option<Who>,
     /// The scopes of a caller that may not read everything. The host must skip the operations for
     /// which [`Scopes::sees_operation`] is false.
     #[doc(hidden)]
@@ -87,14 +91,47 @@ impl EventFilter {
         Self {
             prefix: prefix.into(),
             signer,
+            party: None,
             scopes: None,
             has_hex_operations: false,
         }
     }
 
+    /// Restricts the filter to the agreements of `party`.
+    #[must_use]
+    pub fn for_party(self, party: Who) -> Self {
+        let party = Some(party);
+        Self { party, ..self }
+    }
+
+    /// Returns whether an encoded `operation` passes the filter's `party`, if it has one. `name` is
+    /// the registered name of the operation's signer.
+    ///
+    /// A proposal passes if the party, or for a member also one of its clients, has signed it or
+    /// can answer it. Acceptances and rejections do not name the parties, so they all pass.
+    pub fn takes_agreement(&self, operation: &[u8], name: Option<&str>) -> bool {
+        let Some(party) = &self.party else {
+            return true;
+        };
+        if !Operation::has_agreement_tag(operation) {
+            return false;
+        }
+        match Operation::from_bytes(operation) {
+            Ok(Operation::Propose(proposal)) => {
+                let proposer = name.and_then(|name| name.parse().ok());
+                let mut all = proposal.parties.iter().chain(&proposer);
+                all.any(|other| party.overlaps(other))
+            }
+            other => other.is_ok(),
+        }
+    }
+
     /// Returns whether the filter selects every event.
     pub fn takes_all(&self) -> bool {
-        self.prefix.is_empty() && self.signer.is_none() && self.scopes.is_none()
+        self.prefix.is_empty()
+            && self.signer.is_none()
+            && self.party.is_none()
+            && self.scopes.is_none()
     }
 
     /// Returns whether the filter selects an operation. `keys` are the application keys that the

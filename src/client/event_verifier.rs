@@ -503,7 +503,17 @@ impl Members {
 /// skipped.
 fn filtered(CheckedEvent { event, keys, .. }: CheckedEvent, filter: &EventFilter) -> Chosen {
     let keys = keys.unwrap_or_else(|| vec![filter.prefix.clone()]);
-    if filter.takes(&keys, &event.event.client, event.signer.as_deref()) {
+    // The operations of agreements are always in hex.
+    let digits = event
+        .event
+        .operation
+        .as_str()
+        .filter(|_| filter.party.is_some());
+    let operation = digits
+        .and_then(|digits| hex::decode(digits).ok())
+        .unwrap_or_default();
+    let name = event.signer.as_deref();
+    if filter.takes(&keys, &event.event.client, name) && filter.takes_agreement(&operation, name) {
         return Chosen::Event(Box::new(event));
     }
     let last = event.event.sequence;

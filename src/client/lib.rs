@@ -65,6 +65,7 @@ mod member_api;
 mod member_order;
 mod members;
 mod missing_proofs;
+mod proposals;
 mod prove;
 mod records;
 mod resend_timer;
@@ -117,6 +118,7 @@ pub use self::member_api::Api;
 #[doc(hidden)]
 pub use self::member_api::Surroundings;
 pub use self::members::Members;
+pub use self::proposals::{AgreementEvent, AgreementStep};
 pub use self::records::Page;
 pub use self::resend_timer::{TIMEOUT_MS_MAX, TIMEOUT_MS_MIN};
 use self::result_quorum::{ResultQuorum, TransactionResult};

@@ -347,6 +347,9 @@ impl Api {
         if let Some(signer) = filter.signer.as_ref().map(ToString::to_string) {
             path += &format!("&signer={}", utf8_percent_encode(&signer, NON_ALPHANUMERIC));
         }
+        if let Some(party) = filter.party.as_ref().map(ToString::to_string) {
+            path += &format!("&party={}", utf8_percent_encode(&party, NON_ALPHANUMERIC));
+        }
         let open = async |format: &str| {
             let path = format!("{path}{format}");
             self.send(&Method::GET, &path, Bytes::new(), STREAM_PATIENCE)

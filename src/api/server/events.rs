@@ -21,6 +21,7 @@ use axum::http::HeaderMap;
 use axum::http::header::{ACCEPT, CACHE_CONTROL, CONTENT_TYPE, HeaderName};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
+use consortium_application::records::Who;
 use consortium_blocks::{Chance, WithChance};
 use consortium_crypto::Digest;
 use futures_util::future::BoxFuture;
@@ -61,6 +62,7 @@ pub(super) struct EventsQuery {
     #[serde(default)]
     encoding: Encoding,
     signer: Option<Whose>,
+    party: Option<Who>,
     #[serde(default)]
     format: Format,
 }
@@ -100,6 +102,10 @@ async fn open(
     let prefix = query.encoding.read(&query.prefix);
     let prefix = prefix.ok_or_else(|| Problem::malformed("the prefix is not valid hex"))?;
     let mut filter = EventFilter::new(prefix, query.signer.clone());
+    if query.party.as_ref().is_some_and(|it| it.member().is_none()) {
+        return Err(Problem::malformed("party must be MEMBER or MEMBER/CLIENT"));
+    }
+    filter.party.clone_from(&query.party);
     filter.has_hex_operations = matches!(query.format, Format::Hex);
     if let Some(scopes) = pass.limited() {
         let needed = "the scope read, because the keys of this application's events are unknown";

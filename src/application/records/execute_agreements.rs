@@ -111,6 +111,11 @@ impl Step<'_, '_> {
             let why = "the signer is not a party to the agreement";
             return Err(refused(Code::Denied, why));
         }
+        // A client could otherwise stand in for its own member, and agree with itself.
+        if self.signer.key() == Some(&agreement.proposer.client) {
+            let why = "the proposer cannot accept for another party";
+            return Err(refused(Code::Denied, why));
+        }
         let Some(proposer) = self.still_named(&agreement.proposer) else {
             return Err(rejection(
                 "the proposer's key has lost its name, so the agreement must be proposed again",

@@ -375,8 +375,8 @@ impl Application for Records {
         Ok(Some(Bytes::copy_from_slice(&tree.0)))
     }
 
-    /// The operations that format 3 added are shown in hex and have no [`Application::keys`]. That
-    /// is how older clients see them, and they reject an event that is shown in any other way.
+    /// The operations that format 3 added are shown in hex. That is how older clients see them, and
+    /// they reject an event that is shown in any other way.
     fn operation_to_json(&self, operation: &[u8]) -> Value {
         match Operation::from_bytes(operation) {
             Ok(_) if Operation::has_format_3_tag(operation) => hex::encode(operation).into(),
@@ -389,8 +389,10 @@ impl Application for Records {
         json::parse(operation).unwrap_or_else(|| Kv::new().operation_from_json(operation))
     }
 
+    /// Of the operations that format 3 added, only those of agreements have keys, because a
+    /// follower must not miss their writes.
     fn keys(&self, operation: &[u8]) -> Vec<Bytes> {
-        if Operation::has_format_3_tag(operation) {
+        if Operation::has_format_3_tag(operation) && !Operation::has_agreement_tag(operation) {
             return Vec::new();
         }
         let read = Operation::from_bytes(operation);

@@ -257,6 +257,12 @@ impl Operation {
         matches!(bytes.first(), Some(CLAIM_SPACE..=REJECT))
     }
 
+    /// Returns whether `bytes` has the tag of a proposal, an acceptance or a rejection.
+    #[doc(hidden)]
+    pub fn has_agreement_tag(bytes: &[u8]) -> bool {
+        matches!(bytes.first(), Some(PROPOSE..=REJECT))
+    }
+
     /// Returns whether `bytes` starts like a transaction with at least one condition.
     pub(super) fn has_conditions(bytes: &[u8]) -> bool {
         matches!(bytes, [TRANSACT, low, high, ..] if [*low, *high] != [0, 0])

@@ -72,6 +72,12 @@ impl Who {
         matches!(self, Self::Member(members) if members.contains(','))
     }
 
+    /// Returns whether the two are the same, or one is a member and the other is its client.
+    pub fn overlaps(&self, other: &Self) -> bool {
+        let has_member = matches!(self, Self::Member(_)) || matches!(other, Self::Member(_));
+        self == other || has_member && self.member() == other.member()
+    }
+
     /// Returns the joint owners other than `account`, or `None` if the owner is not joint.
     pub(super) fn without(&self, account: &str) -> Option<Self> {
         let others: Vec<&str> = self.accounts().filter(|it| *it != account).collect();

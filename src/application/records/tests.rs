@@ -1,7 +1,9 @@
 //! `records` as its signers, readers and hosts see it.
 
+mod agreements;
 mod confidential;
 mod forms;
+mod forms_format_3;
 mod past;
 mod quotas;
 mod reads;

@@ -141,7 +141,10 @@ impl Archive {
     ) -> Option<DetailedEvent> {
         let (application, header) = (self.reader().application(), self.reader().header());
         let keys = operation_keys(&it.operation, |bytes| ordered_keys(application, bytes));
-        if !filter.takes(&keys, &it.receipt.client, it.signer.as_deref()) {
+        let name = it.signer.as_deref();
+        if !filter.takes(&keys, &it.receipt.client, name)
+            || !filter.takes_agreement(&it.operation, name)
+        {
             return None;
         }
         let event = Event {

@@ -27,7 +27,7 @@ use super::events::EventPrinter;
 use super::proved;
 use super::source::{ArchiveOption, Source};
 use crate::api::{Chosen, DetailedEvent, EventFilter, Whose};
-use crate::application::records::TABLES;
+use crate::application::records::{TABLES, Who};
 use crate::blocks::{Chance, Genesis};
 use crate::client::{Api, AskError, Rules, Shown, Tail, check_proof};
 use crate::crypto::Digest;
@@ -56,6 +56,9 @@ pub(crate) struct TailArgs {
     /// Show only transactions signed by MEMBER (including its clients), MEMBER/CLIENT or a key.
     #[arg(long, value_name = "WHO")]
     signer: Option<Whose>,
+    /// Show only the proposals from or for MEMBER or MEMBER/CLIENT, and all answers to proposals.
+    #[arg(long, value_name = "WHO", value_parser = crate::cli::agreements::party)]
+    party: Option<Who>,
     /// Print events in this format instead of the one that --output selects.
     #[arg(long, value_enum)]
     format: Option<Form>,
@@ -130,6 +133,7 @@ pub(crate) async fn tail(common: &Common, args: &TailArgs) -> Result<(), Failure
         decrypter = Some(args.reader.of(common, source, &prefix)?);
     }
     let mut filter = EventFilter::new(prefix, args.signer.clone());
+    filter.party.clone_from(&args.party);
     if let Some(decrypter) = &mut decrypter {
         decrypter.hide(&mut filter.prefix).await?;
     }

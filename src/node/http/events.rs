@@ -126,7 +126,10 @@ impl Cursor {
             let signer = signer.name();
             let scopes = self.filter.scopes.as_ref();
             let is_hidden = scopes.is_some_and(|scopes| !scopes.sees_operation(operation));
-            if is_hidden || !self.filter.takes(&keys, &kept.client, signer.as_deref()) {
+            if is_hidden
+                || !self.filter.takes(&keys, &kept.client, signer.as_deref())
+                || !self.filter.takes_agreement(operation, signer.as_deref())
+            {
                 let last = executed.sequence;
                 self.ready
                     .pop_back_if(|step| matches!(step, Chosen::Passed { .. }));

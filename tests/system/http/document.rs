@@ -363,6 +363,19 @@ const PAGES: [(&str, &str, &str); 5] = [
     ("/v1/spaces", "?prefix=73&encoding=hex", "spaces"),
 ];
 
+/// The reads of rules, readers and agreements, each with a valid query.
+fn pages_of_format_3() -> [(&'static str, String); 6] {
+    let zeros = "00".repeat(32);
+    [
+        ("/v1/rules", "?prefix=s/".into()),
+        ("/v1/provenance", "?key=a/b".into()),
+        ("/v1/confidential", format!("?key=s/&reader={zeros}")),
+        ("/v1/reading-keys", format!("?keys={zeros}")),
+        ("/v1/agreement", format!("?id={zeros}")),
+        ("/v1/agreements", "?member=member-0".into()),
+    ]
+}
+
 fn pages(place: &Place, door: &mut Door) {
     let create = ["space", "create", "s/", "--writers", "member-0"];
     place.done(&[&create[..], &["--as", "member-0", "--dir", "ledger"]].concat());
@@ -375,6 +388,13 @@ fn pages(place: &Place, door: &mut Door) {
             page[items].is_array() && page["proof"].is_object(),
             "{page}"
         );
+        let gone = door.get(path, &[], &format!("{query}&state=0"));
+        assert_eq!(gone["code"], "pruned");
+        door.get(path, &[], &format!("{query}&nothing=1"));
+    }
+    for (path, query) in pages_of_format_3() {
+        let page = door.get(path, &[], &format!("{query}&certified=true"));
+        assert!(page["proof"].is_object(), "{page}");
         let gone = door.get(path, &[], &format!("{query}&state=0"));
         assert_eq!(gone["code"], "pruned");
         door.get(path, &[], &format!("{query}&nothing=1"));
@@ -475,6 +495,9 @@ fn other_application(door: &mut Door) {
     door.base = doors(&place).swap_remove(0);
     for (path, query, _) in PAGES {
         assert_eq!(door.get(path, &[], query)["code"], "invalid");
+    }
+    for (path, query) in pages_of_format_3() {
+        assert_eq!(door.get(path, &[], &query)["code"], "invalid");
     }
     let query = format!("?key=k&digest={}", "0".repeat(64));
     assert_eq!(door.get("/v1/forgettable", &[], &query)["code"], "invalid");

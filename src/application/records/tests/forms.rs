@@ -54,7 +54,7 @@ fn queries() -> Vec<Query> {
 }
 
 /// `bytes` with a few of them changed, gone or added.
-fn damaged(bytes: &[u8], chance: &mut ChaCha8Rng) -> Vec<u8> {
+pub(super) fn damaged(bytes: &[u8], chance: &mut ChaCha8Rng) -> Vec<u8> {
     let mut bytes = bytes.to_vec();
     for _ in 0..chance.random_range(1..4) {
         let place = chance.random_range(0..bytes.len());

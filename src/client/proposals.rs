@@ -1,0 +1,130 @@
+//! Proposes, accepts, rejects and follows agreements, which are transactions that execute only when
+//! all their parties have accepted them. See `docs/use/agreements.md`.
+
+use consortium_api::{Event, Submitted, Wait};
+use consortium_application::records::{Agreement, Operation, Proposal, Transaction};
+use consortium_confidential::PRIVATE;
+use consortium_crypto::{Digest, PublicKey};
+
+use super::error::invalid;
+use super::{Client, ClientError};
+
+/// A successful step of an agreement, as an event of the `records` application shows it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct AgreementEvent {
+    /// The agreement's id.
+    pub id: Digest,
+    /// What happened.
+    pub step: AgreementStep,
+}
+
+/// What an operation did to an agreement. Expiry is not an operation, so it has no event.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum AgreementStep {
+    /// The event's signer proposed it.
+    Proposed(Proposal),
+    /// The event's signer accepted it, but other parties have not.
+    #[non_exhaustive]
+    Accepted {
+        /// The parties that are still missing.
+        waiting_for: Vec<String>,
+    },
+    /// The last party accepted it, and its transaction has made its changes.
+    #[non_exhaustive]
+    Executed {
+        /// The proposer's key, for which any confidential values are sealed.
+        proposer: PublicKey,
+        /// The names of the proposer and of all who accepted.
+        signers: Vec<String>,
+        /// The transaction.
+        transaction: Transaction,
+    },
+    /// The event's signer rejected or withdrew it.
+    Rejected,
+}
+
+impl AgreementEvent {
+    /// Decodes `event`. Returns `None` if it is not about an agreement, or if it was rejected.
+    pub fn of(event: &Event) -> Option<Self> {
+        let result = Some(&event.result).filter(|result| result.code == 0)?;
+        let operation = hex::decode(event.operation.as_str()?).ok()?;
+        let result = String::from_utf8(result.encoding.read(&result.value)?).ok()?;
+        let names = |names: &str| Vec::from_iter(names.split(',').map(str::to_owned));
+        let (id, step) = match Operation::from_bytes(&operation).ok()? {
+            Operation::Propose(proposal) => {
+                (result.parse().ok()?, AgreementStep::Proposed(proposal))
+            }
+            Operation::Accept(id, transaction) => match result.strip_prefix("executed ") {
+                Some(rest) => {
+                    let (proposer, signers) = rest.split_once(' ')?;
+                    let step = AgreementStep::Executed {
+                        proposer: proposer.parse().ok()?,
+                        signers: names(signers),
+                        transaction,
+                    };
+                    (id, step)
+                }
+                None => {
+                    let waiting_for = names(result.strip_prefix("waiting for ")?);
+                    (id, AgreementStep::Accepted { waiting_for })
+                }
+            },
+            Operation::Reject(id) => (id, AgreementStep::Rejected),
+            _ => return None,
+        };
+        Some(Self { id, step })
+    }
+}
+
+impl Client {
+    /// Proposes an agreement, and waits until that is durable. If the result's code is 0, its value
+    /// is the agreement's id in hex.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`Client::transact`].
+    pub async fn propose(&self, proposal: Proposal) -> Result<Submitted, ClientError> {
+        let operation = Operation::Propose(proposal).to_bytes();
+        self.write(operation.map_err(invalid)?).await
+    }
+
+    /// Accepts an agreement that [`Client::agreement`] has returned, and waits until that is
+    /// durable. The result's value is `waiting for PARTIES`, or begins with `executed`.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`Client::submit`]. It also fails with [`ClientError::Refused`], before anything
+    /// is signed, if the agreement writes a confidential value, because a party must not agree to a
+    /// value that it has not decrypted. Use `Keyring::accept` for those.
+    pub async fn accept(&self, agreement: &Agreement) -> Result<Submitted, ClientError> {
+        let mut changes = agreement.transaction.changes.iter();
+        if changes.any(|(key, value)| value.is_some() && key.starts_with(PRIVATE.as_bytes())) {
+            return Err(invalid(
+                "the agreement has a confidential value, so nothing was sent; accept it with \
+                 Keyring::accept, which decrypts the value first",
+            ));
+        }
+        self.accept_unopened(agreement).await
+    }
+
+    /// Rejects or withdraws the open agreement with this id, and waits until that is durable.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`Client::submit`].
+    pub async fn reject(&self, id: Digest) -> Result<Submitted, ClientError> {
+        let operation = Operation::Reject(id).to_bytes().map_err(invalid)?;
+        self.submit(operation.into(), Wait::Durable).await
+    }
+
+    pub(crate) async fn accept_unopened(
+        &self,
+        agreement: &Agreement,
+    ) -> Result<Submitted, ClientError> {
+        let operation = Operation::Accept(agreement.id, agreement.transaction.clone());
+        let operation = operation.to_bytes().map_err(invalid)?;
+        self.submit(operation.into(), Wait::Durable).await
+    }
+}
