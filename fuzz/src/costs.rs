@@ -14,10 +14,12 @@ use std::hint::black_box;
 use std::sync::Arc;
 
 use consortium_application::records::{
-    Condition, KEYS_MAX, OPERATION_WORK, Operation, Records, Rules, Transaction, WORK_PER_BYTE, Who,
+    Agreement, Condition, KEYS_MAX, NewSpace, OPERATION_WORK, Operation, Proposal, Records, Rules,
+    Transaction, WORK_PER_BYTE, Who,
 };
 use consortium_application::{Application, Block, LedgerRules, Outcome, Signer, Signers, kv};
 use consortium_crypto::{Digest, PublicKey};
+use consortium_rules::RuleSet;
 
 pub use self::report::costs_report;
 use crate::budget::{self, Allowance, Budget, Cost};
@@ -152,7 +154,13 @@ fn measure(input: &[u8]) -> (Vec<Measured>, usize) {
             continue;
         };
         let is_voted = item.tag & 3 == VOTE;
-        let signer = if is_voted { Signer::Vote } else { member(0) };
+        // A proposer cannot accept its own proposal, so another member signs acceptances.
+        let is_acceptance = matches!(Operation::from_bytes(&operation), Ok(Operation::Accept(..)));
+        let signer = if is_voted {
+            Signer::Vote
+        } else {
+            member(is_acceptance.into())
+        };
         let is_claim = matches!(
             Operation::from_bytes(&operation),
             Ok(Operation::ClaimSpace(..))
@@ -235,7 +243,15 @@ fn execute(
 ) -> Vec<Outcome> {
     let members = Arc::new(MEMBERS.map(Arc::from).into());
     let signers = (0..operations.len()).map(signer).collect();
-    let signers = Signers::new(signers, members).under(LedgerRules::new(3, 0));
+    let name_of = |key: &PublicKey| {
+        let found = (0..MEMBERS.len())
+            .map(member)
+            .find(|it| it.key() == Some(key));
+        found.unwrap_or(Signer::Key(*key))
+    };
+    let signers = Signers::new(signers, members)
+        .under(LedgerRules::new(3, 0))
+        .with_names(name_of);
     let height = records.height() + 1;
     let block = Block {
         height,
@@ -282,6 +298,18 @@ fn seeds() -> Vec<Vec<u8>> {
         ..Rules::default()
     };
     let create = encoded(OPERATION, Operation::CreateSpace("k".into(), rules.clone()));
+    let (mut rule_set, mut ruled) = (RuleSet::default(), NewSpace::new("k", rules.clone()));
+    let added = rule_set.add("the first key stays", r#"get("k") == after("k")"#);
+    ruled.rule_set = added.ok().map(|()| rule_set.to_bytes().into());
+    let ruled = encoded(OPERATION, Operation::CreateSpaceWith(Box::new(ruled)));
+    let keys = (0..256_u16).map(|number| [&b"k"[..], &number.to_be_bytes()].concat());
+    let agreed = keys.fold(Transaction::default(), Transaction::delete);
+    let proposal = Proposal::new([Who::Member("bob".into())].into(), 60, agreed.clone());
+    let propose = encoded(OPERATION, Operation::Propose(proposal));
+    // The proposal follows one block that fills the keys and one with the put to compare with.
+    let id = Agreement::id_of(&PublicKey(Digest([1; 32])), 3, &propose.1);
+    let accept = encoded(OPERATION, Operation::Accept(id, agreed));
+    let reject = encoded(OPERATION, Operation::Reject(id));
     let claim = encoded(OPERATION, Operation::ClaimSpace("k".into(), rules));
     let remove = encoded(VOTE, Operation::RemoveAccount("alice".into()));
     let get = kv::Operation::Get { key: b"k\0\0" }.to_bytes();
@@ -293,6 +321,9 @@ fn seeds() -> Vec<Vec<u8>> {
         vec![fill(256, 8), deletes(256, 1), create],
         vec![fill(8, 8), deletes(8, 1), claim],
         vec![fill(8, 8), remove],
+        vec![ruled, puts(256, 1)],
+        vec![fill(256, 1_000), propose.clone(), accept],
+        vec![fill(256, 8), propose, reject],
     ];
     let encode = |items: Vec<(u8, Vec<u8>)>| {
         let mut input = Vec::new();

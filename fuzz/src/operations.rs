@@ -275,10 +275,9 @@ impl Member {
 }
 
 fn keys_named(operation: &[u8]) -> u64 {
-    let Ok(records::Operation::Transact(all)) = records::Operation::from_bytes(operation) else {
-        return 1;
-    };
-    (all.conditions.len() + all.changes.len()) as u64
+    let operation = records::Operation::from_bytes(operation).ok();
+    let all = operation.as_ref().and_then(records::Operation::transaction);
+    all.map_or(1, |all| (all.conditions.len() + all.changes.len()) as u64)
 }
 
 /// Asserts that a valid operation has exactly one encoding, and survives a round trip through JSON.
@@ -288,6 +287,10 @@ fn check_encoding(application: &dyn Application, bytes: &[u8]) {
     }
     if let Ok(act) = Act::from_bytes(bytes) {
         assert_eq!(act.to_bytes(), bytes);
+    }
+    if let Ok(operation) = records::Operation::from_bytes(bytes) {
+        let parsed = records::Records::new().operation_from_json(&operation.to_json());
+        assert_eq!(parsed.as_deref(), Ok(bytes));
     }
     application.keys(bytes);
     let json = application.operation_to_json(bytes);

@@ -173,6 +173,8 @@ pub(crate) enum Command {
     )]
     Rules(RulesCommand),
     #[command(flatten)]
+    Agreements(super::agreements::AgreementCommand),
+    #[command(flatten)]
     Confidential(super::confidential::ConfidentialCommand),
     #[command(flatten)]
     Tables(TablesCommand),

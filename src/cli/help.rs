@@ -10,7 +10,7 @@ use clap::Command;
 const GLOBAL_OPTIONS: &str = "Global options";
 
 /// The headings of the top-level help, with the commands under each.
-const GROUPS: [(&str, &[&str]); 10] = [
+const GROUPS: [(&str, &[&str]); 11] = [
     (
         "Getting started",
         &["dev", "submit", "get", "tail", "status"],
@@ -22,6 +22,10 @@ const GROUPS: [(&str, &[&str]); 10] = [
     (
         "Controlling who may write",
         &["space", "rules", "client", "forget", "usage"],
+    ),
+    (
+        "Agreeing on a transaction",
+        &["propose", "accept", "reject", "agreement"],
     ),
     ("Keeping values confidential", &["reading-key", "disclose"]),
     ("Sharing PostgreSQL tables", &["share", "apply", "row"]),

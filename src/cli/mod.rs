@@ -12,6 +12,7 @@
 mod access;
 mod address;
 mod advice;
+mod agreements;
 mod archive;
 mod args;
 #[cfg(feature = "lab")]
@@ -132,6 +133,7 @@ fn run(cli: &Cli) -> Result<ExitCode, Failure> {
         Command::Checkpoint(command) => checkpoint::run(common, command),
         Command::Records(command) => on_runtime(records::run(common, command)),
         Command::Rules(command) => rules::run(common, command),
+        Command::Agreements(command) => on_runtime(agreements::run(common, command)),
         Command::Confidential(command) => on_runtime(confidential::run(common, command)),
         Command::Overlay(command) => on_runtime(overlay::run(common, command)),
         Command::Tables(command) => return tables::run(common, command),

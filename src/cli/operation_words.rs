@@ -3,7 +3,7 @@
 use serde_json::Value;
 
 use super::output::short;
-use crate::application::{Application, Registry, words};
+use crate::application::{Application, Registry, records, words};
 use crate::blocks::Genesis;
 use crate::committee::MemberId;
 use crate::membership::register::describe::operation_json;
@@ -42,6 +42,11 @@ impl Explainer {
                 .map(|it| (MemberId::of(&it.identity), it.name.clone()))
                 .collect(),
         }
+    }
+
+    /// Returns whether the ledger runs the `records` application.
+    pub(crate) fn is_records(&self) -> bool {
+        self.name == records::PLUGIN.name
     }
 
     /// Returns the most readable JSON form of an encoded operation.

@@ -69,6 +69,7 @@ pub(super) async fn rejection(client: &Client, operation: &[u8], outcome: &Outco
             next!["see who may read with ", on_ledger("space readers PREFIX")]
         }
         Code::Fixed => "write to a new key, or append to the value if the space allows it".into(),
+        Code::Agreement => "see how agreements work in docs/use/agreements.md".into(),
         Code::Rule => next!["see the rules with ", on_ledger("space show PREFIX")],
         Code::Unmet => "read the keys in the conditions again, then retry".into(),
         Code::NoSpace | Code::Forgettable | _ => next!["list the spaces with ", spaces()],
@@ -112,9 +113,9 @@ async fn denied(client: &Client, operation: &[u8], outcome: &Outcome) -> NextSte
 }
 
 fn written_keys(operation: &[u8]) -> Vec<Bytes> {
-    if let Ok(Operation::Transact(transaction)) = Operation::from_bytes(operation) {
-        let changes = transaction.changes.into_iter();
-        return changes.map(|(key, _)| key).collect();
+    let decoded = Operation::from_bytes(operation).ok();
+    if let Some(decoded) = decoded.filter(|it| it.transaction().is_some()) {
+        return decoded.keys();
     }
     let key = kv::Operation::from_bytes(operation).ok();
     let key = key.and_then(|operation| operation.key());

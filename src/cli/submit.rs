@@ -128,7 +128,11 @@ pub(crate) fn operation_of(words: &[String], is_absent: bool) -> Result<Bytes, F
 }
 
 /// Like [`operation_of`], but reads keys and values as hexadecimal if `is_hex`.
-fn operation_in(words: &[String], is_absent: bool, is_hex: bool) -> Result<Bytes, Failure> {
+pub(super) fn operation_in(
+    words: &[String],
+    is_absent: bool,
+    is_hex: bool,
+) -> Result<Bytes, Failure> {
     let parts = words.iter().skip(1).map(|word| key_of(word, is_hex));
     let parts = parts.collect::<Result<Vec<_>, _>>()?;
     let words: Vec<&str> = words.iter().map(String::as_str).collect();

@@ -6,6 +6,8 @@ use consortium_application::records::{Agreement, Operation, Proposal, Transactio
 use consortium_confidential::PRIVATE;
 use consortium_crypto::{Digest, PublicKey};
 
+#[cfg(feature = "confidential")]
+use super::confidential::{ConfidentialError, Keyring};
 use super::error::invalid;
 use super::{Client, ClientError};
 
@@ -119,12 +121,37 @@ impl Client {
         self.submit(operation.into(), Wait::Durable).await
     }
 
-    pub(crate) async fn accept_unopened(
-        &self,
-        agreement: &Agreement,
-    ) -> Result<Submitted, ClientError> {
+    async fn accept_unopened(&self, agreement: &Agreement) -> Result<Submitted, ClientError> {
         let operation = Operation::Accept(agreement.id, agreement.transaction.clone());
         let operation = operation.to_bytes().map_err(invalid)?;
         self.submit(operation.into(), Wait::Durable).await
+    }
+}
+
+#[cfg(feature = "confidential")]
+impl Keyring {
+    /// Like [`Client::propose`], but encrypts the values under `_private/`.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`Keyring::submit`].
+    pub async fn propose(&self, proposal: Proposal) -> Result<Submitted, ConfidentialError> {
+        let operation = Operation::Propose(proposal).to_bytes();
+        let operation = operation.map_err(|why| ConfidentialError::Client(invalid(why)))?;
+        self.submit(operation.into(), None, Wait::Durable).await
+    }
+
+    /// Like [`Client::accept`], but also accepts confidential values. Use
+    /// [`Keyring::open_transaction`] with the proposer's key to inspect them first.
+    ///
+    /// # Errors
+    ///
+    /// Fails before anything is signed if one of the values does not open.
+    pub async fn accept(&self, agreement: &Agreement) -> Result<Submitted, ConfidentialError> {
+        let proposer = &agreement.proposer.client;
+        self.open_transaction(&agreement.transaction, proposer)
+            .await?;
+        let submitted = self.client().accept_unopened(agreement).await;
+        submitted.map_err(ConfidentialError::Client)
     }
 }

@@ -4,6 +4,7 @@
 //! one module, name it: `cargo test --test system archive::`.
 
 mod access;
+mod agreements;
 mod archive;
 mod auditing;
 mod browser;

@@ -1,16 +1,19 @@
 //! Builds the initial inputs of the `operations` target. Every operation in them succeeds, and
 //! together they cover most kinds of operation.
 
-use consortium::application::kv;
 use consortium::application::records::{
-    Condition, Keep, Mode, Operation, Rules, SpaceChange, Transaction, Who, stand_in,
+    Agreement, Condition, Keep, Mode, NewSpace, Operation, Proposal, Query, Records, Rules,
+    SpaceChange, Transaction, Who, stand_in,
 };
+use consortium::application::{Application, kv};
 use consortium::blocks::ViewRules;
 use consortium::blocks::codec;
 use consortium::blocks::evidence::Evidence;
 use consortium::committee::{Height, Regency, Voter};
 use consortium::crypto::Digest;
 use consortium::membership::register::{self, Act, Consent, Motion, Request};
+use consortium_rules::RuleSet;
+use serde_json::{Value, json};
 
 use super::{ENDS_BLOCK, IS_REPEATED, SIGNER, USES_FORMAT_1, USES_KV, WAITS, genesis};
 use crate::fixture::{CLIENT, KEYS, NEWCOMER, put};
@@ -18,6 +21,7 @@ use crate::{input, proofs};
 
 pub(super) fn all() -> Vec<Vec<u8>> {
     let mut seeds = vec![large_reads(), spaces(), forgetting(), tables(), clients()];
+    seeds.extend([agreements(), readers()]);
     seeds.extend([0, USES_KV].map(values));
     for flags in [0, USES_KV | USES_FORMAT_1] {
         seeds.extend([joining(flags), conviction(flags)]);
@@ -45,6 +49,11 @@ impl Seed {
 
     fn records(self, signer: usize, operation: Operation) -> Self {
         self.by(signer, &operation.to_bytes().expect("a valid operation"))
+    }
+
+    fn json(self, signer: usize, operation: Value) -> Self {
+        let bytes = Records::new().operation_from_json(&operation);
+        self.by(signer, &bytes.expect("a valid operation"))
     }
 
     fn ledger(self, signer: usize, operation: register::Operation) -> Self {
@@ -130,6 +139,66 @@ fn spaces() -> Vec<u8> {
         .queries(b"s/2")
         .by(0, &removal.to_bytes())
         .approve(removal.ballot().expect("a motion has a ballot"))
+        .0
+}
+
+/// Returns an input in which one agreement satisfies a rule, one is rejected and one expires.
+fn agreements() -> Vec<u8> {
+    let mut rule_set = RuleSet::default();
+    rule_set
+        .add("b signs", r#"signed("b")"#)
+        .expect("a valid rule");
+    let mut space = NewSpace::new("o/", rules());
+    space.rule_set = Some(rule_set.to_bytes().into());
+    rule_set
+        .add("orders stay", "new != null")
+        .expect("a valid rule");
+    let set_rules = Operation::SetRules {
+        prefix: "o/".into(),
+        replaces: 1,
+        rule_set: rule_set.to_bytes().into(),
+    };
+    let order = Transaction::default().put("o/1", "{}");
+    let proposal = Proposal::new([Who::Member("b".into())].into(), 60, order.clone());
+    let propose = Operation::Propose(proposal).to_bytes();
+    let propose = propose.expect("a valid operation");
+    let id = |height| Agreement::id_of(&KEYS[0].identity.public(), height, &propose);
+    let query = Query::Agreement(id(1)).to_bytes().expect("a valid query");
+    Seed::new(0)
+        .by(0, &propose)
+        .by(0, &propose)
+        .records(0, Operation::CreateSpaceWith(Box::new(space)))
+        .records(0, set_rules)
+        .records(1, Operation::Accept(id(1), order))
+        .records(1, Operation::Reject(id(2)))
+        .item(SIGNER, &query)
+        .by(0, &propose)
+        .queries(b"o/1")
+        .item(WAITS | ENDS_BLOCK, &put(b"k", b"v"))
+        .by(0, &put(b"k", b"w"))
+        .0
+}
+
+/// Returns an input with a confidential space. Members cannot check grants, so any bytes will do.
+fn readers() -> Vec<u8> {
+    let (prefix, key) = ("_private/a/", KEYS[0].identity.public());
+    let grant = "07".repeat(112);
+    let grants = |epoch| json!([{"reader": key, "generation": 0, "epoch": epoch, "grant": grant}]);
+    let confidential = json!({
+        "origin": genesis(0).chain(), "names": "visible", "id": Digest([1; 32]),
+        "check": Digest([2; 32]), "readers": [{"name": "a", "key": key}], "grants": grants(1),
+    });
+    let reading_key = format!("010000000009{}", "00".repeat(31));
+    let create = json!({"prefix": prefix, "writers": ["a"], "confidential": confidential});
+    let change =
+        json!({"prefix": prefix, "revision": 0, "check": Digest([3; 32]), "grants": grants(2)});
+    let envelope = [&[1, 2, 0, 0, 0][..], &[9; 144]].concat();
+    Seed::new(0)
+        .json(0, json!({"announce_reading_key": {"key": reading_key}}))
+        .json(0, json!({ "create_space": create }))
+        .json(0, json!({ "change_readers": change }))
+        .by(0, &put(b"_private/a/1", &envelope))
+        .queries(b"_private/a/1")
         .0
 }
 

@@ -260,7 +260,12 @@ fn reopen(entries: &mut dyn SavedEntries, store: &dyn Store) -> Result<Loaded, R
 fn read_spaces(tree: &Tree) -> Result<Spaces, ReadError> {
     let (mut spaces, payers) = (Spaces::default(), rows_of(tree, PAYER));
     let payers: BTreeMap<_, _> = payers.iter().map(|(row, body)| (&row[1..], body)).collect();
-    for kind in [CONFIDENTIAL, RULE_SET] {
+    let all = rows_of(tree, SPACE);
+    // Only existing spaces have readers or rules in memory.
+    for kind in [CONFIDENTIAL, RULE_SET]
+        .into_iter()
+        .filter(|_| !all.is_empty())
+    {
         // There can be many earlier rule sets, so the rows are not collected first.
         let (mut is_valid, mut previous) = (true, Bytes::new());
         tree.scan(&[kind], |row, body| {
@@ -273,7 +278,7 @@ fn read_spaces(tree: &Tree) -> Result<Spaces, ReadError> {
             return Err(unknown("row", kind));
         }
     }
-    for (row, body) in rows_of(tree, SPACE) {
+    for (row, body) in all {
         let space = Space::from_body(&row[1..], &body).or(Err(unknown("row", SPACE)))?;
         let payer = payers.get(&row[1..]);
         spaces.insert(space, payer.map(|it| String::from_utf8_lossy(it).into()));

@@ -9,7 +9,7 @@ use clap::Args;
 use serde_json::{Value, json};
 
 use super::explain;
-use crate::api::{self, DetailedEvent, Encoding};
+use crate::api::{self, DetailedEvent, Encoding, Event};
 use crate::application::Application;
 use crate::application::records::{Next, Operation, Query, Records};
 use crate::blocks::Chance;
@@ -24,7 +24,7 @@ use crate::client::confidential::{
     ConfidentialError, DisclosureFile, Opener, PRIVATE, Pages, Unreadable, is_possible, is_private,
     private_keys,
 };
-use crate::client::{Page, Proved};
+use crate::client::{AgreementEvent, AgreementStep, Page, Proved};
 use crate::crypto::PublicKey;
 
 /// How many different notes on unreadable values one command prints.
@@ -281,7 +281,7 @@ impl<'a> Decrypter<'a> {
         let Some((opener, bytes)) = self.reader().zip(bytes) else {
             return Ok(Some(detailed));
         };
-        let Some(sealer) = self.sealer_of(&bytes, event.client).await? else {
+        let Some(sealer) = self.sealer_of(&bytes, event).await? else {
             return Ok(Some(detailed));
         };
         let opened = opener.open_partly(&bytes, &sealer).await;
@@ -303,16 +303,22 @@ impl<'a> Decrypter<'a> {
         Ok(Some(detailed))
     }
 
-    /// Returns the key that sealed `operation`, which `signer` signed. An acceptance repeats what
-    /// the proposer has sealed, who is known only while the ledger keeps the agreement.
+    /// Returns the key that sealed `operation`, the operation of `event`. An acceptance repeats
+    /// what the proposer has sealed. Only the last one names the proposer, so the others can be
+    /// opened only while the ledger keeps the agreement.
     async fn sealer_of(
         &self,
         operation: &[u8],
-        signer: PublicKey,
+        event: &Event,
     ) -> Result<Option<PublicKey>, Failure> {
         let Ok(Operation::Accept(id, _)) = Operation::from_bytes(operation) else {
-            return Ok(Some(signer));
+            return Ok(Some(event.client));
         };
+        if let Some(AgreementStep::Executed { proposer, .. }) =
+            AgreementEvent::of(event).map(|it| it.step)
+        {
+            return Ok(Some(proposer));
+        }
         let page = self.source.first(Query::Agreement(id)).await?;
         Ok(page.answer.agreements.first().map(|it| it.proposer.client))
     }

@@ -4,6 +4,7 @@ use bytes::Bytes;
 
 use super::{explain, keyring};
 use crate::api::{Submitted, Wait};
+use crate::application::records::{Operation, Transaction};
 use crate::cli::failure::Failure;
 use crate::cli::forgettable::expects_value;
 use crate::cli::signing::Signing;
@@ -11,6 +12,7 @@ use crate::cli::submit_lines::keys_of;
 use crate::cli::target::Targets;
 use crate::client::confidential::{Keyring, is_possible, private_keys};
 use crate::client::{Client, ForgettableSpace, Keystore};
+use crate::crypto::PublicKey;
 
 /// A client, with a keyring for the operations that need one.
 pub(crate) struct Sealing {
@@ -42,6 +44,21 @@ impl Sealing {
         let needed = keyring.filter(|_| !private_keys(operation).is_empty());
         let needed = needed.map(|keyring| keyring.as_ref().map_err(Failure::clone));
         needed.transpose()
+    }
+
+    /// Decrypts a transaction that `proposer` sealed. Fails if any of its values does not open.
+    pub(crate) async fn open(
+        &self,
+        sealed: &Transaction,
+        proposer: &PublicKey,
+    ) -> Result<Transaction, Failure> {
+        let operation = Operation::Transact(sealed.clone()).to_bytes();
+        let operation = operation.expect("a decoded transaction must encode again");
+        let Some(keyring) = self.keyring_for(&operation)? else {
+            return Ok(sealed.clone());
+        };
+        let opened = keyring.open_transaction(sealed, proposer).await;
+        opened.map_err(|error| explain(error, Some(&self.signer)))
     }
 
     /// Submits `operation`. `spaces` are the forgettable spaces that its other keys may lie in.

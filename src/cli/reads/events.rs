@@ -1,7 +1,11 @@
 //! Prints the events of `tail`, as lines of text, JSON, CloudEvents or CSV.
 
+use serde::Serialize;
+use serde_json::Value;
+
 use crate::api::{CloudEvent, DetailedEvent};
 use crate::blocks::Chance;
+use crate::cli::agreements;
 use crate::cli::failure::Failure;
 use crate::cli::operation_words::Explainer;
 use crate::cli::outcome::describe_ordered;
@@ -27,10 +31,20 @@ const DETAILS_CHARS_MAX: usize = 200;
 
 /// The output of `tail`.
 pub(super) enum EventPrinter {
-    Lines(Output),
+    Lines(Output, Explainer),
     /// CloudEvents, with the chain id and the error probability of finality.
     Cloud(Output, Digest, Option<Chance>),
     Csv(Sheet, Explainer),
+}
+
+/// An event as a line of JSON.
+#[derive(Serialize)]
+struct Line<'a> {
+    #[serde(flatten)]
+    event: &'a DetailedEvent,
+    /// What the event did to an agreement. Its operation is in hex, which a script cannot read.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    agreement: Option<Value>,
 }
 
 impl EventPrinter {
@@ -47,7 +61,12 @@ impl EventPrinter {
 
     pub(super) fn print(&mut self, event: &DetailedEvent) -> Result<(), Failure> {
         match self {
-            Self::Lines(output) => output.line(event, line),
+            Self::Lines(output, explainer) => {
+                let is_records = explainer.is_records();
+                let agreement = is_records.then(|| agreements::show::step(&event.event));
+                let agreement = agreement.flatten();
+                output.line(&Line { event, agreement }, |_| line(event, explainer))
+            }
             Self::Cloud(output, chain, chance) => {
                 let json = serde_json::to_string(&CloudEvent::new(chain, event, *chance));
                 output.lines(&json.expect("an event should serialize to JSON"))
@@ -57,9 +76,10 @@ impl EventPrinter {
     }
 }
 
-fn line(detailed: &DetailedEvent) -> String {
+fn line(detailed: &DetailedEvent, explainer: &Explainer) -> String {
     let (event, signer) = (&detailed.event, detailed.signer.clone());
-    let [operation, result] = describe_ordered(&event.operation, Some(&event.result));
+    let operation = explainer.decoded(event.operation.clone());
+    let [operation, result] = describe_ordered(&operation, Some(&event.result));
     format!(
         "{}  {}/{}  {}  {}  {operation}  {result}",
         event.sequence,

@@ -85,13 +85,11 @@ pub(crate) struct TailArgs {
 impl TailArgs {
     /// Returns the printer for the format that the options select.
     fn printer(&self, output: Output, ledger: Ledger<'_>) -> Result<EventPrinter, Failure> {
+        let explainer = Explainer::new(ledger.application, ledger.genesis);
         match self.format {
             Some(Form::Cloudevents) => Ok(EventPrinter::Cloud(output, ledger.chain, ledger.chance)),
-            None if output.is_csv() => {
-                let explainer = Explainer::new(ledger.application, ledger.genesis);
-                EventPrinter::csv(output, self.separator, explainer)
-            }
-            None => Ok(EventPrinter::Lines(output)),
+            None if output.is_csv() => EventPrinter::csv(output, self.separator, explainer),
+            None => Ok(EventPrinter::Lines(output, explainer)),
         }
     }
 }

@@ -42,6 +42,14 @@ fn describe(query: &Query) -> String {
             let number = version.map(|number| format!(", version {number}"));
             return format!("provenance {}{}", text(key), number.unwrap_or_default());
         }
+        Query::Agreement(id) => return format!("agreement {id}"),
+        Query::Agreements { member, from, .. } => {
+            let from = (!from.is_empty()).then(|| format!(", from {}", text(from)));
+            let member = text(member.as_bytes());
+            return format!("agreements of {member}{}", from.unwrap_or_default());
+        }
+        Query::Confidential { key, .. } => return format!("confidential space of {}", text(key)),
+        Query::ReadingKeys(keys) => return format!("reading keys of {} signers", keys.len()),
         Query::List(range, then) => (format!("list{}", at("at", then)), range),
         Query::Diff(range, since, until) => (format!("diff {since}{}", at("to", until)), range),
         Query::Spaces(range) => ("spaces".to_owned(), range),

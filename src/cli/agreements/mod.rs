@@ -1,0 +1,381 @@
+//! The commands `propose`, `accept`, `reject` and `agreement`. See `docs/use/agreements.md`.
+//!
+//! `accept` signs the transaction that it has read from a proof and shown, so a member cannot make
+//! a party accept anything else. An id is never abbreviated, because a proposer could search for
+//! a second proposal whose id begins in the same way.
+
+pub(super) mod show;
+
+use std::path::PathBuf;
+
+use bytes::Bytes;
+use clap::{Args, Subcommand};
+use serde_json::json;
+
+use super::args::Common;
+use super::confidential::Sealing;
+use super::failure::Failure;
+use super::next_step::{next, on_ledger};
+use super::output::{Output, say};
+use super::reads::proved;
+use super::records::read::Reader;
+use super::rejection::rejection;
+use super::signing::{Signing, note_unknown_signers};
+use super::submit::operation_in;
+use super::submit_line::operation_of_json;
+use super::{error_probability, forgettable};
+use crate::api::{Submitted, Wait};
+use crate::application::kv;
+use crate::application::records::{
+    Agreement, AgreementState, Code, Condition, LIMIT_MAX, Operation, PROPOSAL_SECONDS_MAX,
+    Proposal, Query, Transaction, Who,
+};
+use crate::client::{Client, Keystore, Options, Page, needs_salt};
+use crate::crypto::Digest;
+
+const PROPOSE_HELP: &str = "\
+OPERATION is put KEY VALUE, del KEY, cas KEY OLD NEW, cas --absent KEY NEW, or a 'transact' in JSON.
+The command prints the agreement's id.
+
+Example:  consortium propose --with bob --for 7days put orders/17 '10 chairs' --as alice";
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum AgreementCommand {
+    /// Propose a transaction that executes only when all named parties accept it.
+    #[command(after_help = PROPOSE_HELP)]
+    Propose(ProposeArgs),
+    /// Accept an agreement. The last acceptance executes its transaction.
+    #[command(after_help = "Example:  consortium accept ID --as bob")]
+    Accept(AnswerArgs),
+    /// Reject an open agreement, or withdraw your own proposal.
+    #[command(after_help = "Example:  consortium reject ID --as bob")]
+    Reject(AnswerArgs),
+    /// List open agreements, or show one with its parties' answers.
+    #[command(subcommand, after_help = "Example:  consortium agreement list bob")]
+    Agreement(ReadCommand),
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct ProposeArgs {
+    /// The other parties, as MEMBER or MEMBER/CLIENT, separated by commas.
+    #[arg(long, value_name = "WHO", value_delimiter = ',', required = true, value_parser = party)]
+    with: Vec<Who>,
+    /// How long the parties have to accept, at most 90days.
+    #[arg(long = "for", id = "for", value_name = "AGE", default_value = "7days")]
+    #[arg(value_parser = lifetime)]
+    seconds: u32,
+    /// Idempotency id: the same key, id and proposal make at most one agreement.
+    #[arg(long, value_name = "TEXT")]
+    id: Option<String>,
+    /// Read keys and values as hexadecimal.
+    #[arg(long)]
+    hex: bool,
+    /// With cas: set the key only if it does not exist.
+    #[arg(long)]
+    absent: bool,
+    #[command(flatten)]
+    signing: Signing,
+    /// The operation to agree on (see below).
+    #[arg(value_name = "OPERATION", required = true, num_args = 1.., allow_negative_numbers = true)]
+    words: Vec<String>,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct AnswerArgs {
+    /// The agreement's whole id.
+    #[arg(value_name = "ID")]
+    agreement: Digest,
+    #[command(flatten)]
+    signing: Signing,
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum ReadCommand {
+    /// List the open agreements that a member or client has proposed or is a party to.
+    #[command(after_help = "Example:  consortium agreement list bob")]
+    List {
+        /// MEMBER, which includes its clients, or MEMBER/CLIENT.
+        #[arg(value_name = "WHO", value_parser = party)]
+        who: Who,
+    },
+    /// Show an agreement. With --as or --key, decrypt its confidential values.
+    #[command(after_help = "Example:  consortium agreement show ID --proof agreed.proof")]
+    Show {
+        /// The agreement's whole id.
+        #[arg(value_name = "ID")]
+        agreement: Digest,
+        /// Write a proof that can be verified offline to FILE.
+        #[arg(long, value_name = "FILE")]
+        proof: Option<PathBuf>,
+        #[command(flatten)]
+        signing: Signing,
+    },
+}
+
+/// Parses the name of a party.
+pub(super) fn party(text: &str) -> Result<Who, &'static str> {
+    let who = text.parse::<Who>().ok();
+    let who = who.filter(|who| who.member().is_some() && !text.contains(','));
+    who.ok_or("expected MEMBER or MEMBER/CLIENT")
+}
+
+fn lifetime(text: &str) -> Result<u32, String> {
+    let age = humantime::parse_duration(text).map_err(|why| why.to_string())?;
+    let seconds = u32::try_from(age.as_secs()).ok();
+    let seconds = seconds.filter(|it| (1..=PROPOSAL_SECONDS_MAX).contains(it));
+    seconds.ok_or_else(|| "a proposal must last from 1 second to 90 days".to_owned())
+}
+
+pub(crate) async fn run(common: &Common, command: &AgreementCommand) -> Result<(), Failure> {
+    match command {
+        AgreementCommand::Propose(args) => propose(common, args).await,
+        AgreementCommand::Accept(args) => accept(common, args).await,
+        AgreementCommand::Reject(args) => {
+            let reader = Reader::find(common, false).await?;
+            let client = client_of(common, &reader, &args.signing).await?;
+            let submitted = client.reject(args.agreement).await?;
+            let operation = Operation::Reject(args.agreement);
+            result_of(&client, &encode(&operation)?, &submitted).await?;
+            let document = json!({"id": args.agreement, "height": submitted.height});
+            Output::new(common).document(&document, |_| "the agreement is rejected".to_owned())
+        }
+        AgreementCommand::Agreement(ReadCommand::List { who }) => list(common, who).await,
+        AgreementCommand::Agreement(ReadCommand::Show {
+            agreement,
+            proof,
+            signing,
+        }) => {
+            let reader = Reader::find(common, proof.is_some()).await?;
+            let (page, mut agreement) = fetch(&reader, *agreement).await?;
+            if let Some(path) = proof {
+                error_probability::write_proof(path, &page.proof, &reader.targets)?;
+            }
+            if signing.key.is_some() || signing.member.is_some() {
+                let client = client_of(common, &reader, signing).await?;
+                agreement = opened(&reader, &client, signing, &agreement).await?;
+            }
+            let document = show::document(&agreement, page.time_us);
+            Output::new(common).document(&document, |_| show::details(&agreement, page.time_us))
+        }
+    }
+}
+
+async fn propose(common: &Common, args: &ProposeArgs) -> Result<(), Failure> {
+    let parties = args.with.iter().cloned().collect();
+    let proposal = Proposal::new(parties, args.seconds, transaction_of(args)?);
+    let operation = encode(&Operation::Propose(proposal))?;
+    let reader = Reader::find(common, false).await?;
+    // The query gives a clear error if the ledger does not run the `records` application.
+    reader.first(Query::Agreement(Digest::ZERO)).await?;
+    let names = Vec::from_iter(args.with.iter().map(Who::to_string));
+    note_unknown_signers(&reader.targets, &names).await;
+    let client = client_of(common, &reader, &args.signing).await?;
+    let spaces = forgettable::spaces_of(&client, &operation).await?;
+    if needs_salt(&spaces, &operation) {
+        return Err(Failure::refused(
+            "an agreement cannot write to a forgettable space, so nothing was sent",
+            "write the value with 'submit', and agree on a key that refers to it",
+        ));
+    }
+    let keystore = args.id.as_ref().map(|_| Keystore::from_environment());
+    let keystore = keystore.transpose()?;
+    let named = keystore.as_ref().zip(args.id.as_deref());
+    let sealing = Sealing::new(&reader.targets, &client, &args.signing);
+    let submitted = sealing.submit(&[], named, operation.clone(), Wait::Durable);
+    let submitted = submitted.await?;
+    let id = result_of(&client, &operation, &submitted).await?;
+    let document = json!({"id": id, "height": submitted.height});
+    Output::new(common).document(&document, |_| id.clone())?;
+    let command = next![on_ledger(format!("accept {id}"))].with_options(common);
+    say(format!(
+        "note: nothing is written until {} with {command}",
+        match &names[..] {
+            [name] => format!("{name} accepts"),
+            _ => format!("all of {} accept", names.join(", ")),
+        }
+    ));
+    Ok(())
+}
+
+async fn accept(common: &Common, args: &AnswerArgs) -> Result<(), Failure> {
+    let reader = Reader::find(common, false).await?;
+    let (page, agreement) = fetch(&reader, args.agreement).await?;
+    let state = agreement.state_at(page.time_us);
+    if state != AgreementState::Open {
+        let show = on_ledger(format!("agreement show {}", agreement.id));
+        let what = format!(
+            "the agreement is no longer open: its state is {}",
+            state.name()
+        );
+        return Err(Failure::refused(
+            what,
+            next!["see what happened with ", show],
+        ));
+    }
+    let client = client_of(common, &reader, &args.signing).await?;
+    let plain = opened(&reader, &client, &args.signing, &agreement).await?;
+    let output = Output::new(common);
+    if !output.is_json() {
+        output.lines(&show::terms(&plain))?;
+    }
+    let operation = encode(&Operation::Accept(agreement.id, agreement.transaction))?;
+    let submitted = client.submit(operation.clone(), Wait::Durable).await?;
+    let result = result_of(&client, &operation, &submitted).await?;
+    let missing = result.strip_prefix("waiting for ");
+    let document = json!({
+        "id": agreement.id,
+        "height": submitted.height,
+        "state": missing.map_or(AgreementState::Executed, |_| AgreementState::Open).name(),
+        "waiting_for": Vec::from_iter(missing.iter().flat_map(|names| names.split(','))),
+    });
+    output.document(&document, |_| match missing {
+        Some(names) => format!("\naccepted; the agreement still waits for {names}"),
+        None => format!(
+            "\naccepted; the transaction executed in block {}",
+            submitted.height
+        ),
+    })
+}
+
+async fn list(common: &Common, who: &Who) -> Result<(), Failure> {
+    let reader = Reader::find(common, false).await?;
+    note_unknown_signers(&reader.targets, &[who.to_string()]).await;
+    let query = Query::Agreements {
+        member: who.member().unwrap_or_default().to_owned(),
+        from: Bytes::new(),
+        limit: LIMIT_MAX,
+    };
+    // Only summaries are collected, because each transaction can have 64 KiB.
+    let (mut next, mut summaries) = (Some(reader.first(query).await?), Vec::new());
+    while let Some(page) = next {
+        let is_open = |it: &&Agreement| it.state_at(page.time_us) == AgreementState::Open;
+        let open = page.answer.agreements.iter().filter(is_open);
+        summaries.extend(open.filter(|it| concerns(it, who)).map(show::Summary::of));
+        let asked = reader.targets.asks().next_page(&page, &reader.rules).await;
+        next = asked.map_err(|error| proved::failure(&reader.targets, &error))?;
+    }
+    summaries.sort_by_key(|summary| summary.height);
+    let document = json!({ "agreements": summaries });
+    Output::new(common).document(&document, |_| show::summaries(&summaries))
+}
+
+fn concerns(agreement: &Agreement, who: &Who) -> bool {
+    let proposer = agreement.proposer.signer.as_deref();
+    let proposer = proposer.and_then(|name| name.parse().ok());
+    let mut all = agreement.parties.iter().map(|it| &it.who).chain(&proposer);
+    all.any(|other| who.overlaps(other))
+}
+
+/// Converts the operation on the command line to a transaction.
+fn transaction_of(args: &ProposeArgs) -> Result<Transaction, Failure> {
+    let wrong = |what: &str| {
+        let next = "use put KEY VALUE, del KEY, cas KEY OLD NEW, cas --absent KEY NEW, or JSON";
+        Failure::usage(what, next)
+    };
+    if args.absent && args.words.first().is_none_or(|word| word != "cas") {
+        return Err(wrong("--absent applies only to 'cas'"));
+    }
+    let operation = match &args.words[..] {
+        [json] if json.starts_with('{') && args.hex => {
+            return Err(wrong("--hex cannot be used with JSON"));
+        }
+        [json] if json.starts_with('{') => operation_of_json(json, "records")?,
+        words => operation_in(words, args.absent, args.hex)?,
+    };
+    let (empty, copy) = (Transaction::default(), Bytes::copy_from_slice);
+    match kv::Operation::from_bytes(&operation) {
+        Ok(kv::Operation::Put { key, value }) => Ok(empty.put(copy(key), copy(value))),
+        Ok(kv::Operation::Delete { key }) => Ok(empty.delete(copy(key))),
+        Ok(kv::Operation::CompareAndSet { key, old, new }) => {
+            let condition = old.map_or(Condition::Absent, |old| Condition::Value(copy(old)));
+            let guarded = empty.only_if(copy(key), condition);
+            Ok(guarded.put(copy(key), copy(new)))
+        }
+        Ok(kv::Operation::Get { .. } | kv::Operation::Raw { .. }) | Err(_) => {
+            match Operation::from_bytes(&operation) {
+                Ok(Operation::Transact(transaction)) => Ok(transaction),
+                Ok(_) | Err(_) => Err(wrong("an agreement can only put and delete keys")),
+            }
+        }
+    }
+}
+
+fn encode(operation: &Operation) -> Result<Bytes, Failure> {
+    let next = "an agreement can have 8 parties, and a transaction of 64 KiB and 256 keys";
+    let bytes = operation.to_bytes().map(Bytes::from);
+    bytes.map_err(|why| Failure::usage(why, next))
+}
+
+async fn client_of(common: &Common, reader: &Reader, signing: &Signing) -> Result<Client, Failure> {
+    let options = Options {
+        limit: reader.targets.limit,
+        ..Options::default()
+    };
+    let secret = signing.or_member(common, None)?;
+    reader.targets.client_of(secret, options).await
+}
+
+async fn fetch(reader: &Reader, id: Digest) -> Result<(Page, Agreement), Failure> {
+    let mut page = reader.first(Query::Agreement(id)).await?;
+    let Some(agreement) = page.answer.agreements.pop() else {
+        return Err(Failure::refused(
+            format!("no agreement has the id {id}"),
+            next![
+                "list the open ones with ",
+                on_ledger("agreement list MEMBER"),
+                ". A closed agreement is retained for 30 days",
+            ],
+        ));
+    };
+    Ok((page, agreement))
+}
+
+/// Returns `agreement` with its confidential keys and values decrypted. Fails if any value does not
+/// open for `client`.
+async fn opened(
+    reader: &Reader,
+    client: &Client,
+    signing: &Signing,
+    agreement: &Agreement,
+) -> Result<Agreement, Failure> {
+    let (sealing, mut plain) = (
+        Sealing::new(&reader.targets, client, signing),
+        agreement.clone(),
+    );
+    let opened = sealing.open(&agreement.transaction, &agreement.proposer.client);
+    plain.transaction = opened.await?;
+    Ok(plain)
+}
+
+/// Returns the result of a successful operation, or else explains its rejection.
+async fn result_of(
+    client: &Client,
+    operation: &[u8],
+    submitted: &Submitted,
+) -> Result<String, Failure> {
+    let Some(result) = submitted.result.as_ref().filter(|it| it.code != 0) else {
+        return Ok(submitted.result.iter().map(|it| &*it.value).collect());
+    };
+    let failure = rejection(client, operation, result).await;
+    let show = |id| on_ledger(format!("agreement show {id}"));
+    let is_about_signer = result.code == Code::Denied as u16 && !result.value.starts_with("space ");
+    let next = match Operation::from_bytes(operation) {
+        Ok(Operation::Propose(_)) if is_about_signer => {
+            "sign with --as MEMBER, or with --key NAME for a named client".into()
+        }
+        Ok(Operation::Accept(id, _) | Operation::Reject(id)) if is_about_signer => next![
+            "sign with --as MEMBER or --key NAME as one of the parties in ",
+            show(id),
+        ],
+        Ok(Operation::Accept(id, _)) if result.code != Code::Agreement as u16 => next![
+            "the agreement is still open. Accept it again once the cause is fixed, or end it with ",
+            on_ledger(format!("reject {id}")),
+            " and ask for a new proposal",
+        ],
+        Ok(Operation::Accept(id, _) | Operation::Reject(id)) => {
+            next!["see its state with ", show(id)]
+        }
+        Ok(_) | Err(_) => return Err(failure),
+    };
+    Err(Failure::refused(failure.what, next))
+}

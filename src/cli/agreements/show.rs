@@ -1,0 +1,158 @@
+//! Formats agreements and their events.
+
+use serde::Serialize;
+use serde_json::{Value, json};
+
+use crate::api::Event;
+use crate::application::records::{Agreement, Condition, Operation, Stamp, Who};
+use crate::blocks::time;
+use crate::cli::output::{pairs, table};
+use crate::cli::terminal;
+use crate::client::{AgreementEvent, AgreementStep};
+use crate::crypto::Digest;
+
+/// One line in the list of open agreements.
+#[derive(Serialize)]
+pub(super) struct Summary {
+    id: Digest,
+    /// The height of the proposal.
+    pub(super) height: u64,
+    proposer: Option<String>,
+    waiting_for: Vec<String>,
+    deadline: String,
+    /// The first key that the transaction changes, as a table shows it.
+    key: String,
+    changes: usize,
+}
+
+impl Summary {
+    pub(super) fn of(agreement: &Agreement) -> Self {
+        let changes = &agreement.transaction.changes;
+        let key = changes.first().map(|(key, _)| terminal::bytes(key));
+        Self {
+            id: agreement.id,
+            height: agreement.proposer.height,
+            proposer: agreement.proposer.signer.clone(),
+            waiting_for: agreement.missing().map(Who::to_string).collect(),
+            deadline: time::write(agreement.deadline_us),
+            key: key.unwrap_or_default(),
+            changes: changes.len(),
+        }
+    }
+}
+
+pub(super) fn summaries(summaries: &[Summary]) -> String {
+    let row = |it: &Summary| {
+        let more = (it.changes > 1).then(|| format!(" and {} more", it.changes - 1));
+        vec![
+            it.id.to_string(),
+            name(it.proposer.as_deref().unwrap_or_default()),
+            name(&it.waiting_for.join(",")),
+            it.deadline.clone(),
+            it.key.clone() + &more.unwrap_or_default(),
+        ]
+    };
+    let headings = ["id", "proposer", "waiting for", "deadline", "keys"];
+    table(&headings, &Vec::from_iter(summaries.iter().map(row)))
+}
+
+/// Returns the agreement as JSON, with the state that it has at the block time `time_us`.
+pub(super) fn document(agreement: &Agreement, time_us: u64) -> Value {
+    let mut document = agreement.to_json();
+    document["state"] = agreement.state_at(time_us).name().into();
+    document
+}
+
+/// Formats what a party agrees to. Nothing is abbreviated.
+pub(super) fn terms(agreement: &Agreement) -> String {
+    pairs(&term_lines(agreement))
+}
+
+/// Formats the terms and the state that the agreement has at the block time `time_us`.
+pub(super) fn details(agreement: &Agreement, time_us: u64) -> String {
+    let state = agreement.state_at(time_us).name().to_owned();
+    let mut lines = vec![("id", agreement.id.to_string()), ("state", state)];
+    lines.extend(
+        agreement
+            .closed_by
+            .iter()
+            .map(|it| ("closed by", stamp(it))),
+    );
+    lines.extend(term_lines(agreement));
+    pairs(&lines)
+}
+
+fn term_lines(agreement: &Agreement) -> Vec<(&'static str, String)> {
+    let mut lines = vec![
+        ("proposer", stamp(&agreement.proposer)),
+        ("deadline", time::write(agreement.deadline_us)),
+    ];
+    for party in &agreement.parties {
+        let answer = match &party.acceptance {
+            Some(acceptance) => format!("accepted by {}", stamp(acceptance)),
+            None => "has not accepted".to_owned(),
+        };
+        let who = name(&party.who.to_string());
+        lines.push(("party", format!("{who}: {answer}")));
+    }
+    for (key, condition) in &agreement.transaction.conditions {
+        let condition = match condition {
+            Condition::Absent => "does not exist".to_owned(),
+            Condition::Value(value) => format!("is {}", quoted(value)),
+            Condition::Version(number) => format!("has version {number}"),
+            other => format!("{other:?}"),
+        };
+        lines.push(("only if", format!("{} {condition}", quoted(key))));
+    }
+    for (key, value) in &agreement.transaction.changes {
+        lines.push(match value {
+            Some(value) => ("put", format!("{} {}", quoted(key), quoted(value))),
+            None => ("delete", quoted(key)),
+        });
+    }
+    lines
+}
+
+/// Returns what `event` did to an agreement, for the JSON output of `tail`.
+pub(crate) fn step(event: &Event) -> Option<Value> {
+    let AgreementEvent { id, step, .. } = AgreementEvent::of(event)?;
+    let transact = |transaction| Operation::Transact(transaction).to_json()["transact"].take();
+    Some(match step {
+        AgreementStep::Proposed(proposal) => json!({
+            "id": id,
+            "step": "proposed",
+            "waiting_for": proposal.parties,
+            "transact": transact(proposal.transaction),
+        }),
+        AgreementStep::Accepted { waiting_for, .. } => {
+            json!({"id": id, "step": "accepted", "waiting_for": waiting_for})
+        }
+        AgreementStep::Executed {
+            signers,
+            transaction,
+            ..
+        } => json!({
+            "id": id,
+            "step": "executed",
+            "signers": signers,
+            "transact": transact(transaction),
+        }),
+        AgreementStep::Rejected => json!({"id": id, "step": "rejected"}),
+        _ => return None,
+    })
+}
+
+fn stamp(stamp: &Stamp) -> String {
+    let signer = name(stamp.signer.as_deref().unwrap_or_default());
+    let (height, time) = (stamp.height, time::write(stamp.time_us));
+    format!("{signer} in block {height}, at {time}")
+}
+
+fn name(name: &str) -> String {
+    terminal::bytes(name.as_bytes())
+}
+
+/// Formats a key or a value so that a proposer cannot make it look like a part of its neighbour.
+fn quoted(bytes: &[u8]) -> String {
+    str::from_utf8(bytes).map_or_else(|_| terminal::bytes(bytes), terminal::quoted)
+}

@@ -1,0 +1,222 @@
+//! Agreements through the commands, the events and the Rust client, against running members.
+
+use std::fs;
+use std::sync::Arc;
+use std::time::Duration;
+
+use consortium::api::EventFilter;
+use consortium::application::records::{Proposal, Transaction};
+use consortium::blocks::Genesis;
+use consortium::client::{
+    AgreementEvent, AgreementStep, Api, Client, Doors, Members, Options, Rules,
+};
+use serde_json::{Value, json};
+
+use crate::support::{Dev, Place, code, err};
+
+fn words(line: &str) -> Vec<&str> {
+    let words = ["--dir", "ledger"].into_iter().chain(line.split(' '));
+    words.collect()
+}
+
+fn done(place: &Place, line: &str) -> String {
+    place.done(&words(line))
+}
+
+fn propose(place: &Place, line: &str) -> String {
+    done(place, &format!("propose {line}")).trim().to_owned()
+}
+
+#[track_caller]
+fn assert_fails(place: &Place, line: &str, exit: i32, want: &str) {
+    let output = place.run(&words(line));
+    let said = err(&output);
+    assert!(
+        code(&output) == exit && said.contains(want),
+        "{line}: {said}"
+    );
+}
+
+/// Returns the first `count` steps of agreements among the events that `filter` selects.
+fn steps(place: &Place, filter: &str, count: usize) -> Vec<Value> {
+    place.until("the events", || {
+        let lines = done(place, &format!("tail --from 0 -o json {filter}"));
+        let events = lines.lines().map(serde_json::from_str::<Value>);
+        let steps = events.map(|event| event.expect("JSON")["agreement"].take());
+        let steps = Vec::from_iter(steps.filter(Value::is_object).take(count));
+        (steps.len() == count).then_some(steps)
+    })
+}
+
+#[test]
+fn an_agreement_executes_when_all_parties_accept_and_can_be_proved_and_followed() {
+    let place = Place::new();
+    let _dev = Dev::start(&place, &["--names", "alice,bob,carol,dave"]);
+    three_parties(&place);
+    rejections(&place);
+    confidential(&place);
+    let runtime = tokio::runtime::Runtime::new().expect("a runtime");
+    runtime.block_on(rust_client(&place));
+}
+
+fn three_parties(place: &Place) {
+    let line = "--as alice --with bob,carol --id first put orders/17 chairs";
+    let id = propose(place, line);
+    assert_eq!(
+        propose(place, line),
+        id,
+        "a retry makes no second agreement"
+    );
+    let listed = place.json(&words("agreement list bob"))["agreements"].take();
+    assert_eq!(listed[0]["id"], id);
+    assert_eq!(listed[0]["waiting_for"], json!(["bob", "carol"]));
+    let unconcerned = place.json(&words("agreement list dave"));
+    assert_eq!(unconcerned["agreements"], json!([]));
+    assert_fails(place, &format!("accept {id} --as dave"), 1, "not a party");
+
+    let first = done(place, &format!("accept {id} --as bob"));
+    assert!(first.contains(r#""orders/17" "chairs""#), "{first}");
+    assert!(first.contains("still waits for carol"), "{first}");
+    assert_fails(place, "history orders/17", 1, "no retained version");
+    let last = place.json(&words(&format!("accept {id} --as carol")));
+    assert_eq!(last["state"], "executed");
+    let history = place.json(&words("history orders/17"));
+    assert_eq!(history["entries"][0]["signer"], "alice,bob,carol");
+    assert_fails(place, &format!("accept {id} --as bob"), 1, "no longer open");
+
+    done(place, &format!("agreement show {id} --proof p"));
+    let verify = ["verify", "--genesis", "ledger/genesis.json", "--proof"];
+    let proved = place.done(&[&verify[..], &["p"]].concat());
+    for fact in [
+        "(executed)",
+        "accepted by bob",
+        "accepted by carol",
+        "chairs",
+    ] {
+        assert!(proved.contains(fact), "{fact}: {proved}");
+    }
+    let proof = fs::read_to_string(place.path("p")).expect("it was written");
+    let forged = proof.replace(&hex::encode("chairs"), &hex::encode("tables"));
+    fs::write(place.path("forged"), forged).expect("written");
+    assert_eq!(code(&place.run(&[&verify[..], &["forged"]].concat())), 4);
+
+    let followed = steps(place, "--prefix orders/", 3);
+    let names = followed.iter().map(|step| &step["step"]);
+    assert!(
+        names.eq(["proposed", "accepted", "executed"]),
+        "{followed:?}"
+    );
+    let change = json!([{"put": {"key": "orders/17", "value": "chairs"}}]);
+    assert_eq!(followed[2]["transact"]["do"], change);
+    let text = done(place, "tail --from 0 --prefix orders/");
+    assert!(text.contains(r#""value":"chairs""#), "{text}");
+}
+
+fn rejections(place: &Place) {
+    let id = propose(place, "--as alice --with dave cas --absent orders/17 desks");
+    assert_fails(place, &format!("accept {id} --as dave"), 1, "still open");
+    assert_fails(place, &format!("reject {id} --as bob"), 1, "denied");
+    done(place, &format!("reject {id} --as dave"));
+    let shown = place.json(&words(&format!("agreement show {id}")));
+    assert_eq!(shown["state"], "rejected");
+    assert_eq!(shown["closed_by"]["signer"], "dave");
+    // Dave's filter passes the answers to the first agreement, but not its proposal.
+    let followed = steps(place, "--party dave", 4);
+    let names = followed.iter().map(|step| &step["step"]);
+    let want = ["accepted", "executed", "proposed", "rejected"];
+    assert!(names.eq(want), "{followed:?}");
+
+    done(
+        place,
+        "space create f/ --writers alice --forgettable --as alice",
+    );
+    for (rest, exit, want) in [
+        ("--with bob put f/1 secret", 1, "nothing was sent"),
+        ("--with alice put a b", 1, "alice is the proposer"),
+        ("--with everybody put a b", 2, "MEMBER/CLIENT"),
+        ("--with bob --for 91days put a b", 2, "90 days"),
+        ("--with bob raw 00", 2, "only put and delete"),
+    ] {
+        assert_fails(place, &format!("propose --as alice {rest}"), exit, want);
+    }
+}
+
+fn confidential(place: &Place) {
+    let space = "_private/alice/deals/";
+    let options = "--readers alice,bob --writers alice --hide-keys --as alice";
+    done(place, &format!("space create {space} {options}"));
+    let id = propose(
+        place,
+        &format!("--as alice --with bob put {space}17 price-120"),
+    );
+    let public = done(place, &format!("agreement show {id} -o json"));
+    let is_leaked = public.contains("price-120") || public.contains(&hex::encode("price-120"));
+    assert!(!is_leaked, "{public}");
+    let accepted = done(place, &format!("accept {id} --as bob"));
+    assert!(accepted.contains(r#"deals/17" "price-120""#), "{accepted}");
+    assert_eq!(
+        done(place, &format!("get {space}17 --as bob")),
+        "price-120\n"
+    );
+
+    let id = propose(
+        place,
+        &format!("--as alice --with carol put {space}18 blind"),
+    );
+    assert_fails(place, &format!("accept {id} --as carol"), 1, "not a reader");
+}
+
+async fn rust_client(place: &Place) {
+    let read = |name: &str| fs::read_to_string(place.path(name)).expect("it exists");
+    let genesis = Genesis::from_json(&read("ledger/genesis.json")).expect("a genesis file");
+    let cluster: Value = serde_json::from_str(&read("ledger/cluster.json")).expect("JSON");
+    let api = |member: &Value| Api::new(member["api"].as_str().expect("text")).expect("a URL");
+    let apis = Vec::from_iter(
+        cluster["members"]
+            .as_array()
+            .expect("a list")
+            .iter()
+            .map(api),
+    );
+    let rules = Rules::of(&genesis).expect("a valid genesis file");
+    let [alice, bob] = ["alice", "bob"].map(|name| {
+        let secret = consortium::node::keys::identity(&place.path(&format!("ledger/{name}")));
+        let (doors, secret) = (Arc::new(Doors(apis.clone())), secret.expect("a key"));
+        Client::new(
+            doors,
+            rules.clone(),
+            &genesis.parameters,
+            secret,
+            Options::default(),
+        )
+    });
+    let order = Transaction::default().put("rust/1", "a").delete("rust/0");
+    let proposal = Proposal::new(["bob".parse().expect("a name")].into(), 3600, order.clone());
+    alice.propose(proposal.clone()).await.expect("it executes");
+
+    let members = Members::new(apis, Duration::from_secs(60));
+    let filter = EventFilter::new("rust/", None).for_party("bob".parse().expect("a name"));
+    let mut events = members.events(0).only(filter).verified(&rules);
+    let mut next = async || AgreementEvent::of(&events.next().await.expect("an event"));
+    let proposed = next().await.expect("a step");
+    assert_eq!(proposed.step, AgreementStep::Proposed(proposal));
+    let agreement = loop {
+        let mut page = bob.agreement(proposed.id).await.expect("it is proved");
+        if let Some(agreement) = page.answer.agreements.pop() {
+            break agreement;
+        }
+    };
+    bob.accept(&agreement).await.expect("it executes");
+    let step = next().await.expect("a step").step;
+    let AgreementStep::Executed {
+        proposer,
+        signers,
+        transaction,
+        ..
+    } = step
+    else {
+        panic!("{step:?}");
+    };
+    assert_eq!((proposer, transaction), (alice.public(), order));
+    assert_eq!(signers, ["alice", "bob"]);
+}
