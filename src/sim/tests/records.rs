@@ -34,11 +34,36 @@ fn clients_are_named_ballots_pass_and_spaces_are_written_to() {
     );
 }
 
+/// The kinds of operation, each with a result that the runs must produce.
+const EXPECTED: [(&str, &str); 14] = [
+    ("write", "done"),
+    ("write", "rule"),
+    ("set rules", "done"),
+    ("set rules", "needs_vote"),
+    ("set rules", "voted"),
+    ("propose", "done"),
+    ("accept", "waiting"),
+    ("accept", "done"),
+    ("accept", "rule"),
+    ("accept", "agreement"),
+    ("reject", "done"),
+    ("set readers", "done"),
+    ("write privately", "done"),
+    ("write privately", "stale_epoch"),
+];
+
 /// The oracle compares each block's digest, which covers its results, between all members.
 #[test]
 fn members_that_restart_or_fetch_a_snapshot_agree_on_rules_agreements_and_the_state() {
     let (mut fetched, mut results) = (0, BTreeMap::<_, u64>::new());
-    for seed in [2, 3, 9] {
+    let missing = |results: &BTreeMap<_, _>| {
+        Vec::from_iter(EXPECTED.into_iter().filter(|it| !results.contains_key(it)))
+    };
+    for seed in [2, 3].into_iter().chain(9..20) {
+        // Three runs usually suffice, but any change to a protocol gives each seed a new history.
+        if seed > 9 && missing(&results).is_empty() {
+            break;
+        }
         let options = Options {
             membership: Some(6),
             joiners: Some(2),
@@ -57,23 +82,6 @@ fn members_that_restart_or_fetch_a_snapshot_agree_on_rules_agreements_and_the_st
         }
     }
     assert!(fetched > 0, "somebody fetched one");
-    println!("{results:#?}");
-    for expected in [
-        ("write", "done"),
-        ("write", "rule"),
-        ("set rules", "done"),
-        ("set rules", "needs_vote"),
-        ("set rules", "voted"),
-        ("propose", "done"),
-        ("accept", "waiting"),
-        ("accept", "done"),
-        ("accept", "rule"),
-        ("accept", "agreement"),
-        ("reject", "done"),
-        ("set readers", "done"),
-        ("write privately", "done"),
-        ("write privately", "stale_epoch"),
-    ] {
-        assert!(results.contains_key(&expected), "never met: {expected:?}");
-    }
+    println!("{results:?}");
+    assert_eq!(missing(&results), [], "results that no run had");
 }

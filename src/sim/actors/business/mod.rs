@@ -30,7 +30,7 @@ const KEYS: u64 = 6;
 /// A space with this many rules gets no more, because it would soon reject every write.
 const RULES_MAX: usize = 3;
 /// The number of agreements that the parties still try to accept or reject.
-const AGREEMENTS_MAX: usize = 4;
+const AGREEMENTS_MAX: usize = 12;
 
 /// What the generator wanted to achieve with an operation.
 #[derive(Clone)]
@@ -87,12 +87,12 @@ impl Business {
         let (operation, intent) = match (founder, &self.spaces[space], rng.below(10)) {
             (None, None, _) => return None,
             (None, Some(_), _) | (Some(_), Some(_), 0) => (write(space, rng), Intent::Write),
-            (Some(0), _, 1..=3) => self.private.operation(rng),
+            (Some(0), _, 5..) => self.private.operation(rng),
             (Some(founder), None, _) => self.create(founder, space, rng),
-            (Some(founder), Some(known), 1 | 4) => self.change(founder, space, known, rng),
+            (Some(founder), Some(known), 1 | 2) => self.change(founder, space, known, rng),
             (Some(founder), Some(_), _) => {
                 let answer = self.answer(founder, rng);
-                answer.unwrap_or_else(|| self.propose(space, rng))
+                answer.unwrap_or_else(|| self.propose(founder, space, rng))
             }
         };
         let digest = Digest::of(Domain::Operation, &operation);
@@ -198,9 +198,11 @@ impl Business {
         (operation, Intent::SetRules(space, next))
     }
 
-    fn propose(&self, space: usize, rng: &mut Rng) -> (Bytes, Intent) {
-        let party = |_| Who::Member(self.members[rng.index(self.members.len())].clone());
-        let parties: BTreeSet<Who> = (0..2).map(party).collect();
+    /// Proposes a write to the next founder, and sometimes also to the one after it.
+    fn propose(&self, founder: usize, space: usize, rng: &mut Rng) -> (Bytes, Intent) {
+        let others = self.members.iter().cycle().skip(founder + 1);
+        let others = others.take(1 + usize::from(rng.per_mille(300)));
+        let parties: BTreeSet<Who> = others.cloned().map(Who::Member).collect();
         let seconds = [1, 600, 600][rng.index(3)];
         let proposal = Proposal::new(parties, seconds, transaction(space, rng));
         let operation = bytes_of(&Operation::Propose(proposal.clone()));
@@ -212,7 +214,7 @@ impl Business {
         let party = Who::Member(self.members[founder].clone());
         let open = self.agreements.iter();
         let open = Vec::from_iter(open.filter(|(_, it)| it.parties.contains(&party)));
-        if open.is_empty() || rng.per_mille(300) {
+        if open.is_empty() || rng.per_mille(200) {
             return None;
         }
         let (id, proposal) = open[rng.index(open.len())];

@@ -72,7 +72,7 @@ impl PrivateSpace {
                 Operation::ChangeReaders(prefix.into(), change)
             }
             stage => {
-                let epoch = stage - 1 - u32::from(rng.per_mille(250));
+                let epoch = stage - 1 - u32::from(rng.per_mille(400));
                 let sealed = [rng.next() as u8; SEALED_BYTES];
                 let envelope = [&[Names::Visible as u8][..], &epoch.to_le_bytes(), &sealed];
                 let key = format!("{prefix}{}", rng.below(KEYS));
