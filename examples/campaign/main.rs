@@ -28,6 +28,7 @@
 //! cargo run --release --example campaign -- pieces
 //! cargo run --release --example campaign -- growth --transactions 10000000
 //! cargo run --release --example campaign -- records
+//! cargo run --release --example campaign -- rules
 //! cargo run --release --example campaign -- tables                     # PostgreSQL
 //! cargo run --release --example campaign -- table-kills --minutes 30   # PostgreSQL
 //! cargo run --release --example campaign -- table-changes --seeds 1000 # PostgreSQL
@@ -57,6 +58,7 @@ mod pieces;
 mod power;
 mod records;
 mod restart;
+mod rules;
 mod steady;
 mod syncs;
 mod table_changes;
@@ -147,6 +149,8 @@ enum Campaign {
     Growth(growth::Words),
     /// Compare `records` with `kv`, and measure reads and memory use with a million entries
     Records(records::Words),
+    /// Measure what rules and confidential spaces add to the processor time of a write
+    Rules(rules::Arguments),
     /// Compare `share` and `apply` with PostgreSQL's own replication and with `pg_dump`
     Tables(tables::Words),
     /// Kill `share`, `apply`, members and both databases at random under load
@@ -189,6 +193,7 @@ fn main() -> ExitCode {
         Campaign::Pieces => Ok(pieces::run().into()),
         Campaign::Growth(words) => growth::run(&plan, &words),
         Campaign::Records(words) => Ok(records::run(&plan, &words)),
+        Campaign::Rules(arguments) => Ok(rules::run(&plan, &arguments)),
         Campaign::Tables(words) => tables::figures(&plan, &words),
         Campaign::TableKills(words) => tables::kills(&plan, &words),
         Campaign::TableChanges(arguments) => table_changes::campaign(&plan, &arguments),

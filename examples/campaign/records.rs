@@ -118,22 +118,24 @@ fn put(key: &str, value_bytes: usize) -> Bytes {
     bytes.expect("within bounds").into()
 }
 
-fn median(mut figures: Vec<f64>) -> f64 {
+pub(crate) fn median(mut figures: Vec<f64>) -> f64 {
     figures.sort_by(f64::total_cmp);
     figures[figures.len() / 2]
 }
 
 /// A running ledger with its clients.
-struct Ledger {
+pub(crate) struct Ledger {
     clients: Vec<Client>,
-    runtime: Runtime,
-    members: Members,
+    /// A client with the first member's identity key.
+    pub(crate) owner: Client,
+    pub(crate) runtime: Runtime,
+    pub(crate) members: Members,
     _folder: tempfile::TempDir,
 }
 
 impl Ledger {
     /// Starts a new ledger. If `has_spaces` is true, creates spaces that its clients may write to.
-    fn start(plan: &Plan, application: &str, has_spaces: bool) -> Self {
+    pub(crate) fn start(plan: &Plan, application: &str, has_spaces: bool) -> Self {
         let folder = tempfile::Builder::new().prefix("campaign-").tempdir();
         let folder = folder.expect("a temporary directory");
         let plan = Plan {
@@ -166,9 +168,10 @@ impl Ledger {
             Bytes::from(create.to_bytes().expect("within bounds"))
         });
         let owner = client(keys::identity(&members.folder(0)).expect("its key"));
-        runtime.block_on(submit_all(&[owner], spaces));
+        runtime.block_on(submit_all(std::slice::from_ref(&owner), spaces));
         Self {
             clients,
+            owner,
             runtime,
             members,
             _folder: folder,
@@ -201,7 +204,7 @@ impl Ledger {
 }
 
 /// Submits `operations` through `clients` in rotation, and asserts that each succeeds.
-async fn submit_all(clients: &[Client], operations: impl Iterator<Item = Bytes>) {
+pub(crate) async fn submit_all(clients: &[Client], operations: impl Iterator<Item = Bytes>) {
     let submit = async |(client, operation): (&Client, Bytes)| {
         let told = client.submit(operation, Wait::Durable).await;
         let result = told.expect("it is committed").result;
