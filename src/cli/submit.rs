@@ -93,8 +93,10 @@ pub(crate) async fn run(common: &Common, args: &SubmitArgs) -> Result<ExitCode, 
         };
         return submit_lines::submit(common, &sender).await;
     };
+    let sealing = confidential::Sealing::new(&targets, &client, &args.signing);
     if args.dry_run {
-        super::rules::dry_run::run(common, &client, &operation).await?;
+        let sealed = sealing.sealed(operation).await?;
+        super::rules::dry_run::run(common, &client, &sealed).await?;
         return Ok(ExitCode::SUCCESS);
     }
     let wait = match args.proof {
@@ -103,7 +105,6 @@ pub(crate) async fn run(common: &Common, args: &SubmitArgs) -> Result<ExitCode, 
     };
     let spaces = forgettable::spaces_of(&client, &operation).await?;
     let named = keystore.as_ref().zip(args.id.as_deref());
-    let sealing = confidential::Sealing::new(&targets, &client, &args.signing);
     let submitted = sealing
         .submit(&spaces, named, operation.clone(), wait)
         .await?;

@@ -75,6 +75,7 @@ fn rules_are_set_tried_weakened_and_proved_from_the_command_line() {
         ("one", positive.into()),
         ("two", format!("{positive}{small}")),
         ("none", String::new()),
+        ("stays", "stays = 'new != null && signed(\"alice\")'".into()),
         ("reading", "known = 'get(\"open/\" + key) == new'".into()),
     ] {
         fs::write(place.path(name), text).expect("written");
@@ -89,6 +90,8 @@ fn rules_are_set_tried_weakened_and_proved_from_the_command_line() {
 
 fn dry_runs_change_nothing(place: &Place) {
     run(place, "space create f/ --writers alice --forgettable", 0);
+    let private = "_private/alice/p/ --writers alice,bob --readers bob --hide-keys";
+    run(place, &format!("space create {private} --rules stays"), 0);
     let tried = |operation: &str, exit, expected| {
         says(
             place,
@@ -99,6 +102,12 @@ fn dry_runs_change_nothing(place: &Place) {
     };
     tried("--as alice put n/1 6", 0, "nothing was submitted");
     tried("--as alice put f/1 secret", 0, "nothing was submitted");
+    tried("--as alice put _private/alice/p/1 secret", 0, "would pass");
+    tried(
+        "--as bob put _private/alice/p/1 secret",
+        1,
+        "\"stays\" is not met",
+    );
     tried("--as alice put n/1 60", 1, "rule \"small\" is not met");
     tried("--as alice put n/1 six", 1, "is not valid JSON");
     tried("--as alice cas n/1 4 6", 1, "mismatch");

@@ -61,6 +61,15 @@ impl Sealing {
         opened.map_err(|error| explain(error, Some(&self.signer)))
     }
 
+    /// Returns `operation` with its confidential keys and values encrypted.
+    pub(crate) async fn sealed(&self, operation: Bytes) -> Result<Bytes, Failure> {
+        let Some(keyring) = self.keyring_for(&operation)? else {
+            return Ok(operation);
+        };
+        let sealed = keyring.seal(&operation).await;
+        sealed.map_err(|error| explain(error, Some(&self.signer)))
+    }
+
     /// Submits `operation`. `spaces` are the forgettable spaces that its other keys may lie in.
     pub(crate) async fn submit(
         &self,
