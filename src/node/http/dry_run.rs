@@ -34,7 +34,8 @@ pub(super) fn dry_run(parts: &Parts, request: &DryRunRequest) -> Result<DryRun, 
 
     let signers = Signers::new(vec![signer], Arc::new(register.voters_names()))
         .under(rules)
-        .with_shares(Arc::new(register.shares()));
+        .with_shares(Arc::new(register.shares()))
+        .with_names(register.name_lookup());
     let reader = parts.latest.get();
     let clock = SystemTime::now().duration_since(UNIX_EPOCH);
     let clock_us = clock.map_or(0, |since| since.as_micros() as u64);
