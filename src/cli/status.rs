@@ -391,23 +391,22 @@ impl Report {
     /// Adds what the members know about each other, given the response of each row that was asked.
     fn add_health(&mut self, answers: Vec<Option<Result<Health, AskError>>>) {
         let mut reports = Vec::new();
-        for (row, answer) in self.members.iter().zip(answers) {
+        for (row, answer) in self.members.iter_mut().zip(answers) {
             match answer {
                 _ if !row.reachable => {}
                 None => {}
-                Some(Ok(health)) => reports.push(health),
+                Some(Ok(health)) => {
+                    // We see no certificate, so the reported height may affect only this row.
+                    let (position, certified) = (&mut row.position, health.certified_height);
+                    let lag = position.height.map(|it| certified.0.saturating_sub(it.0));
+                    position.lag = position.lag.max(lag);
+                    reports.push(health);
+                }
                 Some(Err(error)) => {
                     let why = check::why_no_report(&error);
                     self.no_health = Some(format!("{} {why}", row.name));
                 }
             }
-        }
-        // Of two middle values, take the lower one, which a single liar cannot have raised.
-        let certified = median(reports.iter().map(|it| Reverse(it.certified_height)));
-        let certified = certified.unwrap_or_default().0;
-        for position in self.members.iter_mut().map(|row| &mut row.position) {
-            let lag = position.height.map(|it| certified.0.saturating_sub(it.0));
-            position.lag = position.lag.max(lag);
         }
         self.health = ledger_health::representative(reports);
     }

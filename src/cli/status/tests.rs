@@ -156,3 +156,13 @@ fn a_successor_is_spoken_of_where_more_do_not_answer_than_may_be_gone() {
         );
     }
 }
+
+#[test]
+fn a_reported_certified_height_changes_only_the_lag_of_its_sender() {
+    let mut report = report(&[0, 1, 2, 3].map(|number| says(number, Condition::Live)));
+    let mut health = Health::new(MemberId(Digest::ZERO), "member-2".into(), String::new());
+    health.certified_height = Height(900);
+    report.add_health(vec![None, None, Some(Ok(health)), None]);
+    let lags = Vec::from_iter(report.members.iter().map(|row| row.position.lag));
+    assert_eq!(lags, [0, 0, 893, 0].map(Some));
+}

@@ -105,6 +105,7 @@ pub(crate) fn problem(member: &MemberHealth) -> Option<String> {
     }
     let lag = member.lag.unwrap_or_default();
     match member.state {
+        MemberState::Behind if lag == 1 => Some(format!("{name} is 1 block behind")),
         MemberState::Behind => Some(format!("{name} is {lag} blocks behind")),
         MemberState::Starting => Some(format!("{name} is still starting")),
         MemberState::NotVoting => Some(format!("{name} is not voting")),
