@@ -83,11 +83,23 @@ tests:
   - interval: 1m
     input_series:
       - series: consortium_has_quorum{instance="alice:7200", job="consortium"}
-        values: 1x9 0x30
+        values: 1x9 0x4 1x30
+      - series: consortium_ready_check{instance="alice:7200", job="consortium", check="view"}
+        values: 1x19 0x20
+      - series: consortium_ready_check{instance="alice:7200", job="consortium", check="level"}
+        values: 0x40
     alert_rule_test:
       - {alertname: ConsortiumNoQuorum, eval_time: 10m}
       - alertname: ConsortiumNoQuorum
         eval_time: 11m
+        exp_alerts:
+          - exp_labels: {instance: "alice:7200", job: consortium, severity: critical}
+            exp_annotations:
+              summary: The member at alice:7200 reaches no quorum, so it cannot commit transactions.
+              runbook: docs/operate/alerts.md#consortiumnoquorum
+      - {alertname: ConsortiumNoQuorum, eval_time: 20m}
+      - alertname: ConsortiumNoQuorum
+        eval_time: 21m
         exp_alerts:
           - exp_labels: {instance: "alice:7200", job: consortium, severity: critical}
             exp_annotations:

@@ -45,8 +45,11 @@ groups:
           summary: One more failure may stop the ledger of {{ $labels.instance }}.
           runbook: docs/operate/alerts.md#consortiumnofailuretospare
 
+      # In a large ledger, a member has no link to most of the committee and so cannot count its
+      # failures. The check "view" still fails if that member is cut off, or if the view is dead.
       - alert: ConsortiumNoQuorum
-        expr: consortium_has_quorum == 0
+        expr: >-
+          min without (check) (consortium_has_quorum or consortium_ready_check{check="view"}) == 0
         for: 1m
         labels: {severity: critical}
         annotations:
