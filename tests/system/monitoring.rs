@@ -82,7 +82,10 @@ fn one_member_tells_which_partner_is_down_and_since_when() {
         &place,
         "all members report that they are current",
         |health| {
-            let is_current = |member: &Value| member["lag"] == 0 && member["version"].is_string();
+            let is_current = |member: &Value| {
+                let has_clock = member["clock_ahead_ms"].is_i64();
+                member["lag"] == 0 && member["version"].is_string() && has_clock
+            };
             let members = health["members"].as_array();
             members.is_some_and(|all| all.iter().all(is_current))
         },
@@ -90,7 +93,6 @@ fn one_member_tells_which_partner_is_down_and_since_when() {
     assert!(healthy["counters"]["commit_latency"]["count"].as_u64() >= Some(1));
     let partner = &healthy["members"][3];
     assert_eq!(partner["version"], env!("CARGO_PKG_VERSION"));
-    assert!(partner["clock_ahead_ms"].is_i64(), "{partner}");
     let id = partner["id"].as_str().expect("an id");
     place.done(&["member", "weight", id, "2", "--dir", "ledger/bob"]);
 
@@ -137,8 +139,9 @@ fn one_member_tells_which_partner_is_down_and_since_when() {
     });
     check_rules(&place, &prometheus);
     check_dashboard(&place, &prometheus, address);
-    let ballots = prometheus.query("consortium_ballots_open + consortium_ballots_waiting");
-    assert_eq!(ballots[0]["value"][1], "2");
+    // A scrape that times out leaves no series until the next one.
+    let ballots = "consortium_ballots_open == 1 and consortium_ballots_waiting == 1";
+    place.until(ballots, || prometheus.query(ballots).pop());
 
     // The web page.
     if has_browser("the page of a member whose partner is down") {

@@ -26,6 +26,15 @@ fn assert_refused(place: &Place, line: &str, says: &str) {
     assert!(err(&output).contains(says), "{line}: {}", err(&output));
 }
 
+/// Waits until the member `name` reports that exactly the `expected` upgrades wait for its consent.
+fn until_waiting(place: &Place, name: &str, expected: &Value) {
+    let line = format!("status --check -o json --dir ledger/{name}");
+    place.until(&format!("{expected} waits for {name}"), || {
+        let verdict: Value = serde_json::from_slice(&place.run(&words(&line)).stdout).ok()?;
+        (verdict["health"]["waiting"]["upgrades"] == *expected).then_some(())
+    });
+}
+
 /// Asserts that only a named client may write, and only until its name is revoked.
 fn assert_closed(place: &Place) {
     let put = "submit --dir ledger/alice --key billing put greeting hello";
@@ -53,6 +62,8 @@ fn a_ledger_is_upgraded_by_the_last_consent_and_can_then_be_closed() {
     assert_eq!(consents, [true, false]);
     assert_eq!(pending["rules"]["format"], 2);
     assert_refused(&place, "upgrade now --dir ledger/alice", "Missing: bob");
+    until_waiting(&place, "bob", &json!([{"format": 3, "revision": 0}]));
+    until_waiting(&place, "alice", &json!([]));
     let is_fenced = |name: &str| {
         let text = fs::read_to_string(place.path(&format!("ledger/{name}/data/STORE")));
         text.expect("it exists").contains("for ledger format 3")
@@ -61,6 +72,7 @@ fn a_ledger_is_upgraded_by_the_last_consent_and_can_then_be_closed() {
 
     let done = json("upgrade consent --format 3 --dir ledger/bob");
     assert_eq!(done["rules"], json!({"format": 3, "revision": 0}));
+    until_waiting(&place, "bob", &json!([]));
     place.done(&words("submit --dir ledger put greeting hello"));
     assert_eq!(json(close)["result"], "done");
     place.agree(&["--dir", "ledger"], 2);
