@@ -6,11 +6,24 @@
 b'paid'
 """
 
+from .answers import (
+    Agreement,
+    ConfidentialSpace,
+    FoundRules,
+    Provenance,
+    RuleSet,
+    SpaceReader,
+    Stamp,
+    Unreadable,
+)
 from .asynchronous import AsyncClient, AsyncEvents, AsyncListing, PendingListing
+from .business_rules import DryRun
 from .client import Client, Listing
 from .credentials import Credentials
+from .disclosure import ConfidentialError
 from .errors import (
     AccessError,
+    EpochWarning,
     Error,
     Forgotten,
     ProofError,
@@ -19,37 +32,58 @@ from .errors import (
     StaleWarning,
     Unreachable,
 )
-from .event_proofs import Event
+from .event_proofs import AgreementStep, Event
 from .events import Events
+from .format3 import Step, Transaction
 from .keys import Key
-from .proofs import Genesis, Page, Result, Value
+from .opening import ConfidentialEntry
+from .proofs import Disclosed, Genesis, Page, Result, Value
+from .proposals import Accepted, Proposed
 from .records import Difference, Entry, Query, Space
 
 __all__ = [
+    "Accepted",
     "AccessError",
+    "Agreement",
+    "AgreementStep",
     "AsyncClient",
     "AsyncEvents",
     "AsyncListing",
     "Client",
+    "ConfidentialEntry",
+    "ConfidentialError",
+    "ConfidentialSpace",
     "Credentials",
     "Difference",
+    "Disclosed",
+    "DryRun",
     "Entry",
+    "EpochWarning",
     "Error",
     "Event",
     "Events",
     "Forgotten",
+    "FoundRules",
     "Genesis",
     "Key",
     "Listing",
     "Page",
     "PendingListing",
     "ProofError",
+    "Proposed",
+    "Provenance",
     "Query",
     "Refused",
     "Rejected",
     "Result",
+    "RuleSet",
     "Space",
+    "SpaceReader",
     "StaleWarning",
+    "Stamp",
+    "Step",
+    "Transaction",
     "Unreachable",
+    "Unreadable",
     "Value",
 ]

@@ -23,11 +23,10 @@ from .event_proofs import Event
 from .events import Events
 from .keys import Key
 from .proofs import Genesis, Page
-from .records import Item
 
 P = ParamSpec("P")
 R = TypeVar("R")
-T = TypeVar("T", bound=Item)
+T = TypeVar("T")
 
 CALLS_MAX = 64
 """The most calls of one client that run at once. A member accepts 256 connections in total."""
@@ -191,6 +190,24 @@ class AsyncClient:
     diff = listed(Client.diff)
     spaces = listed(Client.spaces)
 
+    rules = awaited(Client.rules)
+    set_rules = awaited(Client.set_rules)
+    provenance = awaited(Client.provenance)
+    dry_run = awaited(Client.dry_run)
+
+    propose = awaited(Client.propose)
+    accept = awaited(Client.accept)
+    reject = awaited(Client.reject)
+    agreement = awaited(Client.agreement)
+    agreements = listed(Client.agreements)
+
+    announce_reading_key = awaited(Client.announce_reading_key)
+    replace_reading_key = awaited(Client.replace_reading_key)
+    confidential_space = awaited(Client.confidential_space)
+    change_readers = awaited(Client.change_readers)
+    trust_space = awaited(Client.trust_space)
+    disclose = awaited(Client.disclose)
+
     def events(
         self,
         start: int = 0,
@@ -198,11 +215,13 @@ class AsyncClient:
         *,
         prefix: Text = "",
         signer: str | None = None,
+        party: str | None = None,
     ) -> "AsyncEvents":
         """Follows the executed transactions from sequence `start` up to, but excluding, `end`."""
 
         async def connect() -> Events:
-            return (await self._connected()).events(start, end, prefix=prefix, signer=signer)
+            client = await self._connected()
+            return client.events(start, end, prefix=prefix, signer=signer, party=party)
 
         stream = AsyncEvents(connect, start)
         self._streams.add(stream)

@@ -12,31 +12,36 @@ import ssl
 import threading
 import time
 import weakref
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import replace
 from datetime import UTC, datetime
 from statistics import median_low
-from typing import Any, Generic, Self, TypeVar, cast
+from typing import Any, Self, TypeVar, cast
 from urllib.parse import urlencode
 
+from . import business_rules, format3, proposals, readers, sealing
 from .agreement import agreed, forgettable_modes, is_absent
 from .cancellation import sleep
+from .changes import Changes
 from .credentials import Credentials, File
+from .disclosure import ConfidentialError
 from .encoding import Text, decode, part, raw, u
 from .errors import AccessError, Error, Forgotten, Refused, Rejected, Unreachable, need
 from .event_proofs import Event as Event
 from .events import Events
+from .keyring import Cache
 from .keys import Key
+from .listing import Listing as Listing
 from .member import Member
 from .members import PAUSE, Members
-from .operations import STAND_IN, plain_keys
+from .opening import Opener
+from .operations import STAND_IN
 from .proofs import Genesis, Json, Page, Result, Value, read_group
+from .readers import create_confidential
 from .reads import Read
-from .records import MODES, Difference, Entry, Item, Moment, Query, Space, stand_in
+from .records import MODES, Difference, Entry, Moment, Query, Space, stand_in
 
-T = TypeVar("T", bound=Item)
-Proved = TypeVar("Proved", Value, Page[Item])
+Proved = TypeVar("Proved", Value, Page[Any])
 
 EXPIRY_BLOCKS = 5000
 FORGETTABLE_BYTES_MAX = 128 << 10
@@ -89,6 +94,7 @@ class Client:
         self._seen = 0
         # Whether the members have said that the credentials may not read every key.
         self._is_scoped = False
+        self._caches: dict[str | None, Cache] = {}
         self._lock = threading.RLock()
 
     def __enter__(self) -> Self:
@@ -130,16 +136,16 @@ class Client:
 
     def put(self, key: Text, value: Text, *, id: str | None = None) -> Result:
         """Sets `key` to `value`."""
-        return self.submit(b"\1" + part(key) + part(value), id=id)
+        return sealing.submit(self, b"\1" + part(key) + part(value), id)
 
     def delete(self, key: Text, *, id: str | None = None) -> Result:
         """Deletes `key`. Raises `Rejected` with the code `absent` if it has no value."""
-        return self.submit(b"\3" + part(key), id=id)
+        return sealing.submit(self, b"\3" + part(key), id)
 
     def cas(self, key: Text, old: Text | None, new: Text, *, id: str | None = None) -> Result:
         """Sets `key` to `new` if its value is `old`. If `old` is None, the key must be absent."""
         operation = b"\4" + part(key) + some(old, part) + part(new)
-        return self.submit(operation, id=id)
+        return sealing.submit(self, operation, id)
 
     def transact(
         self,
@@ -153,11 +159,8 @@ class Client:
 
         A value of None deletes the key in `changes`, and requires it to be absent in `if_value`.
         """
-        conditions = [part(key) + some(it, part) for key, it in (if_value or {}).items()]
-        conditions += [part(key) + b"\2" + u(64, it) for key, it in (if_version or {}).items()]
-        writes = [part(key) + some(value, part) for key, value in changes.items()]
-        lists = (u(16, len(each)) + b"".join(each) for each in (conditions, writes))
-        return self.submit(b"\x10" + b"".join(lists), id=id)
+        transaction = format3.Transaction.of(changes, if_value, if_version)
+        return sealing.submit(self, transaction.to_bytes(), id)
 
     def create_space(
         self,
@@ -168,11 +171,24 @@ class Client:
         keep_versions: int = 0,
         keep_seconds: int = 0,
         forgettable: bool = False,
+        rules: Mapping[str, str] | None = None,
+        readers: Iterable[str] | None = None,
+        hide_keys: bool = False,
         id: str | None = None,
     ) -> Result:
-        """Creates a space that the signer owns. `mode` is `change`, `grow` or `once`."""
-        rules = names(writers) + mode_of(mode) + u(32, keep_versions, keep_seconds)
-        return self.submit(b"\x11" + part(prefix) + rules + u(8, forgettable), id=id)
+        """Creates a space that the signer owns. `mode` is `change`, `grow` or `once`.
+
+        `rules` maps messages to expressions. With `readers`, the space is confidential, and the
+        signer is a reader too.
+        """
+        space = part(prefix) + names(writers) + mode_of(mode) + u(32, keep_versions, keep_seconds)
+        space += u(8, forgettable)
+        start = format3.CREATE_SPACE + space + some(rules, lambda it: part(format3.rule_set(it)))
+        if readers is not None:
+            return create_confidential(self, start, raw(prefix), readers, hide_keys, id)
+        if hide_keys:
+            raise ValueError("hide_keys needs readers")
+        return self.submit(b"\x11" + space if rules is None else start + b"\0", id=id)
 
     def change_space(
         self,
@@ -254,9 +270,20 @@ class Client:
 
         The ledger would reject it too, but only after storing it in a block.
         """
-        for prefix in self._forgettable_modes(plain_keys(operation)):
+        for prefix in self._forgettable_modes(format3.keys_to_look_up(operation)):
             advice = "use put_forgettable; nothing was sent"
             raise Error(f"the space {prefix!r} is forgettable: {advice}")
+
+    def _keep_out_private_values(self, operation: bytes) -> None:
+        """Raises if `operation` has a plain value under `_private/`, judging by the key alone."""
+        is_records = self.genesis.parameters["application"] == "records"
+        if is_records and format3.has_plain_private_value(operation):
+            message = "a value under _private/ must be encrypted, so nothing was sent"
+            raise ConfidentialError("plain_value", f"{message}: write it with put or transact")
+
+    def _saved_operation(self, id: str | None) -> bytes:
+        """Returns the operation that has been signed with this id, or no bytes."""
+        return b"" if id is None else self._own_key().saved_operation(self.genesis.chain, id)
 
     def _forgettable_modes(self, keys: Sequence[bytes]) -> dict[bytes, str]:
         """Returns the mode of each forgettable space that contains any of `keys`, by prefix.
@@ -303,6 +330,7 @@ class Client:
             )
             room = f"the key and value of a put can have {most - PUT_OVERHEAD_BYTES} together"
             raise Refused(413, "too_large", f"{why} ({room}); nothing was sent")
+        self._keep_out_private_values(operation)
         present = self._present()
         self._keep_out_plain_values(operation)
         ahead = min(EXPIRY_BLOCKS, max(self.genesis.parameters["expiry_blocks_max"] * 9 // 10, 1))
@@ -348,7 +376,8 @@ class Client:
     def send(self, signed: bytes) -> Result:
         """Sends a transaction from `sign` and verifies its result. Sending it again is safe."""
         [(_, _, operation)] = read_group(signed[40:-64])
-        if plain_keys(operation):
+        self._keep_out_private_values(operation)
+        if format3.keys_to_look_up(operation):
             try:
                 # A forgettable space may have been created since these bytes were signed.
                 self._present()
@@ -405,6 +434,12 @@ class Client:
     def get(self, key: Text) -> Value:
         """Returns the current value of `key`. Its `value` is None if the key is absent."""
         key = raw(key)
+        if Opener(self).is_needed(key):
+            page = Listing[Entry](self, Query("record", key)).first
+            entry = page.items[0] if page.items else Entry(key, "deleted")
+            if entry.error:
+                raise entry.error
+            return Value(key, entry.value, page.height, page.time, page.proof)
 
         def check(shown: object) -> Value:
             need(isinstance(shown, Value) and shown.key == key, "the proof is about something else")
@@ -484,21 +519,28 @@ class Client:
         """Returns the spaces that overlap `prefix`."""
         return Listing(self, Query("spaces", raw(prefix), None, limit))
 
-    def page(self, query: Query, state: int | None = None) -> Page[Item]:
-        """Returns one page of results, from the newest state or the one at height `state`."""
-        asked = query.to_bytes()
-        parameters = query.parameters() | ({} if state is None else {"state": state})
+    def page(self, query: Query, state: int | None = None) -> Page[Any]:
+        """Returns one page of results, from the newest state or the one at height `state`.
 
-        def check(shown: object) -> Page[Item]:
-            page = cast(Page[Item], shown)
-            need(
-                isinstance(shown, Page) and page.query.to_bytes() == asked,
-                "the proof is for another query",
-            )
-            need(state in (None, page.height), "the page is from another state")
-            return page
+        Confidential keys and values are those that the ledger stores, in the query and in the page.
+        """
+        return self._read(*asking(query, state), state)
 
-        return self._read(f"/v1/{query.name}?certified=true&{urlencode(parameters)}", check, state)
+    def _newest_page(self, query: Query) -> tuple[Page[Any], bool]:
+        """Like `page`, but also returns whether a correct member was among those that answered."""
+        path, check = asking(query, None)
+        read = Read(self._members, self.genesis, self._prover(path, check), self._seen, False)
+        page = read.newest()
+        self._saw(page.height)
+        return page, read.is_confirmed()
+
+    def _prover(
+        self, path: str, check: Callable[[object], Proved]
+    ) -> Callable[[Member, float], Proved]:
+        def prove(member: Member, seconds: float) -> Proved:
+            return check(self.genesis.check(member.ask(path, seconds).get("proof", {})))
+
+        return prove
 
     def _read(
         self,
@@ -507,9 +549,7 @@ class Client:
         state: int | None,
         may_be_absent: bool = False,
     ) -> Proved:
-        def prove(member: Member, seconds: float) -> Proved:
-            return check(self.genesis.check(member.ask(path, seconds).get("proof", {})))
-
+        prove = self._prover(path, check)
         if state is None:
             newest = Read(self._members, self.genesis, prove, self._seen, may_be_absent).newest()
         else:
@@ -525,41 +565,53 @@ class Client:
         *,
         prefix: Text = "",
         signer: str | None = None,
+        party: str | None = None,
     ) -> "Events":
-        """Follows the executed transactions from sequence `start` up to, but excluding, `end`."""
-        stream = Events(self._members, self.genesis, start, end, raw(prefix), signer)
+        """Follows the executed transactions from sequence `start` up to, but excluding, `end`.
+
+        `party` selects the proposals of or for that name, and every acceptance and rejection.
+        """
+        changes = Changes(Opener(self), raw(prefix))
+        filters = changes.sent_prefix, signer, party
+        stream = Events(self._members, self.genesis, start, end, *filters, changes.show)
         with self._lock:
             self._streams.add(stream)
         return stream
 
+    # --- Rules, agreements and confidential spaces, which have modules of their own ---
 
-class Listing(Generic[T]):
-    """The results of a query. Pages are fetched on demand, and all show the same state."""
+    set_rules = business_rules.set_rules
+    provenance = business_rules.provenance
+    dry_run = business_rules.dry_run
+    rules = business_rules.rules
 
-    def __init__(self, client: Client, query: Query) -> None:
-        self._client, self.first = client, cast(Page[T], client.page(query))
-        self.height = self.first.height
-        self.event = self.first.event
-        """The first event after this state. Follow from here to keep a copy up to date."""
+    propose = proposals.propose
+    accept = proposals.accept
+    reject = proposals.reject
+    agreement = proposals.agreement
+    agreements = proposals.agreements
 
-    def __iter__(self) -> Iterator[T]:
-        return (item for page in self.pages() for item in page.items)
+    announce_reading_key = readers.announce_reading_key
+    replace_reading_key = readers.replace_reading_key
+    confidential_space = readers.confidential_space
+    change_readers = readers.change_readers
+    trust_space = readers.trust_space
+    disclose = readers.disclose
 
-    def pages(self) -> Iterator[Page[T]]:
-        """Yields the pages, each with its proof."""
-        page = self.first
-        yield page
-        while page.next is not None:
-            query = replace(page.query, start=page.next)
-            try:
-                page = cast(Page[T], self._client.page(query, page.height))
-            except (Refused, Unreachable):
-                # No member retains that state any more, so read it from a later state's history.
-                is_ahead = isinstance(query.at, datetime) and query.at > self.first.time
-                if query.name in ("list", "diff") and (query.at is None or is_ahead):
-                    query = replace(query, at=self.height)
-                page = cast(Page[T], self._client.page(query))
-            yield page
+
+def asking(query: Query, state: int | None) -> tuple[str, Callable[[object], Page[Any]]]:
+    """Returns the path of a query, and a function that checks that a proof answers it."""
+    asked = query.to_bytes()
+    parameters = query.parameters() | ({} if state is None else {"state": state})
+
+    def check(shown: object) -> Page[Any]:
+        page = cast(Page[Any], shown)
+        is_ours = isinstance(shown, Page) and page.query.to_bytes() == asked
+        need(is_ours, "the proof is for another query")
+        need(state in (None, page.height), "the page is from another state")
+        return page
+
+    return f"/v1/{query.name}?certified=true&{urlencode(parameters)}", check
 
 
 def some(value: Any, write: Callable[[Any], bytes]) -> bytes:

@@ -127,9 +127,9 @@ class EpochKeys:
         space = Space(origin, prefix, hides_names, b"")
         return cls(space, 1, secrets.token_bytes(32), secrets.token_bytes(32))
 
-    def next_epoch(self) -> Self:
-        """Creates the following epoch. Its secret is independent of all earlier ones."""
-        number = self.epoch.number + 1
+    def next_epoch(self, current: int | None = None) -> Self:
+        """Creates the epoch after `current` or this one. Its secret is independent."""
+        number = (current or self.epoch.number) + 1
         return type(self)(self.space, number, secrets.token_bytes(32), self._name_key)
 
     def grant(self, reader: bytes, key: ReadingKey) -> bytes:

@@ -26,11 +26,7 @@ GCM_TAG_BYTES = 16
 
 
 class ConfidentialError(Error):
-    """A reading key, grant, envelope or disclosure from another party is invalid.
-
-    `code` is `reading_key`, `grant_unreadable`, `grant_mismatch`, `not_envelope`, `other_epoch`,
-    `envelope_unreadable` or `disclosure`.
-    """
+    """A confidential value cannot be sealed or opened. docs/use/python.md lists the codes."""
 
     def __init__(self, code: str, message: str) -> None:
         super().__init__(message)
@@ -63,6 +59,17 @@ def padded(length: int) -> int:
     return min(length + -length % unit, LENGTHS.size + CONTENT_BYTES_MAX)
 
 
+def envelope_bytes(content_bytes: int) -> int:
+    """Returns the size of the envelope for a name and a value."""
+    return HEADER.size + padded(LENGTHS.size + content_bytes) + GCM_TAG_BYTES
+
+
+def is_envelope(value: bytes) -> bool:
+    """Returns whether `value` has the form of an envelope."""
+    body = len(value) - HEADER.size - GCM_TAG_BYTES
+    return body > 0 and padded(body) == body and value[0] in (VISIBLE, HIDDEN)
+
+
 @dataclass(frozen=True)
 class Header:
     """The part of an envelope that everyone can read."""
@@ -75,8 +82,7 @@ class Header:
     @classmethod
     def read(cls, envelope: bytes) -> Self:
         """Reads the header, and checks that `envelope` has the form of an envelope."""
-        body = len(envelope) - HEADER.size - GCM_TAG_BYTES
-        if body <= 0 or padded(body) != body or envelope[0] not in (VISIBLE, HIDDEN):
+        if not is_envelope(envelope):
             raise ConfidentialError("not_envelope", "the value is not an envelope")
         return cls(*HEADER.unpack_from(envelope))
 
@@ -108,7 +114,7 @@ class Disclosure:
             and prefix.startswith(PRIVATE)
             and len(prefix + self.name) <= KEY_BYTES_MAX
             and content <= CONTENT_BYTES_MAX
-            and len(envelope) == HEADER.size + padded(LENGTHS.size + content) + GCM_TAG_BYTES
+            and len(envelope) == envelope_bytes(content)
             and len(self.opening) == 32
             and header.commitment == commitment(self, header, stored_key, signer)
         ):

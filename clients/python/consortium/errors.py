@@ -1,5 +1,6 @@
 """The exceptions of this package, and what each one says about the state of the ledger."""
 
+import re
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
@@ -67,6 +68,11 @@ class Rejected(Error):
         super().__init__(f"{result.code_name}: {why}" if why else result.code_name)
         self.result, self.code = result, result.code_name
 
+    @property
+    def rule(self) -> str | None:
+        """The message of the business rule that rejected it, if `code` is `rule`."""
+        return rule_in(self.code, self.result.value)
+
 
 class Unreachable(Error):
     """The call timed out, or a write lost access to the members after it had been sent.
@@ -83,6 +89,17 @@ class Forgotten(Error):
 
 class StaleWarning(UserWarning):
     """A read is verified, but may be out of date. The message says how old its block is."""
+
+
+class EpochWarning(UserWarning):
+    """A confidential write met a new epoch. A removed reader can open the rejected attempt."""
+
+
+def rule_in(code: str, result: bytes) -> str | None:
+    """Returns the message of the rule that a result names, if it is a rejection by a rule."""
+    rejection = rb'space .*? of [^ :]+: rule "([^"]*)" (?:is not met\Z|failed: )'
+    found = re.match(rejection, result, re.DOTALL) if code == "rule" else None
+    return found[1].decode(errors="replace") if found else None
 
 
 def need(holds: object, what: str) -> None:

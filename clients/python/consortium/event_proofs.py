@@ -19,6 +19,7 @@ from datetime import datetime
 from itertools import pairwise
 from typing import Any, TypeVar
 
+from .answers import Unreadable
 from .cancellation import sleep
 from .crypto import digest
 from .encoding import Reader, decode, fixed, parse_json, time_of, u
@@ -50,6 +51,17 @@ LEDGER_FIELDS = {"ledger", "bytes", "name", "client", "moved", "member", "accuse
 
 
 @dataclass(frozen=True)
+class AgreementStep:
+    """What an event has done to an agreement."""
+
+    id: str
+    step: str
+    """`proposed`, `accepted`, `executed` or `rejected`."""
+    signers: tuple[str, ...] = ()
+    """For `executed`, the proposer followed by those who accepted."""
+
+
+@dataclass(frozen=True)
 class Event:
     """An executed transaction that has been verified against the ledger."""
 
@@ -66,6 +78,16 @@ class Event:
     code: int
     """0 if the transaction succeeded. Otherwise it changed nothing."""
     value: bytes
+
+    @property
+    def agreement(self) -> AgreementStep | None:
+        """What it did to an agreement. If it executed one, `operation` is the agreed `transact`."""
+        return None
+
+    @property
+    def unreadable(self) -> tuple[Unreadable, ...]:
+        """The confidential changes that did not open. `operation` has them as they are stored."""
+        return ()
 
 
 @dataclass(frozen=True)

@@ -6,7 +6,7 @@ unfiltered stream. In a filtered stream a member can still skip an event that ma
 """
 
 import threading
-from collections.abc import Generator, Iterator
+from collections.abc import Callable, Generator, Iterator
 from typing import Self
 from urllib.parse import urlencode
 
@@ -38,12 +38,16 @@ class Events:
         end: int | None,
         prefix: bytes,
         signer: str | None,
+        party: str | None = None,
+        show: Callable[[Event], Event | None] = lambda event: event,
     ) -> None:
         self._members, self._chain, self.position, self._end = members, genesis.chain, start, end
         self._filter = {"encoding": "hex", "prefix": prefix.hex()} if prefix else {}
         if signer is not None:
             self._filter["signer"] = signer
-        self._genesis = genesis
+        if party is not None:
+            self._filter["party"] = party
+        self._genesis, self._show = genesis, show
         self._verifier = EventVerifier(members, genesis, prefix, signer)
         self._steps: Generator[Event | None, None, None] | None = None
         # The members that have rejected the credentials. This stream does not ask them again.
@@ -85,16 +89,27 @@ class Events:
                     self._open, is_read=True, rejections=rejections, denied=self._denied
                 )
             try:
-                if event := next(self._steps):
-                    return event
+                event = next(self._steps)
             except (StopIteration, *FAILURES) as error:
                 self._disconnect()
                 self._members.pass_over(self._member)
                 if isinstance(error, AccessError):
                     self._denied[self._member] = error
                 sleep(PAUSE)
+            else:
+                if shown := event and self._shown(event):
+                    return shown
         self._disconnect()
         return None
+
+    def _shown(self, event: Event) -> Event | None:
+        try:
+            return self._show(event)
+        except BaseException:
+            # Opening an event takes requests of its own. If they fail, it must not be lost.
+            self._disconnect()
+            self.position = event.sequence
+            raise
 
     def close(self) -> None:
         """Closes the connection, and ends a wait in another thread. Iterating again reconnects."""

@@ -12,11 +12,14 @@ import secrets
 import tempfile
 from contextlib import suppress
 from pathlib import Path
-from typing import Self
+from typing import TYPE_CHECKING, Self
 
 from .crypto import digest
-from .encoding import parse_json, part, statement, u
+from .encoding import Reader, parse_json, part, statement, u
 from .errors import Error, Refused
+
+if TYPE_CHECKING:
+    from .confidential import ReadingSecret
 
 HEADS = ("consortium client key 1", "consortium identity key 1")
 IDS_MAX = 65_536
@@ -62,13 +65,10 @@ class Key:
         """Returns a signed group of one transaction that expires `ahead` blocks after `height`."""
         if id is None:
             return self._group(chain, secrets.randbits(64), height + ahead, operation)
-        if len(id.encode()) > 128:
-            raise ValueError("an id can have at most 128 bytes")
-        name = digest("operation", b"id\0" + self._public + id.encode())
-        folder = private(private(home_of(self._home)) / "ids" / chain.hex())
-        path, what = folder / f"{name.hex()}.json", digest("operation", operation).hex()
+        path, what = self._id_path(chain, id), digest("operation", operation).hex()
         if not path.exists():
-            make_room(folder, height)
+            make_room(path.parent, height)
+            name = bytes.fromhex(path.stem)
             sequence, expiry = int.from_bytes(name[:8], "little"), height + ahead
             sent = self._group(chain, sequence, expiry, operation)
             group = {"client": self.public, "bytes": sent[40:-64].hex()}
@@ -80,6 +80,33 @@ class Key:
             raise Refused(409, "conflict", f"the id {id!r} was already used for another operation")
         data, signature = (bytes.fromhex(kept["group"][it]) for it in ("bytes", "signature"))
         return self._public + part(data, 64) + signature
+
+    def saved_operation(self, chain: bytes, id: str) -> bytes:
+        """Returns the operation that has been signed with this id, or no bytes."""
+        try:
+            kept = parse_json(self._id_path(chain, id).read_bytes())
+        except FileNotFoundError:
+            return b""
+        group = Reader(bytes.fromhex(kept["group"]["bytes"]))
+        # Skip the number of transactions, the sequence and the expiry.
+        group.take(24)
+        return group.part(64)
+
+    def _id_path(self, chain: bytes, id: str) -> Path:
+        if len(id.encode()) > 128:
+            raise ValueError("an id can have at most 128 bytes")
+        name = digest("operation", b"id\0" + self._public + id.encode())
+        return private(private(home_of(self._home)) / "ids" / chain.hex()) / f"{name.hex()}.json"
+
+    def pin_folder(self, chain: bytes) -> Path:
+        """Returns the directory in which a ledger's confidential spaces are remembered."""
+        return private(private(private(home_of(self._home)) / "confidential") / chain.hex())
+
+    def reading_secret(self, generation: int) -> "ReadingSecret":
+        """Derives the secret that opens this key's grants. It needs `cryptography` 48 or later."""
+        from .confidential import ReadingSecret
+
+        return ReadingSecret.derive(self._secret.private_bytes_raw(), generation)
 
     def consent(self, chain: bytes, member: str, name: str) -> str:
         """Returns the KEY with which `member` lists this key: `consortium client add NAME KEY`."""

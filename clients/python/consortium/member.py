@@ -22,6 +22,7 @@ from .errors import AccessError, Refused, Unreachable, need
 from .proofs import MALFORMED, Json
 
 ANSWER_BYTES_MAX = 64 << 20
+OCTETS = "application/octet-stream"
 DENIALS = {401: "unauthenticated", 403: "forbidden"}
 """The code of an `AccessError` for each status that a proxy may respond with."""
 ACCESS_CODES = (*DENIALS.values(), "proof_withheld")
@@ -37,7 +38,7 @@ class Member:
     ) -> None:
         address, parts = Address.parse(url), urlsplit(url)
         self.url, self.host = str(address), parts.netloc.rpartition("@")[2]
-        self._headers = {"content-type": "application/octet-stream"}
+        self._headers: dict[str, str] = {}
         # Only a client that has credentials can have a scope, and so do without some proofs.
         self.has_credentials = credentials is not None
         self._secret = credentials._token if credentials else None
@@ -63,18 +64,23 @@ class Member:
 
     @contextmanager
     def open(
-        self, path: str, seconds: float, method: str = "GET", body: bytes | None = None
+        self,
+        path: str,
+        seconds: float,
+        method: str = "GET",
+        body: bytes | None = None,
+        media: str = OCTETS,
     ) -> Iterator[HTTPResponse]:
         """Yields the response to a request, unless its status is 401, 403 or 429.
 
         A rate limit is waited out here, for up to `seconds`. If the caller started again instead,
         a call that needs more requests than the limit allows at once could never finish.
         """
-        deadline = time.monotonic() + seconds
+        deadline, headers = time.monotonic() + seconds, {"content-type": media} | self._headers
         while True:
             self._wait_for_rate_limit(deadline)
             try:
-                with self.connections.request(method, path, body, self._headers, seconds) as got:
+                with self.connections.request(method, path, body, headers, seconds) as got:
                     if got.status not in (*DENIALS, 429):
                         yield got
                         return
@@ -129,10 +135,15 @@ class Member:
         return refused
 
     def ask(
-        self, path: str, seconds: float, method: str = "GET", body: bytes | None = None
+        self,
+        path: str,
+        seconds: float,
+        method: str = "GET",
+        body: bytes | None = None,
+        media: str = OCTETS,
     ) -> Json:
         """Returns the JSON response. Raises on an error status, unless it comes with a proof."""
-        with self.open(path, seconds, method, body) as response:
+        with self.open(path, seconds, method, body, media) as response:
             answer = read(response, seconds)
         if response.status != 200 and "proof" not in answer:
             raise self.refusal(answer)

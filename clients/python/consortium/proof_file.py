@@ -9,6 +9,7 @@ import json
 import re
 from typing import Any, cast
 
+from .disclosure import Disclosure
 from .encoding import Text, parse_json, raw
 from .errors import need
 
@@ -46,6 +47,10 @@ KINDS: dict[str, dict[str, object]] = {
     "consortium state 1": {"key": HEX, "map": HEX},
 }
 CHANCE = {"finality": re.compile("probabilistic"), "chance": {"error_bits": int, "members": int}}
+STATE, DISCLOSURE = "consortium state 1", "consortium disclosure 1"
+CONTENT = {"opening": HEX, "name_secret": HEX, "name": HEX, "value": HEX}
+NULLABLE = ("state", "name_secret")
+"""An application may have no state root, and a visible name has no secret."""
 
 
 def read_proof(given: dict[str, Any] | Text) -> dict[str, Any]:
@@ -55,6 +60,29 @@ def read_proof(given: dict[str, Any] | Text) -> dict[str, Any]:
     proof = given if file is None else parse_json(file)
     need(isinstance(proof, dict) and proof, "the proof is missing")
     fields = cast(dict[str, Any], proof)
+    known = pick("proof", fields, form_of(fields))
+    if file is not None:
+        need(file == write(known).encode(), "the file is not formatted as the ledger writes it")
+    return fields
+
+
+def write(known: dict[str, Any]) -> str:
+    return f"{json.dumps(known, indent=2)}\n"
+
+
+def disclosure_file(state: dict[str, Any], content: Disclosure) -> str:
+    """Returns the text of a disclosure file. `state` is the proof of a version's provenance."""
+    parts = {name: getattr(content, name) for name in CONTENT}
+    fields = {name: None if it is None else it.hex() for name, it in parts.items()}
+    fields |= {"proof": DISCLOSURE, "state": state}
+    return write(pick("proof", fields, form_of(fields)))
+
+
+def form_of(fields: dict[str, Any]) -> dict[str, object]:
+    if fields["proof"] == DISCLOSURE:
+        need(fields["state"]["proof"] == STATE, "the disclosure contains no proof of a state")
+        state = {name: it for name, it in fields["state"].items() if name != "chance"}
+        return {"proof": str, "state": form_of(state), **CONTENT}
     need(fields["proof"] in KINDS, "the proof is of an unknown kind")
     form: dict[str, object] = {"proof": str, "header": HEADER, "certificate": CERTIFICATE}
     if fields.get("views", []) != []:
@@ -62,11 +90,7 @@ def read_proof(given: dict[str, Any] | Text) -> dict[str, Any]:
     form |= KINDS[fields["proof"]]
     if "chance" in fields:
         form |= CHANCE
-    known = pick("proof", fields, form)
-    if file is not None:
-        is_canonical = file == f"{json.dumps(known, indent=2)}\n".encode()
-        need(is_canonical, "the file is not formatted as the ledger writes it")
-    return fields
+    return form
 
 
 def pick(name: str, value: Any, form: Any) -> Any:
@@ -77,8 +101,8 @@ def pick(name: str, value: Any, form: Any) -> Any:
         need(isinstance(value, list), f"the field {name!r} is not a list")
         return [pick(name, item, form[0]) for item in value]
     if isinstance(form, re.Pattern):
-        # Only a header's state root may be null, for an application that has none.
-        fits = form.fullmatch(value) if isinstance(value, str) else (name, value) == ("state", None)
+        is_null = value is None and name in NULLABLE
+        fits = form.fullmatch(value) if isinstance(value, str) else is_null
     else:
         fits = type(value) is form
     need(fits, f"the field {name!r} is malformed")

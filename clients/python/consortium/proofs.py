@@ -13,16 +13,18 @@ from dataclasses import dataclass, field
 from datetime import datetime
 from typing import Any, Generic, NamedTuple, Self, TypeVar
 
+from .answers import Provenance, answer
 from .crypto import digest, is_signed
+from .disclosure import ConfidentialError, Disclosure
 from .encoding import Reader, Text, fixed, parse_json, part, statement, time_of, u
 from .errors import ProofError, need
-from .proof_file import read_proof
-from .records import Item, Next, Query, Reads, Tree
+from .proof_file import DISCLOSURE, disclosure_file, read_proof
+from .records import NAMES, Next, Query, Reads, Tree
 
 Json = dict[str, Any]
 Link = tuple[int, bytes]
 """A reference to a block: its height and the digest of its header."""
-T_co = TypeVar("T_co", bound=Item, covariant=True)
+T_co = TypeVar("T_co", covariant=True)
 
 MALFORMED = (ArithmeticError, AttributeError, LookupError, RecursionError, TypeError, ValueError)
 """The exceptions that reading JSON of an unexpected shape can raise."""
@@ -35,7 +37,16 @@ RECORDS_CODES = (
     "forgettable",
     "costly",
     "reserved",
+    "rule",
+    "confidential",
+    "stale_epoch",
+    "agreement",
 )
+
+
+def code_name(code: int) -> str:
+    names = CODES + RECORDS_CODES
+    return names[code] if code < len(names) else f"code {code}"
 
 
 @dataclass(frozen=True)
@@ -59,8 +70,7 @@ class Result:
     @property
     def code_name(self) -> str:
         """The name of the result code in the applications `kv` and `records`."""
-        names = CODES + RECORDS_CODES
-        return names[self.code] if self.code < len(names) else f"code {self.code}"
+        return code_name(self.code)
 
 
 @dataclass(frozen=True)
@@ -97,6 +107,21 @@ class Page(Generic[T_co]):
     proof: Json = field(repr=False)
 
 
+@dataclass(frozen=True)
+class Disclosed:
+    """One version of a confidential value that a reader has revealed."""
+
+    key: bytes
+    value: bytes
+    provenance: Provenance
+    """Who wrote it and when. Its `entry` has the stored key and the envelope."""
+    height: int
+    time: datetime
+    """The height and time of the certified state, in which the version was retained."""
+    file: str = field(repr=False)
+    """The content of the disclosure file."""
+
+
 class Header(NamedTuple):
     chain: bytes
     height: int
@@ -126,6 +151,8 @@ class Genesis:
         try:
             self.chain = chain_of(document)
             self.parameters: Json = PARAMETERS | document.get("parameters", {})
+            self.has_older_data = document["version"] < 3 or bool(document.get("successor_of"))
+            """Whether data may be from before format 3, when `_private/` was not reserved."""
             founders = document["founders"]
             keys = [
                 fixed(it["consensus"]["key"]) if it.get("consensus") else None for it in founders
@@ -151,7 +178,7 @@ class Genesis:
         """The size of the newest committee that has been verified."""
         return len(self._views[-1].keys)
 
-    def check(self, proof: Json | Text) -> Result | Value | Page[Item]:
+    def check(self, proof: Json | Text) -> Result | Value | Page[Any]:
         """Verifies a proof and returns what it proves. Raises `ProofError` if it is invalid.
 
         `proof` is the content of a proof file, or its parsed JSON. A file must be formatted exactly
@@ -159,6 +186,7 @@ class Genesis:
         """
         try:
             proof = read_proof(proof)
+            need(proof["proof"] != DISCLOSURE, "this is a disclosure: use check_disclosure")
             header = self.certified(proof)
             if proof["proof"] == "consortium transaction 1":
                 return check_transaction(proof, header)
@@ -169,6 +197,26 @@ class Genesis:
             return Value(key, value, header.height, time_of(header.time_us), proof)
         except MALFORMED as error:
             raise ProofError(f"the proof is malformed: {error!r}") from error
+
+    def check_disclosure(self, proof: Json | Text) -> Disclosed:
+        """Like `check`, but for a file from `Client.disclose` or `consortium disclose`."""
+        try:
+            fields = read_proof(proof)
+            need(fields["proof"] == DISCLOSURE, "the proof is not a disclosure")
+            page = self.check(fields["state"])
+            found = page.items[0] if isinstance(page, Page) and page.items else None
+            if not (isinstance(page, Page) and isinstance(found, Provenance) and found.entry.value):
+                raise ProofError("the disclosure's proof shows no value")
+            secret = None if fields["name_secret"] is None else fixed(fields["name_secret"])
+            name, value = bytes.fromhex(fields["name"]), bytes.fromhex(fields["value"])
+            content, entry = Disclosure(fixed(fields["opening"]), secret, name, value), found.entry
+            key = content.verify(entry.key, fixed(entry.client or ""), entry.value or b"")
+        except ConfidentialError as error:
+            raise ProofError(str(error)) from None
+        except MALFORMED as error:
+            raise ProofError(f"the proof is malformed: {error!r}") from error
+        file = disclosure_file(page.proof, content)
+        return Disclosed(key, value, found, page.height, page.time, file)
 
     def walk(self, steps: list[str]) -> None:
         """Verifies a view chain that starts at the founders, and remembers its views."""
@@ -415,7 +463,7 @@ def check_path(key: bytes, way: bytes, root: bytes | None) -> bytes | None:
     return value
 
 
-def check_page(proof: Json, header: Header, data: bytes) -> Page[Item]:
+def check_page(proof: Json, header: Header, data: bytes) -> Page[Any]:
     """Verifies a proof of a query, and returns its results in the header's state."""
     r = Reader(data)
     version, named, asked, way, pages = r.u(8), r.take(32), r.part(), r.part(), []
@@ -425,7 +473,7 @@ def check_page(proof: Json, header: Header, data: bytes) -> Page[Item]:
     query, tree = Query.from_bytes(asked), Tree(check_path(b"", way, header.state) or b"", pages)
     need((query.height() or 0) <= header.height, "the state is older than the requested height")
     reads = Reads(tree, query)
-    start = reads.answer()
+    start = reads.answer() if query.name in NAMES else answer(reads, proof, time_of(header.time_us))
     need(len(tree.opened) == len(pages), "the proof contains a page that is not needed")
     state = header.height, time_of(header.time_us), header.receipts[0]
     return Page(query, tuple(reads.items), start, *state, proof)

@@ -80,6 +80,10 @@ class Read(Generic[T]):
             members.pause(self._errors, deadline)
             patience *= 2
 
+    def is_confirmed(self) -> bool:
+        """Returns whether so many members have answered that one of them is correct."""
+        return len(self._answers) > self._faults()
+
     def _faults(self) -> int:
         # Each verified response may reveal a newer and larger committee.
         return self._members.faults(self._genesis.seats)

@@ -7,11 +7,12 @@ proofs.py verifies the root of the tree. See docs/reference/records.md for the f
 
 from collections.abc import Callable, Iterator
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from datetime import datetime, timedelta
-from typing import NamedTuple, Self
+from typing import Any, NamedTuple, Self
 
 from .crypto import digest
+from .disclosure import ConfidentialError
 from .encoding import EPOCH, Reader, part, time_of, u
 from .errors import ProofError, need
 
@@ -19,6 +20,8 @@ Moment = int | datetime
 """A block height or a timezone-aware time. It selects the state after all blocks up to then."""
 
 NAMES = ("record", "list", "history", "diff", "spaces")
+FORMAT_3_NAMES = ("rules", "confidential", "reading-keys", "agreement", "agreements", "provenance")
+"""The queries that answers.py replays."""
 MODES = ("change", "grow", "once")
 LEAF, INNER = 5, 6
 
@@ -29,7 +32,7 @@ class Entry:
 
     key: bytes
     state: str
-    """`present`, `deleted`, `forgotten` or `not_kept`."""
+    """`present`, `deleted`, `forgotten`, `not_kept` or `unreadable`."""
     value: bytes | None = None
     version: int | None = None
     height: int | None = None
@@ -37,7 +40,15 @@ class Entry:
     client: str | None = None
     """The public key that signed this version, in hex."""
     signer: str | None = None
-    """The name of that key at the time, for example `alice` or `alice/billing`."""
+    """The name of that key at the time, for example `alice` or `alice/billing`.
+
+    If an agreement wrote this version, these are all its signers, separated by commas.
+    """
+
+    @property
+    def error(self) -> ConfidentialError | None:
+        """Why this version of a confidential value is `unreadable`."""
+        return None
 
 
 @dataclass(frozen=True)
@@ -71,17 +82,25 @@ class Query:
     """A request for one page of results from one state."""
 
     name: str
-    """`record`, `list`, `history`, `diff` or `spaces`."""
+    """`record`, `list`, `history`, `diff`, `spaces`, or one of `FORMAT_3_NAMES`."""
     key: bytes
-    """The key, or the prefix."""
+    """The key, the prefix, the agreement's id, the member's name, or the joined signing keys."""
     start: Next = None
     """The lowest key or the highest version of the page, or None for the first page."""
     limit: int = 100
     at: Moment | None = None
     """The moment to read, or None for the present. For a diff, this is the later moment."""
     since: Moment | None = None
+    reader: bytes | None = field(default=None, repr=False)
+    """For `confidential`, the signing key whose grants are wanted."""
+
+    def signing_keys(self) -> list[bytes]:
+        """Returns the signing keys of a `reading-keys` query."""
+        return [self.key[at : at + 32] for at in range(0, len(self.key), 32)]
 
     def to_bytes(self) -> bytes:
+        if self.name in FORMAT_3_NAMES:
+            return u(8, 0x25 + FORMAT_3_NAMES.index(self.name)) + self._format_3_fields()
         out = u(8, 0x20 + NAMES.index(self.name)) + part(self.key)
         if self.name == "history":
             out += b"\1" + u(64, self.start) if isinstance(self.start, int) else b"\0"
@@ -91,10 +110,48 @@ class Query:
         out += write_moment(self.since) if self.name == "diff" else b""
         return out + (b"" if self.name in ("history", "spaces") else write_moment(self.at))
 
+    def _format_3_fields(self) -> bytes:
+        key, number = part(self.key), self.start if isinstance(self.start, int) else None
+        if self.name == "rules":
+            return key + write_moment(self.at)
+        if self.name == "confidential":
+            reader = b"\1" + self.reader if self.reader else b"\0"
+            return key + reader + u(32, number or 0) + u(16, self.limit)
+        if self.name == "reading-keys":
+            return u(8, len(self.signing_keys())) + self.key
+        if self.name == "agreements":
+            start = self.start if isinstance(self.start, bytes) else b""
+            return key + part(start) + u(16, self.limit)
+        if self.name == "provenance":
+            return key + (b"\0" if number is None else b"\1" + u(64, number))
+        return self.key
+
+    @classmethod
+    def _read_format_3(cls, name: str, r: Reader) -> Self:
+        if name == "rules":
+            query = cls(name, r.part(), at=read_moment(r))
+        elif name == "confidential":
+            key, reader = r.part(), r.take(32) if r.flag() else None
+            query = cls(name, key, r.u(32), r.u(16), reader=reader)
+        elif name == "reading-keys":
+            query = cls(name, r.take(32 * r.u(8)))
+        elif name == "agreements":
+            query = cls(name, r.part(), r.part() or None, r.u(16))
+            need(b"/" not in query.key, "the query is invalid")
+        elif name == "provenance":
+            query = cls(name, r.part(), r.u(64) if r.flag() else None)
+        else:
+            query = cls(name, r.take(32))
+        r.end()
+        need(1 <= query.limit <= 1000 and 1 <= len(query.key) <= 1024, "the query is invalid")
+        return query
+
     @classmethod
     def from_bytes(cls, data: bytes) -> Self:
         r = Reader(data)
         kind = r.u(8) - 0x20
+        if 0 <= kind - len(NAMES) < len(FORMAT_3_NAMES):
+            return cls._read_format_3(FORMAT_3_NAMES[kind - len(NAMES)], r)
         need(0 <= kind < len(NAMES), "the query is of an unknown kind")
         name, key = NAMES[kind], r.part()
         start: Next = None
@@ -111,11 +168,20 @@ class Query:
 
     def parameters(self) -> dict[str, object]:
         """Returns the URL parameters for `GET /v1/NAME`."""
-        is_one = self.name in ("record", "history")
-        given = {
-            "key" if is_one else "prefix": self.key.hex(),
-            "from": self.start.hex() if isinstance(self.start, bytes) else self.start,
-            "limit": None if self.name == "record" else self.limit,
+        is_one = self.name in ("record", "history", "confidential", "provenance")
+        subject = {"key" if is_one else "prefix": self.key.hex()}
+        if self.name == "reading-keys":
+            subject = {"keys": ",".join(key.hex() for key in self.signing_keys())}
+        elif self.name == "agreement":
+            subject = {"id": self.key.hex()}
+        elif self.name == "agreements":
+            subject = {"member": self.key.decode()}
+        is_paged = self.name not in ("record", "rules", "reading-keys", "agreement", "provenance")
+        start = self.start.hex() if isinstance(self.start, bytes) else self.start
+        given = subject | {
+            "version" if self.name == "provenance" else "from": start,
+            "reader": self.reader.hex() if self.reader else None,
+            "limit": self.limit if is_paged else None,
             "until" if self.name == "diff" else "at": self.at,
             "since": self.since,
             "encoding": "hex",
@@ -243,7 +309,7 @@ class Reads:
 
     def __init__(self, tree: Tree, query: Query) -> None:
         self.tree, self.query = tree, query
-        self.items: list[Item] = []
+        self.items: list[Any] = []
         # Versions before this time come from a predecessor ledger, so they precede every height.
         row = None if query.height() is None else tree.get(b"m")
         self.succeeded_us = Reader(row).u(64) if row else 0
@@ -266,9 +332,11 @@ class Reads:
             self.items.append(entry)
         return None
 
-    def each_row(self, kind: bytes, item: Callable[[bytes, bytes], Item | None]) -> Next:
+    def each_row(
+        self, kind: bytes, item: Callable[[bytes, bytes], object], prefix: bytes | None = None
+    ) -> Next:
         start = self.query.start if isinstance(self.query.start, bytes) else b""
-        prefix, last = kind + self.query.key, None
+        prefix, last = kind + (prefix or self.query.key), None
         try:
             for row, body in self.tree.scan(max(kind + start, prefix)):
                 if not row.startswith(prefix):
@@ -314,13 +382,17 @@ class Reads:
             need(self.items, "the proof lacks a page that is needed")
         return due if due >= head.oldest else None
 
+    def includes(self, moment: Moment | None, height: int, time_us: int) -> bool:
+        """Returns whether the state at `moment` includes the block with this height and time."""
+        if isinstance(moment, datetime):
+            return time_us <= microseconds(moment)
+        return moment is None or height <= moment or time_us < self.succeeded_us
+
     def entry(self, head: Head, moment: Moment | None) -> Entry | None:
         """Returns the newest version at `moment`, or None if the key had none yet."""
 
         def was_there(version: Version) -> bool:
-            if isinstance(moment, datetime):
-                return version.time_us <= microseconds(moment)
-            return moment is None or version.height <= moment or version.time_us < self.succeeded_us
+            return self.includes(moment, version.height, version.time_us)
 
         if was_there(head.newest):
             return head.newest.entry

@@ -1,0 +1,325 @@
+"""Replays the queries about business rules, confidential spaces and agreements on a proof's pages.
+
+As in records.py, a proof contains no result, and every page of it must be used. The order of the
+reads is therefore part of the format (docs/reference/records-format-3.md).
+"""
+
+from collections.abc import Callable
+from dataclasses import dataclass, field, replace
+from datetime import datetime
+from typing import Any
+
+from . import format3
+from .disclosure import ConfidentialError
+from .encoding import Reader, fixed, time_of
+from .errors import need
+from .format3 import Grant, Transaction
+from .records import (
+    Entry,
+    Missing,
+    Next,
+    Reads,
+    Space,
+    Tree,
+    earlier,
+    microseconds,
+    read_head,
+    read_space,
+    read_version,
+)
+
+STATES = ("open", "executed", "rejected", "expired")
+
+
+@dataclass(frozen=True)
+class Stamp:
+    """Who signed an operation, and when it executed."""
+
+    height: int
+    time: datetime
+    client: str
+    """The public key that signed it, in hex."""
+    signer: str | None
+    """The name of that key at the time."""
+
+
+@dataclass(frozen=True)
+class RuleSet:
+    """The rules that a space had from one block on."""
+
+    prefix: bytes
+    number: int
+    """Counts the rule sets of the prefix, from 1."""
+    stamp: Stamp
+    owner: str
+    rules: dict[str, str]
+    """The expressions by their messages, in the order in which they are checked."""
+
+
+@dataclass(frozen=True)
+class FoundRules:
+    """The rule set that was in force, if there was one."""
+
+    rule_set: RuleSet | None
+    are_rules_dropped: bool
+    """Whether `rule_set` is None because it is no longer retained."""
+    proof: dict[str, Any] = field(repr=False, compare=False)
+
+
+@dataclass(frozen=True)
+class Provenance(FoundRules):
+    """One version of a key, with its signers and the rules that it had to meet."""
+
+    entry: Entry
+    space: Space | None
+    """The space that contains the key now."""
+
+    @property
+    def signers(self) -> tuple[str, ...]:
+        """The names of the signers. For an agreement, the first is its proposer."""
+        return tuple(self.entry.signer.split(",")) if self.entry.signer else ()
+
+
+@dataclass(frozen=True)
+class Unreadable:
+    """A change whose envelope this client cannot open."""
+
+    key: bytes
+    """The stored key."""
+    signer: str
+    """The name of the envelope's signer, or its public key."""
+    error: ConfidentialError
+
+
+@dataclass(frozen=True)
+class Agreement:
+    """A proposed transaction and the parties' answers."""
+
+    id: str
+    state: str
+    """`open`, `executed`, `rejected` or `expired`."""
+    proposer: Stamp
+    deadline: datetime
+    closed_by: Stamp | None
+    """Who rejected it, or whose acceptance executed it."""
+    parties: dict[str, Stamp | None]
+    """Each party's acceptance, or None if it is missing."""
+    transaction: Transaction
+    """A client opens its confidential keys and values, except those in `unreadable`."""
+    operation: bytes = field(repr=False)
+    """The transaction as the ledger stores it."""
+    proof: dict[str, Any] = field(repr=False, compare=False)
+    unreadable: tuple[Unreadable, ...] = ()
+
+
+@dataclass(frozen=True)
+class SpaceReader:
+    """A reader of a confidential space."""
+
+    name: str
+    key: str
+    first_epoch: int
+    """The lowest epoch that it was granted, or 0 if it has no grant yet."""
+
+
+@dataclass(frozen=True)
+class StoredGrant:
+    grant: Grant
+    check: bytes
+    granter: str
+
+
+@dataclass(frozen=True)
+class ConfidentialSpace:
+    """The readers and the current epoch of a confidential space."""
+
+    prefix: bytes
+    origin: bytes
+    """The chain id of the ledger on which it was created."""
+    hides_names: bool
+    id: bytes
+    created: datetime
+    is_removed: bool
+    revision: int
+    """Rises with each change of the readers."""
+    epoch: int
+    check: bytes
+    readers: tuple[SpaceReader, ...]
+    is_inherited: bool = False
+    """Whether it is older than this ledger, which took it over from a predecessor."""
+    grants: tuple[StoredGrant, ...] = field(default=(), repr=False)
+    """One page of the grants of the reader that the query names."""
+
+
+@dataclass(frozen=True)
+class AnnouncedKey:
+    """The reading key that the holder of the signing key `stamp.client` has announced."""
+
+    stamp: Stamp
+    key: bytes
+
+    @property
+    def generation(self) -> int:
+        return int.from_bytes(self.key[1:5], "little")
+
+
+def answer(reads: Reads, proof: dict[str, Any], now: datetime) -> Next:
+    """Fills `reads.items`, and returns the start of the next page."""
+    tree, query, items = reads.tree, reads.query, reads.items
+
+    def listed(row: bytes, _: bytes) -> Agreement:
+        id = fixed(row[-64:].decode())
+        return read_agreement(id, tree.get(b"a" + id) or b"", proof, now)
+
+    if query.name == "agreements":
+        return reads.each_row(b"w", listed, query.key + b"/")
+    if query.name == "confidential":
+        return confidential(reads)
+    if query.name == "agreement":
+        if body := tree.get(b"a" + query.key):
+            items.append(read_agreement(query.key, body, proof, now))
+    elif query.name == "reading-keys":
+        bodies = (tree.get(b"k" + key) for key in query.signing_keys())
+        items.extend(read_announced_key(body) for body in bodies if body)
+    elif query.name == "rules":
+
+        def is_early(stamp: Stamp) -> bool:
+            return reads.includes(query.at, stamp.height, microseconds(stamp.time))
+
+        items.append(FoundRules(*find_rules(tree, query.key, is_early), proof))
+    elif found := provenance(tree, query.key, query.start, proof):
+        items.append(found)
+    return None
+
+
+def find_rules(
+    tree: Tree, prefix: bytes, is_early: Callable[[Stamp], bool]
+) -> tuple[RuleSet | None, bool]:
+    """Returns the newest rule set for which `is_early` is true, and whether it was dropped."""
+    start = b"r" + len(prefix).to_bytes(2, "big") + prefix
+    row, body = next(tree.scan(start), (b"", b""))
+    if not row.startswith(start):
+        return None, False
+    newest = read_rules(prefix, ~int.from_bytes(row[len(start) :], "big") % 2**32, body)
+    if is_early(newest.stamp):
+        return newest, False
+    # The first set that is too new is within `low` to `high`. A dropped set counts as early.
+    low, high, found, is_dropped = 1, newest.number, None, False
+    while low < high:
+        middle = (low + high) // 2
+        stored = tree.get(start + (~middle % 2**32).to_bytes(4, "big"))
+        rules = read_rules(prefix, middle, stored) if stored else None
+        if rules and not is_early(rules.stamp):
+            high = middle
+        else:
+            low, found, is_dropped = middle + 1, rules, rules is None
+    return found, is_dropped
+
+
+def provenance(tree: Tree, key: bytes, wanted: Next, proof: dict[str, Any]) -> Provenance | None:
+    if not (body := tree.get(b"e" + key)):
+        return None
+    oldest, forgotten, version = read_head(key, body)
+    number = wanted if isinstance(wanted, int) else version.number
+    if not 1 <= number <= version.number:
+        return None
+    if number < oldest:
+        return Provenance(None, False, proof, Entry(key, "not_kept"), None)
+    if number < version.number:
+        version = read_version(key, Reader(tree.get(earlier(key, number)) or b""), forgotten)
+    for prefix in (key[:length] for length in range(1, len(key) + 1)):
+        if space := tree.get(b"s" + prefix):
+            rules = find_rules(tree, prefix, lambda it: microseconds(it.time) < version.time_us)
+            return Provenance(*rules, proof, version.entry, read_space(prefix, space))
+    return Provenance(None, False, proof, version.entry, None)
+
+
+def confidential(reads: Reads) -> Next:
+    tree, query = reads.tree, reads.query
+    succeeded = tree.get(b"m")
+    prefixes = (query.key[:length] for length in range(1, len(query.key) + 1))
+    spaces = [read_confidential(it, body) for it in prefixes if (body := tree.get(b"n" + it))]
+    if not spaces:
+        return None
+    # Removed spaces can overlap others.
+    space = max(spaces, key=lambda it: (not it.is_removed, it.created, len(it.prefix)))
+    is_inherited = succeeded is not None and space.created < time_of(Reader(succeeded).u(64))
+    grants: list[StoredGrant] = []
+    following = None
+    if query.reader:
+        rows = b"g" + space.id + query.reader
+        first = query.start if isinstance(query.start, int) else 0
+        try:
+            for row, body in tree.scan(rows + first.to_bytes(4, "big")):
+                if not row.startswith(rows):
+                    break
+                epoch = int.from_bytes(row[len(rows) :], "big")
+                if len(grants) >= query.limit:
+                    following = epoch
+                    break
+                grants.append(read_grant(query.reader.hex(), epoch, body))
+        except Missing:
+            # A member ends a page early if its proof gets too long, but never before one row.
+            if not grants:
+                raise
+            following = grants[-1].grant.epoch + 1
+    reads.items.append(replace(space, is_inherited=is_inherited, grants=tuple(grants)))
+    return following
+
+
+def paid(body: bytes) -> Reader:
+    """Skips the account that pays for a row, and the amount."""
+    r = Reader(body)
+    r.part(8)
+    r.take(8)
+    return r
+
+
+def read_stamp(r: Reader) -> Stamp:
+    return Stamp(r.u(64), time_of(r.u(64)), r.take(32).hex(), r.part(8).decode() or None)
+
+
+def read_rules(prefix: bytes, number: int, body: bytes) -> RuleSet:
+    r = paid(body)
+    stamp, owner, rules = read_stamp(r), r.part().decode(), format3.read_rule_set(r.part())
+    r.end()
+    return RuleSet(prefix, number, stamp, owner, dict(rules))
+
+
+def read_announced_key(body: bytes) -> AnnouncedKey:
+    r = paid(body)
+    announced = AnnouncedKey(read_stamp(r), r.take(format3.READING_KEY_BYTES))
+    r.end()
+    return announced
+
+
+def read_grant(reader: str, epoch: int, body: bytes) -> StoredGrant:
+    r = paid(body)
+    generation, check, grant = r.u(32), r.take(32), r.take(format3.GRANT_BYTES)
+    stored = StoredGrant(Grant(reader, epoch, generation, grant), check, r.take(32).hex())
+    r.end()
+    return stored
+
+
+def read_confidential(prefix: bytes, body: bytes) -> ConfidentialSpace:
+    r = paid(body)
+    facts = r.take(32), format3.read_hides_names(r), r.take(32), time_of(r.u(64))
+    state = r.flag(), r.u(32), r.u(32), r.take(32)
+    readers = [SpaceReader(r.part().decode(), r.take(32).hex(), r.u(32)) for _ in range(r.u(8))]
+    r.end()
+    return ConfidentialSpace(prefix, *facts, *state, tuple(readers))
+
+
+def read_agreement(id: bytes, body: bytes, proof: dict[str, Any], now: datetime) -> Agreement:
+    r = paid(body)
+    proposer, deadline, recorded = read_stamp(r), time_of(r.u(64)), r.u(8)
+    need(recorded < len(STATES), "an agreement has an unknown state")
+    # The ledger may record an expiry some blocks after the deadline.
+    state = "expired" if STATES[recorded] == "open" and now >= deadline else STATES[recorded]
+    closed_by = read_stamp(r) if r.flag() else None
+    parties = {r.part().decode(): read_stamp(r) if r.flag() else None for _ in range(r.u(8))}
+    transaction = format3.transaction_of(format3.agreed(r))
+    r.end()
+    assert transaction is not None
+    answers = closed_by, parties, transaction, transaction.to_bytes()
+    return Agreement(id.hex(), state, proposer, deadline, *answers, proof)

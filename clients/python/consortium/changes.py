@@ -1,0 +1,131 @@
+"""Shows verified events as a reader and a follower need them.
+
+Members stream the operations of format 3 as hex, and confidential values as envelopes. This module
+decodes the former and opens the latter. The acceptance that executes an agreement becomes a
+`transact`, so that a program that keeps a copy of the data needs no case for agreements.
+"""
+
+from dataclasses import dataclass
+from typing import Any
+
+from . import format3
+from .answers import Unreadable
+from .encoding import decode
+from .event_proofs import INVALID, AgreementStep, Event
+from .keyring import member_prefix
+from .opening import Opener
+from .operations import Operation, read_operation, to_json
+from .proofs import CODES
+from .records import Query
+
+BYTE_FIELDS = ("key", "prefix", "value", "old", "new")
+
+
+@dataclass(frozen=True)
+class DecodedEvent(Event):
+    """An event whose operation the client has decoded or opened."""
+
+    agreement: AgreementStep | None = None
+    unreadable: tuple[Unreadable, ...] = ()
+
+
+class Changes:
+    """Decodes the events of one stream, and selects those with a plain key under `prefix`."""
+
+    def __init__(self, opener: Opener, prefix: bytes) -> None:
+        self._opener, self._prefix = opener, prefix
+        self.sent_prefix = member_prefix(prefix) if opener.is_needed(prefix) else prefix
+        """The members' filter. `prefix` may contain a hidden name, even of a future space."""
+
+    def show(self, event: Event) -> Event | None:
+        """Returns the event to deliver, or None if the filter excludes it."""
+        is_records = self._opener.client.genesis.parameters["application"] == "records"
+        is_understood = is_records and event.code not in (CODES.index("malformed"), INVALID)
+        operation = from_json(event.operation) if is_understood else None
+        if operation is None:
+            return event
+        if not self._is_wanted(operation):
+            return None
+        stored = format3.transaction_of(operation)
+        is_private = stored and any(self._opener.is_needed(it.key) for it in stored.steps)
+        if not is_private and not isinstance(event.operation, str):
+            return event
+        [(name, fields)] = operation.items()
+        step, writer = agreement_in(event, name, fields)
+        if writer:
+            operation = {"transact": fields["transact"]}
+        elif name != "accept":
+            writer = event.client, event.signer
+        elif is_private:
+            query = Query("agreement", bytes.fromhex(fields["id"]))
+            for found in self._opener.client.page(query).items:
+                writer = found.proposer.client, found.proposer.signer
+        unreadable: tuple[Unreadable, ...] = ()
+        if stored and is_private and writer:
+            opened, unreadable = self._opener.transaction(stored, *writer, event.height)
+            operation = with_transaction(operation, opened)
+        if not self._is_wanted(operation):
+            return None
+        shown: dict[str, Any] = vars(event) | {"operation": write(operation)}
+        return DecodedEvent(**shown, agreement=step, unreadable=unreadable)
+
+    def _is_wanted(self, operation: Operation) -> bool:
+        if self.sent_prefix == self._prefix:
+            return True
+        [fields], transaction = operation.values(), format3.transaction_of(operation)
+        named = [it.key for it in transaction.steps] if transaction else fields.values()
+        keys = [it for it in named if isinstance(it, bytes)]
+        return not keys or any(self._opener.may_match(key, self._prefix) for key in keys)
+
+
+def from_json(shown: Any) -> Operation | None:
+    """Returns an event's operation with keys and values as bytes."""
+    if isinstance(shown, str):
+        return format3.describe(bytes.fromhex(shown))
+    if "ledger" in shown:
+        return None
+    [(name, fields)] = shown.items()
+
+    def read(value: Any, field: str = "") -> Any:
+        if isinstance(value, dict):
+            return {it: read(inner, it) for it, inner in value.items() if it != "encoding"}
+        if isinstance(value, list):
+            return [read(item) for item in value]
+        is_bytes = field in BYTE_FIELDS and isinstance(value, str)
+        return decode(value, fields.get("encoding", "utf8")) if is_bytes else value
+
+    return {name: read(fields)}
+
+
+def agreement_in(
+    event: Event, name: str, fields: dict[str, Any]
+) -> tuple[AgreementStep | None, tuple[str, str | None] | None]:
+    """Returns what an event has done to an agreement, and the proposer if it has executed one."""
+    if event.code != 0 or name not in ("propose", "accept", "reject"):
+        return None, None
+    if name == "propose":
+        return AgreementStep(event.value.decode(), "proposed"), None
+    if not event.value.startswith(b"executed "):
+        return AgreementStep(fields["id"], f"{name}ed"), None
+    _, client, names = event.value.decode().split(" ")
+    signers = tuple(names.split(","))
+    return AgreementStep(fields["id"], "executed", signers), (client, signers[0])
+
+
+def with_transaction(operation: Operation, opened: format3.Transaction) -> Operation:
+    """Returns `operation` with other keys and values."""
+    [(name, fields)] = operation.items()
+    if name in ("put", "del", "cas"):
+        [change] = opened.changes
+        plain = {"key": change.key, "value": change.value, "new": change.value}
+        return {name: {field: plain.get(field, it) for field, it in fields.items()}}
+    transact = read_operation(opened.to_bytes(), "records") or {}
+    return transact if name == "transact" else {name: fields | transact}
+
+
+def write(operation: Operation) -> Operation:
+    """Like `to_json`, but an agreement's transaction has an encoding of its own."""
+    [(name, fields)] = operation.items()
+    if name not in ("propose", "accept"):
+        return to_json(operation)
+    return {name: fields | to_json({"transact": fields["transact"]})}

@@ -1,0 +1,288 @@
+"""Finds confidential spaces on the ledger, and opens this client's grants.
+
+Invariants:
+- Spaces, epochs and grants come only from verified proofs.
+- No request contains a name that may be hidden. A space is found by listing its member's spaces.
+- `current` returns only a state that a single faulty member cannot have chosen.
+"""
+
+import importlib
+import math
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass, field, replace
+from typing import TYPE_CHECKING, TypeVar
+
+from .agreement import agreed
+from .answers import ConfidentialSpace, StoredGrant
+from .disclosure import PRIVATE, ConfidentialError
+from .encoding import fixed
+from .errors import Refused, need
+from .format3 import Readers, Transaction
+from .member import Member
+from .pins import Pin, Pins
+from .records import Query
+
+if TYPE_CHECKING:
+    from .client import Client
+    from .confidential import EpochKeys
+
+K = TypeVar("K")
+V = TypeVar("V")
+
+CACHE_MAX = 4096
+"""The most spaces, epochs and names that are cached. A full cache is emptied."""
+GRANTS_PER_PAGE = 100
+
+
+@dataclass(frozen=True)
+class View:
+    """A confidential space in one certified state."""
+
+    space: ConfidentialSpace
+    height: int
+    is_confirmed: bool
+    """Whether a correct member was among those that answered."""
+    start: int
+    until: float
+    """`space.grants` has this client's grants for the epochs from `start` up to this one."""
+
+
+@dataclass
+class Cache:
+    """What one reader has learned. Threads share it, and at worst repeat a request."""
+
+    views: dict[bytes, View] = field(default_factory=dict)
+    keys: "dict[tuple[bytes, int | None], EpochKeys]" = field(default_factory=dict)
+    """Opened grants by the space's id and the epoch. The epoch None has any of them."""
+    names: dict[bytes, bytes] = field(default_factory=dict)
+    """The keys behind stored keys."""
+    awaited: dict[tuple[bytes, int], bool] = field(default_factory=dict)
+    """The epochs whose grant has been waited for."""
+
+
+def remember(cache: dict[K, V], key: K, value: V) -> V:
+    if len(cache) >= CACHE_MAX:
+        cache.clear()
+    cache[key] = value
+    return value
+
+
+def member_prefix(key: bytes) -> bytes:
+    """Returns `_private/MEMBER/`, or `_private/` if `key` names no member."""
+    return key[: key.find(b"/", len(PRIVATE)) + 1] or PRIVATE
+
+
+def need_library() -> None:
+    """Raises unless `consortium.confidential` can be imported. Other programs do not need it."""
+    try:
+        importlib.import_module(".confidential", __package__)
+    except ImportError as error:
+        advice = "install consortium-client[confidential]"
+        message = f"confidential values need cryptography 48 or later: {advice}"
+        raise ConfidentialError("no_library", message) from error
+
+
+def not_reader(key: bytes) -> ConfidentialError:
+    message = f"this client is not a reader of {key!r}: ask the space's owner to add it"
+    return ConfidentialError("not_reader", message)
+
+
+def no_space(key: bytes) -> ConfidentialError:
+    message = f"{key!r} is in no confidential space: create one with readers="
+    return ConfidentialError("no_space", message)
+
+
+class Keyring:
+    """The client's access to confidential spaces. All of its state is in the client's cache."""
+
+    def __init__(self, client: "Client") -> None:
+        self.client = client
+        self.reader = client.key.public if client.key else None
+        self.cache = client._caches.setdefault(self.reader, Cache())
+
+    @property
+    def pins(self) -> Pins:
+        return Pins(self.client._own_key().pin_folder(self.client.genesis.chain))
+
+    def is_needed(self, key: bytes) -> bool:
+        """Returns whether `key` may be confidential."""
+        is_records: bool = self.client.genesis.parameters["application"] == "records"
+        return is_records and key.startswith(PRIVATE)
+
+    def cached(self, key: bytes) -> View | None:
+        """Returns the last view of the space that contains `key`."""
+        views = [it for it in list(self.cache.views.values()) if key.startswith(it.space.prefix)]
+        return max(views, key=lambda it: it.height, default=None)
+
+    def load(self, stored_key: bytes, start: int) -> View | None:
+        """Reads the space that contains `stored_key`, which is sent to the members."""
+        reader = bytes.fromhex(self.reader) if self.reader else None
+        query = Query("confidential", stored_key, start, GRANTS_PER_PAGE, reader=reader)
+        try:
+            page, is_confirmed = self.client._newest_page(query)
+        except Refused as error:
+            # Members of an earlier release have no confidential spaces.
+            if error.code != "unknown_path" or not self.client.genesis.has_older_data:
+                raise
+            return None
+        if not page.items:
+            return None
+        until = page.next if isinstance(page.next, int) else math.inf
+        view = View(page.items[0], page.height, is_confirmed, start, until)
+        return remember(self.cache.views, view.space.prefix, view)
+
+    def find(self, key: bytes, *, is_prefix: bool = False) -> View | None:
+        """Reads the space that contains a key or prefix, without sending it to the members.
+
+        Returns None if it is in no confidential space and may be sent, and raises if it may not.
+        """
+        if not self.is_needed(key):
+            return None
+        known = self.cached(key)
+        if known and not known.space.is_removed:
+            again = self.load(known.space.prefix, known.space.epoch)
+            if again and not again.space.is_removed:
+                return again
+        base = member_prefix(key)
+        is_public, is_confirmed = is_prefix and key == base, True
+        query: Query | None = Query("spaces", base, None, 1000)
+        while query:
+            page, is_new = self.client._newest_page(query)
+            for space in page.items:
+                if key.startswith(space.prefix):
+                    return self.load(space.prefix, 0)
+                is_public |= is_prefix and space.prefix.startswith(key)
+            is_confirmed &= is_new
+            query = None if page.next is None else replace(query, start=page.next)
+        if is_public:
+            return None
+        # The entries of a removed space stay readable. An old state would deny the space and so get
+        # a part of the name, which is why only a confirmed one leads here.
+        end = len(base)
+        while is_confirmed and end:
+            if removed := self.load(key[:end], 0):
+                return removed
+            end = key.find(b"/", end) + 1
+        if self.client.genesis.has_older_data and not known:
+            return None
+        raise no_space(key)
+
+    def existing(self, key: bytes) -> View:
+        """Like `find`, but raises unless a confidential space exists there."""
+        view = self.find(key)
+        if not view or view.space.is_removed:
+            raise no_space(key)
+        return view
+
+    def current(self, key: bytes) -> View:
+        """Returns the newest state of the space that contains `key`, for sealing or granting."""
+        view, pins = self.confirmed(key), self.pins
+        pin = pins.find(view.space.prefix, key)
+        if pin and pin.difference(Pin.of(view.space)):
+            # Another call may have pinned a newer state since this one was read.
+            view = self.confirmed(key)
+        prefix, now = view.space.prefix, Pin.of(view.space)
+        if what := pin and pin.difference(now):
+            advice = f"if you expected that, call trust_space({prefix!r})"
+            raise ConfidentialError("changed", f"the space {prefix!r} {what}: {advice}")
+        pins.update(prefix, now)
+        return view
+
+    def confirmed(self, key: bytes) -> View:
+        """Like `current`, but ignores the pin."""
+        view = self.existing(key)
+        if not view.is_confirmed:
+            # Its block did not exist before this call, and later reads are at least as new as it.
+            self.client.submit(Transaction((), ()).to_bytes())
+            view = self.existing(key)
+        if view.space.origin != self.client.genesis.chain and not view.space.is_inherited:
+            message = f"the space {view.space.prefix!r} was made for another ledger"
+            raise ConfidentialError("changed", f"{message}: ask its owner to create it again")
+        return view
+
+    def names(self, is_wanted: Callable[[str, str], bool]) -> dict[str, str]:
+        """Returns the wanted names by their keys, on which f + 1 members must agree.
+
+        They have no proof, so no secret may depend on the result alone.
+        """
+
+        def ask(member: Member, seconds: float) -> tuple[dict[str, str], int]:
+            told = member.ask("/v1/signers", seconds)
+            named = {fixed(it["key"]).hex(): it["name"] for it in told["signers"]}
+            need(all(isinstance(it, str) for it in named.values()), "a signer's name is malformed")
+            return {key: name for key, name in named.items() if is_wanted(key, name)}, told[
+                "height"
+            ]
+
+        members = self.client._members
+        needed = members.convincing(self.client.genesis.seats)
+        return agreed(members, needed, self.client._seen, ask)[0]
+
+    def check_named(self, prefix: bytes, readers: Readers) -> None:
+        """Raises if a reader's key has lost its name, because it may have been stolen."""
+        named = self.names(lambda key, name: readers.get(key) == name)
+        for name in (name for key, name in readers.items() if key not in named):
+            message = f"the key of the reader {name} of {prefix!r} has lost its name"
+            raise ConfidentialError(
+                "revoked_reader", f"{message}: the owner must remove that reader"
+            )
+
+    def keys(self, view: View, epoch: int) -> "EpochKeys":
+        """Returns the secrets of one epoch."""
+        space = view.space
+        if known := self.cache.keys.get((space.id, epoch)):
+            return known
+        other = view if view.start <= epoch < view.until else self.load(space.prefix, epoch)
+        for stored in other.space.grants if other and other.space.id == space.id else ():
+            if stored.grant.epoch == epoch:
+                return self.open(space, stored)
+        raise self._no_grant(space, epoch)
+
+    def name_keys(self, view: View) -> "EpochKeys":
+        """Returns the secrets of any epoch, which all have the same name key."""
+        if known := self.cache.keys.get((view.space.id, None)):
+            return known
+        failure = self._no_grant(view.space, view.space.epoch)
+        for stored in self.grants(view.space):
+            try:
+                return self.open(view.space, stored)
+            except ConfidentialError as error:
+                failure = error
+        raise failure
+
+    def grants(self, space: ConfidentialSpace, start: int = 0) -> Iterator[StoredGrant]:
+        """Yields this client's grants in the order of their epochs."""
+        while (view := self.load(space.prefix, start)) and view.space.id == space.id:
+            yield from view.space.grants
+            if view.until == math.inf:
+                return
+            start = int(view.until)
+
+    def open(self, space: ConfidentialSpace, stored: StoredGrant) -> "EpochKeys":
+        need_library()
+        from .confidential import Epoch, Space
+
+        reader, epoch, generation, grant = stored.grant
+        secret = self.client._own_key().reading_secret(generation)
+        facts = Space(space.origin, space.prefix, space.hides_names, space.id)
+        try:
+            keys = secret.open_grant(facts, Epoch(epoch, stored.check), fixed(reader), grant)
+        except ConfidentialError as error:
+            which = f"epoch {epoch} of {space.prefix!r}, granted by {stored.granter}"
+            raise ConfidentialError(error.code, f"{which}: {error}") from None
+        remember(self.cache.keys, (space.id, None), keys)
+        return remember(self.cache.keys, (space.id, epoch), keys)
+
+    def stored_key(self, view: View | None, key: bytes) -> bytes:
+        """Returns the key under which the ledger stores `key`."""
+        if not view or not view.space.hides_names:
+            return key
+        stored_key = self.name_keys(view).stored_key(key)
+        remember(self.cache.names, stored_key, key)
+        return stored_key
+
+    def _no_grant(self, space: ConfidentialSpace, epoch: int) -> ConfidentialError:
+        if all(it.key != self.reader for it in space.readers):
+            return not_reader(space.prefix)
+        message = f"this key has no grant for epoch {epoch} of {space.prefix!r}"
+        return ConfidentialError("no_grant", f"{message}: ask the owner to add it with the past")

@@ -1,0 +1,198 @@
+"""Decrypts the confidential entries of verified pages and transactions.
+
+Any writer can store an envelope that does not open. Such an entry becomes an item with an error
+that names its signer, so that it never stops a listing or a stream. Failures of the network or of a
+proof are raised as usual.
+"""
+
+import re
+from collections.abc import Callable
+from dataclasses import dataclass, field, replace
+from typing import Any, TypeVar
+
+from .answers import Agreement, Provenance, Unreadable
+from .cancellation import sleep
+from .disclosure import TAG_DIGITS, ConfidentialError, Disclosure, Header, is_envelope
+from .errors import AccessError
+from .format3 import Step, Transaction
+from .keyring import Keyring, View, no_space, not_reader, remember
+from .proofs import Page
+from .records import Difference, Entry, Query
+
+T = TypeVar("T")
+
+GRANT_TRIES, GRANT_PAUSE = 20, 0.25
+"""A new reader gets its grants one transaction after it was added, so it waits for them."""
+NAME_VERSIONS_MAX = 20
+"""How many versions of a deleted key are searched for its hidden name."""
+
+
+@dataclass(frozen=True)
+class ConfidentialEntry(Entry):
+    """An entry with a plain key and value, or with the `state` `unreadable` and an `error`."""
+
+    stored_key: bytes = b""
+    envelope: bytes | None = field(default=None, repr=False)
+    error: ConfidentialError | None = field(default=None, compare=False)
+
+
+def may_hide(key: bytes, prefix: bytes | None = None) -> bool:
+    """Returns whether a stored key may be the tag of a name under `prefix`."""
+    is_tag = re.fullmatch(b"_private/.*[0-9a-f]{64}", key, re.DOTALL) is not None
+    return is_tag and (key if prefix is None else prefix).startswith(key[:-TAG_DIGITS])
+
+
+class Opener(Keyring):
+    """A keyring that opens what the client reads."""
+
+    def stored_query(self, query: Query) -> Query:
+        """Returns the query that members are asked in place of one with plain keys."""
+        if query.name in ("record", "history", "provenance"):
+            return replace(query, key=self.stored_key(self.find(query.key), query.key))
+        view = self.find(query.key, is_prefix=True) if query.name in ("list", "diff") else None
+        if not view:
+            return query
+        # A listing should fail, and not be full of errors, if the client has no access at all.
+        self.name_keys(view)
+        return replace(query, key=view.space.prefix) if view.space.hides_names else query
+
+    def page(self, page: Page[Any], asked: Query) -> Page[Any]:
+        """Returns `page` with the plain items that `asked` wants. Its proof is unchanged."""
+        items = [self._item(it, page.height) for it in page.items]
+        if asked.name in ("list", "diff"):
+            items = [it for it in items if self.may_match(it.key, asked.key)]
+        return replace(page, items=tuple(items))
+
+    def may_match(self, key: bytes, prefix: bytes) -> bool:
+        """Returns whether `key` is under `prefix`, or is a tag that may be."""
+        if key.startswith(prefix):
+            return True
+        view = self.cached(key)
+        return may_hide(key, prefix) and (view is None or view.space.hides_names)
+
+    def _item(self, item: Any, height: int) -> Any:
+        if isinstance(item, Entry):
+            return self._entry(item, height)
+        if isinstance(item, Provenance):
+            return replace(item, entry=self._entry(item.entry, height))
+        if isinstance(item, Difference):
+            sides = [it and self._entry(it, height) for it in (item.before, item.after)]
+            return Difference(self.cache.names.get(item.key, item.key), sides[0], sides[1])
+        if isinstance(item, Agreement):
+            writer = item.proposer.client, item.proposer.signer
+            transaction, unreadable = self.transaction(item.transaction, *writer, height)
+            return replace(item, transaction=transaction, unreadable=unreadable)
+        return item
+
+    def _entry(self, entry: Entry, height: int) -> Entry:
+        stored_key, envelope = entry.key, entry.value
+        if not self.is_needed(stored_key) or not (envelope is None or is_envelope(envelope)):
+            return entry
+        shown = ConfidentialEntry(**vars(entry), stored_key=stored_key, envelope=envelope)
+        if envelope is None:
+            return replace(shown, key=self._name_of(stored_key, height))
+        try:
+            step = self._open(stored_key, envelope, entry.client or "", entry.signer, height)
+        except ConfidentialError as error:
+            key = self.cache.names.get(stored_key, stored_key)
+            return replace(shown, key=key, state="unreadable", value=None, error=error)
+        return replace(shown, key=step.key, value=step.value)
+
+    def transaction(
+        self, stored: Transaction, client: str, signer: str | None, height: int
+    ) -> tuple[Transaction, tuple[Unreadable, ...]]:
+        """Opens the changes of a transaction. A change that does not open stays as it is."""
+        changes, unreadable = [], []
+        for step in stored.changes:
+            if step.value is None:
+                step = Step(self._name_of(step.key, height))
+            elif self.is_needed(step.key) and is_envelope(step.value):
+                try:
+                    step = self._open(step.key, step.value, client, signer, height)
+                except ConfidentialError as error:
+                    unreadable.append(Unreadable(step.key, signer or client, error))
+            changes.append(step)
+        conditions = [replace(it, key=self._name_of(it.key, height)) for it in stored.conditions]
+        return Transaction(tuple(conditions), tuple(changes)), tuple(unreadable)
+
+    def disclose(
+        self, stored_key: bytes, envelope: bytes, client: str, signer: str | None, height: int
+    ) -> Disclosure:
+        """Returns what an outsider needs to verify an envelope that existed at `height`."""
+        epoch = Header.read(envelope).epoch
+
+        def use(view: View) -> Disclosure:
+            keys = self.keys(self._with_grant(view, epoch), epoch)
+            try:
+                return keys.disclose(stored_key, bytes.fromhex(client), envelope)
+            except ConfidentialError as error:
+                which = f"{stored_key!r}, signed by {signer or client}"
+                raise ConfidentialError(error.code, f"{which}: {error}") from None
+
+        return self._with_view(stored_key, epoch, height, use)
+
+    def _open(
+        self, stored_key: bytes, envelope: bytes, client: str, signer: str | None, height: int
+    ) -> Step:
+        content = self.disclose(stored_key, envelope, client, signer, height)
+        if content.name_secret is None:
+            return Step(stored_key, content.value)
+        key = stored_key[:-TAG_DIGITS] + content.name
+        return Step(remember(self.cache.names, stored_key, key), content.value)
+
+    def _with_view(self, stored_key: bytes, epoch: int, height: int, use: Callable[[View], T]) -> T:
+        """Runs `use` on the cached view, and on a new one if that fails and is below `height`."""
+        if not self.reader:
+            raise not_reader(stored_key)
+        if cached := self.cached(stored_key):
+            try:
+                return use(cached)
+            except ConfidentialError:
+                if cached.height >= height:
+                    raise
+        try:
+            view = self.load(stored_key, epoch)
+        except AccessError as error:
+            if error.code not in ("forbidden", "proof_withheld"):
+                raise
+            message = f"opening {stored_key!r} needs a token with the scope read"
+            raise ConfidentialError("no_grant", message) from error
+        if not view:
+            raise no_space(stored_key)
+        return use(view)
+
+    def _with_grant(self, view: View, epoch: int) -> View:
+        """Waits once for the first grant of a reader that has just been added."""
+        space = view.space
+        is_new = any(it.key == self.reader and not it.first_epoch for it in space.readers)
+        if is_new and epoch == space.epoch and (space.id, epoch) not in self.cache.awaited:
+            remember(self.cache.awaited, (space.id, epoch), True)
+            for _ in range(GRANT_TRIES):
+                if view.space.grants:
+                    break
+                sleep(GRANT_PAUSE)
+                view = self.load(space.prefix, epoch) or view
+        return view
+
+    def _name_of(self, stored_key: bytes, height: int) -> bytes:
+        """Returns the key behind a stored key, or the stored key if no version shows it."""
+        is_tag = self.is_needed(stored_key) and may_hide(stored_key)
+        if is_tag and stored_key not in self.cache.names and self._hides(stored_key, height):
+            page = self.client.page(Query("history", stored_key, None, NAME_VERSIONS_MAX))
+            for entry in page.items:
+                if entry.value is not None and not self._entry(entry, page.height).error:
+                    break
+        return self.cache.names.get(stored_key, stored_key)
+
+    def _hides(self, stored_key: bytes, height: int) -> bool:
+        """Returns whether this client can read a name behind `stored_key`."""
+
+        def use(view: View) -> bool:
+            if view.space.hides_names and view.start == 0 and not view.space.grants:
+                raise not_reader(view.space.prefix)
+            return view.space.hides_names and bool(self.name_keys(view))
+
+        try:
+            return self._with_view(stored_key, 0, height, use)
+        except ConfidentialError:
+            return False

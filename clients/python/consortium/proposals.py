@@ -1,0 +1,94 @@
+"""The methods of `Client` for agreements, which execute only when all parties have accepted them.
+
+Invariant: an acceptance repeats a transaction that this client has read from a proof, and all of
+whose envelopes it has opened. A writer can commit to a value that only an auditor can see, so an
+envelope that does not open must never be accepted.
+"""
+
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass
+from datetime import timedelta
+from typing import TYPE_CHECKING, Any
+
+from . import format3, sealing
+from .answers import Agreement
+from .encoding import Text, part, raw
+from .errors import Refused
+from .listing import Listing
+from .proofs import Result
+from .readers import names_of
+from .records import Query
+
+if TYPE_CHECKING:
+    from .client import Client
+
+
+@dataclass(frozen=True)
+class Proposed(Result):
+    """The result of `Client.propose`."""
+
+    @property
+    def agreement(self) -> str:
+        """The id with which the parties accept or reject it."""
+        return self.value.decode()
+
+
+@dataclass(frozen=True)
+class Accepted(Result):
+    """The result of `Client.accept`."""
+
+    @property
+    def is_executed(self) -> bool:
+        return self.value.startswith(b"executed ")
+
+    @property
+    def waiting_for(self) -> tuple[str, ...]:
+        """The parties that have yet to accept."""
+        missing = self.value.decode().removeprefix("waiting for ")
+        return () if self.is_executed else tuple(missing.split(","))
+
+
+def propose(
+    self: "Client",
+    parties: Iterable[str],
+    changes: Mapping[Any, Text | None],
+    *,
+    if_value: Mapping[Any, Text | None] | None = None,
+    if_version: Mapping[Any, int] | None = None,
+    lifetime: timedelta = timedelta(days=7),
+    id: str | None = None,
+) -> Proposed:
+    """Records a transaction for `parties` to accept. The proposer counts as having accepted."""
+    transaction = format3.Transaction.of(changes, if_value, if_version)
+    operation = format3.propose(names_of(parties), lifetime // timedelta(seconds=1), transaction)
+    return Proposed(**vars(sealing.submit(self, operation, id)))
+
+
+def accept(self: "Client", agreement: str, *, id: str | None = None) -> Accepted:
+    """Accepts an agreement. Raises `ConfidentialError` if one of its envelopes does not open."""
+    found = self.agreement(agreement)
+    if not found:
+        advice = "check the id; an agreement is dropped 30 days after it was closed"
+        raise Refused(404, "not_found", f"no agreement has the id {agreement}: {advice}")
+    if found.unreadable:
+        raise found.unreadable[0].error
+    operation = format3.ACCEPT + format3.agreement_id(agreement) + part(found.operation)
+    return Accepted(**vars(self.submit(operation, id=id)))
+
+
+def reject(self: "Client", agreement: str, *, id: str | None = None) -> Result:
+    """Closes an open agreement, as one of its parties or as its proposer."""
+    return self.submit(format3.REJECT + format3.agreement_id(agreement), id=id)
+
+
+def agreement(self: "Client", agreement: str) -> Agreement | None:
+    """Returns the agreement with this id, or None if the ledger has none."""
+    query = Query("agreement", format3.agreement_id(agreement))
+    return next(iter(Listing[Agreement](self, query)), None)
+
+
+def agreements(self: "Client", member: str, limit: int = 100) -> Listing[Agreement]:
+    """Returns the open agreements in which a member or one of its clients takes part."""
+    if not member or "/" in member:
+        raise ValueError("member must be a member's name, without a client")
+    return Listing(self, Query("agreements", raw(member), None, limit))

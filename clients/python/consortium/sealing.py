@@ -1,0 +1,174 @@
+"""Turns a write with plain keys and values into one that may be sent, and submits it.
+
+Invariants:
+- Values are sealed only with the epoch that `Keyring.current` has just confirmed, unless the same
+  bytes have been signed before.
+- A condition on a value becomes a condition on the version that has that value.
+- With an id, the same input gives the same bytes, so a repeated write executes once.
+"""
+
+import hashlib
+import warnings
+from typing import TYPE_CHECKING
+
+from . import format3
+from .disclosure import HIDDEN, PRIVATE, VISIBLE, Header, envelope_bytes, is_envelope
+from .encoding import part, u
+from .errors import EpochWarning, Refused, Rejected
+from .format3 import Step, Transaction
+from .keyring import View
+from .opening import Opener
+from .operations import CAS, DELETE, PUT
+from .proofs import Result
+from .records import Query
+
+if TYPE_CHECKING:
+    from .client import Client
+
+NO_VERSION = 2**64 - 1
+"""No key ever has this version, so a condition on it is false."""
+ATTEMPTS_MAX = 3
+"""How often a write is sealed if the space keeps starting new epochs."""
+
+
+def is_confidential(client: "Client", plain: bytes) -> bool:
+    transaction = format3.transaction_of(format3.decode(plain)) if PRIVATE in plain else None
+    return transaction is not None and any(
+        Opener(client).is_needed(it.key) for it in transaction.steps
+    )
+
+
+def submit(client: "Client", plain: bytes, id: str | None) -> Result:
+    """Submits a put, a deletion, a compare-and-set, a transaction or a proposal."""
+    if not is_confidential(client, plain):
+        return client.submit(plain, id=id)
+    name = None if id is None else hashlib.sha256(id.encode()).digest()
+    nonce = name and name + hashlib.sha256(plain).digest()
+    attempt = 1
+    while True:
+        saved = format3.transaction_of(format3.decode(client._saved_operation(id)))
+        sealed = Sealer(client, nonce, saved).seal(plain)
+        try:
+            return client.submit(sealed, id=id)
+        except Rejected as error:
+            if plain[0] == CAS and error.code == "unmet":
+                error.code, error.args = "mismatch", ("mismatch",)
+            is_stale = error.code == "stale_epoch" and attempt < ATTEMPTS_MAX
+            if not (is_stale and has_new_epoch(client, sealed)):
+                raise
+        why = "a confidential write was sealed again, because its space has started a new epoch"
+        risk = "a reader that was just removed can open the rejected attempt"
+        # The level points at the caller of `Client.put`.
+        warnings.warn(f"{why}; {risk}", EpochWarning, 3)
+        attempt += 1
+        id = f"resealed-{attempt}-{name.hex()}" if name else None
+
+
+def has_new_epoch(client: "Client", sealed: bytes) -> bool:
+    transaction = format3.transaction_of(format3.decode(sealed))
+    for step in transaction.changes if transaction else ():
+        if step.value and step.key.startswith(PRIVATE):
+            epoch = Header.read(step.value).epoch
+            view = Opener(client).load(step.key, epoch)
+            if view and view.space.epoch > epoch:
+                return True
+    return False
+
+
+class Sealer(Opener):
+    """Seals one operation. `saved` is what an earlier call with the same id has signed."""
+
+    def __init__(
+        self, client: "Client", nonce: bytes | None = None, saved: Transaction | None = None
+    ) -> None:
+        super().__init__(client)
+        self._nonce, self._saved = nonce, saved
+        self._views: list[View] = []
+
+    def seal(self, plain: bytes) -> bytes:
+        operation = format3.decode(plain)
+        given = format3.transaction_of(operation)
+        assert operation
+        assert given
+        if self._saved and (
+            len(self._saved.conditions) != len(given.conditions)
+            or len(self._saved.changes) != len(given.changes)
+        ):
+            raise conflict()
+        # Values come first, so that the views that are read for them are the current ones.
+        steps = enumerate(given.changes)
+        puts = {at: self._put(at, it.key, it.value) for at, it in steps if it.value is not None}
+        changes = [
+            puts.get(at) or Step(self._stored(it.key)) for at, it in enumerate(given.changes)
+        ]
+        conditions = [self._condition(at, it) for at, it in enumerate(given.conditions)]
+        sealed = Transaction(tuple(conditions), tuple(changes))
+        if proposal := operation.get("propose"):
+            return format3.propose(proposal["parties"], proposal["seconds"], sealed)
+        if plain[0] == DELETE:
+            return plain[:1] + part(changes[0].key)
+        if plain[0] == PUT or (plain[0] == CAS and given.conditions[0].value is None):
+            absent = b"\0" if plain[0] == CAS else b""
+            return plain[:1] + part(changes[0].key) + absent + part(changes[0].value or b"")
+        return sealed.to_bytes()
+
+    def _known(self, key: bytes) -> View | None:
+        return next((it for it in self._views if key.startswith(it.space.prefix)), None)
+
+    def _put(self, at: int, key: bytes, value: bytes) -> Step:
+        if not self.is_needed(key):
+            return Step(key, value)
+        view = self._known(key)
+        if not view:
+            view = self.existing(key) if self._saved else self.current(key)
+            if not self._saved:
+                self.check_named(view.space.prefix, {it.key: it.name for it in view.space.readers})
+            self._views.append(view)
+        epoch = view.space.epoch
+        if self._saved:
+            before = self._saved.changes[at].value
+            if not (before and is_envelope(before)):
+                raise conflict()
+            epoch = Header.read(before).epoch
+        signer = bytes.fromhex(self.client._own_key().public)
+        sealed = self.keys(view, epoch).seal(key, signer, value, self._nonce)
+        return Step(sealed.stored_key, sealed.envelope)
+
+    def _stored(self, key: bytes) -> bytes:
+        view = self._known(key)
+        if not view and (view := self.find(key)):
+            self._views.append(view)
+        return self.stored_key(view, key)
+
+    def _condition(self, at: int, step: Step) -> Step:
+        key = self._stored(step.key)
+        if step.value is None or not self.is_needed(key):
+            return Step(key, step.value, step.version)
+        if self._saved:
+            return Step(key, None, self._saved.conditions[at].version or NO_VERSION)
+        query = Query("record", key)
+        for entry in self.page(self.client.page(query), query).items:
+            if entry.error:
+                raise entry.error
+            if entry.value == step.value:
+                return Step(key, None, entry.version)
+        return Step(key, None, NO_VERSION)
+
+
+class Blanker(Sealer):
+    """Puts zeros in the place of ciphertext, which members cannot tell apart, for a dry run."""
+
+    def _put(self, at: int, key: bytes, value: bytes) -> Step:
+        if not self.is_needed(key):
+            return Step(key, value)
+        if not (view := self._known(key)):
+            self._views.append(view := self.existing(key))
+        space = view.space
+        name_bytes = len(key) - len(space.prefix) if space.hides_names else 0
+        header = u(8, HIDDEN if space.hides_names else VISIBLE) + u(32, space.epoch)
+        blank = header.ljust(envelope_bytes(name_bytes + len(value)), b"\0")
+        return Step(self.stored_key(view, key), blank)
+
+
+def conflict() -> Refused:
+    return Refused(409, "conflict", "this id was already used for another operation")
