@@ -34,6 +34,26 @@ fn it_writes_reads_and_follows_real_members() {
 }
 
 #[test]
+fn it_uses_rules_agreements_and_confidential_spaces() {
+    if has_node("format 3 in the JavaScript client") {
+        run(&[], "clients/javascript/test/format3.js");
+    }
+}
+
+#[test]
+fn all_three_clients_read_each_others_confidential_values() {
+    let what = "confidential values between the three clients";
+    let installed = concat!(
+        env!("CARGO_MANIFEST_DIR"),
+        "/target/servers/python/bin/python"
+    );
+    let python = std::env::var("TEST_PYTHON").unwrap_or_else(|_| installed.to_owned());
+    if has_node(what) && has(&[&python, "--version"], what, "Python (./test)") {
+        run(&[], "clients/javascript/test/three-clients.js");
+    }
+}
+
+#[test]
 fn it_uses_tls_and_tokens() {
     if has_node("credentials in the JavaScript client") {
         run(&[], "clients/javascript/test/access.js");

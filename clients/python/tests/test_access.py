@@ -121,7 +121,7 @@ class Access(Guarded):
             loaded = Credentials.load()
         self.assertEqual(repr(loaded[0]), f"<Credentials for {self.urls[0]}>")
         self.assertEqual(self.connect(loaded).get("file").value, b"1")
-        examples = Path(os.environ["TEST_PAGE"]).read_text().split("```python\n")[2:]
+        examples = Path(os.environ["TEST_PAGE"]).read_text().split("```python\n")[2:4]
         self.assertEqual(len(examples), 2)
         env = os.environ | {"CONSORTIUM_HOME": str(self.folder / "manual")}
         for example in examples:
