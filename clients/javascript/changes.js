@@ -86,6 +86,8 @@ function keysOf({ transaction, key, prefix }) {
 async function show(ledger, opener, event, operation) {
   const isPrivate = operation.transaction && keysOf(operation).some((key) => opener.isNeeded(key));
   if (!isPrivate && typeof event.operation !== "string") return [event, keysOf(operation)];
+  // A member that lags would deny the event's space, epoch or agreement.
+  ledger.reached(event.height);
   const { agreement, proposer } = agreementIn(event, operation);
   /** @type {ShownEvent} */
   const shown = { ...event, ...(agreement && { agreement }) };

@@ -92,6 +92,7 @@ export class Client {
       agreed: (question) => this.#agreed(question),
       events: (following) => this.#events(following),
       forgettable: (keys) => this.#forgettable(keys),
+      reached: (height) => this.#saw({ certified: { ...this.#seen, height } }),
       lookUp: (id) => this.#lookUp(id),
       submit: (operation, once) => this.submit(operation, once),
     });

@@ -18,6 +18,7 @@
  * @property {<T>(question: Question<T>) => Promise<{answer: T}>} agreed
  * @property {(following: Following) => AsyncGenerator<Event>} events
  * @property {(keys: Uint8Array[]) => Promise<{prefix: Uint8Array}[]>} forgettable
+ * @property {(height: number) => void} reached Makes later reads at least this new.
  * @property {(id?: string) => Promise<ProvedTransaction | undefined>} lookUp
  * @property {(operation: Uint8Array, once?: {id?: string}) => Promise<ProvedTransaction>} submit
  */

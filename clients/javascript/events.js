@@ -204,7 +204,7 @@ export async function* messages(url, path, signal) {
     const [reader, decoder] = [response.body.getReader(), new TextDecoder()];
     // Only a whole message is a sign of life, or a member could stall a reader with single bytes.
     let deadline = performance.now() + SILENCE_MS;
-    for (let held = ""; held.length <= EVENT_LENGTH_MAX && performance.now() < deadline;) {
+    for (let held = ""; held.length <= EVENT_LENGTH_MAX && performance.now() < deadline; ) {
       const { done, value } = await within(deadline - performance.now(), reader.read());
       if (done) return;
       const whole = (held + decoder.decode(value, { stream: true })).split("\n\n");

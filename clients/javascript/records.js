@@ -189,7 +189,7 @@ function past(walk, moments) {
     /** @type {Entry | null} */
     let found = oldest > 1 ? { key, state: "not_kept", value: null, version: null } : null;
     // The first version that was not there is from `low` to `high`.
-    for (let [low, high] = [oldest, newest.version]; low < high;) {
+    for (let [low, high] = [oldest, newest.version]; low < high; ) {
       const middle = low + Math.floor((high - low) / 2);
       const body = walk.get(earlier(key, middle));
       need(body, "the proof lacks a version");

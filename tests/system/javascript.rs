@@ -48,7 +48,7 @@ fn all_three_clients_read_each_others_confidential_values() {
         "/target/servers/python/bin/python"
     );
     let python = std::env::var("TEST_PYTHON").unwrap_or_else(|_| installed.to_owned());
-    if has_node(what) && has(&[&python, "--version"], what, "Python (./test)") {
+    if has_node(what) && has(&[python.as_str(), "--version"], what, "Python (./test)") {
         run(&[], "clients/javascript/test/three-clients.js");
     }
 }

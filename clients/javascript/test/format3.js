@@ -7,6 +7,7 @@ import { after, before, test } from "node:test";
 
 import * as answers from "../answers.js";
 import { bytes, hex, join, part, Reader, text, uint, unhex } from "../bytes.js";
+import { followChanges } from "../changes.js";
 import { readHeader } from "../disclosure.js";
 import * as format3 from "../format3.js";
 import { statement } from "../genesis.js";
@@ -443,8 +444,7 @@ test("a write that the ledger postpones is sent again, and executes once", async
   const costly = operations.transact({ if: Array(4000).fill({ key: "a", version: 1 }), do: [] });
   const refusals = [];
   // Together, these transactions name more keys than one block allows.
-  const crowd = async (path, forward) => {
-    if (posted().length !== 1 || !path.startsWith("/v1/transactions?")) return forward();
+  const crowd = async (path) => {
     const own = posted()[0].body.subarray(48, -64);
     const before = Array.from({ length: 17 }, (_, sequence) =>
       join([uint(64, sequence), own.subarray(8, 16), part(costly, 64)]),
@@ -460,11 +460,36 @@ test("a write that the ledger postpones is sent again, and executes once", async
     refusals.push(error.code);
     return { status: error.status, body: JSON.stringify(error) };
   };
-  const client = await meddled(MAKER, crowd, [], { key });
+  let refusal;
+  const meddle = (path, forward) => {
+    const isFirst = refusals.length === 0 && path.startsWith("/v1/transactions?");
+    return isFirst ? (refusal ??= crowd(path)) : forward();
+  };
+  const client = await meddled(MAKER, meddle, [], { key });
   await client.put("postponed", "1");
   assert.deepEqual(refusals, ["busy"]);
   assert.equal(new Set(posted().map(({ body }) => hex(body))).size, 1);
   assert.deepEqual(pairs(await entriesOf(client.history("postponed"))), ["postponed=1"]);
+});
+
+test("operations and queries decode as the vectors say", async () => {
+  const file = new URL("../../../tests/golden/records-format-3.json", import.meta.url);
+  const vectors = JSON.parse(readFileSync(file, "utf8"));
+  const events = () =>
+    vectors.operations.map((it) => ({ operation: it.bytes, result: { code: 6 } }));
+  const shown = followChanges(
+    { verifier: maker.verifier, events, reached() {} },
+    { isNeeded: () => false },
+    {},
+  );
+  assert.deepEqual(
+    (await all(shown)).map(({ operation }) => operation),
+    vectors.operations.map(({ json }) => json),
+  );
+  for (const { json, bytes: digits } of vectors.queries) {
+    const query = readQuery(unhex(digits));
+    assert.deepEqual([query.name, hex(writeQuery(query))], [json.route, digits]);
+  }
 });
 
 /** Returns `data` with a changed byte, a missing end or an additional byte. */

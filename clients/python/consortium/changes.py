@@ -50,6 +50,8 @@ class Changes:
         is_private = stored and any(self._opener.is_needed(it.key) for it in stored.steps)
         if not is_private and not isinstance(event.operation, str):
             return event
+        # A member that lags would deny the event's space, epoch or agreement.
+        self._opener.client._saw(event.height)
         [(name, fields)] = operation.items()
         step, writer = agreement_in(event, name, fields)
         if writer:

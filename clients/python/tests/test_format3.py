@@ -34,6 +34,7 @@ from consortium import (
     answers,
     format3,
 )
+from consortium.changes import write
 from consortium.crypto import digest
 from consortium.disclosure import Header
 from consortium.encoding import Reader, part, statement, u
@@ -499,6 +500,16 @@ class Format3(Ledger):
 
 
 class Operations(unittest.TestCase):
+    def test_operations_and_queries_decode_as_the_vectors_say(self) -> None:
+        vectors = json.loads(Path(os.environ["TEST_GOLDEN"], "records-format-3.json").read_text())
+        for vector in vectors["operations"]:
+            decoded = format3.describe(bytes.fromhex(vector["bytes"]))
+            self.assertEqual(decoded and write(decoded), vector["json"])
+        for vector in vectors["queries"]:
+            query = Query.from_bytes(bytes.fromhex(vector["bytes"]))
+            shown = query.name, query.to_bytes().hex()
+            self.assertEqual(shown, (vector["json"]["route"], vector["bytes"]))
+
     def test_a_changed_operation_causes_no_error_and_hides_no_plain_value(self) -> None:
         chance, id = random.Random(36), "11" * 32
         transaction = Transaction.of({"_private/alice/a/1": "price"}, if_version={"b": 1})
