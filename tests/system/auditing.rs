@@ -89,6 +89,26 @@ fn members_are_named_in_commands_ballots_and_the_log() {
         (&json!("alice"), &json!(["bob"]))
     );
 
+    let put = json!({ "do": [{ "put": { "key": "deal", "value": "yes" } }] });
+    let propose =
+        json!({ "propose": { "parties": ["carol"], "seconds": 86_400, "transact": put } });
+    done(&format!(
+        "submit --as alice --proof propose.proof {propose} --dir ledger"
+    ));
+    assert_has(
+        &statement(&place, "propose.proof"),
+        r#"set "deal" to "yes""#,
+    );
+    let pending = place.until("carol has the proposal", || {
+        Some(json("member pending --dir ledger/carol")).filter(|it| it["pending"][1].is_object())
+    });
+    let kinds = pending["pending"]
+        .as_array()
+        .expect("a list")
+        .iter()
+        .map(|it| &it["kind"]);
+    assert_eq!(kinds.collect::<Vec<_>>(), ["ballot", "agreement"]);
+
     done("member approve dave --dir ledger/bob");
     done(&format!(
         "member approve {} --dir ledger/carol",

@@ -64,6 +64,12 @@ fn a_ledger_is_upgraded_by_the_last_consent_and_can_then_be_closed() {
     assert_refused(&place, "upgrade now --dir ledger/alice", "Missing: bob");
     until_waiting(&place, "bob", &json!([{"format": 3, "revision": 0}]));
     until_waiting(&place, "alice", &json!([]));
+    let waiting = place.until("bob sees the consent", || {
+        json("member pending --dir ledger/bob")["pending"]
+            .get(0)
+            .cloned()
+    });
+    assert_eq!(waiting["description"], "upgrade the ledger to format 3");
     let is_fenced = |name: &str| {
         let text = fs::read_to_string(place.path(&format!("ledger/{name}/data/STORE")));
         text.expect("it exists").contains("for ledger format 3")

@@ -148,16 +148,16 @@ async fn upgrades(targets: &Targets, own: &BTreeSet<MemberId>) -> Result<Vec<Dec
 }
 
 async fn agreements(targets: &Targets, own: &BTreeSet<MemberId>) -> Result<Vec<Decision>, Failure> {
+    let progress = proved::Progress::ask(targets).await?;
     // A query would make a ledger without blocks create one.
-    if targets.application() != records::PLUGIN.name
-        || proved::Progress::ask(targets).await?.is_at_genesis
-    {
+    if targets.application() != records::PLUGIN.name || progress.is_at_genesis {
         return Ok(Vec::new());
     }
     let (rules, mut found) = (targets.rules().await?, BTreeMap::new());
     let signers = lookup::signers(targets).await?;
     for (id, name) in signers.iter().filter(|(id, _)| own.contains(id)) {
-        let mut next = targets.asks().query(query(name), &rules).await.map(Some);
+        let read = async || targets.asks().query(query(name), &rules).await;
+        let mut next = progress.try_read(read).await.map(Some);
         // An earlier release, or another application than we assumed, has no agreements.
         if matches!(&next, Err(AskError::Problem(problem)) if matches!(problem.status, 404 | 422)) {
             break;

@@ -69,7 +69,7 @@ impl Progress {
     }
 
     /// Like [`Progress::read`], for a caller that handles some errors itself.
-    pub(super) async fn try_read<T: Proved>(
+    pub(crate) async fn try_read<T: Proved>(
         &self,
         read: impl AsyncFn() -> Result<T, AskError>,
     ) -> Result<T, AskError> {

@@ -64,13 +64,13 @@ pub(super) fn transaction(
     };
     let (height, time) = (proved.height, time::write(header.timestamp_us));
     let verdict = if proved.outcome.code == 0 {
-        "executed"
+        ","
     } else {
-        "was ordered but not carried out"
+        ", but did not succeed,"
     };
     format!(
-        "{signer} signed a transaction to {operation}. It {verdict} in block {height}, {when} \
-         {time}, with the result: {result}.{caveat}"
+        "{signer} signed a transaction to {operation}. It was processed in block {height}, {when} \
+         {time}{verdict} with the result: {result}.{caveat}"
     )
 }
 

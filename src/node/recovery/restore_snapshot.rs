@@ -18,6 +18,7 @@ use consortium_storage::{Batch, PageFile, Position, Range, TableError, Tables};
 use super::{Opening, Start};
 use crate::error::{NodeError, damaged};
 use crate::predecessor_state::PredecessorState;
+use crate::store::audit_notes::AUDIT_NOTES;
 use crate::store::index::{self, StoredResult};
 use crate::store::receipt_tiles;
 use crate::store::result_rows::result_rows;
@@ -141,8 +142,10 @@ fn ledger(opening: &Opening<'_>, content: Content) -> Result<(Ledger, Height), R
     Ok((ledger, height))
 }
 
-/// Deletes every row. If this is interrupted, the database counts as empty.
+/// Deletes every row except the notes on the audit trail, which a snapshot cannot replace. If this
+/// is interrupted, the database counts as empty.
 pub(super) fn clear_tables(tables: &dyn Tables) -> Result<(), TableError> {
+    let notes = tables.get(index::META, AUDIT_NOTES).ok().flatten();
     let mut first = Batch::new();
     first.delete(index::META, STANDING);
     tables.commit(first)?;
@@ -153,6 +156,9 @@ pub(super) fn clear_tables(tables: &dyn Tables) -> Result<(), TableError> {
     let mut rest = Batch::new();
     for table in crate::recovery::TABLES {
         rest.delete_range(table, Range::all());
+    }
+    if let Some(notes) = notes {
+        rest.put(index::META, AUDIT_NOTES, notes);
     }
     tables.commit(rest)
 }

@@ -1,13 +1,15 @@
 //! An archive proves the chain, and whatever is changed in it is found and named.
 
 use bytes::Bytes;
+use consortium_blocks::proof::Proof as ProofFile;
+use consortium_crypto::Verifier;
 use consortium_node::Config;
 use consortium_storage::Objects;
 
 use super::*;
 use crate::archive::{Cut, Extent, Kind, name, tail};
 use crate::verify::archive::look;
-use crate::{Archiver, VerifyArchive};
+use crate::{ArchiveReader, Archiver, ReadArchiveError, VerifyArchive};
 
 const SHORT: Cut = Cut {
     blocks: 7,
@@ -70,6 +72,15 @@ impl Archived {
         let verdict = self.verify();
         self.put(name, held);
         verdict
+    }
+
+    fn reader(self) -> ArchiveReader {
+        let opened = ArchiveReader::open(
+            self.store,
+            self.world.genesis.clone(),
+            Path::new("genesis.json"),
+        );
+        opened.expect("it opens")
     }
 
     fn first_of(&self, name: &str) -> u64 {
@@ -312,4 +323,50 @@ fn a_lone_proof_behind_the_end_is_noted_and_one_before_it_is_a_fault() {
         end + 5,
         "the extent (file of blocks) that it proves is missing",
     );
+}
+
+#[test]
+fn a_reader_proves_transactions_of_every_view_and_ends_at_the_verified_state() {
+    let archived = Archived::new();
+    let (verdict, genesis) = (archived.verify(), archived.world.genesis.clone());
+    let (mut reader, mut views) = (archived.reader(), Vec::new());
+    while reader.advance().expect("a valid block") {
+        let Some(last) = reader.transactions().expect("transactions").pop() else {
+            continue;
+        };
+        let Some(ProofFile::Transaction(proof)) = reader.prove(&last).expect("valid blocks") else {
+            panic!("no proof of {last:?}");
+        };
+        let proved = proof
+            .verify(&genesis, &Verifier::ed25519())
+            .expect("a valid proof");
+        assert_eq!(proved.sequence, last.receipt.sequence);
+        assert_eq!(proved.transaction.operation, last.operation);
+        views.push(proof.header.view);
+    }
+    views.dedup();
+    assert!(views.len() > 1, "{views:?}");
+    assert_eq!(
+        reader.state().expect("a state").header.digest(),
+        verdict.digest
+    );
+    assert_eq!(reader.application().state_digest(), verdict.state_digest);
+}
+
+#[test]
+fn a_reader_executes_no_block_under_a_forged_certificate() {
+    let archived = Archived::new();
+    let name = &archived.names(".proof")[1];
+    let first = archived.first_of(&archived.names(".extent")[1]);
+    let mut proof = crate::archive::Proof::decode(&archived.read(name)).expect("a proof");
+    proof.certificate.signatures[0].0[0] ^= 1;
+    archived.put(name, proof.encode());
+    let mut reader = archived.reader();
+    for _ in 1..first {
+        assert!(reader.advance().expect("a valid block"));
+    }
+    let Err(ReadArchiveError::Invalid { object, what }) = reader.advance() else {
+        panic!("block {first} was executed");
+    };
+    assert_eq!((&object, &*what), (name, "a member's signature is invalid"));
 }
