@@ -1,6 +1,8 @@
 //! Campaigns for shared tables: a long run with random kills, and a comparison with PostgreSQL's
 //! logical replication.
 //!
+//! It also compares rows that are encrypted for an audience with plain ones.
+//!
 //! The comparison sends the same rows between the same two servers by both methods. The cost of
 //! inserting the rows at the source is not counted for either. `tests/support/tables.rs` runs the
 //! processes and injects the faults.
@@ -23,6 +25,18 @@ use super::{Lacking, Plan};
 const COLUMNS: &str = "(id bigint PRIMARY KEY, customer int, amount numeric(12,2), state text, \
     sent timestamptz)";
 const ROW: &str = "id, id % 1000, id / 100.0, md5(id::text), clock_timestamp()";
+/// The cases in which encrypted rows are compared with plain ones: a name, the expression for the
+/// key of the row `n`, and the rows in a transaction. Hidden names are always in random order, so
+/// the second case shows how much of the difference is due to that.
+const CONFIDENTIAL_CASES: [(&str, &str, u64); 3] = [
+    ("ascending keys, transactions of 1000", "n", 1000),
+    (
+        "random keys, transactions of 1000",
+        "hashint8extended(n, 0)",
+        1000,
+    ),
+    ("ascending keys, transactions of 10", "n", 10),
+];
 /// The number of single-row transactions that are used to measure latency.
 const LONE_ROWS: u64 = 200;
 /// The timeout for each step.
@@ -43,6 +57,9 @@ pub(crate) struct Words {
     /// Number of rows to stream, once in transactions of 10 rows and once of 1,000 (0: none)
     #[arg(long, default_value_t = 100_000)]
     rows: u64,
+    /// Number of rows to stream both plain and encrypted with `share --for` (0: none)
+    #[arg(long, default_value_t = 100_000)]
+    confidential_rows: u64,
     /// Number of rows in the initial copy, of which a tenth is also copied on its own (0: none)
     #[arg(long, default_value_t = 1_000_000)]
     copy_rows: u64,
@@ -66,6 +83,25 @@ pub(crate) fn figures(plan: &Plan, words: &Words) -> Result<Value, Lacking> {
     let mut facts = json!({});
     if words.rows > 0 {
         facts = streamed(&mut rig(plan)?, words.rows);
+    }
+    if words.confidential_rows > 0 {
+        for (name, key, size) in CONFIDENTIAL_CASES {
+            let rows = words.confidential_rows;
+            let [plain, confidential] = [false, true].map(|is_confidential| {
+                Ok(streamed_once(
+                    &mut rig(plan)?,
+                    is_confidential,
+                    key,
+                    rows,
+                    size,
+                ))
+            });
+            let (plain, confidential): (Value, Value) = (plain?, confidential?);
+            let us = |it: &Value| it["processor µs a row"].as_f64().expect("a number");
+            let ratio = (100.0 * us(&confidential) / us(&plain)).round() / 100.0;
+            facts["confidential"][name] =
+                json!({ "plain": plain, "confidential": confidential, "ratio": ratio });
+        }
     }
     for rows in [words.copy_rows / 10, words.copy_rows]
         .into_iter()
@@ -173,11 +209,7 @@ fn streamed(rig: &mut Rig, rows: u64) -> Value {
             };
             to_us_per_row(&mut spent, &before, rows);
             spent.retain(|who, _| matches!(way, Way::Ledger) || *who != "members");
-            facts[format!("transactions of {size}")][name] = json!({
-                "processor µs a row": (10.0 * spent.values().sum::<f64>()).round() / 10.0,
-                "of which": spent,
-                "rows a second": (rows as f64 / seconds).round(),
-            });
+            facts[format!("transactions of {size}")][name] = cost(&spent, rows, seconds);
         }
         way.turn(rig, false);
     }
@@ -190,6 +222,51 @@ fn streamed(rig: &mut Rig, rows: u64) -> Value {
         facts[name]["ratio"] = ratio(us("ledger"), us("subscription"));
     }
     facts
+}
+
+/// Measures a backlog of `rows` rows on a new ledger. If they are encrypted, each of them also has
+/// to pass a filter.
+fn streamed_once(rig: &mut Rig, is_confidential: bool, key: &str, rows: u64, size: u64) -> Value {
+    let (audience, copy) = if is_confidential {
+        let arguments = ["--for", "bob", "--where", "customer < 1000"];
+        (arguments.to_vec(), "alice_for_bob.ours")
+    } else {
+        (Vec::new(), "alice.ours")
+    };
+    rig.alice
+        .sql("alice", &format!("CREATE TABLE ours {COLUMNS}"));
+    rig.apply(&[]);
+    rig.share(&[&["--tables", "ours"], &audience[..]].concat());
+    wait(&rig.bob, "bob", &format!("NOT EXISTS (SELECT FROM {copy})"));
+    let words = rig.kill("share");
+    let values = ROW.replacen("id", key, 1);
+    let last = rig.alice.sql(
+        "alice",
+        &format!(
+            "DO $$ BEGIN FOR first IN 1..{rows} BY {size} LOOP
+                INSERT INTO ours SELECT {values}
+                FROM generate_series(first::int8, first + {size} - 1) n, CAST(n AS int) id;
+                COMMIT;
+            END LOOP; END $$;
+            SELECT {key} FROM CAST({rows} AS int8) n"
+        ),
+    );
+    let (before, start) = (processor_seconds(rig, &["apply"]), Instant::now());
+    rig.start("share", &Vec::from_iter(words.iter().map(String::as_str)));
+    let is_there = format!("EXISTS (SELECT FROM {copy} WHERE id = {last})");
+    wait(&rig.bob, "bob", &is_there);
+    let seconds = start.elapsed().as_secs_f64();
+    let mut spent = processor_seconds(rig, &["share", "apply"]);
+    to_us_per_row(&mut spent, &before, rows);
+    cost(&spent, rows, seconds)
+}
+
+fn cost(us_per_row: &BTreeMap<&str, f64>, rows: u64, seconds: f64) -> Value {
+    json!({
+        "processor µs a row": (10.0 * us_per_row.values().sum::<f64>()).round() / 10.0,
+        "of which": us_per_row,
+        "rows a second": (rows as f64 / seconds).round(),
+    })
 }
 
 fn ratio(ours: f64, theirs: f64) -> Value {

@@ -1,16 +1,20 @@
 //! Reads verified keys and listings from a chosen state of the ledger, so that they can be compared
 //! with a database.
+//!
+//! Callers use plain keys and get plain values, also in the confidential space of an audience.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
 use bytes::Bytes;
-use consortium_application::records::{LIMIT_MAX, Moment, Query, Range};
+use consortium_application::records::{LIMIT_MAX, Moment, Query, Range, Version};
+use consortium_client::confidential::Keyring;
 use consortium_client::{Members, Page, Rules};
-use consortium_tables::LargeRow;
+use consortium_crypto::PublicKey;
+use consortium_tables::{LargeRow, audience_of, space_of, split_owner};
 use tokio::time::{Instant, sleep};
 
-use super::halt::Halt;
+use super::halt::{Halt, plain};
 
 /// The interval at which a query is retried, for up to `CERTIFIED_WITHIN`. Retrying helps because a
 /// member reports a block slightly before it can prove the state after that block.
@@ -24,6 +28,8 @@ pub struct Ledger {
     pub members: Members,
     /// The rules that responses are verified against.
     pub rules: Rules,
+    /// The keys for the tables of audiences, if there is a signing key to derive them from.
+    pub keyring: Option<Keyring>,
 }
 
 /// Selects the state of the ledger to read.
@@ -35,12 +41,23 @@ pub(super) enum State {
     At(u64),
 }
 
-/// The entries under a key prefix, which are fetched one page at a time.
-pub(super) struct Listing {
+/// The plain key and value of an envelope, or a sentence that says why it does not open.
+pub(super) type Opened = Result<(String, Bytes), String>;
+
+/// The entries under a key prefix as they are stored, which are fetched one page at a time.
+pub(super) struct StoredEntries {
     ledger: Ledger,
     state: State,
-    prefix_bytes: usize,
     next: Option<Query>,
+    entries: VecDeque<(Bytes, Version)>,
+}
+
+/// The plain entries under a key prefix. Those of an audience come in no particular order, and
+/// without the envelopes that do not open.
+pub(super) struct Listing {
+    stored: Option<StoredEntries>,
+    prefix: String,
+    is_sealed: bool,
     /// The fetched keys, without the prefix, and their values.
     entries: VecDeque<(String, Bytes)>,
 }
@@ -70,10 +87,95 @@ impl Ledger {
         )))
     }
 
+    pub(super) fn keyring(&self) -> Result<&Keyring, Halt> {
+        self.keyring.as_ref().ok_or_else(|| {
+            Halt::stop(
+                "the tables of an audience cannot be read without a reader's key",
+                "name a member's directory with --dir, or a client's key with --key",
+            )
+        })
+    }
+
+    /// Decrypts the `version` of `stored_key`. Only an error of the network makes this fail.
+    pub(super) async fn open(&self, stored_key: &[u8], version: &Version) -> Result<Opened, Halt> {
+        let envelope = version.value.as_deref().unwrap_or_default();
+        let (client, signer) = (&version.client, version.signer.as_deref());
+        self.open_envelope(stored_key, envelope, client, signer)
+            .await
+    }
+
+    /// Like [`Self::open`], for an envelope from the key `client`, whose name is `signer`.
+    pub(super) async fn open_envelope(
+        &self,
+        stored_key: &[u8],
+        envelope: &[u8],
+        client: &PublicKey,
+        signer: Option<&str>,
+    ) -> Result<Opened, Halt> {
+        let why = match self.keyring()?.open(stored_key, client, envelope).await {
+            Ok(opened) => match String::from_utf8(opened.key) {
+                Ok(key) => return Ok(Ok((key, opened.value.into()))),
+                Err(_) => "its name is not text".into(),
+            },
+            Err(error) if error.is_about_content() => error.to_string(),
+            Err(error) => return Err(error.into()),
+        };
+        let signer = signer.map_or_else(|| client.to_string(), str::to_owned);
+        let what = format!("an entry that {signer} signed cannot be read ({why})");
+        Ok(Err(plain(&what)))
+    }
+
+    /// Runs the query that `query` makes from the stored form of `key`. Returns the page, and the
+    /// version of its last entry with a plain value. An envelope that does not open reads as an
+    /// empty value, which is not a valid position, schema or row.
+    async fn read(
+        &self,
+        key: Bytes,
+        query: impl FnOnce(Bytes) -> Query,
+        state: State,
+    ) -> Result<(Page, Option<Version>), Halt> {
+        let is_sealed = audience_of(&key).is_some();
+        let mut stored_key = key;
+        if is_sealed {
+            stored_key = self.keyring()?.stored_key(&stored_key).await?;
+        }
+        let mut page = self.page(&query(stored_key.clone()), state).await?;
+        let mut version = page.answer.entries.pop().and_then(|entry| entry.version);
+        if let Some(version) = version
+            .as_mut()
+            .filter(|it| is_sealed && it.value.is_some())
+        {
+            let opened = self.open(&stored_key, version).await?;
+            version.value = Some(opened.unwrap_or_default().1);
+        }
+        Ok((page, version))
+    }
+
+    /// Returns the state that was read, and the newest version of `key`, which can be a deletion.
+    pub(super) async fn version(
+        &self,
+        key: String,
+        state: State,
+    ) -> Result<(Page, Option<Version>), Halt> {
+        let query = |key| Query::Get(key, state.moment());
+        self.read(key.into(), query, state).await
+    }
+
     pub(super) async fn get(&self, key: String, state: State) -> Result<Option<Bytes>, Halt> {
-        let query = Query::Get(key.into(), state.moment());
-        let entry = self.page(&query, state).await?.answer.entries.pop();
-        Ok(entry.and_then(|entry| entry.version?.value))
+        Ok(self.version(key, state).await?.1.and_then(|it| it.value))
+    }
+
+    /// Joins the pieces of a large row of `owner`. Returns `None` if they are missing or invalid.
+    pub(super) async fn fetch(&self, owner: &str, head: &LargeRow) -> Result<Option<String>, Halt> {
+        if split_owner(owner).is_none() {
+            return Ok(head.fetch(owner, &self.members, &self.rules).await?);
+        }
+        let version = |key, from| async move {
+            let limit = 1;
+            let query = |key| Query::History { key, from, limit };
+            Ok(self.read(key, query, State::Since(0)).await?.1)
+        };
+        head.fetch_with(owner, version).await
     }
 
     /// Returns a stored row of `owner` as ordinary JSON, fetching its pieces if it is a large row.
@@ -82,39 +184,99 @@ impl Ledger {
         let Some(head) = LargeRow::of(&stored) else {
             return Ok(stored);
         };
-        let joined = head.fetch(owner, &self.members, &self.rules).await?;
+        let joined = self.fetch(owner, &head).await?;
         Ok(joined.map_or(stored, Bytes::from))
     }
 
-    pub(super) fn list(&self, prefix: String, state: State) -> Listing {
-        let prefix_bytes = prefix.len();
-        Listing {
+    pub(super) fn stored(&self, prefix: &str, state: State) -> StoredEntries {
+        let range = Range::of(prefix.to_owned());
+        StoredEntries {
             ledger: self.clone(),
-            next: Some(Query::List(Range::of(prefix), state.moment()).limited(LIMIT_MAX)),
-            entries: VecDeque::new(),
-            prefix_bytes,
             state,
+            next: Some(Query::List(range, state.moment()).limited(LIMIT_MAX)),
+            entries: VecDeque::new(),
+        }
+    }
+
+    /// Lists the entries under `prefix`. For an audience, this reads its whole space.
+    pub(super) fn list(&self, prefix: String, state: State) -> Listing {
+        let space = audience_of(prefix.as_bytes()).map(|owner| space_of(&owner));
+        Listing {
+            stored: Some(self.stored(space.as_ref().unwrap_or(&prefix), state)),
+            prefix,
+            is_sealed: space.is_some(),
+            entries: VecDeque::new(),
         }
     }
 }
 
+impl StoredEntries {
+    pub(super) async fn next(&mut self) -> Result<Option<(Bytes, Version)>, Halt> {
+        while let (None, Some(query)) = (self.entries.front(), &self.next) {
+            let answer = self.ledger.page(query, self.state).await?.answer;
+            self.next = query.after(&answer);
+            for entry in answer.entries {
+                let version = entry.version.filter(|version| version.value.is_some());
+                let gone = || {
+                    Halt::passing("cannot compare rows: the ledger no longer retains that state")
+                };
+                self.entries
+                    .push_back((entry.key, version.ok_or_else(gone)?));
+            }
+        }
+        Ok(self.entries.pop_front())
+    }
+}
+
 impl Listing {
+    /// Returns a listing of entries that are already known.
+    pub(super) fn of(entries: impl Iterator<Item = (String, Bytes)>) -> Self {
+        Self {
+            stored: None,
+            prefix: String::new(),
+            is_sealed: false,
+            entries: entries.collect(),
+        }
+    }
+
+    /// Fetches one more entry, and returns whether there was one.
+    async fn fetch(&mut self) -> Result<bool, Halt> {
+        while let Some(stored) = &mut self.stored
+            && let Some((key, version)) = stored.next().await?
+        {
+            if !self.is_sealed {
+                let key = String::from_utf8_lossy(&key[self.prefix.len()..]).into();
+                self.entries
+                    .push_back((key, version.value.unwrap_or_default()));
+                return Ok(true);
+            }
+            if let Ok((key, value)) = stored.ledger.open(&key, &version).await?
+                && let Some(key) = key.strip_prefix(&self.prefix)
+            {
+                self.entries.push_back((key.into(), value));
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Makes the entries come in the order of their keys. Those of an audience are all read into
+    /// memory for this.
+    pub(super) async fn sorted(mut self) -> Result<Self, Halt> {
+        if self.is_sealed {
+            while self.fetch().await? {}
+            self.entries.make_contiguous().sort_unstable();
+        }
+        Ok(self)
+    }
+
     /// Returns the next entry if its key satisfies `is_due`.
     pub(super) async fn next_if(
         &mut self,
         is_due: impl FnOnce(&str) -> bool,
     ) -> Result<Option<(String, Bytes)>, Halt> {
-        while let (None, Some(query)) = (self.entries.front(), &self.next) {
-            let answer = self.ledger.page(query, self.state).await?.answer;
-            self.next = query.after(&answer);
-            for entry in answer.entries {
-                let key = String::from_utf8_lossy(&entry.key[self.prefix_bytes..]).into();
-                let value = entry.version.and_then(|version| version.value);
-                let gone = || {
-                    Halt::passing("cannot compare rows: the ledger no longer retains that state")
-                };
-                self.entries.push_back((key, value.ok_or_else(gone)?));
-            }
+        if self.entries.is_empty() {
+            self.fetch().await?;
         }
         Ok(self.entries.pop_front_if(|(key, _)| is_due(key)))
     }

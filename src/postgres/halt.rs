@@ -9,6 +9,7 @@ use std::error::Error;
 use std::fmt::Display;
 use std::time::Duration;
 
+use consortium_client::confidential::ConfidentialError;
 use consortium_client::{AskError, ClientError, OTHER_LEDGER_CODE};
 use consortium_util::Backoff;
 use tokio::time::{Instant, sleep};
@@ -150,6 +151,35 @@ impl From<AskError> for Halt {
             return Self::stop(plain(&problem.message), plain(&problem.help));
         }
         Self::passing(format!("the ledger: {error}"))
+    }
+}
+
+impl From<ConfidentialError> for Halt {
+    fn from(error: ConfidentialError) -> Self {
+        let what = plain(&error.to_string());
+        match error {
+            ConfidentialError::Client(error) => error.into(),
+            ConfidentialError::NoReadingKey { .. } => Self::passing(format!(
+                "{what}. The reader announces one by starting apply, or with `consortium \
+                 reading-key announce`"
+            )),
+            ConfidentialError::NoGrant { .. } | ConfidentialError::RevokedReader { .. } => {
+                Self::Passing(what)
+            }
+            ConfidentialError::UnknownName { .. } => Self::stop(
+                what,
+                "check --for against the names that `consortium client list` prints",
+            ),
+            ConfidentialError::Changed { .. } => Self::stop(
+                what,
+                "if you expected this change, accept it with `consortium space trust PREFIX`",
+            ),
+            _ => Self::stop(
+                what,
+                "run `consortium space readers PREFIX` to see who can read the space, and choose \
+                 one of their keys with --dir or --key",
+            ),
+        }
     }
 }
 

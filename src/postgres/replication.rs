@@ -107,6 +107,16 @@ impl Replication {
         }
     }
 
+    /// Returns the messages that have arrived in full, and that [`Self::next`] will return next.
+    pub(super) fn buffered(&self) -> impl Iterator<Item = &[u8]> {
+        let mut rest = &self.read[..];
+        std::iter::from_fn(move || {
+            let [kind, length @ ..] = *rest.first_chunk::<5>()?;
+            let message = rest.split_off(..u32::from_be_bytes(length) as usize + 1)?;
+            message.get(5..).filter(|_| kind == b'd')
+        })
+    }
+
     /// Tells the server that it may discard the WAL below `lsn`.
     ///
     /// The server counts a connection as a synchronous standby only while its last status update

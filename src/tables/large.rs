@@ -10,12 +10,12 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use consortium_application::records::Query;
+use consortium_application::records::{Query, Version};
 use consortium_client::{AskError, Members, Rules};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::place::{owner_of, space_of};
+use super::place::space_of;
 use super::row::{LEFT_OUT, Row};
 
 /// The maximum size of a row in its binary form. A reader holds one whole row in memory.
@@ -73,15 +73,15 @@ impl Piece {
         format!("{}{index}", Self::prefix(owner, id))
     }
 
-    /// Returns the owner and the piece if `key` is the key of a piece and has a value.
-    pub(super) fn of<'a>(key: &'a [u8], value: Option<&Bytes>) -> Option<(&'a str, Self)> {
-        let owner = owner_of(key)?;
-        let (rest, index) = str::from_utf8(key).ok()?.rsplit_once('/')?;
-        let id = rest.rsplit_once("/piece/")?.1.parse().ok()?;
+    /// Returns the piece if `name`, a key without the prefix of its space, is that of a piece and
+    /// has a value.
+    pub(super) fn within(name: &str, value: Option<&Bytes>) -> Option<Self> {
+        let numbers = name.strip_prefix("piece/")?;
+        let (id, index) = numbers.split_once('/')?;
+        let id = id.parse().ok()?;
         let index = index.parse().ok().filter(|index| *index < PIECES_MAX)?;
         let bytes = value?.clone();
-        let is_canonical = Self::key(owner, id, index).as_bytes() == key;
-        is_canonical.then_some((owner, Self { id, index, bytes }))
+        (format!("{id}/{index}") == numbers).then_some(Self { id, index, bytes })
     }
 }
 
@@ -141,20 +141,34 @@ impl LargeRow {
         members: &Members,
         rules: &Rules,
     ) -> Result<Option<String>, AskError> {
+        let version = |key, from| async move {
+            let limit = 1;
+            let page = members.query(Query::History { key, from, limit }, rules);
+            let entry = page.await?.answer.entries.pop();
+            Ok(entry.and_then(|entry| entry.version))
+        };
+        self.fetch_with(owner, version).await
+    }
+
+    /// Like [`LargeRow::fetch`], but reads the pieces with `version`. That function gets a key and
+    /// the number of a version, or `None` for the newest one, and returns that version decrypted.
+    ///
+    /// # Errors
+    ///
+    /// Returns the first error of `version`.
+    pub async fn fetch_with<E, F: Future<Output = Result<Option<Version>, E>>>(
+        &self,
+        owner: &str,
+        version: impl Fn(Bytes, Option<u64>) -> F,
+    ) -> Result<Option<String>, E> {
         let mut pieces = Vec::new();
         let mut bytes = 0;
         for index in 0..self.pieces {
             let key = Bytes::from(Piece::key(owner, self.id, index));
-            let version = async |from| {
-                let (key, limit) = (key.clone(), 1);
-                let page = members.query(Query::History { key, from, limit }, rules);
-                let entry = page.await?.answer.entries.pop();
-                Ok::<_, AskError>(entry.and_then(|entry| entry.version))
-            };
-            let mut found = version(None).await?;
+            let mut found = version(key.clone(), None).await?;
             // The pieces are deleted when the row is replaced, but remain in the history.
             if let Some(deletion) = found.take_if(|it| it.value.is_none() && it.number > 1) {
-                found = version(Some(deletion.number - 1)).await?;
+                found = version(key, Some(deletion.number - 1)).await?;
             }
             let piece = found.and_then(|version| version.value);
             bytes += piece.as_ref().map_or(0, Bytes::len);

@@ -12,7 +12,10 @@
 //! _tables/alice/table/invoice/17   {"id":"17","status":"paid"}
 //! _tables/alice/piece/52/0         the first piece of a row that is too large for one key
 //! ```
+//!
+//! Tables for an *audience* have the same layout inside a confidential space (see [`audience_of`]).
 
+mod audience;
 mod cloud_events;
 mod large;
 mod part;
@@ -25,6 +28,7 @@ mod types;
 #[cfg(test)]
 mod tests;
 
+pub use self::audience::{DELETED, audience_of, is_audience_name, schema_name, split_owner};
 pub use self::cloud_events::row_events;
 pub use self::large::{LargeRow, PIECES_MAX, Piece, ROW_BYTES_MAX};
 pub use self::part::{Change, Flaw, Part, PartError, Stamp};

@@ -9,12 +9,12 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use consortium_api::DetailedEvent;
 use consortium_application::Application;
-use consortium_application::records::{Effect, Entry, Operation, Records};
+use consortium_application::records::{Effect, Entry, Operation, Records, Transaction, Version};
 use consortium_blocks::time;
 use serde::{Deserialize, Serialize};
 
 use super::large::Piece;
-use super::place::{Place, is_table_name};
+use super::place::{Place, is_table_name, owner_and_name};
 use super::position::Position;
 use super::schema::Schema;
 
@@ -139,52 +139,73 @@ impl Part {
         event: &DetailedEvent,
         is_wanted: impl Fn(&str) -> bool,
     ) -> BTreeMap<String, Self> {
-        let (event, mut parts) = (&event.event, BTreeMap::<String, Self>::new());
+        let Some(Operation::Transact(transaction)) = Self::operation_of(event) else {
+            return BTreeMap::new();
+        };
+        Self::of_transaction(&transaction, &event.event.result.value, is_wanted)
+    }
+
+    /// Returns the operation of `event`, unless it was rejected or is one of `kv`.
+    #[doc(hidden)]
+    pub fn operation_of(event: &DetailedEvent) -> Option<Operation> {
+        let event = Some(&event.event).filter(|it| it.result.code == 0)?;
         let bytes = match event.operation.as_str() {
             Some(hex) => const_hex::decode(hex).ok(),
             None => Records::new().operation_from_json(&event.operation).ok(),
         };
-        let operation = bytes.map(|bytes| Operation::from_bytes(&bytes));
-        let (0, Some(Ok(Operation::Transact(transaction)))) = (event.result.code, operation) else {
-            return parts;
-        };
-        let mut effects = event.result.value.split(' ').map(str::parse);
+        Operation::from_bytes(&bytes?).ok()
+    }
+
+    /// Like [`Part::of_event_with_flaws`], for a transaction and the text of its result.
+    #[doc(hidden)]
+    pub fn of_transaction(
+        transaction: &Transaction,
+        result: &str,
+        is_wanted: impl Fn(&str) -> bool,
+    ) -> BTreeMap<String, Self> {
+        let mut parts = BTreeMap::<String, Self>::new();
+        let mut effects = result.split(' ');
         for (key, value) in &transaction.changes {
-            let effect = effects.next().unwrap_or(Err(
-                "the operation's result does not list its effect on this key",
-            ));
-            if let Some((owner, piece)) = Piece::of(key, value.as_ref())
-                && is_wanted(owner)
-            {
-                parts.entry(owner.into()).or_default().pieces.push(piece);
-            }
-            let Some((owner, place)) = Place::of(key).filter(|(owner, _)| is_wanted(owner)) else {
+            let effect = effects.next().unwrap_or_default();
+            let Some((owner, name)) = owner_and_name(key).filter(|it| is_wanted(it.0)) else {
                 continue;
-            };
-            let (existed, version) = match effect {
-                Ok(Effect::Created(version)) => (false, version),
-                Ok(Effect::Updated(version) | Effect::Deleted(version)) => (true, version),
-                Ok(Effect::Nothing) => continue,
-                Err(_) => (true, 0),
-            };
-            let written = Written {
-                owner,
-                place,
-                value: value.clone(),
-                existed,
-                version,
-                stamp: None,
             };
             let part = match parts.get_mut(owner) {
                 Some(part) => part,
                 None => parts.entry(owner.into()).or_default(),
             };
-            let effect = effect.map_err(String::from);
-            if let Err(why) = effect.and_then(|_| part.add(&written)) {
-                part.add_flaw(&written, why);
-            }
+            part.add_change(owner, name, value.clone(), effect);
         }
+        parts.retain(|_, part| *part != Self::default());
         parts
+    }
+
+    /// Adds one change of a transaction. `name` is its key without the prefix of the space of
+    /// `owner`, and `effect` is the word that the transaction's result has for it.
+    #[doc(hidden)]
+    pub fn add_change(&mut self, owner: &str, name: &str, value: Option<Bytes>, effect: &str) {
+        let Some(place) = Place::within(name) else {
+            return self.pieces.extend(Piece::within(name, value.as_ref()));
+        };
+        let effect = effect.parse::<Effect>();
+        let (existed, version) = match effect {
+            Ok(Effect::Created(version)) => (false, version),
+            Ok(Effect::Updated(version) | Effect::Deleted(version)) => (true, version),
+            Ok(Effect::Nothing) => return,
+            Err(_) => (true, 0),
+        };
+        let written = Written {
+            owner,
+            place,
+            value,
+            existed,
+            version,
+            stamp: None,
+        };
+        let effect = effect.map_err(String::from);
+        if let Err(why) = effect.and_then(|_| self.add(&written)) {
+            self.add_flaw(&written, why);
+        }
     }
 
     /// Adds an entry from a listing of the state, treating a row as newly inserted.
@@ -205,11 +226,17 @@ impl Part {
     /// Like [`Part::add_entry`], but lists an invalid value in `flaws` instead of failing.
     #[doc(hidden)]
     pub fn add_entry_with_flaws(&mut self, entry: &Entry) {
-        let Some((owner, place)) = Place::of(&entry.key) else {
-            let value = entry.version.as_ref().and_then(|it| it.value.as_ref());
-            self.pieces
-                .extend(Piece::of(&entry.key, value).map(|(_, piece)| piece));
-            return;
+        if let Some((owner, name)) = owner_and_name(&entry.key) {
+            self.add_version(owner, name, entry.version.as_ref());
+        }
+    }
+
+    /// Like [`Part::add_entry_with_flaws`], for the key `name` within the space of `owner`.
+    #[doc(hidden)]
+    pub fn add_version(&mut self, owner: &str, name: &str, version: Option<&Version>) {
+        let Some(place) = Place::within(name) else {
+            let value = version.and_then(|it| it.value.as_ref());
+            return self.pieces.extend(Piece::within(name, value));
         };
         let mut written = Written {
             owner,
@@ -219,7 +246,7 @@ impl Part {
             version: 0,
             stamp: None,
         };
-        let Some(version) = &entry.version else {
+        let Some(version) = version else {
             let why = "that version is no longer retained by the ledger";
             return self.add_flaw(&written, why.into());
         };

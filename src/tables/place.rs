@@ -5,6 +5,8 @@
 
 use consortium_application::records::TABLES;
 
+use super::audience::{INFIX, PRIVATE, split_owner};
+
 /// The maximum length of a name. PostgreSQL would truncate a longer one.
 pub const NAME_BYTES_MAX: usize = 63;
 
@@ -24,39 +26,56 @@ impl<'a> Place<'a> {
     /// Returns the ledger key for the tables of `owner`. An empty table name in `Schema` gives the
     /// prefix of all schemas, and an empty key in `Row` gives the prefix of all rows of that table.
     pub fn key(self, owner: &str) -> String {
+        let [a, b, c, d] = space_parts(owner);
         match self {
-            Self::Position => [TABLES, owner, "/position"].concat(),
-            Self::Schema(table) => [TABLES, owner, "/schema/", table].concat(),
-            Self::Row(table, key) => [TABLES, owner, "/table/", table, "/", key].concat(),
+            Self::Position => [a, b, c, d, "/position"].concat(),
+            Self::Schema(table) => [a, b, c, d, "/schema/", table].concat(),
+            Self::Row(table, key) => [a, b, c, d, "/table/", table, "/", key].concat(),
         }
     }
 
     /// Parses a ledger key into the owning member and what the key stores. Returns `None` if it is
-    /// not a key of a shared table.
+    /// not a key of a table that is shared with all members.
     pub fn of(key: &'a [u8]) -> Option<(&'a str, Self)> {
-        let key = str::from_utf8(key).ok()?.strip_prefix(TABLES)?;
-        let place = match key.split_once('/')? {
-            (owner, "position") => (owner, Self::Position),
-            (owner, rest) => match rest.split_once('/')? {
-                ("schema", table) => (owner, Self::Schema(table)),
-                ("table", row) => (owner, row.split_once('/').map(|(a, b)| Self::Row(a, b))?),
-                _ => return None,
-            },
-        };
-        Some(place)
+        let (owner, name) = owner_and_name(key)?;
+        Some((owner, Self::within(name)?))
+    }
+
+    /// Parses the part of a ledger key that follows the prefix of its space.
+    pub fn within(name: &'a str) -> Option<Self> {
+        match name.split_once('/') {
+            None => (name == "position").then_some(Self::Position),
+            Some(("schema", table)) => Some(Self::Schema(table)),
+            Some(("table", row)) => row.split_once('/').map(|(a, b)| Self::Row(a, b)),
+            Some(_) => None,
+        }
     }
 }
 
-/// Returns the prefix of the space that contains the tables of `owner`.
+/// Returns the prefix of the space that contains the tables of `owner`, which is a member or
+/// `MEMBER/AUDIENCE`.
 pub fn space_of(owner: &str) -> String {
-    [TABLES, owner, "/"].concat()
+    space_parts(owner).concat() + "/"
+}
+
+/// Returns the parts of the prefix of the space of `owner`, without its final `/`.
+fn space_parts(owner: &str) -> [&str; 4] {
+    match split_owner(owner) {
+        Some((member, audience)) => [PRIVATE, member, INFIX, audience],
+        None => [TABLES, owner, "", ""],
+    }
+}
+
+/// Splits a key under `_tables/` into its member and the rest.
+pub(super) fn owner_and_name(key: &[u8]) -> Option<(&str, &str)> {
+    let key = str::from_utf8(key).ok()?.strip_prefix(TABLES)?;
+    key.split_once('/')
 }
 
 /// Returns the member in whose space `key` lies. Unlike [`Place::of`], this also accepts the keys
 /// that store the pieces of large rows.
 pub fn owner_of(key: &[u8]) -> Option<&str> {
-    let key = str::from_utf8(key).ok()?.strip_prefix(TABLES)?;
-    key.split_once('/').map(|(owner, _)| owner)
+    owner_and_name(key).map(|(owner, _)| owner)
 }
 
 /// Returns whether a table can be shared under this name.

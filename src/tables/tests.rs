@@ -296,3 +296,26 @@ proptest! {
         prop_assert!(!is_portable(&kind) || is_plain && is_closed);
     }
 }
+
+#[test]
+fn an_audience_has_the_layout_of_a_member_inside_its_confidential_space() {
+    let key = Place::Row("invoice", "17").key("alice/deals");
+    assert_eq!(key, "_private/alice/_tables/deals/table/invoice/17");
+    assert_eq!(Place::of(key.as_bytes()), None);
+    let name = key.strip_prefix(&space_of("alice/deals"));
+    assert_eq!(
+        name.and_then(Place::within),
+        Some(Place::Row("invoice", "17"))
+    );
+    for (key, want) in [
+        (&key[..], Some("alice/deals")),
+        ("_private/alice/_tables/deals/", Some("alice/deals")),
+        ("_private/alice/_tables/deals", None),
+        ("_private/alice/_tables//position", None),
+        ("_private/alice/_tables/a\"b/position", None),
+        ("_private/alice/deals/17/1", None),
+        ("_tables/alice/position", None),
+    ] {
+        assert_eq!(audience_of(key.as_bytes()).as_deref(), want, "{key}");
+    }
+}

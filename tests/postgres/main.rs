@@ -12,6 +12,7 @@ use rand::rngs::ChaCha8Rng;
 use tables::Rig;
 
 mod applying;
+mod audiences;
 mod coexisting;
 mod connecting;
 mod credentials;

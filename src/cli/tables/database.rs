@@ -7,22 +7,25 @@
 
 use std::cell::Cell;
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Args;
 
 use super::super::args::Common;
+use super::super::confidential;
 use super::super::dev::Signals;
 use super::super::failure::Failure;
 use super::super::output::{Output, say, table};
-use super::super::signing::{Signing, note_unknown_signers};
+use super::super::signing::{Signing, client_key, identity, note_unknown_signers};
 use super::super::target::Targets;
+use super::audience::AudienceArgs;
 use super::report::Reporter;
 use crate::application::records;
-use crate::client::{Options, Rules};
-use crate::crypto::PublicKey;
+use crate::client::confidential::Keyring;
+use crate::client::{Client, Options, Rules};
+use crate::crypto::{PublicKey, SecretKey};
 use crate::node::member_dir;
 use crate::postgres::apply::{self, Checked};
 use crate::postgres::share::{self, Choice};
@@ -59,6 +62,8 @@ pub(crate) struct ShareArgs {
     /// Share the tables of this existing publication, with its column lists and row filters.
     #[arg(long, value_name = "NAME", conflicts_with_all = ["tables", "schema", "all_tables"])]
     publication: Option<String>,
+    #[command(flatten)]
+    audience: AudienceArgs,
     /// If a row exceeds 16 MiB, omit its longest values instead of no longer sharing its table.
     #[arg(long)]
     leave_out: bool,
@@ -89,7 +94,8 @@ pub(crate) struct ApplyArgs {
     /// Record every version in consortium.history, for queries with consortium.as_of.
     #[arg(long)]
     history: bool,
-    /// Skip the tables of these members, in addition to those of the member in --dir.
+    /// Skip the tables of these members, or of MEMBER/AUDIENCE, in addition to those of the member
+    /// in --dir.
     #[arg(long, value_name = "MEMBERS", value_delimiter = ',')]
     except: Vec<String>,
     /// Keep a member's tables in the schema NAME, instead of a schema with the member's name.
@@ -105,6 +111,10 @@ pub(crate) struct ApplyArgs {
     /// Compare the copies with the certified state and exit, with code 4 if they differ.
     #[arg(long, conflicts_with = "again")]
     check: bool,
+    /// Decrypt the tables that are shared for this client key in $CONSORTIUM_HOME, instead of those
+    /// for the member in --dir.
+    #[arg(long, value_name = "NAME")]
+    key: Option<String>,
 }
 
 fn schema_choice(text: &str) -> Result<(String, String), &'static str> {
@@ -135,7 +145,8 @@ pub(super) fn on_one_thread<T>(
 
 pub(super) async fn share(common: &Common, args: &ShareArgs) -> Result<ExitCode, Failure> {
     let common = &args.signing.of_member(common)?;
-    let (address, (targets, ledger)) = (args.at.address()?, ledger(common)?);
+    let (address, (targets, mut ledger)) = (args.at.address()?, ledger(common)?);
+    let audience = args.audience.name()?;
     let (dir, own) = own_member(common)?.unzip();
     if own.is_none() && args.signing.key.is_none() {
         let next =
@@ -147,8 +158,13 @@ pub(super) async fn share(common: &Common, args: &ShareArgs) -> Result<ExitCode,
         ));
     }
     let secret = args.signing.or_member(common, None)?;
-    let owner = owner(&targets, secret.public(), own).await?;
-    let report = Reporter::new(common, dir.as_deref(), "share", address.database());
+    let mut owner = owner(&targets, secret.public(), own).await?;
+    let mut title = address.database().to_owned();
+    if let Some(audience) = &audience {
+        owner += &format!("/{audience}");
+        title += &format!(" for {audience}");
+    }
+    let report = Reporter::new(common, dir.as_deref(), "share", &title);
     if args.end {
         say(
             if share::end(&address, ledger.rules.chain(), &owner, &report).await? {
@@ -162,15 +178,19 @@ pub(super) async fn share(common: &Common, args: &ShareArgs) -> Result<ExitCode,
         report.remove_file();
         return Ok(ExitCode::SUCCESS);
     }
-    let options = Options {
-        limit: targets.limit,
-        ..Options::default()
-    };
+    let client = client(&targets, secret).await?;
+    if audience.is_some() {
+        ledger.keyring = Some(confidential::keyring(&client)?);
+        if !args.check {
+            args.audience.prepare(common, &targets).await?;
+        }
+    }
     let bounds = targets.need_genesis()?.parameters.bounds();
     let own = || Choice::Own {
         tables: args.tables.clone(),
         schemas: args.schema.clone(),
         has_all_tables: args.all_tables,
+        restriction: args.audience.restriction(),
     };
     let plan = share::Plan {
         address,
@@ -179,8 +199,9 @@ pub(super) async fn share(common: &Common, args: &ShareArgs) -> Result<ExitCode,
             .clone()
             .map_or_else(own, Choice::Publication),
         owner,
+        readers: args.audience.readers.clone(),
         ledger,
-        client: targets.client_of(secret, options).await?,
+        client,
         operation_bytes_max: bounds.transaction_bytes_max,
         leaves_out: args.leave_out,
         kept_bytes_max: u64::from(args.keep_mib) << 20,
@@ -223,9 +244,13 @@ fn print_share_check(common: &Common, checked: &[share::Checked]) -> Result<Exit
 }
 
 pub(super) async fn apply(common: &Common, args: &ApplyArgs) -> Result<ExitCode, Failure> {
-    let (address, (targets, ledger)) = (args.at.address()?, ledger(common)?);
-    note_unknown_signers(&targets, &args.except).await;
+    let (address, (targets, mut ledger)) = (args.at.address()?, ledger(common)?);
+    let members = args.except.iter().filter(|name| !name.contains('/'));
+    note_unknown_signers(&targets, &Vec::from_iter(members.cloned())).await;
     let (dir, own) = own_member(common)?.unzip();
+    if let Some(secret) = reader_key(args, dir.as_deref())? {
+        ledger.keyring = Some(Keyring::new(&client(&targets, secret).await?, None));
+    }
     let report = Reporter::new(common, dir.as_deref(), "apply", address.database());
     let plan = apply::Plan {
         address,
@@ -242,6 +267,29 @@ pub(super) async fn apply(common: &Common, args: &ApplyArgs) -> Result<ExitCode,
     }
     let ended = args.at.until_ended(&report, apply::run(&plan)).await;
     ended.inspect(|_| report.remove_file())
+}
+
+/// Returns the key with which `apply` decrypts, if it has one. `dir` is a member's directory.
+fn reader_key(args: &ApplyArgs, dir: Option<&Path>) -> Result<Option<SecretKey>, Failure> {
+    if let Some(name) = &args.key {
+        return client_key(name).map(Some);
+    }
+    // The user that runs `apply` may have no access to the member's secret key.
+    let unreadable = |failure: &Failure| {
+        let why = &failure.what;
+        say(format!(
+            "note: tables that are shared with --for cannot be decrypted: {why}"
+        ));
+    };
+    Ok(dir.and_then(|dir| identity(dir).inspect_err(unreadable).ok()))
+}
+
+async fn client(targets: &Targets, secret: SecretKey) -> Result<Client, Failure> {
+    let options = Options {
+        limit: targets.limit,
+        ..Options::default()
+    };
+    targets.client_of(secret, options).await
 }
 
 impl DatabaseArgs {
@@ -286,8 +334,12 @@ fn ledger(common: &Common) -> Result<(Targets, Ledger), Failure> {
             "use a ledger that was created with --application records",
         ));
     }
-    let members = targets.asks().clone();
-    Ok((targets, Ledger { members, rules }))
+    let ledger = Ledger {
+        members: targets.asks().clone(),
+        rules,
+        keyring: None,
+    };
+    Ok((targets, ledger))
 }
 
 /// Returns the directory and name of the member in `--dir`, if that is a member's directory.

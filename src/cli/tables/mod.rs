@@ -2,6 +2,9 @@
 //! not.
 
 #[cfg(feature = "postgres")]
+mod audience;
+mod audience_row;
+#[cfg(feature = "postgres")]
 mod database;
 #[cfg(feature = "postgres")]
 mod report;
@@ -20,7 +23,8 @@ use super::on_runtime;
 pub(crate) enum TablesCommand {
     /// Publish PostgreSQL tables and their changes on the ledger.
     ///
-    /// Every member can read every shared row, and a shared row cannot be taken back.
+    /// Every member can read every shared row, unless --for encrypts the rows for some readers. A
+    /// shared row cannot be taken back.
     #[cfg(feature = "postgres")]
     #[command(
         after_help = "Example:  consortium share postgres:///erp --tables invoice,shipment --dir \

@@ -2,7 +2,8 @@
 //!
 //! The ledger stores a renamed column under its first name, keeps the values of dropped columns,
 //! and splits large rows. `row` undoes all three with the help of the table's schema. A proof
-//! covers the row as it is stored.
+//! covers the row as it is stored. If the table was shared for an audience, the proof is a
+//! disclosure of that one row.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -18,13 +19,14 @@ use super::super::next_step::{next, on_ledger};
 use super::super::output::{Output, say};
 use super::super::reads::{self, Lookup, proved};
 use super::super::target::Targets;
+use super::audience_row::{AudienceTable, ReaderArgs};
 use crate::application::records::{Moment, Query};
 use crate::client::{Page, Rules};
-use crate::tables::{LargeRow, Place, Row, Schema, join_key};
+use crate::tables::{LargeRow, Place, Row, Schema, join_key, split_owner};
 
 #[derive(Debug, Args)]
 pub(crate) struct RowArgs {
-    /// The table, after the name of the member that shares it.
+    /// The table, after the name of the member that shares it, or after MEMBER/AUDIENCE.
     #[arg(value_name = "MEMBER.TABLE")]
     table: String,
     /// The value of each primary key column, as psql prints it.
@@ -36,6 +38,8 @@ pub(crate) struct RowArgs {
     /// Write a proof of the row, or of its absence, to FILE.
     #[arg(long, value_name = "FILE")]
     proof: Option<PathBuf>,
+    #[command(flatten)]
+    reader: ReaderArgs,
 }
 
 /// Reads keys with proofs, at the moment that the arguments name.
@@ -65,6 +69,9 @@ pub(super) async fn row(common: &Common, args: &RowArgs) -> Result<ExitCode, Fai
     // The names of both the member and the table can contain dots.
     for (dot, _) in args.table.rmatch_indices('.') {
         let (member, name) = (&args.table[..dot], &args.table[dot + 1..]);
+        if split_owner(member).is_some() {
+            continue;
+        }
         let page = reader.get(Place::Schema(name).key(member)).await?;
         schema = value(&page).and_then(|json| Schema::read(json).ok());
         if schema.is_some() {
@@ -72,7 +79,22 @@ pub(super) async fn row(common: &Common, args: &RowArgs) -> Result<ExitCode, Fai
             break;
         }
     }
-    let key = Place::Row(table, &join_key(args.key.iter().map(String::as_str))).key(owner);
+    let row_key = join_key(args.key.iter().map(String::as_str));
+    if schema.is_none() {
+        let found =
+            AudienceTable::find(common, &reader.targets, &args.reader, &args.table, args.at);
+        if let Some(found) = found.await? {
+            reader.print_decrypted(common, &found, &row_key).await?;
+            return Ok(ExitCode::SUCCESS);
+        }
+    }
+    if split_owner(owner).is_some() {
+        return Err(Failure::refused(
+            format!("this key can read no table {}", args.table.escape_debug()),
+            "check the name, and choose a reader of the audience with --as or --key",
+        ));
+    }
+    let key = Place::Row(table, &row_key).key(owner);
     if let Some(schema) = &schema {
         note_state(&args.table, schema);
         if reader.print_converted(common, owner, schema, &key).await? {
@@ -112,6 +134,24 @@ fn note_state(table: &str, schema: &Schema) {
     }
 }
 
+fn without_pieces() -> Failure {
+    Failure::refused(
+        "the pieces of this large row are invalid or no longer retained",
+        "read a newer version of the row",
+    )
+}
+
+fn print(common: &Common, key: &str, row: &str, page: &Page) -> Result<(), Failure> {
+    let output = Output::new(common);
+    if !output.is_json() {
+        return output.value(row.as_bytes());
+    }
+    let document = json!({
+        "key": key, "value": row, "encoding": "utf8", "height": page.height.0, "certified": true,
+    });
+    output.document(&document, |_| String::new())
+}
+
 fn value(page: &Page) -> Option<&Bytes> {
     page.answer
         .entries
@@ -149,12 +189,7 @@ impl Reader<'_> {
         if let Some(head) = LargeRow::of(stored) {
             let joined = head.fetch(owner, targets.asks(), &self.rules).await;
             let joined = joined.map_err(|error| proved::failure(targets, &error))?;
-            whole = joined.map(Bytes::from).ok_or_else(|| {
-                Failure::refused(
-                    "the pieces of this large row are invalid or no longer retained",
-                    "read a newer version of the row",
-                )
-            })?;
+            whole = joined.map(Bytes::from).ok_or_else(without_pieces)?;
         }
         let named = Row::read(schema, &whole).map(|row| row.by_name());
         let Some(named) = named.filter(|named| named.as_bytes() != stored) else {
@@ -164,16 +199,46 @@ impl Reader<'_> {
         if let Some(path) = &self.args.proof {
             error_probability::write_proof(path, &page.proof, targets)?;
         }
-        let output = Output::new(common);
-        if output.is_json() {
-            let document = json!({
-                "key": key, "value": named, "encoding": "utf8", "height": page.height.0,
-                "certified": true,
-            });
-            output.document(&document, |_| String::new())?;
-        } else {
-            output.value(named.as_bytes())?;
-        }
+        print(common, key, &named, &page)?;
         Ok(true)
+    }
+
+    /// Prints the row of an audience's table whose key columns have the values `row_key`.
+    async fn print_decrypted(
+        &self,
+        common: &Common,
+        found: &AudienceTable,
+        row_key: &str,
+    ) -> Result<(), Failure> {
+        note_state(&self.args.table, &found.schema);
+        let key = Place::Row(&found.table, row_key).key(&found.owner);
+        let (page, version) = found.get(&key, self.args.at).await?;
+        proved::note_stale(&self.targets, page.height, page.stale_for);
+        let Some((number, mut stored)) = version.and_then(|it| Some((it.number, it.value?))) else {
+            let owner = found.owner.escape_debug();
+            return Err(Failure::refused(
+                format!(
+                    "the audience {owner} has no such row at height {}",
+                    page.height
+                ),
+                "check the key, or use --at to read a row that has left the audience",
+            ));
+        };
+        if let Some(head) = LargeRow::of(&stored) {
+            stored = found.fetch(&head).await?.ok_or_else(without_pieces)?.into();
+        }
+        let row = Row::read(&found.schema, &stored).ok_or_else(|| {
+            let next = "ask the member that shares the table to correct it";
+            Failure::refused("the stored value is not a valid row", next)
+        })?;
+        if let Some(path) = &self.args.proof {
+            let file = found.keyring.disclose(key.as_bytes(), Some(number)).await?;
+            std::fs::write(path, file.to_json()).map_err(|error| Failure::file(path, &error))?;
+            say(format!(
+                "note: anyone who has {} can read this version of the row",
+                path.display()
+            ));
+        }
+        print(common, &key, &row.by_name(), &page)
     }
 }

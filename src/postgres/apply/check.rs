@@ -22,8 +22,8 @@ use super::copy::TableCopy;
 use super::fault::FILL_AGAIN;
 use super::state::{self, Source, Stored};
 use super::table::Condition;
-use super::watch::positions;
-use super::{Plan, recent, strays};
+use super::watch::{audience_positions, positions};
+use super::{Plan, audience, recent, strays};
 
 /// The maximum number of differing rows that are listed for each table. The rest are only counted.
 const NAMED_MAX: usize = 10;
@@ -70,12 +70,14 @@ pub async fn check(mut plan: Plan<'_>) -> Result<Vec<Checked>, Halt> {
         stored,
         height,
         unaligned,
-    } = aligned(&plan, &client).await?;
-    plan.excepted = stored.excepted;
-    let shared = BTreeMap::from_iter(positions(&plan, height).await?);
+    } = aligned(&mut plan, &client).await?;
+    let mut shared = BTreeMap::from_iter(positions(&plan, height).await?);
+    let (mut audiences, _) = audience::search(&plan, height, |_| false).await?;
+    audiences.extend(stored.sources.keys().cloned());
+    shared.extend(audience_positions(&plan, &audiences, height).await);
     let is_copied = |owner: &String| {
         let source = stored.sources.get(owner);
-        source.is_some_and(|it| it.height > 0 || it.fault.is_some() || it.waiting.is_some())
+        source.is_some_and(|it| it.height > 0 || it.pause().is_some() || it.waiting.is_some())
     };
     if let Some(owner) = shared.keys().find(|owner| !is_copied(owner)) {
         return Err(Halt::stop(
@@ -94,7 +96,7 @@ pub async fn check(mut plan: Plan<'_>) -> Result<Vec<Checked>, Halt> {
     };
     let mut all = Vec::new();
     for (owner, source) in &stored.sources {
-        if !plan.excepted.contains(owner) {
+        if !plan.is_excepted(owner) {
             all.extend(checker.member(owner, source, shared.get(owner)).await?);
         }
     }
@@ -122,7 +124,14 @@ impl Checker<'_> {
         let is_incomplete =
             self.unaligned.contains(owner) || source.height == 0 && source.waiting.is_some();
         let incomplete = || plain(&format!("the last changes of {owner} are incomplete"));
-        let paused = source.fault.as_ref().map(ToString::to_string);
+        let is_unreadable = source.subscription.is_some() && now.is_none() && source.height > 0;
+        let unreadable = || {
+            plain(&format!(
+                "this key cannot read the tables of {owner} at present"
+            ))
+        };
+        let paused = source.pause().map(ToString::to_string);
+        let paused = paused.or_else(|| is_unreadable.then(unreadable));
         let paused = paused.or_else(|| is_incomplete.then(incomplete));
         let shared_rows = now.map_or(0, |now| now.totals.rows);
         let result = |name: &str, condition| Checked {
@@ -135,7 +144,9 @@ impl Checker<'_> {
         };
         // A member can be paused in the middle of a block, and no certificate covers that state.
         if paused.is_some()
-            && (source.height == 0 || !is_at_end_of_block(self.plan, owner, source).await?)
+            && (source.height == 0
+                || is_unreadable
+                || !is_at_end_of_block(self.plan, owner, source).await?)
         {
             return Ok(vec![result("*", Condition::Paused)]);
         }
@@ -188,7 +199,7 @@ impl Checker<'_> {
     }
 
     /// Compares the rows with a merge join. Both sides are read incrementally in the byte order of
-    /// their keys, so memory use does not depend on the size of the table.
+    /// their keys, so memory use does not depend on the size of a table that is not encrypted.
     async fn compare(
         &mut self,
         copy: TableCopy<'_>,
@@ -196,7 +207,8 @@ impl Checker<'_> {
         checked: &mut Checked,
     ) -> Result<(), Halt> {
         let (ledger, schema) = (&self.plan.ledger, copy.schema);
-        let mut listing = ledger.list(Place::Row(copy.table, "").key(copy.owner), state);
+        let listing = ledger.list(Place::Row(copy.table, "").key(copy.owner), state);
+        let mut listing = listing.sorted().await?;
         let columns: Vec<String> = schema.columns.iter().map(|it| quoted(&it.name)).collect();
         let (columns, key, table) = (columns.join(", "), copy.key_text(), copy.storage());
         let select =
@@ -251,7 +263,7 @@ struct Aligned {
 
 /// Starts a database snapshot in which every member's replicated tables are exactly at the end of a
 /// ledger block. Only such a snapshot can be compared with a certified state.
-async fn aligned(plan: &Plan<'_>, client: &Client) -> Result<Aligned, Halt> {
+async fn aligned(plan: &mut Plan<'_>, client: &Client) -> Result<Aligned, Halt> {
     let start = Instant::now();
     while state::is_set_up(client).await? {
         let begin = "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY";
@@ -263,6 +275,7 @@ async fn aligned(plan: &Plan<'_>, client: &Client) -> Result<Aligned, Halt> {
                     "check that --dir refers to the right ledger",
                 ));
             }
+            plan.excepted.clone_from(&stored.excepted);
             let spaces = Query::Spaces(Range::of(TABLES));
             let height = recent::page(plan, &spaces, stored.next, true)
                 .await?
@@ -295,13 +308,15 @@ async fn unaligned(
 ) -> Result<BTreeSet<String>, Halt> {
     let mut owners = BTreeSet::new();
     for (owner, source) in &stored.sources {
-        if source.height == 0 || source.fault.is_some() || stored.excepted.contains(owner) {
+        if source.height == 0 || source.pause().is_some() || plan.is_excepted(owner) {
             continue;
         }
         // If the ledger has no data from this owner, there is no replication position to compare
         // with ours. `--check` later reports each local copy of that owner's tables as "not on the
         // ledger".
-        let now = plan.ledger.get(Place::Position.key(owner), current).await?;
+        let now = plan.ledger.get(Place::Position.key(owner), current).await;
+        // An audience that cannot be read is reported later.
+        let now = now.or_else(|halt| source.subscription.as_ref().map(|_| None).ok_or(halt))?;
         if now.is_some() && !is_at_end_of_block(plan, owner, source).await? {
             owners.insert(owner.clone());
         }

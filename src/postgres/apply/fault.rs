@@ -55,12 +55,18 @@ pub(super) enum Trouble {
     Halt(Halt),
 }
 
-impl Trouble {
-    pub(super) fn fault(what: impl Display, next: impl Display) -> Self {
-        Self::Fault(Fault {
+impl Fault {
+    pub(super) fn new(what: impl Display, next: impl Display) -> Self {
+        Self {
             what: plain(&what.to_string()),
             next: plain(&next.to_string()),
-        })
+        }
+    }
+}
+
+impl Trouble {
+    pub(super) fn fault(what: impl Display, next: impl Display) -> Self {
+        Self::Fault(Fault::new(what, next))
     }
 
     /// Puts `context` in front of a fault's description.

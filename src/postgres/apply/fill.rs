@@ -87,6 +87,7 @@ pub(super) async fn fill(plan: &Plan<'_>, writer: &mut Writer<'_>) -> Result<(),
     let durably = "SET LOCAL synchronous_commit = local";
     writer.begun().await?.batch_execute(durably).await?;
     writer.next = sequence;
+    writer.expire_audiences();
     writer.commit().await
 }
 

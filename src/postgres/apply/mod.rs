@@ -4,8 +4,10 @@
 //! position from there and follows the ledger's events. Readers of the copies see only whole
 //! transactions, in ledger order. `writer` assembles the transactions, and `owner` applies them, or
 //! pauses a member whose changes cannot be applied. `migrate` alters the copies, `fill` reloads
-//! them from a certified state, and `check` verifies them.
+//! them from a certified state, and `check` verifies them. `audience` decrypts the tables that are
+//! shared for our key only, and presents each audience to the rest as if it were another member.
 
+mod audience;
 mod backlog;
 mod buffer;
 mod canonical;
@@ -36,6 +38,7 @@ use std::time::Duration;
 
 use consortium_api::{Chosen, EventFilter};
 use consortium_client::{AskError, Tail};
+use consortium_tables::split_owner;
 use futures_util::future::LocalBoxFuture;
 use tokio::time::{Instant, timeout};
 
@@ -60,7 +63,7 @@ pub struct Plan<'a> {
     pub address: Address,
     /// The members to read from, and the rules for verifying their responses.
     pub ledger: Ledger,
-    /// The members whose tables are excluded (`--except`).
+    /// The members and audiences whose tables are excluded (`--except`).
     pub excepted: BTreeSet<String>,
     /// The database schemas that the operator has chosen, by member (`--schema`).
     pub schemas: BTreeMap<String, String>,
@@ -74,6 +77,14 @@ pub struct Plan<'a> {
     pub report: &'a dyn Report,
 }
 
+impl Plan<'_> {
+    /// Returns whether `--except` names `owner`, or the member of the audience `owner`.
+    fn is_excepted(&self, owner: &str) -> bool {
+        let member = split_owner(owner).map(|(member, _)| member);
+        self.excepted.contains(owner) || member.is_some_and(|it| self.excepted.contains(it))
+    }
+}
+
 /// Applies changes until an error needs the operator, and returns that error.
 pub fn run<'a>(plan: &'a Plan<'a>) -> LocalBoxFuture<'a, Halt> {
     // Boxing compiles the loop in this crate, which is optimised more than the command line.
@@ -82,6 +93,7 @@ pub fn run<'a>(plan: &'a Plan<'a>) -> LocalBoxFuture<'a, Halt> {
         tokio::select! {
             halt = persist(plan.report, async || round(plan, &applied).await) => halt,
             never = watch::watch(plan, &applied) => match never {},
+            never = audience::announce(plan) => match never {},
         }
     })
 }

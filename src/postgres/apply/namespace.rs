@@ -4,7 +4,7 @@
 //! search path, it could replace a local table in their queries. The default path starts with
 //! `"$user"`, so that is the case for a member that has the name of a role.
 
-use consortium_tables::NAME_BYTES_MAX;
+use consortium_tables::{NAME_BYTES_MAX, schema_name};
 use tokio_postgres::Client;
 use tokio_postgres::types::Type;
 
@@ -67,7 +67,7 @@ pub(super) async fn ensure(
 ) -> Result<String, Trouble> {
     let chosen = plan.schemas.get(owner);
     let name = source.namespace.as_ref().or(chosen);
-    let name = name.map_or(owner, String::as_str).to_owned();
+    let name = name.cloned().unwrap_or_else(|| schema_name(owner));
     let uses = uses(client, &name).await?;
     let is_new = source.namespace.is_none();
     // The operator may put a schema on a search path on purpose, by naming it or once it exists.

@@ -21,7 +21,7 @@ use tokio::time::Instant;
 use tokio_postgres::Client;
 
 use super::super::Halt;
-use super::super::compare::{Ledger, State};
+use super::super::compare::State;
 use super::super::halt::plain;
 use super::backlog::{self, Backlog};
 use super::buffer::Buffer;
@@ -340,8 +340,7 @@ impl<'a> Owner<'a> {
         if !fetched.insert(head.id) {
             return Ok(rows::invalid("its pieces belong to another row"));
         }
-        let Ledger { members, rules } = &self.plan.ledger;
-        Ok(match head.fetch(self.name, members, rules).await? {
+        Ok(match self.plan.ledger.fetch(self.name, head).await? {
             Some(row) => rows::sanitize(row.as_bytes()),
             None => rows::invalid("its pieces are missing or invalid"),
         })

@@ -17,7 +17,8 @@ CREATE TABLE consortium.copies (
 );
 CREATE VIEW consortium.tables AS
     SELECT owner, name, schema_name, height,
-        CASE WHEN owner IN (SELECT unnest(excepted) FROM consortium.position) THEN 'excluded'
+        CASE WHEN ARRAY[owner, split_part(owner, '/', 1)]
+                && (SELECT excepted FROM consortium.position) THEN 'excluded'
             WHEN paused IS NOT NULL THEN 'paused' ELSE c.state END AS state,
         coalesce(paused, detail) AS detail, fields
     FROM consortium.sources LEFT JOIN consortium.copies c USING (owner)

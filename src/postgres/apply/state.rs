@@ -15,6 +15,7 @@ use tokio_postgres::types::Type;
 use super::super::Halt;
 use super::super::halt::plain;
 use super::Plan;
+use super::audience::Subscription;
 use super::fault::Fault;
 use super::retry::Retry;
 use super::table::{Definition, Table};
@@ -52,6 +53,9 @@ pub(super) struct Source {
     pub(super) has_too_many_tables: bool,
     /// Whether the operator has named the member's database schema.
     pub(super) is_namespace_chosen: bool,
+    /// Present if this source is an audience rather than a member.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) subscription: Option<Subscription>,
     /// The database schema that `apply` has created for the member.
     #[serde(skip)]
     pub(super) namespace: Option<String>,
@@ -102,6 +106,12 @@ impl Source {
             position: self.position.clone(),
             height: self.height,
         })
+    }
+
+    /// Returns why the tables are paused, if they are.
+    pub(super) fn pause(&self) -> Option<&Fault> {
+        let unreadable = self.subscription.as_ref().and_then(|it| it.pause.as_ref());
+        unreadable.or(self.fault.as_ref())
     }
 
     /// Returns the state of a table in order to change it.
@@ -158,7 +168,7 @@ impl Source {
             DO UPDATE SET (state, schema_name, height, paused) = ($2, $3, $4, $5)";
         let state = serde_json::to_string(self).expect("a source must serialise to JSON");
         let height = self.height.cast_signed();
-        let paused = self.fault.as_ref().map(Fault::to_string);
+        let paused = self.pause().map(Fault::to_string);
         let values = [
             (&owner as _, Type::TEXT),
             (&state as _, Type::TEXT),

@@ -10,7 +10,7 @@ use std::convert::Infallible;
 use std::time::{Duration, SystemTime};
 
 use consortium_application::records::{Query, Range, TABLES};
-use consortium_tables::{Place, Position, Totals};
+use consortium_tables::{Place, Position, Totals, split_owner};
 use tokio::time::sleep;
 
 use super::super::Halt;
@@ -58,10 +58,31 @@ pub(super) async fn watch(plan: &Plan<'_>, applied: &RefCell<Applied>) -> Infall
     loop {
         sleep(LOOK_EVERY).await;
         // Ignore errors, because the applying task already reports an unavailable ledger.
-        if let Ok(shared) = positions(plan, 0).await {
+        if let Ok(mut shared) = positions(plan, 0).await {
+            let owners = Vec::from_iter(applied.borrow().totals.keys().cloned());
+            shared.extend(audience_positions(plan, &owners, 0).await);
             plan.report.lag(applied.borrow_mut().behind(&shared));
         }
     }
+}
+
+/// Returns the positions of the audiences among `owners`, as far as they can be read.
+pub(super) async fn audience_positions(
+    plan: &Plan<'_>,
+    owners: &[String],
+    height: u64,
+) -> Vec<(String, Position)> {
+    let mut found = Vec::new();
+    for owner in owners {
+        if split_owner(owner).is_some() && !plan.is_excepted(owner) {
+            let key = Place::Position.key(owner);
+            let held = plan.ledger.get(key, State::Since(height)).await;
+            let position = held.ok().flatten();
+            let position = position.and_then(|it| serde_json::from_slice(&it).ok());
+            found.extend(position.map(|position| (owner.clone(), position)));
+        }
+    }
+    found
 }
 
 /// Returns each member's replication position, which says how much of its database is on the

@@ -10,13 +10,15 @@ use std::mem;
 use std::time::Duration;
 
 use consortium_api::DetailedEvent;
-use consortium_tables::{Change, Flaw, Part, Place, Stamp, is_table_name};
+use consortium_application::records::Operation;
+use consortium_tables::{Change, Flaw, Part, Place, Stamp, is_table_name, space_of};
 use tokio::time::Instant;
 use tokio_postgres::Client;
 
 use super::super::connect::{alone, qualified, session};
 use super::super::halt::plain;
 use super::super::{Applying, Halt};
+use super::audience::Search;
 use super::buffer::Buffer;
 use super::fault::{FILL_AGAIN, Trouble};
 use super::owner::{Owner, Transaction};
@@ -41,7 +43,7 @@ const BEGIN: &str = "BEGIN; SET CONSTRAINTS ALL IMMEDIATE";
 
 /// The database session that writes the copies.
 pub(super) struct Writer<'a> {
-    plan: &'a Plan<'a>,
+    pub(super) plan: &'a Plan<'a>,
     applied: &'a RefCell<Applied>,
     client: Client,
     /// The sequence number of the next event to apply.
@@ -50,7 +52,8 @@ pub(super) struct Writer<'a> {
     saved: Option<u64>,
     pub(super) saved_at: Instant,
     is_begun: bool,
-    sources: BTreeMap<String, Source>,
+    pub(super) sources: BTreeMap<String, Source>,
+    pub(super) search: Search,
     /// The members whose state has changed since the last commit.
     changed: BTreeSet<String>,
     /// The small transactions that have not been written yet, by owner.
@@ -91,6 +94,7 @@ impl<'a> Writer<'a> {
             saved_at: Instant::now(),
             is_begun: false,
             sources: sources.unwrap_or_default(),
+            search: Search::default(),
             changed: BTreeSet::new(),
             gathered: BTreeMap::new(),
             gathered_bytes: 0,
@@ -130,24 +134,35 @@ impl<'a> Writer<'a> {
         self.saved == Some(self.next)
     }
 
-    /// Returns the time until a commit should try to apply a member's backlog.
+    /// Returns the time until a commit should try to apply a member's backlog, or to reload an
+    /// audience.
     pub(super) fn until_retry(&self) -> Option<Duration> {
         let waits = self.deferred().map(|(_, it)| it.retry.wait(Instant::now()));
-        waits.min()
+        waits.chain(self.until_audiences()).min()
     }
 
     fn deferred(&self) -> impl Iterator<Item = (&String, &Source)> {
         self.followed().filter(|(_, source)| source.is_deferred)
     }
 
-    fn followed(&self) -> impl Iterator<Item = (&String, &Source)> {
+    pub(super) fn followed(&self) -> impl Iterator<Item = (&String, &Source)> {
         let sources = self.sources.iter();
-        sources.filter(|(owner, _)| !self.plan.excepted.contains(*owner))
+        sources.filter(|(owner, _)| !self.plan.is_excepted(owner))
     }
 
     /// Applies `event`, and returns whether it changed a shared table. The caller advances `next`.
     pub(super) async fn take(&mut self, event: &DetailedEvent) -> Result<bool, Halt> {
-        let parts = Part::of_event_with_flaws(event, |owner| !self.plan.excepted.contains(owner));
+        let mut parts = BTreeMap::new();
+        match Part::operation_of(event) {
+            Some(Operation::Transact(transaction)) => {
+                let is_wanted = |owner: &str| !self.plan.excepted.contains(owner);
+                parts = Part::of_transaction(&transaction, &event.event.result.value, is_wanted);
+                parts.extend(self.open_parts(event, &transaction).await?);
+            }
+            Some(Operation::CreateSpaceWith(new)) => self.on_new_space(&new.prefix, event).await?,
+            Some(Operation::ChangeReaders(prefix, _)) => self.on_readers(&prefix, event),
+            Some(_) | None => {}
+        }
         if parts.is_empty() {
             return Ok(false);
         }
@@ -165,9 +180,8 @@ impl<'a> Writer<'a> {
         Ok(true)
     }
 
-    /// Starts reloading the tables of `owner`, and discards any buffered parts of its unfinished
-    /// transaction. The parts that follow contain all of its rows.
-    pub(super) async fn begin_fill(&mut self, owner: &str) -> Result<(), Halt> {
+    /// Discards any buffered parts of the unfinished transaction of `owner`.
+    pub(super) async fn discard_incomplete(&mut self, owner: &str) -> Result<(), Halt> {
         let client = self.begun().await?;
         Buffer { client, owner }.clear().await?;
         self.take_incomplete(owner);
@@ -181,7 +195,17 @@ impl<'a> Writer<'a> {
         }
         source.position_flaw = None;
         source.has_too_many_tables = false;
-        source.waiting.insert(Waiting::default()).is_fill = true;
+        source.waiting = None;
+        Ok(())
+    }
+
+    /// Starts reloading the tables of `owner`. The parts that follow contain all of its rows.
+    pub(super) async fn begin_fill(&mut self, owner: &str) -> Result<(), Halt> {
+        self.discard_incomplete(owner).await?;
+        self.source(owner)
+            .waiting
+            .insert(Waiting::default())
+            .is_fill = true;
         Ok(())
     }
 
@@ -191,7 +215,7 @@ impl<'a> Writer<'a> {
         self.begun().await?;
         let (plan, client) = (self.plan, &self.client);
         for (owner, source) in &mut self.sources {
-            if plan.excepted.contains(owner) {
+            if plan.excepted.contains(owner) || source.subscription.is_some() {
                 continue;
             }
             let is_shared = |name: &String| shared.get(owner).is_some_and(|it| it.contains(name));
@@ -275,7 +299,8 @@ impl<'a> Writer<'a> {
             source.buffer(&name, Definition::valid(schema));
         }
         for Flaw { error, value } in mem::take(&mut part.flaws) {
-            match Place::of(error.key.as_bytes()).map(|(_, place)| place) {
+            let name = error.key.strip_prefix(&space_of(owner));
+            match name.and_then(Place::within) {
                 Some(Place::Schema(name) | Place::Row(name, _)) if !is_table_name(name) => {
                     let note = format!("ignores a table of {owner}, because its name is invalid");
                     report.note(&plain(&note));
@@ -382,6 +407,7 @@ impl<'a> Writer<'a> {
     /// Tries the backlogs that are due, and commits all applied events together with the position.
     pub(super) async fn commit(&mut self) -> Result<(), Halt> {
         self.flush().await?;
+        self.tend_audiences().await?;
         self.buffer_incomplete().await?;
         let now = Instant::now();
         let due = self
@@ -408,7 +434,7 @@ impl<'a> Writer<'a> {
         self.applied.borrow_mut().note(&self.sources);
         let mut applying = Applying::default();
         for (owner, source) in self.followed() {
-            if let Some(fault) = &source.fault {
+            if let Some(fault) = source.pause() {
                 applying.paused.insert(plain(owner), fault.to_string());
             }
             for table in source.tables.values().filter(|table| !table.is_absent) {
@@ -430,7 +456,7 @@ impl<'a> Writer<'a> {
         Ok(&self.client)
     }
 
-    fn source(&mut self, owner: &str) -> &mut Source {
+    pub(super) fn source(&mut self, owner: &str) -> &mut Source {
         self.changed.insert(owner.into());
         self.sources.entry(owner.into()).or_default()
     }

@@ -3,7 +3,7 @@
 //! A Relation message gives the columns of a table's subsequent changes. If they differ from the
 //! schema on the ledger, the schema is altered in the same transaction. If we cannot tell which
 //! column is which, or the key has changed, the changes are skipped and the table is compared
-//! later.
+//! later. The same happens if we cannot tell whether a row belongs to the audience.
 
 use std::rc::Rc;
 
@@ -11,12 +11,15 @@ use consortium_tables::{Place, Row};
 use tokio::time::Instant;
 
 use super::super::Halt;
+use super::super::halt::plain;
 use super::super::pgoutput::{self, Cell, Change, Tuple};
-use super::catalog::{Attribute, Part, TypeId};
+use super::super::replication::Replication;
+use super::catalog::{Attribute, Definition, Part, TypeId};
 use super::entry::{Alignment, Entry};
 use super::follow::Follower;
 use super::obstacles::Obstacle;
 use super::rows::{Shape, digest};
+use super::screen::{Ruling, Screen};
 use super::table::{SourceColumn, published};
 
 /// How often we check whether a transaction has become visible, which takes about a second.
@@ -44,6 +47,20 @@ struct Followed {
     /// The places of the columns whose user-defined type no poll has recorded yet. If that type is
     /// altered before the next poll, the text of their values changes unnoticed.
     unmarked_places: Vec<usize>,
+    /// Selects the rows and columns of the audience, unless it gets all.
+    screen: Option<Screen>,
+}
+
+/// The shared columns among those that a Relation message lists.
+struct Matched {
+    /// The table's definition now.
+    now: Definition,
+    attributes: Vec<pgoutput::Attribute>,
+    /// The number of each of `attributes`, or nothing if they cannot be identified.
+    numbers: Vec<i16>,
+    is_certain: bool,
+    /// If the table has a restriction, its screen and the numbers of all columns in the message.
+    restricted: Option<(Screen, Vec<i16>)>,
 }
 
 impl Relation {
@@ -58,10 +75,12 @@ impl Relation {
         self.handling = Handling::Undecided;
     }
 
-    /// Reconsiders a table whose changes are being skipped.
+    /// Reconsiders a table whose changes are being skipped, and the results of a table's filter.
     pub(super) fn retry(&mut self) {
-        if matches!(self.handling, Handling::Skipped) {
-            self.forget();
+        match &self.handling {
+            Handling::Skipped => self.forget(),
+            Handling::Followed(table) => table.screen.iter().for_each(Screen::forget),
+            Handling::Undecided => {}
         }
     }
 }
@@ -74,8 +93,9 @@ impl Follower<'_> {
         change: Change<'_>,
         xid: u32,
         described: Option<u32>,
+        stream: &Replication,
     ) -> Result<(), Halt> {
-        let (oid, old, new) = match change {
+        let (oid, mut old, mut new) = match change {
             Change::Truncate(oids) => return self.truncate(&oids, xid).await,
             Change::Insert(oid, new) => (oid, None, Some(new)),
             Change::Delete(oid, old) => (oid, Some(old), None),
@@ -92,6 +112,29 @@ impl Follower<'_> {
         let Shape {
             name, key_places, ..
         } = &table.shape;
+        for (new, old) in new.iter_mut().flatten().zip(old.iter().flatten()) {
+            if *new == Cell::Unchanged && matches!(old, Cell::Text(_)) {
+                *new = *old;
+            }
+        }
+        if let Some(screen) = &table.screen {
+            old = old.map(|old| screen.project(&old));
+            if let Some(row) = new.take() {
+                match screen.judge(&self.source.client, &row, stream).await? {
+                    Ruling::Included => new = Some(screen.project(&row)),
+                    // If the old row was included, it is deleted below.
+                    Ruling::Excluded => {}
+                    Ruling::LacksValue => {
+                        self.plan.report.note(&plain(&format!(
+                            "an update of {name} omitted a long value that --where uses, so the \
+                             table will be compared. REPLICA IDENTITY FULL avoids that"
+                        )));
+                        return self.compare_later(name).await;
+                    }
+                    Ruling::Failed => return self.compare_later(name).await,
+                }
+            }
+        }
         let mut old_key = None;
         if let Some(old) = &old {
             if table.shape.is_keyless() {
@@ -105,12 +148,7 @@ impl Follower<'_> {
             old_key = old_key.filter(|key| self.outbox.limits.accepts_key(name, key));
         }
         let mut new_key = None;
-        if let Some(mut new) = new {
-            for (new, old) in new.iter_mut().zip(old.iter().flatten()) {
-                if *new == Cell::Unchanged && matches!(old, Cell::Text(_)) {
-                    *new = *old;
-                }
-            }
+        if let Some(new) = new {
             new_key = self.put(&table, old_key.as_deref(), &new, xid).await?;
             if new_key.is_none() {
                 return Ok(());
@@ -123,7 +161,9 @@ impl Follower<'_> {
             if let Some(tally) = self.comparisons.tally(name) {
                 tally.streamed(&key);
             }
-            self.outbox.delete_row(name, &key, true).await?;
+            if self.outbox.may_have_row(name, &key) {
+                self.outbox.delete_row(name, &key, true).await?;
+            }
         }
         Ok(())
     }
@@ -285,24 +325,17 @@ impl Follower<'_> {
             return Ok(None);
         };
         let source = self.source;
-        let names: Vec<&str> = attributes.iter().map(|it| &it.name[..]).collect();
-        // The catalog shows new columns only once the transaction is visible. If the columns look
-        // unchanged, we do not hold up the stream for long, and compare the table instead.
-        let looks_unchanged = old.schema.columns.iter().map(|it| &it.name).eq(&names);
-        let attempts = if looks_unchanged {
-            VISIBILITY_ATTEMPTS
-        } else {
-            u32::MAX
-        };
-        let is_visible = source.becomes_visible(xid, attempts).await?;
-        let now = source.definition(oid).await?.unwrap_or_default();
-        let published = published(&now, self.selection.column_list(oid));
-        let published: Vec<i16> = published.map(|it| it.number).collect();
-        let (numbers, is_certain) = match old.align(&names, &now, &published) {
-            Alignment::Certain(numbers) => (numbers, is_visible),
-            Alignment::Likely(numbers) => (numbers, false),
-            Alignment::Unknown => (Vec::new(), false),
-        };
+        // If the key had more columns for a while, two rows may have had the same key on the
+        // ledger.
+        let identity = attributes.iter().filter(|it| it.is_identity).count();
+        let Matched {
+            now,
+            attributes,
+            numbers,
+            is_certain,
+            restricted,
+        } = self.match_columns(&old, attributes, xid).await?;
+        let (screen, streamed) = restricted.unzip();
         let describe = |(it, number): (&pgoutput::Attribute, i16)| Attribute {
             number,
             name: it.name.clone(),
@@ -320,6 +353,7 @@ impl Follower<'_> {
         let columns: Vec<SourceColumn> = described.iter().map(column).collect();
         let mut entry = old.clone();
         let must_compare = entry.alter(&columns, &old.key_numbers(), self.outbox.position.step);
+        entry.set_streamed(streamed.unwrap_or_default());
         let fits = self.outbox.has_room_for(&entry.stored());
         if columns.is_empty() || !old.keeps_keys(&columns) || !fits {
             self.comparisons.cancel(&name);
@@ -330,9 +364,6 @@ impl Follower<'_> {
             self.comparisons.cancel(&name);
         }
         let shape = Shape::new(&name, &entry.schema, &columns);
-        // If the key had more columns for a while, two rows may have had the same key on the
-        // ledger.
-        let identity = attributes.iter().filter(|it| it.is_identity).count();
         let is_narrower = |now: &Part| !now.is_identity_full && now.identity.len() < identity;
         if must_compare || !is_certain || now.parts.first().is_some_and(is_narrower) {
             entry.schema.copied = None;
@@ -347,7 +378,61 @@ impl Follower<'_> {
             is_identified: shape.key_places.iter().all(is_identity),
             unmarked_places,
             shape,
+            screen,
         }))
+    }
+
+    /// Finds out which columns of `entry` the transaction `xid` has described as `attributes`.
+    async fn match_columns(
+        &self,
+        entry: &Entry,
+        attributes: &[pgoutput::Attribute],
+        xid: u32,
+    ) -> Result<Matched, Halt> {
+        let (source, oid) = (self.source, entry.origin.oid);
+        let table = self.selection.table(oid).filter(|it| it.flaw.is_none());
+        let binding = table.and_then(|it| it.binding.as_ref());
+        let names: Vec<&str> = attributes.iter().map(|it| &it.name[..]).collect();
+        // The catalog shows new columns only once the transaction is visible. If the columns look
+        // unchanged, we do not hold up the stream for long, and compare the table instead.
+        let looks_unchanged = entry.schema.columns.iter().map(|it| &it.name).eq(&names)
+            || entry.streamed_count() == names.len();
+        let attempts = if looks_unchanged {
+            VISIBILITY_ATTEMPTS
+        } else {
+            u32::MAX
+        };
+        let mut matched = Matched {
+            is_certain: source.becomes_visible(xid, attempts).await?,
+            now: source.definition(oid).await?.unwrap_or_default(),
+            attributes: attributes.to_vec(),
+            numbers: Vec::new(),
+            restricted: None,
+        };
+        if let Some(binding) = binding {
+            let numbers = entry.align_restricted(&names, &matched.now);
+            if let Some(numbers) = numbers.filter(|_| matched.is_certain)
+                && let Some(screen) =
+                    Screen::new(&source.client, oid, binding, attributes, &numbers).await?
+            {
+                matched.attributes = screen.project(attributes);
+                matched.numbers = screen.project(&numbers);
+                matched.restricted = Some((screen, numbers));
+            }
+            return Ok(matched);
+        }
+        // The restriction of a table that is no longer selected is unknown.
+        if table.is_none() && self.plan.is_for_audience() {
+            return Ok(matched);
+        }
+        let published = published(&matched.now, self.selection.column_list(oid));
+        let published: Vec<i16> = published.map(|it| it.number).collect();
+        match entry.align(&names, &matched.now, &published) {
+            Alignment::Certain(numbers) => matched.numbers = numbers,
+            Alignment::Likely(numbers) => (matched.numbers, matched.is_certain) = (numbers, false),
+            Alignment::Unknown => {}
+        }
+        Ok(matched)
     }
 }
 

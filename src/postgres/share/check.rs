@@ -8,7 +8,6 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
-use consortium_application::records::Query;
 use consortium_client::Page;
 use consortium_tables::{Place, Position, Row};
 use futures_util::{StreamExt, TryStreamExt, stream};
@@ -23,10 +22,11 @@ use super::super::compare::State;
 use super::super::connect::{qualified, quoted};
 use super::super::halt::plain;
 use super::entry::{Entries, Entry, assign_names};
-use super::outbox::limits;
+use super::restriction::Restriction;
 use super::rows::{Digest, Shape, digest};
 use super::scan::{Chunk, Finding, Found, Job, Scanner, Scanners};
 use super::selection::Selection;
+use super::sizes::limits;
 use super::source::Source;
 use super::start::entries;
 use super::table::Table;
@@ -89,8 +89,9 @@ pub(super) async fn is_running(source: &Source) -> Result<bool, Halt> {
 /// ledger lists as shared.
 pub async fn check(plan: &Plan<'_>) -> Result<Vec<Checked>, Halt> {
     let source = Source::of(plan).await?;
-    let entries = entries(plan, &source, 0).await?;
-    let selection = Selection::read(&source, &choose(&plan.choice, &entries)).await?;
+    let schemas = Place::Schema("").key(&plan.owner);
+    let entries = entries(plan.ledger.list(schemas, State::Since(0)), &source).await?;
+    let selection = Selection::read(&source, &choose(plan, &entries), None).await?;
     let names = assign_names(&selection.tables, &entries);
     let scanners = Scanners::new(Source::of(plan).await?, &plan.ledger, &plan.owner);
     let (scanners, findings) = scanners.await?;
@@ -137,11 +138,11 @@ pub async fn check(plan: &Plan<'_>) -> Result<Vec<Checked>, Halt> {
     Ok(all)
 }
 
-fn choose(choice: &Choice, entries: &Entries) -> Choice {
-    let is_empty = matches!(choice, Choice::Own { tables, schemas, has_all_tables: false }
+fn choose(plan: &Plan<'_>, entries: &Entries) -> Choice {
+    let is_empty = matches!(&plan.choice, Choice::Own { tables, schemas, has_all_tables: false, .. }
         if tables.is_empty() && schemas.is_empty());
     if !is_empty {
-        return choice.clone();
+        return plan.choice.clone();
     }
     let live = || entries.iter().filter(|(_, entry)| entry.is_live());
     let name = |(name, Entry { origin, .. }): (&String, &Entry)| {
@@ -155,6 +156,10 @@ fn choose(choice: &Choice, entries: &Entries) -> Choice {
         tables: live().map(name).collect(),
         schemas: Vec::new(),
         has_all_tables: false,
+        restriction: plan.is_for_audience().then(|| Restriction {
+            is_stored: true,
+            ..Restriction::default()
+        }),
     };
     let publication = live().find_map(|(_, entry)| entry.origin.publication.clone());
     publication.map_or_else(own, Choice::Publication)
@@ -258,11 +263,9 @@ impl Checker<'_> {
 
     /// Returns the current state of the ledger, and the member's position in it.
     async fn position(&self) -> Result<(Page, Position), Halt> {
-        let query = Query::Get(Place::Position.key(&self.plan.owner).into(), None);
-        let page = self.plan.ledger.page(&query, State::Since(0)).await?;
-        let entry = page.answer.entries.first();
-        let json = entry.and_then(|entry| entry.version.as_ref()?.value.as_ref());
-        let position = json.and_then(|json| serde_json::from_slice(json).ok());
+        let key = Place::Position.key(&self.plan.owner);
+        let (page, version) = self.plan.ledger.version(key, State::Since(0)).await?;
+        let position = version.and_then(|it| serde_json::from_slice(&it.value?).ok());
         Ok((page, position.unwrap_or_default()))
     }
 
@@ -310,9 +313,7 @@ impl Checker<'_> {
     ) -> Result<(), Halt> {
         let look_up = async |suspect: (String, &'static str)| {
             let key = Place::Row(&shape.name, &suspect.0).key(&self.plan.owner);
-            let query = Query::Get(key.into(), None);
-            let mut page = self.plan.ledger.page(&query, State::Since(height)).await?;
-            let version = page.answer.entries.pop().and_then(|entry| entry.version);
+            let (_, version) = self.plan.ledger.version(key, State::Since(height)).await?;
             // The versions that a successor ledger inherited can have any height.
             let is_written = version
                 .is_some_and(|it| it.height > before.height.0 && it.time_us >= before.time_us);

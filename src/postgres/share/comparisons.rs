@@ -280,7 +280,10 @@ impl Follower<'_> {
         comparison.tally = Tally::new(self.source.next_xid().await?, streams_updates);
         comparison.has_begun = true;
         comparison.is_outdated = false;
-        comparison.run(job(self.outbox.height));
+        let job = job(self.outbox.height);
+        let is_empty = !self.outbox.may_have_rows(&comparison.scanner.shape.name);
+        let is_copy = is_empty && matches!(job, Job::Compare(_));
+        comparison.run(if is_copy { Job::Copy } else { job });
         Ok(())
     }
 

@@ -15,7 +15,7 @@ use consortium_tables::{Column, NAME_BYTES_MAX, Schema, is_table_name, keeps_tex
 use serde::{Deserialize, Serialize};
 
 use super::catalog::{Definition, TypeDefinition};
-use super::table::{SourceColumn, Table};
+use super::table::{SourceColumn, Table, published};
 
 /// The number of fields of dropped columns that are remembered. Beyond that, every new field gets a
 /// serial number.
@@ -48,6 +48,9 @@ pub(super) struct Origin {
     pub(super) publication: Option<String>,
     /// The number of each of the schema's columns.
     pub(super) numbers: Vec<i16>,
+    /// If the table has a restriction, the numbers of all columns in the stream.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    streamed: Vec<i16>,
     /// A column with a higher number was added after the schema was written.
     last_number: i16,
     /// The fields of dropped columns.
@@ -72,6 +75,9 @@ struct Marks {
     unsent_rows: i64,
     /// For each column of a user-defined type, the number of enum labels and a fingerprint.
     types: BTreeMap<i16, (usize, String)>,
+    /// The numbers of the columns in `--columns`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    listed: Option<Vec<i16>>,
 }
 
 /// Which columns of a table a Relation message describes.
@@ -214,8 +220,11 @@ impl Entry {
             types: user_defined
                 .map(|it| (it.number, type_mark(&it.source_type, usize::MAX)))
                 .collect(),
+            listed: table.binding.as_ref().and_then(|it| it.numbers.clone()),
         };
         self.origin.last_number = definition.last_number;
+        let streamed = published(definition, None).filter(|_| table.binding.is_some());
+        self.origin.streamed = streamed.map(|it| it.number).collect();
         let Some(old) = self.origin.marks.take() else {
             self.origin.marks = Some(new);
             return true;
@@ -232,6 +241,8 @@ impl Entry {
                     .types
                     .iter()
                     .any(|(at, it)| old.types.get(at) != Some(it));
+        // Rows keep the values of a column that is no longer shared, which a proof would disclose.
+        self.origin.is_rewrite_due |= new.listed.is_some() && new.listed != old.listed;
         new.unsent_rows = old.unsent_rows;
         self.origin.marks = Some(new);
         is_changed
@@ -275,7 +286,40 @@ impl Entry {
     /// `now`, whose shared columns are `published`. Columns keep their order and new ones come
     /// last, so their count usually settles the question.
     pub(super) fn align(&self, names: &[&str], now: &Definition, published: &[i16]) -> Alignment {
-        let known = &self.origin.numbers;
+        self.align_from(&self.origin.numbers, names, now, published)
+    }
+
+    /// Like [`Self::align`], for a table that has a restriction. A guess could share the values of
+    /// a hidden column, so this returns the numbers only if they are certain.
+    pub(super) fn align_restricted(&self, names: &[&str], now: &Definition) -> Option<Vec<i16>> {
+        let known = Some(&self.origin.streamed).filter(|it| !it.is_empty())?;
+        let published: Vec<i16> = published(now, None).map(|it| it.number).collect();
+        match self.align_from(known, names, now, &published) {
+            Alignment::Certain(numbers) => Some(numbers),
+            Alignment::Likely(_) | Alignment::Unknown => None,
+        }
+    }
+
+    /// Records the result of [`Self::align_restricted`].
+    pub(super) fn set_streamed(&mut self, numbers: Vec<i16>) {
+        let origin = &mut self.origin;
+        origin.last_number = numbers.iter().copied().fold(origin.last_number, i16::max);
+        origin.streamed = numbers;
+    }
+
+    /// Returns the number of columns that the stream had most recently.
+    pub(super) fn streamed_count(&self) -> usize {
+        self.origin.streamed.len()
+    }
+
+    /// `known` are the numbers of the stream's columns at the time of this entry.
+    fn align_from(
+        &self,
+        known: &[i16],
+        names: &[&str],
+        now: &Definition,
+        published: &[i16],
+    ) -> Alignment {
         let is_dropped = |number: &i16| now.columns.iter().all(|it| it.number != *number);
         let added = self.origin.last_number + 1..=now.last_number;
         let added = added.filter(|number| published.contains(number) || is_dropped(number));
@@ -305,7 +349,7 @@ impl Entry {
         if let ([numbers], false) = (&matches[..], is_ambiguous) {
             Alignment::Certain(numbers.clone())
         } else if self.schema.columns.iter().map(|it| &it.name).eq(names) && !known.contains(&0) {
-            Alignment::Likely(known.clone())
+            Alignment::Likely(known.to_vec())
         } else if current.map(|it| &it.name).eq(names) {
             Alignment::Likely(published.to_vec())
         } else {

@@ -153,7 +153,7 @@ impl<'a> Follower<'a> {
                     let bytes = bytes.map_err(|halt| halt.or_next(COMPARE_AGAIN))?;
                     let message =
                         Message::read(&bytes).map_err(|why| Halt::stop(why, COMPARE_AGAIN))?;
-                    if self.on_message(message).await? {
+                    if self.on_message(message, &stream).await? {
                         stream.acknowledge(self.seen, false).await?;
                     }
                 }
@@ -252,6 +252,9 @@ impl<'a> Follower<'a> {
     /// Lets the server discard the WAL whose changes are durable on the ledger.
     async fn on_tick(&mut self, mut stream: Replication) -> Result<Replication, Halt> {
         let (plan, source) = (self.plan, self.source);
+        if let Some(inventory) = &mut self.outbox.inventory {
+            inventory.check_readers(plan).await?;
+        }
         let durable = self.outbox.durable_lsn;
         let is_idle = self.has_reached(0) && self.outbox.is_idle();
         let shared = if is_idle { self.seen } else { durable };
@@ -288,7 +291,11 @@ impl<'a> Follower<'a> {
     }
 
     /// Handles one message, and returns whether the server requested a status update.
-    async fn on_message(&mut self, message: Message<'_>) -> Result<bool, Halt> {
+    async fn on_message(
+        &mut self,
+        message: Message<'_>,
+        stream: &Replication,
+    ) -> Result<bool, Halt> {
         match (message, &mut self.current) {
             (Message::Keepalive { lsn, wants_answer }, current) => {
                 self.seen = self.seen.max(if current.is_none() { lsn } else { 0 });
@@ -330,7 +337,7 @@ impl<'a> Follower<'a> {
                 let described = current.described.take();
                 if changes >= current.shared {
                     self.outbox.position.unfinished = Some(Unfinished { lsn, changes });
-                    self.on_change(change, xid, described).await?;
+                    self.on_change(change, xid, described, stream).await?;
                 }
             }
             (Message::Relation(oid, attributes), Some(current)) => {

@@ -14,7 +14,11 @@
 //! handles them between two transactions once the stream has reached that position. The initial
 //! copy of a table, the repair after a migration and the background check are all the same
 //! comparison (see `tally`).
+//!
+//! With `--for`, the tables go to an *audience*. `restriction` and `screen` then select its rows
+//! and columns, and `audience` encrypts them. Each audience has its own process, slot and position.
 
+mod audience;
 mod catalog;
 mod changes;
 mod check;
@@ -22,11 +26,15 @@ mod comparisons;
 mod entry;
 mod follow;
 mod obstacles;
+mod operations;
 mod outbox;
 mod reconcile;
+mod restriction;
 mod rows;
 mod scan;
+mod screen;
 mod selection;
+mod sizes;
 mod source;
 mod start;
 mod table;
@@ -39,14 +47,17 @@ use std::convert::Infallible;
 use std::rc::Rc;
 use std::time::Duration;
 
+use consortium_application::records::Who;
 use consortium_client::Client;
 use consortium_crypto::Digest;
+use consortium_tables::split_owner;
 use futures_util::future::LocalBoxFuture;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
 pub use self::check::{Checked, check};
 use self::outbox::Backlog;
+pub use self::restriction::Restriction;
 use self::source::Source;
 use self::watch::Poll;
 use super::compare::Ledger;
@@ -64,6 +75,8 @@ pub enum Choice {
         schemas: Vec<String>,
         /// Whether the tables of all schemas are shared.
         has_all_tables: bool,
+        /// The rows and columns to share, if the tables are for an audience.
+        restriction: Option<Restriction>,
     },
     /// The tables of a publication that the database's owner manages.
     Publication(String),
@@ -75,8 +88,10 @@ pub struct Plan<'a> {
     pub address: Address,
     /// The tables to share.
     pub choice: Choice,
-    /// The name of the member that owns the tables.
+    /// The name of the member that owns the tables, or `MEMBER/AUDIENCE`.
     pub owner: String,
+    /// The readers of the audience (`--for`), if there is one.
+    pub readers: Vec<Who>,
     /// The members to read from, and the rules for verifying their responses.
     pub ledger: Ledger,
     /// The ledger client, which signs as the owner or as one of the owner's clients. It sends one
@@ -116,6 +131,12 @@ struct Exchange {
     sweep_at: Cell<Option<Instant>>,
     /// The number of rows that background comparisons have repaired.
     repaired_rows: Cell<u64>,
+}
+
+impl Plan<'_> {
+    fn is_for_audience(&self) -> bool {
+        split_owner(&self.owner).is_some()
+    }
 }
 
 impl Choice {
@@ -161,6 +182,9 @@ async fn round(plan: &Plan<'_>, exchange: &Exchange) -> Result<Infallible, Halt>
     source.claim().await?;
     for advice in source.check_server().await? {
         plan.report.note(&advice);
+    }
+    if plan.is_again.get() && plan.is_for_audience() {
+        source.forget_bindings().await?;
     }
     exchange.is_started.set(false);
     let halt = tokio::select! {

@@ -12,10 +12,7 @@ use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use consortium_api::{Submitted, Wait};
-use consortium_application::map::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
-use consortium_application::records::{
-    Code, Condition, Operation, Rules, Transaction, Who, code_name,
-};
+use consortium_application::records::{Code, Operation};
 use consortium_client::ClientError;
 use consortium_tables::{LargeRow, Piece, Place, Position, Row, Schema, space_of};
 use rand::TryRng;
@@ -25,9 +22,11 @@ use tokio::time::Instant;
 
 use super::super::Halt;
 use super::super::compare::{Listing, State};
-use super::super::halt::plain;
 use super::Plan;
+use super::audience::Inventory;
+use super::operations::{bytes_of, judge, make_space, plain_transaction};
 use super::rows::Limits;
+use super::sizes::{Sizes, limits};
 use super::window::{Window, Work};
 
 /// The maximum number of operations in flight. [`Window`] limits their size.
@@ -35,7 +34,7 @@ const UNDER_WAY_MAX: usize = 512;
 /// The maximum number of changes in one operation. From format 3, the ledger bounds the stored data
 /// that an operation touches, and this many fit however they are scattered, unless they replace
 /// long rows.
-const CHANGES_MAX: usize = 256;
+pub(super) const CHANGES_MAX: usize = 256;
 /// The maximum number of changes in one operation after the ledger has rejected one as too much
 /// work. This many fit even if they all replace the longest rows.
 const CAREFUL_CHANGES_MAX: usize = 8;
@@ -43,11 +42,6 @@ const CAREFUL_CHANGES_MAX: usize = 8;
 const CAREFUL_FOR: Duration = Duration::from_secs(60);
 /// Deleting a piece of a large row counts as this many changes, because it moves a long value.
 const PIECE_CHANGES: usize = 16;
-/// The bytes reserved in each operation for the replication position. The operation contains both
-/// the expected old position and the new one, each with its key.
-const POSITIONS_BYTES: usize = 1024;
-/// The encoding overhead of one change, in addition to its key and value.
-const CHANGE_BYTES: usize = 9;
 /// The bytes reserved for the key of a schema, and for what can be added to a schema without
 /// changing its columns, such as the reason why its table has ended.
 const SCHEMA_SPARE_BYTES: usize = 1024;
@@ -84,6 +78,9 @@ pub(super) struct Outbox<'a> {
     /// The length of a row's ledger key without the table's name and the row's own key.
     row_prefix_bytes: usize,
     pub(super) limits: Limits,
+    sizes: Sizes,
+    /// What the audience's space contains, if the tables are for an audience.
+    pub(super) inventory: Option<Inventory>,
     /// The position that the next operation will write.
     pub(super) position: Position,
     /// When the current source transaction was committed.
@@ -130,9 +127,15 @@ impl<'a> Outbox<'a> {
         plan: &'a Plan<'a>,
         mut position: Position,
         written: Option<Bytes>,
+        mut inventory: Option<Inventory>,
         backlog: &'a Cell<Backlog>,
     ) -> Result<Self, Halt> {
-        if written.is_none() {
+        if let Some(inventory) = &mut inventory {
+            inventory.create_space(plan).await?;
+            position.totals.held = inventory.rows_count();
+            // Only a comparison can restore the rows among the entries that are deleted below.
+            position.copying |= !inventory.obsolete.is_empty();
+        } else if written.is_none() {
             make_space(plan).await?;
         }
         position.run = SysRng.try_next_u32().map_err(Halt::passing)?;
@@ -141,6 +144,8 @@ impl<'a> Outbox<'a> {
             backlog,
             row_prefix_bytes: Place::Row("", "").key(&plan.owner).len(),
             limits: limits(plan),
+            sizes: Sizes::of(plan),
+            inventory,
             durable_rows: position.totals.rows,
             position,
             committed: backlog.get().since.unwrap_or_else(SystemTime::now),
@@ -159,12 +164,24 @@ impl<'a> Outbox<'a> {
             sent_at: Instant::now(),
         };
         outbox.send().await?;
+        outbox.delete_obsolete_entries().await?;
         let mut listed = outbox.list(outbox.index_key("")).await?;
         while let Some((row, json)) = listed.next().await? {
             let head = LargeRow::of(&json);
             outbox.large_rows.extend(head.map(|head| (row, head)));
         }
         Ok(outbox)
+    }
+
+    /// Deletes the entries of an audience's space that some of its readers cannot open.
+    async fn delete_obsolete_entries(&mut self) -> Result<(), Halt> {
+        let inventory = self.inventory.as_mut();
+        let keys = inventory.map_or_else(Vec::new, |it| mem::take(&mut it.obsolete));
+        let fitting = self.sizes.room / self.sizes.change(0, 0);
+        for keys in keys.rchunks(fitting.clamp(1, self.changes_max())) {
+            self.send_deleting(keys.to_vec()).await?;
+        }
+        Ok(())
     }
 
     /// Deletes the pieces of a large row that an earlier process did not finish.
@@ -179,16 +196,34 @@ impl<'a> Outbox<'a> {
     }
 
     /// Waits until all sent operations are durable, and then lists the ledger's entries under
-    /// `prefix`.
+    /// `prefix`. For an audience, see [`Inventory::list`].
     pub(super) async fn list(&mut self, prefix: String) -> Result<Listing, Halt> {
         self.drain().await?;
-        Ok(self.plan.ledger.list(prefix, State::Since(self.height)))
+        Ok(match &self.inventory {
+            Some(inventory) => inventory.list(&prefix),
+            None => self.plan.ledger.list(prefix, State::Since(self.height)),
+        })
+    }
+
+    /// Returns false if the row is known to be absent, which is the case only for an audience.
+    pub(super) fn may_have_row(&self, table: &str, key: &str) -> bool {
+        let inventory = self.inventory.as_ref();
+        inventory.is_none_or(|it| it.has_row(&format!("{table}/{key}")))
+    }
+
+    /// Returns false if `table` is known to have no rows, which is the case only for an audience.
+    pub(super) fn may_have_rows(&self, table: &str) -> bool {
+        let inventory = self.inventory.as_ref();
+        inventory.is_none_or(|it| it.keys(table).next().is_some())
     }
 
     /// Returns the latest value of a row, from the unsent changes or else from the ledger.
     pub(super) async fn row(&mut self, table: &str, key: &str) -> Result<Option<Bytes>, Halt> {
         if let Some(cached) = self.cache.get(&format!("{table}/{key}")) {
             return Ok(Some(cached.clone()));
+        }
+        if !self.may_have_row(table, key) {
+            return Ok(None);
         }
         let Plan { ledger, owner, .. } = self.plan;
         let key = Place::Row(table, key).key(owner);
@@ -229,8 +264,7 @@ impl<'a> Outbox<'a> {
         existed: bool,
     ) -> Result<(), Halt> {
         let key_bytes = self.row_prefix_bytes + table.len() + key.len();
-        let most = room(self.plan).saturating_sub(key_bytes + CHANGE_BYTES);
-        let most = most.min(VALUE_BYTES_MAX);
+        let most = self.sizes.value_max(key_bytes);
         let text_bytes: usize = row.values.iter().flatten().map(|text| text.len()).sum();
         let json = (text_bytes <= most).then(|| Bytes::from(row.to_json()));
         if let Some(json) = json.filter(|json| json.len() <= most) {
@@ -285,6 +319,8 @@ impl<'a> Outbox<'a> {
         let stored_key = Place::Row(table, key).key(owner);
         let row = &stored_key[stored_key.len() - (table.len() + 1 + key.len())..];
         self.cache.remove(row);
+        let inventory = self.inventory.as_mut();
+        let existed = inventory.map_or(existed, |it| it.set_row(row, exists));
         let old = self.large_rows.remove(row);
         if old.is_none() && head.is_none() {
             self.set_counting(stored_key, json, 1).await?;
@@ -299,12 +335,12 @@ impl<'a> Outbox<'a> {
             changes.extend((0..pieces).map(|index| (Piece::key(owner, id, index), None)));
         }
         self.large_rows.extend(head.map(|head| (row, head)));
-        let bytes = changes.iter().map(|(key, value)| size(key, value.as_ref()));
+        let bytes = changes.iter().map(|it| self.size(&it.0, it.1.as_ref()));
         let bytes: usize = bytes.sum();
         // If the new row nearly fills an operation, the old pieces are deleted in the next one.
         // That also happens if there are too many pieces for one operation.
         let count = first_piece + PIECE_CHANGES * (changes.len() - first_piece);
-        self.make_room(bytes.min(room(self.plan)), count).await?;
+        self.make_room(bytes.min(self.sizes.room), count).await?;
         for (index, (key, value)) in changes.into_iter().enumerate() {
             let count = if index < first_piece {
                 1
@@ -340,7 +376,7 @@ impl<'a> Outbox<'a> {
     /// Returns whether `schema` fits into one operation, even if its table ends later.
     pub(super) fn has_room_for(&self, schema: &Schema) -> bool {
         let json = serde_json::to_vec(schema).expect("a schema must serialise to JSON");
-        json.len() + SCHEMA_SPARE_BYTES <= room(self.plan).min(VALUE_BYTES_MAX)
+        json.len() + SCHEMA_SPARE_BYTES <= self.sizes.value_max(0)
     }
 
     pub(super) async fn set_schema(&mut self, table: &str, schema: &Schema) -> Result<(), Halt> {
@@ -384,7 +420,7 @@ impl<'a> Outbox<'a> {
                  smaller parts",
             ));
         }
-        judge(&told)?;
+        judge(self.plan, &told)?;
         self.window.on_durable(oldest.work);
         if told.height.0 > self.height {
             self.window.adjust(oldest.at.elapsed());
@@ -413,15 +449,23 @@ impl<'a> Outbox<'a> {
         at.is_some_and(|at| at.elapsed() < CAREFUL_FOR)
     }
 
-    /// Sends the draft unless it has room for `count` more changes with these `bytes`.
-    async fn make_room(&mut self, bytes: usize, count: usize) -> Result<(), Halt> {
-        let most = if self.is_careful() {
+    fn changes_max(&self) -> usize {
+        if self.is_careful() {
             CAREFUL_CHANGES_MAX
         } else {
             CHANGES_MAX
-        };
+        }
+    }
+
+    fn size(&self, key: &str, value: Option<&Bytes>) -> usize {
+        self.sizes.change(key.len(), value.map_or(0, Bytes::len))
+    }
+
+    /// Sends the draft unless it has room for `count` more changes with these `bytes`.
+    async fn make_room(&mut self, bytes: usize, count: usize) -> Result<(), Halt> {
+        let most = self.changes_max();
         let is_crowded = self.draft_changes > 0 && self.draft_changes + count > most;
-        if is_crowded || self.draft_bytes + bytes > room(self.plan) {
+        if is_crowded || self.draft_bytes + bytes > self.sizes.room {
             self.send().await?;
         }
         Ok(())
@@ -438,7 +482,7 @@ impl<'a> Outbox<'a> {
         value: Option<Bytes>,
         count: usize,
     ) -> Result<(), Halt> {
-        let bytes = size(&key, value.as_ref());
+        let bytes = self.size(&key, value.as_ref());
         self.make_room(bytes, count).await?;
         self.draft_changes += count;
         self.draft_bytes += bytes;
@@ -449,25 +493,26 @@ impl<'a> Outbox<'a> {
     /// Sends the accumulated changes and the new replication position as one ledger operation. If
     /// the limit on operations in flight has been reached, it waits first.
     pub(super) async fn send(&mut self) -> Result<(), Halt> {
+        self.send_deleting(Vec::new()).await
+    }
+
+    /// Like [`Self::send`], but the operation also deletes these keys, given as they are stored.
+    async fn send_deleting(&mut self, stored_keys: Vec<Bytes>) -> Result<(), Halt> {
         let most = if self.is_careful() { 1 } else { UNDER_WAY_MAX };
         while self.under_way.len() >= most || self.window.is_full() {
             self.settle().await?;
         }
         self.position.step += 1;
         self.sent_at = Instant::now();
-        let position =
-            serde_json::to_vec(&self.position).expect("a position must serialise to JSON");
-        let (key, position) = (Place::Position.key(&self.plan.owner), Bytes::from(position));
-        let before = self.written.replace(position.clone());
-        let mut all = Transaction::default()
-            .only_if(
-                key.clone(),
-                before.map_or(Condition::Absent, Condition::Value),
-            )
-            .put(key, position);
-        let changes = mem::take(&mut self.draft).into_iter();
+        let (before, changes) = (self.written.take(), mem::take(&mut self.draft));
+        let mut all = match &self.inventory {
+            Some(it) => it.seal(self.plan, &self.position, before, changes).await?,
+            None => plain_transaction(&self.plan.owner, &self.position, before, changes),
+        };
+        self.written.clone_from(&all.changes[0].1);
+        self.draft_changes += stored_keys.len();
         all.changes
-            .extend(changes.map(|(key, row)| (key.into(), row)));
+            .extend(stored_keys.into_iter().map(|key| (key, None)));
         (self.draft_bytes, self.is_open) = (0, self.position.is_open());
         let operation = bytes_of(&Operation::Transact(all))?;
         let work = Work {
@@ -493,63 +538,5 @@ impl<'a> Outbox<'a> {
             since: self.under_way.front().map(|oldest| oldest.committed),
             ..self.backlog.get()
         });
-    }
-}
-
-pub(super) fn limits(plan: &Plan<'_>) -> Limits {
-    let longest_key = Piece::key(&plan.owner, u64::MAX, u32::MAX);
-    let piece_bytes = room(plan).saturating_sub(size(&longest_key, None));
-    Limits {
-        piece_bytes: piece_bytes.min(VALUE_BYTES_MAX),
-        key_bytes: KEY_BYTES_MAX.saturating_sub(Place::Row("", "").key(&plan.owner).len()),
-        leaves_out: plan.leaves_out,
-    }
-}
-
-/// Returns the bytes that one operation has for changes.
-fn room(plan: &Plan<'_>) -> usize {
-    plan.operation_bytes_max.saturating_sub(POSITIONS_BYTES)
-}
-
-fn size(key: &str, value: Option<&Bytes>) -> usize {
-    CHANGE_BYTES + key.len() + value.map_or(0, Bytes::len)
-}
-
-/// Creates the space (the key prefix with its access rules) for the owner's tables, unless it
-/// already exists.
-async fn make_space(plan: &Plan<'_>) -> Result<(), Halt> {
-    let rules = Rules {
-        writers: [Who::Member(plan.owner.clone())].into(),
-        ..Rules::default()
-    };
-    let make = bytes_of(&Operation::CreateSpace(space_of(&plan.owner).into(), rules))?;
-    let told = plan.client.submit(make, Wait::Durable).await?;
-    if told.result.as_ref().map(|result| result.code) == Some(Code::Occupied as u16) {
-        Ok(())
-    } else {
-        judge(&told)
-    }
-}
-
-fn bytes_of(operation: &Operation) -> Result<Bytes, Halt> {
-    let wrong = |why| Halt::stop(why, "choose a member and tables with shorter names");
-    operation.to_bytes().map(Bytes::from).map_err(wrong)
-}
-
-fn judge(told: &Submitted) -> Result<(), Halt> {
-    match &told.result {
-        Some(result) if result.code == 0 => Ok(()),
-        Some(result) if result.code != Code::Unmet as u16 => Err(Halt::stop(
-            format!(
-                "the ledger rejected the operation: {} {}",
-                code_name(result.code).unwrap_or_default(),
-                plain(&result.value)
-            ),
-            "run `consortium space show _tables/` to see who may write, and \
-             `consortium usage` to see how much room is left",
-        )),
-        Some(_) | None => Err(Halt::passing(
-            "the replication position stored on the ledger has changed unexpectedly",
-        )),
     }
 }

@@ -60,6 +60,8 @@ pub(super) enum Job {
     Wait,
     /// List the ledger's rows in a state at or above this height, and then scan the table.
     Compare(u64),
+    /// Like `Compare`, for a table that is known to have no rows on the ledger.
+    Copy,
     /// Like `Compare`, but without waiting for open transactions.
     Check(u64),
     /// Only list the ledger's rows, so that they can be deleted.
@@ -209,7 +211,7 @@ impl Scanner {
                 self.report(source.watermark().await?, Found::Ready).await;
                 return Ok(());
             }
-            Job::Compare(_) => self.wait_for_writers().await?,
+            Job::Compare(_) | Job::Copy => self.wait_for_writers().await?,
             Job::Clear(_) => sleep(CLEARING_DELAY).await,
             Job::Check(_) | Job::Scan => {}
             Job::Yield => {
@@ -311,8 +313,13 @@ impl Scanner {
         Ok(())
     }
 
-    /// Returns the publication's row filter as SQL.
+    /// Returns the audience's or the publication's row filter as SQL.
     async fn filter(&self) -> Result<String, Interrupted> {
+        let binding = self.table.binding.as_ref();
+        if let Some(filter) = binding.and_then(|it| it.filter.as_ref()) {
+            let sql = filter.for_table(&self.table.definition);
+            return sql.ok_or(Interrupted::Outdated);
+        }
         let Some(entry) = self.table.filter else {
             return Ok("true".into());
         };

@@ -10,12 +10,15 @@
 
 use std::collections::BTreeMap;
 
+use consortium_tables::TABLES_EVER_MAX;
+use postgres_protocol::escape::escape_literal;
 use tokio_postgres::error::SqlState;
 use tokio_postgres::types::Type;
 
 use super::super::Halt;
 use super::Choice;
 use super::catalog::Definition;
+use super::restriction::{Arguments, Binding, Bindings};
 use super::source::{COMPARE_AGAIN, Source};
 use super::table::{Flaw, MONEY_SCALE, SourceColumn, Table, published};
 
@@ -32,6 +35,10 @@ pub(super) struct Selection {
     /// The publication whose changes are streamed, and our publication for insertions.
     main: Option<Publication>,
     inserts: Option<Publication>,
+    /// The restrictions of an audience, including those of tables that are not selected at present.
+    bindings: Bindings,
+    /// Why the arguments that restrict a table could not be bound to it, by the table's OID.
+    unbound: BTreeMap<u32, Flaw>,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -47,6 +54,8 @@ struct Publication {
     schemas: BTreeMap<u32, String>,
     /// Its entries, by the OID of their table.
     entries: BTreeMap<u32, Entry>,
+    /// The restrictions that are stored in its comment.
+    bindings: Bindings,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -59,7 +68,12 @@ struct Entry {
 }
 
 impl Selection {
-    pub(super) async fn read(source: &Source, choice: &Choice) -> Result<Self, Halt> {
+    /// `previous` is the result of the last call, which saves binding a restriction again.
+    pub(super) async fn read(
+        source: &Source,
+        choice: &Choice,
+        previous: Option<&Self>,
+    ) -> Result<Self, Halt> {
         let mut selection = Self {
             main: Publication::read(source, source.publication_of(choice)).await?,
             ..Self::default()
@@ -69,6 +83,7 @@ impl Selection {
                 tables,
                 schemas,
                 has_all_tables,
+                ..
             } => (&tables[..], schemas.clone(), *has_all_tables, true),
             Choice::Publication(_) => (&[][..], Vec::new(), false, true),
         };
@@ -97,11 +112,33 @@ impl Selection {
         let kinds = definitions.iter().flat_map(|it| &it.columns);
         let types = catalog.types(client, kinds.map(|it| it.kind).collect());
         let types = types.await?;
+        let restriction = match choice {
+            Choice::Own { restriction, .. } => restriction.as_ref(),
+            Choice::Publication(_) => None,
+        };
+        let known = previous.map(|it| &it.bindings);
+        let known = known.or(selection.main.as_ref().map(|it| &it.bindings));
+        selection.bindings = known.cloned().unwrap_or_default();
+        if selection.bindings.len() > TABLES_EVER_MAX {
+            selection.bindings.retain(|oid, _| oids.contains(oid));
+        }
         for definition in definitions {
+            if let Some(restriction) = restriction.filter(|it| !it.is_stored) {
+                let selectors = names.iter().zip(&named);
+                let selectors = selectors.filter(|(_, oid)| **oid == Some(definition.oid));
+                let selectors: Vec<&String> = selectors.map(|(name, _)| name).collect();
+                let arguments = restriction.arguments(names, &selectors);
+                selection
+                    .bind(source, &definition, arguments, previous)
+                    .await?;
+            }
             let columns = published(&definition, selection.column_list(definition.oid));
             let columns = columns.map(|it| SourceColumn::new(it, &types, selection.money_scale));
             let columns = columns.collect();
-            let mut table = Table::new(definition, columns, source.version);
+            let unbound = selection.unbound.get(&definition.oid).cloned();
+            let binding = restriction.and(selection.bindings.get(&definition.oid));
+            let mut table = Table::new(definition, columns, binding.cloned(), source.version);
+            table.flaw = unbound.or(table.flaw);
             selection.complete(&mut table, choice);
             selection.tables.push(table);
         }
@@ -113,6 +150,41 @@ impl Selection {
             }
         }
         Ok(selection)
+    }
+
+    /// Binds `arguments` to the table, or records why that is impossible.
+    async fn bind(
+        &mut self,
+        source: &Source,
+        definition: &Definition,
+        arguments: Arguments,
+        previous: Option<&Self>,
+    ) -> Result<(), Halt> {
+        let oid = definition.oid;
+        // Each failure adds a line to the server's log, so try again only after a migration.
+        let failure = previous.and_then(|previous| {
+            let flaw = previous.unbound.get(&oid)?;
+            (previous.table(oid)?.definition.columns == definition.columns).then(|| flaw.clone())
+        });
+        let stored = self.bindings.get(&oid);
+        let bound = match failure {
+            Some(flaw) => Err(flaw),
+            None => Binding::of(&source.client, definition, arguments, stored).await?,
+        };
+        match bound {
+            Ok(binding) => self.bindings.extend(binding.map(|binding| (oid, binding))),
+            Err(flaw) => _ = self.unbound.insert(oid, flaw),
+        }
+        Ok(())
+    }
+
+    pub(super) fn table(&self, oid: u32) -> Option<&Table> {
+        self.tables.iter().find(|it| it.definition.oid == oid)
+    }
+
+    /// Returns whether the flaw of `table` is that `--where` or `--columns` does not fit it.
+    pub(super) fn is_unbound(&self, table: &Table) -> bool {
+        self.unbound.contains_key(&table.definition.oid)
     }
 
     /// Resolves table names to OIDs, and reads whatever else depends on the role's own settings.
@@ -153,7 +225,9 @@ impl Selection {
         } else if let Some(own) = self.publication_for(table)
             && let Some(entry) = own.entries.get(&definition.oid)
         {
-            table.membership = Some(format!("{} {}", own.version, entry.oid));
+            let binding = table.binding.as_ref().map(|it| it.mark(definition));
+            let binding = binding.unwrap_or_default();
+            table.membership = Some(format!("{} {}{binding}", own.version, entry.oid));
         } else if !definition.is_owned {
             table.flaw.get_or_insert(Flaw {
                 what: "the role of share does not own it, and so cannot publish it".into(),
@@ -187,6 +261,12 @@ impl Selection {
     /// whether anything changed.
     pub(super) async fn publish(&self, source: &Source, is_started: bool) -> Result<bool, Halt> {
         let mut statements = Vec::new();
+        let stored = self.main.as_ref().map(|main| &main.bindings);
+        if is_started && stored.is_some_and(|stored| *stored != self.bindings) {
+            let json = serde_json::to_string(&self.bindings).expect("bindings must serialise");
+            let (name, json) = (&source.slot, escape_literal(&json));
+            statements.push(format!("COMMENT ON PUBLICATION {name} IS {json}"));
+        }
         for (name, publication, streams_updates) in [
             (source.slot.clone(), &self.main, true),
             (source.inserts_publication(), &self.inserts, false),
@@ -256,7 +336,8 @@ impl Publication {
     async fn read(source: &Source, name: &str) -> Result<Option<Self>, Halt> {
         let ask = "SELECT oid, xmin::text, puballtables, pubviaroot, \
                 pubinsert AND pubupdate AND pubdelete AND pubtruncate \
-                    AND coalesce(to_jsonb(p) ->> 'pubgencols', 'n') = 'n' \
+                    AND coalesce(to_jsonb(p) ->> 'pubgencols', 'n') = 'n', \
+                coalesce(obj_description(oid, 'pg_publication'), '') \
             FROM pg_publication p WHERE pubname = $1";
         let client = &source.client;
         let Some(row) = client.query_typed_opt(ask, &[(&name, Type::TEXT)]).await? else {
@@ -270,6 +351,7 @@ impl Publication {
             is_complete: row.get(4),
             schemas: BTreeMap::new(),
             entries: BTreeMap::new(),
+            bindings: serde_json::from_str(row.get(5)).unwrap_or_default(),
         };
         // PostgreSQL 15 introduced row filters, column lists and the publication of schemas.
         let mut details = "false, NULL::int2[]";

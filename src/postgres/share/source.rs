@@ -125,9 +125,10 @@ impl Source {
             .await?;
         let advice = |slot: &str| {
             format!(
-                "an inactive slot of another ledger or member is also retaining WAL. If you no \
-                 longer need it, run: SELECT pg_drop_replication_slot('{slot}'); DROP PUBLICATION \
-                 IF EXISTS {slot}, {slot}_inserts;"
+                "an inactive slot of another ledger or member, or of another audience, is also \
+                 retaining WAL. If you no longer need it, run: SELECT \
+                 pg_drop_replication_slot('{slot}'); DROP PUBLICATION IF EXISTS {slot}, \
+                 {slot}_inserts;"
             )
         };
         Ok(rows.iter().map(|row| advice(row.get(0))).collect())
@@ -232,6 +233,15 @@ impl Source {
                 let create = format!("CREATE PUBLICATION {name} WITH ({options})");
                 self.client.batch_execute(&create).await?;
             }
+        }
+        Ok(())
+    }
+
+    /// Removes the stored restrictions, so that their arguments are resolved again.
+    pub(super) async fn forget_bindings(&self) -> Result<(), Halt> {
+        if self.has_publication(&self.slot).await? {
+            let forget = format!("COMMENT ON PUBLICATION {} IS NULL", self.slot);
+            self.client.batch_execute(&forget).await?;
         }
         Ok(())
     }

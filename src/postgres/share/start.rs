@@ -9,9 +9,10 @@ use std::rc::Rc;
 use consortium_tables::{Place, Position, Schema, TABLES_MAX};
 
 use super::super::Halt;
-use super::super::compare::State;
+use super::super::compare::{Listing, State};
 use super::super::halt::plain;
 use super::super::replication::Replication;
+use super::audience::Inventory;
 use super::entry::{Entries, Entry, assign_names};
 use super::follow::Follower;
 use super::outbox::Outbox;
@@ -22,11 +23,23 @@ use super::{Exchange, Plan};
 /// Shares the tables until the ledger or one of our connections fails.
 pub(super) async fn share(plan: &Plan<'_>, exchange: &Exchange) -> Result<Infallible, Halt> {
     let source = Source::of(plan).await?;
-    let (position, written) = Outbox::position_of(plan).await?.unzip();
+    let (mut inventory, stored);
+    if plan.is_for_audience() {
+        inventory = Some(Inventory::read(plan).await?);
+        stored = inventory.as_mut().and_then(|it| it.position.take());
+    } else {
+        (inventory, stored) = (None, Outbox::position_of(plan).await?);
+    }
+    let (position, written) = stored.unzip();
+    let schemas = Place::Schema("").key(&plan.owner);
     let mut position = position.unwrap_or_default();
-    let selection = Selection::read(&source, &plan.choice).await?;
+    let selection = Selection::read(&source, &plan.choice, None).await?;
     if !exchange.is_choice_accepted.get() {
-        check_choice(&selection, &entries(plan, &source, 0).await?)?;
+        let listed = match &inventory {
+            Some(inventory) => inventory.list(&schemas),
+            None => plan.ledger.list(schemas.clone(), State::Since(0)),
+        };
+        check_choice(&selection, &entries(listed, &source).await?)?;
         exchange.is_choice_accepted.set(true);
     }
     let is_own = plan.choice.publication().is_none();
@@ -39,8 +52,9 @@ pub(super) async fn share(plan: &Plan<'_>, exchange: &Exchange) -> Result<Infall
         position.copying = true;
         position.inserts = is_own;
     }
-    let mut outbox = Outbox::claim(plan, position, written, &exchange.backlog).await?;
-    exchange.is_slot_disposable.set(outbox.position.copying);
+    let is_copying = position.copying;
+    let mut outbox = Outbox::claim(plan, position, written, inventory, &exchange.backlog).await?;
+    exchange.is_slot_disposable.set(is_copying);
     if is_own {
         source.create_publications().await?;
     } else if source.publication_of(&plan.choice) != source.slot {
@@ -59,7 +73,7 @@ pub(super) async fn share(plan: &Plan<'_>, exchange: &Exchange) -> Result<Infall
     if outbox.position.is_open() {
         outbox.delete_unfinished_row().await?;
     }
-    let mut entries = entries(plan, &source, outbox.height).await?;
+    let mut entries = entries(outbox.list(schemas).await?, &source).await?;
     // Bind the tables of earlier releases now, so that the changes that are waiting in the slot are
     // shared as the transactions that they were.
     let names = assign_names(&selection.tables, &entries);
@@ -81,14 +95,8 @@ pub(super) async fn share(plan: &Plan<'_>, exchange: &Exchange) -> Result<Infall
     Err(halt)
 }
 
-/// Reads the member's tables from a state of the ledger at or above `height`.
-pub(super) async fn entries(
-    plan: &Plan<'_>,
-    source: &Source,
-    height: u64,
-) -> Result<Entries, Halt> {
-    let prefix = Place::Schema("").key(&plan.owner);
-    let mut listed = plan.ledger.list(prefix, State::Since(height));
+/// Reads the member's tables from a listing of their schemas.
+pub(super) async fn entries(mut listed: Listing, source: &Source) -> Result<Entries, Halt> {
     let mut entries = Entries::new();
     while let Some((name, json)) = listed.next().await? {
         let entry = Schema::read(&json).map(|schema| Entry::new(schema, &source.identity));
@@ -142,7 +150,12 @@ fn check_choice(selection: &Selection, entries: &Entries) -> Result<(), Halt> {
         ));
     }
     for table in &selection.tables {
-        if let (Some(flaw), Some(_)) = (&table.flaw, table.selector.as_ref().filter(is_new)) {
+        let is_unbound = selection.is_unbound(table);
+        let selector = table
+            .selector
+            .as_ref()
+            .filter(|it| is_unbound || is_new(it));
+        if let (Some(flaw), Some(_)) = (&table.flaw, selector) {
             let what = format!("cannot share {}: {}", table.target(), flaw.what);
             return Err(Halt::stop(plain(&what), &flaw.next));
         }

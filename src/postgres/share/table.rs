@@ -11,6 +11,7 @@ use consortium_tables::is_portable;
 
 use super::super::connect::quoted;
 use super::catalog::{Attribute, Definition, Index, Part, TypeDefinition, Types};
+use super::restriction::Binding;
 
 /// The number of decimal places that `money` has in our sessions, which use the locale `C`.
 pub(super) const MONEY_SCALE: usize = 2;
@@ -27,6 +28,8 @@ pub(super) struct Table {
     pub(super) streams_updates: bool,
     /// The OID of the publication's entry for the table, if that entry has a row filter.
     pub(super) filter: Option<u32>,
+    /// The rows and columns that the audience gets, unless it gets all.
+    pub(super) binding: Option<Binding>,
     /// Changes whenever the stream may have left out the table's changes for a while. It is `None`
     /// if the table is not published yet.
     pub(super) membership: Option<String>,
@@ -92,29 +95,46 @@ pub(super) fn published<'a>(
 }
 
 impl Table {
-    /// `version` is the server's major version.
-    pub(super) fn new(definition: Definition, columns: Vec<SourceColumn>, version: i32) -> Self {
-        let is_usable = |number: &i16| {
-            let mut all = definition.columns.iter();
-            columns.iter().any(|it| it.number == *number)
-                && all.any(|it| it.number == *number && it.is_not_null)
-        };
-        let mut indexes = definition.indexes.iter();
-        let key = indexes.find(|it| it.columns.iter().all(is_usable)).cloned();
+    /// `columns` are those that the stream carries, and `version` is the server's major version.
+    pub(super) fn new(
+        definition: Definition,
+        columns: Vec<SourceColumn>,
+        binding: Option<Binding>,
+        version: i32,
+    ) -> Self {
         let mut table = Self {
             definition,
             columns,
-            key,
             ..Self::default()
         };
-        table.streams_updates = table.key.as_ref().is_some_and(|key| key.is_immediate)
-            && table.without_identity(version).next().is_none();
-        table.flaw = table.find_flaw();
-        if table.streams_updates {
-            // The count is not needed, and would make every poll differ from the previous one.
-            table.definition.modified_rows = 0;
-        }
+        table.choose_key(
+            binding.as_ref().and_then(|it| it.numbers.as_deref()),
+            version,
+        );
+        let flaw = binding.as_ref().and_then(|it| it.flaw(&table.definition));
+        table.flaw = table.find_flaw().or(flaw);
+        table.binding = binding;
         table
+    }
+
+    /// Chooses the key among the columns `listed`, and then removes all other columns.
+    fn choose_key(&mut self, listed: Option<&[i16]>, version: i32) {
+        let is_listed = |number: &i16| listed.is_none_or(|listed| listed.contains(number));
+        let is_usable = |number: &i16| {
+            let mut all = self.definition.columns.iter();
+            is_listed(number)
+                && self.columns.iter().any(|it| it.number == *number)
+                && all.any(|it| it.number == *number && it.is_not_null)
+        };
+        let mut indexes = self.definition.indexes.iter();
+        self.key = indexes.find(|it| it.columns.iter().all(is_usable)).cloned();
+        self.streams_updates = self.key.as_ref().is_some_and(|key| key.is_immediate)
+            && self.without_identity(version).next().is_none();
+        self.columns.retain(|it| is_listed(&it.number));
+        if self.streams_updates {
+            // The count is not needed, and would make every poll differ from the previous one.
+            self.definition.modified_rows = 0;
+        }
     }
 
     /// Returns the quoted, schema-qualified name.
@@ -196,6 +216,10 @@ impl Table {
             return advice;
         }
         let (why, remedy) = match &self.key {
+            None if self.binding.as_ref().is_some_and(|it| it.numbers.is_some()) => (
+                "--columns contains no key",
+                "add the columns of a primary key to --columns".into(),
+            ),
             None => ("it has no key", "add a primary key".into()),
             Some(key) if !key.is_immediate => (
                 "its key is deferrable",

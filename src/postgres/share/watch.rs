@@ -46,6 +46,7 @@ pub(super) async fn watch(
     exchange: &Exchange,
 ) -> Result<u64, Halt> {
     let mut previous: Option<Rc<Poll>> = None;
+    let mut last: Option<Rc<Selection>> = None;
     let inserts = source.inserts_publication();
     loop {
         let names = [(&source.slot as _, Type::TEXT), (&inserts as _, Type::TEXT)];
@@ -58,16 +59,18 @@ pub(super) async fn watch(
         }
         let started_at = Instant::now();
         let is_started = exchange.is_started.get();
-        let mut selection = Selection::read(source, &plan.choice).await?;
+        let mut selection = Selection::read(source, &plan.choice, last.as_deref()).await?;
         if plan.choice.publication().is_none() && selection.publish(source, is_started).await? {
-            selection = Selection::read(source, &plan.choice).await?;
+            selection = Selection::read(source, &plan.choice, Some(&selection)).await?;
         }
+        let selection = Rc::new(selection);
+        last = Some(selection.clone());
         if is_started {
             let (selection, watermark) = match previous {
-                Some(poll) if *poll.selection == selection => {
+                Some(poll) if poll.selection == selection => {
                     (poll.selection.clone(), poll.watermark)
                 }
-                Some(_) | None => (Rc::new(selection), source.watermark().await?),
+                Some(_) | None => (selection, source.watermark().await?),
             };
             previous = Some(Rc::new(Poll {
                 selection,

@@ -1,0 +1,300 @@
+//! `share --for` gives each audience its own rows and columns, and nobody else can read them.
+
+use std::fs;
+use std::path::Path;
+use std::sync::Arc;
+
+use consortium::api::Wait;
+use consortium::application::records::{Operation, Transaction};
+use consortium::blocks::Genesis;
+use consortium::client::{Api, Client, Doors, Options, Rules};
+
+use super::postgres::run;
+use super::{Rig, assert_says, rig};
+
+/// Every value that no outsider may see contains `secret`.
+const INVOICES: &str = "
+    CREATE TABLE invoice (id int PRIMARY KEY, customer text, amount int, margin text, note text);
+    ALTER TABLE invoice ALTER note SET STORAGE EXTERNAL;
+    INSERT INTO invoice VALUES (1, 'bob', 10, 'secret-margin', 'secret-one'),
+        (2, 'carol', 20, 'secret-margin', repeat('secret-two', 500)),
+        (3, 'dave', 30, 'secret-margin', 'secret-outside')";
+
+impl Rig {
+    /// Starts `share` at alice's under the name `name`.
+    fn share_as(&mut self, name: &str, more: &[&str]) {
+        let url = self.alice.url("alice");
+        self.start(name, &[&["share", &url, "--dir", "alice"], more].concat());
+    }
+
+    /// Starts `apply` for carol, with a database on bob's server.
+    fn apply_for_carol(&mut self) {
+        self.local("CREATE DATABASE carol");
+        let url = self.bob.url("carol");
+        self.start("carol's apply", &["apply", &url, "--dir", "carol"]);
+    }
+
+    /// Waits until the query `copy` in the database of `reader` gives what `source` gives alice.
+    fn copies(&mut self, reader: &str, copy: &str, source: &str) {
+        let digest = "SELECT md5(coalesce(string_agg(t::text, ',' ORDER BY t::text), '')) FROM";
+        let want = self.alter(&format!("{digest} ({source}) t"));
+        let is_equal = format!("({digest} ({copy}) t) = '{want}'");
+        self.until(source, |rig| rig.bob.comes_true(reader, &is_equal, 1));
+    }
+
+    /// Returns all events of the ledger, decrypted as far as `reader` can.
+    fn seen_by(&self, reader: &str) -> String {
+        self.done(&[
+            "tail", "--from", "0", "--dir", reader, "--as", reader, "-o", "json",
+        ])
+    }
+
+    fn fails(&self, words: &[&str]) -> String {
+        run(&mut self.command(words)).expect_err("it must fail")
+    }
+
+    /// Lets alice write an envelope that does not open, which her own commands would never do.
+    fn write_damaged_envelope(&self, prefix: &str) {
+        let genesis = fs::read_to_string(self.path("genesis.json")).expect("a genesis file");
+        let genesis = Genesis::from_json(&genesis).expect("a valid genesis file");
+        let [_, api, _] = self.apply_without_member("bob");
+        let api = Api::new(api.trim_start_matches("--api=")).expect("an address");
+        let key = consortium::node::keys::identity(&self.path("alice")).expect("her key");
+        let envelope = [&[2, 1, 0, 0, 0][..], &[7; 64 + 64 + 16]].concat();
+        let put = Transaction::default().put(format!("{prefix}{}", "0".repeat(64)), envelope);
+        let operation = Operation::Transact(put).to_bytes().expect("an operation");
+        let runtime = tokio::runtime::Runtime::new().expect("a runtime");
+        let submitted = runtime.block_on(async {
+            let (doors, options) = (Arc::new(Doors(vec![api])), Options::default());
+            let rules = Rules::of(&genesis).expect("rules");
+            let client = Client::new(doors, rules, &genesis.parameters, key, options);
+            client.submit(operation.into(), Wait::Durable).await
+        });
+        let result = submitted.expect("it is submitted").result;
+        assert_eq!(result.expect("a result").code, 0);
+    }
+}
+
+/// Returns whether any file under `path` contains `text`.
+fn contains(path: &Path, text: &str) -> bool {
+    match fs::read_dir(path) {
+        Ok(entries) => entries.flatten().any(|it| contains(&it.path(), text)),
+        Err(_) => {
+            let bytes = fs::read(path).unwrap_or_default();
+            String::from_utf8_lossy(&bytes).contains(text)
+        }
+    }
+}
+
+#[test]
+fn each_audience_gets_only_its_own_rows_and_columns() {
+    let Some(mut rig) = rig(&[]) else { return };
+    rig.alter(INVOICES);
+    let for_bob = |more: &[&'static str]| {
+        let columns = ["--columns", "id,amount,note"];
+        [&["--tables", "invoice", "--for", "bob"], &columns[..], more].concat()
+    };
+    for (condition, why) in [
+        ("client = 'bob'", "column \"client\" does not exist"),
+        ("amount > random()", "IMMUTABLE"),
+        (
+            "true)); DROP TABLE invoice; SELECT ((1",
+            "multiple commands",
+        ),
+    ] {
+        rig.share(&for_bob(&["--where", condition]));
+        assert_says(&rig.stopped("share"), why);
+    }
+    // `share` waits until `apply` has announced the reader's key.
+    rig.share(&for_bob(&["--where", "customer = 'bob'"]));
+    rig.hear("share", "bob has not announced a reading key");
+    rig.apply(&["--history"]);
+    rig.apply_for_carol();
+    let for_carol = [
+        "--tables",
+        "invoice",
+        "--for",
+        "carol",
+        "--where",
+        "customer = 'carol'",
+    ];
+    rig.share_as("carol's share", &for_carol);
+    let both_follow = |rig: &mut Rig, customer: &str, note: &str| {
+        let bobs = format!("SELECT id, amount, {note} FROM invoice WHERE {customer} = 'bob'");
+        rig.copies("bob", "TABLE alice_for_bob.invoice", &bobs);
+        let carols = format!("SELECT * FROM invoice WHERE {customer} = 'carol'");
+        rig.copies("carol", "TABLE alice_for_carol.invoice", &carols);
+    };
+    both_follow(&mut rig, "customer", "note");
+
+    // The filter is not in the replica identity, and the stream omits the long note of row 2.
+    rig.alter(
+        "UPDATE invoice SET customer = CASE id WHEN 1 THEN 'carol' WHEN 2 THEN 'bob' END;
+        INSERT INTO invoice VALUES (4, 'bob', 40, 'secret-margin', repeat('secret-large', 25000)),
+            (5, 'bob', 50, 'secret-margin', 'secret-five');
+        UPDATE invoice SET id = 6, amount = 60 WHERE id = 5",
+    );
+    both_follow(&mut rig, "customer", "note");
+    let versions = "SELECT string_agg(key || ':' || (value IS NOT NULL), ' ' ORDER BY key, version)
+        FROM consortium.history WHERE owner = 'alice/bob' AND key IN ('1', '5')";
+    assert_eq!(rig.local(versions), "1:true 1:false 5:true 5:false");
+
+    // While nothing runs, other columns take the names in --where and --columns.
+    let words = rig.kill("share");
+    rig.restart("apply");
+    rig.alter(
+        "UPDATE invoice SET amount = amount + 1;
+        ALTER TABLE invoice RENAME note TO remark; ALTER TABLE invoice RENAME margin TO note;
+        ALTER TABLE invoice RENAME customer TO client;
+        UPDATE invoice SET amount = amount + 1 WHERE id <> 4;
+        ALTER TABLE invoice ADD customer text DEFAULT 'bob', ADD gone text DEFAULT 'secret-margin';
+        UPDATE invoice SET amount = amount + 1 WHERE id <> 4;
+        ALTER TABLE invoice DROP gone, ADD late text DEFAULT 'secret-margin';
+        UPDATE invoice SET amount = amount + 1 WHERE id <> 4",
+    );
+    rig.start("share", &Vec::from_iter(words.iter().map(String::as_str)));
+    both_follow(&mut rig, "client", "remark");
+    rig.copy_becomes("alice/bob.invoice", "current");
+    assert_eq!(rig.check().1, Some(0));
+    let url = rig.alice.url("alice");
+    rig.done(&["share", &url, "--dir", "alice", "--for", "bob", "--check"]);
+
+    let row = rig.done(&["row", "alice.invoice", "6", "--proof", "p", "--dir", "bob"]);
+    assert_eq!(row, r#"{"id":"6","amount":"64","remark":"secret-five"}"#);
+    let verified = rig.done(&["verify", "--genesis", "genesis.json", "--proof", "p"]);
+    assert_says(&verified, "secret-five");
+    let large = rig.done(&["row", "alice_for_bob.invoice", "4", "--dir", "bob"]);
+    assert_eq!(large.matches("secret-large").count(), 25000);
+    let left = rig.fails(&["row", "alice.invoice", "1", "--dir", "bob"]);
+    assert_says(&left, "no such row");
+    let outsider = rig.fails(&["row", "alice/bob.invoice", "6", "--dir", "dave"]);
+    assert_says(&outsider, "not a reader");
+
+    // A narrower filter also applies to the changes that are waiting in the slot.
+    rig.share(&for_bob(&[]));
+    assert_says(&rig.stopped("share"), "shared with --where before");
+    rig.alter("INSERT INTO invoice VALUES (7, 'bob', 700, 'secret-margin', 'secret-outside')");
+    rig.share(&for_bob(&["--where", "client = 'bob' AND amount < 60"]));
+    rig.alter("DELETE FROM invoice WHERE id IN (3, 4)");
+    let rest = "SELECT id, amount, remark FROM invoice WHERE id = 2";
+    rig.copies("bob", "TABLE alice_for_bob.invoice", rest);
+    rig.copy_is("consortium.gaps", "");
+
+    // Neither argument keeps the owner from changing her table.
+    rig.alter("ALTER TABLE invoice DROP client, DROP amount; UPDATE invoice SET id = id + 10");
+    rig.copy_becomes("alice/bob.invoice", "no longer shared");
+    rig.hear("share", "the column \"client\" of --where was dropped");
+
+    let seen = rig.seen_by("bob");
+    assert_says(&seen, "secret-five");
+    for hidden in [
+        "secret-margin",
+        "secret-outside",
+        "invoice/3",
+        "invoice/7",
+        "customer",
+    ] {
+        assert!(!seen.contains(hidden), "bob can see {hidden}");
+    }
+    rig.kill_all();
+    assert!(contains(&rig.path("dave"), "_private/alice/_tables/bob/"));
+    for place in ["dave", "dave.log"] {
+        for hidden in ["secret-", "invoice", "amount"] {
+            assert!(!contains(&rig.path(place), hidden), "{place} has {hidden}");
+        }
+    }
+}
+
+#[test]
+fn an_audience_that_cannot_be_read_is_paused_alone_and_readers_can_change() {
+    let Some(mut rig) = rig(&[]) else { return };
+    rig.alter(
+        "CREATE TABLE item (id int, region text, price int, PRIMARY KEY (id, region))
+            PARTITION BY LIST (region);
+        CREATE TABLE other (price int, region text NOT NULL, id int NOT NULL);
+        ALTER TABLE item ATTACH PARTITION other DEFAULT;
+        CREATE TABLE north PARTITION OF item FOR VALUES IN ('north');
+        CREATE TABLE log (line text, level int);
+        INSERT INTO item VALUES (1, 'north', 5), (2, 'south', 6), (3, 'south', 500);
+        INSERT INTO log VALUES ('kept', 2), ('secret-outside', 0)",
+    );
+    for reader in ["bob", "carol"] {
+        rig.done(&["reading-key", "announce", "--dir", reader]);
+    }
+    let shop = |readers: &'static str| {
+        let tables = [
+            "--tables",
+            "item,log",
+            "--audience",
+            "shop",
+            "--for",
+            readers,
+        ];
+        let filters = [
+            "--where",
+            "item: 100 / price > 0",
+            "--where",
+            "log: level > 1",
+        ];
+        [&tables[..], &filters, &["--columns", "log: line"]].concat()
+    };
+    rig.share(&shop("bob"));
+    rig.share_as("second share", &["--tables", "north", "--for", "bob"]);
+    rig.hear("share", "alice/shop shares: item, log");
+    // This `apply` starts late, so it has to find the audience and load it.
+    rig.apply(&[]);
+    let follows = |rig: &mut Rig, reader: &str| {
+        let items = "SELECT * FROM item WHERE price <= 100";
+        rig.copies(reader, "TABLE alice_for_shop.item", items);
+        let lines = "SELECT line FROM log WHERE level > 1";
+        rig.copies(reader, "TABLE alice_for_shop.log", lines);
+    };
+    follows(&mut rig, "bob");
+    rig.alter(
+        "UPDATE item SET region = 'north' WHERE id = 2; UPDATE item SET price = 7 WHERE id = 3;
+        INSERT INTO item SELECT n, 'west', n FROM generate_series(10, 400) n;
+        TRUNCATE log; INSERT INTO log VALUES ('new', 3), ('secret-outside', NULL)",
+    );
+    follows(&mut rig, "bob");
+
+    // A row for which the filter fails stops its table until it is corrected.
+    rig.alter("UPDATE item SET price = 0 WHERE id = 400");
+    rig.hear("share", "division by zero");
+    rig.alter("DELETE FROM item WHERE id > 20");
+    follows(&mut rig, "bob");
+
+    let prefix = "_private/alice/_tables/shop/";
+    rig.write_damaged_envelope(prefix);
+    rig.pauses("alice/shop", "an entry that alice signed cannot be read");
+    rig.alter("INSERT INTO item VALUES (4, 'north', 8)");
+    rig.copies("bob", "TABLE alice_for_bob.north", "TABLE north");
+    assert_eq!(rig.check().1, Some(1));
+    rig.restart("share");
+    follows(&mut rig, "bob");
+    rig.hear("apply", "the tables of alice/shop have resumed");
+
+    // A reader that is added without the past gets the current rows, but no earlier ones.
+    let change = ["space", "change", prefix, "--dir", "alice", "--as", "alice"];
+    let words = rig.kill("share");
+    rig.done(&[&change[..], &["--add-readers", "carol", "--from-now"]].concat());
+    rig.start("share", &Vec::from_iter(words.iter().map(String::as_str)));
+    assert_says(&rig.stopped("share"), "is not named in --for");
+    rig.apply_for_carol();
+    rig.share(&shop("bob,carol"));
+    rig.alter("INSERT INTO item VALUES (5, 'north', 9)");
+    follows(&mut rig, "carol");
+    follows(&mut rig, "bob");
+    let seen = rig.seen_by("carol");
+    assert_says(&seen, "west");
+    assert!(!seen.contains("kept") && !rig.seen_by("bob").contains("secret-outside"));
+
+    rig.done(&[&change[..], &["--remove-readers", "bob"]].concat());
+    rig.pauses("alice/shop", "does not have the key of a reader");
+    rig.alter("INSERT INTO item VALUES (6, 'north', 9)");
+    follows(&mut rig, "carol");
+    rig.copies("bob", "TABLE alice_for_bob.north", "TABLE north");
+    assert_eq!(
+        rig.local("SELECT count(*) FROM alice_for_shop.item WHERE id = 6"),
+        "0"
+    );
+}
