@@ -13,8 +13,9 @@ import { chance, changing, Front, Ledger, until } from "../../clients/javascript
 import { Browser, TAB } from "./driver.mjs";
 
 const CHECKED = /Checked in your browser/;
+const MARKUP = "<img src=x onerror=alert(1)>";
 /** Markup, a change of direction and an invisible character. It fits into a table's name. */
-const HOSTILE = "<img src=x onerror=alert(1)>\u202Eevil\u200B";
+const HOSTILE = `${MARKUP}\u202Eevil\u200B`;
 const SHOWN = /<img src=x onerror=alert\(1\)>U\+202EevilU\+200B/;
 const TIME = String.raw`[\d-]{10} [\d:]{8} UTC`;
 const INVOICE = { id: "integer", customer: "text", cents: "bigint", status: "text", paid: "date" };
@@ -258,7 +259,7 @@ test("hostile tables stay text, stay small, and do not hide other rows", async (
   const table = `bob/${encodeURIComponent(HOSTILE)}`;
   const rows = await visit(`table/${table}`, /no longer shared/);
   assert.match(rows, /deep malformed.*huge large row.*number malformed.*short\s+left out/s);
-  await assertInert(6);
+  await assertInert(5);
   await browser.picture("console-hostile");
   await visit(`row/${table}/${encodeURIComponent(HOSTILE)}`, /50,000 characters/);
   await assertInert(4);
@@ -323,7 +324,8 @@ test("a thousand tables come in pages, which continue with the next owner", asyn
 test("a space shows its rules, also earlier ones, and its usage", async () => {
   const rules = [
     `"the amount never changes" = 'old == null || new.cents == old.cents'`,
-    `${JSON.stringify(HOSTILE)} = ${JSON.stringify(`key != ${JSON.stringify(HOSTILE)}`)}`,
+    // The ledger itself rejects invisible characters in rules.
+    `"${MARKUP}" = 'key != "${MARKUP}"'`,
   ];
   writeFileSync(pathOf("first.toml"), rules[0]);
   writeFileSync(pathOf("second.toml"), rules.join("\n"));
@@ -338,10 +340,11 @@ test("a space shows its rules, also earlier ones, and its usage", async () => {
   await browser.click("orders/");
   const text = await browser.sees(/Rules.*Checked.*never changes\s+old == null.*Rule set 2/s);
   assert.match(text, /not encrypted.*holds 1 key, with 20 B.*alice\s+[\d.,]+ \w+ of/s);
-  await assertInert(2);
+  assert.ok(text.includes(MARKUP) && text.includes(`key != "${MARKUP}"`), text);
+  assert.deepEqual(await texts("main img"), []);
   await browser.picture("console-space");
   await browser.click("Earlier rules");
-  assert.doesNotMatch(await browser.sees(/never changes.*Rule set 1/s), SHOWN);
+  assert.doesNotMatch(await browser.sees(/never changes.*Rule set 1/s), /<img/);
 });
 
 test("a confidential space shows its readers, and only what is public of its values", async () => {
@@ -471,9 +474,10 @@ test("a disclosure that is chosen with the keyboard shows its value, writer and 
 });
 
 test("among a hundred members, those that need attention come first", async () => {
+  // The report does not change, so that the link is not replaced just before the click.
+  const health = await json(`${ledger.apis[0]}/v1/health`);
   front.meddle = changing((body, path) => {
     if (path !== "/v1/health") return body;
-    const health = JSON.parse(body);
     const usual = { ...health.members[1], state: "up", leader: false };
     const members = Array.from({ length: 100 }, (_, i) => ({ ...usual, name: `member-${i}` }));
     Object.assign(members[70], { state: "behind", lag: 250, name: HOSTILE, version: HOSTILE });

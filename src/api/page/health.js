@@ -156,7 +156,8 @@ function membersTable(health, members, membership) {
 /** Explains the table of members. @param {any} status */
 const legend = (status) =>
   remark(
-    `${status.quorum} signatures form a quorum in view ${status.view}. `,
+    status.quorum === 1 ? "One signature forms" : `${status.quorum} signatures form`,
+    ` a quorum in view ${status.view}. `,
     "The other members report their own heights, versions and clocks.",
   );
 
@@ -165,7 +166,7 @@ const legend = (status) =>
  * @param {any} status @param {any} health @param {any} membership @returns {Content}
  */
 export function memberList(status, health, membership) {
-  if (!health) return [lacksScope("The health of each member", "monitor"), legend(status)];
+  if (!health) return lacksScope("The health of each member", "monitor");
   const members = sorted(health);
   const squares = members.map((it) => {
     const { tone, word } = stateOf(it);
