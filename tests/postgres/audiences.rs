@@ -44,9 +44,12 @@ impl Rig {
 
     /// Returns all events of the ledger, decrypted as far as `reader` can.
     fn seen_by(&self, reader: &str) -> String {
-        self.done(&[
-            "tail", "--from", "0", "--dir", reader, "--as", reader, "-o", "json",
-        ])
+        let tail = ["tail", "--from", "0", "-o", "json"];
+        let events = self.done(&[&tail[..], &["--dir", reader, "--as", reader]].concat());
+        // An operation is printed in hexadecimal if any of its values is not text.
+        let decode = |text: &str| hex::decode(text).unwrap_or_else(|_| text.into());
+        let bytes: Vec<u8> = events.split('"').flat_map(decode).collect();
+        String::from_utf8_lossy(&bytes).into()
     }
 
     fn fails(&self, words: &[&str]) -> String {
@@ -186,7 +189,7 @@ fn each_audience_gets_only_its_own_rows_and_columns() {
     rig.hear("share", "the column \"client\" of --where was dropped");
 
     let seen = rig.seen_by("bob");
-    assert_says(&seen, "secret-five");
+    assert!(seen.contains("secret-five") && seen.contains("invoice/5"));
     for hidden in [
         "secret-margin",
         "secret-outside",
@@ -285,7 +288,7 @@ fn an_audience_that_cannot_be_read_is_paused_alone_and_readers_can_change() {
     follows(&mut rig, "carol");
     follows(&mut rig, "bob");
     let seen = rig.seen_by("carol");
-    assert_says(&seen, "west");
+    assert!(seen.contains("west"));
     assert!(!seen.contains("kept") && !rig.seen_by("bob").contains("secret-outside"));
 
     rig.done(&[&change[..], &["--remove-readers", "bob"]].concat());
