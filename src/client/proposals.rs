@@ -49,6 +49,10 @@ pub enum AgreementStep {
 
 impl AgreementEvent {
     /// Decodes `event`. Returns `None` if it is not about an agreement, or if it was rejected.
+    #[expect(
+        clippy::wildcard_enum_match_arm,
+        reason = "the other operations concern no agreement"
+    )]
     pub fn of(event: &Event) -> Option<Self> {
         let result = Some(&event.result).filter(|result| result.code == 0)?;
         let operation = hex::decode(event.operation.as_str()?).ok()?;

@@ -155,6 +155,10 @@ impl From<AskError> for Halt {
 }
 
 impl From<ConfidentialError> for Halt {
+    #[expect(
+        clippy::wildcard_enum_match_arm,
+        reason = "all other errors need an operator"
+    )]
     fn from(error: ConfidentialError) -> Self {
         let what = plain(&error.to_string());
         match error {

@@ -29,6 +29,10 @@ impl<E: Into<Failure> + std::fmt::Display> From<ConfidentialError<E>> for Failur
 }
 
 /// Converts `error`. `signer` is the name that the user gave for the key, if any.
+#[expect(
+    clippy::wildcard_enum_match_arm,
+    reason = "only some errors and readers have specific advice"
+)]
 pub(crate) fn explain<E>(error: ConfidentialError<E>, signer: Option<&str>) -> Failure
 where
     E: Into<Failure> + std::fmt::Display,

@@ -121,6 +121,10 @@ fn from(key: &[u8], is_hex: bool) -> String {
 }
 
 /// Runs `query` and prints all of its pages.
+#[expect(
+    clippy::wildcard_enum_match_arm,
+    reason = "only some queries have a prefix"
+)]
 pub(super) async fn print(
     common: &Common,
     query: Query,

@@ -79,6 +79,10 @@ pub(crate) fn page(query: &Query, answer: &Answer) -> String {
 type Rows = (&'static [&'static str], Vec<Vec<String>>);
 
 /// Returns the table for one page of a query about entries, or `None` for any other query.
+#[expect(
+    clippy::wildcard_enum_match_arm,
+    reason = "the other queries have no rows of values"
+)]
 pub(crate) fn rows(query: &Query, answer: &Answer) -> Option<Rows> {
     let entries = answer.entries.iter();
     Some(match query {

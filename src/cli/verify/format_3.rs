@@ -16,6 +16,10 @@ type Lines = Vec<(&'static str, String)>;
 
 /// Returns the sentence and the details for `answer`, or `None` for another kind of query.
 /// `time_us` is the time of the state that was read.
+#[expect(
+    clippy::wildcard_enum_match_arm,
+    reason = "`statement` describes the other queries"
+)]
 pub(super) fn page(query: &Query, answer: &Answer, time_us: u64) -> Option<(String, String)> {
     let (sentence, lines) = match query {
         Query::Rules(prefix, at) => {

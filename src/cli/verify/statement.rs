@@ -90,6 +90,10 @@ pub(super) fn page(query: &Query, answer: &Answer, header: &Header) -> (String, 
     (format!("{}, {fact}", moment(header)), items)
 }
 
+#[expect(
+    clippy::wildcard_enum_match_arm,
+    reason = "`format_3` describes the other queries"
+)]
 fn listing(query: &Query, answer: &Answer, header: &Header) -> String {
     // A page says nothing about the items before its start, which the question names.
     let rest = if answer.next.is_some() {

@@ -18,6 +18,10 @@ pub(super) enum Form {
 }
 
 /// Takes `operation` apart. Returns `None` if it has neither conditions nor changes.
+#[expect(
+    clippy::wildcard_enum_match_arm,
+    reason = "only some operations have a short form"
+)]
 pub(super) fn split(operation: &[u8]) -> Option<(Form, Transaction)> {
     let (empty, copy) = (Transaction::default(), Bytes::copy_from_slice);
     if let Ok(read) = Operation::from_bytes(operation) {

@@ -36,6 +36,10 @@ fn envelope(version: &Version) -> Option<&Bytes> {
     version.value.as_ref().filter(|it| Header::read(it).is_ok())
 }
 
+#[expect(
+    clippy::wildcard_enum_match_arm,
+    reason = "only some queries have a range"
+)]
 fn range_of(query: &mut Query) -> Option<&mut Range> {
     match query {
         Query::List(range, _) | Query::Diff(range, ..) => Some(range),

@@ -56,7 +56,6 @@ impl Change {
 
     /// Lets the added readers read only what is written from now on.
     #[must_use]
-    #[expect(clippy::wrong_self_convention, reason = "it is not a conversion")]
     pub fn from_now(mut self) -> Self {
         self.is_from_now = true;
         self
