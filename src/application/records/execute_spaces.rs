@@ -144,6 +144,10 @@ impl Step<'_, '_> {
         if let Some(waiting) = self.wait_for_owners(&space, operation) {
             return Ok(waiting);
         }
+        // A write to a new space at this prefix would otherwise appear to have met the old rules.
+        if self.spaces.ruled.of(prefix).is_some() {
+            self.postpone_writes(&space.prefix);
+        }
         let stamp = self.stamp();
         self.spaces.remove(self.draft, prefix, &stamp);
         Ok(Bytes::new())

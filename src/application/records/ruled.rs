@@ -242,8 +242,11 @@ impl Step<'_, '_> {
                 let why = "changing or removing a rule requires a vote of the members";
                 return Err(space.refused(Code::NeedsVote, why));
             }
-            // Otherwise new owners could gain the right to weaken all rules by adding one.
-            keepers = earlier.owner;
+            // Otherwise new owners could gain the right to weaken all rules by adding one. A sole
+            // owner is recorded itself, because earlier owners have no right to weaken its rules.
+            if space.owner.is_joint() {
+                keepers = earlier.owner;
+            }
         }
         let row = self.next_row(&space, number, keepers, rule_set)?;
         if let Some(waiting) = self.wait_for_owners(&space, operation) {
@@ -267,6 +270,11 @@ impl Step<'_, '_> {
             let used = &mut self.draft.counters.key_bytes;
             used.add(&current.account, current.key_bytes);
         }
+        self.postpone_writes(prefix);
+    }
+
+    /// Keeps the rest of the block from writing to a space at `prefix`, whose rules have changed.
+    pub(super) fn postpone_writes(&mut self, prefix: &Bytes) {
         if let Some(budget) = &mut self.meter.budget {
             budget.checks.changed.insert(prefix.clone());
         }

@@ -222,6 +222,31 @@ fn an_accomplice_does_not_help_to_weaken_earlier_rules() {
 }
 
 #[test]
+fn former_owners_cannot_weaken_the_rules_that_a_sole_owner_added() {
+    let mut ledger = Ledger::of(3, Records::new());
+    ledger.does("alice", space("r/", &["everybody"]));
+    ledger.does("alice", owned_by("alice,bob"));
+    assert_eq!(both(&mut ledger, set_rules(0, &[ODD])), "done");
+    assert_eq!(both(&mut ledger, owned_by("alice")), "done");
+    assert_eq!(ledger.says("alice", set_rules(1, &[ODD, SMALL])), "done");
+    assert_eq!(ledger.says("alice", owned_by("alice,bob")), "done");
+    assert_eq!(both(&mut ledger, set_rules(2, &[ODD])), "needs_vote");
+}
+
+#[test]
+fn a_version_in_a_recreated_space_does_not_appear_to_have_met_the_earlier_rules() {
+    let mut ledger = with_rules(&[POSITIVE]);
+    let block = [remove(), space("r/", &["alice"]), put("r/1", "-1")];
+    let outcomes = ledger.block(&block.map(|it| ("alice", bytes(&it))));
+    assert_eq!([outcomes[0].code, outcomes[1].code], [0, 0]);
+    assert!(outcomes[2].is_postponed());
+    assert_eq!(ledger.says("alice", put("r/1", "-1")), "done");
+    let (key, version) = ("r/1".into(), None);
+    let answer = ledger.ask(Query::Provenance { key, version });
+    assert_eq!(messages(&answer), [""; 0]);
+}
+
+#[test]
 fn joint_owners_weaken_their_own_rules_only_together() {
     let mut ledger = Ledger::of(3, Records::new());
     ledger.does("alice", space("r/", &["everybody"]));
