@@ -236,7 +236,7 @@ async fn print(common: &Common, reader: &Reader, prefix: Bytes) -> Result<(), Fa
         let (who, prefix) = (&reader.who, advice::word(&space.prefix));
         say(format!(
             "note: {who} cannot read anything yet. The owner must repeat `consortium space change \
-             {prefix} --add-readers WHO`"
+             {prefix} --add-readers WHO`, with --from-now if {who} must not read the past"
         ));
     }
     let (id, hides_keys) = (hex::encode(space.id), space.names == Names::Hidden);

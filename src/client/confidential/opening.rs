@@ -10,7 +10,7 @@ use consortium_application::records::{
     Answer, Condition, Entry, LIMIT, LIMIT_MAX, Query, Range, Transaction, Version,
 };
 use consortium_committee::Height;
-use consortium_confidential::{Header, Names};
+use consortium_confidential::{Header, Names, Space};
 use consortium_crypto::PublicKey;
 
 use super::opener::{Failed, Opener, Pages};
@@ -34,6 +34,11 @@ pub struct OpenedAnswer<E = ClientError> {
 /// Returns the envelope in `version`. An entry from before format 3 can have a plain value instead.
 fn envelope(version: &Version) -> Option<&Bytes> {
     version.value.as_ref().filter(|it| Header::read(it).is_ok())
+}
+
+fn does_not_open<E>(key: &Bytes, signer: &PublicKey) -> ConfidentialError<E> {
+    let (key, signer) = (key.clone(), *signer);
+    ConfidentialError::Unreadable { key, signer }
 }
 
 #[expect(
@@ -144,7 +149,8 @@ impl<P: Pages> Opener<P> {
         for entry in entries {
             let is_deletion = entry.version.as_ref().is_some_and(|it| it.value.is_none());
             if is_deletion && !names.contains_key(&entry.key) {
-                names.insert(entry.key.clone(), self.name_of(&entry.key).await?);
+                let name = self.name_of(&entry.key).await?;
+                names.insert(entry.key.clone(), name.unwrap_or_else(|| entry.key.clone()));
             }
         }
         let rename = |key: &mut Bytes| *key = names.get(key).unwrap_or(key).clone();
@@ -187,17 +193,24 @@ impl<P: Pages> Opener<P> {
                     Err(error) if error.is_about_content() => errors.push(error),
                     Err(error) => return Err(error),
                 },
-                None => *key = self.name_of(key).await?,
+                None => match self.name_of(key).await? {
+                    Some(name) => *key = name,
+                    None => errors.push(does_not_open(key, signer)),
+                },
             }
             names.insert(stored_key, key.clone());
         }
         for (key, condition) in &mut all.conditions {
             // A condition on a value would be on its envelope, and stays with the stored key.
             if is_private(key) && !matches!(condition, Condition::Value(_)) {
-                *key = match names.get(key) {
-                    Some(name) => name.clone(),
+                let name = match names.get(key) {
+                    Some(name) => Some(name.clone()),
                     None => self.name_of(key).await?,
                 };
+                match name {
+                    Some(name) => *key = name,
+                    None => errors.push(does_not_open(key, signer)),
+                }
             }
         }
         Ok((all, errors))
@@ -223,15 +236,30 @@ impl<P: Pages> Opener<P> {
         let Some((form, sealed)) = forms::split(operation) else {
             return Ok((Bytes::copy_from_slice(operation), Vec::new()));
         };
-        let (all, errors) = self.open_changes(&sealed, signer).await?;
-        Ok((forms::join(form, all)?, errors))
+        let (all, mut errors) = self.open_changes(&sealed, signer).await?;
+        // Any signer can choose stored keys whose names are repeated or exceed a limit.
+        let opened = forms::join::<P::Error>(form, all).unwrap_or_else(|_| {
+            let keys = forms::private_keys(operation);
+            errors.extend(keys.first().map(|key| does_not_open(key, signer)));
+            Bytes::copy_from_slice(operation)
+        });
+        Ok((opened, errors))
     }
 
     /// Returns the writer's key for a stored key, from a recent version that has a value. Returns
     /// the stored key if there is no such version that opens.
-    async fn name_of(&self, stored_key: &Bytes) -> Result<Bytes, Failed<P>> {
+    ///
+    /// Returns `None` for a plain name in a space that hides names. A deletion or condition with
+    /// such a key would look like one on the entry of that name, although it never concerns it.
+    async fn name_of(&self, stored_key: &Bytes) -> Result<Option<Bytes>, Failed<P>> {
         let seen = self.of_stored(stored_key, 1).await?;
-        if seen.is_some_and(|it| it.space.names == Names::Hidden && self.is_reader(&it.space)) {
+        let Some(seen) = seen.filter(|it| it.space.names == Names::Hidden) else {
+            return Ok(Some(stored_key.clone()));
+        };
+        if !Space::has_stored_form(&seen.space.prefix, Names::Hidden, stored_key) {
+            return Ok(None);
+        }
+        if self.is_reader(&seen.space) {
             let (key, from, limit) = (stored_key.clone(), None, LIMIT);
             let history = self.first(Query::History { key, from, limit }).await?;
             for entry in history.answer.entries {
@@ -242,13 +270,13 @@ impl<P: Pages> Opener<P> {
                     continue;
                 };
                 match self.open(stored_key, &version.client, envelope).await {
-                    Ok(opened) => return Ok(opened.key.into()),
+                    Ok(opened) => return Ok(Some(opened.key.into())),
                     Err(error) if error.is_about_content() => {}
                     Err(error) => return Err(error),
                 }
             }
         }
-        Ok(stored_key.clone())
+        Ok(Some(stored_key.clone()))
     }
 
     /// Returns the file that proves one version of `key`, by default the newest, to an outsider.

@@ -69,7 +69,8 @@ impl Keyring {
     }
 
     /// Like [`Keyring::put`], but only if the value of `key` is `old`, where `None` means that the
-    /// key is absent. If it has another value, the result code is `unmet`.
+    /// key is absent. Otherwise the result code is `unmet`, or `mismatch` if `old` is `None` or the
+    /// key is not confidential.
     pub async fn cas(
         &self,
         key: &[u8],
