@@ -243,9 +243,9 @@ fn streamed_once(rig: &mut Rig, is_confidential: bool, key: &str, rows: u64, siz
     let last = rig.alice.sql(
         "alice",
         &format!(
-            "DO $$ BEGIN FOR first IN 1..{rows} BY {size} LOOP
+            "DO $$ BEGIN FOR lowest IN 1..{rows} BY {size} LOOP
                 INSERT INTO ours SELECT {values}
-                FROM generate_series(first::int8, first + {size} - 1) n, CAST(n AS int) id;
+                FROM generate_series(lowest::int8, lowest + {size} - 1) n, CAST(n AS int) id;
                 COMMIT;
             END LOOP; END $$;
             SELECT {key} FROM CAST({rows} AS int8) n"
