@@ -481,7 +481,7 @@ export interface AnnouncedKey extends Stamp {
   generation: number;
 }
 
-/** A change whose envelope this client cannot open. */
+/** A change or a condition that this client cannot open. */
 export interface Unreadable {
   /** The stored key. */
   key: Uint8Array;

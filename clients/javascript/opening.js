@@ -150,8 +150,20 @@ export class Opener {
     const transaction = { if: [], do: [] };
     /** @type {Unreadable[]} */
     const unreadable = [];
+    const signer = writer.signer ?? writer.client;
+    const report = (/** @type {Uint8Array} */ key, /** @type {string} */ why) => {
+      const message = `${shown(key)}, signed by ${signer}: ${why}`;
+      const error = new ConfidentialError("envelope_unreadable", message);
+      unreadable.push({ key, signer, error });
+    };
     /** @type {(step: Steps["do"][number]) => Promise<Steps["do"][number]>} */
-    const named = async (step) => ({ ...step, key: await this.#nameOf(step.key, height) });
+    const named = async (step) => {
+      if (await this.#isFalseName(step.key)) {
+        report(step.key, "the space hides names, so this is not the entry of that name");
+        return step;
+      }
+      return { ...step, key: await this.#nameOf(step.key, height) };
+    };
     for (const step of steps.do) {
       const { key, value } = step;
       if (!value) transaction.do.push(await named(step));
@@ -159,13 +171,21 @@ export class Opener {
       else {
         const opened = await this.#open(key, value, writer, height);
         const isOpen = !(opened instanceof ConfidentialError);
-        if (!isOpen)
-          unreadable.push({ key, signer: writer.signer ?? writer.client, error: opened });
+        if (!isOpen) unreadable.push({ key, signer, error: opened });
         transaction.do.push(isOpen ? opened : step);
       }
     }
     for (const step of steps.if) transaction.if.push(await named(step));
-    return { transaction, unreadable };
+    // The ledger compares only stored keys, and a name can look like another stored key.
+    const names = transaction.do.map(({ key }) => hex(key));
+    /** @type {Map<string, number>} */
+    const counts = new Map();
+    for (const name of names) counts.set(name, (counts.get(name) ?? 0) + 1);
+    const repeated = steps.do.find(
+      ({ key }, at) => hex(key) !== names[at] && counts.get(names[at]) !== 1,
+    );
+    if (repeated) report(repeated.key, "its name is also the key of another change");
+    return { transaction: repeated ? steps : transaction, unreadable };
   }
 
   /**
@@ -221,13 +241,18 @@ export class Opener {
       const isOld = cached && cached.page.certified.height < height;
       if (!(error instanceof ConfidentialError && isOld)) throw error;
     }
+    return use(await this.#loadView(storedKey, epoch));
+  }
+
+  /** @param {Uint8Array} storedKey @param {number} epoch */
+  async #loadView(storedKey, epoch) {
     const view = await this.#keyring.load(storedKey, epoch).catch((error) => {
       if (!(error instanceof AccessError) || error.status !== 403) throw error;
       const message = `opening ${shown(storedKey)} needs a token with the scope read`;
       throw new ConfidentialError("no_grant", message);
     });
     if (!view) throw noSpace(storedKey);
-    return use(view);
+    return view;
   }
 
   /** @param {View} view @param {number} epoch */
@@ -244,6 +269,23 @@ export class Opener {
       }
     }
     return this.#keyring.keys(view, epoch);
+  }
+
+  /**
+   * Returns whether `storedKey` is a plain name in a space that hides names. A condition or
+   * deletion with such a key looks like one on the entry of that name, but never concerns it.
+   * @param {Uint8Array} storedKey
+   */
+  async #isFalseName(storedKey) {
+    if (!this.isNeeded(storedKey)) return false;
+    try {
+      const { space } = this.#keyring.cached(storedKey) ?? (await this.#loadView(storedKey, 0));
+      const isTag = mayHide(storedKey) && storedKey.length === space.prefix.length + TAG_DIGITS;
+      return space.hidesNames && !isTag;
+    } catch (error) {
+      if (error instanceof ConfidentialError) return false;
+      throw error;
+    }
   }
 
   /**

@@ -355,6 +355,39 @@ test("an envelope that does not open names its signer, and is never accepted", a
     { put: { key: `${space}bank`, value: "110" } },
   ]);
   assert.equal(await textAt(maker, `${space}bank`), "110");
+
+  // Keys that only look like a hidden name, or that repeat one, do not open either.
+  const [plain, digits] = [`${space}maker`, space + "1".repeat(64)];
+  const long = space + "n".repeat(900);
+  await bank.transact({ do: [digits, long].map((key) => ({ key, value: "1" })) });
+  const stored = async (key) => {
+    const { entry } = await bank.record(key);
+    return { key: entry.storedKey, value: entry.envelope };
+  };
+  const [sealed, sealedLong] = [await stored(digits), await stored(long)];
+  const absent = (key) => ({ key, value: null });
+  const propose = (steps) => bank.submit(format3.propose([MAKER], 600, operations.transact(steps)));
+  const proposals = [
+    await propose({ if: [absent(plain)], do: [sealed] }),
+    await propose({ if: [absent(plain + "1".repeat(64))], do: [sealed] }),
+    await propose({ do: [absent(plain)] }),
+    await propose({ do: [sealed, absent(digits)] }),
+  ];
+  // With its names in place of the tags, this one is larger than an agreement may be.
+  const large = await propose({ if: Array(80).fill(absent(sealedLong.key)), do: [sealed] });
+  await sync(large, maker);
+  for (const { result } of proposals) {
+    await assert.rejects(maker.agreements.accept(text(result)), { code: "envelope_unreadable" });
+  }
+  const later = await eventsOf(maker, proposals[0], large, { prefix: space });
+  assert.deepEqual(
+    later.map((event) => event.unreadable?.[0].signer),
+    [BANK, BANK, BANK, BANK, undefined],
+  );
+  assert.deepEqual(
+    later[4].operation.propose.transact.if,
+    Array(80).fill({ absent: { key: long } }),
+  );
 });
 
 test("a lying member cannot make a writer use an old epoch or a wrong reader's key", async () => {

@@ -82,7 +82,7 @@ class Provenance(FoundRules):
 
 @dataclass(frozen=True)
 class Unreadable:
-    """A change whose envelope this client cannot open."""
+    """A change or a condition that this client cannot open."""
 
     key: bytes
     """The stored key."""

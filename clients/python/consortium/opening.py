@@ -6,6 +6,7 @@ proof are raised as usual.
 """
 
 import re
+from collections import Counter
 from collections.abc import Callable
 from dataclasses import dataclass, field, replace
 from typing import Any, TypeVar
@@ -102,17 +103,36 @@ class Opener(Keyring):
         self, stored: Transaction, client: str, signer: str | None, height: int
     ) -> tuple[Transaction, tuple[Unreadable, ...]]:
         """Opens the changes of a transaction. A change that does not open stays as it is."""
-        changes, unreadable = [], []
+        changes: list[Step] = []
+        unreadable: list[Unreadable] = []
+
+        def report(key: bytes, why: str) -> None:
+            message = f"{key!r}, signed by {signer or client}: {why}"
+            error = ConfidentialError("envelope_unreadable", message)
+            unreadable.append(Unreadable(key, signer or client, error))
+
+        def named(step: Step) -> Step:
+            if self._is_false_name(step.key):
+                report(step.key, "the space hides names, so this is not the entry of that name")
+                return step
+            return replace(step, key=self._name_of(step.key, height))
+
         for step in stored.changes:
             if step.value is None:
-                step = Step(self._name_of(step.key, height))
+                step = named(step)
             elif self.is_needed(step.key) and is_envelope(step.value):
                 try:
                     step = self._open(step.key, step.value, client, signer, height)
                 except ConfidentialError as error:
                     unreadable.append(Unreadable(step.key, signer or client, error))
             changes.append(step)
-        conditions = [replace(it, key=self._name_of(it.key, height)) for it in stored.conditions]
+        conditions = [named(it) for it in stored.conditions]
+        # The ledger compares only stored keys, and a name can look like another stored key.
+        counts = Counter(it.key for it in changes)
+        for before, after in zip(stored.changes, changes, strict=True):
+            if before.key != after.key and counts[after.key] > 1:
+                report(before.key, "its name is also the key of another change")
+                return stored, tuple(unreadable)
         return Transaction(tuple(conditions), tuple(changes)), tuple(unreadable)
 
     def disclose(
@@ -150,6 +170,9 @@ class Opener(Keyring):
             except ConfidentialError:
                 if cached.height >= height:
                     raise
+        return use(self._load_view(stored_key, epoch))
+
+    def _load_view(self, stored_key: bytes, epoch: int) -> View:
         try:
             view = self.load(stored_key, epoch)
         except AccessError as error:
@@ -159,7 +182,7 @@ class Opener(Keyring):
             raise ConfidentialError("no_grant", message) from error
         if not view:
             raise no_space(stored_key)
-        return use(view)
+        return view
 
     def _with_grant(self, view: View, epoch: int) -> View:
         """Waits once for the first grant of a reader that has just been added."""
@@ -173,6 +196,21 @@ class Opener(Keyring):
                 sleep(GRANT_PAUSE)
                 view = self.load(space.prefix, epoch) or view
         return view
+
+    def _is_false_name(self, stored_key: bytes) -> bool:
+        """Returns whether `stored_key` is a plain name in a space that hides names.
+
+        A condition or deletion with such a key looks like one on the entry of that name, although
+        it never concerns that entry.
+        """
+        if not self.is_needed(stored_key):
+            return False
+        try:
+            space = (self.cached(stored_key) or self._load_view(stored_key, 0)).space
+        except ConfidentialError:
+            return False
+        is_tag = may_hide(stored_key) and stored_key[:-TAG_DIGITS] == space.prefix
+        return space.hides_names and not is_tag
 
     def _name_of(self, stored_key: bytes, height: int) -> bytes:
         """Returns the key behind a stored key, or the stored key if no version shows it."""

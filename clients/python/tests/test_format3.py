@@ -41,6 +41,7 @@ from consortium.encoding import Reader, part, statement, u
 from consortium.member import Member
 from consortium.opening import Opener
 from consortium.proofs import MALFORMED, read_group
+from consortium.sealing import Sealer
 
 from .ledger import TIMEOUT, Ledger
 
@@ -387,6 +388,35 @@ class Format3(Ledger):
             with patch.object(Opener, "transaction", side_effect=Unreachable("down")):
                 self.assertRaises(Unreachable, next, stream)
             self.assertEqual(next(stream), events[3])
+
+        # Keys that only look like a hidden name, or that repeat one, do not open either.
+        plain, digits = (space + "alice").encode(), (space + "1" * 64).encode()
+        sealer = Sealer(bob)
+        write_digits = Transaction.of({digits: "1"}).to_bytes()
+        sealed = format3.transaction_of(format3.decode(sealer.seal(write_digits)))
+        assert sealed
+        misleading = [
+            Transaction((Step(plain),), sealed.changes),
+            Transaction((Step(plain + b"1" * 64),), sealed.changes),
+            Transaction((), (Step(plain),)),
+            Transaction((), (*sealed.changes, Step(digits))),
+        ]
+        proposals = [bob.submit(format3.propose(["alice"], 600, it)) for it in misleading]
+        # With its names in place of the tags, this one is larger than an agreement may be.
+        long = {f"{space}{it:0900}": "" for it in range(40)}
+        bob.transact(long)
+        view = sealer.find(plain)
+        conditions = tuple(Step(sealer.stored_key(view, it.encode())) for it in long) * 2
+        large = bob.submit(format3.propose(["alice"], 600, Transaction(conditions, sealed.changes)))
+        self.sync(large)
+        for proposal in proposals:
+            with self.failing("envelope_unreadable"):
+                alice.accept(proposal.value.decode())
+        events = self.events(alice, proposals[0], large, prefix=space)
+        signers = [[it.signer for it in event.unreadable] for event in events]
+        self.assertEqual(signers, [["bob"]] * 4 + [[], []])
+        shown = [it["absent"]["key"] for it in events[-1].operation["propose"]["transact"]["if"]]
+        self.assertEqual(shown, [*long, *long])
 
     def test_a_lying_member_cannot_make_a_writer_use_an_old_epoch_or_a_wrong_key(self) -> None:
         alice, space = self.alice, "_private/alice/lies/"
