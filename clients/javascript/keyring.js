@@ -143,7 +143,8 @@ export class Keyring {
   /** @param {Uint8Array} key */
   async #confirmed(key) {
     let view = await this.existing(key);
-    if (!this.#isConfirmed(view.page)) {
+    // A single member could show a state from a time when the ledger tolerated no fault.
+    if (!this.#isConfirmed(view.page) || this.#ledger.members.urls.length === 1) {
       // Its block did not exist before this call, and later reads are at least as new as it.
       await this.#ledger.submit(transact({ do: [] }));
       view = await this.existing(key);

@@ -191,7 +191,8 @@ class Keyring:
     def confirmed(self, key: bytes) -> View:
         """Like `current`, but ignores the pin."""
         view = self.existing(key)
-        if not view.is_confirmed:
+        # A single member could show a state from a time when the ledger tolerated no fault.
+        if not view.is_confirmed or len(self.client._members.order) == 1:
             # Its block did not exist before this call, and later reads are at least as new as it.
             self.client.submit(Transaction((), ()).to_bytes())
             view = self.existing(key)

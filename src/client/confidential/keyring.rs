@@ -259,7 +259,9 @@ impl Keyring {
         let none = || ConfidentialError::no_space(key);
         let seen = self.0.opener.existing(key).await?.ok_or_else(none)?;
         let shared = &self.client().shared;
-        let is_agreed = !seen.is_stale && shared.transport.members_count() > shared.rules.faults();
+        // A single member could show a state from a time when the ledger tolerated no fault.
+        let faults = shared.rules.faults().max(1);
+        let is_agreed = !seen.is_stale && shared.transport.members_count() > faults;
         let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
         let is_recent = now.abs_diff(Duration::from_micros(seen.time_us)) < SPACE_AGE;
         if (is_agreed || is_recent) && !self.0.pins.is_ahead_of(&seen.space) {
