@@ -20,7 +20,8 @@ mod grant;
 mod mac;
 mod reading_key;
 mod space;
-#[cfg(all(test, feature = "grants"))]
+#[cfg(test)]
+#[cfg(feature = "grants")]
 mod tests;
 
 pub use self::disclosure::Disclosure;
