@@ -24,7 +24,8 @@ use tokio::sync::watch;
 use super::super::args::Common;
 use super::super::failure::Failure;
 use super::super::output::{Meter, say};
-use super::standing::{FOLDER, Standing};
+use super::standing::Standing;
+use crate::node::replication::FOLDER;
 use crate::postgres::{Applying, Lag, Report, Sharing};
 
 const WRITE_EVERY: Duration = Duration::from_secs(1);

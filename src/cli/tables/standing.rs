@@ -8,7 +8,6 @@ use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
-pub(super) use crate::node::replication::FOLDER;
 use crate::node::replication::{self, StatusFile};
 
 /// The status of one `share` or `apply` process.
