@@ -1,15 +1,24 @@
 //! Chooses free loopback ports for new members.
 //!
-//! A port is written to `member.toml` some time before the member binds it. Ports are therefore
-//! chosen below the ephemeral range, so that the kernel does not give one to an outgoing connection
-//! in the meantime.
+//! A port is written to `member.toml` some time before the member binds it, and two things could
+//! take it in the meantime:
+//! - The kernel could give it to an outgoing connection. Ports are therefore chosen below the
+//!   ephemeral range.
+//! - Another `init` or `dev` could choose it too. Each chosen port is therefore claimed, by closing
+//!   a connection on the same port of another loopback address. The kernel keeps that connection in
+//!   the state TIME_WAIT for a minute, even after this process exits, and a second claim fails
+//!   during that time. A claim does not hinder the member, and needs no file or cleanup.
 
 use std::collections::BTreeSet;
-use std::fs;
-use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
+use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream, UdpSocket};
+use std::os::fd::OwnedFd;
 use std::path::Path;
+use std::time::Duration;
+use std::{fs, io};
 
 use consortium_node::Config;
+use rustix::io::{FdFlags, fcntl_setfd};
+use rustix::net::{self, AddressFamily, SocketType, sockopt};
 
 use crate::AdminError;
 
@@ -17,6 +26,10 @@ use crate::AdminError;
 const LOWEST: u16 = 10_000;
 /// The start of Linux's default ephemeral range, used if the actual range is unknown.
 const EPHEMERAL_START: u16 = 32_768;
+/// The loopback address on which ports are claimed.
+const CLAIMS: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 2);
+/// How long a claim may take. It is immediate unless a firewall drops its packets.
+const CLAIM_LIMIT: Duration = Duration::from_millis(100);
 
 /// Returns a peer address and an HTTP address for each of `count` members. Ports in `reserved`
 /// are skipped even if nothing listens on them yet.
@@ -27,28 +40,50 @@ pub fn free_pairs(
     let (first, end) = (u64::from(LOWEST), u64::from(ephemeral_start()));
     let span = end.saturating_sub(first).max(1);
     let start = u64::from_le_bytes(crate::random()?) % span;
-    // Keep every listener open until the end, so that no port is chosen twice.
-    let mut listeners = Vec::new();
-    for step in 0..span {
-        if listeners.len() == 2 * count {
-            break;
-        }
-        let port = u16::try_from(first + (start + step) % span).unwrap_or(LOWEST);
-        if reserved.contains(&port) {
-            continue;
-        }
-        // An overlay may use the same port number for UDP.
-        let address = (Ipv4Addr::LOCALHOST, port);
-        if let (Ok(listener), Ok(_)) = (TcpListener::bind(address), UdpSocket::bind(address)) {
-            listeners.push(listener);
-        }
-    }
-    let addresses: Vec<SocketAddr> = listeners.iter().flat_map(TcpListener::local_addr).collect();
+    let ports = (0..span).filter_map(|step| u16::try_from(first + (start + step) % span).ok());
+    let addresses: Vec<SocketAddr> = ports
+        .filter(|port| !reserved.contains(port) && take(*port))
+        .map(|port| (Ipv4Addr::LOCALHOST, port).into())
+        .take(2 * count)
+        .collect();
     if addresses.len() < 2 * count {
         return Err(AdminError::NoPorts { count: 2 * count });
     }
     let pairs = addresses.chunks_exact(2).map(|pair| (pair[0], pair[1]));
     Ok(pairs.collect())
+}
+
+/// Claims `port`, and returns whether it was neither claimed nor in use.
+fn take(port: u16) -> bool {
+    // Any other error means that claims do not work here, for example without 127.0.0.2.
+    if claim(port).is_err_and(|error| error.kind() == io::ErrorKind::AddrInUse) {
+        return false;
+    }
+    let address = (Ipv4Addr::LOCALHOST, port).into();
+    // An overlay may use the same port number for UDP.
+    bind_exclusively(address).is_ok() && UdpSocket::bind(address).is_ok()
+}
+
+fn claim(port: u16) -> io::Result<()> {
+    let address = (CLAIMS, port).into();
+    let socket = bind_exclusively(address)?;
+    net::listen(&socket, 1)?;
+    // The connection inherits this option, so that a member can still listen on all addresses.
+    sockopt::set_socket_reuseaddr(&socket, true)?;
+    sockopt::set_socket_timeout(&socket, sockopt::Timeout::Recv, Some(CLAIM_LIMIT))?;
+    let _client = TcpStream::connect_timeout(&address, CLAIM_LIMIT)?;
+    // The side that closes first is the one that stays in TIME_WAIT.
+    drop(TcpListener::from(socket).accept()?);
+    Ok(())
+}
+
+/// Binds without `SO_REUSEADDR`. Unlike [`TcpListener::bind`], this also fails while a closed
+/// connection remains on the address, such as a claim or a link of a member that is restarting.
+fn bind_exclusively(address: SocketAddr) -> io::Result<OwnedFd> {
+    let socket = net::socket(AddressFamily::INET, SocketType::STREAM, None)?;
+    fcntl_setfd(&socket, FdFlags::CLOEXEC)?;
+    net::bind(&socket, &address)?;
+    Ok(socket)
 }
 
 /// Returns the ports that members in sibling directories of `dir` are configured to use.
@@ -78,4 +113,19 @@ fn ephemeral_start() -> u16 {
         .and_then(|low| low.parse().ok());
     low.filter(|low| *low > LOWEST + 1_000)
         .unwrap_or(EPHEMERAL_START)
+}
+
+#[cfg(all(test, target_os = "linux"))]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_chosen_port_is_not_chosen_again_and_its_member_can_bind_it() {
+        for (p2p, api) in free_pairs(4, &BTreeSet::new()).expect("free ports") {
+            for address in [p2p, api] {
+                assert!(!take(address.port()), "{address} is claimed");
+                TcpListener::bind(address).expect("a claim does not hinder the member");
+            }
+        }
+    }
 }

@@ -1,9 +1,11 @@
 //! TCP, passwords and TLS, for SQL and for the change stream, with roles that are no superusers.
 
+use std::collections::BTreeSet;
 use std::fs;
-use std::net::TcpListener;
 use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
+
+use consortium_admin::ports;
 
 use super::postgres::run;
 use super::tables::Rig;
@@ -49,8 +51,8 @@ fn listen(rig: &mut Rig) -> u16 {
         "listen_addresses = '127.0.0.1'\nssl = on\nssl_ca_file = 'ca.crt'",
     );
     rig.alice.stop("INT");
-    let free = TcpListener::bind("127.0.0.1:0").and_then(|it| it.local_addr());
-    rig.alice.port = free.expect("a port").port();
+    let free = ports::free_pairs(1, &BTreeSet::new()).expect("a free port");
+    rig.alice.port = free[0].0.port();
     rig.alice
         .add("postgresql.conf", &format!("port = {}", rig.alice.port));
     rig.alice.start();
