@@ -120,6 +120,10 @@ pub struct Fault {
 /// The maximum number of reported faults. A note gives the number of further ones.
 pub const FAULTS_MAX: usize = 1000;
 
+/// How often the directory of a running member is read before faults that keep changing are
+/// reported.
+const PASSES_MAX: u32 = 5;
+
 /// The reason why a verification could not be carried out. Nothing was changed in the directory.
 #[derive(Debug, thiserror::Error)]
 pub enum VerifyError {
@@ -186,7 +190,8 @@ impl From<ViewError> for VerifyError {
 /// Verifies a member's directory.
 ///
 /// If the member is running, a consistent prefix of the log is verified and the local database is
-/// skipped. A note says so and names the process.
+/// skipped. A note says so and names the process. Because the member may be pruning, the directory
+/// is read again if there are faults, and `progress` then starts again from zero.
 ///
 /// # Errors
 ///
@@ -286,6 +291,30 @@ fn look(options: VerifyDir<'_>) -> Result<(Verdict, Walked), VerifyError> {
     if !is_running && !verdict.ok && Store::is_owned(&data) {
         // The member was started while we were reading, so its writes may have looked like faults.
         (verdict, walked) = look.verdict(true, progress)?;
+    }
+    // A running member may delete files between two of our reads, which looks like missing data.
+    // Real damage is found again by the next pass.
+    let mut passes = 1;
+    while walked.is_running && !verdict.ok {
+        if passes == PASSES_MAX {
+            verdict.notes.push(format!(
+                "each of {passes} passes found different faults, possibly because the member is \
+                 pruning. Stop the member and verify again"
+            ));
+            break;
+        }
+        let earlier = verdict.faults;
+        drop(walked); // Its state can be large.
+        (verdict, walked) = look.verdict(true, progress)?;
+        passes += 1;
+        // The heights are not compared, because some of them follow the end of the log.
+        let recurs = |fault: &Fault| {
+            let is_same = |other: &Fault| other.file == fault.file && other.what == fault.what;
+            earlier.iter().any(is_same)
+        };
+        if verdict.faults.iter().all(recurs) {
+            break;
+        }
     }
     verdict.seconds = started.elapsed().as_secs_f64();
     Ok((verdict, walked))

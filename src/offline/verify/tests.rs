@@ -540,6 +540,30 @@ fn on_a_running_member_the_log_is_read_and_the_process_named() {
 }
 
 #[test]
+fn on_a_running_member_only_faults_that_recur_are_reported() {
+    let world = written_world();
+    let bound = keys::consensus(&world.member()).expect("its key").store;
+    let _owner = consortium_storage::Store::open(&world.data(), bound).expect("nobody has it");
+    let file = world.data().join("log/00000001.log");
+    let away = world.folder.path().join("away");
+    // The log starts late and no snapshot covers the gap. The first pass sees the same if a member
+    // takes a checkpoint and prunes after the snapshots were read.
+    fs::rename(&file, &away).expect("moved");
+    assert!(!verify(&world).ok, "the gap stays");
+    let verdict = verify_dir(VerifyDir {
+        dir: world.member(),
+        genesis: world.genesis.clone(),
+        progress: &mut |_, _| {
+            if away.exists() {
+                fs::rename(&away, &file).expect("moved back");
+            }
+        },
+    });
+    let verdict = verdict.expect("a verdict");
+    assert_eq!((verdict.faults, verdict.height), (vec![], Height(BLOCKS)));
+}
+
+#[test]
 fn a_directory_without_data_is_refused() {
     let world = World::new();
     let verdict = verify_dir(VerifyDir {
