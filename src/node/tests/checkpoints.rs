@@ -1,5 +1,6 @@
 //! Members on loopback take checkpoints while they order blocks, prune, and start from snapshots.
 
+use std::fmt::Debug;
 use std::fs;
 use std::net::TcpListener;
 use std::path::Path;
@@ -70,6 +71,21 @@ pub(super) async fn fill(nodes: &[Node], dirs: &[std::path::PathBuf], from: u64)
     unreachable!("the loop has no end")
 }
 
+/// Reads the item that `oldest` names, and returns its name too. A member prunes in the background,
+/// even after the last write, so the read may fail, but only if another item is now the oldest.
+async fn read_oldest<N: Copy + PartialEq + Debug, T>(
+    oldest: impl AsyncFn() -> N,
+    read: impl AsyncFn(N) -> Result<T, Refusal>,
+) -> (N, T) {
+    loop {
+        let name = oldest().await;
+        match read(name).await {
+            Ok(item) => return (name, item),
+            Err(refusal) => assert_ne!(oldest().await, name, "{refusal}"),
+        }
+    }
+}
+
 /// What the member says of what it keeps, and of what it gave up.
 async fn told(node: &Node) {
     let inner = node.handle();
@@ -77,15 +93,16 @@ async fn told(node: &Node) {
     let held = handle.checkpoints().await.expect("a list");
     let first = held.retained.first_block;
     assert!(first > Height(1), "{held:?}");
-    let entry = held.checkpoints.iter().find(|entry| entry.certified);
-    let entry = entry.expect("a certified snapshot");
-    assert!(entry.block > Some(entry.height));
     let page = api::Page { first: 1, limit: 3 };
-    let snapshot = handle
-        .checkpoint(entry.height, page)
-        .await
-        .expect("it is here");
-    assert_eq!((snapshot.entry, snapshot.page.len()), (*entry, 3));
+    let oldest = async || {
+        let held = handle.checkpoints().await.expect("a list").checkpoints;
+        let entry = held.into_iter().find(|entry| entry.certified);
+        entry.expect("a certified snapshot")
+    };
+    let read = async |entry: api::CheckpointEntry| handle.checkpoint(entry.height, page).await;
+    let (entry, snapshot) = read_oldest(oldest, read).await;
+    assert!(entry.block > Some(entry.height));
+    assert_eq!((snapshot.entry, snapshot.page.len()), (entry, 3));
     let proof = snapshot.proof.expect("it is certified");
     let header = hex::decode(&proof.headers[0]).expect("hex");
     let header: Header = codec::decode(&header, header.len()).expect("a header");
@@ -107,18 +124,20 @@ fn lowest(refused: &str, before: &str) -> u64 {
 /// What was pruned is refused by name, with the lowest that is kept.
 async fn told_of_what_went(handle: &dyn Host) {
     let page = api::Page { first: 0, limit: 9 };
-    let refused = handle.block(Height(1), page).await;
-    let refused = refused.expect_err("it is gone").to_string();
-    let lowest = lowest(&refused, "block 1 was pruned: block ");
-    let block = handle.block(Height(lowest), page).await;
-    block.expect("it is here");
+    let oldest = async || {
+        let refused = handle.block(Height(1), page).await.expect_err("it is gone");
+        lowest(&refused.to_string(), "block 1 was pruned: block ")
+    };
+    read_oldest(oldest, async |at| handle.block(Height(at), page).await).await;
     let future = handle.block(Height(1 << 40), page).await;
     assert!(matches!(future, Err(Refusal::NotFound { .. })));
-    let refused = handle.events(0).await.err().expect("it is gone");
-    let lowest = self::lowest(&refused.to_string(), "event 0 was pruned: event ");
-    let mut events = handle.events(lowest).await.expect("it is here");
-    let next = events.next().await.expect("an event");
-    assert_eq!(next.expect("no refusal").sequence, lowest);
+    let oldest = async || {
+        let refused = handle.events(0).await.err().expect("it is gone");
+        lowest(&refused.to_string(), "event 0 was pruned: event ")
+    };
+    let read = async |from| handle.events(from).await?.next().await.expect("an event");
+    let (first, event) = read_oldest(oldest, read).await;
+    assert_eq!(event.sequence, first);
 
     // What is remembered is told though its block is gone, and cannot be proved any more.
     let client = client().public();
@@ -388,6 +407,9 @@ async fn who_was_away_for_long_takes_the_checkpoint_where_blocks_are_the_longer_
     let (mut nodes, last) = far_behind(folder.path(), 3).await;
     let back = start_behind(&member_dir(folder.path(), 3), None).await;
     follows(&back, last).await;
+    nodes.push(back);
+    // A running member briefly has one more snapshot, and deletes files while we read them.
+    ends_well(folder.path(), nodes).await;
     for number in 0..3 {
         let dir = member_dir(folder.path(), number);
         assert_eq!(log_files(&dir)[0], 1, "nothing was pruned");
@@ -398,8 +420,6 @@ async fn who_was_away_for_long_takes_the_checkpoint_where_blocks_are_the_longer_
             "keep_checkpoints is 2"
         );
     }
-    nodes.push(back);
-    ends_well(folder.path(), nodes).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
