@@ -64,9 +64,22 @@ fn socket() -> (TcpListener, SocketAddr) {
     (listener, at)
 }
 
-/// An address that nobody listens at.
+/// Returns an address on which nobody listens. It stays bound until the process ends, so that the
+/// kernel gives its port to no other test. A listener can still bind it explicitly.
 fn nowhere() -> SocketAddr {
-    socket().1
+    let holder = tokio::net::TcpSocket::new_v4().expect("a socket");
+    holder.set_reuseaddr(true).expect("a socket option");
+    let any = SocketAddr::from(([127, 0, 0, 1], 0));
+    holder.bind(any).expect("loopback has free ports");
+    let address = holder.local_addr().expect("it is bound");
+    std::mem::forget(holder);
+    address
+}
+
+/// Like [`socket`], but the port is still free when its member restarts.
+fn reserved_socket() -> (TcpListener, SocketAddr) {
+    let at = nowhere();
+    (TcpListener::bind(at).expect("it is reserved"), at)
 }
 
 fn options(name: u8, listener: TcpListener, peers: Vec<Peer>) -> Options {
@@ -552,7 +565,7 @@ fn a_slow_host_is_not_taken_for_a_dead_peer() {
 
 #[test]
 fn a_killed_peer_is_reached_again_and_gets_what_waits() {
-    let ((a, at_a), (b, at_b)) = (socket(), socket());
+    let ((a, at_a), (b, at_b)) = (socket(), reserved_socket());
     let a = Member::start(options(1, a, vec![peer(2, at_b)]));
     let b = Member::start(options(2, b, vec![peer(1, at_a)]));
     assert_eq!(a.event(), Event::Up(id(2)));

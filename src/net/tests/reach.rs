@@ -24,7 +24,7 @@ fn named(name: u8, address: &str) -> Peer {
 
 /// Member 2, and what it takes to reach it.
 fn other(at_a: SocketAddr) -> (Member, SocketAddr) {
-    let (b, at_b) = socket();
+    let (b, at_b) = reserved_socket();
     (Member::start(options(2, b, vec![peer(1, at_a)])), at_b)
 }
 

@@ -12,6 +12,7 @@ use consortium_crypto::{Digest, SecretKey, Verifier};
 use consortium_offline::{Verdict as Verified, VerifyDir, verify_dir};
 use consortium_replica::{Denied, Verdict};
 use futures_util::StreamExt;
+use tokio::net::TcpSocket;
 
 use crate::init::{self, Cluster};
 use crate::{
@@ -21,9 +22,22 @@ use crate::{
 
 pub(super) const PATIENCE: Duration = Duration::from_secs(60);
 
-fn free() -> (SocketAddr, TcpListener) {
-    let socket = TcpListener::bind("127.0.0.1:0").expect("a free port");
-    (socket.local_addr().expect("it is bound"), socket)
+/// Returns an address on which nobody listens. It stays bound until the process ends, so that the
+/// kernel gives its port to no other test. A listener can still bind it explicitly.
+pub(super) fn reserved() -> SocketAddr {
+    let holder = TcpSocket::new_v4().expect("a socket");
+    holder.set_reuseaddr(true).expect("a socket option");
+    let any = SocketAddr::from(([127, 0, 0, 1], 0));
+    holder.bind(any).expect("loopback has free ports");
+    let address = holder.local_addr().expect("it is bound");
+    std::mem::forget(holder);
+    address
+}
+
+/// Listens on a reserved address, so that the port is still free when its member restarts.
+pub(super) fn free() -> (SocketAddr, TcpListener) {
+    let address = reserved();
+    (address, TcpListener::bind(address).expect("it is reserved"))
 }
 
 /// Directories of `count` members, and a bound socket for each.
@@ -312,8 +326,9 @@ pub(super) fn copy_all(from: &Path, to: &Path) {
         let target = to.join(entry.file_name());
         if entry.path().is_dir() {
             copy_all(&entry.path(), &target);
-        } else {
-            std::fs::copy(entry.path(), target).expect("copied");
+        } else if let Err(error) = std::fs::copy(entry.path(), target) {
+            // A running member renames its spare log files in the background.
+            assert!(!entry.path().exists(), "{entry:?}: {error}");
         }
     }
 }

@@ -1,7 +1,6 @@
 //! A member that is voted out of a ledger on loopback reads up to its last block, and no further.
 
 use std::fs;
-use std::net::TcpListener;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -279,8 +278,8 @@ async fn a_view_ends_although_its_last_certificate_needs_the_member_that_leaves(
 async fn a_newcomer_that_is_removed_before_it_has_a_seat_gets_only_earlier_batches() {
     let (mut ledger, last) = Ledger::start(Parameters::default(), "full-gossip").await;
     let (dir, genesis) = (ledger.dir(4), last.handle().genesis().clone());
-    let socket = TcpListener::bind("127.0.0.1:0").expect("a free port");
-    let address = socket.local_addr().expect("it is bound").to_string();
+    let (address, socket) = super::cluster::free();
+    let address = address.to_string();
     keys::generate(&dir, "newcomer", &address).expect("new keys");
     fs::write(dir.join("genesis.json"), genesis.to_json()).expect("written");
     let identity = keys::identity(&dir).expect("its key");

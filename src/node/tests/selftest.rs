@@ -1,10 +1,10 @@
 //! A timeout that cannot work is rejected, and the error names a value that works. No result here
 //! depends on the speed of the machine.
 
-use std::net::TcpListener;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use super::cluster::{free, reserved};
 use crate::Timing;
 use crate::config::Config;
 use crate::selftest::{Measured, Samples, Verdict, measure, time_connects_to};
@@ -143,10 +143,8 @@ fn a_self_test_measures_the_disk_and_this_machine_where_no_member_answers() {
 #[test]
 fn a_self_test_knocks_at_the_members_that_answer() {
     let folder = tempfile::tempdir().expect("a temporary folder");
-    let open = TcpListener::bind("127.0.0.1:0").expect("a free port");
-    let closed = TcpListener::bind("127.0.0.1:0").expect("a free port");
-    let addresses = [&open, &closed].map(|server| server.local_addr().expect("bound").to_string());
-    drop(closed);
+    let (open, _server) = free();
+    let addresses = [open, reserved()].map(|address| address.to_string());
     let found = measure(folder.path(), &addresses, 2).expect("measured");
     assert_eq!(
         (found.peers_answered, found.place.as_path()),
@@ -157,10 +155,7 @@ fn a_self_test_knocks_at_the_members_that_answer() {
 
 #[test]
 fn a_member_answers_at_whichever_of_its_addresses_leads_to_it() {
-    let bind = || TcpListener::bind("127.0.0.1:0").expect("loopback has free ports");
-    let nobody = bind().local_addr().expect("it was bound");
-    let server = bind();
-    let there = server.local_addr().expect("it is bound");
+    let (nobody, (there, _server)) = (reserved(), free());
     assert!(!time_connects_to([nobody, there].into_iter()).is_empty());
     assert!(time_connects_to([nobody].into_iter()).is_empty());
 }
