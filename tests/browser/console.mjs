@@ -65,12 +65,12 @@ const texts = (selector) =>
 const run = (signer, ...words) => ledger.run(...words, "--dir", "ledger", "--as", signer);
 const pathOf = (file) => resolve(ledger.folder, file);
 
-/** Waits until the page's member has certified all that any member has executed. */
-async function settle() {
+/** Waits until a member, by default the page's, has certified all that any member has executed. */
+async function settle(place = 0) {
   const all = await Promise.all(ledger.apis.map((api) => json(`${api}/v1/status`)));
   const height = Math.max(...all.map((status) => status.height));
-  await until("the first member", async () => {
-    return (await json(`${ledger.apis[0]}/v1/spaces?certified=true`)).height >= height;
+  await until("the member", async () => {
+    return (await json(`${ledger.apis[place]}/v1/spaces?certified=true`)).height >= height;
   });
 }
 
@@ -394,6 +394,7 @@ test("an agreement shows who has accepted it, and its version names all signers"
 test("a ballot shows what is decided, who has voted, and for whom it waits", async () => {
   const vote = ["--keep-versions", "5", "--vote", "--dir", ledger.members[1].dir];
   await bob.createSpace(HOSTILE, { writers: ["bob"] });
+  await settle(1);
   await ledger.run("space", "change", HOSTILE, ...vote);
   await settle();
   await visit("", /1 ballot waits for this member/);

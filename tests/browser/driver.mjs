@@ -78,8 +78,16 @@ export class Browser {
   /** Clicks the first link, button or label of the view whose text has `words`. */
   async click(words) {
     const value = `//main//*[self::a or self::button or self::label][contains(., "${words}")]`;
-    const [id] = Object.values(await this.send("/element", { using: "xpath", value }));
-    await this.send(`/element/${id}/click`);
+    const click = async () => {
+      const [id] = Object.values(await this.send("/element", { using: "xpath", value }));
+      await this.send(`/element/${id}/click`);
+      return true;
+    };
+    // A view that updates itself may replace the element between the two requests.
+    const tryAgain = (error) => {
+      if (!/stale element|no such element/.test(error.message)) throw error;
+    };
+    await until(`a click on "${words}"`, () => click().catch(tryAgain));
   }
 
   /** Presses keys, wherever the focus is. */

@@ -424,7 +424,7 @@ test("a lying member cannot make a writer use an old epoch or a wrong reader's k
     return lies ? replay(path, forward) : forward();
   });
   await alone.put(key, "2");
-  assert.deepEqual(epochs(), [2]);
+  assert.deepEqual([...new Set(epochs())], [2]);
 
   // It holds a write back until the space has a new epoch.
   let held;

@@ -163,7 +163,9 @@ fn a_writer_seals_again_after_a_new_epoch_and_the_new_reader_lacks_the_past(
 
 fn a_lying_member_cannot_make_a_writer_use_an_old_epoch(four: &Four) {
     let [liar, one, two] = ["carol", "alice", "bob"].map(|name| Front::new(&four.api(name)));
-    // The liar repeats its first answer to each query about the space, with a valid proof.
+    // The liar repeats its first answer to each query about the space, with a valid proof. It must
+    // not lag yet, or the first write would never succeed.
+    four.place.agree(&["--dir", "ledger"], 4);
     let mut first = BTreeMap::new();
     liar.rewrite(move |path, text| {
         if !path.starts_with("/v1/confidential") {
