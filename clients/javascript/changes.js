@@ -117,9 +117,10 @@ function agreementIn({ result }, { name, id }) {
   if (name === "propose") return { agreement: { id: result.value, step: "proposed" } };
   if (name === "reject") return { agreement: { id, step: "rejected" } };
   if (name !== "accept") return {};
-  const [word, client, names] = result.value.split(" ");
+  // A name can contain spaces.
+  const [word, client, ...names] = result.value.split(" ");
   if (word !== "executed") return { agreement: { id, step: "accepted" } };
-  const signers = names.split(",");
+  const signers = names.join(" ").split(",");
   return { agreement: { id, step: "executed", signers }, proposer: { client, signer: signers[0] } };
 }
 

@@ -293,6 +293,6 @@ export function keysToLookUp(data) {
  * @param {string} codeName @param {string} result
  */
 export function ruleIn(codeName, result) {
-  const rejection = /^space .*? of [^ :]+: rule "([^"]*)" (?:is not met$|failed: )/s;
+  const rejection = /^space .*?: rule "([^"]*)" (?:is not met$|failed: )/s;
   return codeName === "rule" ? rejection.exec(result)?.[1] : undefined;
 }

@@ -109,7 +109,8 @@ def agreement_in(
         return AgreementStep(event.value.decode(), "proposed"), None
     if not event.value.startswith(b"executed "):
         return AgreementStep(fields["id"], f"{name}ed"), None
-    _, client, names = event.value.decode().split(" ")
+    # A name can contain spaces.
+    _, client, names = event.value.decode().split(" ", 2)
     signers = tuple(names.split(","))
     return AgreementStep(fields["id"], "executed", signers), (client, signers[0])
 

@@ -97,7 +97,7 @@ class EpochWarning(UserWarning):
 
 def rule_in(code: str, result: bytes) -> str | None:
     """Returns the message of the rule that a result names, if it is a rejection by a rule."""
-    rejection = rb'space .*? of [^ :]+: rule "([^"]*)" (?:is not met\Z|failed: )'
+    rejection = rb'space .*?: rule "([^"]*)" (?:is not met\Z|failed: )'
     found = re.match(rejection, result, re.DOTALL) if code == "rule" else None
     return found[1].decode(errors="replace") if found else None
 
