@@ -14,8 +14,8 @@ import { eachRow, earlier, readHead, readSpace, readVersion, wasThereAt } from "
 /** @import { Walk } from "./trees.js" */
 /** @typedef {{height: number, time: string, client: string, signer: string | null}} Stamp */
 /**
- * @typedef {Stamp & {prefix: Uint8Array, number: number, owner: string, rules: format3.Rule[]}}
- *   RuleSet
+ * @typedef {Stamp & {prefix: Uint8Array, number: number, jointOwners: string | null,
+ *   rules: format3.Rule[]}} RuleSet
  */
 /** @typedef {{ruleSet: RuleSet | null, areRulesDropped: boolean}} FoundRules */
 /** @typedef {FoundRules & {entry: Entry, signers: string[]}} Provenance */
@@ -232,7 +232,7 @@ export const readRuleSet = (prefix, number, body) =>
     prefix,
     number,
     ...readStamp(reader),
-    owner: reader.text(),
+    jointOwners: reader.text(8) || null,
     rules: format3.readRuleSet(reader.part()),
   }));
 

@@ -358,7 +358,8 @@ export interface RuleSet extends Stamp {
   prefix: Uint8Array;
   /** Counts the rule sets of the prefix, from 1. */
   number: number;
-  owner: string;
+  /** The owners who can weaken the rules together, or null if only a vote can. */
+  jointOwners: string | null;
   rules: Rule[];
 }
 

@@ -27,7 +27,8 @@ import {
   until,
 } from "./support.js";
 
-const [MAKER, BANK, SHOP] = ["alice/maker", "bob/bank", "carol/shop"];
+// Names can contain spaces, and they appear in the results that the client parses.
+const [MAKER, BANK, SHOP] = ["alice/maker", "bob/bank", "carol/gift shop"];
 const keys = {};
 let ledger, front, maker, bank, shop;
 /** Proofs of every new kind, for the mutation tests. */
@@ -102,6 +103,8 @@ test("rules reject writes by name, and are proved as they were", async () => {
 
   const first = await maker.rules.get("invoices/");
   assert.deepEqual(first.ruleSet.rules, [{ message: "only the bank pays", expression: paid }]);
+  assert.equal(first.ruleSet.jointOwners, null);
+  assert.equal(format3.ruleIn("rule", `space a/ of ${SHOP}: rule "b" is not met`), "b");
   await assert.rejects(maker.rules.set("invoices/", []), { code: "needs_vote" });
   const stricter = [...first.ruleSet.rules, { message: "they stay", expression: "new != null" }];
   const set = await maker.rules.set("invoices/", stricter, { id: "stricter" });

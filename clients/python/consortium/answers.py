@@ -51,7 +51,8 @@ class RuleSet:
     number: int
     """Counts the rule sets of the prefix, from 1."""
     stamp: Stamp
-    owner: str
+    joint_owners: str | None
+    """The owners who can weaken the rules together, or None if only a vote can."""
     rules: dict[str, str]
     """The expressions by their messages, in the order in which they are checked."""
 
@@ -281,9 +282,9 @@ def read_stamp(r: Reader) -> Stamp:
 
 def read_rules(prefix: bytes, number: int, body: bytes) -> RuleSet:
     r = paid(body)
-    stamp, owner, rules = read_stamp(r), r.part().decode(), format3.read_rule_set(r.part())
+    stamp, owners, rules = read_stamp(r), r.part(8).decode(), format3.read_rule_set(r.part())
     r.end()
-    return RuleSet(prefix, number, stamp, owner, dict(rules))
+    return RuleSet(prefix, number, stamp, owners or None, dict(rules))
 
 
 def read_announced_key(body: bytes) -> AnnouncedKey:

@@ -150,7 +150,7 @@ class Format3(Ledger):
             self.assertEqual(caught.exception.rule, "only the bank pays")
         first = alice.rules("invoices/").rule_set
         assert first
-        self.assertEqual(first.rules, {"only the bank pays": paid})
+        self.assertEqual((first.rules, first.joint_owners), ({"only the bank pays": paid}, None))
         with self.failing("needs_vote"):
             alice.set_rules("invoices/", {})
         stricter = first.rules | {"they stay": "new != null"}
@@ -225,6 +225,22 @@ class Format3(Ledger):
         events = self.events(carol, proposed, executed, party="carol")
         steps = [it.agreement.step for it in events if it.agreement]
         self.assertEqual(steps, ["proposed", "rejected", "accepted", "executed"])
+
+    def test_a_name_with_a_space_stops_no_follower(self) -> None:
+        key = Key.named("shop", self.folder / "home")
+        shop = self.enterContext(Client(self.urls, self.genesis(), key, timeout=TIMEOUT))
+        consent = key.consent(shop.genesis.chain, "alice", "gift shop")
+        self.verb("client", "add", "gift shop", consent, "--dir", self.members[0]["dir"])
+        shop.create_space("gifts/", ["alice"], rules={"both": 'signed("bob")'})
+        with self.assertRaises(Rejected) as caught:
+            shop.put("gifts/1", "{}")
+        self.assertEqual(caught.exception.rule, "both")
+        proposed = shop.propose("bob", {"gifts/1": "{}"})
+        self.sync(proposed)
+        executed = self.bob.accept(proposed.agreement)
+        [event] = self.events(self.carol, executed, executed)
+        assert event.agreement
+        self.assertEqual(event.agreement.signers, ("alice/gift shop", "bob"))
 
     def test_readers_use_a_space_with_visible_names_as_usual(self) -> None:
         with watching() as seen:

@@ -23,7 +23,8 @@ use super::operation::Code;
 use super::rights::{SPACES_MAX, refused};
 use super::rule_checks::BlockChecks;
 
-/// The maximum total number of conditions and changes in one transaction, from format 3.
+/// The maximum total number of conditions and changes in one transaction, from format 3. The keys
+/// that its rules read count too.
 pub const KEYS_MAX: usize = 4096;
 /// The work that any operation may do. Every operation on a single key needs less.
 pub const OPERATION_WORK: u64 = 4 << 20;
@@ -227,6 +228,9 @@ pub(super) struct Meter<'a, 'b> {
     pub(super) operation_bytes: usize,
     /// The work that the operation may still do.
     left: u64,
+    /// The keys that the operation may still count. With more than an account's share of a block,
+    /// other accounts could keep it postponed for ever.
+    keys_left: usize,
     /// The bytes of results and oversized pages that the operation's own size still allows.
     prepaid: u64,
     /// The same for ordinary pages.
@@ -251,10 +255,20 @@ impl<'a, 'b> Meter<'a, 'b> {
             signer,
             operation_bytes: bytes,
             left: OPERATION_WORK + by_size,
+            keys_left: KEYS_MAX,
             prepaid: SHORT_RESULT_BYTES + by_size,
             prepaid_pages: PUT_PAGE_BYTES + by_size,
             pages: BTreeSet::new(),
             last_page: None,
+        }
+    }
+
+    /// Returns a meter for the rest of the operation. Its work is charged to the same signer.
+    pub(super) fn rest(&mut self) -> Meter<'_, 'b> {
+        Meter {
+            budget: self.budget.as_deref_mut(),
+            pages: std::mem::take(&mut self.pages),
+            ..*self
         }
     }
 
@@ -274,10 +288,11 @@ impl<'a, 'b> Meter<'a, 'b> {
     /// Counts `count` keys that the operation names or finds.
     pub(super) fn keys(&mut self, count: usize) -> Result<(), Outcome> {
         self.spend(KEY_WORK * count as u64)?;
-        match &mut self.budget {
-            Some(budget) => budget.keys.take(self.signer, count as u64),
-            None => Ok(()),
-        }
+        let Some(budget) = &mut self.budget else {
+            return Ok(());
+        };
+        self.keys_left = self.keys_left.checked_sub(count).ok_or_else(costly)?;
+        budget.keys.take(self.signer, count as u64)
     }
 
     /// Counts reading `row`, and also changing it if `is_written` is set.

@@ -46,11 +46,11 @@ pub(super) struct Step<'a, 'b> {
     pub(super) returned: &'a mut BTreeMap<Vec<u8>, Bytes>,
 }
 
-/// The room that the puts of one operation need. Deletions need none, so that they always work.
+/// The room that one operation needs. Deletions need none, so that they always work.
 #[derive(Clone, Copy, Default)]
-struct Growth {
-    key_bytes: u64,
-    stored_bytes: u64,
+pub(super) struct Growth {
+    pub(super) key_bytes: u64,
+    pub(super) stored_bytes: u64,
 }
 
 impl Growth {
@@ -178,9 +178,7 @@ impl Step<'_, '_> {
                 return self.change_readers(&prefix, &change);
             }
             Operation::Propose(proposal) => return self.propose(proposal, bytes),
-            Operation::Accept(id, transaction) => {
-                return self.accept(&id, transaction, bytes.len());
-            }
+            Operation::Accept(id, transaction) => return self.accept(&id, transaction),
             Operation::Reject(id) => self.reject(&id)?,
             Operation::Forget(key) => {
                 self.spaces.check_forget(&key, self.signer)?;
@@ -329,7 +327,7 @@ impl Step<'_, '_> {
     }
 
     /// Takes the room that `growth` needs. This must be the last check of an operation.
-    fn take_room(&mut self, growth: Growth) -> Result<(), Outcome> {
+    pub(super) fn take_room(&mut self, growth: Growth) -> Result<(), Outcome> {
         let budget = self.meter.budget.as_mut();
         let Some(budget) = budget.filter(|_| *self.signer != Signer::Vote) else {
             return Ok(());

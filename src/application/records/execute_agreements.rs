@@ -18,7 +18,6 @@ use consortium_crypto::Digest;
 
 use super::super::{Outcome, Signer};
 use super::agreement::{Agreement, AgreementState, Party, Proposal};
-use super::budget::Meter;
 use super::draft::Draft;
 use super::execute::Step;
 use super::operation::{Code, Transaction};
@@ -95,12 +94,10 @@ impl Step<'_, '_> {
     }
 
     /// Records the signer's acceptance, and executes the transaction if no other one is missing.
-    /// The encoded operation has `operation_bytes` bytes.
     pub(super) fn accept(
         &mut self,
         id: &Digest,
         transaction: Transaction,
-        operation_bytes: usize,
     ) -> Result<Bytes, Outcome> {
         let (mut paid, mut agreement) = self.open_agreement(id)?;
         if agreement.transaction != transaction {
@@ -152,11 +149,7 @@ impl Step<'_, '_> {
             draft: self.draft,
             spaces: self.spaces,
             removals: self.removals,
-            meter: Meter::new(
-                self.meter.budget.as_deref_mut(),
-                self.signer,
-                operation_bytes,
-            ),
+            meter: self.meter.rest(),
             block: self.block,
             signer: &proposer,
             cosigners: &acceptors,

@@ -31,35 +31,44 @@ const SCAN_WORK_MAX: u64 = 1 << 20;
 impl Step<'_, '_> {
     pub(super) fn create_space(&mut self, prefix: Bytes, rules: Rules) -> Result<(), Outcome> {
         let space = self.new_space(prefix, rules, false)?;
-        self.store_new_space(space, Vec::new())
+        self.store_new_space(space, Vec::new(), 0)
     }
 
     pub(super) fn create_space_with(&mut self, new: NewSpace) -> Result<(), Outcome> {
         let space = self.new_space(new.prefix, new.rules, new.confidential.is_some())?;
-        let mut rows = Vec::new();
+        let (mut rows, mut key_bytes) = (Vec::new(), 0);
         if let Some(rule_set) = &new.rule_set {
-            rows.extend(self.first_rules(&space, rule_set)?);
+            let (row, memory) = self.first_rules(&space, rule_set)?;
+            rows.push(row);
+            key_bytes = memory;
         }
         if let Some(confidential) = &new.confidential {
             rows.extend(self.first_readers(&space, confidential)?);
         }
         let prefix = space.prefix.clone();
-        self.store_new_space(space, rows)?;
+        self.store_new_space(space, rows, key_bytes)?;
         if new.rule_set.is_some() {
             self.start_rules(&prefix);
         }
         Ok(())
     }
 
-    /// Runs the last checks for a new space, and stores it with its paid `rows`.
-    fn store_new_space(&mut self, space: Space, rows: Vec<Paid>) -> Result<(), Outcome> {
+    /// Runs the last checks for a new space, and stores it with its paid `rows`. Its rules need
+    /// `key_bytes` of memory.
+    fn store_new_space(
+        &mut self,
+        space: Space,
+        rows: Vec<Paid>,
+        key_bytes: u64,
+    ) -> Result<(), Outcome> {
         let deleted = self.deleted_keys(&space.prefix)?;
         let growth = self.paid_growth(&rows)?;
         if let Some(budget) = &mut self.meter.budget {
-            let stored = &self.draft.counters.stored_bytes;
+            let used = &self.draft.counters;
             let needs = [
                 (Resource::Spaces, &self.spaces.counts, 1),
-                (Resource::StoredBytes, stored, growth),
+                (Resource::KeyBytes, &used.key_bytes, key_bytes),
+                (Resource::StoredBytes, &used.stored_bytes, growth),
             ];
             budget.take(space.first_account(), needs)?;
         }
@@ -141,15 +150,20 @@ impl Step<'_, '_> {
             .heads(prefix, 1, |_| true)?
             .is_none_or(|found| !found.is_empty());
         self.spaces.check_remove(prefix, was_written, self.signer)?;
+        // The owner could otherwise replace the space with one that has weaker rules.
+        if *self.signer != Signer::Vote && self.spaces.ruled.needs_vote(self.draft, prefix) {
+            let why = "removing a space that has rules requires a vote of the members";
+            return Err(space.refused(Code::NeedsVote, why));
+        }
         if let Some(waiting) = self.wait_for_owners(&space, operation) {
             return Ok(waiting);
         }
-        // A write to a new space at this prefix would otherwise appear to have met the old rules.
-        if self.spaces.ruled.of(prefix).is_some() {
-            self.postpone_writes(&space.prefix);
-        }
-        let stamp = self.stamp();
+        let (had_rules, stamp) = (self.spaces.ruled.of(prefix).is_some(), self.stamp());
         self.spaces.remove(self.draft, prefix, &stamp);
+        // A write to a new space at this prefix would otherwise appear to have met the old rules.
+        if had_rules {
+            self.stop_writes(&space.prefix);
+        }
         Ok(Bytes::new())
     }
 

@@ -183,7 +183,7 @@ impl RuleVersion {
             "encoding": encoding,
             "number": self.number,
             "set_by": self.stamp.to_json(),
-            "owner": self.owner,
+            "joint_owners": self.joint_owners,
             "rules": RuleSetForm::of(&self.rule_set),
         })
     }

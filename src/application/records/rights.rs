@@ -96,6 +96,10 @@ impl Spaces {
 
     /// Adds or replaces a space and its rows.
     pub(super) fn store(&mut self, draft: &mut Draft, space: Space, payer: Option<String>) {
+        let before = self.at(&space.prefix);
+        if before.is_some_and(|it| it.owner.is_joint() && it.owner != space.owner) {
+            self.ruled.on_new_owner(draft, &space);
+        }
         self.take_out(draft, &space.prefix);
         draft.set(rows::row(SPACE, &space.prefix), Some(space.to_body()));
         if let Some(payer) = &payer {

@@ -7,7 +7,7 @@
 //! Invariant: no space is written after its rules have changed in the same block. A version has
 //! therefore met exactly the newest rules that were set in an earlier block.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::sync::Arc;
 
@@ -22,11 +22,18 @@ use super::operation::Code;
 /// A key with its new value, or with `None` if it is deleted.
 type Change<'c> = (&'c [u8], Option<&'c [u8]>);
 
+/// What happens to the writes that follow a change of their space's rules in the same block.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum LaterWrites {
+    Postponed,
+    Rejected,
+}
+
 /// What the checks of one block share.
 #[derive(Default)]
 pub(super) struct BlockChecks {
     /// The prefixes whose rules have changed in this block.
-    pub(super) changed: BTreeSet<Bytes>,
+    pub(super) changed: BTreeMap<Bytes, LaterWrites>,
     /// In a dry run, the keys that rules have read.
     pub(super) reads: Option<Vec<Bytes>>,
     scratch: Scratch,
@@ -77,21 +84,24 @@ impl Step<'_, '_> {
         self.meter.budget.as_mut().map(|budget| &mut budget.checks)
     }
 
-    /// Postpones an operation that writes to one of the `changed` spaces.
+    /// Postpones or rejects an operation that writes to one of the `changed` spaces.
     fn check_unchanged<'c>(
         &self,
-        changed: &BTreeSet<Bytes>,
+        changed: &BTreeMap<Bytes, LaterWrites>,
         changes: impl Iterator<Item = Change<'c>>,
     ) -> Result<(), Outcome> {
-        let mut spaces = changes.filter_map(|(key, _)| self.spaces.of(key));
-        match spaces.find(|space| changed.contains(&space.prefix)) {
+        let mut result = Ok(());
+        for space in changes.filter_map(|(key, _)| self.spaces.of(key)) {
+            let Some(later) = changed.get(&space.prefix) else {
+                continue;
+            };
             // Nobody could send a vote's operation again.
-            Some(space) if *self.signer == Signer::Vote => {
-                Err(space.refused(Code::Rule, "its rules have changed in this block"))
+            if *later == LaterWrites::Rejected || *self.signer == Signer::Vote {
+                return Err(space.refused(Code::Rule, "its rules have changed in this block"));
             }
-            Some(_) => Err(Outcome::postponed()),
-            None => Ok(()),
+            result = Err(Outcome::postponed());
         }
+        result
     }
 
     /// Returns what rules see of a `value` of `key`.

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use consortium_rules::{RULES_BYTES_MAX, RuleSet};
 
 use super::super::read::{Bound, check_end, cursor_over};
-use super::form::{FormError, copy};
+use super::form::{FormError, copy, read_name, write_name};
 use super::paid::Stamp;
 use super::rows;
 use super::space::Who;
@@ -26,8 +26,9 @@ pub struct RuleVersion {
     pub number: u32,
     /// Who set the rules, and when. They apply to the writes of later blocks.
     pub stamp: Stamp,
-    /// The owners whose consent it takes to weaken the rules.
-    pub owner: Who,
+    /// The joint owners who have set the rules and have owned the space ever since. If there are
+    /// none, only a vote of the members can weaken the rules.
+    pub joint_owners: Option<Who>,
     /// The rules in the form of [`RuleSet::to_bytes`].
     pub rule_set: Bytes,
 }
@@ -38,6 +39,11 @@ impl RuleVersion {
         RuleSet::from_bytes(&self.rule_set)
     }
 
+    /// Returns whether the set has no rules.
+    pub(super) fn is_empty(&self) -> bool {
+        self.rule_set == RuleSet::default().to_bytes()
+    }
+
     pub(super) fn row(&self) -> Bytes {
         rows::rule_set(&self.prefix, self.number)
     }
@@ -45,8 +51,9 @@ impl RuleVersion {
     pub(super) fn to_content(&self) -> Bytes {
         let mut out = Vec::new();
         self.stamp.write(&mut out);
-        let written = self.owner.write(&mut out);
-        let written = written.and(RULE_SET.write(&self.rule_set, &mut out));
+        let owners = self.joint_owners.as_ref().and_then(Who::member);
+        write_name(owners.unwrap_or_default(), &mut out);
+        let written = RULE_SET.write(&self.rule_set, &mut out);
         written.expect("an accepted rule set must be within the size limits");
         out.into()
     }
@@ -59,7 +66,9 @@ impl RuleVersion {
             prefix: Bytes::copy_from_slice(key.take(length.into())?),
             number: !key.u32_be()?,
             stamp: Stamp::read(&mut cursor)?,
-            owner: Who::read(&mut cursor)?,
+            joint_owners: Some(read_name(&mut cursor)?)
+                .filter(|names| !names.is_empty())
+                .map(|names| Who::Member(names.to_owned())),
             rule_set: copy(&mut cursor, RULE_SET)?,
         };
         check_end(key.rest())?;

@@ -7,27 +7,27 @@
 //! Invariants:
 //! - [`RuleSets`] has the newest set of each prefix, unless that set is empty.
 //! - If a prefix has no space, its newest set is empty or it has no rows.
-//! - A rule disappears only by a vote, with a space that was never written, or with the consent of
-//!   several owners who have owned the space since before that rule was set.
+//! - A rule disappears only by a vote, or with the consent of several owners who have set it
+//!   together and have owned the space ever since.
+//! - The `joint_owners` of a space's current rules are among its owners.
 
 use std::collections::BTreeMap;
 use std::ops::Bound::{Included, Unbounded};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use consortium_blocks::quota::Resource;
-use consortium_crypto::Digest;
 use consortium_rules::RuleSet;
 
 use super::super::{Outcome, Signer};
 use super::draft::Draft;
-use super::execute::Step;
+use super::execute::{Growth, Step};
 use super::form::FormError;
 use super::operation::Code;
 use super::paid::{Paid, Stamp};
 use super::reserved::is_reserved;
 use super::rights::{Spaces, refused};
 use super::rows::{self, APPROVALS, RULE_SET, member_of};
+use super::rule_checks::LaterWrites;
 use super::rule_rows::RuleVersion;
 use super::space::{Space, Who};
 
@@ -36,6 +36,9 @@ use super::space::{Space, Who};
 const MEMORY_PER_BYTE: u64 = 32;
 /// The steps that compiling takes for each byte of a set.
 const COMPILE_STEPS_PER_BYTE: u64 = 16;
+/// A change of rules postpones writes only if the previous one is at least this old. A postponed
+/// write holds up the later operations of its key, so an owner must not be able to repeat that.
+const POSTPONING_INTERVAL_US: u64 = 60_000_000;
 
 /// The current rules of one space.
 #[derive(Debug, PartialEq, Eq)]
@@ -106,6 +109,33 @@ impl RuleSets {
         true
     }
 
+    /// Ends the right of joint owners to weaken the rules of `space` if one of them no longer owns
+    /// it. Otherwise a later transfer could revive a right that the space's users took for gone.
+    pub(super) fn on_new_owner(&self, draft: &mut Draft, space: &Space) {
+        let Some((mut paid, mut current)) = self.current_row(draft, &space.prefix) else {
+            return;
+        };
+        let has_left = |name| space.owner.accounts().all(|it| it != name);
+        if (current.joint_owners.as_ref()).is_some_and(|it| it.accounts().any(has_left)) {
+            current.joint_owners = None;
+            paid.content = current.to_content();
+            draft.set_paid(&paid);
+        }
+    }
+
+    /// Returns the row of the rules that the space at `prefix` has, if it has any.
+    fn current_row(&self, draft: &mut Draft, prefix: &[u8]) -> Option<(Paid, RuleVersion)> {
+        self.0.get(prefix)?;
+        let current = newest(draft, prefix)?;
+        Some((draft.paid(&current.row())?, current))
+    }
+
+    /// Returns whether the space at `prefix` has rules that only a vote can weaken.
+    pub(super) fn needs_vote(&self, draft: &mut Draft, prefix: &[u8]) -> bool {
+        let current = self.current_row(draft, prefix);
+        current.is_some_and(|(_, it)| it.joint_owners.is_none())
+    }
+
     /// Ends the rules of a space that is being removed. This needs no room, because a removal must
     /// always work, and it adds only one row to those that were paid for.
     pub(super) fn on_remove(&mut self, draft: &mut Draft, space: &Space, by: &Stamp) {
@@ -116,7 +146,7 @@ impl RuleSets {
         let ended = RuleVersion {
             number: newest.number + 1,
             stamp: by.clone(),
-            owner: space.owner.clone(),
+            joint_owners: None,
             rule_set: RuleSet::default().to_bytes().into(),
             ..newest
         };
@@ -125,8 +155,7 @@ impl RuleSets {
                 key: by.client,
                 member: member.into(),
             },
-            None if by.client.0 == Digest::ZERO => Signer::Vote,
-            None => Signer::Key(by.client),
+            None => Signer::Vote,
         };
         draft.set_paid(&Paid::new(ended.row(), &payer, ended.to_content()));
     }
@@ -194,26 +223,18 @@ pub(super) fn drop_row(draft: &mut Draft, spaces: &Spaces, paid: &Paid) -> u64 {
     work
 }
 
-/// Returns whether the consent of `owner` suffices to weaken rules that `keepers` have set. A sole
-/// owner never does, and could otherwise gain that right by sharing the space with an accomplice.
-fn may_weaken(owner: &Who, keepers: &Who) -> bool {
-    let is_owner = |keeper| owner.accounts().any(|it| it == keeper);
-    keepers.is_joint() && keepers.accounts().all(is_owner)
-}
-
 impl Step<'_, '_> {
-    /// Checks the rules of a new space, and returns the rows to store. The caller must call
-    /// [`Step::start_rules`] after storing them.
+    /// Checks the rules of a new space. Returns their row, and the `key_bytes` that they need. The
+    /// caller must call [`Step::start_rules`] after storing the row.
     pub(super) fn first_rules(
         &mut self,
         space: &Space,
         rule_set: &Bytes,
-    ) -> Result<Vec<Paid>, Outcome> {
+    ) -> Result<(Paid, u64), Outcome> {
         let rules = self.compile(space, rule_set)?;
         let earlier = newest(self.draft, &space.prefix).map_or(0, |it| it.number);
-        let row = self.next_row(space, earlier, space.owner.clone(), rule_set)?;
-        self.take_memory(&space.prefix, &rules, rule_set)?;
-        Ok(vec![row])
+        let row = self.next_row(space, earlier, None, rule_set)?;
+        Ok((row, self.memory_growth(&space.prefix, &rules, rule_set)))
     }
 
     /// Replaces the rules of a space. Joint owners must agree on the encoded `operation`.
@@ -227,33 +248,31 @@ impl Step<'_, '_> {
         let space = self.spaces.owned(prefix, self.signer)?.clone();
         self.check_not_removed(Some(&space))?;
         let rules = self.compile(&space, rule_set)?;
-        let earlier = newest(self.draft, prefix);
-        let number = earlier.as_ref().map_or(0, |it| it.number);
+        let number = newest(self.draft, prefix).map_or(0, |it| it.number);
         if number != replaces {
             let why = format!("its current rules have the number {number}, not {replaces}");
             return Err(space.refused(Code::Unmet, &why));
         }
-        let mut keepers = space.owner.clone();
-        if let Some((earlier, current)) = earlier.zip(self.spaces.ruled.of(prefix))
-            && *self.signer != Signer::Vote
-            && !may_weaken(&space.owner, &earlier.owner)
-        {
-            if !rules.includes(current) {
-                let why = "changing or removing a rule requires a vote of the members";
-                return Err(space.refused(Code::NeedsVote, why));
-            }
-            // Otherwise new owners could gain the right to weaken all rules by adding one. A sole
-            // owner is recorded itself, because earlier owners have no right to weaken its rules.
-            if space.owner.is_joint() {
-                keepers = earlier.owner;
-            }
+        let (ruled, is_vote) = (&self.spaces.ruled, *self.signer == Signer::Vote);
+        let needs_vote = ruled.needs_vote(self.draft, prefix);
+        if needs_vote && !is_vote && ruled.of(prefix).is_some_and(|it| !rules.includes(it)) {
+            let why = "changing or removing a rule requires a vote of the members";
+            return Err(space.refused(Code::NeedsVote, why));
         }
-        let row = self.next_row(&space, number, keepers, rule_set)?;
+        // Joint owners gain no right by adding to the rules of others. They gain none from a vote
+        // either, because an owner could share the space with an accomplice while the members vote.
+        let is_theirs = space.owner.is_joint() && !needs_vote && !is_vote;
+        let joint_owners = is_theirs.then(|| space.owner.clone());
+        let row = self.next_row(&space, number, joint_owners, rule_set)?;
         if let Some(waiting) = self.wait_for_owners(&space, operation) {
             return Ok(waiting);
         }
-        self.take_memory(prefix, &rules, rule_set)?;
-        self.take_paid(std::slice::from_ref(&row))?;
+        let key_bytes = self.memory_growth(prefix, &rules, rule_set);
+        let stored_bytes = self.paid_growth(std::slice::from_ref(&row))?;
+        self.take_room(Growth {
+            key_bytes,
+            stored_bytes,
+        })?;
         if space.owner.is_joint() {
             self.draft.set(rows::row(APPROVALS, prefix), None);
         }
@@ -270,13 +289,26 @@ impl Step<'_, '_> {
             let used = &mut self.draft.counters.key_bytes;
             used.add(&current.account, current.key_bytes);
         }
-        self.postpone_writes(prefix);
+        self.stop_writes(prefix);
     }
 
-    /// Keeps the rest of the block from writing to a space at `prefix`, whose rules have changed.
-    pub(super) fn postpone_writes(&mut self, prefix: &Bytes) {
+    /// Keeps the rest of the block from writing to a space at `prefix`, for which a set of rules
+    /// was just stored.
+    pub(super) fn stop_writes(&mut self, prefix: &Bytes) {
+        let stored = newest(self.draft, prefix).expect("a set must have been stored");
+        let previous = self.draft.paid(&rows::rule_set(prefix, stored.number - 1));
+        let previous = previous.as_ref().map(decode);
+        if stored.is_empty() && previous.as_ref().is_none_or(RuleVersion::is_empty) {
+            return;
+        }
+        let age_us = |it: RuleVersion| stored.stamp.time_us.saturating_sub(it.stamp.time_us);
+        let later = if previous.is_some_and(|it| age_us(it) < POSTPONING_INTERVAL_US) {
+            LaterWrites::Rejected
+        } else {
+            LaterWrites::Postponed
+        };
         if let Some(budget) = &mut self.meter.budget {
-            budget.checks.changed.insert(prefix.clone());
+            budget.checks.changed.insert(prefix.clone(), later);
         }
     }
 
@@ -295,7 +327,7 @@ impl Step<'_, '_> {
         &self,
         space: &Space,
         earlier: u32,
-        owner: Who,
+        joint_owners: Option<Who>,
         rule_set: &Bytes,
     ) -> Result<Paid, Outcome> {
         // The last number is kept for the removal of the space.
@@ -307,29 +339,20 @@ impl Step<'_, '_> {
             prefix: space.prefix.clone(),
             number: earlier + 1,
             stamp: self.stamp(),
-            owner,
+            joint_owners,
             rule_set: rule_set.clone(),
         };
         Ok(Paid::new(version.row(), self.signer, version.to_content()))
     }
 
-    /// Takes the `key_bytes` that `rules` need beyond what the signer's account already pays for
+    /// Returns the `key_bytes` that `rules` need beyond what the signer's account already pays for
     /// the rules at `prefix`.
-    fn take_memory(
-        &mut self,
-        prefix: &[u8],
-        rules: &RuleSet,
-        rule_set: &[u8],
-    ) -> Result<(), Outcome> {
-        let is_free = *self.signer == Signer::Vote || rules.rules().is_empty();
-        let Some(budget) = self.meter.budget.as_mut().filter(|_| !is_free) else {
-            return Ok(());
-        };
-        let account = self.signer.account();
+    fn memory_growth(&self, prefix: &[u8], rules: &RuleSet, rule_set: &[u8]) -> u64 {
+        if rules.rules().is_empty() {
+            return 0;
+        }
         let current = self.spaces.ruled.0.get(prefix);
-        let paid = current.filter(|it| it.account == account);
-        let more = memory(rule_set).saturating_sub(paid.map_or(0, |it| it.key_bytes));
-        let used = &self.draft.counters.key_bytes;
-        budget.take(account, [(Resource::KeyBytes, used, more)])
+        let paid = current.filter(|it| it.account == self.signer.account());
+        memory(rule_set).saturating_sub(paid.map_or(0, |it| it.key_bytes))
     }
 }

@@ -135,6 +135,9 @@ fn as_file(set: &RuleVersion) -> String {
     let (number, height, time) = (set.number, stamp.height, time::write(stamp.time_us));
     let file = match set.compile() {
         Some(rules) if rules.rules().is_empty() => "# There are none.".into(),
+        Some(rules) if set.joint_owners.is_some() => {
+            "# The owners can weaken them together, without a vote.\n".to_owned() + &rules.to_file()
+        }
         Some(rules) => rules.to_file(),
         None => "# They cannot be read by this program.".into(),
     };

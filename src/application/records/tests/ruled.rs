@@ -15,6 +15,7 @@ const INVOICES: [(&str, &str); 3] = [
     ),
     ("same amount", "old == null || new.cents == old.cents"),
 ];
+const MINUTE: u64 = 60 * SECOND;
 const POSITIVE: (&str, &str) = ("positive", "new > 0");
 const SMALL: (&str, &str) = ("small", "new < 10");
 const ODD: (&str, &str) = ("odd", "new % 2 == 1");
@@ -214,19 +215,31 @@ fn an_accomplice_does_not_help_to_weaken_earlier_rules() {
     assert_eq!(both(&mut ledger, set_rules(1, &[])), "needs_vote");
     assert_eq!(both(&mut ledger, set_rules(1, &[POSITIVE, ODD])), "done");
     assert_eq!(both(&mut ledger, set_rules(2, &[ODD])), "needs_vote");
+    assert_eq!(both(&mut ledger, remove()), "needs_vote");
 
-    // After a vote on the rules, they belong to the joint owners.
+    // The voters may not have known about the accomplice.
     assert_eq!(ledger.says("vote", set_rules(2, &[POSITIVE, ODD])), "done");
-    assert_eq!(both(&mut ledger, set_rules(3, &[ODD])), "done");
+    assert_eq!(both(&mut ledger, set_rules(3, &[ODD])), "needs_vote");
+
+    // After a vote has removed all rules, the owners can set their own.
+    assert_eq!(ledger.says("vote", set_rules(3, &[])), "done");
+    assert_eq!(both(&mut ledger, set_rules(4, &[POSITIVE, ODD])), "done");
+    assert_eq!(both(&mut ledger, set_rules(5, &[ODD])), "done");
     assert_eq!(ledger.says("bob", put("r/1", "-2")), "rule");
+}
+
+/// Returns a ledger on which Alice and Bob own the space `r/`, and have set these rules together.
+fn with_joint_rules(rules: &[(&str, &str)]) -> Ledger {
+    let mut ledger = Ledger::of(3, Records::new());
+    ledger.does("alice", space("r/", &["everybody"]));
+    ledger.does("alice", owned_by("alice,bob"));
+    assert_eq!(both(&mut ledger, set_rules(0, rules)), "done");
+    ledger
 }
 
 #[test]
 fn former_owners_cannot_weaken_the_rules_that_a_sole_owner_added() {
-    let mut ledger = Ledger::of(3, Records::new());
-    ledger.does("alice", space("r/", &["everybody"]));
-    ledger.does("alice", owned_by("alice,bob"));
-    assert_eq!(both(&mut ledger, set_rules(0, &[ODD])), "done");
+    let mut ledger = with_joint_rules(&[ODD]);
     assert_eq!(both(&mut ledger, owned_by("alice")), "done");
     assert_eq!(ledger.says("alice", set_rules(1, &[ODD, SMALL])), "done");
     assert_eq!(ledger.says("alice", owned_by("alice,bob")), "done");
@@ -234,12 +247,90 @@ fn former_owners_cannot_weaken_the_rules_that_a_sole_owner_added() {
 }
 
 #[test]
+fn the_right_to_weaken_ends_for_good_when_a_joint_owner_leaves() {
+    let joint_owners = |ledger: &Ledger| {
+        let current = ledger.ask(Query::Rules("r/".into(), None)).rules;
+        current.expect("a set of rules").to_json()["joint_owners"].take()
+    };
+    let removal = json!({"remove_account": {"account": "bob"}});
+    for leaving in [owned_by("alice"), removal] {
+        let mut ledger = with_joint_rules(&[ODD]);
+        assert_eq!(both(&mut ledger, owned_by("alice,bob")), "done");
+        assert_eq!(joint_owners(&ledger), "alice,bob");
+        assert_eq!(ledger.says("vote", leaving), "done");
+        ledger = ledger.reloaded();
+        assert_eq!(ledger.says("alice", owned_by("alice,bob")), "done");
+        assert_eq!(joint_owners(&ledger), Value::Null);
+        assert_eq!(both(&mut ledger, set_rules(1, &[])), "needs_vote");
+    }
+}
+
+#[test]
+fn removing_an_unwritten_space_counts_as_weakening_its_rules() {
+    let mut ledger = with_rules(&[POSITIVE]);
+    assert_eq!(ledger.says("alice", remove()), "needs_vote");
+    assert_eq!(ledger.says("vote", remove()), "done");
+    assert_eq!(both(&mut with_joint_rules(&[ODD]), remove()), "done");
+    assert_eq!(with_rules(&[]).says("alice", remove()), "done");
+}
+
+/// Executes one block, and returns the names of its result codes, or `later` for a postponement.
+fn codes(ledger: &mut Ledger, operations: &[(&str, Value)]) -> Vec<&'static str> {
+    let encoded = operations.iter().map(|(who, it)| (*who, bytes(it)));
+    let outcomes = ledger.block(&Vec::from_iter(encoded));
+    let name = |it: &Outcome| code_name(it.code).filter(|_| !it.is_postponed());
+    Vec::from_iter(outcomes.iter().map(|it| name(it).unwrap_or("later")))
+}
+
+#[test]
+fn an_owner_cannot_hold_up_a_writer_by_changing_the_rules_in_every_block() {
+    let mut ledger = with_rules(&[POSITIVE]);
+    ledger.does("bob", ruled("b/", &[POSITIVE]));
+    ledger.time_us += MINUTE;
+    for (number, expected) in [
+        (1, ["done", "later", "later", "done"]),
+        (2, ["done", "rule", "done", "done"]),
+    ] {
+        let block = [
+            ("alice", set_rules(number, &[POSITIVE])),
+            ("bob", put("r/1", "1")),
+            ("bob", put("b/1", "1")),
+            ("bob/shop", put("b/2", "1")),
+        ];
+        assert_eq!(codes(&mut ledger, &block), expected);
+    }
+    // A space without rules could be removed again, and then be created on another prefix.
+    let block = [("alice", ruled("e/", &[])), ("bob", put("e/1", "1"))];
+    assert_eq!(codes(&mut ledger, &block), ["done"; 2]);
+}
+
+#[test]
+fn rejected_rules_leave_the_common_room_to_others() {
+    let long = format!("new != '{}'", "x".repeat(2_000));
+    let rules = [("a", &long[..])];
+    // The common room has the memory for one such set, but not for two.
+    let mut ledger = Ledger::of(3, Records::with_limits(100_000, 20_000, 16));
+    ledger.does("alice", space("r/", &["alice"]));
+    let filler = put("taken/1", &"x".repeat(16_000));
+    assert_eq!(ledger.says("alice", filler), "done");
+    let block = [
+        ("alice", ruled("taken/", &rules)),
+        ("alice", set_rules(0, &rules)),
+        ("bob", ruled("b/", &rules)),
+    ];
+    assert_eq!(codes(&mut ledger, &block), ["occupied", "full", "done"]);
+}
+
+#[test]
 fn a_version_in_a_recreated_space_does_not_appear_to_have_met_the_earlier_rules() {
     let mut ledger = with_rules(&[POSITIVE]);
-    let block = [remove(), space("r/", &["alice"]), put("r/1", "-1")];
-    let outcomes = ledger.block(&block.map(|it| ("alice", bytes(&it))));
-    assert_eq!([outcomes[0].code, outcomes[1].code], [0, 0]);
-    assert!(outcomes[2].is_postponed());
+    ledger.time_us += MINUTE;
+    let block = [
+        ("vote", remove()),
+        ("alice", space("r/", &["alice"])),
+        ("alice", put("r/1", "-1")),
+    ];
+    assert_eq!(codes(&mut ledger, &block), ["done", "done", "later"]);
     assert_eq!(ledger.says("alice", put("r/1", "-1")), "done");
     let (key, version) = ("r/1".into(), None);
     let answer = ledger.ask(Query::Provenance { key, version });
@@ -248,10 +339,7 @@ fn a_version_in_a_recreated_space_does_not_appear_to_have_met_the_earlier_rules(
 
 #[test]
 fn joint_owners_weaken_their_own_rules_only_together() {
-    let mut ledger = Ledger::of(3, Records::new());
-    ledger.does("alice", space("r/", &["everybody"]));
-    ledger.does("alice", owned_by("alice,bob"));
-    assert_eq!(both(&mut ledger, set_rules(0, &[POSITIVE, SMALL])), "done");
+    let mut ledger = with_joint_rules(&[POSITIVE, SMALL]);
     let waiting = ledger.does("alice", set_rules(1, &[POSITIVE]));
     assert_eq!(waiting.bytes, "waiting for bob");
     let other = ledger.does("bob", set_rules(1, &[]));
@@ -269,10 +357,8 @@ fn joint_owners_weaken_their_own_rules_only_together() {
 fn each_version_belongs_to_the_rules_that_it_met() {
     let mut ledger = Ledger::of(3, Records::new());
     let mut block = |operations: &[(&str, Value)]| {
-        let encoded = operations.iter().map(|(who, it)| (*who, bytes(it)));
-        let outcomes = ledger.block(&Vec::from_iter(encoded));
-        let name = |it: &Outcome| code_name(it.code).filter(|_| !it.is_postponed());
-        Vec::from_iter(outcomes.iter().map(|it| name(it).unwrap_or("later")))
+        ledger.time_us += MINUTE;
+        codes(&mut ledger, operations)
     };
     let write = |who, value| (who, put("r/1", value));
     let created = block(&[("alice", ruled("r/", &[POSITIVE])), write("bob", "20")]);
@@ -363,6 +449,13 @@ fn the_keys_that_rules_read_count_as_work() {
     let invoice = r#"{"order": "1", "status": "due", "cents": 5}"#;
     let batch = transact((0..256).map(|it| put(&format!("r/{it}"), invoice)));
     assert_eq!(verdict(&mut ledger, "bob", batch), "done");
+
+    // The size of these batches pays for their work, but an operation must fit into a share.
+    let mut ledger = with_rules(&[("reads", "get('none') == null")]);
+    for (count, expected) in [(KEYS_MAX / 2 + 1, "costly"), (KEYS_MAX / 2, "done")] {
+        let batch = transact((0..count).map(|it| put(&format!("r/{it}"), invoice)));
+        assert_eq!(ledger.says("bob", batch), expected);
+    }
 }
 
 #[test]
@@ -380,12 +473,13 @@ fn rules_are_charged_until_they_are_replaced_or_their_account_is_removed() {
     assert_eq!(ledger.says("alice", more), "full");
 
     // The numbers continue when a space is created again, and its earlier rules do not return.
-    assert_eq!(ledger.says("alice", remove()), "done");
+    assert_eq!(ledger.says("vote", remove()), "done");
     assert_eq!(used(&ledger)[0], 0);
     assert_eq!(ledger.says("alice", space("r/", &["bob"])), "done");
     ledger = ledger.reloaded();
     assert_eq!(ledger.says("bob", put("r/1", "-1")), "done");
     assert_eq!(ledger.says("alice", set_rules(2, &[SMALL])), "done");
+    assert_eq!(ledger.says("alice", ruled("k/", &[ODD])), "done");
     assert_eq!(ledger.says("alice", ruled("j/", &[ODD])), "done");
     ledger.does("alice", change("j/", json!({"owner": "bob"})));
     ledger.does("bob", change("j/", json!({"owner": "bob"})));
@@ -394,7 +488,11 @@ fn rules_are_charged_until_they_are_replaced_or_their_account_is_removed() {
     let removal = json!({"remove_account": {"account": "alice"}});
     assert_eq!(ledger.says("vote", removal), "done");
     ledger = ledger.reloaded();
-    assert_eq!(ledger.ask(Query::Rules("r/".into(), None)).rules, None);
+    assert_eq!(ledger.ask(Query::Rules("k/".into(), None)).rules, None);
+    assert_eq!(
+        messages(&ledger.ask(Query::Rules("r/".into(), None))),
+        [""; 0]
+    );
     assert_eq!(ledger.says("bob", put("r/1", "20")), "done");
     assert_eq!(ledger.says("bob", put("j/1", "2")), "rule");
     let clear = json!({"clear_space": {"prefix": "j/"}});
@@ -405,16 +503,18 @@ fn rules_are_charged_until_they_are_replaced_or_their_account_is_removed() {
 
 #[test]
 fn removing_an_account_does_not_revive_the_rules_of_a_former_space() {
-    let mut ledger = with_rules(&[POSITIVE]);
-    ledger.does("alice", owned_by("bob"));
-    assert_eq!(ledger.says("bob", set_rules(1, &[POSITIVE, ODD])), "done");
-    assert_eq!(ledger.says("bob", remove()), "done");
+    // The owner who asks last pays, so Alice pays for the second set and Bob for the later ones.
+    let mut ledger = with_joint_rules(&[]);
+    ledger.does("bob", set_rules(1, &[POSITIVE]));
+    assert_eq!(ledger.says("alice", set_rules(1, &[POSITIVE])), "done");
+    assert_eq!(both(&mut ledger, set_rules(2, &[POSITIVE, ODD])), "done");
+    assert_eq!(both(&mut ledger, remove()), "done");
     ledger.does("vote", json!({"remove_account": {"account": "bob"}}));
     ledger = ledger.reloaded();
     assert_eq!(ledger.says("bob", put("r/1", "-2")), "done");
     let at = |height| ledger.ask(Query::Rules("r/".into(), Some(Moment::Height(height))));
-    assert!(at(3).are_rules_dropped);
-    assert_eq!(messages(&at(4)), [""; 0]);
+    assert!(at(8).are_rules_dropped);
+    assert_eq!(messages(&at(10)), [""; 0]);
 }
 
 #[test]
