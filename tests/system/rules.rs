@@ -86,6 +86,22 @@ fn rules_are_set_tried_weakened_and_proved_from_the_command_line() {
     a_sole_owner_is_told_how_to_start_the_vote(&place);
     joint_owners_weaken_rules_together(&place);
     unprotected_reads_cause_warnings(&place);
+    a_claimed_space_gets_its_writers_after_its_rules(&place);
+}
+
+fn a_claimed_space_gets_its_writers_after_its_rules(place: &Place) {
+    run(place, "submit put c/1 junk", 0);
+    let create = "space create c/ --writers bob --evict --rules one --as alice --dir ledger";
+    let space = place.json(&Vec::from_iter(create.split(' ')));
+    assert_eq!(space["writers"], json!(["bob"]));
+    says(place, "submit --as bob put c/1 0", 1, "is not met");
+
+    // If the rules are rejected, the writers must not be able to write without them.
+    let create = "space create _tables/alice/ --writers bob --evict --rules one --as alice";
+    says(place, create, 1, "only your key may write there");
+    let listed = place.json(&["space", "show", "_tables/", "--dir", "ledger"]);
+    let writers = listed["spaces"][0]["writers"].as_array().expect("a list");
+    assert!(!writers.contains(&json!("bob")), "{listed}");
 }
 
 fn dry_runs_change_nothing(place: &Place) {

@@ -25,11 +25,12 @@ use super::read::Reader;
 use super::{Reading, key_of, show, space_rules, usage};
 use crate::api::Wait;
 use crate::application::records::{
-    Code, Keep, Mode, Moment, NewSpace, Operation, Query, Range, Rules, SpaceChange, Who,
+    Code, Keep, Mode, Moment, NewSpace, Operation, Query, Range, Rules, Space, SpaceChange, Who,
 };
 use crate::blocks::NAME_BYTES_MAX;
 use crate::cli::member::move_application;
-use crate::client::Options;
+use crate::client::{Client, Options};
+use crate::crypto::SecretKey;
 
 pub(super) const HELP: &str = "\
 WHO is a member (alice), one of its clients (alice/billing), a public key, or 'everybody'.
@@ -108,7 +109,7 @@ pub(crate) enum SpaceCommand {
         #[command(flatten)]
         terms: Terms,
     },
-    /// Remove an unused space. With --vote, remove a used one and leave its entries unprotected.
+    /// Remove an unused space without rules. With --vote, remove any space but not its entries.
     #[command(after_help = "Example:  consortium space remove drafts/")]
     Remove {
         /// The prefix of the space.
@@ -313,15 +314,6 @@ async fn create(
 ) -> Result<(), Failure> {
     let (prefix, signing) = (new.prefix.clone(), &terms.signing);
     let rules = terms.rules.as_deref().map(file::some_rules).transpose()?;
-    if evicts {
-        let claim = Operation::ClaimSpace(prefix.clone(), new.rules);
-        submit(common, prefix.clone(), &claim, signing, None).await?;
-        // A claim cannot carry rules, so they follow as soon as the space exists.
-        let Some(rules) = terms.rules.as_deref().zip(rules.as_ref()) else {
-            return Ok(());
-        };
-        return set_rules(common, prefix, rules, signing, false).await;
-    }
     if let Some(rules) = &rules {
         let own = Access {
             prefix: &prefix,
@@ -329,6 +321,9 @@ async fn create(
         };
         space_rules::warn(&members(common).await?, rules, own).await?;
         new.rule_set = Some(rules.to_bytes().into());
+    }
+    if evicts {
+        return claim(common, new, signing).await;
     }
     if readers.is_given() {
         return readers.create(common, new, signing).await;
@@ -339,6 +334,47 @@ async fn create(
         Operation::CreateSpace(new.prefix, new.rules)
     };
     submit(common, prefix, &operation, signing, None).await
+}
+
+/// Removes strangers' entries under the prefix of `new`, and then creates that space.
+///
+/// A claim cannot carry rules. Until they are set, the signer's key is therefore the only writer.
+async fn claim(common: &Common, mut new: NewSpace, signing: &Signing) -> Result<(), Failure> {
+    let prefix = new.prefix;
+    let Some(rule_set) = new.rule_set else {
+        let claim = Operation::ClaimSpace(prefix.clone(), new.rules);
+        return submit(common, prefix, &claim, signing, None).await;
+    };
+    let claim = Operation::ClaimSpace(prefix.clone(), new.rules.clone());
+    let reader = Reader::find(common, false).await?;
+    note_unknown_names(&reader, &bytes_of(&claim)?).await;
+    let client = client_of(&reader, signing.or_member(common, None)?).await?;
+    let own = BTreeSet::from([Who::Key(client.public())]);
+    let opening = SpaceChange {
+        add_writers: std::mem::replace(&mut new.rules.writers, own.clone()),
+        remove_writers: own,
+        ..SpaceChange::default()
+    };
+    let claim = Operation::ClaimSpace(prefix.clone(), new.rules);
+    execute(&reader, &client, &prefix, &claim, None).await?;
+    let finish = async {
+        let earlier = reader.first(Query::Rules(prefix.clone(), None)).await?;
+        let set_rules = Operation::SetRules {
+            prefix: prefix.clone(),
+            replaces: earlier.answer.rules.map_or(0, |set| set.number),
+            rule_set,
+        };
+        execute(&reader, &client, &prefix, &set_rules, None).await?;
+        let open = Operation::ChangeSpace(prefix.clone(), opening);
+        execute(&reader, &client, &prefix, &open, None).await
+    };
+    let after = finish.await.inspect_err(|_| {
+        say(
+            "note: the space exists, but only your key may write there. Use `consortium space \
+             change` to set its rules, and then to add its writers",
+        );
+    })?;
+    print(common, &after)
 }
 
 /// Replaces the rules of the space at `prefix` with those that were read from a file.
@@ -423,40 +459,59 @@ async fn submit(
     signing: &Signing,
     rule_file: Option<&Path>,
 ) -> Result<(), Failure> {
-    let operation = bytes_of(operation)?;
+    let encoded = bytes_of(operation)?;
     let reader = Reader::find(common, false).await?;
-    let query = Query::Spaces(Range::of(prefix.clone()));
     // Read the current settings to find the owner. As a side benefit, this query gives a clear
     // error if the ledger does not run the `records` application.
-    let before = reader.first(query.clone()).await?.answer.spaces;
-    note_unknown_names(&reader, &operation).await;
+    let query = Query::Spaces(Range::of(prefix.clone()));
+    let before = reader.first(query).await?.answer.spaces;
+    note_unknown_names(&reader, &encoded).await;
     let owner = before
         .first()
         .and_then(|space| space.owner.accounts().next());
+    let client = client_of(&reader, signing.or_member(common, owner)?).await?;
+    let after = execute(&reader, &client, &prefix, operation, rule_file).await?;
+    print(common, &after)
+}
+
+async fn client_of(reader: &Reader, secret: SecretKey) -> Result<Client, Failure> {
     let options = Options {
         limit: reader.targets.limit,
         ..Options::default()
     };
-    let secret = signing.or_member(common, owner)?;
-    let client = reader.targets.client_of(secret, options).await?;
+    reader.targets.client_of(secret, options).await
+}
+
+fn print(common: &Common, spaces: &[Space]) -> Result<(), Failure> {
+    let document = spaces.first().map(Space::to_json);
+    Output::new(common).document(&document, |_| show::spaces(spaces))
+}
+
+/// Executes an operation for [`submit`], and returns the spaces that then overlap `prefix`.
+async fn execute(
+    reader: &Reader,
+    client: &Client,
+    prefix: &Bytes,
+    operation: &Operation,
+    rule_file: Option<&Path>,
+) -> Result<Vec<Space>, Failure> {
+    let is_claim = matches!(operation, Operation::ClaimSpace(..));
+    let operation = bytes_of(operation)?;
     let submitted = client.submit(operation.clone(), Wait::Durable).await?;
     if let Some(refusal) = submitted.result.as_ref().filter(|result| result.code != 0) {
-        let mut failure = rejection(&client, &operation, refusal).await;
+        let mut failure = rejection(client, &operation, refusal).await;
         if let Some(path) = rule_file.filter(|_| refusal.code == Code::NeedsVote as u16) {
             failure.next = next![
                 "keep every current rule unchanged in the file, or start the vote with ",
-                space_rules::vote_command(&prefix, path),
+                space_rules::vote_command(prefix, path),
             ];
         }
         return Err(failure);
     }
-    let is_claim = matches!(
-        Operation::from_bytes(&operation),
-        Ok(Operation::ClaimSpace(..))
-    );
     if is_claim {
-        usage::finish(&reader.targets, &client).await?;
+        usage::finish(&reader.targets, client).await?;
     }
+    let query = Query::Spaces(Range::of(prefix.clone()));
     let after = reader.first(query).await?.answer.spaces;
     if is_claim && after.iter().all(|space| space.prefix != prefix) {
         return Err(Failure::refused(
@@ -476,8 +531,7 @@ async fn submit(
             path.display()
         ));
     }
-    let document = after.first().map(|space| space.to_json());
-    Output::new(common).document(&document, |_| show::spaces(&after))
+    Ok(after)
 }
 
 /// Prints a note for each new writer or owner whose name the ledger does not know, which is usually
