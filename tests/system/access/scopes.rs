@@ -45,6 +45,7 @@ fn scopes_limit_what_a_caller_learns_and_does() {
     results_reveal_only_readable_keys(&place, &mut billing);
     only_sign_as_gets_operations_signed(&place, &mut billing);
     a_dry_run_needs_the_keys_that_its_rules_read(&place, &mut billing);
+    agreements_stay_within_the_prefixes(&place, &mut billing);
     a_rate_counts_transactions(&place);
     revocation_and_expiry_end_open_streams(&place, billing);
 }
@@ -69,6 +70,55 @@ fn a_dry_run_needs_the_keys_that_its_rules_read(place: &Place, billing: &mut Cal
     for (key, read) in [("a/r/1", "a0"), ("a/r/1", "b/none"), ("a0", "a/2")] {
         dry_run(key, read).is(403, "forbidden", "read:PREFIX");
     }
+}
+
+fn agreements_stay_within_the_prefixes(place: &Place, billing: &mut Caller) {
+    let put = |key| json!({"put": {"key": key, "value": "1"}});
+    let transactions = [
+        json!({"do": [put("b/hidden")]}),
+        json!({"do": [put("a/6"), put("b/hidden")]}),
+        json!({"if": [{"absent": {"key": "b/hidden/no"}}], "do": [put("a/6")]}),
+        json!({"do": [put("a/visible")]}),
+    ];
+    let ids = transactions.each_ref().map(|it| {
+        let transact = json!({ "transact": it });
+        run(
+            place,
+            &format!("propose --as alice --with alice/shop {transact}"),
+        )
+    });
+    let found = |caller: &mut Caller, query: &str| {
+        let page = caller.get(&format!("/v1/{query}")).ok();
+        let agreements = page["agreements"].as_array().expect("a list").iter();
+        Vec::from_iter(agreements.map(|it| it["id"].as_str().expect("an id").to_owned()))
+    };
+    let all = "agreements?member=alice";
+    place.until("the proposals", || {
+        (found(&mut operator(place), all).len() == ids.len()).then_some(())
+    });
+    assert_eq!(found(billing, all), ids[3..]);
+    let shop = &mut holder(place, "party", "sign-as:shop,read:a/");
+    for (index, (id, transact)) in ids.iter().zip(&transactions).enumerate() {
+        let (query, is_visible) = (format!("agreement?id={id}"), index == 3);
+        assert_eq!(found(billing, &query).len(), usize::from(is_visible));
+        let proof = billing.get(&format!("/v1/{query}&certified=true"));
+        proof.is(403, "proof_withheld", "other keys");
+        let accept = json!({"accept": {"id": id, "transact": transact}});
+        if is_visible {
+            shop.operate(accept).ok();
+        } else {
+            let refused = shop.operate(accept.clone());
+            refused.is(403, "forbidden", "read:PREFIX");
+            let party = &mut holder(place, &format!("party{index}"), "sign-as:shop,read");
+            party.operate(accept).ok();
+        }
+    }
+    // Only the result of the last acceptance has this word.
+    let mut stream = stranger(place).with_token(billing.secret.as_ref().expect("a token"));
+    stream.get("/v1/events?party=alice").ok();
+    let events = stream.stream_until("executed ");
+    assert_hides(&events);
+    assert_eq!(events.matches("data: ").count(), 2, "{events}");
 }
 
 fn transact(transaction: records::Transaction) -> Vec<u8> {
