@@ -67,12 +67,14 @@ fn socket() -> (TcpListener, SocketAddr) {
 /// Returns an address on which nobody listens. It stays bound until the process ends, so that the
 /// kernel gives its port to no other test. A listener can still bind it explicitly.
 fn nowhere() -> SocketAddr {
+    static HOLDERS: std::sync::Mutex<Vec<tokio::net::TcpSocket>> =
+        std::sync::Mutex::new(Vec::new());
     let holder = tokio::net::TcpSocket::new_v4().expect("a socket");
     holder.set_reuseaddr(true).expect("a socket option");
     let any = SocketAddr::from(([127, 0, 0, 1], 0));
     holder.bind(any).expect("loopback has free ports");
     let address = holder.local_addr().expect("it is bound");
-    std::mem::forget(holder);
+    HOLDERS.lock().expect("no test panics here").push(holder);
     address
 }
 
