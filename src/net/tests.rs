@@ -64,8 +64,8 @@ fn socket() -> (TcpListener, SocketAddr) {
     (listener, at)
 }
 
-/// Returns an address on which nobody listens. It stays bound until the process ends, so that the
-/// kernel gives its port to no other test. A listener can still bind it explicitly.
+/// Reserves a loopback address without listening on it. The port stays bound until the process
+/// ends, so the kernel does not assign it to another test. A listener can still bind it explicitly.
 fn nowhere() -> SocketAddr {
     static HOLDERS: std::sync::Mutex<Vec<tokio::net::TcpSocket>> =
         std::sync::Mutex::new(Vec::new());

@@ -228,8 +228,8 @@ pub(super) struct Meter<'a, 'b> {
     pub(super) operation_bytes: usize,
     /// The work that the operation may still do.
     left: u64,
-    /// The keys that the operation may still count. With more than an account's share of a block,
-    /// other accounts could keep it postponed for ever.
+    /// How many more keys the operation may name or read. Without this limit, an operation could
+    /// need more than its account's share of a block, and other accounts could keep postponing it.
     keys_left: usize,
     /// The bytes of results and oversized pages that the operation's own size still allows.
     prepaid: u64,

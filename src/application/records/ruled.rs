@@ -110,7 +110,7 @@ impl RuleSets {
     }
 
     /// Ends the right of joint owners to weaken the rules of `space` if one of them no longer owns
-    /// it. Otherwise a later transfer could revive a right that the space's users took for gone.
+    /// it. Otherwise a later transfer could restore a right that users believed had ended.
     pub(super) fn on_new_owner(&self, draft: &mut Draft, space: &Space) {
         let Some((mut paid, mut current)) = self.current_row(draft, &space.prefix) else {
             return;

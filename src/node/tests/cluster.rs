@@ -22,8 +22,8 @@ use crate::{
 
 pub(super) const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Returns an address on which nobody listens. It stays bound until the process ends, so that the
-/// kernel gives its port to no other test. A listener can still bind it explicitly.
+/// Reserves a loopback address without listening on it. The port stays bound until the process
+/// ends, so the kernel does not assign it to another test. A listener can still bind it explicitly.
 pub(super) fn reserved() -> SocketAddr {
     static HOLDERS: std::sync::Mutex<Vec<TcpSocket>> = std::sync::Mutex::new(Vec::new());
     let holder = TcpSocket::new_v4().expect("a socket");
