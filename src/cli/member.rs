@@ -46,7 +46,7 @@ pub(crate) enum MemberCommand {
     /// List the members and the open ballots.
     #[command(after_help = "Example:  consortium member list -o json")]
     List {
-        /// Also print the audit log.
+        /// Also print the audit trail.
         #[arg(long)]
         history: bool,
     },
@@ -175,7 +175,7 @@ pub(crate) enum MemberCommand {
         #[arg(long, value_name = "FILE")]
         evidence: PathBuf,
     },
-    /// Print the newest 1,024 entries of the membership audit log.
+    /// Print the newest 1,024 entries of the membership audit trail.
     #[command(after_help = "Example:  consortium member log --member bob -o json")]
     Log {
         /// Show only the entries by or about this current or former member, by name or id.
@@ -517,7 +517,7 @@ async fn log(common: &Common, targets: &Targets, member: Option<&str>) -> Result
     Output::new(common).document(&log.json(), |_| log.table())
 }
 
-/// Like [`membership`], for the ballots and the audit log with their names and descriptions.
+/// Like [`membership`], for the ballots and the audit trail with their names and descriptions.
 async fn ballots(targets: &Targets, history: bool) -> Result<Ballots, Failure> {
     let ask = async |api: Api, limit| api.ballots(history, limit).await;
     let is_same = |a: &Ballots, b: &Ballots| {

@@ -85,7 +85,7 @@ pub(crate) struct SimulateArgs {
     /// The engine with which the committee orders blocks, with any parameters
     #[arg(long, value_name = "ENGINE")]
     committee_engine: Option<String>,
-    /// The application; with `records`, the ledger has format 2 and clients use spaces, names and
+    /// The application; with `records`, the ledger has format 3 and clients use spaces, names and
     /// votes
     #[arg(long, default_value = "kv", value_parser = ["kv", "records"])]
     application: String,

@@ -1,4 +1,4 @@
-//! Formats the members, the ballots and the audit log. Ids that other commands take are shown in
+//! Formats the members, the ballots and the audit trail. Ids that other commands take are shown in
 //! full.
 
 use serde::Serialize;
@@ -16,7 +16,7 @@ const NAMES_MAX: usize = 5;
 pub(super) struct Log {
     /// The height of the state that was read.
     pub(super) height: Height,
-    /// The entries of the audit log, oldest first.
+    /// The entries of the audit trail, oldest first.
     pub(super) history: Vec<AuditEntry>,
 }
 
@@ -28,7 +28,7 @@ impl Log {
 
     pub(super) fn table(&self) -> String {
         if self.history.is_empty() {
-            "the audit log has no matching entries".to_owned()
+            "the audit trail has no matching entries".to_owned()
         } else {
             history(&self.history)
         }
@@ -54,7 +54,7 @@ pub(super) struct Listed {
     /// only broadcasts.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) overlay: Option<OverlayStatus>,
-    /// The ballots with names, and the audit log if it was requested.
+    /// The ballots with names, and the audit trail if it was requested.
     #[serde(skip)]
     pub(super) described: Ballots,
 }
@@ -96,7 +96,7 @@ pub(super) fn names(members: &[NamedMember]) -> String {
     }
 }
 
-/// Formats the members, the open ballots, and the audit log if it was requested.
+/// Formats the members, the open ballots, and the audit trail if it was requested.
 fn shown(found: &Membership, described: &Ballots) -> String {
     let heads = [
         "id",

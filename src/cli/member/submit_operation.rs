@@ -187,7 +187,7 @@ fn next_of(operation: &Operation, refusal: Refusal) -> NextStep {
             .into(),
         Refusal::AlreadyListed => next![
             "an invitation also fails in this way if any member has ever had the name in --name. \
-             See the members and the audit log with ",
+             See the members and the audit trail with ",
             on_ledger("member list --history"),
         ],
         Refusal::Leaving
@@ -198,7 +198,7 @@ fn next_of(operation: &Operation, refusal: Refusal) -> NextStep {
         | Refusal::LastMember
         | Refusal::UnderBallot
         | Refusal::NotAsked => next![
-            "see the members, the open ballots and the audit log with ",
+            "see the members, the open ballots and the audit trail with ",
             on_ledger("member list --history"),
         ],
     }
