@@ -26,6 +26,7 @@ use crate::api::{Encoding, Value};
 use crate::application::kv;
 use crate::application::records::wanted::plain_keys;
 use crate::application::records::{Condition, Operation, digest_in};
+use crate::client::confidential::public_part;
 use crate::client::{AskError, Client, ForgettableSpace, Options, needs_salt};
 use crate::committee::Height;
 
@@ -85,7 +86,7 @@ pub(super) async fn spaces_of(
         one.slice(..one.iter().zip(&other).take_while(|(a, b)| a == b).count())
     };
     match plain_keys(operation).into_iter().reduce(shared) {
-        Some(prefix) => Ok(client.forgettable_spaces(prefix).await?),
+        Some(prefix) => Ok(client.forgettable_spaces(public_part(prefix)).await?),
         None => Ok(Vec::new()),
     }
 }

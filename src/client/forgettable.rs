@@ -276,14 +276,14 @@ impl Client {
     ) -> Result<Submitted, ClientError> {
         let put = |value| kv::Operation::Put { key, value }.to_bytes();
         let plain = put(value).map_err(invalid)?;
-        self.shared.refuse_private_values(&plain)?;
+        let client = self.for_plain_values(&plain).await?;
         let spaces = self.forgettable_spaces(Bytes::copy_from_slice(key)).await?;
         let space = spaces.iter().find(|space| key.starts_with(&space.prefix));
         let space = space.ok_or_else(|| invalid(NO_SPACE))?;
         let salted = self.salt(space, named.map(|(_, id)| id), key, value)?;
         let stored = salted.stand_in.clone();
         let operation = put(&stored).map_err(invalid)?;
-        self.submit_with(named, operation.into(), &[salted]).await
+        client.submit_with(named, operation.into(), &[salted]).await
     }
 
     /// Submits `operation`, waits until it is durable, and then uploads its erasable values.

@@ -197,6 +197,7 @@ pub(crate) struct Shared {
     height_at: Mutex<Option<Instant>>,
     /// The block rate estimate, or `None` if the caller chose a fixed expiry.
     pace: Option<Mutex<BlockPace>>,
+    last_probe: confidential::LastProbe,
 }
 
 /// A client that signs transactions with one key, and verifies results and reads.
@@ -206,6 +207,8 @@ pub(crate) struct Shared {
 pub struct Client {
     shared: Arc<Shared>,
     queue: mpsc::Sender<Job>,
+    /// Whether `_private/` has just been proved to be an ordinary prefix.
+    is_unreserved: bool,
 }
 
 impl Client {
@@ -245,10 +248,15 @@ impl Client {
             height: AtomicU64::new(0),
             height_at: Mutex::new(None),
             pace,
+            last_probe: Default::default(),
         });
         let (queue, jobs) = mpsc::channel(QUEUE_MAX);
         tokio::spawn(Session::new(Arc::clone(&shared), jobs).run());
-        Self { shared, queue }
+        Self {
+            shared,
+            queue,
+            is_unreserved: false,
+        }
     }
 
     /// Returns the public key that identifies this client on the ledger.
@@ -280,7 +288,7 @@ impl Client {
         wait: Wait,
     ) -> Result<oneshot::Receiver<Result<Box<Submitted>, ClientError>>, ClientError> {
         self.shared.check_length(&operation)?;
-        self.shared.refuse_unsealed(&operation)?;
+        self.refuse_unsealed(&operation).await?;
         let (reply, receiver) = oneshot::channel();
         let job = Job {
             operation,
@@ -310,7 +318,7 @@ impl Client {
     ) -> Result<Submitted, ClientError> {
         let (shared, start) = (&self.shared, Instant::now());
         shared.check_length(&operation)?;
-        shared.refuse_unsealed(&operation)?;
+        self.refuse_unsealed(&operation).await?;
         if id.is_empty() || id.len() > ID_BYTES_MAX {
             return Err(ClientError::TooLong {
                 what: "an id",

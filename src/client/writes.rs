@@ -19,7 +19,8 @@ impl Client {
     ///
     /// Fails like [`Client::submit`]. It also fails with [`ClientError::Refused`], before anything
     /// is signed, if the key is in a forgettable space. Use [`Client::put_forgettable`] there.
-    /// The same applies under `_private/`, which needs [`confidential`](crate::confidential).
+    /// From format 3, the same applies under `_private/`, which needs
+    /// [`confidential`](crate::confidential).
     pub async fn put(&self, key: &[u8], value: &[u8]) -> Result<Submitted, ClientError> {
         let operation = Operation::Put { key, value }.to_bytes();
         self.write(operation.map_err(invalid)?).await
@@ -43,9 +44,9 @@ impl Client {
 
     /// Submits `operation` unless it has a plain value for a forgettable space.
     pub(super) async fn write(&self, operation: Vec<u8>) -> Result<Submitted, ClientError> {
-        self.shared.refuse_private_values(&operation)?;
-        self.reject_plain_values(&operation).await?;
-        self.submit(operation.into(), Wait::Durable).await
+        let client = self.for_plain_values(&operation).await?;
+        client.reject_plain_values(&operation).await?;
+        client.submit(operation.into(), Wait::Durable).await
     }
 
     /// Fails if `operation` would write a value to a forgettable space directly, instead of its

@@ -82,7 +82,9 @@ pub use self::forgettable::{digest_in, stand_in};
 pub use self::form::FormError;
 pub use self::operation::{Code, Condition, Operation, SpaceChange, Transaction, code_name};
 pub use self::paid::Stamp;
-pub use self::private::{needs_reader, plain_private_key, private_key_with_value};
+pub use self::private::{
+    is_new_in_format_3, needs_reader, plain_private_key, private_key_with_value,
+};
 pub use self::proof::check_answer;
 pub use self::query::{
     Answer, Difference, Entry, LIMIT, LIMIT_MAX, Moment, MomentError, Next, Query, Range,

@@ -1,9 +1,10 @@
 //! Finds the values under `_private/` in an encoded operation.
 //!
-//! A rejected operation stays in its block. Clients and members therefore refuse a plain value
-//! there before it is ordered, and judge by the key alone, without trusting any state.
+//! A rejected operation stays in its block. From format 3, clients and members therefore refuse a
+//! plain value there before it is ordered, and judge by the key alone, without trusting any state.
 
 use bytes::Bytes;
+use consortium_blocks::LedgerRules;
 use consortium_confidential::{Header, PRIVATE};
 
 use super::super::CheckError;
@@ -14,7 +15,7 @@ use super::operation::{Condition, Operation, Transaction};
 pub(super) const PLAIN: &str =
     "a value under _private/ must be encrypted by its writer: use a client that has a reader's key";
 
-pub(super) fn is_private(key: &[u8]) -> bool {
+fn is_private(key: &[u8]) -> bool {
     key.starts_with(PRIVATE.as_bytes())
 }
 
@@ -30,14 +31,20 @@ pub fn private_key_with_value(operation: &[u8]) -> Option<Bytes> {
     find(operation, |_| true).ok()?
 }
 
+/// Returns whether `operation` is of a kind that exists only from format 3.
+#[doc(hidden)]
+pub fn is_new_in_format_3(operation: &[u8]) -> bool {
+    Operation::has_format_3_tag(operation)
+}
+
 /// Returns whether `operation` must be signed by a reader's own client. A member that signed it
 /// for a caller would see a secret, or would let the caller choose someone else's reading key.
 #[doc(hidden)]
-pub fn needs_reader(operation: &[u8]) -> bool {
+pub fn needs_reader(rules: LedgerRules, operation: &[u8]) -> bool {
     match Operation::from_bytes(operation) {
         Ok(Operation::AnnounceReadingKey(_) | Operation::ChangeReaders(..)) => true,
         Ok(Operation::CreateSpaceWith(space)) => space.confidential.is_some(),
-        Ok(_) | Err(_) => private_key_with_value(operation).is_some(),
+        Ok(_) | Err(_) => rules.has_quotas() && private_key_with_value(operation).is_some(),
     }
 }
 

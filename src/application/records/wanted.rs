@@ -18,7 +18,6 @@ use super::super::tree::{Tree, read_row, write_row};
 use super::super::{Change, Reader, kv};
 use super::forgettable::digest_in;
 use super::operation::{Condition, Operation};
-use super::private::is_private;
 use super::rows::{self, ENTRY, ERASED, Head, SPACE, Version};
 use super::space::Space;
 
@@ -84,16 +83,9 @@ fn is_forgettable(prefix: &[u8], body: &[u8]) -> bool {
 }
 
 /// Returns the keys for which `operation` contains a plain value instead of a salted digest,
-/// including values in conditions. It omits the keys under `_private/`, where no plain value is
-/// ever sent, and whose names a lookup must not reveal.
+/// including values in conditions.
 #[doc(hidden)]
 pub fn plain_keys(operation: &[u8]) -> Vec<Bytes> {
-    let mut keys = keys_with_plain_values(operation);
-    keys.retain(|key| !is_private(key));
-    keys
-}
-
-fn keys_with_plain_values(operation: &[u8]) -> Vec<Bytes> {
     let is_plain = |value: &[u8]| digest_in(value).is_none();
     let decoded = Operation::from_bytes(operation).ok();
     if let Some(transaction) = decoded.as_ref().and_then(Operation::transaction) {

@@ -1,6 +1,8 @@
 //! Submits the operations of `submit`, and first encrypts those that have keys under `_private/`.
+//! Before format 3, that is an ordinary prefix, and such operations are sent as they are.
 
 use bytes::Bytes;
+use tokio::sync::Mutex;
 
 use super::{explain, keyring};
 use crate::api::{Submitted, Wait};
@@ -22,12 +24,15 @@ pub(crate) struct Sealing {
     keyring: Option<Result<Keyring, Failure>>,
     /// The name of the signing key.
     signer: String,
+    /// Whether the ledger is known to reserve `_private/`, or `None` before the first lookup. The
+    /// lock is fair, so the lines of `submit -` stay in order.
+    is_reserved: Mutex<Option<bool>>,
 }
 
 impl Sealing {
     pub(crate) fn new(targets: &Targets, client: &Client, signing: &Signing) -> Self {
-        let what = "keys under _private/ are confidential, and encrypting for them needs the \
-                    genesis file, so nothing was sent";
+        let what = "keys under _private/ can be confidential, and writing them needs the genesis \
+                    file, so nothing was sent";
         let keyring = || match &targets.genesis {
             Some(_) => keyring(client),
             None => Err(Failure::usage(what, "add --genesis FILE")),
@@ -36,7 +41,34 @@ impl Sealing {
             client: client.clone(),
             keyring: is_possible(targets.genesis.as_ref()).then(keyring),
             signer: signing.name().unwrap_or("the default key").to_owned(),
+            is_reserved: Mutex::default(),
         }
+    }
+
+    /// Returns a client that may send `operation` as it is, if that has keys under `_private/` and
+    /// the ledger is proved not to reserve this prefix.
+    async fn unreserved(&self, operation: &[u8]) -> Result<Option<Client>, Failure> {
+        let keyring = self.keyring.as_ref();
+        let keyring = keyring.filter(|_| self.client.may_be_unreserved(operation));
+        let Some((keyring, key)) =
+            keyring.and_then(|it| Some((it, private_keys(operation).pop()?)))
+        else {
+            return Ok(None);
+        };
+        let mut is_reserved = self.is_reserved.lock().await;
+        if let (None, Ok(keyring)) = (*is_reserved, keyring) {
+            // If the key has a confidential space, the members would only refuse the probe.
+            *is_reserved = Some(matches!(keyring.space(&key).await, Ok(Some(_))));
+        }
+        if *is_reserved == Some(true) {
+            return Ok(None);
+        }
+        drop(is_reserved);
+        let client = self.client.unreserved(operation).await?;
+        if client.is_none() {
+            *self.is_reserved.lock().await = Some(true);
+        }
+        Ok(client)
     }
 
     fn keyring_for(&self, operation: &[u8]) -> Result<Option<&Keyring>, Failure> {
@@ -78,6 +110,10 @@ impl Sealing {
         operation: Bytes,
         wait: Wait,
     ) -> Result<Submitted, Failure> {
+        if let Some(client) = self.unreserved(&operation).await? {
+            let submitted = client.submit_salting(spaces, named, operation, wait);
+            return Ok(submitted.await?);
+        }
         let Some(keyring) = self.keyring_for(&operation)? else {
             let submitted = self.client.submit_salting(spaces, named, operation, wait);
             return Ok(submitted.await?);

@@ -66,7 +66,8 @@ fn sign_with(
     })?;
     check_forgettable(parts, &bytes)?;
     let is_records = parts.who.genesis.parameters.application_name() == records::PLUGIN.name;
-    if is_records && needs_reader(&bytes) {
+    let rules = parts.shared_status.register().1.rules_in_effect();
+    if is_records && needs_reader(rules, &bytes) {
         let reason = "a member does not sign values under _private/, reading keys or changes of \
                       readers for a caller. Use consortium submit or a client library, which \
                       encrypt and sign with the caller's own key";

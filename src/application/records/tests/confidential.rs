@@ -225,10 +225,14 @@ fn a_plain_value_under_private_is_not_admitted_from_format_3_but_an_old_one_can_
     ] {
         assert_eq!(plain_private_key(&operation), Some(DEAL.into()));
         assert!(records.check_under(format_3, &operation).is_err());
-        assert!(needs_reader(&operation));
+        assert!(needs_reader(format_3, &operation));
+        assert!(wanted::plain_keys(&operation).contains(&DEAL.into()));
     }
     assert_eq!(records.check_under(format_3, &encoded(sealed(1))), Ok(()));
-    assert!(needs_reader(&encoded(announce(0))) && !needs_reader(&bytes(&del(DEAL))));
+    assert!(needs_reader(format_3, &encoded(announce(0))));
+    assert!(!needs_reader(format_3, &bytes(&del(DEAL))));
+    let format_2 = LedgerRules::new(2, 0);
+    assert!(!needs_reader(format_2, &bytes(&put(DEAL, "old"))));
 
     let mut ledger = Ledger::new();
     assert_eq!(records.check(&bytes(&put(DEAL, "old"))), Ok(()));
