@@ -3,9 +3,9 @@
 
 use consortium_api::{Event, Submitted, Wait};
 use consortium_application::records::{Agreement, Operation, Proposal, Transaction};
-use consortium_confidential::PRIVATE;
 use consortium_crypto::{Digest, PublicKey};
 
+use super::confidential::is_private;
 #[cfg(feature = "confidential")]
 use super::confidential::{ConfidentialError, Keyring};
 use super::error::invalid;
@@ -102,14 +102,16 @@ impl Client {
     /// # Errors
     ///
     /// Fails like [`Client::submit`]. It also fails with [`ClientError::Refused`], before anything
-    /// is signed, if the agreement writes a confidential value, because a party must not agree to a
-    /// value that it has not decrypted. Use `Keyring::accept` for those.
+    /// is signed, if the agreement has a key under `_private/`, because a party must not agree to a
+    /// name or a value that it has not decrypted. Use `Keyring::accept` for those.
     pub async fn accept(&self, agreement: &Agreement) -> Result<Submitted, ClientError> {
-        let mut changes = agreement.transaction.changes.iter();
-        if changes.any(|(key, value)| value.is_some() && key.starts_with(PRIVATE.as_bytes())) {
+        let all = &agreement.transaction;
+        let read = all.conditions.iter().map(|(key, _)| key);
+        let mut keys = read.chain(all.changes.iter().map(|(key, _)| key));
+        if keys.any(|key| is_private(key)) {
             return Err(invalid(
-                "the agreement has a confidential value, so nothing was sent; accept it with \
-                 Keyring::accept, which decrypts the value first",
+                "the agreement has a confidential key, so nothing was sent; accept it with \
+                 Keyring::accept, which decrypts it first",
             ));
         }
         self.accept_unopened(agreement).await
@@ -150,7 +152,7 @@ impl Keyring {
     ///
     /// # Errors
     ///
-    /// Fails before anything is signed if one of the values does not open.
+    /// Fails before anything is signed if one of the values or hidden names does not open.
     pub async fn accept(&self, agreement: &Agreement) -> Result<Submitted, ConfidentialError> {
         let proposer = &agreement.proposer.client;
         self.open_transaction(&agreement.transaction, proposer)

@@ -70,6 +70,10 @@ where
         ],
         ConfidentialError::OtherLedger { .. } => "ask its owner to create a new space".into(),
         ConfidentialError::Unreadable { .. } => "ask the signer to write the value again".into(),
+        ConfidentialError::Unnamed { .. } => {
+            "ask the proposer to name only keys that the agreement writes or that have a value"
+                .into()
+        }
         ConfidentialError::UnknownName { .. } => {
             next!["check the spelling with ", on_ledger("client list")]
         }

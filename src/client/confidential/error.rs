@@ -61,6 +61,18 @@ pub enum ConfidentialError<E = ClientError> {
         /// The key that signed the envelope.
         signer: PublicKey,
     },
+    /// A condition or deletion in a space with hidden names has a stored key whose name the reader
+    /// cannot establish, and which could be mistaken for a name.
+    #[error(
+        "the key {signer} signed a condition or deletion for {}, whose hidden name does not open",
+        key.escape_ascii()
+    )]
+    Unnamed {
+        /// The stored key.
+        key: Bytes,
+        /// The key that signed the transaction.
+        signer: PublicKey,
+    },
     /// No member or named client has this name.
     #[error("{who} cannot be a reader, because no member or named client has that name")]
     UnknownName {
@@ -115,6 +127,7 @@ impl<E> ConfidentialError<E> {
                 | Self::BadGrant { .. }
                 | Self::OtherLedger { .. }
                 | Self::Unreadable { .. }
+                | Self::Unnamed { .. }
         )
     }
 

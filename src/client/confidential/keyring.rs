@@ -225,8 +225,8 @@ impl Keyring {
         self.0.opener.epoch_keys(key, epoch).await
     }
 
-    /// Decrypts a transaction that `signer` sealed, and fails if any envelope does not open. Call
-    /// this before you accept an agreement.
+    /// Decrypts a transaction that `signer` sealed, and fails if any envelope or hidden name does
+    /// not open. Call this before you accept an agreement.
     pub async fn open_transaction(
         &self,
         sealed: &Transaction,

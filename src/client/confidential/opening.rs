@@ -7,12 +7,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use consortium_application::records::{
-    Answer, Condition, Entry, LIMIT, LIMIT_MAX, Query, Range, Transaction, Version,
+    Answer, Entry, LIMIT, LIMIT_MAX, Query, Range, Transaction, Version,
 };
 use consortium_committee::Height;
 use consortium_confidential::{Header, Names, Space};
 use consortium_crypto::PublicKey;
 
+use super::forms::Form;
 use super::opener::{Failed, Opener, Pages};
 use super::{ConfidentialError, DisclosureFile, Unreadable, forms, is_private};
 use crate::{ClientError, Page};
@@ -31,14 +32,19 @@ pub struct OpenedAnswer<E = ClientError> {
     pub first: Page,
 }
 
+/// What a reader can find out about a stored key that comes without an envelope.
+enum Name {
+    /// The key as its writer gave it.
+    Known(Bytes),
+    /// It has the form of a hidden name, but no recent version shows which.
+    Unknown,
+    /// It is a plain name in a space that hides names, so it never concerns the entry of that name.
+    False,
+}
+
 /// Returns the envelope in `version`. An entry from before format 3 can have a plain value instead.
 fn envelope(version: &Version) -> Option<&Bytes> {
     version.value.as_ref().filter(|it| Header::read(it).is_ok())
-}
-
-fn does_not_open<E>(key: &Bytes, signer: &PublicKey) -> ConfidentialError<E> {
-    let (key, signer) = (key.clone(), *signer);
-    ConfidentialError::Unreadable { key, signer }
 }
 
 #[expect(
@@ -149,8 +155,11 @@ impl<P: Pages> Opener<P> {
         for entry in entries {
             let is_deletion = entry.version.as_ref().is_some_and(|it| it.value.is_none());
             if is_deletion && !names.contains_key(&entry.key) {
-                let name = self.name_of(&entry.key).await?;
-                names.insert(entry.key.clone(), name.unwrap_or_else(|| entry.key.clone()));
+                let name = match self.name_of(&entry.key).await? {
+                    Name::Known(name) => name,
+                    Name::Unknown | Name::False => entry.key.clone(),
+                };
+                names.insert(entry.key.clone(), name);
             }
         }
         let rename = |key: &mut Bytes| *key = names.get(key).unwrap_or(key).clone();
@@ -164,14 +173,14 @@ impl<P: Pages> Opener<P> {
         Ok(unreadable)
     }
 
-    /// Decrypts the keys and values of a transaction that `signer` sealed. It fails if any of its
-    /// envelopes does not open.
+    /// Decrypts the keys and values of the transaction that `signer` has proposed. It fails if any
+    /// of its envelopes or hidden names does not open.
     pub async fn open_transaction(
         &self,
         sealed: &Transaction,
         signer: &PublicKey,
     ) -> Result<Transaction, Failed<P>> {
-        let (all, errors) = self.open_changes(sealed, signer).await?;
+        let (all, errors) = self.open_changes(sealed, signer, true).await?;
         errors.into_iter().next().map_or(Ok(all), Err)
     }
 
@@ -180,7 +189,12 @@ impl<P: Pages> Opener<P> {
         &self,
         sealed: &Transaction,
         signer: &PublicKey,
+        is_agreement: bool,
     ) -> Result<(Transaction, Vec<Failed<P>>), Failed<P>> {
+        let unnamed = |key: &Bytes| ConfidentialError::Unnamed {
+            key: key.clone(),
+            signer: *signer,
+        };
         let (mut all, mut names, mut errors) = (sealed.clone(), BTreeMap::new(), Vec::new());
         for (key, value) in &mut all.changes {
             let stored_key = key.clone();
@@ -193,24 +207,21 @@ impl<P: Pages> Opener<P> {
                     Err(error) if error.is_about_content() => errors.push(error),
                     Err(error) => return Err(error),
                 },
-                None => match self.name_of(key).await? {
+                None => match self.key_to_show(key, is_agreement).await? {
                     Some(name) => *key = name,
-                    None => errors.push(does_not_open(key, signer)),
+                    None => errors.push(unnamed(key)),
                 },
             }
             names.insert(stored_key, key.clone());
         }
-        for (key, condition) in &mut all.conditions {
-            // A condition on a value would be on its envelope, and stays with the stored key.
-            if is_private(key) && !matches!(condition, Condition::Value(_)) {
-                let name = match names.get(key) {
-                    Some(name) => Some(name.clone()),
-                    None => self.name_of(key).await?,
-                };
-                match name {
-                    Some(name) => *key = name,
-                    None => errors.push(does_not_open(key, signer)),
-                }
+        for (key, _) in all.conditions.iter_mut().filter(|(key, _)| is_private(key)) {
+            let name = match names.get(key) {
+                Some(name) => Some(name.clone()),
+                None => self.key_to_show(key, is_agreement).await?,
+            };
+            match name {
+                Some(name) => *key = name,
+                None => errors.push(unnamed(key)),
             }
         }
         Ok((all, errors))
@@ -236,28 +247,53 @@ impl<P: Pages> Opener<P> {
         let Some((form, sealed)) = forms::split(operation) else {
             return Ok((Bytes::copy_from_slice(operation), Vec::new()));
         };
-        let (all, mut errors) = self.open_changes(&sealed, signer).await?;
+        let is_agreement = matches!(form, Form::Propose(_) | Form::Accept(_));
+        let (all, mut errors) = self.open_changes(&sealed, signer, is_agreement).await?;
         // Any signer can choose stored keys whose names are repeated or exceed a limit.
         let opened = forms::join::<P::Error>(form, all).unwrap_or_else(|_| {
-            let keys = forms::private_keys(operation);
-            errors.extend(keys.first().map(|key| does_not_open(key, signer)));
+            let (key, signer) = (forms::private_keys(operation).into_iter().next(), *signer);
+            errors.extend(key.map(|key| ConfidentialError::Unreadable { key, signer }));
             Bytes::copy_from_slice(operation)
         });
         Ok((opened, errors))
     }
 
-    /// Returns the writer's key for a stored key, from a recent version that has a value. Returns
-    /// the stored key if there is no such version that opens.
+    /// Returns the key to show for a condition or deletion, or `None` if it would mislead.
     ///
-    /// Returns `None` for a plain name in a space that hides names. A deletion or condition with
-    /// such a key would look like one on the entry of that name, although it never concerns it.
-    async fn name_of(&self, stored_key: &Bytes) -> Result<Option<Bytes>, Failed<P>> {
+    /// A stored key whose name is unknown looks like a name of 64 hex digits. A party must know
+    /// what it agrees to. Other events keep such a key, unless it is also the name of an entry.
+    async fn key_to_show(
+        &self,
+        stored_key: &Bytes,
+        is_agreement: bool,
+    ) -> Result<Option<Bytes>, Failed<P>> {
+        Ok(match self.name_of(stored_key).await? {
+            Name::Known(name) => Some(name),
+            Name::Unknown if !is_agreement && !self.is_name(stored_key).await? => {
+                Some(stored_key.clone())
+            }
+            Name::Unknown | Name::False => None,
+        })
+    }
+
+    /// Returns whether this reader can see that an entry has, or once had, the plain `key`.
+    async fn is_name(&self, key: &Bytes) -> Result<bool, Failed<P>> {
+        let stored_key = match self.stored_key(key).await {
+            Err(error) if error.is_about_content() => return Ok(false),
+            stored_key => stored_key?,
+        };
+        let page = self.first(Query::Get(stored_key, None)).await?;
+        Ok(!page.answer.entries.is_empty())
+    }
+
+    /// Looks for the writer's key of a stored key in its recent versions.
+    async fn name_of(&self, stored_key: &Bytes) -> Result<Name, Failed<P>> {
         let seen = self.of_stored(stored_key, 1).await?;
         let Some(seen) = seen.filter(|it| it.space.names == Names::Hidden) else {
-            return Ok(Some(stored_key.clone()));
+            return Ok(Name::Known(stored_key.clone()));
         };
         if !Space::has_stored_form(&seen.space.prefix, Names::Hidden, stored_key) {
-            return Ok(None);
+            return Ok(Name::False);
         }
         if self.is_reader(&seen.space) {
             let (key, from, limit) = (stored_key.clone(), None, LIMIT);
@@ -270,13 +306,13 @@ impl<P: Pages> Opener<P> {
                     continue;
                 };
                 match self.open(stored_key, &version.client, envelope).await {
-                    Ok(opened) => return Ok(Some(opened.key.into())),
+                    Ok(opened) => return Ok(Name::Known(opened.key.into())),
                     Err(error) if error.is_about_content() => {}
                     Err(error) => return Err(error),
                 }
             }
         }
-        Ok(Some(stored_key.clone()))
+        Ok(Name::Unknown)
     }
 
     /// Returns the file that proves one version of `key`, by default the newest, to an outsider.
