@@ -6,8 +6,10 @@
 use std::time::Duration;
 
 use consortium_api::{Outcome, Submitted, Transaction};
+use consortium_application::kv;
+use consortium_application::records::{Code, private_key_with_value};
 use consortium_blocks::Genesis;
-use consortium_blocks::proof::Proof;
+use consortium_blocks::proof::{Proof, Proved};
 use consortium_util::Backoff;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
@@ -101,6 +103,7 @@ fn check(
                 && proved.height == submitted.height
                 && submitted.result.as_ref().is_none_or(|result| {
                     *result == Outcome::new(proved.outcome.code, &proved.outcome.bytes)
+                        || is_failed_cas(result, &proved)
                 }) =>
         {
             Ok(())
@@ -109,4 +112,12 @@ fn check(
             "the member's proof is for a different transaction or result",
         )),
     }
+}
+
+/// Returns whether `result` is how a keyring reports `proved`. The ledger records a confidential
+/// compare-and-set as a transaction with a condition.
+fn is_failed_cas(result: &Outcome, proved: &Proved) -> bool {
+    result.code == kv::Code::Mismatch as u16
+        && proved.outcome.code == Code::Unmet as u16
+        && private_key_with_value(&proved.transaction.operation).is_some()
 }

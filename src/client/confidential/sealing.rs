@@ -7,8 +7,9 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use consortium_api::{Signers, Submitted, Wait};
+use consortium_api::{Outcome, Signers, Submitted, Wait};
 use consortium_application::kv;
+use consortium_application::map::value_digest;
 use consortium_application::records::wanted::plain_keys;
 use consortium_application::records::{Code, Condition, Operation, Query, Transaction};
 use consortium_confidential::{EpochKeys, Header, Sealed};
@@ -69,8 +70,8 @@ impl Keyring {
     }
 
     /// Like [`Keyring::put`], but only if the value of `key` is `old`, where `None` means that the
-    /// key is absent. Otherwise the result code is `unmet`, or `mismatch` if `old` is `None` or the
-    /// key is not confidential.
+    /// key is absent. Otherwise the result is `mismatch` with the digest of the stored value, as
+    /// for any key. The ledger's record and its proof have `unmet` if `old` was confidential.
     pub async fn cas(
         &self,
         key: &[u8],
@@ -114,7 +115,7 @@ impl Keyring {
         wait: Wait,
     ) -> Result<Submitted, ConfidentialError> {
         let client = self.client();
-        let forgettable = if plain_keys(&operation).is_empty() {
+        let forgettable = if plain_keys(&operation).iter().all(|key| is_private(key)) {
             Vec::new()
         } else {
             client.forgettable_spaces(Bytes::new()).await?
@@ -139,6 +140,9 @@ impl Keyring {
             let submitted = submitted.await?;
             self.note(&submitted);
             let code = submitted.result.as_ref().map(|result| result.code);
+            if code == Some(Code::Unmet as u16) {
+                return self.report_unmet(&operation, submitted).await;
+            }
             if code != Some(Code::StaleEpoch as u16) {
                 return Ok(submitted);
             }
@@ -149,6 +153,23 @@ impl Keyring {
             rejected = Some((submitted, epochs(&sealed)));
         }
         unreachable!("the last attempt returns")
+    }
+
+    /// Gives a compare-and-set that was sent as a transaction the result of a plain one.
+    async fn report_unmet(
+        &self,
+        operation: &[u8],
+        mut submitted: Submitted,
+    ) -> Result<Submitted, ConfidentialError> {
+        if let Ok(kv::Operation::CompareAndSet { key, .. }) = kv::Operation::from_bytes(operation) {
+            let query = Query::Get(self.stored_key(key).await?, None);
+            let entry = self.0.opener.first(query).await?.answer.entries.pop();
+            let stored = entry.and_then(|entry| entry.version?.value);
+            let digest = stored.map(|value| value_digest(&value).0.to_vec());
+            let code = kv::Code::Mismatch as u16;
+            submitted.result = Some(Outcome::new(code, &digest.unwrap_or_default()));
+        }
+        Ok(submitted)
     }
 
     /// Returns `operation` with its confidential keys and values encrypted. A condition on such a
