@@ -98,8 +98,10 @@ async function show(ledger, opener, event, operation) {
       const page = await ledger.page({ name: "agreement", id: operation.id });
       writer = page.agreements?.[0]?.proposer;
     }
+    const { name, transaction } = operation;
+    const isAgreement = name === "propose" || name === "accept";
     const opened =
-      writer && (await opener.transaction(operation.transaction, writer, event.height));
+      writer && (await opener.transaction(transaction, writer, event.height, isAgreement));
     if (opened) operation = { ...operation, transaction: opened.transaction };
     if (opened?.unreadable.length) shown.unreadable = opened.unreadable;
   }

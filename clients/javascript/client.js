@@ -22,7 +22,7 @@ import {
 } from "./bytes.js";
 import { followChanges } from "./changes.js";
 import { isBare } from "./credentials.js";
-import { ConfidentialError } from "./disclosure.js";
+import { isEnvelope } from "./disclosure.js";
 import { LedgerError, need } from "./errors.js";
 import { follow } from "./events.js";
 import { deriveSalt, fetchValue, handOver } from "./forgettable.js";
@@ -41,6 +41,7 @@ import { Agreements } from "./proposals.js";
 import { momentOf, pathOf, rangeOf, writeQuery } from "./queries.js";
 import { Confidential, createConfidential } from "./readers.js";
 import { EventVerifier } from "./receipts.js";
+import { keepOutPrivateValues } from "./reservation.js";
 import { BusinessRules } from "./rules.js";
 import { Sealer } from "./sealing.js";
 import { faultsOf } from "./views.js";
@@ -95,6 +96,8 @@ export class Client {
       reached: (height) => this.#saw({ certified: { ...this.#seen, height } }),
       lookUp: (id) => this.#lookUp(id),
       submit: (operation, once) => this.submit(operation, once),
+      submitUnchecked: async (key, operation) =>
+        this.#send(await this.#sign(key, operation, await this.#present())),
     });
     this.#keyring = new Keyring(ledger, new Pins(pins, verifier.genesis.chain));
     this.#opener = new Opener(ledger, this.#keyring);
@@ -276,7 +279,7 @@ export class Client {
     checkCall("sign(operation", ["id"], once, surplus);
     if (!(operation instanceof Uint8Array)) throw new TypeError("an operation is a Uint8Array");
     const key = this.#ownKey();
-    const { chain, expiryBlocksMax, transactionBytesMax } = this.verifier.genesis;
+    const { transactionBytesMax } = this.verifier.genesis;
     if (operation.length > transactionBytesMax) {
       const message =
         `the operation has ${operation.length} bytes, but this ledger accepts at most ` +
@@ -285,11 +288,21 @@ export class Client {
       const help = `The key and the value of a put can have ${room} bytes together.`;
       throw Object.assign(new LedgerError("too_large", message, help), { status: 413 });
     }
-    this.#keepOutPrivateValues(operation);
-    const client = unhex(key.public);
-    const sequence = await sequenceOf(client, once.id);
+    const sequence = await sequenceOf(unhex(key.public), once.id);
+    await keepOutPrivateValues(this.#connection, operation);
     const height = await this.#present();
     await this.#keepOutPlainValues(operation);
+    return this.#sign(key, operation, height, sequence);
+  }
+
+  /**
+   * @param {Key} key @param {Uint8Array} operation @param {number} height
+   * @param {bigint} [sequence]
+   */
+  async #sign(key, operation, height, sequence) {
+    const { chain, expiryBlocksMax } = this.verifier.genesis;
+    const client = unhex(key.public);
+    sequence ??= await sequenceOf(client);
     const ahead = Math.min(EXPIRY_BLOCKS, Math.ceil(0.9 * expiryBlocksMax));
     const group = join([
       uint(64, 1),
@@ -309,7 +322,7 @@ export class Client {
   async send(signed, ...surplus) {
     checkNoSurplus("send(signed)", surplus);
     const { operation } = readSigned(signed);
-    this.#keepOutPrivateValues(operation);
+    await keepOutPrivateValues(this.#connection, operation);
     if (format3.keysToLookUp(operation).length > 0) {
       // A forgettable space may have been created since these bytes were signed.
       await this.#present();
@@ -372,12 +385,20 @@ export class Client {
   async get(key, ...surplus) {
     checkNoSurplus("get(key); to read the past, use record(key, {at})", surplus);
     operations.keyPart(key);
-    if (this.#opener.isNeeded(bytes(key))) {
-      const { entry, ...proved } = await this.record(key);
-      if (entry?.error) throw entry.error;
-      const kind = /** @type {const} */ ("value");
-      return { kind, key: bytes(key), value: entry?.value ?? null, ...proved };
+    if (!(await this.#opener.isConfidential(bytes(key)))) {
+      const stored = await this.#storedValue(key);
+      // The key's space may have been created since it was looked up.
+      const isSealed = stored.value && isEnvelope(stored.value);
+      if (!(isSealed && this.#opener.isNeeded(bytes(key)))) return stored;
     }
+    const { entry, ...proved } = await this.record(key);
+    if (entry?.error) throw entry.error;
+    const kind = /** @type {const} */ ("value");
+    return { kind, key: bytes(key), value: entry?.value ?? null, ...proved };
+  }
+
+  /** @param {Data} key */
+  async #storedValue(key) {
     const path = `v1/kv?certified=true&encoding=hex&key=${hex(bytes(key))}`;
     const prove = async (/** @type {Ask} */ ask) =>
       this.verifier.value((await ask(path)).json.proof, key);
@@ -663,14 +684,6 @@ export class Client {
       const message = "a forgettable space does not accept plain values; nothing was sent";
       throw new LedgerError("forgettable", message, "Use putForgettable.");
     }
-  }
-
-  /** Throws if `operation` has a plain value under `_private/`. @param {Uint8Array} operation */
-  #keepOutPrivateValues(operation) {
-    const isRecords = this.verifier.genesis.application === "records";
-    if (!isRecords || !format3.hasPlainPrivateValue(operation)) return;
-    const message = "a value under _private/ must be encrypted, so nothing was sent";
-    throw new ConfidentialError("plain_value", `${message}: write it with put or transact`);
   }
 
   /**

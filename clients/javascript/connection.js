@@ -21,6 +21,7 @@
  * @property {(height: number) => void} reached Makes later reads at least this new.
  * @property {(id?: string) => Promise<ProvedTransaction | undefined>} lookUp
  * @property {(operation: Uint8Array, once?: {id?: string}) => Promise<ProvedTransaction>} submit
+ * @property {(key: Key, operation: Uint8Array) => Promise<ProvedTransaction>} submitUnchecked
  */
 
 export {};

@@ -285,7 +285,8 @@ export function hasPlainPrivateValue(data) {
  */
 export function keysToLookUp(data) {
   const keys = operations.plainKeys(describeOperation(data)?.operation ?? data);
-  return keys.filter((key) => !isPrivate(key));
+  // An envelope is never in such a space, so a confidential write needs no lookup.
+  return hasPlainPrivateValue(data) ? keys : keys.filter((key) => !isPrivate(key));
 }
 
 /**

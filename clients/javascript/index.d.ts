@@ -649,6 +649,8 @@ export class Verifier {
   /** `genesis` is the content of `genesis.json`. If `chain` is given, it must be its digest. */
   constructor(genesis: Data, chain?: string);
   readonly genesis: Genesis;
+  /** The format with which the ledger was founded. */
+  readonly format: number;
   /** Whether the ledger may have data from before format 3, when `_private/` was not reserved. */
   readonly hasOlderData: boolean;
   /** Returns what `proof` proves. Check that it is about the key or query that you expect. */

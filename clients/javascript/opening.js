@@ -62,6 +62,16 @@ export class Opener {
   }
 
   /**
+   * Like `isNeeded`, but also looks for a space if the key may be from before format 3.
+   * @param {Uint8Array} key
+   */
+  async isConfidential(key) {
+    if (!this.isNeeded(key)) return false;
+    if (!this.#ledger.verifier.hasOlderData) return true;
+    return Boolean(this.#keyring.cached(key) ?? (await this.#keyring.find(key)));
+  }
+
+  /**
    * Returns whether a key of a transaction is under `prefix`, or is a tag that may be.
    * @param {Uint8Array} key @param {Uint8Array} prefix
    */
@@ -144,8 +154,9 @@ export class Opener {
   /**
    * Opens the changes of a transaction. A change that does not open stays as it is.
    * @param {Steps} steps @param {Writer} writer @param {number} height
+   * @param {boolean} isAgreement
    */
-  async transaction(steps, writer, height) {
+  async transaction(steps, writer, height, isAgreement) {
     /** @type {Steps} */
     const transaction = { if: [], do: [] };
     /** @type {Unreadable[]} */
@@ -158,11 +169,11 @@ export class Opener {
     };
     /** @type {(step: Steps["do"][number]) => Promise<Steps["do"][number]>} */
     const named = async (step) => {
-      if (await this.#isFalseName(step.key)) {
-        report(step.key, "the space hides names, so this is not the entry of that name");
-        return step;
+      const key = await this.#nameOf(step.key, height);
+      if (same(key, step.key) && (await this.#misleads(key, height, isAgreement))) {
+        report(key, "the space hides names, and this is not a name that opens");
       }
-      return { ...step, key: await this.#nameOf(step.key, height) };
+      return { ...step, key };
     };
     for (const step of steps.do) {
       const { key, value } = step;
@@ -184,7 +195,9 @@ export class Opener {
     const repeated = steps.do.find(
       ({ key }, at) => hex(key) !== names[at] && counts.get(names[at]) !== 1,
     );
-    if (repeated) report(repeated.key, "its name is also the key of another change");
+    if (repeated && unreadable.length === 0) {
+      report(repeated.key, "its name is also the key of another change");
+    }
     return { transaction: repeated ? steps : transaction, unreadable };
   }
 
@@ -272,16 +285,23 @@ export class Opener {
   }
 
   /**
-   * Returns whether `storedKey` is a plain name in a space that hides names. A condition or
-   * deletion with such a key looks like one on the entry of that name, but never concerns it.
-   * @param {Uint8Array} storedKey
+   * Returns whether a condition or deletion must not be shown with this stored key. In a space that
+   * hides names, it would look like one on the entry of that name, but never concerns it. A party
+   * must know what it agrees to. Other events keep a stored key of 64 hex digits, unless that is
+   * also the name of an entry.
+   * @param {Uint8Array} storedKey @param {number} height @param {boolean} isAgreement
    */
-  async #isFalseName(storedKey) {
+  async #misleads(storedKey, height, isAgreement) {
     if (!this.isNeeded(storedKey)) return false;
     try {
-      const { space } = this.#keyring.cached(storedKey) ?? (await this.#loadView(storedKey, 0));
-      const isTag = mayHide(storedKey) && storedKey.length === space.prefix.length + TAG_DIGITS;
-      return space.hidesNames && !isTag;
+      const view = this.#keyring.cached(storedKey) ?? (await this.#loadView(storedKey, 0));
+      const { prefix, hidesNames } = view.space;
+      if (!hidesNames) return false;
+      const isTag = mayHide(storedKey) && storedKey.length === prefix.length + TAG_DIGITS;
+      if (isAgreement || !isTag) return true;
+      if (!(await this.#hides(storedKey, height))) return false;
+      const key = await this.#keyring.storedKey(view, storedKey);
+      return (await this.#ledger.page({ name: "record", key, at: null })).entries.length > 0;
     } catch (error) {
       if (error instanceof ConfidentialError) return false;
       throw error;

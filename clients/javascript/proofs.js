@@ -85,6 +85,8 @@ export class Verifier {
     );
     this.#founding = foundingView(this.genesis);
     const { version, successor_of } = parseExactly(json.replace(/^\uFEFF/, ""));
+    /** The format with which the ledger was founded. */
+    this.format = Number(version);
     /** Whether the ledger may have data from before format 3, when `_private/` was not reserved. */
     this.hasOlderData = version < 3 || Boolean(successor_of);
   }

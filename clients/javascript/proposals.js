@@ -105,6 +105,7 @@ export class Agreements {
   /** @param {Agreement} agreement @param {number} height */
   async #open(agreement, height) {
     const { transaction, proposer } = agreement;
-    return { ...agreement, ...(await this.#opener.transaction(transaction, proposer, height)) };
+    const opened = await this.#opener.transaction(transaction, proposer, height, true);
+    return { ...agreement, ...opened };
   }
 }

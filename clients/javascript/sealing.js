@@ -18,9 +18,10 @@ import {
   VISIBLE,
 } from "./disclosure.js";
 import { LedgerError } from "./errors.js";
-import { describeOperation, propose, stepsOf } from "./format3.js";
+import { describeOperation, hasPlainPrivateValue, propose, stepsOf } from "./format3.js";
 import { sha256 } from "./hashes.js";
 import * as operations from "./operations.js";
+import { isUnreserved, mayBeUnreserved } from "./reservation.js";
 
 /** @import { Connection } from "./connection.js" */
 /** @import { Step, Steps } from "./format3.js" */
@@ -63,6 +64,8 @@ export class Sealer {
    */
   async submit(plain, { id } = {}) {
     if (!this.#isConfidential(plain)) return this.#ledger.submit(plain, { id });
+    const result = await this.#submitUnreserved(plain, id);
+    if (result) return result;
     const idDigest = id === undefined ? undefined : sha256(bytes(id));
     const nonce = idDigest && join([idDigest, sha256(plain)]);
     for (let number = 1, attemptId = id; ; number++) {
@@ -87,6 +90,23 @@ export class Sealer {
       globalThis.process?.emitWarning?.(warning, "EpochWarning");
       attemptId = idDigest && `resealed-${number + 1}-${hex(idDigest)}`;
     }
+  }
+
+  /**
+   * Submits the values under `_private/` as they are, if that is an ordinary prefix.
+   * @param {Uint8Array} plain @param {string} [id]
+   */
+  async #submitUnreserved(plain, id) {
+    if (!mayBeUnreserved(this.#ledger, plain)) return null;
+    const steps = /** @type {Steps} */ (stepsOf(plain));
+    const step = [...steps.if, ...steps.do].find(({ key, value }) => value && isPrivate(key));
+    if (!step || (await this.#opener.isConfidential(step.key))) return null;
+    // `submit` sends the probe, except for values that have the form of an envelope by accident.
+    if (!hasPlainPrivateValue(plain) && !(await isUnreserved(this.#ledger))) return null;
+    return this.#ledger.submit(plain, { id }).catch((error) => {
+      if (error instanceof ConfidentialError) return null;
+      throw error;
+    });
   }
 
   /** Returns an operation that a member checks like `plain`. @param {Uint8Array} plain */

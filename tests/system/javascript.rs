@@ -41,6 +41,13 @@ fn it_uses_rules_agreements_and_confidential_spaces() {
 }
 
 #[test]
+fn it_writes_plain_values_under_private_only_before_format_3() {
+    if has_node("an upgrade in the JavaScript client") {
+        run(&[], "clients/javascript/test/upgrade.js");
+    }
+}
+
+#[test]
 fn all_three_clients_read_each_others_confidential_values() {
     let what = "confidential values between the three clients";
     let installed = concat!(

@@ -375,6 +375,7 @@ test("an envelope that does not open names its signer, and is never accepted", a
     await propose({ if: [absent(plain + "1".repeat(64))], do: [sealed] }),
     await propose({ do: [absent(plain)] }),
     await propose({ do: [sealed, absent(digits)] }),
+    await propose({ if: [absent(digits)], do: [sealed] }),
   ];
   // With its names in place of the tags, this one is larger than an agreement may be.
   const large = await propose({ if: Array(80).fill(absent(sealedLong.key)), do: [sealed] });
@@ -385,11 +386,20 @@ test("an envelope that does not open names its signer, and is never accepted", a
   const later = await eventsOf(maker, proposals[0], large, { prefix: space });
   assert.deepEqual(
     later.map((event) => event.unreadable?.[0].signer),
-    [BANK, BANK, BANK, BANK, undefined],
+    [BANK, BANK, BANK, BANK, BANK, undefined],
   );
   assert.deepEqual(
-    later[4].operation.propose.transact.if,
+    later[5].operation.propose.transact.if,
     Array(80).fill({ absent: { key: long } }),
+  );
+
+  // In other events, a key without a known name is reported only if an entry has that name.
+  const remove = (key) => bank.submit(operations.transact({ do: [absent(key)] }));
+  const deletions = [await remove(digits), await remove(space + "2".repeat(64))];
+  const reported = await eventsOf(maker, ...deletions, { prefix: space });
+  assert.deepEqual(
+    reported.map((event) => event.unreadable?.[0].signer),
+    [BANK, undefined],
   );
 });
 

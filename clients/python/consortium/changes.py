@@ -64,7 +64,10 @@ class Changes:
                 writer = found.proposer.client, found.proposer.signer
         unreadable: tuple[Unreadable, ...] = ()
         if stored and is_private and writer:
-            opened, unreadable = self._opener.transaction(stored, *writer, event.height)
+            is_agreement = name in ("propose", "accept")
+            opened, unreadable = self._opener.transaction(
+                stored, *writer, event.height, is_agreement
+            )
             operation = with_transaction(operation, opened)
         if not self._is_wanted(operation):
             return None

@@ -24,7 +24,7 @@ from .agreement import agreed, forgettable_modes, is_absent
 from .cancellation import sleep
 from .changes import Changes
 from .credentials import Credentials, File
-from .disclosure import ConfidentialError
+from .disclosure import is_envelope
 from .encoding import Text, decode, part, raw, u
 from .errors import AccessError, Error, Forgotten, Refused, Rejected, Unreachable, need
 from .event_proofs import Event as Event
@@ -40,6 +40,7 @@ from .proofs import Genesis, Json, Page, Result, Value, read_group
 from .readers import create_confidential
 from .reads import Read
 from .records import MODES, Difference, Entry, Moment, Query, Space, stand_in
+from .reservation import keep_out_private_values
 
 Proved = TypeVar("Proved", Value, Page[Any])
 
@@ -274,13 +275,6 @@ class Client:
             advice = "use put_forgettable; nothing was sent"
             raise Error(f"the space {prefix!r} is forgettable: {advice}")
 
-    def _keep_out_private_values(self, operation: bytes) -> None:
-        """Raises if `operation` has a plain value under `_private/`, judging by the key alone."""
-        is_records = self.genesis.parameters["application"] == "records"
-        if is_records and format3.has_plain_private_value(operation):
-            message = "a value under _private/ must be encrypted, so nothing was sent"
-            raise ConfidentialError("plain_value", f"{message}: write it with put or transact")
-
     def _saved_operation(self, id: str | None) -> bytes:
         """Returns the operation that has been signed with this id, or no bytes."""
         return b"" if id is None else self._own_key().saved_operation(self.genesis.chain, id)
@@ -330,11 +324,14 @@ class Client:
             )
             room = f"the key and value of a put can have {most - PUT_OVERHEAD_BYTES} together"
             raise Refused(413, "too_large", f"{why} ({room}); nothing was sent")
-        self._keep_out_private_values(operation)
+        keep_out_private_values(self, operation)
         present = self._present()
         self._keep_out_plain_values(operation)
-        ahead = min(EXPIRY_BLOCKS, max(self.genesis.parameters["expiry_blocks_max"] * 9 // 10, 1))
-        return key.sign(self.genesis.chain, operation, present, ahead, id)
+        return key.sign(self.genesis.chain, operation, present, self._expiry_blocks(), id)
+
+    def _expiry_blocks(self) -> int:
+        most: int = self.genesis.parameters["expiry_blocks_max"]
+        return min(EXPIRY_BLOCKS, max(most * 9 // 10, 1))
 
     def _present(self) -> int:
         """Returns the current height, in a way that faulty members can neither raise nor lower.
@@ -376,15 +373,15 @@ class Client:
     def send(self, signed: bytes) -> Result:
         """Sends a transaction from `sign` and verifies its result. Sending it again is safe."""
         [(_, _, operation)] = read_group(signed[40:-64])
-        self._keep_out_private_values(operation)
-        if format3.keys_to_look_up(operation):
-            try:
+        try:
+            keep_out_private_values(self, operation)
+            if format3.keys_to_look_up(operation):
                 # A forgettable space may have been created since these bytes were signed.
                 self._present()
                 self._keep_out_plain_values(operation)
-            except (AccessError, Unreachable) as error:
-                error.signed = signed
-                raise
+        except (AccessError, Unreachable) as error:
+            error.signed = signed
+            raise
         return self._send(signed)
 
     def _send(self, signed: bytes) -> Result:
@@ -433,14 +430,19 @@ class Client:
 
     def get(self, key: Text) -> Value:
         """Returns the current value of `key`. Its `value` is None if the key is absent."""
-        key = raw(key)
-        if Opener(self).is_needed(key):
-            page = Listing[Entry](self, Query("record", key)).first
-            entry = page.items[0] if page.items else Entry(key, "deleted")
-            if entry.error:
-                raise entry.error
-            return Value(key, entry.value, page.height, page.time, page.proof)
+        key, opener = raw(key), Opener(self)
+        if not opener.is_confidential(key):
+            stored = self._stored_value(key)
+            # The key's space may have been created since it was looked up.
+            if not (opener.is_needed(key) and stored.value and is_envelope(stored.value)):
+                return stored
+        page = Listing[Entry](self, Query("record", key)).first
+        entry = page.items[0] if page.items else Entry(key, "deleted")
+        if entry.error:
+            raise entry.error
+        return Value(key, entry.value, page.height, page.time, page.proof)
 
+    def _stored_value(self, key: bytes) -> Value:
         def check(shown: object) -> Value:
             need(isinstance(shown, Value) and shown.key == key, "the proof is about something else")
             return cast(Value, shown)

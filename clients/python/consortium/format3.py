@@ -267,4 +267,6 @@ def keys_to_look_up(data: bytes) -> list[bytes]:
     """Returns the keys whose values must not be sent if they are in a forgettable space."""
     transaction = transaction_of(describe(data))
     keys = plain_keys(transaction.to_bytes() if transaction else data)
-    return [key for key in keys if not key.startswith(PRIVATE)]
+    # An envelope is never in such a space, so a confidential write needs no lookup.
+    is_plain = has_plain_private_value(data)
+    return [key for key in keys if is_plain or not key.startswith(PRIVATE)]

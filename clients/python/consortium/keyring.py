@@ -109,6 +109,13 @@ class Keyring:
         is_records: bool = self.client.genesis.parameters["application"] == "records"
         return is_records and key.startswith(PRIVATE)
 
+    def is_confidential(self, key: bytes) -> bool:
+        """Like `is_needed`, but also looks for a space if the key may be from before format 3."""
+        has_older_data = self.client.genesis.has_older_data
+        return self.is_needed(key) and bool(
+            not has_older_data or self.cached(key) or self.find(key)
+        )
+
     def cached(self, key: bytes) -> View | None:
         """Returns the last view of the space that contains `key`."""
         views = [it for it in list(self.cache.views.values()) if key.startswith(it.space.prefix)]

@@ -81,7 +81,7 @@ class Opener(Keyring):
             return Difference(self.cache.names.get(item.key, item.key), sides[0], sides[1])
         if isinstance(item, Agreement):
             writer = item.proposer.client, item.proposer.signer
-            transaction, unreadable = self.transaction(item.transaction, *writer, height)
+            transaction, unreadable = self.transaction(item.transaction, *writer, height, True)
             return replace(item, transaction=transaction, unreadable=unreadable)
         return item
 
@@ -100,7 +100,7 @@ class Opener(Keyring):
         return replace(shown, key=step.key, value=step.value)
 
     def transaction(
-        self, stored: Transaction, client: str, signer: str | None, height: int
+        self, stored: Transaction, client: str, signer: str | None, height: int, is_agreement: bool
     ) -> tuple[Transaction, tuple[Unreadable, ...]]:
         """Opens the changes of a transaction. A change that does not open stays as it is."""
         changes: list[Step] = []
@@ -112,10 +112,10 @@ class Opener(Keyring):
             unreadable.append(Unreadable(key, signer or client, error))
 
         def named(step: Step) -> Step:
-            if self._is_false_name(step.key):
-                report(step.key, "the space hides names, so this is not the entry of that name")
-                return step
-            return replace(step, key=self._name_of(step.key, height))
+            key = self._name_of(step.key, height)
+            if key == step.key and self._misleads(key, height, is_agreement):
+                report(key, "the space hides names, and this is not a name that opens")
+            return replace(step, key=key)
 
         for step in stored.changes:
             if step.value is None:
@@ -131,7 +131,8 @@ class Opener(Keyring):
         counts = Counter(it.key for it in changes)
         for before, after in zip(stored.changes, changes, strict=True):
             if before.key != after.key and counts[after.key] > 1:
-                report(before.key, "its name is also the key of another change")
+                if not unreadable:
+                    report(before.key, "its name is also the key of another change")
                 return stored, tuple(unreadable)
         return Transaction(tuple(conditions), tuple(changes)), tuple(unreadable)
 
@@ -197,20 +198,27 @@ class Opener(Keyring):
                 view = self.load(space.prefix, epoch) or view
         return view
 
-    def _is_false_name(self, stored_key: bytes) -> bool:
-        """Returns whether `stored_key` is a plain name in a space that hides names.
+    def _misleads(self, stored_key: bytes, height: int, is_agreement: bool) -> bool:
+        """Returns whether a condition or deletion must not be shown with this stored key.
 
-        A condition or deletion with such a key looks like one on the entry of that name, although
-        it never concerns that entry.
+        In a space that hides names, it would look like one on the entry of that name, although it
+        never concerns that entry. A party must know what it agrees to. Other events keep a stored
+        key of 64 hex digits, unless that is also the name of an entry.
         """
         if not self.is_needed(stored_key):
             return False
         try:
-            space = (self.cached(stored_key) or self._load_view(stored_key, 0)).space
+            view = self.cached(stored_key) or self._load_view(stored_key, 0)
         except ConfidentialError:
             return False
-        is_tag = may_hide(stored_key) and stored_key[:-TAG_DIGITS] == space.prefix
-        return space.hides_names and not is_tag
+        if not view.space.hides_names:
+            return False
+        is_tag = may_hide(stored_key) and stored_key[:-TAG_DIGITS] == view.space.prefix
+        if is_agreement or not is_tag:
+            return True
+        if not self._hides(stored_key, height):
+            return False
+        return bool(self.client.page(Query("record", self.stored_key(view, stored_key))).items)
 
     def _name_of(self, stored_key: bytes, height: int) -> bytes:
         """Returns the key behind a stored key, or the stored key if no version shows it."""

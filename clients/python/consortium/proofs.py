@@ -151,7 +151,9 @@ class Genesis:
         try:
             self.chain = chain_of(document)
             self.parameters: Json = PARAMETERS | document.get("parameters", {})
-            self.has_older_data = document["version"] < 3 or bool(document.get("successor_of"))
+            self.format: int = document["version"]
+            """The format with which the ledger was founded."""
+            self.has_older_data = self.format < 3 or bool(document.get("successor_of"))
             """Whether data may be from before format 3, when `_private/` was not reserved."""
             founders = document["founders"]
             keys = [

@@ -12,7 +12,15 @@ import warnings
 from typing import TYPE_CHECKING
 
 from . import format3
-from .disclosure import HIDDEN, PRIVATE, VISIBLE, Header, envelope_bytes, is_envelope
+from .disclosure import (
+    HIDDEN,
+    PRIVATE,
+    VISIBLE,
+    ConfidentialError,
+    Header,
+    envelope_bytes,
+    is_envelope,
+)
 from .encoding import part, u
 from .errors import EpochWarning, Refused, Rejected
 from .format3 import Step, Transaction
@@ -21,6 +29,7 @@ from .opening import Opener
 from .operations import CAS, DELETE, PUT
 from .proofs import Result
 from .records import Query
+from .reservation import is_unreserved, may_be_unreserved
 
 if TYPE_CHECKING:
     from .client import Client
@@ -42,6 +51,8 @@ def submit(client: "Client", plain: bytes, id: str | None) -> Result:
     """Submits a put, a deletion, a compare-and-set, a transaction or a proposal."""
     if not is_confidential(client, plain):
         return client.submit(plain, id=id)
+    if result := submit_unreserved(client, plain, id):
+        return result
     name = None if id is None else hashlib.sha256(id.encode()).digest()
     nonce = name and name + hashlib.sha256(plain).digest()
     attempt = 1
@@ -62,6 +73,24 @@ def submit(client: "Client", plain: bytes, id: str | None) -> Result:
         warnings.warn(f"{why}; {risk}", EpochWarning, 3)
         attempt += 1
         id = f"resealed-{attempt}-{name.hex()}" if name else None
+
+
+def submit_unreserved(client: "Client", plain: bytes, id: str | None) -> Result | None:
+    """Submits the values under `_private/` as they are, if that is an ordinary prefix."""
+    transaction = format3.transaction_of(format3.decode(plain))
+    if not transaction or not may_be_unreserved(client, plain):
+        return None
+    keys = (it.key for it in transaction.steps if it.value is not None)
+    key = next((it for it in keys if it.startswith(PRIVATE)), None)
+    if key is None or Opener(client).is_confidential(key):
+        return None
+    # `submit` sends the probe, except for values that have the form of an envelope by accident.
+    if not format3.has_plain_private_value(plain) and not is_unreserved(client):
+        return None
+    try:
+        return client.submit(plain, id=id)
+    except ConfidentialError:
+        return None
 
 
 def has_new_epoch(client: "Client", sealed: bytes) -> bool:

@@ -416,6 +416,7 @@ class Format3(Ledger):
             Transaction((Step(plain + b"1" * 64),), sealed.changes),
             Transaction((), (Step(plain),)),
             Transaction((), (*sealed.changes, Step(digits))),
+            Transaction((Step(digits),), sealed.changes),
         ]
         proposals = [bob.submit(format3.propose(["alice"], 600, it)) for it in misleading]
         # With its names in place of the tags, this one is larger than an agreement may be.
@@ -430,9 +431,16 @@ class Format3(Ledger):
                 alice.accept(proposal.value.decode())
         events = self.events(alice, proposals[0], large, prefix=space)
         signers = [[it.signer for it in event.unreadable] for event in events]
-        self.assertEqual(signers, [["bob"]] * 4 + [[], []])
+        self.assertEqual(signers, [["bob"]] * 5 + [[], []])
         shown = [it["absent"]["key"] for it in events[-1].operation["propose"]["transact"]["if"]]
         self.assertEqual(shown, [*long, *long])
+
+        # In other events, a key without a known name is reported only if an entry has that name.
+        bob.put(digits, "1")
+        unused = digits.replace(b"1", b"2")
+        first, last = (bob.submit(Transaction.of({it: None}).to_bytes()) for it in (digits, unused))
+        events = self.events(alice, first, last, prefix=space)
+        self.assertEqual([len(it.unreadable) for it in events], [1, 0])
 
     def test_a_lying_member_cannot_make_a_writer_use_an_old_epoch_or_a_wrong_key(self) -> None:
         alice, space = self.alice, "_private/alice/lies/"
