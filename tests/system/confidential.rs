@@ -6,12 +6,14 @@ use std::fs;
 use std::io::Write;
 use std::path::Path;
 use std::process::Stdio;
+use std::sync::Arc;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
 use consortium::blocks::Genesis;
-use consortium::client::Rules;
 use consortium::client::confidential::DisclosureFile;
+use consortium::client::{Api, Client, Doors, Options, Rules};
+use consortium::node::keys;
 use serde_json::{Value, json};
 
 use self::front::Front;
@@ -19,6 +21,8 @@ use crate::support::{Dev, Place, code, err, signal};
 
 mod front;
 mod hostile;
+mod names;
+mod upgrading;
 
 const DEALS: &str = "_private/alice/deals/";
 const DEAL: &str = "_private/alice/deals/17";
@@ -37,16 +41,18 @@ const SECRETS: [&str; 8] = [
 /// A plain value, which shows that the search looks in the right places.
 const CONTROL: &str = "in the open";
 
-/// A `dev` ledger of alice, bob, carol and dave.
-struct Four {
+const FOUR: [&str; 2] = ["--names", "alice,bob,carol,dave"];
+
+/// A `dev` ledger.
+struct Ledger {
     place: Place,
     _dev: Dev,
 }
 
-impl Four {
-    fn start() -> Self {
+impl Ledger {
+    fn start(options: &[&str]) -> Self {
         let place = Place::new();
-        let _dev = Dev::start(&place, &["--names", "alice,bob,carol,dave"]);
+        let _dev = Dev::start(&place, options);
         Self { place, _dev }
     }
 
@@ -62,6 +68,26 @@ impl Four {
 
     fn api(&self, name: &str) -> String {
         self.member(name)["api"].as_str().expect("a URL").to_owned()
+    }
+
+    fn genesis(&self) -> Genesis {
+        let text = fs::read_to_string(self.place.path("ledger/genesis.json"));
+        Genesis::from_json(&text.expect("a ledger")).expect("a genesis file")
+    }
+
+    /// Returns a client with the identity key of `name`. It must be called within a runtime.
+    fn client_at(&self, name: &str, urls: &[String]) -> Client {
+        let apis = urls.iter().map(|url| Api::new(url).expect("a URL"));
+        let secret = keys::identity(&self.place.path("ledger").join(name)).expect("a key");
+        let (genesis, apis) = (self.genesis(), Arc::new(Doors(apis.collect())));
+        let rules = Rules::of(&genesis).expect("a valid genesis file");
+        Client::new(apis, rules, &genesis.parameters, secret, Options::default())
+    }
+
+    /// Like [`Ledger::client_at`], for the members in [`FOUR`].
+    fn client(&self, name: &str) -> Client {
+        let urls = FOUR[1].split(',').map(|member| self.api(member));
+        self.client_at(name, &Vec::from_iter(urls))
     }
 
     /// Returns a shell that reaches all members directly.
@@ -176,7 +202,7 @@ fn contains(bytes: &[u8], text: &str) -> bool {
 
 #[test]
 fn only_readers_see_values_and_hidden_names_and_a_lost_disk_loses_none() {
-    let four = Four::start();
+    let four = Ledger::start(&FOUR);
     // Every command goes through carol, who is not a reader and records all requests and responses.
     let carol = Front::new(&four.api("carol"));
     let (shell, place) = (four.through(&[&carol]), &four.place);
@@ -186,6 +212,14 @@ fn only_readers_see_values_and_hidden_names_and_a_lost_disk_loses_none() {
     plain_values_are_refused(&shell);
 
     place.done(&["archive", "archive", "--dir", "ledger/carol"]);
+    place.done(&["checkpoint", "now", "--dir", "ledger/carol"]);
+    let snapshot = place.until("carol's snapshot", || {
+        let bytes = every_byte(&place.path("ledger/carol/data/snapshots"));
+        [CONTROL, DEAL, BIDS]
+            .iter()
+            .all(|text| contains(&bytes, text))
+            .then_some(bytes)
+    });
     let archive = "--archive archive --genesis ledger/genesis.json";
     let direct = four.shell();
     assert_eq!(
@@ -213,6 +247,7 @@ fn only_readers_see_values_and_hidden_names_and_a_lost_disk_loses_none() {
     (1..=height).for_each(|height| carol.get(&format!("/v1/blocks/{height}")));
     let searched = [
         ("directory and log", every_byte(&place.path("ledger/carol"))),
+        ("snapshot", snapshot),
         ("archive", every_byte(&place.path("archive"))),
         ("HTTP traffic", carol.traffic()),
     ];
@@ -262,7 +297,11 @@ fn visible_names(shell: &Shell<'_>) {
     shell.fails(&format!("get {DEAL}"), "no reader was named");
 
     let cas = |old: &str| format!("submit --as bob cas {DEAL} '{old}' 'price 135'");
-    shell.fails(&cas("wrong guess"), "unmet");
+    let differs = "mismatch (the key has a different value)";
+    shell.fails(&format!("{} --proof failed", cas("wrong guess")), differs);
+    assert!(shell.place.path("failed").is_file());
+    let absent = format!("submit --as bob cas {DEALS}none 'wrong guess' x");
+    shell.fails(&absent, "mismatch (the key does not exist)");
     let once = format!("{} --id raise", cas("price 120"));
     assert_eq!(shell.json(&once)["height"], shell.json(&once)["height"]);
     shell.fails(

@@ -1,35 +1,19 @@
 //! Changing readers, and what lying members and hostile writers can do to a confidential space.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use consortium::api::Wait;
 use consortium::application::kv;
 use consortium::application::records::{Operation, ReaderChange, Transaction};
 use consortium::blocks::{SignedGroup, codec};
 use consortium::client::confidential::{Header, Keyring};
-use consortium::client::{Api, Bytes, Client, ClientError, Doors, Options};
-use consortium::node::keys;
+use consortium::client::{Bytes, ClientError};
 use tokio::runtime::Runtime;
 
 use super::*;
 
-impl Four {
-    fn genesis(&self) -> Genesis {
-        let text = fs::read_to_string(self.place.path("ledger/genesis.json"));
-        Genesis::from_json(&text.expect("a ledger")).expect("a genesis file")
-    }
-
-    /// Returns a client with the identity key of `name`. It must be called within a runtime.
-    fn client(&self, name: &str) -> Client {
-        let apis = ["alice", "bob", "carol", "dave"].map(|it| Api::new(&self.api(it)));
-        let apis = Doors(apis.map(|api| api.expect("a URL")).into());
-        let secret = keys::identity(&self.place.path("ledger").join(name)).expect("a key");
-        let (genesis, options) = (self.genesis(), Options::default());
-        let rules = Rules::of(&genesis).expect("a valid genesis file");
-        Client::new(Arc::new(apis), rules, &genesis.parameters, secret, options)
-    }
-
+impl Ledger {
     /// Returns the operations that were sent through `front` since the last call.
     fn sent_through(&self, front: &Front) -> Vec<Bytes> {
         let bounds = self.genesis().parameters.bounds();
@@ -38,6 +22,18 @@ impl Four {
             group.transactions(&bounds).expect("transactions")
         });
         groups.map(|transaction| transaction.operation).collect()
+    }
+
+    /// Returns the epoch of each put that was sent through `front` since the last call.
+    fn epochs_through(&self, front: &Front) -> Vec<u32> {
+        let epoch = |bytes: Bytes| match kv::Operation::from_bytes(&bytes) {
+            Ok(kv::Operation::Put { value, .. }) => {
+                Some(Header::read(value).expect("sealed").epoch)
+            }
+            _ => None,
+        };
+        let sent = self.sent_through(front);
+        sent.into_iter().filter_map(epoch).collect()
     }
 
     fn reader_changes(&self, front: &Front) -> Vec<(usize, ReaderChange)> {
@@ -54,7 +50,9 @@ impl Four {
 
 #[test]
 fn readers_change_safely_although_members_lie_and_a_writer_is_hostile() {
-    let (four, runtime) = (Four::start(), Runtime::new().expect("a runtime"));
+    let (four, runtime) = (Ledger::start(&FOUR), Runtime::new().expect("a runtime"));
+    // Its old state must age for five seconds, which the other checks use.
+    let sole = SoleLiar::start();
     let shell = four.shell();
     shell.done(&format!(
         "space create {DEALS} --readers bob --writers alice,bob --as alice"
@@ -66,9 +64,61 @@ fn readers_change_safely_although_members_lie_and_a_writer_is_hostile() {
     a_lying_member_cannot_make_a_writer_use_an_old_epoch(&four);
     a_lying_member_cannot_make_an_owner_grant_to_a_wrong_key(&four);
     a_replaced_key_stops_writers_until_they_trust_it(&four);
+    runtime.block_on(names::a_key_that_only_looks_like_a_hidden_name_is_reported(
+        &four,
+    ));
+    sole.cannot_make_a_writer_use_an_old_epoch();
 }
 
-fn adding_a_reader_sends_the_same_bytes_whatever_the_space_holds(four: &Four) {
+/// The member of a ledger that tolerates no fault, which has kept the answers of the first epoch.
+struct SoleLiar {
+    ledger: Ledger,
+    front: Front,
+    kept: Instant,
+}
+
+impl SoleLiar {
+    fn start() -> Self {
+        let ledger = Ledger::start(&["--names", "alice"]);
+        let (shell, front) = (ledger.shell(), Front::new(&ledger.api("alice")));
+        shell.done(&format!(
+            "space create {DEALS} --readers alice --writers alice --as alice"
+        ));
+        // It lies until the writer submits something, which spares the test a timeout.
+        let (mut first, mut has_submitted) = (BTreeMap::new(), false);
+        front.rewrite(move |path, text| {
+            has_submitted |= path.starts_with("/v1/transactions");
+            if has_submitted {
+                return text;
+            }
+            first.entry(path.to_owned()).or_insert(text).clone()
+        });
+        let get = format!("get {DEAL} --as alice");
+        ledger.through(&[&front]).run(&get, "");
+        assert!(contains(&front.traffic(), "/v1/confidential"));
+        let kept = Instant::now();
+        shell.done(&format!("space change {DEALS} --new-epoch --as alice"));
+        fs::remove_dir_all(ledger.place.path("home/confidential")).expect("the pins");
+        Self {
+            ledger,
+            front,
+            kept,
+        }
+    }
+
+    fn cannot_make_a_writer_use_an_old_epoch(&self) {
+        // A writer rightly believes a state that is less than five seconds old.
+        self.ledger.place.until("an old state", || {
+            self.ledger.place.agree(&["--dir", "ledger"], 1);
+            (self.kept.elapsed() > Duration::from_secs(5)).then_some(())
+        });
+        let put = format!("submit --as alice put {DEAL} x");
+        self.ledger.through(&[&self.front]).done(&put);
+        assert_eq!(self.ledger.epochs_through(&self.front), [2]);
+    }
+}
+
+fn adding_a_reader_sends_the_same_bytes_whatever_the_space_holds(four: &Ledger) {
     let front = Front::new(&four.api("alice"));
     let (shell, full) = (four.through(&[&front]), "_private/alice/plenty");
     shell.done(&format!(
@@ -89,7 +139,7 @@ fn adding_a_reader_sends_the_same_bytes_whatever_the_space_holds(four: &Four) {
     );
 }
 
-fn an_envelope_that_does_not_open_names_its_signer_and_stops_no_list(four: &Four, on: &Runtime) {
+fn an_envelope_that_does_not_open_names_its_signer_and_stops_no_list(four: &Ledger, on: &Runtime) {
     let (shell, bad) = (four.shell(), format!("{DEALS}10"));
     on.block_on(async {
         let (bob, key) = (four.client("bob"), bad.as_bytes());
@@ -130,7 +180,7 @@ fn an_envelope_that_does_not_open_names_its_signer_and_stops_no_list(four: &Four
 }
 
 fn a_writer_seals_again_after_a_new_epoch_and_the_new_reader_lacks_the_past(
-    four: &Four,
+    four: &Ledger,
     on: &Runtime,
 ) {
     let (shell, key) = (four.shell(), format!("{DEALS}18"));
@@ -161,7 +211,7 @@ fn a_writer_seals_again_after_a_new_epoch_and_the_new_reader_lacks_the_past(
     assert_eq!(shell.done(&format!("get {DEAL} --as dave")), "first\n");
 }
 
-fn a_lying_member_cannot_make_a_writer_use_an_old_epoch(four: &Four) {
+fn a_lying_member_cannot_make_a_writer_use_an_old_epoch(four: &Ledger) {
     let [liar, one, two] = ["carol", "alice", "bob"].map(|name| Front::new(&four.api(name)));
     // The liar repeats its first answer to each query about the space, with a valid proof. It must
     // not lag yet, or the first write would never succeed.
@@ -190,16 +240,8 @@ fn a_lying_member_cannot_make_a_writer_use_an_old_epoch(four: &Four) {
     fs::remove_dir_all(four.place.path("home/confidential")).expect("the pins");
     four.place.agree(&["--dir", "ledger"], 4);
     four.through(&[&liar, &one, &two]).done(&put);
-    let sent = [&liar, &one, &two].map(|it| four.sent_through(it)).concat();
-    let epochs = sent
-        .iter()
-        .filter_map(|it| match kv::Operation::from_bytes(it) {
-            Ok(kv::Operation::Put { value, .. }) => {
-                Some(Header::read(value).expect("sealed").epoch)
-            }
-            _ => None,
-        });
-    let epochs = Vec::from_iter(epochs);
+    let epochs = [&liar, &one, &two].map(|it| four.epochs_through(it));
+    let epochs = epochs.concat();
     assert!(
         !epochs.is_empty() && epochs.iter().all(|it| *it == 3),
         "{epochs:?}"
@@ -221,7 +263,7 @@ fn name_shop(shell: &Shell<'_>, key: &str) {
     ]);
 }
 
-fn a_lying_member_cannot_make_an_owner_grant_to_a_wrong_key(four: &Four) {
+fn a_lying_member_cannot_make_an_owner_grant_to_a_wrong_key(four: &Ledger) {
     let (shell, liar) = (four.shell(), Front::new(&four.api("carol")));
     let add = format!("space change {DEALS} --add-readers bob/shop --as alice");
     shell.fails(&add, "no member or named client has that name");
@@ -248,7 +290,7 @@ fn a_lying_member_cannot_make_an_owner_grant_to_a_wrong_key(four: &Four) {
     assert_eq!(shell.done(&format!("get {DEAL} --key shop")), "third\n");
 }
 
-fn a_replaced_key_stops_writers_until_they_trust_it(four: &Four) {
+fn a_replaced_key_stops_writers_until_they_trust_it(four: &Ledger) {
     let (shell, place) = (four.shell(), &four.place);
     let put = format!("submit --as bob put {DEAL} fourth");
     place.done(&["client", "strike", "shop", "--dir", "ledger/bob"]);
