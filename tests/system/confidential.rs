@@ -212,14 +212,6 @@ fn only_readers_see_values_and_hidden_names_and_a_lost_disk_loses_none() {
     plain_values_are_refused(&shell);
 
     place.done(&["archive", "archive", "--dir", "ledger/carol"]);
-    place.done(&["checkpoint", "now", "--dir", "ledger/carol"]);
-    let snapshot = place.until("carol's snapshot", || {
-        let bytes = every_byte(&place.path("ledger/carol/data/snapshots"));
-        [CONTROL, DEAL, BIDS]
-            .iter()
-            .all(|text| contains(&bytes, text))
-            .then_some(bytes)
-    });
     let archive = "--archive archive --genesis ledger/genesis.json";
     let direct = four.shell();
     assert_eq!(
@@ -245,8 +237,18 @@ fn only_readers_see_values_and_hidden_names_and_a_lost_disk_loses_none() {
         .as_u64()
         .expect("a height");
     (1..=height).for_each(|height| carol.get(&format!("/v1/blocks/{height}")));
+    // A checkpoint lets the member delete its blocks, so they are read first.
+    let directory = every_byte(&place.path("ledger/carol"));
+    place.done(&["checkpoint", "now", "--dir", "ledger/carol"]);
+    let snapshot = place.until("carol's snapshot", || {
+        let bytes = every_byte(&place.path("ledger/carol/data/snapshots"));
+        [CONTROL, DEAL, BIDS]
+            .iter()
+            .all(|text| contains(&bytes, text))
+            .then_some(bytes)
+    });
     let searched = [
-        ("directory and log", every_byte(&place.path("ledger/carol"))),
+        ("directory and log", directory),
         ("snapshot", snapshot),
         ("archive", every_byte(&place.path("archive"))),
         ("HTTP traffic", carol.traffic()),

@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 
 import { ConfidentialError, Key, text } from "../index.js";
-import { put } from "../operations.js";
+import { del, put } from "../operations.js";
 import { Front, Ledger } from "./support.js";
 
 const [NOTE, PERSON, DEALS] = ["notes/1", "people/1", "alice/deals/"].map((it) => `_private/${it}`);
@@ -38,6 +38,8 @@ test("_private/ is ordinary until the upgrade, although a member denies that", a
     return old.get(path);
   };
   const [deceived, deal] = [await ledger.client({ key, members: front.url }), `${DEALS}1`];
+  // The member keeps its answers to the reads that a write makes.
+  await deceived.sign(del("any"));
   assert.equal((await deceived.get(deal)).value, null);
   await ledger.run("upgrade", "consent", "--dir", "ledger");
   const owner = await ledger.client({ key });

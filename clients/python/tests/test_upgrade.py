@@ -37,6 +37,8 @@ class Upgrade(Ledger):
 
         url = self.liar(tell=replay)
         deceived = self.enterContext(Client(url, self.genesis(), alice.key, timeout=TIMEOUT))
+        # The member keeps its answers to the reads that a write makes.
+        deceived.sign(b"\3" + part("any"))
         self.assertIsNone(deceived.get(DEALS + "1").value)
         self.verb("upgrade", "consent", "--dir", "ledger")
         alice.create_space(DEALS, "alice", readers=[])
