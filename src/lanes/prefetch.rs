@@ -6,7 +6,7 @@
 const CACHE_LINE_BYTES: usize = 64;
 
 /// A range of addresses. It is only a hint, so it need not be valid memory when it is used.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Region {
     start: usize,
     bytes: usize,

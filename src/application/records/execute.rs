@@ -21,6 +21,7 @@ use super::budget::{KEYS_MAX, Meter, costly};
 use super::counters::{is_stand_in, key_charge, version_charge};
 use super::draft::{Draft, versions_to_drop};
 use super::operation::{Code, Condition, Operation, Transaction};
+use super::prefetch::Prefetcher;
 use super::removals::Removals;
 use super::reserved::{self, Effect, is_reserved};
 use super::rights::{Spaces, refused};
@@ -195,7 +196,9 @@ impl Step<'_, '_> {
             .keys(transaction.conditions.len() + transaction.changes.len())?;
         let mut growth = Growth::default();
         let (mut heads, mut heads_left) = (Vec::new(), KEPT_HEADS_MAX);
-        for (key, new) in &transaction.changes {
+        let mut prefetcher = Prefetcher::default();
+        for (index, (key, new)) in transaction.changes.iter().enumerate() {
+            prefetcher.advance(self.draft, &transaction.changes, index);
             let head = self.check_write(key, new.as_deref())?;
             growth.add(self.signer.account(), key, &head, new.as_deref());
             let is_short = value(&head).is_none_or(|value| value.len() <= LEAF_BYTES_MAX);

@@ -39,6 +39,7 @@ mod json_format_3;
 mod operation;
 mod paid;
 mod parameters;
+mod prefetch;
 mod private;
 mod proof;
 mod query;
