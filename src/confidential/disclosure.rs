@@ -72,7 +72,7 @@ impl Disclosure {
             (Names::Visible, None) if self.name.is_empty() => stored_key,
             (Names::Hidden, Some(secret)) => {
                 let (prefix, digits) = stored_key.split_last_chunk::<TAG_DIGITS>()?;
-                (digits == tag(secret, &self.name).as_bytes()).then_some(prefix)?
+                (*digits == tag(secret, &self.name)).then_some(prefix)?
             }
             _ => return None,
         };

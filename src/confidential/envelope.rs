@@ -8,8 +8,8 @@ use std::fmt;
 
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
 
-use crate::mac::{Secret, mac};
-use crate::{Disclosure, EpochKeys, Error, Names};
+use crate::mac::{MacKey, Secret, mac};
+use crate::{Disclosure, EpochKeys, Error, Names, Space};
 
 const HEADER_BYTES: usize = 69;
 const TAG_BYTES: usize = 16;
@@ -59,14 +59,11 @@ impl Header {
         read().ok_or(Error::NotEnvelope)
     }
 
-    fn to_bytes(self) -> Vec<u8> {
-        [
-            &[self.names as u8][..],
-            &self.epoch.to_le_bytes(),
-            &self.salt,
-            &self.commitment,
-        ]
-        .concat()
+    fn write(&self, out: &mut Vec<u8>) {
+        out.push(self.names as u8);
+        out.extend_from_slice(&self.epoch.to_le_bytes());
+        out.extend_from_slice(&self.salt);
+        out.extend_from_slice(&self.commitment);
     }
 
     fn commit(&self, opening: &[u8; 32], place: Place<'_>, name: &[u8], value: &[u8]) -> [u8; 32] {
@@ -162,29 +159,29 @@ impl EpochKeys {
             key: &stored_key,
             signer,
         };
+        let secret = MacKey::new(&self.secret);
         let mut header = Header {
             names: self.space.names,
             epoch: self.epoch.number,
-            salt: mac(
-                &self.secret,
+            salt: secret.mac(
                 "salt",
                 &[&self.epoch.check, nonce, place.key, signer, value],
             ),
             commitment: [0; 32],
         };
-        header.commitment =
-            header.commit(&self.derive("opening", &header, place), place, name, value);
+        let opening = self.derive(&secret, "opening", &header, place);
+        header.commitment = header.commit(&opening, place, name, value);
 
         let length = envelope_bytes(name, value);
         let mut envelope = Vec::with_capacity(length);
-        envelope.extend_from_slice(&header.to_bytes());
+        header.write(&mut envelope);
         envelope.extend_from_slice(&(name.len() as u16).to_le_bytes());
         envelope.extend_from_slice(&(value.len() as u32).to_le_bytes());
         envelope.extend_from_slice(name);
         envelope.extend_from_slice(value);
         envelope.resize(length - TAG_BYTES, 0);
         let (associated, body) = envelope.split_at_mut(HEADER_BYTES);
-        let cipher = self.cipher(&header, place);
+        let cipher = self.cipher(&secret, &header, place);
         let tag = cipher.seal_in_place_separate_tag(zero_nonce(), Aad::from(associated), body);
         envelope.extend_from_slice(tag.expect("AES-GCM must accept 128 KiB").as_ref());
         Ok(Sealed {
@@ -205,11 +202,7 @@ impl EpochKeys {
         signer: &[u8; 32],
         envelope: &[u8],
     ) -> Result<Opened, Error> {
-        let Disclosure { name, value, .. } = self.disclose(stored_key, signer, envelope)?;
-        let key = match self.space.names {
-            Names::Visible => stored_key.to_vec(),
-            Names::Hidden => [&self.space.prefix[..], &name].concat(),
-        };
+        let (key, Disclosure { value, .. }) = self.checked(stored_key, signer, envelope)?;
         Ok(Opened { key, value })
     }
 
@@ -224,6 +217,16 @@ impl EpochKeys {
         signer: &[u8; 32],
         envelope: &[u8],
     ) -> Result<Disclosure, Error> {
+        Ok(self.checked(stored_key, signer, envelope)?.1)
+    }
+
+    /// Decrypts and checks an envelope. Returns the key as the writer gave it, and the content.
+    fn checked(
+        &self,
+        stored_key: &[u8],
+        signer: &[u8; 32],
+        envelope: &[u8],
+    ) -> Result<(Vec<u8>, Disclosure), Error> {
         self.space.name_in(stored_key)?;
         let header = Header::read(envelope)?;
         if header.epoch != self.epoch.number {
@@ -240,19 +243,19 @@ impl EpochKeys {
             .ok_or(Error::EnvelopeUnreadable)?;
         // A reader makes all of an outsider's checks, so that both see the same value.
         let key = disclosure.verify(stored_key, signer, envelope);
-        let is_sound = header.names == self.space.names
-            && key
-                .and_then(|key| self.stored_key(&key))
-                .is_ok_and(|it| it == stored_key);
-        is_sound
-            .then_some(disclosure)
-            .ok_or(Error::EnvelopeUnreadable)
+        // That has compared the tag with one from our own name key. It remains to check that the
+        // tag follows the space's prefix directly.
+        let Space { prefix, names, .. } = &self.space;
+        let is_sound = header.names == *names && Space::has_stored_form(prefix, *names, stored_key);
+        let key = key.ok().filter(|_| is_sound);
+        Ok((key.ok_or(Error::EnvelopeUnreadable)?, disclosure))
     }
 
     fn decrypt(&self, header: &Header, place: Place<'_>, envelope: &[u8]) -> Option<Disclosure> {
         let (associated, ciphertext) = envelope.split_at(HEADER_BYTES);
         let mut buffer = ciphertext.to_vec();
-        let cipher = self.cipher(header, place);
+        let secret = MacKey::new(&self.secret);
+        let cipher = self.cipher(&secret, header, place);
         let body = cipher
             .open_in_place(zero_nonce(), Aad::from(associated), &mut buffer)
             .ok()?;
@@ -261,20 +264,20 @@ impl EpochKeys {
         let (name, rest) = rest.split_at_checked(u16::from_le_bytes(*name_bytes).into())?;
         let (value, padding) = rest.split_at_checked(u32::from_le_bytes(*value_bytes) as usize)?;
         padding.iter().all(|byte| *byte == 0).then(|| Disclosure {
-            opening: *self.derive("opening", header, place),
+            opening: *self.derive(&secret, "opening", header, place),
             name_secret: self.name_secret(name),
             name: name.to_vec(),
             value: value.to_vec(),
         })
     }
 
-    fn derive(&self, label: &str, header: &Header, place: Place<'_>) -> Secret {
+    fn derive(&self, secret: &MacKey, label: &str, header: &Header, place: Place<'_>) -> Secret {
         let fields: [&[u8]; 4] = [&self.epoch.check, &header.salt, place.key, place.signer];
-        Secret::new(mac(&self.secret, label, &fields))
+        Secret::new(secret.mac(label, &fields))
     }
 
-    fn cipher(&self, header: &Header, place: Place<'_>) -> LessSafeKey {
-        let key = UnboundKey::new(&AES_256_GCM, &*self.derive("cipher", header, place));
+    fn cipher(&self, secret: &MacKey, header: &Header, place: Place<'_>) -> LessSafeKey {
+        let key = UnboundKey::new(&AES_256_GCM, &*self.derive(secret, "cipher", header, place));
         LessSafeKey::new(key.expect("AES-256 must accept a key of 32 bytes"))
     }
 }

@@ -67,8 +67,12 @@ impl Space {
 
     /// Returns whether `stored_key` has the form that keys under `prefix` have on the ledger.
     pub fn has_stored_form(prefix: &[u8], names: Names, stored_key: &[u8]) -> bool {
-        let is_digit = |byte: &u8| matches!(byte, b'0'..=b'9' | b'a'..=b'f');
-        let is_tag = |name: &[u8]| name.len() == TAG_DIGITS && name.iter().all(is_digit);
+        // Members run this for every write. It has no branch for each digit, because the digits
+        // are random and the processor would often mispredict it.
+        let is_digit = |it: u8| (it.wrapping_sub(b'0') < 10) | (it.wrapping_sub(b'a') < 6);
+        let is_tag = |name: &[u8]| {
+            name.len() == TAG_DIGITS && name.iter().fold(true, |all, it| all & is_digit(*it))
+        };
         let name = stored_key.strip_prefix(prefix);
         name.is_some_and(|name| names == Names::Visible || is_tag(name))
     }
@@ -192,7 +196,7 @@ impl EpochKeys {
     pub fn stored_key(&self, key: &[u8]) -> Result<Vec<u8>, Error> {
         let name = self.space.name_in(key)?;
         Ok(match self.name_secret(name) {
-            Some(secret) => [&self.space.prefix, tag(&secret, name).as_bytes()].concat(),
+            Some(secret) => [&self.space.prefix[..], &tag(&secret, name)[..]].concat(),
             None => key.to_vec(),
         })
     }
@@ -214,8 +218,11 @@ impl fmt::Debug for EpochKeys {
     }
 }
 
-pub(crate) fn tag(name_secret: &[u8; 32], name: &[u8]) -> String {
-    hex::encode(mac(name_secret, "tag", &[name]))
+pub(crate) fn tag(name_secret: &[u8; 32], name: &[u8]) -> [u8; TAG_DIGITS] {
+    let mut digits = [0; TAG_DIGITS];
+    const_hex::encode_to_slice(mac(name_secret, "tag", &[name]), &mut digits)
+        .expect("a tag must have two digits for each byte");
+    digits
 }
 
 fn random(rng: &mut impl CryptoRng) -> Secret {

@@ -205,6 +205,32 @@ fn the_envelopes_of_a_dishonest_writer_do_not_open() {
 }
 
 #[test]
+fn a_hidden_name_opens_only_directly_after_the_prefix() {
+    let (_, keys) = spaces()
+        .find(|it| it.1.space.names == Names::Hidden)
+        .unwrap();
+    let mut dishonest = keys.clone();
+    dishonest.space.prefix.extend(b"deeper/");
+    let sealed = dishonest.seal(&dishonest.space.prefix, &signer(), b"price 120", b"");
+    let sealed = sealed.unwrap();
+    assert_eq!(
+        keys.open(&sealed.stored_key, &signer(), &sealed.envelope),
+        Err(Error::EnvelopeUnreadable)
+    );
+}
+
+#[test]
+fn a_tag_has_only_lower_case_hex_digits() {
+    for byte in 0..=u8::MAX {
+        let key = [&b"_private/a/"[..], &[b'0'; 40], &[byte], &[b'f'; 23]].concat();
+        assert_eq!(
+            Space::has_stored_form(b"_private/a/", Names::Hidden, &key),
+            b"0123456789abcdef".contains(&byte)
+        );
+    }
+}
+
+#[test]
 fn padding_matches_the_vectors() {
     let (_, keys) = spaces().next().unwrap();
     let seal = |length| keys.seal(&keys.space().prefix, &signer(), &vec![0; length], b"");
