@@ -220,11 +220,18 @@ impl Writer<'_> {
     ) -> Result<BTreeMap<String, Part>, Halt> {
         let mut sealed = BTreeMap::<String, Vec<SealedChange<'_>>>::new();
         let mut effects = event.event.result.value.split(' ');
-        for (key, value) in &transaction.changes {
-            let effect = effects.next().unwrap_or_default();
-            if let Some(owner) = audience_of(key) {
+        let all = transaction.changes.iter();
+        let mut all = all
+            .map(|(key, value)| (key, value.as_ref(), effects.next().unwrap_or_default()))
+            .peekable();
+        while let Some(first) = all.next() {
+            if let Some(owner) = audience_of(first.0) {
+                let prefix = space_of(&owner);
                 let changes = sealed.entry(owner).or_default();
-                changes.push((key, value.as_ref(), effect));
+                changes.push(first);
+                while let Some(next) = all.next_if(|it| it.0.starts_with(prefix.as_bytes())) {
+                    changes.push(next);
+                }
             }
         }
         let (plan, mut parts) = (self.plan, BTreeMap::new());

@@ -226,7 +226,7 @@ impl Inventory {
     }
 
     /// Encrypts `changes` and `position` as a transaction that succeeds only if the stored position
-    /// is `written`. The position is its first change.
+    /// is `written`.
     pub(super) async fn seal(
         &self,
         plan: &Plan<'_>,
@@ -264,8 +264,8 @@ impl Inventory {
             let key = [&self.prefix, DELETED].concat();
             all.changes.push(put(&key, deleted.join("\0").as_bytes())?);
         }
-        // The order of the names would otherwise show, and members write sorted keys faster.
-        all.changes[1..].sort_unstable_by(|a, b| a.0.cmp(&b.0));
+        // The order of the names would otherwise show, and members check sorted keys faster.
+        all.changes.sort_unstable_by(|a, b| a.0.cmp(&b.0));
         Ok(all)
     }
 }

@@ -14,8 +14,8 @@ use super::super::halt::plain;
 use super::Plan;
 use super::audience::readers_changed;
 
-/// Returns a transaction with `changes` that succeeds only if the stored position is `written`. The
-/// new `position` is its first change.
+/// Returns a transaction with `changes` that succeeds only if the stored position is `written`, and
+/// that replaces it with `position`.
 pub(super) fn plain_transaction(
     owner: &str,
     position: &Position,

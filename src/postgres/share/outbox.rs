@@ -509,7 +509,9 @@ impl<'a> Outbox<'a> {
             Some(it) => it.seal(self.plan, &self.position, before, changes).await?,
             None => plain_transaction(&self.plan.owner, &self.position, before, changes),
         };
-        self.written.clone_from(&all.changes[0].1);
+        let (position_key, _) = &all.conditions[0];
+        let position = all.changes.iter().find(|(key, _)| key == position_key);
+        self.written = position.and_then(|(_, value)| value.clone());
         self.draft_changes += stored_keys.len();
         all.changes
             .extend(stored_keys.into_iter().map(|key| (key, None)));
