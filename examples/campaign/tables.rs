@@ -37,6 +37,7 @@ const CONFIDENTIAL_CASES: [(&str, &str, u64); 3] = [
     ),
     ("ascending keys, transactions of 10", "n", 10),
 ];
+const FOR_BOB: [&str; 2] = ["--for", "bob"];
 /// The number of single-row transactions that are used to measure latency.
 const LONE_ROWS: u64 = 200;
 /// The timeout for each step.
@@ -85,23 +86,20 @@ pub(crate) fn figures(plan: &Plan, words: &Words) -> Result<Value, Lacking> {
         facts = streamed(&mut rig(plan)?, words.rows);
     }
     if words.confidential_rows > 0 {
+        let rows = words.confidential_rows;
+        let us = |it: &Value| it["processor µs a row"].as_f64().expect("a number");
         for (name, key, size) in CONFIDENTIAL_CASES {
-            let rows = words.confidential_rows;
-            let [plain, confidential] = [false, true].map(|is_confidential| {
-                Ok(streamed_once(
-                    &mut rig(plan)?,
-                    is_confidential,
-                    key,
-                    rows,
-                    size,
-                ))
-            });
-            let (plain, confidential): (Value, Value) = (plain?, confidential?);
-            let us = |it: &Value| it["processor µs a row"].as_f64().expect("a number");
+            let plain = streamed_once(&mut rig(plan)?, &[], key, rows, size);
+            let confidential = streamed_once(&mut rig(plan)?, &FOR_BOB, key, rows, size);
             let ratio = (100.0 * us(&confidential) / us(&plain)).round() / 100.0;
             facts["confidential"][name] =
                 json!({ "plain": plain, "confidential": confidential, "ratio": ratio });
         }
+        // Plain rows cannot have a filter, so its cost is not part of any ratio.
+        let (name, key, size) = CONFIDENTIAL_CASES[0];
+        let filtered = [FOR_BOB, ["--where", "customer < 1000"]].concat();
+        facts["confidential"][name]["confidential with --where"] =
+            streamed_once(&mut rig(plan)?, &filtered, key, rows, size);
     }
     for rows in [words.copy_rows / 10, words.copy_rows]
         .into_iter()
@@ -224,19 +222,18 @@ fn streamed(rig: &mut Rig, rows: u64) -> Value {
     facts
 }
 
-/// Measures a backlog of `rows` rows on a new ledger. If they are encrypted, each of them also has
-/// to pass a filter.
-fn streamed_once(rig: &mut Rig, is_confidential: bool, key: &str, rows: u64, size: u64) -> Value {
-    let (audience, copy) = if is_confidential {
-        let arguments = ["--for", "bob", "--where", "customer < 1000"];
-        (arguments.to_vec(), "alice_for_bob.ours")
+/// Measures a backlog of `rows` rows on a new ledger. They are encrypted unless `audience`, which
+/// has further arguments for `share`, is empty.
+fn streamed_once(rig: &mut Rig, audience: &[&str], key: &str, rows: u64, size: u64) -> Value {
+    let copy = if audience.is_empty() {
+        "alice.ours"
     } else {
-        (Vec::new(), "alice.ours")
+        "alice_for_bob.ours"
     };
     rig.alice
         .sql("alice", &format!("CREATE TABLE ours {COLUMNS}"));
     rig.apply(&[]);
-    rig.share(&[&["--tables", "ours"], &audience[..]].concat());
+    rig.share(&[&["--tables", "ours"], audience].concat());
     wait(&rig.bob, "bob", &format!("NOT EXISTS (SELECT FROM {copy})"));
     let words = rig.kill("share");
     let values = ROW.replacen("id", key, 1);
