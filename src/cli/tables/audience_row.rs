@@ -33,32 +33,48 @@ pub(super) struct AudienceTable {
     pub(super) schema: Schema,
 }
 
-/// Returns the owner and the table's name for each audience that `name` can refer to.
-async fn candidates(targets: &Targets, rules: &Rules, name: &str) -> Vec<(String, String)> {
+/// Returns the prefixes of the spaces under `prefix`, or `None` if they cannot be read, for example
+/// because a token does not allow it.
+pub(super) async fn spaces(targets: &Targets, rules: &Rules, prefix: &str) -> Option<Vec<Bytes>> {
     let mut found = Vec::new();
-    let mut next = Some(Query::Spaces(Range::of(PRIVATE)));
-    // A token may not allow this query. The row is then looked up among the plain tables.
-    while let Some(query) = next
-        && let Ok(page) = targets.asks().query(query.clone(), rules).await
-    {
+    let mut next = Some(Query::Spaces(Range::of(prefix.to_owned())));
+    while let Some(query) = next {
+        let page = targets.asks().query(query.clone(), rules).await.ok()?;
         next = query.after(&page.answer);
-        let spaces = page.answer.spaces.iter();
-        for owner in spaces.filter_map(|space| audience_of(&space.prefix)) {
-            let member = split_owner(&owner).unwrap_or_default().0;
-            let table = |start: &str| name.strip_prefix(start)?.strip_prefix('.');
-            let table = [&owner, &schema_name(&owner), member]
-                .into_iter()
-                .find_map(table);
-            found.extend(table.map(|table| (owner.clone(), table.to_owned())));
-        }
+        found.extend(page.answer.spaces.into_iter().map(|space| space.prefix));
     }
-    found
+    Some(found)
+}
+
+/// Returns all audiences as `MEMBER/AUDIENCE`, or `None` if they cannot be read.
+pub(super) async fn audiences(targets: &Targets, rules: &Rules) -> Option<Vec<String>> {
+    let spaces = spaces(targets, rules, PRIVATE).await?;
+    Some(spaces.iter().filter_map(|it| audience_of(it)).collect())
+}
+
+/// Returns the owner and the table's name for each of `audiences` that `name` can refer to.
+fn candidates(audiences: &[String], name: &str) -> Vec<(String, String)> {
+    let candidate = |owner: &String| {
+        let member = split_owner(owner)?.0;
+        let table = |start: &str| name.strip_prefix(start)?.strip_prefix('.');
+        let table = [&owner[..], &schema_name(owner), member]
+            .into_iter()
+            .find_map(table)?;
+        Some((owner.clone(), table.to_owned()))
+    };
+    audiences.iter().filter_map(candidate).collect()
 }
 
 /// Returns the state that was read, and the decrypted version that `query` finds first.
 async fn read(keyring: &Keyring, query: Query) -> Result<(Page, Option<Version>), Failure> {
-    let page = keyring.client().query(keyring.stored_query(query).await?);
-    let mut page = page.await?;
+    let stored = keyring.stored_query(query.clone()).await?;
+    if stored == query {
+        return Err(Failure::refused(
+            "the audience's space is missing or does not hide its keys",
+            "ask the member that shares the table to start share again",
+        ));
+    }
+    let mut page = keyring.client().query(stored).await?;
     page.answer.entries.truncate(1);
     let mut answer = page.answer.clone();
     if let Some(unreadable) = keyring.open_answer(&mut answer).await?.pop() {
@@ -77,10 +93,11 @@ impl AudienceTable {
         common: &Common,
         targets: &Targets,
         reader: &ReaderArgs,
+        audiences: &[String],
         name: &str,
         at: Option<Moment>,
     ) -> Result<Option<Self>, Failure> {
-        let candidates = candidates(targets, &Rules::of(targets.need_genesis()?)?, name).await;
+        let candidates = candidates(audiences, name);
         if candidates.is_empty() {
             return Ok(None);
         }

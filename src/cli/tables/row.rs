@@ -4,6 +4,9 @@
 //! and splits large rows. `row` undoes all three with the help of the table's schema. A proof
 //! covers the row as it is stored. If the table was shared for an audience, the proof is a
 //! disclosure of that one row.
+//!
+//! Invariant: unless the ledger is known to have no audience, a request contains a table's name or
+//! a row's key only after that table has been found among those that all members can read.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -19,10 +22,10 @@ use super::super::next_step::{next, on_ledger};
 use super::super::output::{Output, say};
 use super::super::reads::{self, Lookup, proved};
 use super::super::target::Targets;
-use super::audience_row::{AudienceTable, ReaderArgs};
-use crate::application::records::{Moment, Query};
+use super::audience_row::{AudienceTable, ReaderArgs, audiences, spaces};
+use crate::application::records::{LIMIT_MAX, Moment, Query, Range, TABLES};
 use crate::client::{Page, Rules};
-use crate::tables::{LargeRow, Place, Row, Schema, join_key, split_owner};
+use crate::tables::{LargeRow, Place, Row, Schema, join_key, space_of, split_owner};
 
 #[derive(Debug, Args)]
 pub(crate) struct RowArgs {
@@ -65,11 +68,14 @@ pub(super) async fn row(common: &Common, args: &RowArgs) -> Result<ExitCode, Fai
         progress: proved::Progress::ask(&targets).await?,
         targets,
     };
+    let audiences = audiences(&reader.targets, &reader.rules).await;
+    let may_be_secret = audiences.as_ref().is_none_or(|all| !all.is_empty());
     let mut schema = None;
     // The names of both the member and the table can contain dots.
     for (dot, _) in args.table.rmatch_indices('.') {
         let (member, name) = (&args.table[..dot], &args.table[dot + 1..]);
-        if split_owner(member).is_some() {
+        if split_owner(member).is_some() || may_be_secret && !reader.is_listed(member, name).await?
+        {
             continue;
         }
         let page = reader.get(Place::Schema(name).key(member)).await?;
@@ -80,19 +86,24 @@ pub(super) async fn row(common: &Common, args: &RowArgs) -> Result<ExitCode, Fai
         }
     }
     let row_key = join_key(args.key.iter().map(String::as_str));
-    if schema.is_none() {
-        let found =
-            AudienceTable::find(common, &reader.targets, &args.reader, &args.table, args.at);
-        if let Some(found) = found.await? {
-            reader.print_decrypted(common, &found, &row_key).await?;
-            return Ok(ExitCode::SUCCESS);
-        }
-    }
-    if split_owner(owner).is_some() {
-        return Err(Failure::refused(
-            format!("this key can read no table {}", args.table.escape_debug()),
-            "check the name, and choose a reader of the audience with --as or --key",
-        ));
+    if schema.is_none() && (may_be_secret || split_owner(owner).is_some()) {
+        let (targets, audiences) = (&reader.targets, &audiences.unwrap_or_default());
+        let found = AudienceTable::find(
+            common,
+            targets,
+            &args.reader,
+            audiences,
+            &args.table,
+            args.at,
+        );
+        let found = found.await?.ok_or_else(|| {
+            Failure::refused(
+                format!("this key can read no table {}", args.table.escape_debug()),
+                "check the name, and choose a reader of the audience with --as or --key",
+            )
+        })?;
+        reader.print_decrypted(common, &found, &row_key).await?;
+        return Ok(ExitCode::SUCCESS);
     }
     let key = Place::Row(table, &row_key).key(owner);
     if let Some(schema) = &schema {
@@ -164,12 +175,44 @@ fn value(page: &Page) -> Option<&Bytes> {
 
 impl Reader<'_> {
     async fn get(&self, key: String) -> Result<Page, Failure> {
-        let query = Query::Get(key.into(), self.args.at);
+        self.read(&Query::Get(key.into(), self.args.at)).await
+    }
+
+    async fn read(&self, query: &Query) -> Result<Page, Failure> {
         query.to_bytes().map_err(|why| {
             Failure::usage(why, "check the name of the table and the values of its key")
         })?;
         let read = async || self.targets.asks().query(query.clone(), &self.rules).await;
         self.progress.read(&self.targets, read).await
+    }
+
+    /// Returns whether `member` shares `table` with all members, without sending the table's name.
+    async fn is_listed(&self, member: &str, table: &str) -> Result<bool, Failure> {
+        if !self.is_public(member).await? {
+            return Ok(false);
+        }
+        let key = Place::Schema(table).key(member);
+        let schemas = Range::of(Place::Schema("").key(member));
+        let mut next = Some(Query::List(schemas, self.args.at).limited(LIMIT_MAX));
+        while let Some(query) = next {
+            let answer = self.read(&query).await?.answer;
+            if answer.entries.iter().any(|it| it.key == key.as_bytes()) {
+                return Ok(true);
+            }
+            next = query.after(&answer);
+        }
+        Ok(false)
+    }
+
+    /// Returns whether `member` may be sent. What follows its first dot could be part of a table's
+    /// name, unless there really is such a member.
+    async fn is_public(&self, member: &str) -> Result<bool, Failure> {
+        let founders = &self.targets.need_genesis()?.founders;
+        if !member.contains('.') || founders.iter().any(|it| it.name == member) {
+            return Ok(true);
+        }
+        let spaces = spaces(&self.targets, &self.rules, TABLES).await;
+        Ok(spaces.is_some_and(|all| all.contains(&space_of(member).into())))
     }
 
     /// Prints the row `key` if it reads differently from its stored form. Returns whether it did.
