@@ -135,6 +135,10 @@ impl Follower<'_> {
                     self.overview.absent.insert(name);
                     continue;
                 }
+                // The details can name a partition, and with it another partner.
+                (Some(Some(_)), _) if self.plan.is_for_audience() => {
+                    "its source table or its selection has a problem that its owner must fix".into()
+                }
                 (Some(Some(flaw)), _) => flaw.what.clone(),
                 (None, None) if oid != 0 && self.source.definition(oid).await?.is_none() => {
                     "it was dropped".into()
