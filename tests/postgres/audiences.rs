@@ -9,6 +9,7 @@ use consortium::application::records::{Operation, Transaction};
 use consortium::blocks::Genesis;
 use consortium::client::{Api, Client, Doors, Options, Rules};
 
+use super::front::Front;
 use super::postgres::run;
 use super::{Rig, assert_says, rig};
 
@@ -56,6 +57,14 @@ impl Rig {
         run(&mut self.command(words)).expect_err("it must fail")
     }
 
+    /// Starts a proxy that records the HTTP traffic of `member`.
+    fn front_of(&self, member: &str) -> Front {
+        let settings = fs::read_to_string(self.path(member).join("member.toml"));
+        let settings: toml::Table = settings.expect("a member").parse().expect("valid settings");
+        let address = settings["listen_api"].as_str().expect("an address");
+        Front::new(&format!("http://{address}"))
+    }
+
     /// Lets alice write an envelope that does not open, which her own commands would never do.
     fn write_damaged_envelope(&self, prefix: &str) {
         let genesis = fs::read_to_string(self.path("genesis.json")).expect("a genesis file");
@@ -78,15 +87,26 @@ impl Rig {
     }
 }
 
-/// Returns whether any file under `path` contains `text`.
-fn contains(path: &Path, text: &str) -> bool {
+/// Returns the contents of all files at or below `path`, without the zeros that pad the logs.
+fn every_byte(path: &Path) -> Vec<u8> {
+    let mut all = Vec::new();
     match fs::read_dir(path) {
-        Ok(entries) => entries.flatten().any(|it| contains(&it.path(), text)),
+        Ok(entries) => entries
+            .flatten()
+            .for_each(|it| all.append(&mut every_byte(&it.path()))),
         Err(_) => {
             let bytes = fs::read(path).unwrap_or_default();
-            String::from_utf8_lossy(&bytes).contains(text)
+            let pages = bytes.chunks(4096).filter(|it| **it != [0; 4096]);
+            pages.for_each(|page| all.extend_from_slice(page));
         }
     }
+    all
+}
+
+/// Returns whether `bytes` has `text`, either plain or in hexadecimal.
+fn contains(bytes: &[u8], text: &str) -> bool {
+    let is_found = |form: &String| memchr::memmem::find(bytes, form.as_bytes()).is_some();
+    [text.into(), hex::encode(text)].iter().any(is_found)
 }
 
 #[test]
@@ -173,6 +193,28 @@ fn each_audience_gets_only_its_own_rows_and_columns() {
     let outsider = rig.fails(&["row", "alice/bob.invoice", "6", "--dir", "dave"]);
     assert_says(&outsider, "not a reader");
 
+    // Dave is asked for rows by their short names, and must learn neither the table nor the key.
+    let dave = rig.front_of("dave");
+    let via_dave = ["--api", &dave.url[..], "--genesis", "genesis.json"];
+    let ask = [
+        &["row", "alice.invoice", "6", "--dir", "bob"][..],
+        &via_dave,
+    ]
+    .concat();
+    rig.until("the row at dave's member", |rig| {
+        run(&mut rig.command(&ask)).is_ok_and(|found| found == row)
+    });
+    for (table, reader, why) in [
+        ("alice.invoice", "bob", "no such row"),
+        ("alice_for_bob.invoice", "bob", "no such row"),
+        ("alice.invoice", "dave", "can read no table"),
+        ("alice.invoice.secret-table", "bob", "can read no table"),
+        ("alize.invoice", "bob", "can read no table"),
+    ] {
+        let ask = ["row", table, "secret-key", "--dir", reader];
+        assert_says(&rig.fails(&[&ask[..], &via_dave].concat()), why);
+    }
+
     // A narrower filter also applies to the changes that are waiting in the slot.
     rig.share(&for_bob(&[]));
     assert_says(&rig.stopped("share"), "shared with --where before");
@@ -199,13 +241,96 @@ fn each_audience_gets_only_its_own_rows_and_columns() {
     ] {
         assert!(!seen.contains(hidden), "bob can see {hidden}");
     }
+
+    // Dave fetches all that his member serves, once it has all of the above.
+    let last = rig.json(&["submit", "--dir", "dave", "put", "last", "word"]);
+    let height = last["height"].as_u64().expect("a height");
+    let as_dave = [&["--dir", "dave", "-o", "json"][..], &via_dave].concat();
+    for words in [&["list"][..], &["tail", "--from", "0"]] {
+        let words = [words, &as_dave].concat();
+        rig.until("the last write", |rig| {
+            run(&mut rig.command(&words)).is_ok_and(|printed| printed.contains("\"word\""))
+        });
+    }
+    (1..=height).for_each(|height| dave.get(&format!("/v1/blocks/{height}")));
+    rig.done(&["archive", "archive", "--dir", "dave"]);
     rig.kill_all();
-    assert!(contains(&rig.path("dave"), "_private/alice/_tables/bob/"));
-    for place in ["dave", "dave.log"] {
+    let stored = ["dave", "dave.log"].map(|name| every_byte(&rig.path(name)));
+    for (place, bytes) in [
+        ("directory and log", stored.concat()),
+        ("archive", every_byte(&rig.path("archive"))),
+        ("HTTP traffic", dave.traffic()),
+    ] {
+        assert!(contains(&bytes, "_private/alice/_tables/bob/"), "{place}");
         for hidden in ["secret-", "invoice", "amount"] {
-            assert!(!contains(&rig.path(place), hidden), "{place} has {hidden}");
+            assert!(!contains(&bytes, hidden), "dave's {place} has {hidden}");
         }
     }
+}
+
+#[test]
+fn a_failed_start_does_not_let_the_next_one_share_more() {
+    let Some(mut rig) = rig(&[]) else { return };
+    rig.alter(
+        "CREATE TABLE deal (id int PRIMARY KEY, customer text, price int) PARTITION BY RANGE (id);
+        CREATE TABLE secret_first PARTITION OF deal FOR VALUES FROM (0) TO (10);
+        INSERT INTO deal VALUES (1, 'bob', 5), (2, 'bob', 500), (3, 'secret-outside', 5);
+        CREATE TABLE notice (id int PRIMARY KEY); INSERT INTO notice VALUES (1);
+        CREATE PUBLICATION everything FOR TABLE deal;
+        CREATE FUNCTION refuse() RETURNS event_trigger LANGUAGE plpgsql
+            AS $$ BEGIN RAISE 'publishing is refused'; END $$;
+        CREATE EVENT TRIGGER refuse ON ddl_command_start WHEN TAG IN ('ALTER PUBLICATION')
+            EXECUTE FUNCTION refuse()",
+    );
+    rig.apply(&[]);
+    let share = |rig: &mut Rig, more: &[&str]| {
+        rig.share(&[&["--tables", "deal", "--for", "bob"][..], more].concat());
+    };
+    let stops = |rig: &mut Rig, more: &[&str], why: &str| {
+        share(rig, more);
+        assert_says(&rig.stopped("share"), why);
+    };
+    let both = ["--where", "customer = 'bob'", "--where", "price < 100"];
+    let (one, copy) = (&both[..2], "SELECT id FROM alice_for_bob.deal");
+
+    stops(&mut rig, &both, "the copy did not finish");
+    assert_eq!(rig.alter("SELECT count(*) FROM pg_replication_slots"), "0");
+    rig.alter("DROP EVENT TRIGGER refuse");
+    stops(&mut rig, &[], "shared with --where before");
+    stops(&mut rig, one, "shared with one more --where before");
+    share(&mut rig, &both);
+    rig.copies("bob", copy, "SELECT 1");
+
+    stops(
+        &mut rig,
+        &["--again", "--where", "cost < 9"],
+        "correct --where",
+    );
+    stops(&mut rig, &[], "shared with --where before");
+    rig.share(&["--publication", "everything", "--for", "bob"]);
+    assert_says(&rig.stopped("share"), "which --publication does not apply");
+
+    // With --again, the omission is intended, and later starts are compared with the new options.
+    share(&mut rig, &[one, &["--again"]].concat());
+    rig.copies("bob", copy, "VALUES (1), (2)");
+    share(&mut rig, one);
+    rig.alter("INSERT INTO deal VALUES (4, 'bob', 600)");
+    rig.copies("bob", copy, "VALUES (1), (2), (4)");
+
+    // `row` still finds a table that is shared with all members.
+    rig.share_as("plain share", &["--tables", "notice"]);
+    let ask = ["row", "alice.notice", "1", "--dir", "bob"];
+    rig.until("the plain row", |rig| {
+        run(&mut rig.command(&ask)).is_ok_and(|row| row == r#"{"id":"1"}"#)
+    });
+
+    // Only the owner learns which partition has stopped the table.
+    rig.alter("CREATE UNLOGGED TABLE secret_second PARTITION OF deal DEFAULT");
+    rig.copy_becomes("alice/bob.deal", "no longer shared");
+    rig.hear("share", "secret_second are not written to the WAL");
+    let seen = rig.seen_by("bob");
+    assert!(seen.contains("its owner must fix") && !seen.contains("secret_"));
+    assert!(!seen.contains("secret-outside"));
 }
 
 #[test]

@@ -18,6 +18,9 @@ mod connecting;
 mod credentials;
 mod destination;
 mod following;
+#[expect(dead_code, reason = "the system tests use the rest")]
+#[path = "../system/confidential/front.rs"]
+mod front;
 mod isolating;
 mod migrating;
 #[expect(dead_code, reason = "campaigns use the rest")]

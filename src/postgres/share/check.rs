@@ -25,7 +25,7 @@ use super::entry::{Entries, Entry, assign_names};
 use super::restriction::Restriction;
 use super::rows::{Digest, Shape, digest};
 use super::scan::{Chunk, Finding, Found, Job, Scanner, Scanners};
-use super::selection::Selection;
+use super::selection::{Earlier, Selection};
 use super::sizes::limits;
 use super::source::Source;
 use super::start::entries;
@@ -91,7 +91,7 @@ pub async fn check(plan: &Plan<'_>) -> Result<Vec<Checked>, Halt> {
     let source = Source::of(plan).await?;
     let schemas = Place::Schema("").key(&plan.owner);
     let entries = entries(plan.ledger.list(schemas, State::Since(0)), &source).await?;
-    let selection = Selection::read(&source, &choose(plan, &entries), None).await?;
+    let selection = Selection::read(&source, &choose(plan, &entries), Earlier::Stored).await?;
     let names = assign_names(&selection.tables, &entries);
     let scanners = Scanners::new(Source::of(plan).await?, &plan.ledger, &plan.owner);
     let (scanners, findings) = scanners.await?;

@@ -58,6 +58,7 @@ use tokio::time::Instant;
 pub use self::check::{Checked, check};
 use self::outbox::Backlog;
 pub use self::restriction::Restriction;
+use self::selection::Earlier;
 use self::source::Source;
 use self::watch::Poll;
 use super::compare::Ledger;
@@ -122,6 +123,8 @@ struct Exchange {
     is_started: Cell<bool>,
     /// Whether the chosen tables have been accepted. After that, none of them can end the process.
     is_choice_accepted: Cell<bool>,
+    /// Whether `--again` was given, and its restrictions have not replaced the stored ones yet.
+    overrides_bindings: Cell<bool>,
     /// Whether the slot serves an unfinished copy, which can start again without it.
     is_slot_disposable: Cell<bool>,
     backlog: Cell<Backlog>,
@@ -131,6 +134,17 @@ struct Exchange {
     sweep_at: Cell<Option<Instant>>,
     /// The number of rows that background comparisons have repaired.
     repaired_rows: Cell<u64>,
+}
+
+impl Exchange {
+    /// Returns what the first selection of a connection starts from.
+    fn earlier(&self) -> Earlier<'static> {
+        if self.overrides_bindings.get() {
+            Earlier::Overridden
+        } else {
+            Earlier::Stored
+        }
+    }
 }
 
 impl Plan<'_> {
@@ -153,6 +167,7 @@ pub fn run<'a>(plan: &'a Plan<'a>) -> LocalBoxFuture<'a, Halt> {
     // Boxing compiles the loop in this crate, which is optimised more than the command line.
     Box::pin(async move {
         let exchange = Exchange::default();
+        exchange.overrides_bindings.set(plan.is_again.get());
         persist(plan.report, async || round(plan, &exchange).await).await
     })
 }
@@ -183,9 +198,6 @@ async fn round(plan: &Plan<'_>, exchange: &Exchange) -> Result<Infallible, Halt>
     for advice in source.check_server().await? {
         plan.report.note(&advice);
     }
-    if plan.is_again.get() && plan.is_for_audience() {
-        source.forget_bindings().await?;
-    }
     exchange.is_started.set(false);
     let halt = tokio::select! {
         halt = persist(plan.report, async || start::share(plan, exchange).await) => halt,
@@ -197,10 +209,7 @@ async fn round(plan: &Plan<'_>, exchange: &Exchange) -> Result<Infallible, Halt>
     if matches!(halt, Halt::Stop(..)) && exchange.is_slot_disposable.get() {
         // The watcher may have been interrupted in the middle of a transaction.
         let _fails_again_below = source.client.batch_execute("ROLLBACK").await;
-        let dropped = source
-            .drop_slot()
-            .await
-            .and(source.drop_publications().await);
+        let dropped = source.drop_slot().await.and(source.unpublish().await);
         plan.report.note(match dropped {
             Ok(_) => "the replication slot was dropped, because the copy did not finish",
             Err(_) => "the replication slot remains. To drop it, run `consortium share URL --end`",

@@ -10,6 +10,8 @@
 //!
 //! Invariants:
 //! - A binding refers to columns by number, so another column cannot take a name's place.
+//! - A stored binding is only ever replaced, also after a failure, because it is what reveals that
+//!   a later start has omitted an option. Only `--again` and `--end` remove one.
 //! - The only SQL that does not come from this program is the operator's `--where`, as the server
 //!   has parsed and printed it.
 
@@ -42,6 +44,9 @@ pub struct Restriction {
 pub(super) struct Arguments {
     conditions: Vec<String>,
     columns: Vec<String>,
+    /// Whether `columns` were given for this table alone, which overrides a list for all tables.
+    #[serde(default)]
+    has_own_columns: bool,
 }
 
 /// The restriction of one table.
@@ -99,7 +104,8 @@ impl Restriction {
             all.filter(|it| applies(it.0)).map(|it| it.1).collect()
         };
         let mut lists = select(&self.columns, true);
-        if lists.is_empty() {
+        let has_own_columns = !lists.is_empty();
+        if !has_own_columns {
             lists = select(&self.columns, false);
         }
         let names = lists.iter().flat_map(|list| list.split(','));
@@ -108,6 +114,25 @@ impl Restriction {
                 .map(|it| select(&self.conditions, it))
                 .concat(),
             columns: names.map(|name| name.trim().to_owned()).collect(),
+            has_own_columns,
+        }
+    }
+}
+
+impl Arguments {
+    /// Describes the option that `new` appears to have lost. A changed option is taken as intended.
+    fn omitted_in(&self, new: &Self) -> Option<&'static str> {
+        let is_wider = || new.columns.iter().any(|it| !self.columns.contains(it));
+        if !self.conditions.is_empty() && new.conditions.is_empty() {
+            Some("--where")
+        } else if new.conditions.len() < self.conditions.len() {
+            Some("one more --where")
+        } else if !self.columns.is_empty() && new.columns.is_empty() {
+            Some("--columns")
+        } else if self.has_own_columns && !new.has_own_columns && is_wider() {
+            Some("its own --columns")
+        } else {
+            None
         }
     }
 }
@@ -125,7 +150,7 @@ impl Binding {
             if stored.arguments == arguments {
                 return Ok(Ok(Some(stored.clone())));
             }
-            if let Some(option) = stored.omitted_option(&arguments) {
+            if let Some(option) = stored.arguments.omitted_in(&arguments) {
                 return Ok(Err(flaw(format!(
                     "it was shared with {option} before, which is missing now. Shared data cannot \
                      be taken back, so add --again if you mean to share more"
@@ -145,6 +170,7 @@ impl Binding {
         let Arguments {
             conditions,
             columns,
+            ..
         } = &binding.arguments;
         let same_list = stored.filter(|it| it.arguments.columns == *columns);
         let same_filter = stored.filter(|it| it.arguments.conditions == *conditions);
@@ -181,14 +207,6 @@ impl Binding {
         Ok(Ok(Some(binding)))
     }
 
-    fn omitted_option(&self, new: &Arguments) -> Option<&'static str> {
-        if self.filter.is_some() && new.conditions.is_empty() {
-            Some("--where")
-        } else {
-            (self.numbers.is_some() && new.columns.is_empty()).then_some("--columns")
-        }
-    }
-
     fn inputs(&self) -> &[(i16, String)] {
         self.filter.as_ref().map_or(&[], |filter| &filter.inputs)
     }
@@ -213,7 +231,6 @@ impl Binding {
     }
 }
 
-/// The audience sees the reason, so only the advice for the operator has any details.
 fn flaw(next: String) -> Flaw {
     let what = "its selection of rows or columns cannot be applied".into();
     Flaw { what, next }
@@ -317,9 +334,40 @@ pub(super) async fn column_types(
 mod tests {
     use super::*;
 
+    fn owned(texts: &[&str]) -> Vec<String> {
+        texts.iter().map(ToString::to_string).collect()
+    }
+
+    #[test]
+    fn an_omitted_option_is_noticed_but_a_changed_one_is_accepted() {
+        let tables = owned(&["t"]);
+        let arguments = |conditions: &[&str], columns: &[&str]| {
+            let restriction = Restriction {
+                conditions: owned(conditions),
+                columns: owned(columns),
+                is_stored: false,
+            };
+            restriction.arguments(&tables, &[&tables[0]])
+        };
+        let (conditions, columns) = (["a", "t: b"], ["id,x,y", "t: id,x"]);
+        let stored = arguments(&conditions, &columns);
+        for (conditions, columns, want) in [
+            (&conditions[..], &columns[..], None),
+            (&["a", "c"], &["t: id,y"], None),
+            (&["a", "b", "c"], &["id"], None),
+            (&[], &columns, Some("--where")),
+            (&["a"], &columns, Some("one more --where")),
+            (&["t: b"], &columns, Some("one more --where")),
+            (&conditions, &[], Some("--columns")),
+            (&conditions, &["id,x,y"], Some("its own --columns")),
+        ] {
+            let new = arguments(conditions, columns);
+            assert_eq!(stored.omitted_in(&new), want, "{new:?}");
+        }
+    }
+
     #[test]
     fn an_argument_applies_to_all_tables_unless_it_starts_with_the_name_of_one() {
-        let owned = |texts: &[&str]| Vec::from_iter(texts.iter().map(ToString::to_string));
         let restriction = Restriction {
             conditions: owned(&["a: x > 1", "a::text = 'b:'", "eu.b:y"]),
             columns: owned(&["id, x", "a: id", "a:z"]),
@@ -334,6 +382,7 @@ mod tests {
             let want = Arguments {
                 conditions: owned(conditions),
                 columns: owned(&columns),
+                has_own_columns: columns[1] == "z",
             };
             assert_eq!(restriction.arguments(&tables, selectors), want);
         }

@@ -11,7 +11,6 @@
 use std::collections::BTreeMap;
 
 use consortium_tables::TABLES_EVER_MAX;
-use postgres_protocol::escape::escape_literal;
 use tokio_postgres::error::SqlState;
 use tokio_postgres::types::Type;
 
@@ -67,12 +66,31 @@ struct Entry {
     columns: Option<Vec<i16>>,
 }
 
+/// What the arguments that restrict a table are compared with, before they are bound again.
+#[derive(Clone, Copy)]
+pub(super) enum Earlier<'a> {
+    /// The bindings that are stored in the publication.
+    Stored,
+    /// Nothing, because of `--again`. A table that gets no new binding still keeps its stored one.
+    Overridden,
+    /// The bindings of the last selection.
+    Selection(&'a Selection),
+}
+
+impl<'a> Earlier<'a> {
+    fn selection(self) -> Option<&'a Selection> {
+        match self {
+            Self::Selection(selection) => Some(selection),
+            Self::Stored | Self::Overridden => None,
+        }
+    }
+}
+
 impl Selection {
-    /// `previous` is the result of the last call, which saves binding a restriction again.
     pub(super) async fn read(
         source: &Source,
         choice: &Choice,
-        previous: Option<&Self>,
+        earlier: Earlier<'_>,
     ) -> Result<Self, Halt> {
         let mut selection = Self {
             main: Publication::read(source, source.publication_of(choice)).await?,
@@ -116,7 +134,7 @@ impl Selection {
             Choice::Own { restriction, .. } => restriction.as_ref(),
             Choice::Publication(_) => None,
         };
-        let known = previous.map(|it| &it.bindings);
+        let known = earlier.selection().map(|it| &it.bindings);
         let known = known.or(selection.main.as_ref().map(|it| &it.bindings));
         selection.bindings = known.cloned().unwrap_or_default();
         if selection.bindings.len() > TABLES_EVER_MAX {
@@ -129,7 +147,7 @@ impl Selection {
                 let selectors: Vec<&String> = selectors.map(|(name, _)| name).collect();
                 let arguments = restriction.arguments(names, &selectors);
                 selection
-                    .bind(source, &definition, arguments, previous)
+                    .bind(source, &definition, arguments, earlier)
                     .await?;
             }
             let columns = published(&definition, selection.column_list(definition.oid));
@@ -158,24 +176,31 @@ impl Selection {
         source: &Source,
         definition: &Definition,
         arguments: Arguments,
-        previous: Option<&Self>,
+        earlier: Earlier<'_>,
     ) -> Result<(), Halt> {
         let oid = definition.oid;
         // Each failure adds a line to the server's log, so try again only after a migration.
-        let failure = previous.and_then(|previous| {
+        let failure = earlier.selection().and_then(|previous| {
             let flaw = previous.unbound.get(&oid)?;
             (previous.table(oid)?.definition.columns == definition.columns).then(|| flaw.clone())
         });
-        let stored = self.bindings.get(&oid);
+        let is_overridden = matches!(earlier, Earlier::Overridden);
+        let stored = self.bindings.get(&oid).filter(|_| !is_overridden);
         let bound = match failure {
             Some(flaw) => Err(flaw),
             None => Binding::of(&source.client, definition, arguments, stored).await?,
         };
         match bound {
-            Ok(binding) => self.bindings.extend(binding.map(|binding| (oid, binding))),
+            Ok(Some(binding)) => _ = self.bindings.insert(oid, binding),
+            Ok(None) => _ = self.bindings.remove(&oid),
             Err(flaw) => _ = self.unbound.insert(oid, flaw),
         }
         Ok(())
+    }
+
+    /// Returns whether the publication has stored the current bindings.
+    pub(super) fn has_stored_bindings(&self) -> bool {
+        (self.main.as_ref()).is_some_and(|main| main.bindings == self.bindings)
     }
 
     pub(super) fn table(&self, oid: u32) -> Option<&Table> {
@@ -261,11 +286,8 @@ impl Selection {
     /// whether anything changed.
     pub(super) async fn publish(&self, source: &Source, is_started: bool) -> Result<bool, Halt> {
         let mut statements = Vec::new();
-        let stored = self.main.as_ref().map(|main| &main.bindings);
-        if is_started && stored.is_some_and(|stored| *stored != self.bindings) {
-            let json = serde_json::to_string(&self.bindings).expect("bindings must serialise");
-            let (name, json) = (&source.slot, escape_literal(&json));
-            statements.push(format!("COMMENT ON PUBLICATION {name} IS {json}"));
+        if is_started && self.main.is_some() && !self.has_stored_bindings() {
+            statements.push(source.storing(&self.bindings));
         }
         for (name, publication, streams_updates) in [
             (source.slot.clone(), &self.main, true),

@@ -7,6 +7,7 @@
 use std::time::Duration;
 
 use consortium_crypto::Digest;
+use postgres_protocol::escape::escape_literal;
 use tokio::time::sleep;
 use tokio_postgres::Client;
 use tokio_postgres::types::{PgLsn, Type};
@@ -15,6 +16,7 @@ use super::super::connect::{alone, application, session};
 use super::super::{Address, Halt};
 use super::catalog::{Catalog, Definition};
 use super::entry::short_hash;
+use super::restriction::Bindings;
 use super::{Choice, Plan};
 
 /// The lock timeout is far below the default `deadlock_timeout` of one second, so we give up before
@@ -26,6 +28,7 @@ const SETTINGS: &str = "SET lock_timeout = '20ms'; SET synchronous_commit = loca
 const VERSION_LEAST: i32 = 13;
 /// The interval for checking whether the slot's reader has exited, or a commit has become visible.
 const AGAIN: Duration = Duration::from_millis(20);
+const ALL_CHANGES: &str = "insert, update, delete, truncate";
 const BOUND: &str = "ALTER SYSTEM SET max_slot_wal_keep_size = '10GB';";
 pub(super) const COMPARE_AGAIN: &str = "add --again to compare the tables with the ledger, \
     share the differences as one transaction, and continue from there";
@@ -225,25 +228,41 @@ impl Source {
     /// Creates those of our publications that do not exist, without tables.
     pub(super) async fn create_publications(&self) -> Result<(), Halt> {
         for (name, publish) in [
-            (self.slot.clone(), "insert, update, delete, truncate"),
+            (self.slot.clone(), ALL_CHANGES),
             (self.inserts_publication(), "insert, truncate"),
         ] {
             if !self.has_publication(&name).await? {
-                let options = format!("publish = '{publish}', publish_via_partition_root");
-                let create = format!("CREATE PUBLICATION {name} WITH ({options})");
-                self.client.batch_execute(&create).await?;
+                self.client.batch_execute(&creating(&name, publish)).await?;
             }
         }
         Ok(())
     }
 
-    /// Removes the stored restrictions, so that their arguments are resolved again.
-    pub(super) async fn forget_bindings(&self) -> Result<(), Halt> {
-        if self.has_publication(&self.slot).await? {
-            let forget = format!("COMMENT ON PUBLICATION {} IS NULL", self.slot);
-            self.client.batch_execute(&forget).await?;
+    /// Returns the restrictions that are stored in our main publication.
+    pub(super) async fn bindings(&self) -> Result<Bindings, Halt> {
+        let ask = "SELECT coalesce(obj_description(oid, 'pg_publication'), '') \
+            FROM pg_publication WHERE pubname = $1";
+        let named = [(&self.slot as _, Type::TEXT)];
+        let row = self.client.query_typed_opt(ask, &named).await?;
+        let stored = row.and_then(|row| serde_json::from_str(row.get(0)).ok());
+        Ok(stored.unwrap_or_default())
+    }
+
+    /// Returns the statement that stores `bindings` in our main publication.
+    pub(super) fn storing(&self, bindings: &Bindings) -> String {
+        let json = serde_json::to_string(bindings).expect("bindings must serialise");
+        let (name, json) = (&self.slot, escape_literal(&json));
+        format!("COMMENT ON PUBLICATION {name} IS {json}")
+    }
+
+    /// Stops publishing all tables. If restrictions are stored, an empty publication keeps them.
+    pub(super) async fn unpublish(&self) -> Result<(), Halt> {
+        let (mut statements, bindings) = (vec![self.dropping()], self.bindings().await?);
+        if !bindings.is_empty() {
+            statements.extend([creating(&self.slot, ALL_CHANGES), self.storing(&bindings)]);
         }
-        Ok(())
+        // The statements of one request form one transaction.
+        Ok(self.client.batch_execute(&statements.join("; ")).await?)
     }
 
     async fn has_publication(&self, name: &str) -> Result<bool, Halt> {
@@ -279,11 +298,19 @@ impl Source {
     /// Drops our own publications, and returns whether the main one existed.
     pub(super) async fn drop_publications(&self) -> Result<bool, Halt> {
         let was_there = self.has_publication(&self.slot).await?;
-        let inserts = self.inserts_publication();
-        let drop = format!("DROP PUBLICATION IF EXISTS {}, {inserts}", self.slot);
-        self.client.batch_execute(&drop).await?;
+        self.client.batch_execute(&self.dropping()).await?;
         Ok(was_there)
     }
+
+    fn dropping(&self) -> String {
+        let inserts = self.inserts_publication();
+        format!("DROP PUBLICATION IF EXISTS {}, {inserts}", self.slot)
+    }
+}
+
+fn creating(publication: &str, changes: &str) -> String {
+    let options = format!("publish = '{changes}', publish_via_partition_root");
+    format!("CREATE PUBLICATION {publication} WITH ({options})")
 }
 
 /// Returns whether a value of `synchronous_standby_names` matches the connection name `name`.

@@ -33,7 +33,7 @@ pub(super) async fn share(plan: &Plan<'_>, exchange: &Exchange) -> Result<Infall
     let (position, written) = stored.unzip();
     let schemas = Place::Schema("").key(&plan.owner);
     let mut position = position.unwrap_or_default();
-    let selection = Selection::read(&source, &plan.choice, None).await?;
+    let selection = Selection::read(&source, &plan.choice, exchange.earlier()).await?;
     if !exchange.is_choice_accepted.get() {
         let listed = match &inventory {
             Some(inventory) => inventory.list(&schemas),
@@ -43,6 +43,14 @@ pub(super) async fn share(plan: &Plan<'_>, exchange: &Exchange) -> Result<Infall
         exchange.is_choice_accepted.set(true);
     }
     let is_own = plan.choice.publication().is_none();
+    if !is_own && !plan.is_again.get() && !source.bindings().await?.is_empty() {
+        return Err(Halt::stop(
+            "this audience was shared with --where or --columns before, which --publication does \
+             not apply",
+            "shared data cannot be taken back, so check the publication's own filters and column \
+             lists, and then add --again",
+        ));
+    }
     position.inserts &= is_own;
     let is_new = plan.is_again.get() || !continues(plan, &source, &position).await?;
     if is_new {

@@ -13,7 +13,7 @@ use super::super::Halt;
 use super::super::lag::{LOOK_EVERY, Lag, age};
 use super::check::is_running;
 use super::outbox::Backlog;
-use super::selection::Selection;
+use super::selection::{Earlier, Selection};
 use super::source::{COMPARE_AGAIN, Source};
 use super::{Exchange, Plan};
 
@@ -59,9 +59,16 @@ pub(super) async fn watch(
         }
         let started_at = Instant::now();
         let is_started = exchange.is_started.get();
-        let mut selection = Selection::read(source, &plan.choice, last.as_deref()).await?;
+        let earlier = last
+            .as_deref()
+            .map_or(exchange.earlier(), Earlier::Selection);
+        let mut selection = Selection::read(source, &plan.choice, earlier).await?;
         if plan.choice.publication().is_none() && selection.publish(source, is_started).await? {
-            selection = Selection::read(source, &plan.choice, Some(&selection)).await?;
+            selection =
+                Selection::read(source, &plan.choice, Earlier::Selection(&selection)).await?;
+        }
+        if is_started && selection.has_stored_bindings() {
+            exchange.overrides_bindings.set(false);
         }
         let selection = Rc::new(selection);
         last = Some(selection.clone());
