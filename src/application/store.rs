@@ -38,6 +38,12 @@ pub trait Store: Debug + Send + Sync {
         let _ = address;
         None
     }
+
+    /// Returns how many bytes of pages `records` should keep in memory, or `None` for its default.
+    #[doc(hidden)]
+    fn cache_bytes(&self) -> Option<usize> {
+        None
+    }
 }
 
 /// A handle to bytes in a [`Store`]. Dropping it frees their space.

@@ -53,6 +53,8 @@ pub use tables::{
 #[doc(hidden)]
 pub use tables::{PAGE_FILE, PageFile, PageSlot, TEMPORARY_PAGE_FILE, pages_need_verification};
 #[doc(hidden)]
+pub use tables::{TemporaryRows, TemporaryTable};
+#[doc(hidden)]
 pub use verify::{DetailedReport, verify_log_in_detail};
 pub use verify::{Problem, Report, verify_log};
 

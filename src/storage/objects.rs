@@ -253,6 +253,16 @@ impl Objects {
     ///
     /// Fails if the store cannot be reached or rejects the request.
     pub fn list(&self, folder: &str) -> Result<Vec<Listed>, ObjectsError> {
+        self.list_only(folder, |_| true)
+    }
+
+    /// Like [`Objects::list`], but holds only the objects whose names `is_wanted` accepts.
+    #[doc(hidden)]
+    pub fn list_only(
+        &self,
+        folder: &str,
+        is_wanted: impl Fn(&str) -> bool + Sync,
+    ) -> Result<Vec<Listed>, ObjectsError> {
         let prefix = self.key(folder)?;
         let whole = self.prefix.as_ref();
         let found = self.act("list", folder, async {
@@ -266,6 +276,7 @@ impl Objects {
                         bytes: meta.size,
                     }
                 })
+                .try_filter(|listed| std::future::ready(is_wanted(&listed.name)))
                 .try_collect::<Vec<Listed>>()
                 .await
         });

@@ -15,10 +15,10 @@ use super::leaf::Leaf;
 /// The approximate total size of the leaves that stay in memory. Tests use a small size, so that
 /// their few leaves are evicted too.
 const MEMORY_BYTES: usize = if cfg!(test) { 16 << 10 } else { 128 << 20 };
-/// Dropped leaves are subtracted from the total each time that this many bytes have been admitted.
-const SWEEP_BYTES: usize = MEMORY_BYTES / 8;
-/// The size of the leaves that are evicted together.
-const EVICTED_BYTES: usize = MEMORY_BYTES / 512;
+/// Dropped leaves are subtracted from the total this many times while the cache is filled once.
+const SWEEPS: usize = 8;
+/// The leaves that are evicted together are one of this many parts of the cache.
+const EVICTED_PARTS: usize = 512;
 /// The memory that a leaf and its place in the queue take in addition to its rows.
 const LEAF_OVERHEAD_BYTES: usize = 160;
 
@@ -26,6 +26,8 @@ const LEAF_OVERHEAD_BYTES: usize = 160;
 #[derive(Debug, Default)]
 pub(crate) struct Cache {
     store: Option<Arc<dyn Store>>,
+    /// The size that the store has asked for in place of [`MEMORY_BYTES`].
+    bytes_max: Option<usize>,
     /// The leaves with their sizes, oldest first. Some may already have been dropped.
     leaves: VecDeque<(Weak<Leaf>, usize)>,
     /// The total of the sizes in `leaves`.
@@ -40,6 +42,7 @@ impl Cache {
     /// Creates a cache that evicts leaves to `store`.
     pub(crate) fn new(store: Arc<dyn Store>) -> Self {
         Self {
+            bytes_max: store.cache_bytes(),
             store: Some(store),
             ..Self::default()
         }
@@ -54,6 +57,10 @@ impl Cache {
         }
     }
 
+    fn bytes_max(&self) -> usize {
+        self.bytes_max.unwrap_or(MEMORY_BYTES)
+    }
+
     /// Returns the body of a row in a leaf that is probably about to change. The page stays in
     /// memory unless it is oversized, so that the change does not read it again.
     pub(super) fn load(&mut self, leaf: &Arc<Leaf>, key: &[u8]) -> Option<Bytes> {
@@ -63,7 +70,7 @@ impl Cache {
         let page = leaf.page();
         let body = page.get(key);
         // If the store is full, nothing can be evicted, and reads must not fill the memory.
-        if leaf.long_key().is_none() && self.held <= MEMORY_BYTES {
+        if leaf.long_key().is_none() && self.held <= self.bytes_max() {
             *leaf.in_memory() = Some(page);
             self.admit(leaf);
         }
@@ -79,12 +86,12 @@ impl Cache {
         self.leaves.push_back((Arc::downgrade(leaf), bytes));
         self.held += bytes;
         self.admitted += bytes;
-        if self.admitted > SWEEP_BYTES {
+        if self.admitted > self.bytes_max() / SWEEPS {
             self.leaves.retain(|(leaf, _)| leaf.strong_count() > 0);
             self.held = self.leaves.iter().map(|(_, bytes)| bytes).sum();
             (self.admitted, self.has_failed) = (0, false);
         }
-        if self.held > MEMORY_BYTES && !self.has_failed {
+        if self.held > self.bytes_max() && !self.has_failed {
             self.evict();
         }
     }
@@ -93,7 +100,7 @@ impl Cache {
         let Some(store) = &self.store else { return };
         let (mut held, mut count, mut evicted) = (self.held, 0, Vec::new());
         while let Some((leaf, bytes)) = self.leaves.get(count)
-            && held > MEMORY_BYTES - EVICTED_BYTES
+            && held > self.bytes_max() - self.bytes_max() / EVICTED_PARTS
         {
             evicted.extend(leaf.upgrade());
             (held, count) = (held - bytes, count + 1);

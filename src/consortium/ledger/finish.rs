@@ -97,6 +97,7 @@ impl Ledger {
             self.memory.len() <= remembered_most(&self.parameters, &self.register),
             "the table that detects duplicate transactions must stay within its size limit"
         );
+        self.memory.move_out();
         self.apply_upgrades(block.height, std::mem::take(&mut block.upgrades));
         let (block, effect) = self.extend_chain(block, execution.state);
         Ok(Applied {

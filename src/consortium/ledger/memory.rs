@@ -16,6 +16,7 @@
 
 mod by_name;
 mod by_place;
+mod external;
 mod lent;
 mod run;
 mod shared;
@@ -25,6 +26,7 @@ mod slab;
 mod tests;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::vec;
 
 use consortium_committee::Height;
@@ -33,6 +35,7 @@ use consortium_crypto::{Digest, PublicKey};
 use self::by_name::{At, ByName, Key};
 #[doc(hidden)]
 pub use self::by_place::ByPlace;
+pub use self::external::{ExternalEntry, ExternalMemory};
 use self::lent::Lent;
 use self::run::{InternedValues, Run};
 use self::slab::{Number, Slab};
@@ -55,6 +58,8 @@ pub struct Memory {
     by_expiry: BTreeMap<Height, ExpiryList>,
     interned: InternedValues,
     lent: Lent,
+    /// The table that has the other entries. A member has none.
+    external: Option<Arc<dyn ExternalMemory>>,
 }
 
 /// The transactions that expire at one height.
@@ -116,7 +121,7 @@ impl Memory {
 
     /// Returns the number of remembered transactions.
     pub fn len(&self) -> usize {
-        self.len
+        self.len_from(Height(0))
     }
 
     /// Returns whether no transaction is remembered.
@@ -127,7 +132,8 @@ impl Memory {
     /// Returns the number of entries whose expiry is at or above `height`.
     pub(super) fn len_from(&self, height: Height) -> usize {
         let ended = self.by_expiry.range(..height);
-        self.len() - ended.map(|(_, list)| list.count).sum::<usize>()
+        let external = self.external.as_ref().map_or(0, |it| it.len_from(height));
+        self.len - ended.map(|(_, list)| list.count).sum::<usize>() + external
     }
 
     /// Returns the entry for this client and sequence number.
@@ -145,7 +151,11 @@ impl Memory {
 
     /// Returns the number of a client's entries, and the highest of their expiry heights.
     pub(super) fn of_client(&self, client: &PublicKey) -> (u64, Height) {
-        self.interned.of_client(client)
+        let (count, last) = self.interned.of_client(client);
+        self.external.as_ref().map_or((count, last), |table| {
+            let (others, their_last) = table.of_client(client);
+            (count + others, last.max(their_last))
+        })
     }
 
     /// Unpacks an entry.
@@ -253,6 +263,9 @@ impl Memory {
     pub(super) fn forget_below(&mut self, height: Height) {
         self.lent.clear();
         self.close();
+        if let Some(table) = &self.external {
+            table.forget_below(height);
+        }
         while let Some(ended) = self.by_expiry.first_entry()
             && *ended.key() < height
         {
@@ -315,7 +328,7 @@ impl Memory {
     }
 
     fn sorted_by_key<K: Ord>(&self, key: impl Fn(At) -> K) -> Vec<At> {
-        let mut positions = Vec::with_capacity(self.len());
+        let mut positions = Vec::with_capacity(self.len);
         positions.extend(self.positions());
         positions.sort_unstable_by_key(|at| key(*at));
         positions

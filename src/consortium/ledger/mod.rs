@@ -45,7 +45,7 @@ use consortium_membership::register::{self, Register, ThresholdKey};
 
 pub use self::finish::FinishError;
 #[doc(hidden)]
-pub use self::memory::ByPlace;
+pub use self::memory::{ByPlace, ExternalEntry, ExternalMemory};
 pub use self::memory::{Entries, Memory};
 pub use self::memory_shares::{RESERVE, Remembered};
 pub use self::parts::{Parts, RestoreError};
@@ -368,6 +368,7 @@ impl Ledger {
         );
         let body = self.effective(body);
         let bytes = groups.iter().map(self::snapshot_schedule::weigh).sum();
+        self.memory.move_in(&groups);
         let judgement = judge(self, height, groups);
         let (operations, mut signers, mut own) = courses::sort(self, height, &judgement.fresh);
         let upgrades = upgrade::find(self, &judgement.fresh, &mut own);

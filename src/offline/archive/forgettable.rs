@@ -139,6 +139,21 @@ pub(crate) fn listed(
     Ok(held)
 }
 
+/// Returns the version number of the archived value at `place` that has the salted digest `digest`.
+pub(crate) fn number_of(
+    objects: &Objects,
+    chain: &Digest,
+    place: &Place,
+    digest: Digest,
+) -> Result<Option<u64>, ObjectsError> {
+    let listed = objects.list(&format!("{chain}/{FOLDER}/{place}"))?;
+    let mut names = listed.iter().filter_map(|it| parse(chain, &it.name));
+    Ok(names.find_map(|(_, name)| match name {
+        Name::Value(number, stored) if stored == digest => Some(number),
+        Name::Value(..) | Name::Floor(_) | Name::Work => None,
+    }))
+}
+
 /// Fetches the value of a version if it exists. The inner error means that the object is damaged.
 pub(crate) fn fetch(
     objects: &Objects,

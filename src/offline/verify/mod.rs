@@ -20,6 +20,7 @@ mod forgettable;
 mod group;
 mod locate;
 mod long_results;
+mod on_disk;
 mod read;
 mod receipt_tiles;
 mod replay;

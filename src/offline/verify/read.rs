@@ -7,7 +7,8 @@
 //! Invariants:
 //! - No block is executed before a certificate that covers it has been verified.
 //! - A block's transactions are returned only if executing it gave the certified header.
-//! - Only one extent and the tail are in memory, besides the ledger's and the application's state.
+//! - Only one extent and the tail are in memory, besides the application's keys and the index of
+//!   its pages. The pages and the remembered transactions are in temporary files.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::path::Path;
@@ -28,6 +29,7 @@ use consortium_replica::{Applied, Block, Verdict};
 use consortium_storage::{Objects, ObjectsError};
 
 use super::files::Scratch;
+use super::on_disk::{DiskMemory, SmallCache};
 use super::replay::Replay;
 use super::walk::Context;
 use super::{PredecessorState, VerifyError};
@@ -65,6 +67,11 @@ fn unfetched(object: &str, error: ObjectsError) -> ReadArchiveError {
     } else {
         VerifyError::from(error).into()
     }
+}
+
+fn temporary_failed(source: std::io::Error) -> VerifyError {
+    let path = std::env::temp_dir();
+    VerifyError::Io { path, source }
 }
 
 /// An executed transaction from an archive.
@@ -105,12 +112,14 @@ pub struct ArchiveReader {
     objects: Objects,
     context: Context,
     replay: Replay,
+    memory: Arc<DiskMemory>,
     views: ViewChain,
     steps: Vec<Step>,
     /// The first height, last height and size of each extent that has not been fetched yet.
     extents: VecDeque<(Height, Height, u64)>,
     tail: Option<Bytes>,
-    forgettable: Vec<(Place, Name)>,
+    /// The last height that the archive claims to have.
+    end: Height,
     /// The name of the object that is being executed, and its remaining blocks.
     object: String,
     blocks: VecDeque<Block>,
@@ -142,35 +151,46 @@ impl ArchiveReader {
             Err(ObjectsError::Missing { .. }) => None,
             got => Some(got?),
         };
-        let listing = Listing::of(&chain, &objects.list(&archive::folder(&chain))?);
+        // There is an object for each forgettable value, so those are looked up only on request.
+        let listed = objects.list_only(&archive::folder(&chain), |it| it.ends_with(".extent"))?;
+        let listing = Listing::of(&chain, &listed);
         if listing.extents.is_empty() && tail.is_none() {
             return Err(VerifyError::NothingArchived { chain });
         }
         let extents = listing.extents.iter();
         let extents = extents.filter_map(|((first, last), it)| Some((*first, *last, it.extent?)));
+        let extents: VecDeque<_> = extents.collect();
+        let opening = tail.as_ref().and_then(archive::tail_opening);
+        let ends = extents.iter().map(|(_, last, _)| *last);
+        let end = ends.chain(opening.map(|it| it.last)).max();
         let make = Registry::standard()?
             .get(genesis.parameters.application_name())?
             .make;
-        let context = Context {
+        let mut context = Context {
             founders: genesis.view()?,
             bounds,
             make,
             carried: PredecessorState::load(&genesis, genesis_file, make)?,
             genesis,
         };
-        // The store's file has no name, so the directory can be removed at once.
+        // The files have no names, so the directory can be removed at once.
         let scratch = Scratch::new()?;
-        let path = scratch.folder("");
-        let store = page_store::temporary(&path);
+        let store = page_store::temporary(&scratch.folder("")).map_err(temporary_failed)?;
+        let memory = Arc::new(DiskMemory::new(&scratch.folder("")).map_err(temporary_failed)?);
         let mut application = make();
-        application.use_store(store.map_err(|source| VerifyError::Io { path, source })?);
+        application.use_store(Arc::new(SmallCache(store)));
+        let mut replay = Replay::of(&context, application);
+        replay.remember_in(memory.clone());
+        // The application has loaded the inherited entries, so this copy is no longer needed.
+        context.carried = None;
         Ok(Self {
-            replay: Replay::of(&context, application),
+            replay,
+            memory,
             views: ViewChain::of(&context.genesis)?,
             steps: Vec::new(),
-            extents: extents.collect(),
-            total_bytes: listing.bytes(),
-            forgettable: listing.forgettable,
+            extents,
+            total_bytes: listing.bytes() + tail.as_ref().map_or(0, |it| it.len() as u64),
+            end: end.unwrap_or_default(),
             objects,
             context,
             tail,
@@ -197,6 +217,10 @@ impl ArchiveReader {
         let Some(block) = self.blocks.pop_front() else {
             return Ok(false);
         };
+        // An old state retains everything that changes after it, so drop it if a newer one follows.
+        if self.certificates.range(..=self.end).next().is_some() {
+            self.state = None;
+        }
         let height = block.header.height;
         let batches = block
             .body
@@ -209,6 +233,7 @@ impl ArchiveReader {
         );
         let frontier = frontier.clone();
         let applied = self.replay.apply(block, groups);
+        self.memory.check().map_err(temporary_failed)?;
         self.replay.check_supported(Path::new("the archive"))?;
         let applied = applied.map_err(|what| self.invalid(format!("block {height}: {what}")))?;
         if let Some(certificate) = self.certificates.remove(&height) {
@@ -249,7 +274,8 @@ impl ArchiveReader {
         self.views.members_count()
     }
 
-    /// Returns the newest state so far whose block has its own certificate.
+    /// Returns the newest state whose block has its own certificate. Before the end of the archive,
+    /// there may be none.
     pub fn state(&self) -> Option<&CertifiedState> {
         self.state.as_ref()
     }
@@ -362,25 +388,16 @@ impl ArchiveReader {
     ///
     /// Fails if the value's object cannot be read or does not match the digest.
     pub fn forgettable(&self, key: &[u8], digest: Digest) -> Result<Option<Bytes>> {
-        let (chain, wanted) = (self.views.chain(), Place::of(key));
-        for (place, name) in self
-            .forgettable
-            .iter()
-            .filter(|(place, _)| *place == wanted)
-        {
-            if let Name::Value(number, stored) = *name
-                && stored == digest
-            {
-                let object = archive::forgettable::object(chain, place, *name);
-                let found =
-                    archive::forgettable::fetch(&self.objects, chain, place, number, digest);
-                let found = found.map_err(|error| unfetched(&object, error))?;
-                return Ok(found
-                    .map_err(|what| invalid(&object, what))?
-                    .map(|it| it.value));
-            }
-        }
-        Ok(None)
+        let (chain, place) = (self.views.chain(), &Place::of(key));
+        let number = archive::forgettable::number_of(&self.objects, chain, place, digest);
+        let Some(number) = number.map_err(VerifyError::from)? else {
+            return Ok(None);
+        };
+        let object = archive::forgettable::object(chain, place, Name::Value(number, digest));
+        let found = archive::forgettable::fetch(&self.objects, chain, place, number, digest);
+        let found = found.map_err(|error| unfetched(&object, error))?;
+        let found = found.map_err(|what| invalid(&object, what))?;
+        Ok(found.map(|it| it.value))
     }
 
     fn invalid(&self, what: impl ToString) -> ReadArchiveError {

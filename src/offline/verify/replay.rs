@@ -4,6 +4,7 @@
 
 use std::io;
 use std::path::Path;
+use std::sync::Arc;
 
 use consortium_application::{Application, newest_rules};
 use consortium_blocks::{Group, Header};
@@ -12,7 +13,7 @@ use consortium_crypto::Digest;
 use consortium_host::execute;
 use consortium_host::snapshots::{StoredSnapshot, UnreadableError};
 use consortium_node::store::snapshot_store::SnapshotStore;
-use consortium_replica::ledger::Unsupported;
+use consortium_replica::ledger::{ExternalMemory, Unsupported};
 use consortium_replica::{Applied, Block, Decided, Ledger};
 
 use super::VerifyError;
@@ -53,6 +54,11 @@ impl Replay {
             is_ahead: false,
             unsupported: None,
         }
+    }
+
+    /// Keeps the transactions that the ledger remembers in `table`.
+    pub(super) fn remember_in(&mut self, table: Arc<dyn ExternalMemory>) {
+        self.ledger.remember_in(table);
     }
 
     /// Replaces the replayed state with a stored snapshot, and returns the header of the snapshot's

@@ -20,6 +20,7 @@ mod seal;
 mod sled;
 #[cfg(any(test, feature = "testing"))]
 mod tapped;
+mod temporary;
 mod verify;
 
 use std::path::Path;
@@ -31,6 +32,7 @@ pub use damage::{damaged_tables, remade_tables, remove_tables};
 pub use page_file::{PAGE_FILE, PageFile, PageSlot, TEMPORARY_PAGE_FILE};
 #[cfg(any(test, feature = "testing"))]
 pub use tapped::Tapped;
+pub use temporary::{TemporaryRows, TemporaryTable};
 pub use verify::{TablesReport, verify_tables};
 
 /// Tables above this size are not verified when they are opened, because startup would take
