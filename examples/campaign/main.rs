@@ -29,6 +29,7 @@
 //! cargo run --release --example campaign -- growth --transactions 10000000
 //! cargo run --release --example campaign -- records
 //! cargo run --release --example campaign -- rules
+//! cargo run --release --example campaign -- export
 //! cargo run --release --example campaign -- tables                     # PostgreSQL
 //! cargo run --release --example campaign -- table-kills --minutes 30   # PostgreSQL
 //! cargo run --release --example campaign -- table-changes --seeds 1000 # PostgreSQL
@@ -47,6 +48,7 @@ use serde_json::{Value, json};
 
 mod bench;
 mod checkpoints;
+mod export;
 mod failover;
 mod full;
 mod growth;
@@ -151,6 +153,8 @@ enum Campaign {
     Records(records::Words),
     /// Measure what rules and confidential spaces add to the processor time of a write
     Rules(rules::Arguments),
+    /// Measure the memory that `list`, `history` and `tail` need, from a member and an archive
+    Export(export::Arguments),
     /// Compare `share` and `apply` with PostgreSQL's own replication and with `pg_dump`
     Tables(tables::Words),
     /// Kill `share`, `apply`, members and both databases at random under load
@@ -194,6 +198,7 @@ fn main() -> ExitCode {
         Campaign::Growth(words) => growth::run(&plan, &words),
         Campaign::Records(words) => Ok(records::run(&plan, &words)),
         Campaign::Rules(arguments) => Ok(rules::run(&plan, &arguments)),
+        Campaign::Export(arguments) => Ok(export::run(&plan, &arguments)),
         Campaign::Tables(words) => tables::figures(&plan, &words),
         Campaign::TableKills(words) => tables::kills(&plan, &words),
         Campaign::TableChanges(arguments) => table_changes::campaign(&plan, &arguments),

@@ -108,11 +108,11 @@ fn large(plan: &Plan, entries: u64) -> Value {
 }
 
 /// Returns a key of 30 bytes. Consecutive numbers are in different spaces.
-fn key(number: u64) -> String {
+pub(crate) fn key(number: u64) -> String {
     format!("s{:03}/{number:025}", number % SPACES)
 }
 
-fn put(key: &str, value_bytes: usize) -> Bytes {
+pub(crate) fn put(key: &str, value_bytes: usize) -> Bytes {
     let (key, value) = (key.as_bytes(), &vec![b'v'; value_bytes][..]);
     let bytes = kv::Operation::Put { key, value }.to_bytes();
     bytes.expect("within bounds").into()
@@ -178,7 +178,7 @@ impl Ledger {
         }
     }
 
-    fn write(&self, operations: impl Iterator<Item = Bytes>) {
+    pub(crate) fn write(&self, operations: impl Iterator<Item = Bytes>) {
         self.runtime.block_on(submit_all(&self.clients, operations));
     }
 
