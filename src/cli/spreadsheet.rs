@@ -7,7 +7,8 @@
 //! the same is done after every character at which such a program would start a cell.
 //!
 //! Invariants:
-//! - Under any of the usual separators, no cell starts with a character that starts a formula.
+//! - Under any of the usual separators, no cell starts with a character that starts a formula,
+//!   unless the whole cell is a negative number.
 //! - Unless a cell was too long, its bytes can be recovered as `docs/use/export.md` describes.
 
 use std::io::{self, IsTerminal};
@@ -26,6 +27,11 @@ const CELL_UNITS_MAX: usize = 32_000;
 const ROWS_MAX: u64 = 1 << 20;
 /// Spreadsheets round a number with more digits.
 const DIGITS_MAX: usize = 15;
+/// Excel shows a whole number with more digits in scientific notation, and saves it that way.
+const WHOLE_DIGITS_MAX: usize = 11;
+/// A spreadsheet reads the start of one of these words next to a number as a date or a time.
+const DATE_WORDS: &str = "january february march april may june july august september october \
+                          november december";
 const BINARY: &str = "hex:";
 
 /// The character between cells. Its variants have no doc comments, to keep `--help` short.
@@ -115,7 +121,12 @@ impl Sheet {
         for row in rows {
             let cells: Vec<String> = row
                 .iter()
-                .map(|it| self.fit(cell(it, self.separator)))
+                .enumerate()
+                .map(|(column, it)| match negative_number(it, self.separator) {
+                    // Under another separator, the first cell continues with the rest of the row.
+                    Some(number) if column > 0 => number.to_owned(),
+                    Some(_) | None => self.fit(cell(it, self.separator)),
+                })
                 .collect();
             let written = writer.write_record(cells);
             written.expect("all rows must have the same number of cells");
@@ -156,7 +167,8 @@ fn cell(bytes: &[u8], separator: Separator) -> String {
     };
     let needs_mark = text.starts_with(['\t', '\r', '\n'])
         || text.starts_with(BINARY)
-        || is_changed_as_number(text, separator);
+        || is_changed_as_number(text, separator)
+        || is_changed_as_word(text);
     let mut cell = String::with_capacity(text.len() + 1);
     let pieces = text.split_inclusive(|c| separator.is_foreign_break(c));
     for (index, piece) in pieces.enumerate() {
@@ -176,17 +188,50 @@ fn is_formula(text: &str) -> bool {
 }
 
 /// Returns whether a spreadsheet would read `text` as a number or a date and lose something, as
-/// with `007`, `1e5`, `3/4` or a number of 16 digits.
+/// with `007`, `1e5`, `3/4`, `MAR1` or a number of 12 digits.
 fn is_changed_as_number(text: &str, separator: Separator) -> bool {
+    let is_numeric = |c: char| c.is_numeric() || c.is_whitespace() || ".,:/-+%()$€£¥".contains(c);
+    let is_numeric_word = |word: &str| {
+        let word = word.to_ascii_lowercase();
+        let is_month = word.len() >= 3 && DATE_WORDS.split(' ').any(|it| it.starts_with(&word));
+        is_month || matches!(&*word, "" | "e" | "t" | "a" | "p" | "am" | "pm")
+    };
+    // Only a time, which has a colon or a space, can contain a single letter other than `e`.
+    let is_label = !text.contains([':', ' ']) && text.split(is_numeric).any(is_time_letter);
+    text.contains(char::is_numeric)
+        && text.split(is_numeric).all(is_numeric_word)
+        && !is_label
+        && !is_plain_number(text, separator)
+}
+
+fn is_time_letter(word: &str) -> bool {
+    matches!(word, "t" | "a" | "p" | "T" | "A" | "P")
+}
+
+/// Returns whether `text` is a number without a sign that a spreadsheet shows with all its digits.
+fn is_plain_number(text: &str, separator: Separator) -> bool {
     let is_digits = |text: &str| !text.is_empty() && text.bytes().all(|it| it.is_ascii_digit());
     let (whole, fraction) = text.split_once(separator.decimal()).unwrap_or((text, "0"));
-    let is_plain =
-        is_digits(whole) && is_digits(fraction) && (whole == "0" || !whole.starts_with('0'));
-    if is_plain {
-        return text.bytes().filter(u8::is_ascii_digit).count() > DIGITS_MAX;
-    }
-    let is_numeric = |c: char| c.is_numeric() || " .,:/-+eE%()$€£¥".contains(c);
-    text.contains(char::is_numeric) && text.chars().all(is_numeric)
+    is_digits(whole)
+        && is_digits(fraction)
+        && (whole == "0" || !whole.starts_with('0'))
+        && whole.len() <= WHOLE_DIGITS_MAX
+        && whole.len() + fraction.len() <= DIGITS_MAX
+}
+
+/// Returns `bytes` if they are a plain negative number. It must stay a number, because a sum would
+/// silently leave out a cell of text.
+fn negative_number(bytes: &[u8], separator: Separator) -> Option<&str> {
+    let text = str::from_utf8(bytes).ok()?;
+    is_plain_number(text.strip_prefix('-')?, separator).then_some(text)
+}
+
+/// Returns whether a spreadsheet would read `text` as a truth value or an error, such as `#N/A`.
+fn is_changed_as_word(text: &str) -> bool {
+    let text = text.trim();
+    let is_error = text.starts_with('#') && text.ends_with(['!', '?']);
+    let is_word = |word: &str| text.eq_ignore_ascii_case(word);
+    is_error || ["true", "false", "#N/A"].into_iter().any(is_word)
 }
 
 #[cfg(test)]
@@ -215,7 +260,17 @@ mod tests {
             ("\x1b", "hex:1b"),
             ("12.50", "12.50"),
             ("0", "0"),
-            ("123456789012345", "123456789012345"),
+            ("12345678901.2345", "12345678901.2345"),
+            ("1.234567890123456", "'1.234567890123456"),
+            ("4006381333931", "'4006381333931"),
+            ("MAR1", "'MAR1"),
+            ("2 Sept 2026", "'2 Sept 2026"),
+            ("9:30 pm", "'9:30 pm"),
+            ("2026-12-26T21:00:00", "'2026-12-26T21:00:00"),
+            ("a/1", "a/1"),
+            ("market 1", "market 1"),
+            ("true", "'true"),
+            ("#DIV/0!", "'#DIV/0!"),
             ("1234567890123456", "'1234567890123456"),
             ("007", "'007"),
             ("1e5", "'1e5"),
@@ -228,6 +283,13 @@ mod tests {
         for (given, want) in [("12,5", "12,5"), ("12.5", "'12.5"), ("a,=1;=2", "a,'=1;=2")] {
             assert_eq!(cell(given.as_bytes(), Separator::Semicolon), want);
         }
+    }
+
+    #[test]
+    fn a_negative_number_stays_a_number_unless_it_starts_the_row() {
+        let row = ["-5", "-12.50", "-1+1", "-007", "-"].map(|it| it.as_bytes().to_vec());
+        let file = sheet(Separator::Comma).encode([row.to_vec()].into_iter());
+        assert_eq!(file.trim_end(), r#""'-5","-12.50","'-1+1","'-007","'-""#);
     }
 
     #[test]
