@@ -106,6 +106,15 @@ pub(crate) fn value(value: &[u8]) -> String {
     }
 }
 
+/// Like [`bytes`], for a word of a sentence. It quotes text that could pass for several words.
+pub(crate) fn word(word: &[u8]) -> String {
+    let is_simple = |c: char| c.is_ascii_alphanumeric() || "-_./#".contains(c);
+    match str::from_utf8(word) {
+        Ok(text) if !text.chars().all(is_simple) => quoted(text),
+        Ok(_) | Err(_) => bytes(word),
+    }
+}
+
 /// Formats the fields of a log line in the usual way and then escapes them.
 #[derive(Debug)]
 pub(crate) struct EscapedFields;

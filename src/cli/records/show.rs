@@ -26,6 +26,8 @@ pub(crate) fn question(query: &Query, time_us: u64) -> String {
 }
 
 fn describe(query: &Query) -> String {
+    // Whoever made a proof chose its query, so a key must not pass for a part of the question.
+    let text = super::super::terminal::word;
     let at = |preposition, at: &Option<_>| {
         at.iter()
             .map(|at| format!(" {preposition} {at}"))

@@ -3,7 +3,7 @@
 //! Each function returns a sentence that continues "After block N (time), ", and the lines that
 //! follow the report.
 
-use super::statement::{change, quoted, signer};
+use super::statement::{change, name, quoted, signer};
 use crate::application::records::{
     self, Agreement, AgreementState, Answer, Operation, Query, RuleVersion, Stamp,
 };
@@ -189,7 +189,8 @@ fn agreement_lines(agreement: &Agreement, time_us: u64) -> Lines {
             .as_ref()
             .map(|it| format!("accepted by {}", stamp(it)));
         let accepted = accepted.as_deref().unwrap_or("has not accepted");
-        lines.push(("party", format!("{}: {accepted}", party.who)));
+        let who = name(&party.who.to_string());
+        lines.push(("party", format!("{who}: {accepted}")));
     }
     lines.push(("transaction", transaction(agreement, usize::MAX)));
     lines
@@ -213,7 +214,8 @@ fn confidential(key: &[u8], answer: &Answer) -> (String, Lines) {
             "reader",
             format!(
                 "{}, with the key {key}, from epoch {}",
-                reader.who, reader.first_epoch
+                name(&reader.who.to_string()),
+                reader.first_epoch
             ),
         )
     });

@@ -90,6 +90,7 @@ pub(super) fn of_proof(path: &Path, genesis: &Genesis) -> Result<Report, Failure
     };
     if DisclosureFile::is_named_in(&text) {
         disclosure::check(&mut report, path, &text, genesis);
+        report.note_predecessor(genesis);
         return Ok(report);
     }
     let shown = Proof::from_json_with_chance(&text)
@@ -110,6 +111,7 @@ pub(super) fn of_proof(path: &Path, genesis: &Genesis) -> Result<Report, Failure
         Ok((proof, shown)) => {
             report.members = Some(proof.members_count(genesis));
             report.fill(&proof, shown, genesis);
+            report.note_predecessor(genesis);
         }
         Err(what) => {
             let (what, next) = diagnose_proof(&bytes, genesis, what);
@@ -165,6 +167,22 @@ fn diagnose_proof(bytes: &[u8], genesis: &Genesis, what: String) -> (String, &'s
 }
 
 impl Report {
+    /// Adds to the statement that a successor ledger did not itself certify who wrote what it
+    /// inherited.
+    fn note_predecessor(&mut self, genesis: &Genesis) {
+        let has_signers = matches!(
+            self.proof,
+            Some(ProofReport::Page { .. } | ProofReport::Disclosure { .. })
+        );
+        if let Some(statement) = &mut self.statement
+            && has_signers
+            && genesis.successor_of.is_some()
+        {
+            *statement += " This ledger continues an earlier one. What it inherited has that \
+                           ledger's block numbers and names, and is as its founders recorded it.";
+        }
+    }
+
     pub(super) fn fill(&mut self, proof: &Proof, shown: Shown, genesis: &Genesis) {
         let (header, certificate, steps) = match proof {
             Proof::Transaction(proof) => (&proof.header, &proof.certificate, &proof.views),

@@ -39,11 +39,17 @@ pub(super) fn transaction(
     let founders = genesis.founders.iter().map(|it| (&it.identity, &it.name));
     let later = steps.iter().flat_map(|step| &step.body.members);
     let mut listed = founders.chain(later.map(|it| (&it.identity, &it.name)));
+    let is_listed = |step: &Step| step.body.members.iter().any(|it| it.identity == *key);
     let (signer, caveat) = match (
         founder_of(key, genesis, steps),
         listed.rfind(|it| it.0 == key),
     ) {
-        (Some(name), _) => (format!("The member {name}"), ""),
+        (Some(name), _) => (format!("The member {}", self::name(&name)), ""),
+        (None, Some((_, name))) if !steps.last().is_none_or(is_listed) => (
+            format!("The key {key}, once listed as {},", terminal::quoted(name)),
+            " That key has left the list of members, and this file does not show that it signed \
+             before it left.",
+        ),
         (None, Some((_, name))) => (
             format!(
                 "The key of the member {}, listed as {},",
@@ -68,9 +74,11 @@ pub(super) fn transaction(
     } else {
         ", but did not succeed,"
     };
+    // A result can contain a value, or the message of a rule.
+    let result = quoted(result.as_bytes());
     format!(
         "{signer} signed a transaction to {operation}. It was processed in block {height}, {when} \
-         {time}{verdict} with the result: {result}.{caveat}"
+         {time} by the ledger's clock{verdict} with the result {result}.{caveat}"
     )
 }
 
@@ -159,15 +167,25 @@ pub(super) fn change(entry: &Entry) -> String {
 
 /// Describes a signer. An agreement has several `names`, of which the first is its proposer.
 pub(super) fn signer(names: Option<&str>, key: &PublicKey) -> String {
-    let shown = |names: &str| terminal::bytes(names.as_bytes());
+    let shown = |names: &str| Vec::from_iter(names.split(',').map(name)).join(",");
     match names.map(|names| names.split_once(',').ok_or(names)) {
-        Some(Err(name)) => shown(name),
+        Some(Err(only)) => shown(only),
         Some(Ok((proposer, others))) => {
             format!("{}, in agreement with {},", shown(proposer), shown(others))
         }
         None if key.as_bytes() == &[0; 32] => "a vote of the members".into(),
         None => format!("the unnamed key {key}"),
     }
+}
+
+/// Formats a name that its bearer chose, so that it cannot pass for a part of the sentence, or for
+/// a name that looks the same in another alphabet.
+pub(super) fn name(name: &str) -> String {
+    let shown = terminal::word(name.as_bytes());
+    if name.is_ascii() {
+        return shown;
+    }
+    format!("{shown} (spelled {})", name.escape_default())
 }
 
 fn described(value: &[u8]) -> String {
@@ -193,5 +211,35 @@ pub(super) fn quoted(bytes: &[u8]) -> String {
     match text.char_indices().nth(CHARS_MAX) {
         Some((end, _)) => format!("{}…", terminal::quoted(&text[..end])),
         None => terminal::quoted(text),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::application::records::Range;
+    use crate::crypto::SecretKey;
+
+    #[test]
+    fn a_signers_name_cannot_pass_for_other_words_or_another_name() {
+        let key = SecretKey::from_seed([1; 32]).public();
+        for (names, want) in [
+            ("alice/billing", "alice/billing"),
+            ("a vote of the members", r#""a vote of the members""#),
+            ("\u{430}lice", "\"\u{430}lice\" (spelled \\u{430}lice)"),
+            ("eve,bob and al", r#"eve, in agreement with "bob and al","#),
+        ] {
+            assert_eq!(signer(Some(names), &key), want);
+        }
+    }
+
+    #[test]
+    fn the_proof_of_an_odd_prefix_does_not_read_like_that_of_another_query() {
+        let question = |prefix: &str| {
+            let query = Query::List(Range::of(prefix.as_bytes().to_vec()), None);
+            show::question(&query, 0)
+        };
+        assert_eq!(question("invoices/"), "list, prefix invoices/");
+        assert_eq!(question("a/, from a/"), r#"list, prefix "a/, from a/""#);
     }
 }
