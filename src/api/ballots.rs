@@ -154,12 +154,19 @@ impl NamedMember {
     }
 
     /// Returns the name to show for the member `id`, which calls itself `name`. Members choose
-    /// their own names, so the start of the ID is added unless the name `is_own`.
+    /// their own names, so the start of the ID is added unless the name `is_own`. A name that
+    /// could pass for a list, an ID or a part of a sentence is quoted.
     #[doc(hidden)]
     pub fn label(id: &MemberId, name: &str, is_own: bool) -> String {
-        match name {
+        let is_simple = |c: char| c.is_alphanumeric() || "-_.#".contains(c);
+        let name = if name.chars().all(is_simple) {
+            name.to_owned()
+        } else {
+            format!("{name:?}")
+        };
+        match &*name {
             "" => id.to_string()[..12].to_owned(),
-            _ if is_own => name.to_owned(),
+            _ if is_own => name,
             _ => format!("{name} ({})", &id.to_string()[..12]),
         }
     }

@@ -6,7 +6,8 @@
 //!
 //! Invariants:
 //! - The members are contacted only if such an argument looks like an id.
-//! - A member's name is never replaced, even if it looks like another member's id.
+//! - A member's name is never replaced. If it is also the start of another member's id, it is
+//!   ambiguous, because a member could choose such a name to catch what is meant for the other.
 
 use std::ffi::OsString;
 
@@ -17,7 +18,10 @@ use super::super::failure::Failure;
 use super::super::on_runtime;
 use super::super::output::say;
 use super::super::target::Targets;
+use super::super::verify::trusted_genesis;
 use super::lookup::{self, Matches, ambiguous, is_like_id, starts_id};
+use crate::committee::MemberId;
+use crate::node::member_dir::read_genesis;
 
 /// The characters that end the member in `MEMBER/CLIENT`, `MEMBER=NAME` and `MEMBER.TABLE`.
 const MEMBER_ENDS: [char; 3] = ['/', '=', '.'];
@@ -42,12 +46,29 @@ pub(crate) fn with_names(
         return Ok(None);
     }
     // If no member responds, the command itself reports that, or waits for one.
-    let names = on_runtime(async { lookup::signers(&Targets::find(common)?).await });
+    let names = if reads_archive(arguments) {
+        founders(common)
+    } else {
+        on_runtime(async { lookup::signers(&Targets::find(common)?).await })
+    };
     let (names, mut replaced) = (names.unwrap_or_default(), arguments.to_vec());
     for (index, option, value) in places {
         replaced[index] = format!("{option}{}", replace_ids(value, &names)?).into();
     }
     Ok((replaced != arguments).then_some(replaced))
+}
+
+fn reads_archive(arguments: &[OsString]) -> bool {
+    let matches = args::innermost(arguments);
+    matches.is_some_and(|(_, it)| it.try_get_raw("archive").is_ok_and(|it| it.is_some()))
+}
+
+/// Returns the founders, which are the only members that are known before an archive is read.
+fn founders(common: &Common) -> Result<Matches, Failure> {
+    let founders = read_genesis(trusted_genesis(common)?)?.founders.into_iter();
+    Ok(founders
+        .map(|it| (MemberId::of(&it.identity), it.name))
+        .collect())
 }
 
 /// Finds the arguments that take names. Returns the index of each, its start if it has the form
@@ -56,10 +77,6 @@ fn places(arguments: &[OsString]) -> Vec<(usize, &str, &str)> {
     let Some((command, matches)) = args::innermost(arguments) else {
         return Vec::new();
     };
-    // An archive has no members to ask.
-    if matches.try_get_raw("archive").is_ok_and(|it| it.is_some()) {
-        return Vec::new();
-    }
     let words: Vec<&str> = arguments
         .iter()
         .map(|it| it.to_str().unwrap_or_default())
@@ -102,16 +119,13 @@ fn replace_ids(text: &str, names: &Matches) -> Result<String, Failure> {
     let replace = |item: &str| {
         let (member, rest) = item.split_at(item.find(MEMBER_ENDS).unwrap_or(item.len()));
         let is_end = |rest: &str| rest.is_empty() || rest.starts_with(MEMBER_ENDS);
-        if names
-            .values()
-            .any(|name| item.strip_prefix(name).is_some_and(is_end))
-        {
+        let is_named = |name: &String| item.strip_prefix(name).is_some_and(is_end);
+        let mut found = names.clone();
+        found.retain(|id, name| starts_id(member, id) || is_named(name));
+        if found.values().all(is_named) {
             return Ok(item.to_owned());
         }
-        let mut found = names.clone();
-        found.retain(|id, _| starts_id(member, id));
         match found.values().collect::<Vec<_>>()[..] {
-            [] => Ok(item.to_owned()),
             [name] => {
                 say(format!("note: {member} is the member {name}"));
                 Ok(format!("{name}{rest}"))
@@ -139,7 +153,7 @@ mod tests {
                 "--api http://a http://b tail --prefix abcd --signer abcd",
                 &["abcd"],
             ),
-            ("tail --signer abcd --archive a", &[]),
+            ("tail --signer abcd --archive a", &["abcd"]),
             ("usage remove abcd", &["abcd"]),
             ("client consent abcd/shop", &["abcd/shop"]),
             ("row abcd.orders 1234", &["abcd.orders"]),
@@ -169,11 +183,13 @@ mod tests {
             )
         };
         let names = members.map(entry).into();
-        let replaced = replace_ids("aaaa1/shop,bbbb=x,everybody,ffff,cccc", &names);
+        let replaced = replace_ids("aaaa1/shop,carol=x,everybody,ffff,cccc", &names);
         assert_eq!(
             replaced.ok().as_deref(),
-            Some("alice/shop,bbbb=x,everybody,ffff,bbbb")
+            Some("alice/shop,carol=x,everybody,ffff,bbbb")
         );
         assert!(replace_ids("aaaa", &names).is_err());
+        // This is one member's name, and the start of another's id.
+        assert!(replace_ids("bbbb=x", &names).is_err());
     }
 }

@@ -13,7 +13,7 @@ use super::super::reads::agreed;
 use super::super::target::Targets;
 use super::super::terminal;
 use super::membership;
-use crate::api::{BallotEntry, Ballots, Membership, Signers};
+use crate::api::{BallotEntry, Ballots, Membership, NamedMember, Signers};
 use crate::client::Api;
 use crate::committee::MemberId;
 use crate::crypto::Digest;
@@ -94,12 +94,20 @@ pub(super) fn in_log(
         .history
         .iter()
         .flat_map(|it| it.by.iter().chain(&it.member));
-    let logged = logged.filter(|it| it.name == text || starts_id(text, it.id));
+    let entry = |it: &NamedMember| (it.id, it.name.clone());
+    let is_named =
+        |id: &MemberId, label: &str| label == text || label == NamedMember::label(id, text, true);
+    let is_meant = |it: &&NamedMember| is_named(&it.id, &it.name) || starts_id(text, it.id);
     let mut found = listed(text, list);
-    found.extend(logged.map(|it| (it.id, it.name.clone())));
+    found.extend(logged.clone().filter(is_meant).map(entry));
+    if found.is_empty() {
+        // The log adds the id to some names, such as that of a rejected applicant.
+        let is_labelled = |it: &&NamedMember| it.name == NamedMember::label(&it.id, text, false);
+        found.extend(logged.filter(is_labelled).map(entry));
+    }
     match found.len() {
         0 => Err(unknown(text)),
-        2.. if found.values().any(|name| name != text) => Err(ambiguous(text, &found)),
+        2.. if found.iter().any(|(id, name)| !is_named(id, name)) => Err(ambiguous(text, &found)),
         _ => Ok(found.into_keys().collect()),
     }
 }

@@ -66,9 +66,11 @@ pub(super) fn ballots(parts: &Parts, history: bool) -> Ballots {
 /// Returns the names to show for all current, former and prospective members that we know of.
 ///
 /// A newcomer can choose another member's name, so a name appears on its own only if the ledger
-/// assigned it to that member, or if no other member has had it. An applicant's never does.
+/// assigned it to that member, or if no other member has had it. An applicant's never does, and
+/// neither does a newcomer's that merely looks like another name, or could in another alphabet.
 fn names(founders: &[Founder], register: &Register, notes: &Notes) -> BTreeMap<MemberId, String> {
     let assigned: BTreeSet<(MemberId, &str)> = register.assigned_names().collect();
+    let original: BTreeSet<&str> = founders.iter().map(|it| it.name.as_str()).collect();
     let founders = founders
         .iter()
         .map(|it| (MemberId::of(&it.identity), it.name.as_str()));
@@ -80,15 +82,25 @@ fn names(founders: &[Founder], register: &Register, notes: &Notes) -> BTreeMap<M
         }
     }
     let mut counts = BTreeMap::<String, usize>::new();
+    let mut spellings = BTreeMap::<String, BTreeSet<&str>>::new();
     for (name, _) in chosen.values().filter(|(_, was_member)| *was_member) {
+        spellings.entry(outline(name)).or_default().insert(name);
         *counts.entry(name.to_lowercase()).or_default() += 1;
     }
     let label = |(id, (name, was_member)): (MemberId, (&str, bool))| {
         let is_unique = was_member && counts.get(&name.to_lowercase()) == Some(&1);
-        let is_own = is_unique || assigned.contains(&(id, name));
+        let has_lookalike = spellings.get(&outline(name)).is_some_and(|it| it.len() > 1);
+        let is_distinct = original.contains(name) || name.is_ascii() && !has_lookalike;
+        let is_own = is_distinct && (is_unique || assigned.contains(&(id, name)));
         (id, NamedMember::label(&id, name, is_own))
     };
     chosen.into_iter().map(label).collect()
+}
+
+/// Returns the same text for names in ASCII that are easily mistaken for each other.
+fn outline(name: &str) -> String {
+    let name = name.to_ascii_lowercase().replace("rn", "m");
+    name.replace(['i', '1'], "l").replace('0', "o")
 }
 
 /// Returns the member that opened the ballot `id`, if it is still on the list.
@@ -129,4 +141,34 @@ fn block_time_us(parts: &Parts, height: Height) -> Option<u64> {
     let header = parts.index.block_at(height).ok()??.header;
     parts.index.audit_notes().add_time(&header);
     Some(header.timestamp_us)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::World;
+
+    #[test]
+    fn a_newcomers_name_cannot_pass_for_another_member() {
+        let genesis = World::new().genesis.clone();
+        let (register, founder) = (Register::genesis(&genesis), &genesis.founders[0]);
+        let copy = founder.name.to_uppercase();
+        let cases = [
+            ("erin", "erin".to_owned()),
+            ("bob,carol", r#""bob,carol""#.to_owned()),
+            ("olga", "olga (020202020202)".to_owned()),
+            ("0Iga", "0Iga (030303030303)".to_owned()),
+            ("\u{435}rin", "\u{435}rin (040404040404)".to_owned()),
+            (&copy, format!("{copy} (050505050505)")),
+        ];
+        let id = |number| MemberId(Digest([number; 32]));
+        let mut notes = Notes::default();
+        for (number, (name, _)) in (0..).zip(&cases) {
+            notes.names.insert(id(number), ((*name).to_owned(), true));
+        }
+        let shown = names(&genesis.founders, &register, &notes);
+        for (number, (_, want)) in (0..).zip(&cases) {
+            assert_eq!(shown[&id(number)], *want);
+        }
+    }
 }
