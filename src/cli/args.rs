@@ -619,12 +619,15 @@ pub(crate) fn command() -> clap::Command {
 fn with_variables(command: clap::Command) -> clap::Command {
     let command = command.mut_args(|arg| match arg.get_long() {
         Some(long) => {
-            let name = format!("CONSORTIUM_{}", long.to_uppercase().replace('-', "_"));
+            let name = match arg.get_env() {
+                Some(own) => own.to_string_lossy().into_owned(),
+                None => format!("CONSORTIUM_{}", long.to_uppercase().replace('-', "_")),
+            };
             // Ignore an empty environment variable, because Docker Compose passes an unset variable
             // as an empty one.
             let is_empty = std::env::var_os(&name).is_some_and(|given| given.is_empty());
             let named = |arg: clap::Arg| arg.env(clap::builder::Str::from(name));
-            if is_empty { arg } else { named(arg) }.hide_env_values(true)
+            if is_empty { arg.env(None) } else { named(arg) }.hide_env_values(true)
         }
         None => arg,
     });

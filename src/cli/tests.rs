@@ -56,7 +56,11 @@ fn every_option_has_a_variable_and_every_command_an_example() {
             let variable = arg
                 .get_env()
                 .map(|name| name.to_string_lossy().into_owned());
-            let want = format!("CONSORTIUM_{}", long.to_uppercase().replace('-', "_"));
+            let want = match (long, name.rsplit(' ').next()) {
+                ("archive", Some("verify" | "restore")) => "CONSORTIUM_ARCHIVE".to_owned(),
+                ("archive", _) => "CONSORTIUM_READ_ARCHIVE".to_owned(),
+                _ => format!("CONSORTIUM_{}", long.to_uppercase().replace('-', "_")),
+            };
             assert_eq!(variable, Some(want), "{name} --{long}");
         }
     }

@@ -151,6 +151,7 @@ fn an_archive_answers_like_the_members_and_proves_its_answers() {
         &said,
         r#"The member alice signed a transaction to set "invoices/17" to "=paid""#,
     );
+    assert_has(&said, r#"with the result "done (updated)"."#);
     let value = "x".repeat(500);
     let lines = (0..BULK_KEYS).map(|number| format!("put bulk/{number:04} {value}\n"));
     fs::write(place.path("bulk"), lines.collect::<String>()).expect("written");
@@ -204,6 +205,12 @@ fn an_archive_answers_like_the_members_and_proves_its_answers() {
     );
     assert_eq!(code(&place.run(&words("status -o csv --dir ledger"))), 2);
 
+    let members = place.json(&words("member list --dir ledger"));
+    let alice = members["members"][0]["id"].as_str().expect("an id");
+    let mut get = place.program(&words("get invoices/17 --dir ledger"));
+    let output = get.env("CONSORTIUM_ARCHIVE", "elsewhere").output();
+    assert_eq!(output.expect("it runs").stdout, b"=paid\n");
+
     stop_during_a_listing(&place, dev);
     for (question, answer) in questions.iter().zip(&answers) {
         assert_eq!(
@@ -213,6 +220,10 @@ fn an_archive_answers_like_the_members_and_proves_its_answers() {
         );
     }
     check_offline_proofs(&place);
+    let by_id = format!("tail --from 0 --signer {} -o csv {OFFLINE}", &alice[..8]);
+    let output = place.run(&words(&by_id));
+    assert_eq!(String::from_utf8_lossy(&output.stdout), answers[6]);
+    assert_has(&err(&output), "the archive ends at block");
     check_damage(&place);
 }
 

@@ -261,4 +261,22 @@ fn a_successor_goes_on_with_the_state_of_a_ledger_that_lost_two_of_four() {
         }
     }
     verified(&ledger, &door, &old);
+    read_from_the_archive(&ledger);
+}
+
+/// The successor's archive has the inherited history, and its proofs say that it is inherited.
+fn read_from_the_archive(ledger: &Ledger) {
+    let run = |line: &str| {
+        let output = ledger.place.run(&Vec::from_iter(line.split(' ')));
+        assert_eq!(code(&output), 0, "{line}: {}", err(&output));
+        String::from_utf8_lossy(&output.stdout).into_owned() + &err(&output)
+    };
+    run("archive backup --dir new-0");
+    let offline = "--genesis next.json --archive backup";
+    run(&format!("history order --proof order.proof {offline}"));
+    let said = run("verify --genesis next.json --proof order.proof");
+    assert!(said.contains(r#"wrote the value "paid""#), "{said}");
+    assert!(said.contains("continues an earlier one"), "{said}");
+    let said = run(&format!("tail --from 0 {offline}"));
+    assert!(said.contains("whose transactions are not shown"), "{said}");
 }

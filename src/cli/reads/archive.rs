@@ -113,6 +113,19 @@ impl Archive {
         Ok(is_more)
     }
 
+    /// Says where the archive ends, because nothing in it shows whether its end has been cut off.
+    pub(crate) fn note_end(&self) {
+        let header = self.reader().header();
+        let (height, time) = (header.height, time::write(header.timestamp_us));
+        say(format!("note: the archive ends at block {height} ({time})"));
+        if let Some(earlier) = &self.genesis.successor_of {
+            say(format!(
+                "note: this ledger continues the ledger {}, whose transactions are not shown",
+                earlier.chain
+            ));
+        }
+    }
+
     /// Removes the progress bar, so that it does not mix with the output.
     pub(crate) fn hide_progress(&mut self) {
         self.meter = None;

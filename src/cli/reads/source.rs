@@ -22,7 +22,8 @@ use crate::committee::Height;
 #[derive(Clone, Debug, Default, Args)]
 pub(crate) struct ArchiveOption {
     /// Read this archive instead of asking the members. Needs --genesis.
-    #[arg(long, value_name = "URL")]
+    // `CONSORTIUM_ARCHIVE` is often set for `verify` and `restore`, and must not make reads stale.
+    #[arg(long, value_name = "URL", env = "CONSORTIUM_READ_ARCHIVE")]
     pub(crate) archive: Option<String>,
 }
 

@@ -224,7 +224,7 @@ async fn of_archive(
     };
     let mut printer = args.printer(Output::new(common), ledger)?;
     let (from, mut last) = (args.from.unwrap_or(0), VecDeque::new());
-    let is_terminal = io::stdout().is_terminal();
+    let (is_terminal, mut has_matched) = (io::stdout().is_terminal(), false);
     while archive.advance()? {
         if archive.executed() <= from {
             continue;
@@ -237,6 +237,7 @@ async fn of_archive(
             let Some(event) = archive.event(transaction, filter) else {
                 continue;
             };
+            has_matched = true;
             let Some(event) = decrypt(event).await? else {
                 continue;
             };
@@ -257,6 +258,12 @@ async fn of_archive(
         }
     }
     archive.hide_progress();
+    archive.note_end();
+    if let (Some(Whose::Name(name)), false) = (&args.signer, has_matched) {
+        say(format!(
+            "note: nothing matches the signer {name}; with --archive, only founders are found by id"
+        ));
+    }
     if args.proof.is_some() {
         return Err(nothing_to_prove(from));
     }
