@@ -279,12 +279,8 @@ impl<'a> Writer<'a> {
         let at = self.link.lane(self.lane);
         let mut unneeded = std::pin::pin!(self.link.demand.until(false));
         loop {
-            loop {
-                match self.write_waiting().await {
-                    Ok(0) => break,
-                    Ok(_) => {}
-                    Err(Lost) => return Closed::Lost,
-                }
+            if self.write_until_empty().await.is_err() {
+                return Closed::Lost;
             }
             if self.stream.has_unflushed() && self.flush().await.is_err() {
                 return Closed::Lost;
@@ -315,6 +311,35 @@ impl<'a> Writer<'a> {
                 Woken::Stopped => return Closed::Stopped,
             }
         }
+    }
+
+    /// Writes payloads until the queue is empty. That may never happen under load, so this also
+    /// sends pings and reads the notices that follow the pongs, which would otherwise go stale.
+    async fn write_until_empty(&mut self) -> Result<(), Lost> {
+        let mut ping_due_at = Instant::now() + self.ping_interval();
+        while self.write_waiting().await? > 0 {
+            if self.lane != Lane::Votes {
+                continue;
+            }
+            let mut buffer = [0; NOTICE_BUFFER_BYTES];
+            match self.stream.read_if_ready(&mut buffer).await {
+                None => {}
+                Some(Ok(0) | Err(_)) => return Err(Lost),
+                Some(Ok(count)) => {
+                    self.ping_sent_at = None;
+                    self.on_notice_bytes(&buffer[..count]);
+                }
+            }
+            if Instant::now() >= ping_due_at {
+                ping_due_at = Instant::now() + self.ping_interval();
+                // A ping waits behind our payloads, so it must not time out while the peer reads.
+                self.ping_sent_at = None;
+                if self.notices.has_all_responses() {
+                    self.send_ping().await?;
+                }
+            }
+        }
+        Ok(())
     }
 
     /// Returns the time between pings. Pings are the main cost of an idle member, so the connection

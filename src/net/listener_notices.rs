@@ -104,6 +104,11 @@ impl NoticeReader {
         }
     }
 
+    /// Returns whether the peer sends notices, and has responded to every ping.
+    pub(super) fn has_all_responses(&self) -> bool {
+        self.has_notices && self.pings.is_empty()
+    }
+
     /// Parses received bytes into the peer's `reports`. `now_us` is our current wall clock time.
     pub(super) fn take(&mut self, read: &[u8], now_us: u64, reports: &mut PeerReports) {
         if !self.has_notices {

@@ -61,6 +61,16 @@ impl Outgoing {
         Ok(buffer.filled().len())
     }
 
+    /// Like [`Outgoing::read`], but returns `None` instead of waiting.
+    pub(super) async fn read_if_ready(&self, buffer: &mut [u8]) -> Option<io::Result<usize>> {
+        let mut buffer = ReadBuf::new(buffer);
+        let polled = self.poll(|stream, task| Poll::Ready(stream.poll_read(task, &mut buffer)));
+        match polled.await {
+            Poll::Ready(read) => Some(read.map(|()| buffer.filled().len())),
+            Poll::Pending => None,
+        }
+    }
+
     pub(super) async fn write(&self, bytes: &[u8]) -> io::Result<usize> {
         self.poll(|stream, task| stream.poll_write(task, bytes))
             .await

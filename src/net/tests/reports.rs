@@ -29,6 +29,32 @@ fn a_report_arrives_within_its_bound_and_outlasts_the_link() {
 }
 
 #[test]
+fn a_report_arrives_while_the_queue_of_votes_is_never_empty() {
+    // Together they are far more than the sockets and the receiver can buffer.
+    const IN_FLIGHT: usize = 900;
+    let payload = Bytes::from(vec![0; 128 << 10]);
+    let ((a, at_a), (b, at_b)) = (socket(), socket());
+    let mut sender = options(1, a, vec![peer(2, at_b)]);
+    sender.limits.ping_interval = Duration::from_millis(20);
+    sender.limits.queue_bytes_max = 2 * IN_FLIGHT * payload.len();
+    let a = Member::start(sender);
+    let b = Member::start(options(2, b, vec![peer(1, at_a)]));
+    let send = || {
+        let sent = a.net.send(id(2), Lane::Votes, payload.clone());
+        assert_eq!(sent, Sent::Queued);
+    };
+    (0..IN_FLIGHT).for_each(|_| send());
+    b.next();
+    b.net.report_with(|| b"new".to_vec());
+    let started = std::time::Instant::now();
+    while a.net.presence()[&id(2)].report.as_deref() != Some(b"new") {
+        assert!(started.elapsed() < PATIENCE, "the report never arrives");
+        send();
+        b.next();
+    }
+}
+
+#[test]
 fn a_peer_that_does_not_offer_reports_gets_only_the_frames_that_it_knows() {
     let (a, at_a) = alone(|_| {});
     a.net.report_with(|| b"report".to_vec());
