@@ -251,6 +251,8 @@ tests:
         values: 0x9 1x70
       - series: consortium_upgrades_waiting{instance="alice:7200", job="consortium"}
         values: 0x80
+      - series: consortium_decisions_supported{instance="alice:7200", job="consortium"}
+        values: 0x80
     alert_rule_test:
       - {alertname: ConsortiumDecisionWaiting, eval_time: 69m}
       - alertname: ConsortiumDecisionWaiting
@@ -260,3 +262,114 @@ tests:
             exp_annotations:
               summary: A ballot or an upgrade is waiting for the operator of alice:7200.
               runbook: docs/operate/alerts.md#consortiumdecisionwaiting
+
+  # One member consents to an upgrade, and a second one consents after 26 hours.
+  - interval: 5m
+    input_series:
+      - series: consortium_ballots_waiting{instance="alice:7200", job="consortium"}
+        values: 0x340
+      - series: consortium_upgrades_waiting{instance="alice:7200", job="consortium"}
+        values: 0 1x339
+      - series: consortium_decisions_supported{instance="alice:7200", job="consortium"}
+        values: 0x311 1x28
+    alert_rule_test:
+      - alertname: ConsortiumDecisionWaiting
+        eval_time: 23h
+        exp_alerts:
+          - exp_labels: {instance: "alice:7200", job: consortium, severity: info}
+            exp_annotations:
+              summary: A ballot or an upgrade is waiting for the operator of alice:7200.
+              runbook: docs/operate/alerts.md#consortiumdecisionwaiting
+      - {alertname: ConsortiumDecisionWaiting, eval_time: 25h}
+      - alertname: ConsortiumDecisionWaiting
+        eval_time: 28h
+        exp_alerts:
+          - exp_labels: {instance: "alice:7200", job: consortium, severity: info}
+            exp_annotations:
+              summary: A ballot or an upgrade is waiting for the operator of alice:7200.
+              runbook: docs/operate/alerts.md#consortiumdecisionwaiting
+
+  # Dave fails every nine minutes, but never for long enough to fire another alert. Bob has one
+  # outage, Carol is down for good, and the link to Erin is needed only at times.
+  - interval: 1m
+    input_series:
+      - series: >-
+          consortium_member_state{
+          instance="alice:7200", job="consortium", name="dave", state="up"}
+        values: 1 stale _x7 1 stale _x7 1 stale _x7 1 stale _x7
+      - series: >-
+          consortium_member_state{
+          instance="alice:7200", job="consortium", name="dave", state="behind"}
+        values: stale 1x7 stale 1x7 stale 1x7 stale 1x7
+      - series: >-
+          consortium_member_state{
+          instance="alice:7200", job="consortium", name="bob", state="up"}
+        values: 1 stale _x8 1x30
+      - series: >-
+          consortium_member_state{
+          instance="alice:7200", job="consortium", name="bob", state="unreachable"}
+        values: _ 1x8 stale
+      - series: >-
+          consortium_member_state{
+          instance="alice:7200", job="consortium", name="carol", state="unreachable"}
+        values: 1x40
+      - series: >-
+          consortium_member_state{
+          instance="alice:7200", job="consortium", name="erin", state="up"}
+        values: 1 stale _x7 1 stale _x7 1 stale _x7 1 stale _x7
+      - series: >-
+          consortium_member_state{
+          instance="alice:7200", job="consortium", name="erin", state="unlinked"}
+        values: stale 1x7 stale 1x7 stale 1x7 stale 1x7
+    alert_rule_test:
+      - {alertname: ConsortiumMemberFailing, eval_time: 35m}
+      - {alertname: ConsortiumMemberFlapping, eval_time: 30m}
+      - alertname: ConsortiumMemberFlapping
+        eval_time: 31m
+        exp_alerts:
+          - exp_labels: {instance: "alice:7200", job: consortium, severity: warning, name: dave}
+            exp_annotations:
+              summary: dave keeps failing and changing its state, as seen from alice:7200.
+              runbook: docs/operate/alerts.md#consortiummemberflapping
+
+  # Alice's member crashes every five minutes, and Bob's is unready as often. Carol's has one
+  # outage.
+  - interval: 1m
+    input_series:
+      - series: up{instance="alice:7200", job="consortium"}
+        values: 1x3 0 1x3 0 1x3 0 1x3 0 1x3 0 1x3 0 1x3 0
+      - series: consortium_ready{instance="bob:7200", job="consortium"}
+        values: 1x3 0 1x3 0 1x3 0 1x3 0 1x3 0 1x3 0 1x3 0
+      - series: up{instance="carol:7200", job="consortium"}
+        values: 1x3 0x8 1x30
+    alert_rule_test:
+      - {alertname: ConsortiumFlapping, eval_time: 33m}
+      - alertname: ConsortiumFlapping
+        eval_time: 34m
+        exp_alerts:
+          - exp_labels: {instance: "alice:7200", job: consortium, severity: warning}
+            exp_annotations:
+              summary: The member at alice:7200 keeps failing and recovering.
+              runbook: docs/operate/alerts.md#consortiumflapping
+          - exp_labels: {instance: "bob:7200", job: consortium, severity: warning}
+            exp_annotations:
+              summary: The member at bob:7200 keeps failing and recovering.
+              runbook: docs/operate/alerts.md#consortiumflapping
+
+  # A member that recovers for one minute in five does not reset the alert.
+  - interval: 1m
+    input_series:
+      - series: consortium_failures_survivable{instance="alice:7200", job="consortium"}
+        values: 0x3 1 0x3 1 0x3 1 0x3 1
+      - series: consortium_committee_failed{instance="alice:7200", job="consortium"}
+        values: 1x3 0 1x3 0 1x3 0 1x3 0
+      - series: consortium_has_quorum{instance="alice:7200", job="consortium"}
+        values: 1x19
+    alert_rule_test:
+      - alertname: ConsortiumNoFailureToSpare
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {instance: "alice:7200", job: consortium, severity: critical}
+            exp_annotations:
+              summary: One more failure may stop the ledger of alice:7200.
+              runbook: docs/operate/alerts.md#consortiumnofailuretospare

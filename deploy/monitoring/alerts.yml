@@ -11,6 +11,16 @@ groups:
           summary: Prometheus cannot scrape the member at {{ $labels.instance }}.
           runbook: docs/operate/alerts.md#consortiumnotresponding
 
+      # Each recovery resets the other alerts. One outage cannot fire this one, because its two
+      # changes are visible for at most 20 minutes in a row.
+      - alert: ConsortiumFlapping
+        expr: changes(up{job="consortium"}[10m]) > 0 or changes(consortium_ready[10m]) > 0
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: The member at {{ $labels.instance }} keeps failing and recovering.
+          runbook: docs/operate/alerts.md#consortiumflapping
+
       - alert: ConsortiumMemberUnreachable
         expr: consortium_member_unreachable_since_timestamp_seconds
         for: 1m
@@ -34,11 +44,27 @@ groups:
             {{ $labels.instance }}.
           runbook: docs/operate/alerts.md#consortiummemberfailing
 
-      # A ledger of fewer than four members tolerates no failure even when it is healthy.
+      # In every ten minutes, the member has had several states, and one of them was a failure.
+      - alert: ConsortiumMemberFlapping
+        expr: >-
+          count without (state) (present_over_time(consortium_member_state[10m])) > 1
+          and count without (state)
+          (present_over_time(consortium_member_state{state!~"up|connecting|unlinked"}[10m]))
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            {{ $labels.name }} keeps failing and changing its state, as seen from
+            {{ $labels.instance }}.
+          runbook: docs/operate/alerts.md#consortiummemberflapping
+
+      # A ledger of fewer than four members tolerates no failure even when it is healthy. The ranges
+      # keep the alert pending if a member recovers only briefly.
       - alert: ConsortiumNoFailureToSpare
         expr: >-
-          consortium_failures_survivable == 0 and consortium_committee_failed > 0
-          and consortium_has_quorum == 1
+          min_over_time(consortium_failures_survivable[2m]) == 0
+          and max_over_time(consortium_committee_failed[2m]) > 0
+          and max_over_time(consortium_has_quorum[2m]) == 1
         for: 15m
         labels: {severity: critical}
         annotations:
@@ -130,8 +156,13 @@ groups:
             {{ $labels.kind }}.
           runbook: docs/operate/alerts.md#consortiumfaultobserved
 
+      # One member can propose anything, and a consent to an upgrade can be neither withdrawn nor
+      # rejected. Unless more than f members support a decision, it therefore counts only for a day.
       - alert: ConsortiumDecisionWaiting
-        expr: consortium_ballots_waiting + consortium_upgrades_waiting > 0
+        expr: >-
+          consortium_decisions_supported
+          + (consortium_ballots_waiting > bool min_over_time(consortium_ballots_waiting[1d]))
+          + (consortium_upgrades_waiting > bool min_over_time(consortium_upgrades_waiting[1d])) > 0
         for: 1h
         labels: {severity: info}
         annotations:

@@ -1,6 +1,6 @@
 //! What an operator learns about the other members from one member, and the files in
-//! `deploy/monitoring`. All commands here are given only Alice's directory, except for the ballot
-//! that Bob opens.
+//! `deploy/monitoring`. All commands here are given only Alice's directory, except for the other
+//! members' votes and consents.
 
 mod prometheus;
 
@@ -210,6 +210,42 @@ fn a_frozen_partner_and_one_that_was_down_before_our_start_are_both_noticed() {
     drop(frozen);
     until_health(&place, "Carol is back", has_carol);
     until_check(&place, 1, " or earlier;");
+}
+
+#[test]
+fn a_waiting_decision_is_supported_only_once_more_than_f_members_approve() {
+    let place = Place::new();
+    let init = "init --names alice,bob,carol,dave --format 2 --dir ledger";
+    place.done(&init.split(' ').collect::<Vec<_>>());
+    let _members = ["alice", "bob", "carol"].map(|name| place.start(&format!("ledger/{name}")));
+    let settings = place.json(&["config", "print", "--dir", ALICE]);
+    let address = settings["listen_api"].as_str().expect("an address");
+    let until_counts = |ballots: u8, upgrades: u8, supported: u8| {
+        let lines = [
+            format!("consortium_ballots_waiting {ballots}"),
+            format!("consortium_upgrades_waiting {upgrades}"),
+            format!("consortium_decisions_supported {supported}"),
+        ];
+        place.until(&lines.join(", "), || {
+            let mut curl = Command::new("curl");
+            curl.args(["--silent", "--noproxy", "*"]);
+            let output = curl.arg(format!("http://{address}/metrics")).output();
+            let text = String::from_utf8(output.expect("curl runs").stdout).expect("text");
+            let has = |line: &String| text.lines().any(|it| it == line);
+            lines.iter().all(has).then_some(())
+        });
+    };
+    let vote = |dir: &str| place.done(&["member", "weight", "dave", "2", "--dir", dir]);
+    let consent = |dir: &str| place.done(&["upgrade", "consent", "--dir", dir]);
+
+    vote("ledger/bob");
+    consent("ledger/bob");
+    until_counts(1, 1, 0);
+    vote("ledger/carol");
+    consent("ledger/carol");
+    until_counts(1, 1, 2);
+    consent(ALICE);
+    until_counts(1, 0, 1);
 }
 
 #[test]

@@ -3,8 +3,8 @@
 use std::time::Instant;
 
 use consortium_api::HealthLevel::{Critical, Warning};
-use consortium_api::{Condition, Health, MemberHealth, PendingDecisions, ReadyCheck, UpgradeStep};
-use consortium_blocks::time;
+use consortium_api::{Condition, Health, MemberHealth, PendingDecisions, ReadyCheck};
+use consortium_blocks::{LedgerRules, time};
 use consortium_committee::MemberId;
 use consortium_crypto::Digest;
 use consortium_net::{Presence, Reach};
@@ -40,7 +40,7 @@ pub(super) fn health(parts: &Parts, checks: &[ReadyCheck]) -> Health {
     health.counters.height = tip.height;
     health.counters.transactions = tip.receipts.size;
     health.counters.commit_latency = parts.counts.commit_latency.read();
-    health.waiting = waiting(parts);
+    health.waiting = waiting(parts, 0);
     add_problems(&mut health, status.condition(), checks);
     health
 }
@@ -122,8 +122,17 @@ fn add_problems(
     }
 }
 
-/// Returns the ID of each open ballot, and whether it waits for this member's vote.
-pub(super) fn open_ballots(parts: &Parts) -> Vec<(Digest, bool)> {
+/// An open ballot, or an upgrade to which a member has consented.
+pub(super) struct Decision<T> {
+    subject: T,
+    /// Whether it waits for this member's vote or consent.
+    is_waiting: bool,
+    /// The number of members that have approved it.
+    approvals: usize,
+}
+
+/// Returns the open ballots, each with its ID.
+pub(super) fn open_ballots(parts: &Parts) -> Vec<Decision<Digest>> {
     let ((height, register), me) = (parts.shared_status.register(), parts.who.me);
     let may_vote = register.get(&me).is_some_and(|it| it.status.has_vote());
     let on_members = register.ballots().filter(|(_, it)| !it.is_over(height));
@@ -133,26 +142,46 @@ pub(super) fn open_ballots(parts: &Parts) -> Vec<(Digest, bool)> {
     let on_operations = on_operations.filter(|(_, it)| !it.is_over(height));
     let on_operations = on_operations.map(|(id, it)| (id, register.votes_on(it)));
     let all = on_members.chain(on_operations);
-    all.map(|(id, (approvals, rejections))| {
-        let has_voted = approvals.contains(&me) || rejections.contains(&me);
-        (*id, may_vote && !has_voted)
+    all.map(|(id, (approvals, rejections))| Decision {
+        subject: *id,
+        is_waiting: may_vote && !approvals.contains(&me) && !rejections.contains(&me),
+        approvals: approvals.len(),
     })
     .collect()
 }
 
-fn waiting(parts: &Parts) -> PendingDecisions {
+fn proposed_upgrades(parts: &Parts) -> Vec<Decision<LedgerRules>> {
     let (upgrade, me) = (super::upgrade::status(parts), parts.who.me);
     let may_consent = upgrade.members.iter().any(|member| member.id == me);
-    let is_waiting = |step: &&UpgradeStep| {
-        let has_consented = step.consents.iter().any(|consent| consent.member == me);
-        may_consent && !step.consents.is_empty() && !has_consented
-    };
-    let ballots = open_ballots(parts).into_iter();
+    let proposed = upgrade.steps.iter().filter(|it| !it.consents.is_empty());
+    proposed
+        .map(|step| Decision {
+            subject: step.to,
+            is_waiting: may_consent && step.consents.iter().all(|it| it.member != me),
+            approvals: step.consents.len(),
+        })
+        .collect()
+}
+
+/// Returns the decisions that wait for this member and have at least `approvals_min` approvals.
+fn waiting_among<T>(decisions: Vec<Decision<T>>, approvals_min: usize) -> Vec<T> {
+    let all = decisions.into_iter();
+    let waiting = all.filter(|it| it.is_waiting && it.approvals >= approvals_min);
+    waiting.map(|it| it.subject).collect()
+}
+
+fn waiting(parts: &Parts, approvals_min: usize) -> PendingDecisions {
     let mut waiting = PendingDecisions::default();
-    waiting.ballots = ballots
-        .filter_map(|(id, waits)| waits.then_some(id))
-        .collect();
-    let steps = upgrade.steps.iter().filter(is_waiting);
-    waiting.upgrades = steps.map(|step| step.to).collect();
+    waiting.ballots = waiting_among(open_ballots(parts), approvals_min);
+    waiting.upgrades = waiting_among(proposed_upgrades(parts), approvals_min);
     waiting
+}
+
+/// Counts the decisions that wait for this member and that more than f members have approved.
+/// Faulty members alone cannot raise this number.
+pub(super) fn supported_decisions(parts: &Parts) -> usize {
+    let majority = parts.shared_status.register().1.majority();
+    let faults_tolerated = majority.members.saturating_sub(majority.needed);
+    let supported = waiting(parts, faults_tolerated + 1);
+    supported.ballots.len() + supported.upgrades.len()
 }

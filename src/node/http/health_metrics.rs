@@ -72,6 +72,11 @@ pub(super) fn register(handle: &Handle, registry: &mut Registry) {
             "upgrades that wait for this member's consent",
             health.waiting.upgrades.len() as u64,
         ),
+        (
+            "decisions_supported",
+            "waiting ballots and upgrades that more than f members have approved",
+            health::supported_decisions(parts) as u64,
+        ),
     ] {
         gauge(registry, name, help, value);
     }
