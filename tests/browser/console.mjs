@@ -3,14 +3,14 @@
 // The browser reaches only the first member. Set `PICTURES` to a directory to get screenshots.
 
 import assert from "node:assert/strict";
-import { mkdirSync, readdirSync, rmSync, utimesSync, writeFileSync } from "node:fs";
+import { mkdirSync, readdirSync, rmSync, truncateSync, utimesSync, writeFileSync } from "node:fs";
 import { join, resolve } from "node:path";
 import { after, afterEach, before, test } from "node:test";
 
 import { bytes, hex, join as concat, part } from "../../clients/javascript/bytes.js";
 import { blake3 } from "../../clients/javascript/hashes.js";
 import { chance, changing, Front, Ledger, until } from "../../clients/javascript/test/support.js";
-import { Browser, TAB } from "./driver.mjs";
+import { Browser, ENTER, TAB } from "./driver.mjs";
 
 const CHECKED = /Checked in your browser/;
 const MARKUP = "<img src=x onerror=alert(1)>";
@@ -32,7 +32,8 @@ before(async () => {
   await browser.devtools("Page.addScriptToEvaluateOnNewDocument", { source });
   front = await Front.before(ledger.apis[0]);
   [alice, bob] = await Promise.all([ledger.named(0, "share"), ledger.named(1, "share")]);
-  await visit("about", /What is checked/);
+  await browser.open(`${front.url}/#/about`);
+  await browser.sees(/What is checked/);
   await type("chain", ledger.chain);
   await browser.sees(/You trust the chain id/);
 });
@@ -48,9 +49,11 @@ after(async () => {
 
 /** Opens a view, and returns its text once that matches `pattern`. */
 async function visit(place, pattern) {
-  await browser.open(`${front.url}/#/about`);
-  await browser.sees(/What is checked/);
-  await browser.open(`${front.url}/#/${place}`);
+  // The page marks itself as busy before this returns, so the previous view is never read.
+  await browser.run((hash) => {
+    history.pushState(null, "", hash);
+    dispatchEvent(new Event("hashchange"));
+  }, `#/${place}`);
   return browser.sees(pattern);
 }
 
@@ -65,13 +68,12 @@ const texts = (selector) =>
 const run = (signer, ...words) => ledger.run(...words, "--dir", "ledger", "--as", signer);
 const pathOf = (file) => resolve(ledger.folder, file);
 
-/** Waits until a member, by default the page's, has certified all that any member has executed. */
-async function settle(place = 0) {
+/** Waits until every member has certified all that any member has executed. */
+async function settle() {
   const all = await Promise.all(ledger.apis.map((api) => json(`${api}/v1/status`)));
   const height = Math.max(...all.map((status) => status.height));
-  await until("the member", async () => {
-    return (await json(`${ledger.apis[place]}/v1/spaces?certified=true`)).height >= height;
-  });
+  const isLevel = async (api) => (await json(`${api}/v1/spaces?certified=true`)).height >= height;
+  await Promise.all(ledger.apis.map((api) => until(api, () => isLevel(api))));
 }
 
 /** Writes keys of an owner's tables as `share` does. Objects are stored as JSON. */
@@ -98,9 +100,9 @@ async function assertInert(times = 1) {
 }
 
 /** Drops a file on the page with the mouse, and returns the page's text about it. */
-async function drop(path, pattern) {
+async function drop(path, pattern, ...others) {
   await visit("about", /What is checked/);
-  const data = { items: [], files: [path], dragOperationsMask: 1 };
+  const data = { items: [], files: [path, ...others], dragOperationsMask: 1 };
   for (const type of ["dragEnter", "dragOver", "drop"]) {
     await browser.devtools("Input.dispatchDragEvent", { type, x: 300, y: 300, data });
   }
@@ -125,13 +127,25 @@ test("the charts follow throughput, latency and height", async () => {
   const isMoving = (label) => /from .* to (?!0\/s)/.test(label) && !/from (\d+) to \1$/.test(label);
   await until("a line in each chart", async () => {
     await writer.put("tick", "tock");
+    await settle();
+    const { sequence } = await json(`${ledger.apis[0]}/v1/status`);
+    await browser.sees(new RegExp(`\\s${sequence} transactions? in total`));
+    // Advance the page's clock to the charts' next step, instead of waiting for it.
+    await browser.run(() => {
+      const now = Date.now;
+      Date.now = () => now() + 5000;
+    });
     return (await ranges()).filter(isMoving).length === 3;
   });
-  await settle();
-  const { sequence } = await json(`${ledger.apis[0]}/v1/status`);
-  await browser.sees(new RegExp(`${sequence} transactions in total.*median.*99%: `, "s"));
+  await browser.sees(/median.*99%: /s);
   await browser.picture("console-overview");
-  // After a reload, the recent past comes from block headers.
+  // After a reload, the recent past comes from block headers. These are made ten seconds apart.
+  const { height: top } = await json(`${ledger.apis[0]}/v1/status`);
+  front.meddle = changing((body, path) => {
+    const [, height] = /^\/v1\/blocks\/(\d+)/.exec(path) ?? [];
+    const us = 1000 * (Date.now() - 10_000 * (top + 1 - height));
+    return height ? body.replace(/"timestamp_us":\d+/, `"timestamp_us":${us}`) : body;
+  });
   await browser.send("/refresh");
   await until("the past", async () => isMoving((await ranges())[2] ?? ""));
 });
@@ -198,6 +212,8 @@ test("the replication lag is shown and updates itself", async () => {
   await browser.sees(/share to the ledger\s+erp\s+copying\s+4\.5 s \(1,200 rows, 3 MiB\)/);
   await browser.picture("console-tables");
   await visit("", /Replication.*erp/s);
+  await visit("table/alice/rate", /Checked.*Replication\s+as alice reports it, not proved.*erp/s);
+  assert.doesNotMatch(await visit("table/bob/inventory", /does not run apply/), /erp|last wrote/);
 });
 
 test("a row's history highlights the changed fields, also of renamed and large ones", async () => {
@@ -237,6 +253,19 @@ test("a row's history highlights the changed fields, also of renamed and large o
   assert.doesNotMatch(await visit("row/alice/invoice/117", /proof is invalid/), /19000/);
 });
 
+test("long values are shown from where they differ, and every version can be opened", async () => {
+  const terms = (days) => `${"The usual terms apply. ".repeat(9)}Pay within ${days} days.`;
+  for (const days of [30, 90]) {
+    await share(alice, "alice", { "table/invoice/118": { id: "118", customer: terms(days) } });
+  }
+  await settle();
+  await visit("row/alice/invoice/118", /3 updated.*Pay within 90 days.*2 updated/s);
+  await browser.run(() => document.querySelectorAll(".grid summary")[1].focus());
+  await browser.press(ENTER);
+  await browser.sees(new RegExp(`2 updated.*${terms(30)}`, "s"));
+  await browser.picture("console-long");
+});
+
 test("hostile tables stay text, stay small, and do not hide other rows", async () => {
   const wide = Array.from({ length: 1600 }, (_, i) => [`c${i}`, "text"]);
   const ended = { format: 2, key_columns: [HOSTILE], ended: HOSTILE };
@@ -253,6 +282,7 @@ test("hostile tables stay text, stay small, and do not hide other rows", async (
   });
   const values = Object.fromEntries(wide.map(([name]) => [name, "\x7f".repeat(60)]));
   await share(bob, "bob", { "table/wide/1": values });
+  await bob.put("controls", "\x01\x02".repeat(50_000));
   await settle();
   await visit("tables", /broken\s+bob\s+unreadable/);
   await assertInert(2);
@@ -266,6 +296,7 @@ test("hostile tables stay text, stay small, and do not hide other rows", async (
   await visit(`row/${table}/huge`, /too large for this page/);
   await visit("table/bob/broken", /definition cannot be read/);
   for (const [place, pattern] of [
+    ["key/controls", /hex(0102){500}/],
     ["table/bob/wide", /1,579 more columns/],
     ["row/bob/wide/1", /More columns.*leaves out 1,579 columns/s],
   ]) {
@@ -332,6 +363,7 @@ test("a space shows its rules, also earlier ones, and its usage", async () => {
   const writers = ["--writers", "alice,bob"];
   await run("alice", "space", "create", "orders/", ...writers, "--rules", "first.toml");
   await run("alice", "submit", "put", "orders/1", '{"cents": 5}');
+  await settle();
   await run("alice", "space", "change", "orders/", "--rules", "second.toml");
   await run("alice", "submit", "put", "tick", "tock");
   await settle();
@@ -351,6 +383,7 @@ test("a confidential space shows its readers, and only what is public of its val
   const readers = ["--readers", "alice,bob", "--writers", "alice"];
   await run("alice", "space", "create", "_private/alice/deals/", ...readers);
   await run("alice", "space", "create", "_private/alice/_tables/bob/", ...readers, "--hide-keys");
+  await settle();
   await run("alice", "submit", "put", "_private/alice/deals/17", `price 120 ${HOSTILE}`);
   await settle();
   await visit("spaces", /_private\/alice\/deals\/[^\n]*confidential/);
@@ -371,6 +404,7 @@ test("an agreement shows who has accepted it, and its version names all signers"
   const put = ["put", `deals/${HOSTILE}`, HOSTILE];
   const said = await run("bob", "propose", "--with", "alice,carol", "--for", "7days", ...put);
   [agreement] = /[0-9a-f]{64}/.exec(said);
+  await settle();
   await run("carol", "accept", agreement);
   await settle();
   await visit("", /1 agreement waits for this member/);
@@ -383,8 +417,15 @@ test("an agreement shows who has accepted it, and its version names all signers"
   await browser.sees(/open waits for alice.*alice\s+has not accepted.*carol\s+accepted/s);
   await assertInert(2);
   await browser.picture("console-agreement");
+  await visit("blocks", /accept deals/);
+  await browser.click("accept");
+  await browser.sees(/Checked.*did not execute the agreement.*waiting for alice/s);
+  await browser.picture("console-acceptance");
   await run("alice", "accept", agreement);
   await settle();
+  await visit("blocks", /accept deals.*accept deals/s);
+  await browser.click("accept");
+  assert.doesNotMatch(await browser.sees(/Checked.*Result\s+executed/s), /did not execute/);
   await visit(`agreement/${agreement}`, /State\s+executed/);
   await browser.click("deals/");
   await browser.sees(/History.*bob, (alice, carol|carol, alice)/s);
@@ -394,7 +435,7 @@ test("an agreement shows who has accepted it, and its version names all signers"
 test("a ballot shows what is decided, who has voted, and for whom it waits", async () => {
   const vote = ["--keep-versions", "5", "--vote", "--dir", ledger.members[1].dir];
   await bob.createSpace(HOSTILE, { writers: ["bob"] });
-  await settle(1);
+  await settle();
   await ledger.run("space", "change", HOSTILE, ...vote);
   await settle();
   await visit("", /1 ballot waits for this member/);
@@ -403,7 +444,7 @@ test("a ballot shows what is decided, who has voted, and for whom it waits", asy
   assert.match(text, /not proved.*Approved by\s+bob\s+Not voted yet\s+alice, carol, dave/s);
   assert.match(
     text,
-    new RegExp(`member approve [0-9a-f]{64}.*Membership log.*${TIME}\\s+bob`, "s"),
+    new RegExp(`member approve [0-9a-f]{64}.*Audit trail.*${TIME}\\s+bob`, "s"),
   );
   assert.match(text, /<img src=x/);
   await browser.picture("console-ballots");
@@ -443,7 +484,13 @@ test("a dropped file is checked, and the page says in words what it proves", asy
   writeFileSync(pathOf(HOSTILE), ledger.read("put.proof").replace(hex(bytes("paid")), "766f6964"));
   assert.doesNotMatch(await drop(pathOf(HOSTILE), /proves nothing/), /Checked|void/);
   await assertInert();
-  await drop(pathOf("first.toml"), /proves nothing/);
+  const other = await drop(pathOf("first.toml"), /not a proof or disclosure/, pathOf("put.proof"));
+  assert.match(other, /Only the first of 2 files was checked/);
+  await browser.picture("console-other-file");
+  writeFileSync(pathOf("huge.proof"), ledger.read("put.proof").slice(0, 100));
+  await drop(pathOf("huge.proof"), /proves nothing: the proof is malformed/);
+  truncateSync(pathOf("huge.proof"), 65 << 20);
+  await drop(pathOf("huge.proof"), /proves nothing: a proof has at most 64 MiB/);
   await drop(resolve("tests/golden/state.proof.json"), /proves nothing: .*another ledger/);
   assert.deepEqual(
     front.seen.filter(({ method }) => method !== "GET"),
@@ -453,6 +500,7 @@ test("a dropped file is checked, and the page says in words what it proves", asy
 
 test("a disclosure that is chosen with the keyboard shows its value, writer and time", async () => {
   await run("bob", "disclose", "_private/alice/deals/17", "--proof", "deal.proof");
+  await visit("about", /What is checked/);
   await visit("verify", /Drop a proof or disclosure file/);
   await browser.press(TAB);
   assert.equal(await browser.run(() => document.activeElement.type), "file");
@@ -524,7 +572,7 @@ test("no view is wider than a phone", async (t) => {
     spaces: /Whole ledger/,
     "space/orders/": /Rule set/,
     [`agreement/${agreement}`]: CHECKED,
-    ballots: /Membership log/,
+    ballots: /Audit trail/,
     verify: /Drop a proof/,
   };
   for (const [i, [place, pattern]] of Object.entries(places).entries()) {

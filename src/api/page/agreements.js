@@ -24,6 +24,13 @@ const TONES = { open: "open", executed: "good", rejected: "bad", expired: "plain
 /** @param {Agreement} agreement */
 const missing = ({ parties }) => parties.flatMap((it) => (it.acceptance ? [] : [it.name]));
 
+/** An agreement expires only with the next block, which an idle ledger does not make. */
+const isOverdue = (/** @type {Agreement} */ it) =>
+  it.state === "open" && Date.parse(it.deadline) <= Date.now();
+
+/** @param {Agreement} it */
+const deadline = (it) => [show.time(it.deadline), " ", isOverdue(it) && tag("bad", "has passed")];
+
 /** @param {Agreement[]} all @param {string} [none] */
 export function agreementsTable(all, none) {
   const rows = all.map((it) => {
@@ -33,7 +40,7 @@ export function agreementsTable(all, none) {
       [show.data(first.key, show.BRIEF), more.length > 0 && soft(` and ${more.length} more`)],
       show.signer(it.proposer),
       state === "open" ? el("span", {}, show.listed(missing(it))) : tag(TONES[state], state),
-      show.time(it.deadline),
+      deadline(it),
     ];
   });
   return table(["Agreement", "Changes", "Proposed by", "Waits for", "Deadline"], rows, none);
@@ -59,8 +66,8 @@ export function agreementFacts(it) {
       ].flat(),
       Id: show.digest(it.id),
       Proposed: ["by ", show.signer(it.proposer), ", ", show.time(it.proposer.time)],
-      Deadline: show.time(it.deadline),
-      "To decide": state === "open" && [command("accept"), command("reject")],
+      Deadline: deadline(it),
+      "To decide": state === "open" && !isOverdue(it) && [command("accept"), command("reject")],
     }),
     table(["Party", "Decision", "Signer", "Time"], parties),
     el("h2", {}, "Transaction"),

@@ -96,12 +96,12 @@ export async function ballots(member, { options }) {
     open.map((/** @type {any} */ it) => ballotCard(it, said.votes_needed, member.status.id)),
     open.length === 0 && note("plain", "No ballot is open."),
     pager({ "More ballots": next < said.ballots.length && to("ballots", "", { first: next }) }),
-    el("h2", {}, "Membership log"),
+    el("h2", {}, "Audit trail"),
     table(["Time", "By", "What happened", "Block"], rows, "Nothing has been decided yet."),
     pager({
       Newest: skipped > 0 && to("ballots"),
       Older: older < said.history.length && to("ballots", "", { skip: older }),
     }),
-    hearsay("Ballots and the log"),
+    hearsay("Ballots and the audit trail"),
   ];
 }

@@ -12,7 +12,7 @@ import { rangeOf } from "./queries.js";
 import * as show from "./shown.js";
 import { readersOf } from "./space.js";
 import { placeOf } from "./table-format.js";
-import { verdict } from "./trust.js";
+import { unprovedHeading, verdict } from "./trust.js";
 import { usage } from "./usage.js";
 
 /** @import { View } from "./app.js" */
@@ -20,6 +20,9 @@ import { usage } from "./usage.js";
 /** @import { Entry, Space, Version } from "./records.js" */
 
 const PAGE = 50;
+const OUTSIDE_SPACES =
+  "Any client that may submit transactions can write keys outside spaces, except under reserved " +
+  "prefixes such as _tables/ or, from format 3, a member's name.";
 
 /** Said in place of a view that only `records` has. @param {Member} member @param {string} title */
 export function lacking({ genesis: { application } }, title) {
@@ -133,7 +136,7 @@ async function keyWithHistory(member, { subject, options }) {
     verdict(member, spaces, "space"),
     space
       ? spaceFacts(space)
-      : el("p", { class: "note" }, "Any client may write this key, because it is in no space."),
+      : el("p", { class: "note" }, "This key is in no space. ", OUTSIDE_SPACES),
   ];
 }
 
@@ -169,7 +172,7 @@ export function spaceFacts(space) {
   const { entries, history } = show.rulesOf(space);
   return facts({
     Space: link(to("space", space.prefix), show.data(space.prefix)),
-    Owner: show.words(space.owner),
+    Owner: show.listed(space.owner.split(",")),
     Writers: show.listed(space.writers),
     Entries: entries,
     History: history,
@@ -253,14 +256,15 @@ export async function spaces(member, { options }) {
       space.forgettable && tag("open", "forgettable"),
     ];
     const name = [prefix, readers[i] && [" ", tag("sealed", "confidential")]];
-    return [name, show.words(space.owner), show.listed(space.writers), rule, history];
+    const owners = show.listed(space.owner.split(","));
+    return [name, owners, show.listed(space.writers), rule, history];
   });
   const none =
     "There are no spaces yet. A member can create one with: consortium space create PREFIX";
   return [
     heading("", "Spaces"),
     remark(
-      "A space is a key prefix with an owner and rules. Any client may write keys outside spaces. ",
+      "A space is a key prefix with an owner and rules. ",
       "Open a space to see its rules, readers and usage.",
     ),
     verdict(member, page, "spaces"),
@@ -269,7 +273,7 @@ export async function spaces(member, { options }) {
       "First page": from.length > 0 && to("spaces"),
       "Next page": page.next !== null && to("spaces", "", { from: page.next }),
     }),
-    el("h2", {}, "Usage"),
+    unprovedHeading("Usage", member.status.name),
     await usage(member),
   ];
 }

@@ -14,6 +14,8 @@ import { LEFT_OUT } from "./table-format.js";
 export const COLUMNS_SHOWN = 20;
 /** The most characters in a cell, in a name, and in a value that the reader has opened. */
 const [CELL_CHARACTERS, NAME_CHARACTERS, OPENED_CHARACTERS] = [40, 63, 20_000];
+/** A cell that starts at a difference shows this many characters before it. */
+const CONTEXT_CHARACTERS = 15;
 const NUMERIC = /^(smallint|integer|bigint|numeric|real|double precision|money)(\(|$)/;
 
 /** Shows the beginning of someone's text. @param {string} written */
@@ -33,12 +35,33 @@ export function cell(/** @type {Row} */ row, /** @type {Column} */ { field }) {
   return el("span", { class: "sign" }, value === undefined ? "null" : "empty");
 }
 
-/** Like `cell`, but a long value can be opened. @param {Row} row @param {Column} column */
-export function openable(row, column) {
+/**
+ * Returns the position from which a cell must show `value` so that it differs from `other`.
+ * @param {unknown} value @param {unknown} other
+ */
+export function startOfDifference(value, other) {
+  if (typeof value !== "string" || typeof other !== "string") return 0;
+  let same = 0;
+  while (same < value.length && value[same] === other[same]) same++;
+  if (same < CELL_CHARACTERS) return 0;
+  const start = same - CONTEXT_CHARACTERS;
+  // Do not start in the middle of a surrogate pair.
+  return /[\uDC00-\uDFFF]/.test(value[start]) ? start - 1 : start;
+}
+
+/**
+ * Like `cell`, but a long value can be opened.
+ * @param {Row} row @param {Column} column
+ * @param {{start?: number, most?: number}} closed Which characters are shown until it is opened.
+ */
+export function openable(row, column, { start = 0, most = CELL_CHARACTERS } = {}) {
   const value = row.get(column.field);
-  if (typeof value !== "string" || value.length <= CELL_CHARACTERS) return cell(row, column);
+  if (typeof value !== "string" || !value) return cell(row, column);
+  const part = clipped(value.slice(start), most);
+  if (start === 0 && value.length <= most) return part;
   const length = soft(` ${count(value.length, "character")}`);
-  const details = el("details", {}, el("summary", {}, cell(row, column), length));
+  const skipped = start > 0 && el("span", { class: "sign" }, "…");
+  const details = el("details", {}, el("summary", {}, skipped, part, length));
   const open = () => {
     const whole = clipped(value, OPENED_CHARACTERS, "\n\t");
     details.append(el("div", { class: "value", tabindex: "0" }, whole));

@@ -59,7 +59,7 @@ export function about() {
     el(
       "p",
       {},
-      "You need to trust only the chain id, which is the digest of the genesis document. ",
+      "You need to trust only the chain id, which is the digest of the genesis file. ",
       "A member prints it whenever it starts, and so does ",
       code("consortium config check"),
       ". Compare it with people from several organisations. If you copy it from this page, the ",
@@ -67,9 +67,10 @@ export function about() {
     ),
     facts({
       Checked:
-        "Everything below a green “Checked” banner: transactions and their results, values, " +
-        "histories with names and times, lists, shared tables, agreements, spaces with their " +
-        "rules and readers, and the files that you verify. Your browser starts at the founders' " +
+        "Everything below a green “Checked” banner, unless it is marked as having no proof: " +
+        "transactions and their results, values, histories with names and times, lists, shared " +
+        "tables, agreements, spaces with their rules and readers, and the files that you verify. " +
+        "Your browser starts at the founders' " +
         "keys, follows every change of the committee, verifies a quorum's signatures, and shows " +
         "the data from the Merkle proof. A member cannot omit an entry from a checked list.",
       "Not checked":

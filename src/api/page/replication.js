@@ -5,6 +5,7 @@ import { el, remark, soft, table, tag } from "./dom.js";
 import { pause } from "./members.js";
 import { count, listed, words } from "./shown.js";
 import { lacksScope } from "./token.js";
+import { unprovedHeading } from "./trust.js";
 import { duration, size } from "./units.js";
 
 /** @import { Content } from "./dom.js" */
@@ -36,18 +37,27 @@ export function processTable(processes) {
   return table(["Process", "Database", "State", "Replication lag"], rows);
 }
 
-/** Returns a section that updates itself until the reader leaves. @param {Member} member */
-export async function replication(member) {
+/**
+ * Returns a section that updates itself until the reader leaves.
+ * @param {Member} member
+ * @param {string} [owner] Shows only the processes that copy the tables of this member.
+ */
+export async function replication(member, owner) {
+  const command = owner && (owner === member.status.name ? "share" : "apply");
   /** @returns {Promise<Content[]>} */
   const look = async () => {
     const said = await member.ifPermitted("v1/replication");
     if (!said) return [lacksScope("The replication lag", "monitor")];
     const others = "Only a table's owner knows how far the ledger lags behind its database.";
-    const rest =
-      said.processes.length > 0
-        ? "This member reports its own processes, without a proof. "
-        : "This member reports that it runs neither share nor apply. ";
-    return [processTable(said.processes), remark(rest, others)];
+    /** @type {any[]} */
+    const all = said.processes;
+    const processes = all.filter((it) => !command || it.command === command);
+    const none = command ? `does not run ${command}` : "runs neither share nor apply";
+    const whose = processes.length > 0 ? "runs these processes" : none;
+    return [
+      processTable(processes),
+      remark(`This member ${whose}. `, command !== "share" && others),
+    ];
   };
   const shown = el("div", {}, ...(await look()));
   const refresh = async () => {
@@ -61,5 +71,5 @@ export async function replication(member) {
     }
   };
   void refresh();
-  return el("section", {}, el("h2", {}, "Replication"), shown);
+  return el("section", {}, unprovedHeading("Replication", member.status.name), shown);
 }

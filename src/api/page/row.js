@@ -6,7 +6,7 @@
 import { bytes, hex, join, text } from "./bytes.js";
 import { el, heading, link, note, pager, remark, soft, table, tag } from "./dom.js";
 import { lacking } from "./entries.js";
-import { cell, clipped, COLUMNS_SHOWN, grid, openable } from "./grid.js";
+import { clipped, COLUMNS_SHOWN, grid, openable, startOfDifference } from "./grid.js";
 import { blake3 } from "./hashes.js";
 import { numberIn, to } from "./places.js";
 import * as show from "./shown.js";
@@ -21,6 +21,8 @@ import { verdict, verdictOfAll } from "./trust.js";
 /** @typedef {{version: Version, row: Row | null, why: string}} State `why` explains a null row. */
 
 const [VERSIONS_SHOWN, FIELDS_SHOWN, NAMES_SHOWN] = [25, 100, 3];
+/** The current values have a line each, and so more room than the cells of the history. */
+const FIELD_CHARACTERS = 200;
 /** The most pieces of large rows that one view reads. Each has up to 128 KiB. */
 const PIECES_READ = 32;
 
@@ -92,9 +94,13 @@ function history(schema, states, count) {
   const rows = shown.map(({ version, row }, i) => {
     const cells = columns.map((column) => {
       if (!row) return null;
-      return changes[i]?.includes(column)
-        ? el("mark", {}, openable(row, column))
-        : cell(row, column);
+      // A long value is shown from where it differs from the version below, or else the one above.
+      const changeAt = [i, i - 1].find((at) => changes[at]?.includes(column));
+      if (changeAt === undefined) return openable(row, column);
+      const [after, before] = [changeAt, changeAt + 1].map((at) => states[at].row);
+      const start = startOfDifference(after?.get(column.field), before?.get(column.field));
+      const value = openable(row, column, { start });
+      return changeAt === i ? el("mark", {}, value) : value;
     });
     const when = link(to("block", version.height), show.time(version.time));
     return [
@@ -126,7 +132,7 @@ function current(schema, { version, row, why }, first) {
     .slice(first, first + FIELDS_SHOWN)
     .map((column) => [
       [clipped(column.name), column.isKey && " ", column.isKey && tag("plain", "key")],
-      openable(row, column),
+      openable(row, column, { most: FIELD_CHARACTERS }),
       soft(clipped(column.type)),
     ]);
   return table(["Column", "Value", "Type"], rows);

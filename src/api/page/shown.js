@@ -14,6 +14,8 @@ import { to } from "./places.js";
 const UNSEEN = /([\p{Cc}\p{Cf}\p{Zl}\p{Zp}\p{Default_Ignorable_Code_Point}])/u;
 /** Characters of a key or value in a row of a table. */
 export const BRIEF = 80;
+/** Each invisible character becomes an element, so a value with more of them is shown in hex. */
+const UNSEEN_MAX = 1000;
 
 /** @param {string} word */
 const sign = (word) => el("span", { class: "sign" }, word);
@@ -40,7 +42,10 @@ export function words(written, kept = "") {
  * @param {number} [most] Characters; the rest is only counted.
  */
 export function data(given, most = Infinity, kept = "") {
-  const written = text(given);
+  const decoded = text(given);
+  const pieces = (decoded ?? "").slice(0, 2 * most + 1).split(UNSEEN);
+  const unseen = pieces.filter((piece, i) => i % 2 === 1 && !kept.includes(piece));
+  const written = unseen.length > UNSEEN_MAX ? null : decoded;
   const characters = Array.from((written ?? hex(given)).slice(0, 2 * most + 1));
   return el(
     "span",

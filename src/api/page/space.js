@@ -8,7 +8,7 @@ import { lacking, spaceFacts } from "./entries.js";
 import { numberIn, to } from "./places.js";
 import { rangeOf } from "./queries.js";
 import * as show from "./shown.js";
-import { verdict } from "./trust.js";
+import { unprovedHeading, verdict } from "./trust.js";
 import { size } from "./units.js";
 import { usage } from "./usage.js";
 
@@ -119,7 +119,7 @@ export async function space(member, { subject, options }) {
     readers
       ? readersTable(readers)
       : el("p", { class: "note" }, "Every member can read this space. It is not encrypted."),
-    el("h2", {}, "Usage"),
+    unprovedHeading("Usage", member.status.name),
     el("p", {}, contents(list), " Storage is charged to the accounts of its owner and writers:"),
     accounts,
   ];

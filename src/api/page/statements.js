@@ -71,8 +71,12 @@ function ofTransaction(proved, application) {
     : "an operation";
   const signed = say`the key ${show.short(proved.client)} signed ${what}`;
   const outcome = proved.code === 0 ? "executed" : "rejected";
+  const { height, time } = proved.certified;
+  const at = proved.height === height && say`, at ${show.time(time)}`;
+  const block = say`block ${show.number(proved.height)}${at}`;
+  const nameless = "The file does not prove a name for that key.";
   return [
-    say`${signed}, which the ledger ${outcome} in block ${show.number(proved.height)}.`,
+    say`${signed}, which the ledger ${outcome} in ${block}. ${nameless}`,
     ...provedFacts(proved, operation),
   ];
 }

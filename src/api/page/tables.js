@@ -261,7 +261,7 @@ export async function tableRows(member, { subject, options }) {
   const [page, position, lag] = await Promise.all([
     rowsOf(member, table, typed, { from, at, limit: ROWS_SHOWN }),
     positionOf(member, owner),
-    replication(member),
+    replication(member, owner),
   ]);
   // The first column links to each row, and shows all the values of its key.
   const others = schema.columns.filter(({ isKey }) => !isKey);
@@ -280,7 +280,6 @@ export async function tableRows(member, { subject, options }) {
   });
 
   const label = "Rows whose key begins with";
-
   const field = { id: "row", "aria-label": label, placeholder: `${label}…`, value: typed };
   const here = (/** @type {Record<string, string | number | Uint8Array>} */ more) =>
     to("table", subject, { ...(typed && { key: typed }), ...more });
@@ -296,9 +295,8 @@ export async function tableRows(member, { subject, options }) {
     remark(
       at !== undefined && ["This is the state after block ", show.blockLink(at), ". "],
       hidden > 0 && `Open a row to see ${show.count(hidden, "more column")}. `,
-      "Rows are sorted by their keys as text. The owner last wrote at ",
-      lastWrite(position.time),
-      ".",
+      "Rows are sorted by their keys as text.",
+      position.time && el("span", {}, " The owner last wrote at ", lastWrite(position.time), "."),
     ),
     pager({
       "First page": from.length > 0 && here({}),

@@ -61,7 +61,7 @@ function use(token) {
 export function denied(error) {
   const cause = [words(Object.values(error.causes)[0]), "."];
   if (error.code !== "unauthenticated") {
-    const rest = " Other pages may still work, for example the search for a whole key.";
+    const rest = " Overview and Verify work with any scope.";
     return [
       heading("", "Your credentials lack a scope"),
       note("open", "This member reports:", cause, rest),

@@ -76,7 +76,11 @@ export function provedFacts(proved, operation) {
   const isOwnBlock = proved.height === proved.certified.height;
   // A put says in one byte whether it replaced something.
   const result = operation?.name === "put" && proved.code === 0 ? null : proved.result;
+  const isPending =
+    proved.code === 0 && operation?.transaction && !text(proved.result)?.startsWith("executed ");
+  const pending = "The changes below take effect only if all parties accept the agreement.";
   return [
+    isPending && note("open", "This operation did not execute the agreement.", pending),
     facts({
       Outcome: [
         show.outcome(proved.code, proved.codeName),

@@ -53,7 +53,7 @@ export function trustBar(changed) {
     return el("div", { class: "row" }, said, forget);
   }
   const [pin, wrong] = [el("input", { type: "checkbox" }), el("p", { role: "alert" })];
-  const name = "Chain id: the digest of the genesis document";
+  const name = "Chain id: the digest of the genesis file";
   const form = asking({ id: "chain", "aria-label": name, placeholder: name }, "Check", (typed) => {
     const digest = typed.replace(/\s/g, "").toLowerCase();
     if (/^[0-9a-f]{64}$/.test(digest)) {
@@ -128,6 +128,10 @@ export function verdictOfFile({ genesis }, proved, statement) {
 /** Marks a whole view as one member's claim. @param {string} name */
 export const unproved = (name) =>
   el("span", { class: "tag claim" }, "as ", words(name), " reports it, not proved");
+
+/** The heading of a part that has no proof, in a view whose other parts do. */
+export const unprovedHeading = (/** @type {string} */ title, /** @type {string} */ name) =>
+  el("div", { class: "title" }, el("h2", {}, title), unproved(name));
 
 /** Stands below what has no proof. @param {string} what */
 export const hearsay = (what) => remark(`${what}: reported by this member, without a proof.`);

@@ -18,15 +18,18 @@ import { size } from "./units.js";
 
 /** The largest proof file that the ledger writes. A larger file is not even read. */
 const FILE_BYTES_MAX = 64 << 20;
+/** Other files are not parsed, because that can take long and the error would quote them. */
+const BEGINNING = /^\s*\{\s*"proof"\s*:/;
+const BEGINNING_BYTES = 64;
 
-/** @type {File | undefined} */
-let chosen;
+/** @type {File[]} */
+let chosen = [];
 let showAgain = () => {};
 
-/** @param {File | undefined} file */
-function choose(file) {
-  if (!file) return;
-  chosen = file;
+/** @param {FileList | null} files */
+function choose(files) {
+  if (!files?.length) return;
+  chosen = Array.from(files);
   if (here().view === "verify") showAgain();
   else location.assign(to("verify"));
 }
@@ -40,12 +43,12 @@ export function acceptFiles(show) {
       // The browser would otherwise leave the page and open the file.
       event.preventDefault();
       document.body.classList.toggle("dragging", type === "dragover");
-      if (type === "drop") choose(event.dataTransfer.files[0]);
+      if (type === "drop") choose(event.dataTransfer.files);
     });
   }
   // A disclosed value should not reappear when someone opens this view later.
   addEventListener("hashchange", () => {
-    if (here().view !== "verify") chosen = undefined;
+    if (here().view !== "verify") chosen = [];
   });
 }
 
@@ -55,7 +58,13 @@ async function check(member, file) {
     note("bad", "This file proves nothing:", why, "."),
   ];
   if (file.size > FILE_BYTES_MAX) return invalid(`a proof has at most ${size(FILE_BYTES_MAX)}`);
-  const content = await file.text().catch(() => null);
+  const read = (/** @type {Blob} */ blob) => blob.text().catch(() => null);
+  const beginning = await read(file.slice(0, BEGINNING_BYTES));
+  if (beginning !== null && !BEGINNING.test(beginning)) {
+    const how = el("code", {}, "consortium get KEY --proof FILE");
+    return invalid(["it is not a proof or disclosure file. To get one, run ", how]);
+  }
+  const content = await read(file);
   if (content === null) return [note("bad", "The file cannot be read.", "Choose it again.")];
   let proved;
   try {
@@ -76,8 +85,8 @@ async function check(member, file) {
 /** @type {View} */
 export async function verify(member) {
   const input = el("input", { type: "file", id: "file" });
-  input.onchange = () => choose(input.files?.[0]);
-  const file = chosen;
+  input.onchange = () => choose(input.files);
+  const [file, ...others] = chosen;
   const picker = el(
     "label",
     { class: "note drop" },
@@ -86,5 +95,11 @@ export async function verify(member) {
     input,
   );
   if (!file) return [heading("", "Verify a file"), picker];
-  return [heading("File", clipped(file.name)), ...(await check(member, file)), picker];
+  const lead = `Only the first of ${chosen.length} files was checked.`;
+  return [
+    heading("File", clipped(file.name)),
+    others.length > 0 && note("open", lead, "Drop the others one at a time."),
+    ...(await check(member, file)),
+    picker,
+  ];
 }
