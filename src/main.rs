@@ -2,6 +2,11 @@
 
 use std::process::ExitCode;
 
+/// A member allocates and frees tree pages of many sizes on different threads, which takes much
+/// longer with the allocator of the C library.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 fn main() -> ExitCode {
     consortium::cli::main(std::env::args_os())
 }
