@@ -270,6 +270,12 @@ fn check_offline_proofs(place: &Place) {
         )));
         assert_has(&statement(place, "offline.proof"), want);
     }
+    // The statement quotes an unusual prefix, but the field that scripts read does not.
+    place.done(&words(&format!("list a:b --proof odd.proof {OFFLINE}")));
+    assert_has(&statement(place, "odd.proof"), r#"list, prefix "a:b""#);
+    let verify = "verify --genesis ledger/genesis.json --proof odd.proof";
+    let report = place.json(&words(verify));
+    assert_eq!(report["proof"]["page"]["query"], "list, prefix a:b");
     for (question, want) in [
         ("get people/2", "was forgotten"),
         ("get nothing", "is absent"),

@@ -12,22 +12,18 @@ use crate::client::confidential::{Header, is_private};
 const VALUE_MAX: usize = 60;
 
 /// Describes `query` in words. `time_us` is the time of the state that was read. If the query asks
-/// about a later time, the text says that the answer is known only up to `time_us`.
-pub(crate) fn question(query: &Query, time_us: u64) -> String {
+/// about a later time, the text says that the answer is known only up to `time_us`. `text` formats
+/// the keys and names.
+pub(crate) fn question(query: &Query, time_us: u64, text: fn(&[u8]) -> String) -> String {
+    let described = describe(query, text);
     if query.looks_beyond(time_us) {
-        format!(
-            "{}, as far as known at {}",
-            describe(query),
-            time::write(time_us)
-        )
+        format!("{described}, as far as known at {}", time::write(time_us))
     } else {
-        describe(query)
+        described
     }
 }
 
-fn describe(query: &Query) -> String {
-    // Whoever made a proof chose its query, so a key must not pass for a part of the question.
-    let text = super::super::terminal::word;
+fn describe(query: &Query, text: fn(&[u8]) -> String) -> String {
     let at = |preposition, at: &Option<_>| {
         at.iter()
             .map(|at| format!(" {preposition} {at}"))

@@ -234,7 +234,8 @@ impl Report {
                     let (statement, table) = statement::page(&query, &answer, header);
                     self.statement = Some(statement);
                     let page = answer.to_json(&query);
-                    let query = show::question(&query, header.timestamp_us);
+                    // Scripts read this field, so it quotes less than the statement does.
+                    let query = show::question(&query, header.timestamp_us, show::text);
                     self.proof = Some(ProofReport::Page { query, page, table });
                     return;
                 }

@@ -109,7 +109,7 @@ fn listing(query: &Query, answer: &Answer, header: &Header) -> String {
     } else {
         "It had no others."
     };
-    let question = show::question(query, header.timestamp_us);
+    let question = question(query, header.timestamp_us);
     let items = |count: usize, noun: &str| {
         let plural = if count == 1 { "" } else { "s" };
         format!("the query '{question}' had the {count} {noun}{plural} below. {rest}")
@@ -138,6 +138,11 @@ fn listing(query: &Query, answer: &Answer, header: &Header) -> String {
         Query::Spaces(_) => items(answer.spaces.len(), "space"),
         _ => format!("the query '{question}' had the answer below."),
     }
+}
+
+/// Whoever made a proof chose its query, so a key must not pass for a part of the question.
+fn question(query: &Query, time_us: u64) -> String {
+    show::question(query, time_us, terminal::word)
 }
 
 fn moment(header: &Header) -> String {
@@ -235,11 +240,11 @@ mod tests {
 
     #[test]
     fn the_proof_of_an_odd_prefix_does_not_read_like_that_of_another_query() {
-        let question = |prefix: &str| {
+        let asked = |prefix: &str| {
             let query = Query::List(Range::of(prefix.as_bytes().to_vec()), None);
-            show::question(&query, 0)
+            question(&query, 0)
         };
-        assert_eq!(question("invoices/"), "list, prefix invoices/");
-        assert_eq!(question("a/, from a/"), r#"list, prefix "a/, from a/""#);
+        assert_eq!(asked("invoices/"), "list, prefix invoices/");
+        assert_eq!(asked("a/, from a/"), r#"list, prefix "a/, from a/""#);
     }
 }
