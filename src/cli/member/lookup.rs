@@ -22,7 +22,7 @@ use crate::crypto::Digest;
 const PREFIX_DIGITS_MIN: usize = 4;
 
 /// Returns whether `text` could be the start of an id.
-pub(super) fn is_like_id(text: &str) -> bool {
+pub(crate) fn is_like_id(text: &str) -> bool {
     text.len() >= PREFIX_DIGITS_MIN && text.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
 

@@ -16,6 +16,7 @@ use super::super::args::Common;
 use super::super::confidential::reading::{Decrypter, ReadAs};
 use super::super::error_probability;
 use super::super::failure::Failure;
+use super::super::member::lookup::is_like_id;
 use super::super::operation_words::Explainer;
 use super::super::output::{Output, say};
 use super::super::records::key_of;
@@ -259,7 +260,10 @@ async fn of_archive(
     }
     archive.hide_progress();
     archive.note_end();
-    if let (Some(Whose::Name(name)), false) = (&args.signer, has_matched) {
+    if let Some(Whose::Name(name)) = &args.signer
+        && !has_matched
+        && name.split('/').next().is_some_and(is_like_id)
+    {
         say(format!(
             "note: nothing matches the signer {name}; with --archive, only founders are found by id"
         ));
