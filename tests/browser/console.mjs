@@ -459,6 +459,7 @@ test("a dropped file is checked, and the page says in words what it proves", asy
   await run("bob", "submit", "--proof", "put.proof", "put", HOSTILE, "paid");
   const put = await drop(pathOf("put.proof"), CHECKED);
   assert.match(put, /proves that the key \w+… signed the operation put of .* executed in block/);
+  assert.match(put, /lists that key for the founder bob\./);
   await assertInert(2);
   await ledger.run("get", "--proof", "value.proof", "orders/1", "--dir", "ledger");
   await drop(pathOf("value.proof"), /Checked.*proves that .*orders\/1.*"cents": 5/s);

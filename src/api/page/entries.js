@@ -264,7 +264,7 @@ export async function spaces(member, { options }) {
   return [
     heading("", "Spaces"),
     remark(
-      "A space is a key prefix with an owner and rules. ",
+      "A space is a key prefix with an owner and writers. ",
       "Open a space to see its rules, readers and usage.",
     ),
     verdict(member, page, "spaces"),

@@ -132,7 +132,7 @@ function membersTable(health, members, membership) {
     const standing = entries.get(it.id)?.status ?? (it.seated ? "seated" : "no seat");
     const roles = [
       standing !== "seated" && words(standing.replaceAll("_", " ")),
-      it.leader && "leader",
+      it.leader && it.state === "up" && "leader",
       it.is_self && "serves this page",
     ];
     const lag = it.lag === null ? soft("unknown") : count(it.lag, "block");

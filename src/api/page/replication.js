@@ -52,12 +52,12 @@ export async function replication(member, owner) {
     /** @type {any[]} */
     const all = said.processes;
     const processes = all.filter((it) => !command || it.command === command);
-    const none = command ? `does not run ${command}` : "runs neither share nor apply";
-    const whose = processes.length > 0 ? "runs these processes" : none;
-    return [
-      processTable(processes),
-      remark(`This member ${whose}. `, command !== "share" && others),
-    ];
+    const code = (/** @type {string} */ name) => el("code", {}, name);
+    const none = command
+      ? ["This member does not run ", code(command), ". "]
+      : ["This member runs neither ", code("share"), " nor ", code("apply"), ". "];
+    const remarks = [...(processes.length > 0 ? [] : none), command !== "share" && others];
+    return [processTable(processes), remarks.some(Boolean) && remark(...remarks)];
   };
   const shown = el("div", {}, ...(await look()));
   const refresh = async () => {

@@ -131,7 +131,11 @@ function current(schema, { version, row, why }, first) {
   const rows = schema.columns
     .slice(first, first + FIELDS_SHOWN)
     .map((column) => [
-      [clipped(column.name), column.isKey && " ", column.isKey && tag("plain", "key")],
+      [
+        el("span", { class: "column" }, clipped(column.name)),
+        column.isKey && " ",
+        column.isKey && tag("plain", "key"),
+      ],
       openable(row, column, { most: FIELD_CHARACTERS }),
       soft(clipped(column.type)),
     ]);

@@ -14,6 +14,7 @@ import { operationOf, provedFacts } from "./transaction.js";
 
 /** @import { FoundRules } from "./answers.js" */
 /** @import { Content } from "./dom.js" */
+/** @import { Genesis } from "./genesis.js" */
 /** @import { ProvedPage, ProvedTransaction, Verifier } from "./proofs.js" */
 /** @import { Moment } from "./queries.js" */
 /** @import { Entry, Version } from "./records.js" */
@@ -62,8 +63,8 @@ function appliedRules(found) {
   return [el("h2", {}, "Rules that applied to it"), rulesTable(found)];
 }
 
-/** @param {ProvedTransaction} proved @param {string} application @returns {Statement} */
-function ofTransaction(proved, application) {
+/** @param {ProvedTransaction} proved @param {Genesis} genesis @returns {Statement} */
+function ofTransaction(proved, { application, founders }) {
   const operation = operationOf(proved, application);
   const subject = [operation?.key, operation?.prefix].find((it) => it instanceof Uint8Array);
   const what = operation
@@ -74,9 +75,12 @@ function ofTransaction(proved, application) {
   const { height, time } = proved.certified;
   const at = proved.height === height && say`, at ${show.time(time)}`;
   const block = say`block ${show.number(proved.height)}${at}`;
-  const nameless = "The file does not prove a name for that key.";
+  const founder = founders.find((it) => it.identity === proved.client);
+  const whose = founder
+    ? say`The genesis file lists that key for the founder ${show.words(founder.name)}.`
+    : "The file does not prove a name for that key.";
   return [
-    say`${signed}, which the ledger ${outcome} in ${block}. ${nameless}`,
+    say`${signed}, which the ledger ${outcome} in ${block}. ${whose}`,
     ...provedFacts(proved, operation),
   ];
 }
@@ -168,13 +172,13 @@ function ofPage(page) {
 }
 
 /**
- * @param {ReturnType<Verifier["check"]>} proved @param {string} application
+ * @param {ReturnType<Verifier["check"]>} proved @param {Genesis} genesis
  * @returns {Statement}
  */
-export function statementOf(proved, application) {
+export function statementOf(proved, genesis) {
   switch (proved.kind) {
     case "transaction":
-      return ofTransaction(proved, application);
+      return ofTransaction(proved, genesis);
     case "value": {
       const [{ key, value }, now] = [proved, when(null, proved.certified.height)];
       return [say`${key} had ${value ? "this" : "no"} value ${now}.`, value && valueOf(key, value)];

@@ -73,7 +73,7 @@ async function check(member, file) {
     if (!(error instanceof ProofError)) throw error;
     return invalid(words(error.message.slice(0, 300)));
   }
-  const [sentence, ...details] = statementOf(proved, member.genesis.application);
+  const [sentence, ...details] = statementOf(proved, member.genesis);
 
   return [
     verdictOfFile(member, proved, sentence),
