@@ -1,5 +1,7 @@
 //! Checks that the programs and the stored data of earlier releases keep working.
 
+mod fixture;
+mod format_3;
 #[cfg(all(feature = "hbbft", feature = "lab"))]
 mod public_api;
 mod renamed;

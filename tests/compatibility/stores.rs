@@ -1,24 +1,18 @@
-//! Ledgers, answers and programs of earlier releases go on in this one.
+//! Checks that the ledgers of formats 1 and 2, and a program of the first release, keep working.
 //!
-//! Source: `tests/compatibility/`, made by commit c4c1c58, which wrote formats of version 1. In: a
-//! `dev` folder of four members for each engine of tables, its archive, a client's home, what its
-//! verbs said, and the source of an application. Out: today's program says the same and goes on.
-//! `format-2.tar` is the same of a ledger of format 2, with names, votes, spaces and forgotten
-//! values both below its checkpoint and above.
-//! Holds: nothing in that folder ever changes; a release that changes a format adds its own beside.
-//! Elsewhere: bytes that are signed or hashed (`golden`), both releases in one committee
-//! (`examples/campaign`, neighbours).
+//! Commit c4c1c58 wrote `redb.tar` and `sled.tar`, which have a ledger of format 1 for each storage
+//! engine. `format-2.tar` has a ledger of format 2, with names, votes, spaces and forgotten values
+//! both before and after its checkpoint. Each also has the output of some commands, and today's
+//! program must print the same.
 
-use std::fs::{self, Permissions};
-use std::os::unix::fs::PermissionsExt;
+use std::fs;
 use std::path::{Path, PathBuf};
 
+use crate::fixture::{settle_ports, told, unpack, verifies};
 use crate::support::{Dev, Place};
 use serde_json::{Value, json};
 
 const MEMBERS: usize = 4;
-/// Length of a member's log file in each archive, which leaves out the zeros at its end.
-const LOG_FILE_MIB: [(&str, u64); 3] = [("redb", 64), ("sled", 64), ("format-2", 1)];
 /// The view rotates after so many blocks, so that as many more reach a view whose keys are new.
 const ROTATION_BLOCKS: usize = 16;
 
@@ -73,8 +67,7 @@ fn a_ledger_of_format_2_goes_on_with_its_names_spaces_and_history() {
 
 #[test]
 fn a_ledger_of_format_2_is_upgraded_with_its_history_and_proofs() {
-    let place = Place::new();
-    unpack("format-2", &place);
+    let place = unpack("format-2.tar");
     settle_ports(&place);
     let dev = Dev::start(&place, &[]);
     let upgraded = place.json(&["upgrade", "consent", "--format", "3", "--dir", "ledger"]);
@@ -154,8 +147,7 @@ fn an_application_of_the_first_release_runs_unchanged() {
 
 /// Opens the ledger in the archive `name`, holds it against what was true then, and stops it.
 fn goes_on(name: &str) -> Place {
-    let place = Place::new();
-    unpack(name, &place);
+    let place = unpack(&format!("{name}.tar"));
     verifies(&place);
     settle_ports(&place);
     let dev = Dev::start(&place, &[]);
@@ -172,20 +164,6 @@ fn goes_on(name: &str) -> Place {
     assert_eq!(dev.0.end("INT"), Some(0));
     verifies(&place);
     place
-}
-
-/// Every folder, the archive and the proofs hold against the genesis document.
-fn verifies(place: &Place) {
-    let verify = |words: &[&str]| {
-        place.done(&[&["verify", "--genesis", "ledger/genesis.json"], words].concat());
-    };
-    for number in 0..MEMBERS {
-        verify(&["--dir", &format!("ledger/member-{number}")]);
-    }
-    verify(&["--archive", "archive"]);
-    for proof in ["submit.proof", "get.proof", "absent.proof"] {
-        verify(&["--proof", proof]);
-    }
 }
 
 /// Every member is who it was, at its height or above.
@@ -269,76 +247,6 @@ fn still_says(now: &Value, before: &Value) -> bool {
 
 fn status(place: &Place) -> Value {
     place.json(&["status", "--dir", "ledger"])
-}
-
-/// What a verb said when the ledger was made.
-fn told(place: &Place, what: &str) -> Value {
-    let text = fs::read(place.path(&format!("{what}.json"))).expect("is there");
-    serde_json::from_slice(&text).expect("JSON")
-}
-
-/// Moves the members to ports that are free here, as `docs/operate/configure.md` tells those who
-/// move one: the genesis document names the old ones for ever.
-fn settle_ports(place: &Place) {
-    place.done(&["init", "--members", &MEMBERS.to_string(), "--dir", "ports"]);
-    let settings = |folder: &str, number: usize| {
-        let path = place.path(&format!("{folder}/member-{number}/member.toml"));
-        (fs::read_to_string(&path).expect("is there"), path)
-    };
-    let free: Vec<toml::Table> = (0..MEMBERS)
-        .map(|number| settings("ports", number).0.parse().expect("settings"))
-        .collect();
-    let peers = free.iter().enumerate();
-    let peers = peers.map(|(number, free)| format!("member-{number} = {}\n", free["listen_p2p"]));
-    let peers: String = peers.collect();
-    for (number, free) in free.iter().enumerate() {
-        let (text, path) = settings("ledger", number);
-        let lines = text.lines().map(|line| match line.split_once(" = ") {
-            Some((key, _)) if key.starts_with("listen_") => format!("{key} = {}\n", free[key]),
-            _ => format!("{line}\n"),
-        });
-        let text: String = lines.collect();
-        assert!(
-            text.ends_with("[peers]\n"),
-            "the table of peers is the last"
-        );
-        fs::write(path, text + &peers).expect("written");
-    }
-}
-
-/// Unpacks the plain tar archive (POSIX.1-1988, ustar) called `name` into `place`.
-fn unpack(name: &str, place: &Place) {
-    let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/compatibility");
-    let bytes = fs::read(archive.join(format!("{name}.tar"))).expect("is there");
-    let known = LOG_FILE_MIB.iter().find(|(known, _)| *known == name);
-    let (_, mib) = known.expect("one of the archives");
-    let mut rest = &bytes[..];
-    while let Some((head, behind)) = rest.split_at_checked(512).filter(|(head, _)| head[0] != 0) {
-        let text = |from: usize, length: usize| {
-            let field = head[from..from + length].split(|byte| *byte == 0).next();
-            str::from_utf8(field.expect("one piece")).expect("text")
-        };
-        let number =
-            |from, length| u32::from_str_radix(text(from, length).trim(), 8).expect("octal");
-        let path = place.path(text(345, 155)).join(text(0, 100));
-        let length = number(124, 12) as usize;
-        match head[156] {
-            b'5' => fs::create_dir_all(&path).expect("a folder"),
-            _ => fs::write(&path, &behind[..length]).expect("written"),
-        }
-        if path
-            .parent()
-            .is_some_and(|folder| folder.ends_with("data/log"))
-        {
-            let file = fs::File::options()
-                .write(true)
-                .open(&path)
-                .expect("is there");
-            file.set_len(mib << 20).expect("a longer file");
-        }
-        fs::set_permissions(&path, Permissions::from_mode(number(100, 8))).expect("chmod");
-        rest = &behind[length.next_multiple_of(512)..];
-    }
 }
 
 /// The program of `tests/compatibility/accounts.rs`. It is an example of this package, which

@@ -1,0 +1,251 @@
+//! Opens the stored ledgers of format 3, which `script/write_ledgers.py` has written.
+//!
+//! One was founded with format 3, and the other was upgraded from format 2. In each, the file
+//! `expected.json` lists the results and values that the script asked for. The stored blocks are
+//! years old, so the first new block expires the agreements and the history outside spaces.
+
+use std::collections::BTreeSet;
+use std::fs;
+
+use consortium::application::records::code_name;
+use serde_json::{Value, json};
+
+use crate::fixture::{founders, settle_ports, told, unpack, verifies, verify};
+use crate::support::{Dev, Place, code, err};
+
+const FOUNDED: &str = "format-3.tar.xz";
+const UPGRADED: &str = "format-3-upgraded.tar.xz";
+
+#[test]
+fn a_ledger_of_format_3_has_every_operation_and_code_and_replays_identically() {
+    let place = unpack(FOUNDED);
+    let events = replays_identically(&place);
+
+    let kinds = BTreeSet::from_iter(events.iter().map(|event| kind(&event["operation"])));
+    let older = "put get del cas raw transact create_space change_space forget remove_space";
+    let added = "15 16 17 18 19 1a 1b 1c 1d 1e 0020 0021";
+    for kind in older.split(' ').chain(added.split(' ')) {
+        assert!(kinds.contains(kind), "no operation {kind} in {kinds:?}");
+    }
+    // Members reject malformed operations before ordering them, so `limits` has that code.
+    let names = "done absent mismatch full malformed raw denied fixed unmet occupied needs_vote \
+                 bad_rules no_space forgettable costly reserved rule confidential stale_epoch \
+                 agreement";
+    for (code, name) in (0..).zip(names.split(' ')) {
+        assert_eq!(code_name(code), Some(name));
+        let occurs = events.iter().any(|event| event["result"]["code"] == code);
+        assert!(occurs || name == "malformed", "no result {name}");
+    }
+    let queries = "record list history diff spaces rules confidential reading-keys agreement \
+                   agreements provenance";
+    let proofs = &told(&place, "expected")["proofs"];
+    for query in queries.split(' ') {
+        assert!(proofs[format!("{query}.proof")].is_array(), "{query}");
+    }
+
+    // The rows `j` and `m` exist only during a removal and in a successor, so `limits` has them.
+    let restore = "restore --archive archive --genesis ledger/genesis.json --dir successor";
+    place.done(&words(restore));
+    let state = fs::read(place.path("successor/genesis.state")).expect("a state file");
+    assert_eq!(row_kinds(&state), "!acdefghknprswxy");
+}
+
+#[test]
+fn a_ledger_that_was_upgraded_to_format_3_replays_identically() {
+    replays_identically(&unpack(UPGRADED));
+}
+
+#[test]
+fn a_ledger_of_format_3_resumes_with_its_rules_readers_and_open_ballots() {
+    let place = unpack(FOUNDED);
+    let (dev, expected) = resume(&place);
+    let text = |field: &str| expected[field].as_str().expect("an id");
+
+    // The client's stored id still refers to the transaction that has executed.
+    let again = "submit --key shop --id order-17 put notes/2 ordered --dir ledger";
+    assert_eq!(place.json(&words(again))["height"], expected["repeated"]);
+
+    let invoice = r#"put invoices/1 {"order":"17","status":"due","cents":500}"#;
+    let rule = "only the bank marks an invoice paid";
+    fails(&place, &format!("submit --as alice {invoice}"), rule);
+    fails(&place, "submit --key unknown put a b", "not listed");
+
+    // The agreement was open in the last stored block, and its deadline has passed since.
+    let accept = format!("accept {} --as carol", text("open_agreement"));
+    fails(&place, &accept, "agreement");
+    fails(&place, "get contracts/2", "");
+
+    // Bob has asked for this change of a joint space, and two members have voted for dave's share.
+    run(&place, "space change joint/ --add-writers carol --as alice");
+    run(&place, "submit --as carol put joint/1 x");
+    let create = "space create dave/s/ --writers dave --as dave";
+    fails(&place, create, "dave has used its share of spaces (0)");
+    let approve = format!("member approve {} --dir ledger/alice", text("open_ballot"));
+    place.done(&words(&approve));
+    run(&place, create);
+
+    // The stored keys, grants and remembered spaces also work for new values.
+    run(&place, "submit --as bob put _private/alice/deals/5 today");
+    assert_eq!(
+        run(&place, "get _private/alice/deals/5 --key shop"),
+        "today\n"
+    );
+    fails(&place, "get _private/alice/deals/5 --as carol", "");
+
+    let dave = place.json(&["config", "print", "--dir", "ledger/dave"]);
+    let api = format!(
+        "http://{}",
+        dave["listen_api"].as_str().expect("an address")
+    );
+    let get = format!("get greeting --api {api} --genesis ledger/genesis.json");
+    assert_eq!(code(&place.run(&words(&get))), 1, "dave requires a token");
+    let get = format!("{get} --token-file auditor.token");
+    assert_eq!(place.done(&words(&get)), "hello\n");
+
+    #[cfg(feature = "postgres")]
+    applies_the_tables(&place);
+    stop(&place, dev);
+}
+
+#[test]
+fn a_ledger_that_was_upgraded_to_format_3_resumes() {
+    let place = unpack(UPGRADED);
+    let (dev, expected) = resume(&place);
+    for member in founders(&place) {
+        let dir = format!("ledger/{member}");
+        let status = place.json(&["upgrade", "status", "--dir", &dir]);
+        assert_eq!(status["rules"], json!({"format": 3, "revision": 0}));
+        assert_eq!(status["since"], expected["since"]);
+
+        // The transactions of a revoked client stay remembered, under an account of their own.
+        let usage = place.json(&["usage", "--dir", &dir]);
+        let named = |list: &Value, field: &str, name: &str| {
+            let mut all = list.as_array().expect("a list").iter();
+            all.find(|it| it[field] == name).expect(name).clone()
+        };
+        let transactions = named(&usage["resources"], "resource", "transactions");
+        let former = named(&transactions["accounts"], "member", "former#keys");
+        assert_eq!(former["used"], expected["flood"]);
+    }
+    fails(&place, "submit --as bob put notes/1 today", "both sign");
+    run(&place, "submit --as bob put bob/3 today");
+    assert_eq!(run(&place, "get bob/3"), "today\n");
+    stop(&place, dev);
+}
+
+/// Verifies everything offline, and returns the events that executing the archive produces.
+fn replays_identically(place: &Place) -> Vec<Value> {
+    verifies(place);
+    let expected = told(place, "expected");
+    for (file, texts) in expected["proofs"].as_object().expect("proofs") {
+        let shown = verify(place, "--proof", file).to_string();
+        for text in texts.as_array().expect("a list") {
+            let text = text.as_str().expect("text");
+            assert!(shown.contains(text), "{file} lacks {text}: {shown}");
+        }
+    }
+    let tail = "tail --archive archive --genesis ledger/genesis.json --from 0 -o json";
+    let events = place.done(&words(tail));
+    let events = events.lines().map(serde_json::from_str);
+    let events: Vec<Value> = events.collect::<Result<_, _>>().expect("JSON");
+    for wanted in expected["results"].as_array().expect("a list") {
+        let event = &events[wanted["event"].as_u64().expect("a number") as usize];
+        let result = &event["result"];
+        let mut bytes = result["value"].as_str().expect("a result").to_owned();
+        if result["encoding"] == "utf8" {
+            bytes = hex::encode(bytes);
+        }
+        let found = json!({"event": event["sequence"], "code": result["code"], "bytes": bytes});
+        assert_eq!(found, *wanted, "{event}");
+    }
+    events
+}
+
+/// Starts the members, and checks that the stored commands print what they did before. Alice starts
+/// from her local database, and bob has to rebuild his from the checkpoint and the log.
+fn resume(place: &Place) -> (Dev, Value) {
+    settle_ports(place);
+    fs::remove_dir_all(place.path("ledger/bob/data/tables")).expect("a database");
+    let (dev, expected) = (Dev::start(place, &[]), told(place, "expected"));
+    place.agree(&["--dir", "ledger"], founders(place).len());
+    for read in expected["reads"].as_array().expect("a list") {
+        let command = read["command"].as_str().expect("a command");
+        match read["output"].as_str() {
+            Some(output) => assert_eq!(run(place, command).trim_end(), output, "{command}"),
+            None => fails(place, command, ""),
+        }
+    }
+    (dev, expected)
+}
+
+/// Stops the members once they agree, and replays the old and the new blocks of one of them.
+fn stop(place: &Place, dev: Dev) {
+    place.agree(&["--dir", "ledger"], founders(place).len());
+    assert_eq!(dev.0.end("INT"), Some(0));
+    verify(place, "--dir", "ledger/alice");
+}
+
+/// Checks that `apply` copies alice's tables, and decrypts the one that she has shared with bob.
+#[cfg(feature = "postgres")]
+fn applies_the_tables(place: &Place) {
+    let Some(server) = super::postgres::Server::new("", &[]) else {
+        return;
+    };
+    let mut apply = place.program(&["apply", &server.url("postgres"), "--dir", "ledger/bob"]);
+    let _apply = crate::support::Running(apply.spawn().expect("it starts"));
+    let rows = "(SELECT string_agg(t::text, '' ORDER BY id) FROM alice_for_bob.invoice t)";
+    let is_copied = format!(
+        "{rows} = '(1,copied-row)(2,updated-row)(4,entering-row)' \
+         AND (SELECT sum(length(content)) FROM alice.document) = 140005 \
+         AND (SELECT count(*) FROM alice.log WHERE line = 'same') = 2"
+    );
+    place.until("the shared rows", || {
+        server.comes_true("postgres", &is_copied, 1).then_some(())
+    });
+}
+
+fn words(line: &str) -> Vec<&str> {
+    line.split(' ').collect()
+}
+
+/// Runs a command on the ledger, and returns its output.
+fn run(place: &Place, line: &str) -> String {
+    place.done(&words(&format!("{line} --dir ledger")))
+}
+
+/// Runs a command on the ledger that must fail with `reason`.
+fn fails(place: &Place, line: &str, reason: &str) {
+    let output = place.run(&words(&format!("{line} --dir ledger")));
+    let message = err(&output);
+    assert_eq!(code(&output), 1, "{line}: {message}");
+    assert!(message.contains(reason), "{line}: {message}");
+}
+
+/// Returns the name of an event's operation, or its tag if events show it in hex. For a proposal to
+/// vote on an operation of the application, it returns the tag of that operation.
+fn kind(operation: &Value) -> &str {
+    match (operation.as_str(), operation["bytes"].as_str()) {
+        (Some(digits), _) => &digits[..2],
+        (_, Some(own)) if own.starts_with("0015") => &own[12..14],
+        (_, Some(own)) => &own[..4],
+        (None, None) => {
+            let mut names = operation.as_object().expect("an operation").keys();
+            names.next().expect("a name")
+        }
+    }
+}
+
+/// Returns the distinct first bytes of the keys in a successor's state file.
+fn row_kinds(state: &[u8]) -> String {
+    let rest = state.strip_prefix(b"consortium state 1\n");
+    let (executed, rest) = rest.and_then(<[u8]>::split_first_chunk).expect("a count");
+    let mut rest = &rest[48 * u64::from_le_bytes(*executed) as usize + 8..];
+    let keys_and_values = std::iter::from_fn(|| {
+        let (length, after) = rest.split_first_chunk()?;
+        let (part, after) = after.split_at(u32::from_le_bytes(*length) as usize);
+        rest = after;
+        Some(part)
+    });
+    let kinds = keys_and_values.step_by(2).map(|key| char::from(key[0]));
+    BTreeSet::from_iter(kinds).into_iter().collect()
+}
