@@ -3,6 +3,7 @@
 
 import { checkCall } from "./arguments.js";
 import { bytes, hex, startsWith, text, unhex } from "./bytes.js";
+import { isPrivate } from "./disclosure.js";
 import { need } from "./errors.js";
 import * as format3 from "./format3.js";
 import { codeName, digestIn, standIn, transact } from "./operations.js";
@@ -108,7 +109,9 @@ export class BusinessRules {
 
   /** Keeps the values of forgettable spaces from the member. @param {Uint8Array} operation */
   async #withStandIns(operation) {
-    const spaces = await this.#ledger.forgettable(format3.keysToLookUp(operation));
+    // The values under `_private/` are left out anyway, and a lookup would reveal hidden names.
+    const keys = format3.keysToLookUp(operation).filter((key) => !isPrivate(key));
+    const spaces = await this.#ledger.forgettable(keys);
     const steps = format3.readTransaction(operation);
     for (const step of [...steps.if, ...steps.do]) {
       const isForgettable = spaces.some(({ prefix }) => startsWith(step.key, prefix));

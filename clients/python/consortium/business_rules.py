@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 from . import format3
 from .answers import FoundRules, Provenance
+from .disclosure import PRIVATE
 from .encoding import Text, decode, part, raw, u
 from .errors import need, rule_in
 from .format3 import Step, Transaction
@@ -86,7 +87,9 @@ def dry_run(
 ) -> DryRun:
     """Asks one member whether a transaction would succeed now. `signer` is a name or a key."""
     given = Transaction.of(changes, if_value, if_version)
-    prefixes = tuple(self._forgettable_modes(format3.keys_to_look_up(given.to_bytes())))
+    # The values under `_private/` are left out anyway, and a lookup would reveal hidden names.
+    keys = [it for it in format3.keys_to_look_up(given.to_bytes()) if not it.startswith(PRIVATE)]
+    prefixes = tuple(self._forgettable_modes(keys))
 
     def hide(step: Step) -> Step:
         is_plain = step.value is not None and not STAND_IN.fullmatch(step.value)
