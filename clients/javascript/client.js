@@ -246,7 +246,8 @@ export class Client {
         if (await this.#isWanted(key, digest)) throw error;
         return 0;
       });
-    const proved = await this.put(key, digest, { id }).catch(async (error) => {
+    // `put` would seal the digest if the key is confidential after all, and succeed.
+    const proved = await this.submit(operations.put(key, digest), { id }).catch(async (error) => {
       // The first attempt may have stored the digest and stopped before it delivered the value.
       if (isOnce && error.code === "fixed" && (await this.#isWanted(key, digest))) await deliver();
       throw error;

@@ -3,11 +3,13 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 
+import { bytes, hex } from "../bytes.js";
 import { ConfidentialError, Key, text } from "../index.js";
 import { del, put } from "../operations.js";
 import { Front, Ledger } from "./support.js";
 
 const [NOTE, PERSON, DEALS] = ["notes/1", "people/1", "alice/deals/"].map((it) => `_private/${it}`);
+const BIDS = "_private/alice/bids/";
 
 test("_private/ is ordinary until the upgrade, although a member denies that", async (t) => {
   const ledger = await Ledger.start("--names", "alice", "--members", "1", "--format", "2");
@@ -41,15 +43,34 @@ test("_private/ is ordinary until the upgrade, although a member denies that", a
   // The member keeps its answers to the reads that a write makes.
   await deceived.sign(del("any"));
   assert.equal((await deceived.get(deal)).value, null);
-  await ledger.run("upgrade", "consent", "--dir", "ledger");
+
+  // This member keeps showing a forgettable space after a confidential one has replaced it.
+  const [other, last] = [await Front.before(ledger.apis[0]), new Map()];
+  t.after(() => other.stop());
+  let isUpgraded = false;
+  other.meddle = async (path, forward) => {
+    const isLookup = path.startsWith("/v1/spaces") && path.includes(hex(bytes(BIDS)));
+    if (!(isUpgraded && (isLookup || path.startsWith("/v1/kv")))) last.set(path, await forward());
+    return last.get(path);
+  };
   const owner = await ledger.client({ key });
-  await owner.createSpace(DEALS, { writers: ["alice"], readers: [] });
+  const misled = await ledger.client({ key, members: other.url });
+  await owner.createSpace(BIDS, { writers: ["alice"], forgettable: true });
+  await assert.rejects(misled.put(`${BIDS}1`, "erasable"), { code: "forgettable" });
+
+  await ledger.run("upgrade", "consent", "--dir", "ledger");
+  isUpgraded = true;
+  await ledger.run("space", "remove", BIDS, "--key", "shop", "--dir", "ledger");
+  for (const prefix of [DEALS, BIDS]) {
+    await owner.createSpace(prefix, { writers: ["alice"], readers: [] });
+  }
+  await assert.rejects(misled.putForgettable(`${BIDS}1`, "price"), { code: "plain_value" });
   await assert.rejects(deceived.put(deal, "price"), ConfidentialError);
   await assert.rejects(deceived.submit(put(deal, "price")), { code: "plain_value" });
   front.meddle = null;
   await assert.rejects(shop.put(NOTE, "price"), { code: "no_space" });
   await shop.put(deal, "price");
-  assert.ok(!front.seen.some(({ body }) => body.includes("price")));
+  assert.ok(![...front.seen, ...other.seen].some(({ body }) => body.includes("price")));
   assert.equal(text((await shop.get(deal)).value), "price");
   assert.equal(text((await shop.get(NOTE)).value), "three");
   await shop.delete(NOTE);

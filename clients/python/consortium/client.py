@@ -231,7 +231,8 @@ class Client:
             salt = signer.derive_salt(self.genesis.chain, salt_id, key, value)
         held = stand_in(key, salt, value)
         try:
-            result = self.put(key, held, id=id)
+            # `put` would seal the stand-in if the key is confidential after all, and succeed.
+            result = self.submit(b"\1" + part(key) + part(held), id=id)
         except Rejected as error:
             # The first attempt may have stored the stand-in and stopped before the delivery.
             if is_once and error.code == "fixed" and self._is_wanted(key, held):

@@ -7,6 +7,7 @@ from .ledger import TIMEOUT, Ledger
 from .test_format3 import watching
 
 NOTE, PERSON, DEALS = "_private/notes/1", "_private/people/1", "_private/alice/deals/"
+BIDS = "_private/alice/bids/"
 
 
 class Upgrade(Ledger):
@@ -40,9 +41,31 @@ class Upgrade(Ledger):
         # The member keeps its answers to the reads that a write makes.
         deceived.sign(b"\3" + part("any"))
         self.assertIsNone(deceived.get(DEALS + "1").value)
+
+        last: dict[str, bytes] = {}
+        is_upgraded = False
+
+        def replay_space(path: str, answer: bytes) -> bytes:
+            """Keeps showing a forgettable space after a confidential one has replaced it."""
+            is_lookup = path.startswith("/v1/spaces") and BIDS.encode().hex() in path
+            if not (is_upgraded and (is_lookup or path.startswith("/v1/kv"))):
+                last[path] = answer
+            return last[path]
+
+        url = self.liar(tell=replay_space)
+        misled = self.enterContext(Client(url, self.genesis(), alice.key, timeout=TIMEOUT))
+        alice.create_space(BIDS, ["alice"], forgettable=True)
+        with self.assertRaisesRegex(Error, "use put_forgettable"):
+            misled.put(BIDS + "1", "erasable")
+
         self.verb("upgrade", "consent", "--dir", "ledger")
-        alice.create_space(DEALS, "alice", readers=[])
+        is_upgraded = True
+        self.verb("space", "remove", BIDS, "--as", "alice", "--dir", "ledger")
+        for prefix in DEALS, BIDS:
+            alice.create_space(prefix, "alice", readers=[])
         with watching() as seen:
+            with self.assertRaises(ConfidentialError):
+                misled.put_forgettable(BIDS + "1", "price")
             for client, key in (deceived, DEALS + "1"), (alice, NOTE):
                 with self.assertRaises(ConfidentialError):
                     client.put(key, "price")
