@@ -227,10 +227,11 @@ struct Round {
 
 impl Round {
     fn new(waiting: VecDeque<usize>, wait: Duration, deadline: Instant) -> Self {
+        let now = Instant::now();
         Self {
             waiting,
-            wait: Backoff::new(wait, Duration::MAX),
-            next_at: Instant::now(),
+            wait: Backoff::new(wait, deadline.saturating_duration_since(now)),
+            next_at: now,
             deadline,
             ends_at: deadline,
             best_error: None,

@@ -43,7 +43,7 @@ impl Client {
         let deadline = Instant::now() + limit;
         let (mut busy, mut last) = (Vec::new(), timed_out(limit, "no response"));
         let mut next = Instant::now();
-        let mut backoff = Backoff::new(HEDGE_DELAY, Duration::MAX);
+        let mut backoff = Backoff::new(HEDGE_DELAY, limit);
         let (mut denials, listed) = (Denials::default(), shared.transport.members_count());
         let mut asks = FuturesUnordered::new();
         loop {

@@ -60,6 +60,13 @@ async fn nobody_is_waited_for_once_enough_have_answered() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_question_that_a_hundred_members_fail_returns_an_error() {
+    let hedge = Hedge::new(100);
+    let told = hedge.first(LIMIT, |member, _| act(member, Breaks(1))).await;
+    assert!(matches!(told, Err(AskError::Broken(_))), "{told:?}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_question_takes_a_moment_more_whatever_one_member_does() {
     let cases = [
         ([Answers(5); 4], Ok(0), 5),
