@@ -176,11 +176,12 @@ impl World {
             digest,
         };
         let statement = ballot.sign_bytes(&self.genesis.chain());
-        let keys = self.views.keys.iter();
+        let seats = self.genesis.founders.len();
+        let keys = self.views.keys.iter().take(seats);
         let signatures = keys.take(3).map(|key| key.sign(&statement));
         Certificate {
             ballot,
-            signers: (0..3).map(Seat).collect(),
+            signers: (0..3).take(seats).map(Seat).collect(),
             signatures: signatures.collect(),
         }
     }

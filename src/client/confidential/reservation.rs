@@ -120,8 +120,9 @@ impl Client {
             result => result?,
         };
         // Signed replies are not enough, because the committee that this client knows may be an
-        // earlier one that tolerated no fault. A custom transport may have nothing better.
-        if !shared.transport.doors().is_empty() {
+        // earlier one. A custom transport may have nothing better, so replies count there, unless
+        // one member alone could give them.
+        if !shared.transport.doors().is_empty() || shared.rules.faults() == 0 {
             let (genesis, limit) = (shared.rules.genesis(), shared.options.limit);
             self.prove(&submitted, genesis, limit).await?;
         }

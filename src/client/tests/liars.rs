@@ -218,6 +218,29 @@ async fn where_nobody_can_prove_it_f_and_one_members_have_to_say_it() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_word_of_one_member_does_not_release_a_plain_value_under_private() {
+    for (founders, is_sent) in [(4, true), (1, false)] {
+        let world = World::rotated([Acts::Old; 4], 0, |world| {
+            world.genesis.version = 2;
+            world.genesis.parameters.application = "records".into();
+            world.genesis.founders.truncate(founders);
+            (world.views, world.listed) = (Builder::new(&world.genesis), founders);
+        });
+        let rules = Rules::of(&world.genesis).expect("a view");
+        let secret = SecretKey::from_seed([9; 32]);
+        let plain = Arc::new(Plain(Arc::clone(&world)));
+        let parameters = &world.genesis.parameters;
+        let client = Client::new(plain, rules, parameters, secret, Options::default());
+        // The members do answer, so only the probe can hold the value back.
+        client.put(b"public", b"").await.expect("a result");
+        let result = client.put(b"_private/note", b"secret").await;
+        let has_secret = |bytes: &[u8]| memchr::memmem::find(bytes, b"secret").is_some();
+        assert_eq!(world.sent().iter().any(|it| has_secret(&it.1)), is_sent);
+        assert_eq!(result.is_ok(), is_sent, "{result:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_result_that_is_told_cut_is_believed_as_f_and_one_show_it() {
     static LONG: [u8; 300] = [b'a'; 300];
     let lie: Lie = |answers| {

@@ -7,7 +7,7 @@ use consortium_application::{Application, kv};
 use consortium_blocks::{Body, Founder, Genesis, Group, Parameters, Transaction};
 use consortium_committee::MemberId;
 use consortium_crypto::{Digest, PublicKey};
-use consortium_membership::register::{Act, Motion, Operation};
+use consortium_membership::register::{Act, Motion, Operation, Refusal};
 use consortium_replica::{Decided, Ledger, Verdict};
 
 const NAMES: [&str; 4] = ["alice", "bob", "carol", "mallory"];
@@ -152,4 +152,14 @@ fn a_member_that_uses_up_everything_leaves_the_others_able_to_write_and_to_vote_
             .all(|it| it.accounts.keys().eq(&NAMES[..3])),
         "{usage:?}"
     );
+}
+
+/// Clients take the code `unmet` for this transaction as proof of a format before 3.
+#[test]
+fn the_probe_for_an_ordinary_private_prefix_fails_even_if_a_faulty_leader_orders_it() {
+    let is_empty = records::Condition::Value(Bytes::new());
+    let probe = records::Transaction::default().only_if("_private/", is_empty);
+    let probe = records::Operation::Transact(probe).to_bytes();
+    let code = Member::new().block(STRANGER, [probe.expect("short")]);
+    assert_eq!(code, Some(Refusal::Malformed.code()));
 }
