@@ -32,7 +32,7 @@ const KEYS: u64 = 10_000;
 /// The number of versions of the key whose history is read.
 const LONG_VERSIONS: u64 = 10;
 /// How much more memory a command may need than at the first measurement. The caches and the
-/// extents of an archive reach their full size only after about a million transactions.
+/// extents of an archive may not have reached their full size by then.
 const GROWTH_MIB_MAX: u64 = 48;
 
 pub(crate) fn run(plan: &Plan, arguments: &Arguments) -> Value {
