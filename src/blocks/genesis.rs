@@ -24,8 +24,10 @@ use super::transaction::{GROUP_OVERHEAD_BYTES, GROUP_TRANSACTIONS_MAX};
 use super::view_rules::{ViewRules, ViewRulesError};
 
 /// The genesis version of new ledgers. Version 2 adds named clients and member votes on application
-/// operations, and version 3 adds quotas. All versions use [`FORMAT_VERSION`] for headers and
-/// frames.
+/// operations. Version 3 adds quotas, business rules, confidential spaces and agreements. All
+/// versions use [`FORMAT_VERSION`] for headers and frames.
+///
+/// Versions 1 to 3 are frozen, so a change to what a ledger computes must raise this number.
 pub const GENESIS_VERSION: u8 = 3;
 
 /// The upper limit for the parameter `ahead_max`. A lagging member must receive all blocks up to

@@ -19,7 +19,8 @@
 //! spaces (`confidential`) and agreements (`execute_agreements`), whose rows are `paid` rows.
 //!
 //! `docs/use/records.md` is the guide, and `docs/reference/records.md` specifies the rules and
-//! encodings.
+//! encodings. Formats 2 and 3 are frozen, so anything that changes a result or a row must apply
+//! only from a new format. `tests/compatibility` checks that.
 
 mod agreement;
 mod answer;
