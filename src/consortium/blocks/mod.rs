@@ -6,4 +6,5 @@ pub(super) mod parcel;
 pub(super) mod plugins;
 pub(super) mod proposal_pacing;
 pub(super) mod seals;
+pub(super) mod small_blocks;
 pub(super) mod spread;

@@ -16,8 +16,8 @@
 //! - A client within its fair share is never rejected because of other clients.
 //! - Each submission is counted once, from its admission until it is released.
 
-use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, VecDeque};
 
 use consortium_blocks::{CheckedBatch, Group, SignedGroup};
 use consortium_committee::Height;
@@ -29,6 +29,10 @@ use super::open_batch::OpenBatch;
 use super::reserved_lanes::Lane;
 use super::weight::{GROUP_EXTRA_BYTES, Weight, cost};
 use super::{BATCH_BYTES_TARGET, CLIENT_SHARE, CROWDED, FAIR_SHARE, NEW_SHARE};
+
+/// The maximum number of uncommitted groups that have skipped the fair queue and flow control. It
+/// bounds what a client gains by posing as many light signers.
+const EXPRESS_GROUPS_MAX: usize = 8;
 
 /// Returns the last height at which any of these transactions can execute.
 pub(super) fn expiry(group: &Group) -> Height {
@@ -62,6 +66,8 @@ struct Account {
     weight: Weight,
     /// Whether these transactions are still in the queue, and not in a batch yet.
     waits: bool,
+    /// Whether the group skips the fair queue.
+    is_express: bool,
 }
 
 /// The groups of transactions that we have admitted and not yet seen committed. While a group is
@@ -77,6 +83,10 @@ pub(super) struct Admitted {
     /// The load in each reserved lane that is in use.
     lanes: BTreeMap<Lane, Weight>,
     queue: Queue,
+    /// The groups of light signers that skip `queue`, and go into a batch of their own at once.
+    express: VecDeque<Queued>,
+    /// The number of such groups that are not committed yet.
+    express_count: usize,
     known_clients: KnownClients,
     /// The maximum size of a batch. A batch may be larger only if it consists of a single
     /// transaction group.
@@ -94,6 +104,8 @@ impl Admitted {
             reserved: Tally::default(),
             lanes: BTreeMap::new(),
             queue: Queue::default(),
+            express: VecDeque::new(),
+            express_count: 0,
             known_clients: KnownClients::default(),
             batch_bytes: batch_bytes_max.min(BATCH_BYTES_TARGET),
         }
@@ -112,12 +124,18 @@ impl Admitted {
 
     /// Returns whether any transactions are waiting to be put into a batch.
     pub(super) fn waits(&self) -> bool {
-        !self.queue.is_empty()
+        !self.queue.is_empty() || self.has_express()
+    }
+
+    /// Returns whether a light signer's group is waiting to be put into a batch.
+    pub(super) fn has_express(&self) -> bool {
+        !self.express.is_empty()
     }
 
     /// Returns the size and number of the queued transactions.
     pub(super) fn unsent(&self) -> Weight {
-        self.queue.weight()
+        let express = self.express.iter().map(Queued::weight);
+        express.fold(self.queue.weight(), Weight::plus)
     }
 
     /// Returns the estimated work of ordering and executing the queued transactions.
@@ -195,8 +213,14 @@ impl Admitted {
     }
 
     /// Queues a transaction group, which must not have been admitted already. Gives the group back
-    /// if there is no room for it.
-    pub(super) fn admit(&mut self, queued: Queued, read_bytes: usize) -> Option<Queued> {
+    /// if there is no room for it. If its signer `is_light`, is known and has nothing else here,
+    /// the group skips the fair queue.
+    pub(super) fn admit(
+        &mut self,
+        queued: Queued,
+        read_bytes: usize,
+        is_light: bool,
+    ) -> Option<Queued> {
         let (class, mut weight) = (self.class(&queued.group.client), queued.weight());
         // The bytes that the transactions are expected to read count against the pool's capacity.
         // Cap that amount, so that an empty pool has room for any submission.
@@ -209,7 +233,18 @@ impl Admitted {
         if !has_place || !self.has_room(class, &queued.group.client, weight) {
             return Some(queued);
         }
-        self.enqueue(queued, class, None, weight);
+        let is_express = is_light
+            && class == Class::Known
+            && !self.is_served(&queued.group.client)
+            && self.express_count.max(self.express.len()) < EXPRESS_GROUPS_MAX;
+        let account = Account {
+            class,
+            lane: None,
+            weight,
+            waits: true,
+            is_express,
+        };
+        self.enqueue(queued, account);
         None
     }
 
@@ -226,32 +261,43 @@ impl Admitted {
         weight.read_bytes = read_bytes.min(self.bound.bytes);
         // A client that already has admitted transactions is being served, and its new ones must
         // not overtake them. Only governance operations are exempt.
-        let tallies = [&self.known, &self.new, &self.reserved];
-        let is_served = tallies.iter().any(|it| it.clients.contains_key(client));
+        let is_served = self.is_served(client);
         let used = self.lanes.get(&lane).copied().unwrap_or_default();
         let has_room = used.plus(weight).fits(&Lane::size(self.bound, members))
             && (!is_served || matches!(lane, Lane::Governance(_)))
             && self.queue.count(Class::Reserved) < self.bound.transactions;
         if has_room {
             self.lanes.insert(lane, used.plus(weight));
-            self.enqueue(queued, Class::Reserved, Some(lane), weight);
+            let account = Account {
+                class: Class::Reserved,
+                lane: Some(lane),
+                weight,
+                waits: true,
+                is_express: false,
+            };
+            self.enqueue(queued, account);
         }
         has_room
     }
 
-    fn enqueue(&mut self, queued: Queued, class: Class, lane: Option<Lane>, weight: Weight) {
-        let held = Account {
-            class,
-            lane,
-            weight,
-            waits: true,
-        };
-        self.account(name(&queued.group), held);
-        self.queue.push(class, queued);
+    /// Returns whether `client` has any admitted transactions.
+    fn is_served(&self, client: &PublicKey) -> bool {
+        let tallies = [&self.known, &self.new, &self.reserved];
+        tallies.iter().any(|it| it.clients.contains_key(client))
+    }
+
+    fn enqueue(&mut self, queued: Queued, account: Account) {
+        self.account(name(&queued.group), account);
+        if account.is_express {
+            self.express.push_back(queued);
+        } else {
+            self.queue.push(account.class, queued);
+        }
     }
 
     fn account(&mut self, name: GroupName, held: Account) {
         if self.groups.insert(name, held).is_none() {
+            self.express_count += usize::from(held.is_express);
             let tally = self.tally_mut(held.class);
             tally.clients.entry(name.0).or_default().add(held.weight);
             tally.total.add(held.weight);
@@ -273,6 +319,7 @@ impl Admitted {
                     lane: None,
                     weight,
                     waits: false,
+                    is_express: false,
                 };
                 self.account(name(group), held);
             }
@@ -299,11 +346,13 @@ impl Admitted {
                 class,
                 lane,
                 weight,
+                is_express,
                 ..
             }) = self.groups.remove(&name(group))
             else {
                 continue;
             };
+            self.express_count -= usize::from(is_express);
             if let Some(Entry::Occupied(mut used)) = lane.map(|lane| self.lanes.entry(lane)) {
                 used.get_mut().subtract(weight);
                 if *used.get() == Weight::default() {
@@ -323,15 +372,30 @@ impl Admitted {
 
     /// Dequeues the next transaction group in fair order, if adding it to the batch `open` would
     /// not exceed `cost_max`. An empty batch accepts a group of any size. The transactions still
-    /// count against the pool's capacity until they are released.
-    pub(super) fn next(&mut self, open: &OpenBatch, cost_max: u64) -> Option<Queued> {
+    /// count against the pool's capacity until they are released. If `is_express` is set, only the
+    /// groups that skip the fair queue are dequeued.
+    pub(super) fn next(
+        &mut self,
+        open: &OpenBatch,
+        cost_max: u64,
+        is_express: bool,
+    ) -> Option<Queued> {
         loop {
-            let with = open.weight().plus(self.queue.first()?.weight());
+            let first = if is_express {
+                self.express.front()
+            } else {
+                self.queue.first()
+            };
+            let with = open.weight().plus(first?.weight());
             let fits = with.bytes <= self.batch_bytes && cost(with) <= cost_max;
             if !open.is_empty() && !fits {
                 return None;
             }
-            let queued = self.queue.pop()?;
+            let queued = if is_express {
+                self.express.pop_front()
+            } else {
+                self.queue.pop()
+            }?;
             // Skip transactions that were committed through another member while they were in our
             // queue.
             let held = self.groups.get_mut(&name(&queued.group));

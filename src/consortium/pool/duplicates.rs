@@ -212,8 +212,8 @@ impl Pool {
         adopted: &mut Vec<Adopted>,
     ) -> Option<Verified<CheckedBatch>> {
         let mut open = OpenBatch::default();
-        let most = self.flow_control.batch_cost_max();
-        while let Some(queued) = self.own.next(&open, most) {
+        let (most, is_express) = (self.batch_cost_max(), self.own.has_express());
+        while let Some(queued) = self.own.next(&open, most, is_express) {
             let found = self.elsewhere(&queued.group);
             if found.is_some() || ledger.has_ended(&queued.group) {
                 // Take responsibility for the other member's batch now, and not after the loop.

@@ -38,6 +38,8 @@ const LEAST: u64 = 32 << 10;
 const LITTLE: u64 = LEAST / 8;
 const MOST: u64 = 8 << 20;
 const STEP: u64 = 32 << 10;
+/// While the leader keeps blocks small, the limit is divided into this many batches.
+const SMALL_BATCHES: u64 = 16;
 
 /// The batch whose latency is being measured.
 #[derive(Clone, Copy, Debug)]
@@ -98,6 +100,13 @@ impl FlowControl {
             LEAST => LEAST,
             limit => limit / 2,
         }
+    }
+
+    /// Returns the maximum cost of one batch while the leader keeps blocks small.
+    pub(super) fn small_batch_cost_max(&self) -> u64 {
+        (self.limit / SMALL_BATCHES)
+            .max(LEAST)
+            .min(self.batch_cost_max())
     }
 
     /// Starts to measure a batch's latency, unless another batch is being measured. `sent` is the

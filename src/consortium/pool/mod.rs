@@ -41,6 +41,7 @@ mod queries;
 mod ready_batches;
 mod recent_digests;
 mod reserved_lanes;
+mod signers;
 mod unheld;
 mod weight;
 
@@ -58,6 +59,9 @@ mod overtaken_tests;
 
 #[cfg(test)]
 mod reserved_lanes_tests;
+
+#[cfg(test)]
+mod signers_tests;
 
 #[cfg(test)]
 mod tests;
@@ -87,6 +91,7 @@ use self::overtaken::{OvertakenBatches, Passing};
 use self::ready_batches::{ReadyBatches, Waiting};
 use self::recent_digests::RecentDigests;
 use self::reserved_lanes::Lane;
+use self::signers::Signers;
 use self::unheld::Unheld;
 use self::weight::{Weight, cost};
 use super::{Denied, Ledger};
@@ -189,6 +194,7 @@ pub struct Pool {
     /// Batches that are known only because they are inline in a proposal that is not applied yet.
     inline_batches: BTreeMap<Digest, Verified<CheckedBatch>>,
     group_index: GroupIndex,
+    signers: Signers,
     committed: RecentDigests,
     /// Batches that were dropped or not accepted because ordering them would have no effect.
     superfluous: RecentDigests<Dropped>,
@@ -201,6 +207,8 @@ pub struct Pool {
     /// Whether our last batch had several transaction groups, which suggests that several clients
     /// are active.
     has_several_clients: bool,
+    /// Whether light signers were competing with a flood when the last batch arrived.
+    is_contested: bool,
     /// The last applied height.
     applied: Height,
     refused: u64,
@@ -225,6 +233,7 @@ impl Pool {
             open_proposals: OpenProposals::default(),
             inline_batches: BTreeMap::new(),
             group_index: GroupIndex::default(),
+            signers: Signers::default(),
             committed: RecentDigests::default(),
             superfluous: RecentDigests::default(),
             doubtful: BTreeSet::new(),
@@ -232,6 +241,7 @@ impl Pool {
             expected_wait: ExpectedWait::new(),
             flow_control: FlowControl::new(),
             has_several_clients: false,
+            is_contested: false,
             applied: Height(0),
             refused: 0,
         };
@@ -315,7 +325,8 @@ impl Pool {
         let (rejected, late_ms) = if wait > patience && !is_idle {
             (Some(queued), Span(wait.0 - patience.0).as_ms())
         } else {
-            (self.own.admit(queued, read_bytes), 0)
+            let is_light = self.signers.deserves_priority(&queued.group, now);
+            (self.own.admit(queued, read_bytes, is_light), 0)
         };
         let Some(queued) = rejected else {
             return Ok(None);
@@ -354,10 +365,20 @@ impl Pool {
         self.flow_control.has_room(self.own.sent())
     }
 
-    /// Returns whether a full batch can be sent, in which case [`Pool::flush`] should be called at
-    /// once.
+    /// Returns whether a full batch or a light signer's group can be sent, in which case
+    /// [`Pool::flush`] should be called at once.
     pub fn is_full(&self) -> bool {
-        self.own.is_full(self.flow_control.batch_cost_max()) && self.may_send()
+        self.own.has_express() || self.own.is_full(self.batch_cost_max()) && self.may_send()
+    }
+
+    /// Returns the maximum cost of our next batch. The leader cannot split a batch, so batches are
+    /// small while it has to keep blocks small.
+    fn batch_cost_max(&self) -> u64 {
+        if self.is_contested {
+            self.flow_control.small_batch_cost_max()
+        } else {
+            self.flow_control.batch_cost_max()
+        }
     }
 
     /// Builds batches from the queued transaction groups, as far as flow control allows. Returns
@@ -373,6 +394,13 @@ impl Pool {
         now: Time,
     ) -> (Vec<Verified<CheckedBatch>>, Vec<Adopted>) {
         let (mut batches, mut adopted) = (Vec::new(), Vec::new());
+        while self.own.has_express() {
+            // Flow control does not measure these batches, because they skip the queues.
+            if let Some(batch) = self.close(ledger, now, &mut adopted) {
+                self.take_own(batch.clone(), now);
+                batches.push(batch);
+            }
+        }
         while self.own.waits() && self.may_send() {
             let sent = self.own.sent();
             let Some(batch) = self.close(ledger, now, &mut adopted) else {
@@ -444,6 +472,8 @@ impl Pool {
         let digest = batch.digest;
         self.remove_inline_batch(&digest);
         self.group_index.add(&batch.groups, digest);
+        self.signers.add(&batch, since);
+        self.is_contested = self.signers.is_contested(since);
         let mut holders: SeatSet = self.holding.seat.into_iter().collect();
         for (seat, early) in &mut self.holding.early {
             if early.remove(&digest) {
@@ -522,20 +552,20 @@ impl Pool {
     /// proposed batches.
     pub fn pick(&self, bytes_target: usize, count_max: usize) -> Vec<BatchRef> {
         let count_max = count_max.min(BLOCK_BATCHES_MAX);
-        let picked = self
-            .ready_batches
-            .pick(bytes_target, count_max, |d| self.is_proposed_elsewhere(d));
-        let by_ref = |waiting: Waiting| {
-            if waiting.is_inline {
-                let batch = self.get(&waiting.digest);
-                let batch =
-                    batch.expect("a batch that is queued for a proposal must be in the pool");
-                BatchRef::Inline(batch.bytes.clone())
-            } else {
-                BatchRef::Named(waiting.digest)
-            }
-        };
-        picked.into_iter().map(by_ref).collect()
+        let is_idle = |digest: &Digest| self.is_proposed_elsewhere(digest);
+        let ready = &self.ready_batches;
+        let picked = ready.pick(bytes_target, count_max, INLINE_BYTES_MAX, is_idle);
+        picked.iter().map(|it| self.reference(it)).collect()
+    }
+
+    /// Returns the form in which a proposal contains a batch.
+    fn reference(&self, waiting: &Waiting) -> BatchRef {
+        if !waiting.is_inline {
+            return BatchRef::Named(waiting.digest);
+        }
+        let batch = self.get(&waiting.digest);
+        let batch = batch.expect("a batch that is queued for a proposal must be in the pool");
+        BatchRef::Inline(batch.bytes.clone())
     }
 
     /// Records that the proposal at `height` refers to these batches, even if we do not have them
@@ -672,6 +702,7 @@ impl Pool {
         self.unheld.remove(entry.arrival);
         self.overtaken.forget(digest);
         self.group_index.remove(&entry.batch.groups, digest);
+        self.signers.remove(&entry.batch);
         if entry.is_ours() {
             self.own.release(&entry.batch.groups);
         }

@@ -6,7 +6,7 @@ use consortium_blocks::{BatchRef, CheckedBatch};
 use consortium_crypto::{Digest, Verified};
 use consortium_machine::{Span, Time};
 
-use super::Pool;
+use super::{INLINE_BYTES_MAX, Pool};
 use crate::PoolOverview;
 
 /// How many of the newest batches [`Pool::find_recent`] compares. It bounds the work of a search.
@@ -108,9 +108,8 @@ impl Pool {
 
     /// Returns whether [`Pool::pick`] would select any batch.
     pub fn has_choice(&self) -> bool {
-        let picked = self
-            .ready_batches
-            .pick(0, 1, |digest| self.is_proposed_elsewhere(digest));
+        let is_idle = |digest: &Digest| self.is_proposed_elsewhere(digest);
+        let picked = self.ready_batches.pick(0, 1, INLINE_BYTES_MAX, is_idle);
         !picked.is_empty()
     }
 

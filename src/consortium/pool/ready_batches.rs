@@ -11,8 +11,6 @@ use std::iter::Peekable;
 use consortium_committee::MemberId;
 use consortium_crypto::Digest;
 
-use super::INLINE_BYTES_MAX;
-
 /// A batch that can be proposed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Waiting {
@@ -111,12 +109,13 @@ impl ReadyBatches {
     }
 
     /// Selects up to `count_max` batches that total at most `bytes_target` bytes, although the
-    /// first may be larger. Inline batches total at most [`INLINE_BYTES_MAX`]. A batch is skipped
+    /// first may be larger. Inline batches total at most `inline_bytes_max`. A batch is skipped
     /// if the callback `idle` returns true for it. No batch is removed from its queue.
     pub(super) fn pick(
         &self,
         bytes_target: usize,
         count_max: usize,
+        inline_bytes_max: usize,
         idle: impl Fn(&Digest) -> bool,
     ) -> Vec<Waiting> {
         let mut cursors: Vec<Cursor> = self.lines.values().map(Line::cursor).collect();
@@ -135,7 +134,7 @@ impl ReadyBatches {
                 cursor.pass(&waiting);
                 continue;
             }
-            if waiting.is_inline && inline_bytes + waiting.bytes > INLINE_BYTES_MAX {
+            if waiting.is_inline && inline_bytes + waiting.bytes > inline_bytes_max {
                 may_inline = false;
                 continue;
             }

@@ -103,7 +103,9 @@ impl Consortium {
         } else {
             let bytes = self.pool.overview().bytes;
             let is_embedded = self.ordering.is_leading() && bytes <= INLINE_BYTES_MAX
-                || self.embedding_leader(bytes - self.pool.bytes()).is_some();
+                || self
+                    .embedding_leader(bytes - self.pool.bytes(), false)
+                    .is_some();
             self.dissemination.arm_flush(&self.pool, is_embedded, out);
         }
         Ok(())
@@ -136,7 +138,8 @@ impl Consortium {
         let (batches, adopted) = self.pool.flush(self.chain.ledger(), now);
         for batch in batches {
             out.save(Record::Batch(batch.bytes.clone()));
-            if let Some(leader) = self.embedding_leader(batch.bytes.len()) {
+            let has_priority = self.pool.has_priority(&batch.digest, now);
+            if let Some(leader) = self.embedding_leader(batch.bytes.len(), has_priority) {
                 self.dissemination.send_to_leader(leader, &batch, out);
                 continue;
             }
@@ -155,11 +158,12 @@ impl Consortium {
 
     /// Returns the leader if it is enough to send our new batch of `bytes` to it alone. That is so
     /// if we are a follower, and a batch of this size from each member would fit inside a proposal.
-    fn embedding_leader(&self, bytes: usize) -> Option<MemberId> {
+    /// The pool must also be nearly empty, unless the batch `has_priority` over the others.
+    fn embedding_leader(&self, bytes: usize, has_priority: bool) -> Option<MemberId> {
         let follows = self.ordering.normal_state() == NormalState::Follower {};
         let is_led = follows && self.ordering.is_synchronised();
         let share = INLINE_BYTES_MAX / self.view.sizes().n;
-        let is_small = bytes <= share && self.pool.bytes() <= INLINE_BYTES_MAX;
+        let is_small = bytes <= share && (has_priority || self.pool.bytes() <= INLINE_BYTES_MAX);
         let is_enough = is_led && is_small && !self.ordering.has_lost_leader();
         self.leader().filter(|_| is_enough)
     }

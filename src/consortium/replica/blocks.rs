@@ -19,8 +19,9 @@ use consortium_machine::{Time, To, mutants};
 use super::{Consortium, Out};
 use crate::blocks::chain::{Executing, named};
 use crate::blocks::proposal_pacing::PIPELINE_BYTES;
+use crate::blocks::small_blocks::{Backlog, Plan, Proposed};
 use crate::catchup::machine::Input;
-use crate::contract::{Change, Event, Execution, Record, Verdict};
+use crate::contract::{Change, Event, Execution, Record, Timer, Verdict};
 use crate::message::Message;
 use crate::pool::{BLOCK_BYTES_TARGET, Committed};
 
@@ -46,12 +47,25 @@ impl Consortium {
             let is_alone = height == self.ordering.decided().next();
             let (ready, timeout) = (self.pool.ready_bytes(), self.ordering.timeout());
             let may_wait = control.is_none() && !must_close;
-            if may_wait && !self.pacing.is_time(now, ready, is_alone, timeout, out) {
-                return;
-            }
-            let batches = match control {
-                Some(_) => Vec::new(),
-                None => self.pool.pick(BLOCK_BYTES_TARGET, usize::MAX),
+            let light_bytes = self.pool.light_bytes(now).filter(|_| may_wait);
+            let plan = light_bytes.map_or(Plan::Usual, |light_bytes| {
+                let backlog = Backlog {
+                    light_bytes,
+                    bytes: ready,
+                    oldest: self.pool.oldest_wait(now).unwrap_or_default(),
+                };
+                self.small_blocks.plan(now, backlog, timeout)
+            });
+            let batches = match plan {
+                Plan::Wait(rest) => return out.arm(Timer::Propose, rest),
+                Plan::Small { other_bytes } => self.pool.pick_light_first(other_bytes),
+                Plan::Usual if control.is_some() => Vec::new(),
+                Plan::Usual => {
+                    if may_wait && !self.pacing.is_time(now, ready, is_alone, timeout, out) {
+                        return;
+                    }
+                    self.pool.pick(BLOCK_BYTES_TARGET, usize::MAX)
+                }
             };
             let bytes = batches.iter().map(|batch| self.pool.bytes_of(batch)).sum();
             let is_worth_it = if batches.is_empty() {
@@ -65,6 +79,11 @@ impl Consortium {
             }
             let digests = self.digests_of(batches.iter());
             self.pool.mark_proposed(height, &digests);
+            let light_bytes = self.pool.light_bytes_among(&digests, now);
+            // Normally a later block's certificate also covers this block. Ask the committee to
+            // sign this block's header if no later block will come soon, or if a light signer would
+            // have to wait for it.
+            let is_sealed = !self.pool.has_choice() || plan != Plan::Usual || light_bytes > 0;
             let body = control.unwrap_or(Body::Transactions(batches));
             let (is_control, ends) = (body.is_control(), matches!(body, Body::Reconfiguration(_)));
             let proposal = Proposal {
@@ -73,9 +92,7 @@ impl Consortium {
                 view: self.view.id(),
                 height,
                 timestamp_us: self.wall.timestamp(now),
-                // Normally a later block's certificate also covers this block. Without a backlog,
-                // no later block will come soon, so ask the committee to sign this block's header.
-                is_sealed: !self.pool.has_choice(),
+                is_sealed,
                 body,
                 carried: self.certificate().cloned(),
             };
@@ -93,6 +110,13 @@ impl Consortium {
             }
             self.pacing.proposed(height, bytes, now);
             self.pacing.count_batches(digests.len());
+            self.small_blocks.proposed(Proposed {
+                height,
+                at: now,
+                light_bytes,
+                bytes,
+                is_sealed,
+            });
             self.handover.on_proposed(height, is_control, ends);
         }
     }
@@ -221,6 +245,7 @@ impl Consortium {
             self.seal(now, height, digest, out);
         } else {
             self.pacing.answered(height, self.pool.ready_bytes(), now);
+            self.small_blocks.completed(height, now);
         }
         self.certify_reached(now, out);
         if self.chain.ordered() > ordered_before {

@@ -36,6 +36,7 @@ use crate::blocks::chain::Chain;
 use crate::blocks::plugins::DirectEngine;
 use crate::blocks::proposal_pacing::Pacing;
 use crate::blocks::seals::Seals;
+use crate::blocks::small_blocks::SmallBlocks;
 use crate::blocks::spread::Spreading;
 use crate::catchup::anchor_votes::AnchorVotes;
 use crate::catchup::machine::{self, CatchUp};
@@ -64,6 +65,7 @@ pub struct Consortium {
     dissemination: Dissemination,
     seals: Seals,
     pacing: Pacing,
+    small_blocks: SmallBlocks,
     catchup: CatchUp,
     overlay: HostedOverlay,
     spreading: Spreading,
@@ -265,6 +267,7 @@ impl Consortium {
         let Some(leader) = leader else { return };
         out.emit(Event::Changed(Change::Regency(regency.0, leader)));
         self.pacing = Pacing::default(); // A running pacing timer is harmless.
+        self.small_blocks.reset();
         self.handover.unpropose_control();
         let closed = self.ordering.decided().max(self.chain.reach());
         self.pool.unpropose_above(closed);

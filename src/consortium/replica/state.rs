@@ -18,6 +18,7 @@ use crate::blocks::chain::Chain;
 use crate::blocks::plugins::{DirectEngine, PlugError, check_committee_engine};
 use crate::blocks::proposal_pacing::Pacing;
 use crate::blocks::seals::Seals;
+use crate::blocks::small_blocks::SmallBlocks;
 use crate::blocks::spread::Spreading;
 use crate::catchup::anchor_votes::AnchorVotes;
 use crate::catchup::machine::CatchUp;
@@ -192,6 +193,7 @@ impl Consortium {
             chain: Chain::new(ledger, restored.recent),
             seals: Seals::default(),
             pacing: Pacing::default(),
+            small_blocks: SmallBlocks::new(options.genesis.parameters.window),
             catchup: CatchUp::in_view(options.me, &view, has_key),
             overlay,
             direct_engine,

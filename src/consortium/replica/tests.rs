@@ -5,6 +5,7 @@ mod clocks;
 #[cfg(feature = "threshold")]
 mod committee_draw;
 mod costs;
+mod floods;
 mod gate;
 mod halts;
 mod lagging;

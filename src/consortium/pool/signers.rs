@@ -1,0 +1,183 @@
+//! Tells light signers from heavy ones, so that the light ones can be served first.
+//!
+//! A signer's *load* is the cost of its transactions in the pool's batches. As in FQ-CoDel (RFC
+//! 8290), a signer is *light* if it does not build up a queue: its load has recently stayed within
+//! [`LIGHT_COST_MAX`]. The pool is *flooded* if some signer's load has recently reached
+//! [`FLOOD_COST`]. Light signers are treated differently only in a flooded pool, so a ledger whose
+//! signers are all alike is not affected. Each member judges by the batches that it holds, so no
+//! message is needed.
+//!
+//! Invariants:
+//! - A batch is not light if one of its signers has an ordinary batch in the pool, so that a signer
+//!   never overtakes itself.
+//! - The pool's limits bound the loads, and [`HEAVY_MAX`] bounds the remembered signers.
+
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
+
+use consortium_blocks::{BatchRef, CheckedBatch, Group};
+use consortium_crypto::{Digest, PublicKey};
+use consortium_machine::{Span, Time};
+
+use super::weight::{Weight, cost};
+use super::{BLOCK_BATCHES_MAX, BLOCK_BYTES_TARGET, INLINE_BYTES_MAX, Pool};
+
+/// The highest load of a light signer, which is enough for a few ordinary transactions.
+const LIGHT_COST_MAX: u64 = 4 << 10;
+/// The load at which a signer floods the pool. It is well above [`LIGHT_COST_MAX`], so that signers
+/// with similar loads do not end up on opposite sides.
+const FLOOD_COST: u64 = 16 << 10;
+/// For how long a high load is remembered, at least. A heavy signer has no load between the commit
+/// of one group and the arrival of the next, and must not count as light then.
+const MEMORY: Span = Span::from_ms(1_000);
+/// The maximum number of heavy signers in each of the two generations that are remembered.
+const HEAVY_MAX: usize = 4096;
+/// For how long after a light batch we expect another one.
+const LIGHT_EXPECTED: Span = Span::from_ms(100);
+/// With more light batches than this, the light signers are a crowd and get no priority.
+const LIGHT_BATCHES_MAX: usize = 64;
+
+/// One signer's transactions in the pool's batches.
+#[derive(Clone, Copy, Debug, Default)]
+struct Load {
+    cost: u64,
+    /// The number of its groups in batches that are not light.
+    ordinary: usize,
+}
+
+/// The current and recent loads of all signers.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Signers {
+    loads: BTreeMap<PublicKey, Load>,
+    /// The signers whose load has exceeded [`LIGHT_COST_MAX`] since `heavy_since`, and those of the
+    /// period before.
+    heavy: [BTreeSet<PublicKey>; 2],
+    heavy_since: Time,
+    /// The batches in the pool that have only light signers.
+    light: BTreeSet<Digest>,
+    flooded_until: Time,
+    light_until: Time,
+}
+
+fn cost_of(group: &Group) -> u64 {
+    let operations = group.transactions.iter().map(|it| it.operation.len());
+    cost(Weight {
+        bytes: operations.sum(),
+        transactions: group.transactions.len(),
+        read_bytes: 0,
+    })
+}
+
+impl Signers {
+    /// Counts a batch that enters the pool.
+    pub(super) fn add(&mut self, batch: &CheckedBatch, now: Time) {
+        if now >= self.heavy_since + MEMORY || self.heavy[0].len() >= HEAVY_MAX {
+            self.heavy[1] = std::mem::take(&mut self.heavy[0]);
+            if now >= self.heavy_since + MEMORY + MEMORY {
+                self.heavy[1].clear();
+            }
+            self.heavy_since = now;
+        }
+        for group in &batch.groups {
+            let load = self.loads.entry(group.client).or_default();
+            load.cost += cost_of(group);
+            if load.cost > LIGHT_COST_MAX && self.heavy[0].len() < HEAVY_MAX {
+                self.heavy[0].insert(group.client);
+            }
+            if load.cost >= FLOOD_COST {
+                self.flooded_until = now + MEMORY;
+            }
+        }
+        let mut groups = batch.groups.iter();
+        if batch.bytes.len() <= INLINE_BYTES_MAX && groups.all(|it| self.is_light(&it.client, 0)) {
+            self.light.insert(batch.digest);
+            self.light_until = now + LIGHT_EXPECTED;
+            return;
+        }
+        for group in &batch.groups {
+            self.loads.entry(group.client).or_default().ordinary += 1;
+        }
+    }
+
+    /// Stops counting a batch that leaves the pool.
+    pub(super) fn remove(&mut self, batch: &CheckedBatch) {
+        let is_light = self.light.remove(&batch.digest);
+        for group in &batch.groups {
+            let Entry::Occupied(mut load) = self.loads.entry(group.client) else {
+                unreachable!("a stored batch must be counted in its signers' loads");
+            };
+            load.get_mut().cost -= cost_of(group);
+            load.get_mut().ordinary -= usize::from(!is_light);
+            if load.get().cost == 0 {
+                load.remove();
+            }
+        }
+    }
+
+    /// Returns whether `signer` is light, and stays so if its load grows by `more`.
+    fn is_light(&self, signer: &PublicKey, more: u64) -> bool {
+        let load = self.loads.get(signer).copied().unwrap_or_default();
+        let was_heavy = self.heavy.iter().any(|heavy| heavy.contains(signer));
+        load.cost + more <= LIGHT_COST_MAX && load.ordinary == 0 && !was_heavy
+    }
+
+    /// Returns whether a newly submitted group is from a light signer that competes with a flood.
+    pub(super) fn deserves_priority(&self, group: &Group, now: Time) -> bool {
+        now < self.flooded_until && self.is_light(&group.client, cost_of(group))
+    }
+
+    /// Returns whether light signers are competing with a flood at the moment.
+    pub(super) fn is_contested(&self, now: Time) -> bool {
+        now < self.flooded_until && now < self.light_until
+    }
+}
+
+impl Pool {
+    /// Returns the total size of the light batches that can be proposed. Returns `None` if they get
+    /// no priority, because the pool is not flooded or because there are too many of them.
+    pub(crate) fn light_bytes(&self, now: Time) -> Option<usize> {
+        let light = &self.signers.light;
+        if now >= self.signers.flooded_until || light.len() > LIGHT_BATCHES_MAX {
+            return None;
+        }
+        let waiting = light.iter().filter(|digest| {
+            !self.open_proposals.contains(digest) && !self.is_proposed_elsewhere(digest)
+        });
+        let batches = waiting.filter_map(|digest| self.get(digest));
+        let bytes = batches.map(|batch| batch.bytes.len()).sum();
+        (bytes <= INLINE_BYTES_MAX).then_some(bytes)
+    }
+
+    /// Selects the light batches, followed by at most `other_bytes` of the others. Unless
+    /// `other_bytes` is 0, at least one of the others is selected, however large it is.
+    pub(crate) fn pick_light_first(&self, other_bytes: usize) -> Vec<BatchRef> {
+        let pick = |is_light: bool, bytes: usize, count: usize, inline_bytes: usize| {
+            self.ready_batches.pick(bytes, count, inline_bytes, |it| {
+                self.signers.light.contains(it) != is_light || self.is_proposed_elsewhere(it)
+            })
+        };
+        let mut picked = pick(true, INLINE_BYTES_MAX, LIGHT_BATCHES_MAX, INLINE_BYTES_MAX);
+        if other_bytes > 0 {
+            let light_bytes: usize = picked.iter().map(|waiting| waiting.bytes).sum();
+            picked.extend(pick(
+                false,
+                other_bytes.min(BLOCK_BYTES_TARGET - light_bytes),
+                BLOCK_BATCHES_MAX - picked.len(),
+                INLINE_BYTES_MAX - light_bytes,
+            ));
+        }
+        picked.iter().map(|it| self.reference(it)).collect()
+    }
+
+    /// Returns the total size of those of the batches that have priority.
+    pub(crate) fn light_bytes_among(&self, digests: &[Digest], now: Time) -> usize {
+        let light = digests.iter().filter(|it| self.has_priority(it, now));
+        let batches = light.filter_map(|digest| self.get(digest));
+        batches.map(|batch| batch.bytes.len()).sum()
+    }
+
+    /// Returns whether this batch is from light signers that compete with a flood.
+    pub(crate) fn has_priority(&self, digest: &Digest, now: Time) -> bool {
+        now < self.signers.flooded_until && self.signers.light.contains(digest)
+    }
+}
