@@ -9,6 +9,7 @@ use std::arch::x86_64::{
 };
 use std::hint::black_box;
 use std::mem::transmute;
+use std::ops::RangeInclusive;
 
 use blake3::BLOCK_LEN;
 use blake3::hazmat::ContextKey;
@@ -17,6 +18,10 @@ use crate::Hash;
 
 /// The number of tasks that run together.
 pub(crate) const LANES: usize = 8;
+
+/// The lengths of a *node*, which is one block and at most one more word. Two hashes with a short
+/// tag have such a length, and are by far the most common input.
+pub(crate) const NODE_BYTES: RangeInclusive<usize> = BLOCK_LEN + 1..=BLOCK_LEN + 4;
 
 const IV: [u32; 4] = [0x6A09_E667, 0xBB67_AE85, 0x3C6E_F372, 0xA54F_F53A];
 
@@ -62,6 +67,19 @@ impl Avx2 {
     pub(crate) fn run(self, key: &ContextKey, tasks: &[Task<'_>]) -> [Hash; LANES] {
         // SAFETY: Only `detect` creates `self`, after it has checked that AVX2 is available.
         unsafe { run(key, tasks) }
+    }
+
+    /// Like [`Avx2::run`], for one to [`LANES`] inputs that all have the same length from
+    /// [`NODE_BYTES`]. `flags` are those of the first and of the second block.
+    #[allow(unsafe_code)]
+    pub(crate) fn run_nodes(
+        self,
+        key: &ContextKey,
+        inputs: &[&[u8]],
+        flags: [u8; 2],
+    ) -> [Hash; LANES] {
+        // SAFETY: Only `detect` creates `self`, after it has checked that AVX2 is available.
+        unsafe { run_nodes(key, inputs, flags) }
     }
 }
 
@@ -113,10 +131,7 @@ fn run(key: &ContextKey, tasks: &[Task<'_>]) -> [Hash; LANES] {
     }
 
     let [zero, full] = [_mm256_set1_epi32(0), _mm256_set1_epi32(BLOCK_LEN as i32)];
-    let mut state = [zero; 8];
-    for (vector, word) in state.iter_mut().zip(key.as_chunks().0) {
-        *vector = _mm256_set1_epi32(i32::from_le_bytes(*word));
-    }
+    let mut state = initial_state(key);
     let (mut left, mut first) = (from_words(lengths), from_words(first));
     // Even an empty input has one block.
     let mut is_active = _mm256_set1_epi32(-1);
@@ -134,7 +149,7 @@ fn run(key: &ContextKey, tasks: &[Task<'_>]) -> [Hash; LANES] {
             _mm256_min_epi32(left, full),
             _mm256_or_si256(_mm256_or_si256(from_words(flags), first), last),
         ];
-        let next = compress(&state, &[transpose(low), transpose(high)], parameters);
+        let next = compress::<16>(&state, &[transpose(low), transpose(high)], parameters);
         for (vector, next) in state.iter_mut().zip(next) {
             *vector = _mm256_blendv_epi8(*vector, next, is_active);
         }
@@ -143,11 +158,44 @@ fn run(key: &ContextKey, tasks: &[Task<'_>]) -> [Hash; LANES] {
     to_hashes(transpose(state))
 }
 
-/// Returns the chaining values after one block. `parameters` are the two words of the counter, the
-/// block's length, and its flags.
+#[target_feature(enable = "avx2")]
+fn run_nodes(key: &ContextKey, inputs: &[&[u8]], flags: [u8; 2]) -> [Hash; LANES] {
+    let zero = _mm256_set1_epi32(0);
+    let rest_bytes = inputs[0].len() - BLOCK_LEN;
+    let ([mut low, mut high], mut rests) = ([[zero; LANES]; 2], [0; LANES]);
+    for lane in 0..LANES {
+        let input = inputs.get(lane).unwrap_or(&inputs[0]);
+        let halves = input.as_chunks().0;
+        (low[lane], high[lane]) = (from_bytes(halves[0]), from_bytes(halves[1]));
+        let last = input.last_chunk().expect("a node must have a whole block");
+        rests[lane] = u32::from_le_bytes(*last) >> (8 * (4 - rest_bytes));
+    }
+    let parameters = |bytes: usize, flags: u8| {
+        let bytes = _mm256_set1_epi32(bytes as i32);
+        [zero, zero, bytes, _mm256_set1_epi32(flags.into())]
+    };
+    let mut block = [transpose(low), transpose(high)];
+    let state = compress::<16>(&initial_state(key), &block, parameters(BLOCK_LEN, flags[0]));
+    block[0][0] = from_words(rests);
+    let state = compress::<1>(&state, &block, parameters(rest_bytes, flags[1]));
+    to_hashes(transpose(state))
+}
+
 #[target_feature(enable = "avx2")]
 #[inline]
-fn compress(
+fn initial_state(key: &ContextKey) -> [__m256i; 8] {
+    let mut state = [_mm256_set1_epi32(0); 8];
+    for (vector, word) in state.iter_mut().zip(key.as_chunks().0) {
+        *vector = _mm256_set1_epi32(i32::from_le_bytes(*word));
+    }
+    state
+}
+
+/// Returns the chaining values after one block, in which all but the first `WORDS` words count as
+/// zero. `parameters` are the two words of the counter, the block's length, and its flags.
+#[target_feature(enable = "avx2")]
+#[inline]
+fn compress<const WORDS: usize>(
     state: &[__m256i; 8],
     block: &[[__m256i; 8]; 2],
     parameters: [__m256i; 4],
@@ -171,8 +219,11 @@ fn compress(
         ($round:expr, $step:expr, $word:expr, $rotate_d:ident, $rotate_b:ident) => {
             for i in 0..4 {
                 let (j, k, l) = ((i + $step) % 4, (i + 2 * $step) % 4, (i + 3 * $step) % 4);
-                let word = block[WORD_ORDER[$round][8 * $step + 2 * i + $word]];
-                a[i] = _mm256_add_epi32(_mm256_add_epi32(a[i], word), b[j]);
+                let word = WORD_ORDER[$round][8 * $step + 2 * i + $word];
+                if word < WORDS {
+                    a[i] = _mm256_add_epi32(a[i], block[word]);
+                }
+                a[i] = _mm256_add_epi32(a[i], b[j]);
                 d[l] = $rotate_d(_mm256_xor_si256(d[l], a[i]));
                 c[k] = _mm256_add_epi32(c[k], d[l]);
                 b[j] = $rotate_b(_mm256_xor_si256(b[j], c[k]));

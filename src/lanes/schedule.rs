@@ -8,7 +8,7 @@ use std::ops::Range;
 use blake3::hazmat::ContextKey;
 use blake3::{BLOCK_LEN, CHUNK_LEN};
 
-use crate::avx2::{Avx2, LANES, Task};
+use crate::avx2::{Avx2, LANES, NODE_BYTES, Task};
 use crate::{Hash, hash_one};
 
 const CHUNK_START: u8 = 1;
@@ -27,6 +27,10 @@ pub(crate) fn fills_lanes(inputs: &[&[u8]]) -> bool {
 
 /// Returns the hash of each input.
 pub(crate) fn hash_many(lanes: Avx2, key: &ContextKey, inputs: &[&[u8]]) -> Vec<Hash> {
+    let length = inputs.first().map_or(0, |input| input.len());
+    if NODE_BYTES.contains(&length) && inputs.iter().all(|input| input.len() == length) {
+        return hash_nodes(lanes, key, inputs);
+    }
     // The hashes of the inputs come first, and then the chaining values of the inputs in `trees`.
     let mut values = vec![[0; 32]; inputs.len()];
     let mut trees: Vec<(usize, Range<usize>)> = Vec::new();
@@ -53,6 +57,17 @@ pub(crate) fn hash_many(lanes: Avx2, key: &ContextKey, inputs: &[&[u8]]) -> Vec<
     }
     values.truncate(inputs.len());
     values
+}
+
+/// Hashes nodes of equal length, which need no scheduling.
+fn hash_nodes(lanes: Avx2, key: &ContextKey, inputs: &[&[u8]]) -> Vec<Hash> {
+    let flags = [CHUNK_START, CHUNK_END | ROOT].map(|flags| flags | DERIVE_KEY_MATERIAL);
+    let mut hashes = Vec::with_capacity(inputs.len().next_multiple_of(LANES));
+    for inputs in inputs.chunks(LANES) {
+        hashes.extend_from_slice(&lanes.run_nodes(key, inputs, flags));
+    }
+    hashes.truncate(inputs.len());
+    hashes
 }
 
 fn chunk(bytes: &[u8], counter: u8, root: u8, target: usize) -> Task<'_> {

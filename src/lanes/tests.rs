@@ -42,6 +42,14 @@ fn lengths_around_each_chunk_boundary_work_in_any_number_of_lanes() {
 }
 
 #[test]
+fn inputs_that_all_have_about_the_length_of_a_node_work_in_any_number_of_lanes() {
+    for length in 63..=70 {
+        (0..=17).for_each(|count| check(&vec![length; count]));
+        check(&[length, length, length + 1]);
+    }
+}
+
+#[test]
 fn inputs_of_random_lengths_do_not_affect_each_other() {
     for seed in 0..=255 {
         let numbers = random_bytes(seed, 2 * usize::from(seed % 20));
