@@ -16,7 +16,7 @@ use super::hash::{branch_hash, first_difference, leaf_hash, side};
 
 /// The maximum number of entries in a bucket. With a higher limit, each change hashes more. With a
 /// lower one, the trie needs more branches.
-const ENTRIES_MAX: usize = 6;
+pub(super) const ENTRIES_MAX: usize = 6;
 
 /// The maximum size of the key and value of an entry that shares its bucket. A longer entry is
 /// alone, so that it is not copied when a neighbour changes.

@@ -18,6 +18,7 @@ mod bucket;
 mod builder;
 mod hash;
 mod iter;
+mod jobs;
 mod nodes;
 mod proof;
 mod update;
@@ -39,7 +40,7 @@ use self::hash::{empty_hash, key_paths, prefix, side, value_digests};
 pub use self::iter::{Entries, Pieces};
 use self::nodes::Root;
 pub use self::proof::{MapProof, PROOF_BYTES_MAX, ProofError};
-use self::update::{Size, update};
+use self::update::{Scratch, Size, update};
 use self::value_cache::ValueCache;
 use super::Change;
 use super::read::Bound;
@@ -212,12 +213,14 @@ impl Map {
         });
         let same_keys = sorted.chunk_by(|one, next| one.0 == next.0 && one.1.path == next.1.path);
         let last_edits = same_keys.filter_map(|edits| Some(edits.last()?.1));
+        let mut scratch = Scratch::new(edits.len().min(EDITS_AT_ONCE));
         for edits in Vec::from_iter(last_edits).chunks(EDITS_AT_ONCE) {
             let root = update(
                 self.root.as_deref(),
                 edits,
                 !self.stores_only_digests,
                 &mut self.size,
+                &mut scratch,
             );
             self.root = root.map(Arc::new);
         }

@@ -31,6 +31,13 @@ const RELEASES_AT_ONCE: usize = 64;
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Id(u32);
 
+impl Id {
+    /// Returns the node's index in [`Nodes::counts`].
+    fn count_index(self) -> usize {
+        self.0.rotate_left(1) as usize
+    }
+}
+
 /// An inner node, whose two subtrees first differ in [`Branch::bit`].
 #[derive(Clone, Copy, Debug)]
 #[repr(C)]
@@ -60,7 +67,6 @@ pub(super) enum Node<'a> {
 
 struct Slots<T> {
     items: Vec<T>,
-    counts: Vec<u32>,
     free: Vec<u32>,
 }
 
@@ -68,7 +74,6 @@ impl<T> Default for Slots<T> {
     fn default() -> Self {
         Self {
             items: Vec::new(),
-            counts: Vec::new(),
             free: Vec::new(),
         }
     }
@@ -78,24 +83,12 @@ impl<T> Slots<T> {
     fn add(&mut self, item: T) -> u32 {
         if let Some(index) = self.free.pop() {
             self.items[index as usize] = item;
-            self.counts[index as usize] = 1;
             return index;
         }
         let index = self.items.len();
         assert!(index < BUCKET as usize, "a map must have under 2^31 nodes");
         self.items.push(item);
-        self.counts.push(1);
         index as u32
-    }
-
-    /// Removes one reference to a slot, and returns whether the slot has become free.
-    fn release(&mut self, index: u32) -> bool {
-        let count = &mut self.counts[index as usize];
-        *count -= 1;
-        if *count == 0 {
-            self.free.push(index);
-        }
-        *count == 0
     }
 }
 
@@ -103,6 +96,9 @@ impl<T> Slots<T> {
 pub(super) struct Nodes {
     branches: Slots<Branch>,
     buckets: Slots<Option<Bucket>>,
+    /// The reference counts of branches and buckets in turn, so that counting need not tell them
+    /// apart.
+    counts: Vec<u32>,
     /// References that have been dropped, but not yet subtracted from the counts. They are
     /// processed in order of arrival, so that consecutive steps do not wait for each other's memory
     /// accesses.
@@ -167,46 +163,65 @@ impl Nodes {
         }
     }
 
+    /// Prefetches the reference count of a node that is about to be shared or released.
+    #[inline]
+    pub(super) fn prefetch_count(&self, id: Id) {
+        Region::of(&self.counts[id.count_index()]).prefetch();
+    }
+
     /// Stores a branch, which takes over one reference to each of its children.
     pub(super) fn add_branch(&mut self, branch: Branch) -> Id {
-        Id(self.branches.add(branch))
+        let id = Id(self.branches.add(branch));
+        self.count_first(id)
     }
 
     pub(super) fn add_bucket(&mut self, bucket: Bucket) -> Id {
-        Id(self.buckets.add(Some(bucket)) | BUCKET)
+        let id = Id(self.buckets.add(Some(bucket)) | BUCKET);
+        self.count_first(id)
+    }
+
+    #[inline]
+    fn count_first(&mut self, id: Id) -> Id {
+        if self.counts.len() <= id.count_index() {
+            self.counts.resize(id.count_index() + 1, 0);
+        }
+        self.counts[id.count_index()] = 1;
+        id
     }
 
     /// Adds a reference to a node.
     pub(super) fn share(&mut self, id: Id) -> Id {
-        if id.0 & BUCKET == 0 {
-            self.branches.counts[id.0 as usize] += 1;
-        } else {
-            self.buckets.counts[(id.0 ^ BUCKET) as usize] += 1;
-        }
+        self.counts[id.count_index()] += 1;
         id
     }
 
     /// Processes about `steps` releases. The limit spreads the work of dropping an old snapshot.
     /// Returns the freed buckets, so that the caller can drop them after it has unlocked.
     pub(super) fn collect(&mut self, mut steps: usize) -> Vec<Bucket> {
-        let (mut freed, mut buckets) = (Vec::new(), Vec::new());
+        let (mut freed, mut buckets) = ([Id(0); RELEASES_AT_ONCE], Vec::new());
         while steps > 0 && !self.releases.is_empty() {
             let count = steps.min(self.releases.len()).min(RELEASES_AT_ONCE);
             steps -= count;
+            // Whether a node becomes free is unpredictable, so this loop must not branch on it.
+            let mut freed_count = 0;
             for id in self.releases.drain(..count) {
-                let is_free = match id.0 & BUCKET {
-                    0 => self.branches.release(id.0),
-                    _ => self.buckets.release(id.0 ^ BUCKET),
-                };
-                if is_free {
-                    freed.push(id);
-                }
+                let references = &mut self.counts[id.count_index()];
+                *references -= 1;
+                freed[freed_count] = id;
+                freed_count += usize::from(*references == 0);
             }
+            let freed = &freed[..freed_count];
             freed.iter().for_each(|id| self.prefetch_slot(*id));
-            for id in freed.drain(..) {
-                match self.branches.items.get(id.0 as usize) {
-                    Some(branch) => self.releases.extend(branch.children),
-                    None => buckets.extend(self.buckets.items[(id.0 ^ BUCKET) as usize].take()),
+            for id in freed {
+                if let Some(branch) = self.branches.items.get(id.0 as usize) {
+                    for child in branch.children {
+                        self.prefetch_count(child);
+                        self.releases.push_back(child);
+                    }
+                    self.branches.free.push(id.0);
+                } else {
+                    buckets.extend(self.buckets.items[(id.0 ^ BUCKET) as usize].take());
+                    self.buckets.free.push(id.0 ^ BUCKET);
                 }
             }
         }

@@ -1,8 +1,8 @@
 //! Builds a new version of the trie from an old one and a sorted group of edits.
 //!
 //! An update first merges the edits into the old trie, and notes the new nodes and the hashes that
-//! they need. It then computes those hashes level by level, because the hashes of one level are
-//! independent and can share vector lanes. Only then does it lock out readers to store the nodes.
+//! they need. It then computes those hashes (`jobs`). Only then does it lock out readers to store
+//! the nodes.
 //!
 //! Invariants:
 //! - A branch has two children, whose paths agree before its bit and differ in that bit.
@@ -11,11 +11,12 @@
 use std::mem;
 use std::sync::Arc;
 
-use consortium_crypto::{Digest, Domain};
+use consortium_crypto::Digest;
 
 use super::Edit;
 use super::bucket::{Bucket, Entry, fits, fork};
-use super::hash::{BRANCH, BRANCH_BYTES, LEAF, LEAF_BYTES, first_difference, prefix, side};
+use super::hash::{first_difference, prefix, side};
+use super::jobs::{Hash, Hashes};
 use super::nodes::{Branch, Id, Node, Nodes, Root};
 
 /// The number of queued releases (dropped references) that an update processes for each node that
@@ -33,32 +34,50 @@ pub(super) struct Size {
     pub(super) bytes: u64,
 }
 
+/// Temporary space that consecutive updates share.
+pub(super) struct Scratch {
+    /// The new nodes, each after its children.
+    created: Vec<Created>,
+    hashes: Hashes,
+}
+
+impl Scratch {
+    /// Returns enough space for most updates with this many edits.
+    pub(super) fn new(edits_count: usize) -> Self {
+        Self {
+            created: Vec::with_capacity(16 * edits_count),
+            hashes: Hashes::with_capacity(32 * edits_count),
+        }
+    }
+}
+
 /// Returns the version that results from `edits`, which must be strictly sorted by path.
 pub(super) fn update(
     old: Option<&Root>,
     edits: &[&Edit<'_>],
     has_values: bool,
     size: &mut Size,
+    scratch: &mut Scratch,
 ) -> Option<Root> {
     let arena = old.map_or_else(Arc::default, |old| Arc::clone(&old.arena));
     let nodes = arena.read();
     if let Some(old) = old {
         nodes.prefetch(old.id, edits.iter().map(|edit| &edit.path));
     }
+    let Scratch { created, hashes } = scratch;
+    created.clear();
+    hashes.clear();
     let mut update = Update {
         nodes: &nodes,
         has_values,
         size,
-        created: Vec::with_capacity(16 * edits.len()),
-        hashes: Hashes {
-            jobs: Vec::with_capacity(32 * edits.len()),
-            levels: Vec::new(),
-        },
+        created,
+        hashes,
+        passed: Vec::new(),
         entries: Vec::new(),
         buffer: Vec::new(),
     };
     let top = update.merge(old.map(|old| Old(old.id, &old.hash.0)), edits)?;
-    let (created, mut hashes) = (update.created, update.hashes);
     let hash = match top.hash {
         Hash::Known(hash) => Digest(*hash),
         Hash::Pending(_) => hashes.compute(),
@@ -69,16 +88,31 @@ pub(super) fn update(
     let mut nodes = arena.write();
     let freed = nodes.collect(RELEASES_MIN + RELEASES_PER_NODE * created.len());
     let mut ids = Vec::with_capacity(created.len());
-    for node in created {
+    for node in created.drain(..) {
         let id = match node {
             Created::Bucket(bucket) => nodes.add_bucket(bucket),
             Created::Branch { sides, prefix, job } => {
                 let branch = Branch {
                     children: sides.map(|link| link.resolve(&mut nodes, &ids)),
                     prefix,
-                    input: hashes.jobs[job as usize].input,
+                    input: *hashes.input(job),
                 };
                 nodes.add_branch(branch)
+            }
+            Created::Ancestor {
+                sibling,
+                side,
+                prefix,
+                job,
+            } => {
+                let mut children = [nodes.share(sibling); 2];
+                children[usize::from(side)] = ids[ids.len() - 1];
+                let input = *hashes.input(job);
+                nodes.add_branch(Branch {
+                    children,
+                    prefix,
+                    input,
+                })
             }
         };
         ids.push(id);
@@ -110,7 +144,7 @@ impl<'a> From<Old<'a>> for Subtree<'a> {
 #[derive(Clone, Copy)]
 enum Link {
     Old(Id),
-    /// An index into [`Update::created`].
+    /// An index into [`Scratch::created`].
     Created(u32),
 }
 
@@ -131,21 +165,29 @@ enum Created {
         prefix: u32,
         job: u32,
     },
+    /// A branch with the previous new node on `side`, and an old subtree on the other side.
+    Ancestor {
+        sibling: Id,
+        side: u8,
+        prefix: u32,
+        job: u32,
+    },
 }
 
-struct Update<'a> {
+struct Update<'a, 's> {
     nodes: &'a Nodes,
     has_values: bool,
     size: &'a mut Size,
-    /// The new nodes, each after its children.
-    created: Vec<Created>,
-    hashes: Hashes,
+    created: &'s mut Vec<Created>,
+    hashes: &'s mut Hashes,
+    /// The branches that [`Update::put_alone`] has passed, each with the side that it took.
+    passed: Vec<(&'a Branch, u8)>,
     // Temporary space for rewriting a bucket.
     entries: Vec<Entry<'a>>,
     buffer: Vec<u8>,
 }
 
-impl<'a> Update<'a> {
+impl<'a> Update<'a, '_> {
     fn merge(&mut self, old: Option<Old<'a>>, edits: &[&'a Edit<'a>]) -> Option<Subtree<'a>> {
         let (Some(first), Some(last)) = (edits.first(), edits.last()) else {
             return old.map(Subtree::from);
@@ -182,14 +224,50 @@ impl<'a> Update<'a> {
         }
     }
 
-    /// Like [`Update::merge`], but saves the call for the many sides that no edit reaches.
+    /// Like [`Update::merge`], with shortcuts for the many sides that at most one edit reaches.
     #[inline(always)]
     fn merge_side(&mut self, old: Option<Old<'a>>, edits: &[&'a Edit<'a>]) -> Option<Subtree<'a>> {
-        if edits.is_empty() {
-            old.map(Subtree::from)
-        } else {
-            self.merge(old, edits)
+        match (old, edits) {
+            (None, []) => None,
+            (Some(old), []) => {
+                self.nodes.prefetch_count(old.0);
+                Some(old.into())
+            }
+            (Some(old), [edit]) if edit.digest.is_some() => Some(self.put_alone(old, edit)),
+            _ => self.merge(old, edits),
         }
+    }
+
+    /// Like [`Update::merge`], for one edit that sets a value. In a large map, an edit is alone for
+    /// most of its path. The processor cannot predict which side a path takes, so this function
+    /// uses the side only as an index.
+    fn put_alone(&mut self, mut old: Old<'a>, edit: &'a Edit<'a>) -> Subtree<'a> {
+        let (prefix, start) = (prefix(&edit.path), self.passed.len());
+        while let Node::Branch(branch) = self.nodes.get(old.0)
+            && u32::from(branch.bit()) <= ((branch.prefix ^ prefix) | 1).leading_zeros()
+        {
+            let side = side(&edit.path, branch.bit());
+            self.nodes.prefetch_count(branch.children[1 - side]);
+            self.passed.push((branch, side as u8));
+            old = Old(branch.children[side], branch.child_hash(side));
+        }
+        let mut top = self.merge(Some(old), &[edit]);
+        for index in (start..self.passed.len()).rev() {
+            let Some(Hash::Pending(child)) = top.map(|it| it.hash) else {
+                unreachable!("setting a value must create the top node of its subtree");
+            };
+            let (branch, side) = self.passed[index];
+            let job = self.hashes.of_changed_branch(&branch.input, side, child);
+            let ancestor = Created::Ancestor {
+                sibling: branch.children[usize::from(1 - side)],
+                side,
+                prefix,
+                job,
+            };
+            top = Some(self.create(ancestor, job));
+        }
+        self.passed.truncate(start);
+        top.expect("setting a value must not leave its subtree empty")
     }
 
     /// Returns the first bit in which `path` differs from a path below `branch`. Only a result
@@ -319,101 +397,5 @@ impl<'a> Update<'a> {
         self.created.push(node);
         let hash = Hash::Pending(job);
         Subtree { link, hash }
-    }
-}
-
-#[derive(Clone, Copy)]
-enum Hash<'a> {
-    Known(&'a [u8; 32]),
-    /// An index into [`Hashes::jobs`].
-    Pending(u32),
-}
-
-/// A hash that has to be computed.
-struct Job {
-    input: [u8; BRANCH_BYTES],
-    /// 0 for a leaf. A branch is one level above the highest job that it waits for.
-    level: u16,
-    /// The job whose input receives the hash, and the side on which it does.
-    parent: u32,
-    side: u8,
-}
-
-/// The hashes that the new nodes need.
-struct Hashes {
-    jobs: Vec<Job>,
-    /// The indexes of the jobs on each level.
-    levels: Vec<Vec<u32>>,
-}
-
-impl Hashes {
-    /// Adds the jobs for the subtree that consists of `entries`, and returns the top one.
-    fn of_entries(&mut self, entries: &[Entry<'_>]) -> u32 {
-        let Some((bit, low_count)) = fork(entries) else {
-            let (index, input) = self.add(0);
-            input[0] = LEAF;
-            input[1..33].copy_from_slice(entries[0].path);
-            input[33..LEAF_BYTES].copy_from_slice(entries[0].digest);
-            return index;
-        };
-        let (low, high) = entries.split_at(low_count);
-        let sides = [self.of_entries(low), self.of_entries(high)];
-        self.of_branch(bit, sides.map(Hash::Pending))
-    }
-
-    #[inline]
-    fn of_branch(&mut self, bit: u8, sides: [Hash<'_>; 2]) -> u32 {
-        let (parent, mut level) = (self.jobs.len() as u32, 1);
-        for (side, hash) in (0..).zip(sides) {
-            if let Hash::Pending(job) = hash {
-                let job = &mut self.jobs[job as usize];
-                (job.parent, job.side) = (parent, side);
-                level = level.max(job.level + 1);
-            }
-        }
-        let (index, input) = self.add(level);
-        input[..2].copy_from_slice(&[BRANCH, bit]);
-        for (place, hash) in input[2..].as_chunks_mut().0.iter_mut().zip(sides) {
-            if let Hash::Known(hash) = hash {
-                *place = *hash;
-            }
-        }
-        index
-    }
-
-    /// Adds a job, and returns its index and its input for the caller to fill in.
-    #[inline(always)]
-    fn add(&mut self, level: u16) -> (u32, &mut [u8; BRANCH_BYTES]) {
-        let index = self.jobs.len();
-        if self.levels.len() <= level.into() {
-            let level_room = || Vec::with_capacity(self.jobs.capacity() / 16);
-            self.levels.resize_with(usize::from(level) + 1, level_room);
-        }
-        self.levels[usize::from(level)].push(index as u32);
-        self.jobs.push(Job {
-            input: [0; BRANCH_BYTES],
-            level,
-            parent: u32::MAX,
-            side: 0,
-        });
-        (index as u32, &mut self.jobs[index].input)
-    }
-
-    /// Computes all hashes, and returns that of the only job without a parent.
-    fn compute(&mut self) -> Digest {
-        let mut top = Digest::ZERO;
-        for (level, indexes) in self.levels.iter().enumerate() {
-            let length = if level == 0 { LEAF_BYTES } else { BRANCH_BYTES };
-            let input = |index: &u32| &self.jobs[*index as usize].input[..length];
-            let inputs: Vec<&[u8]> = indexes.iter().map(input).collect();
-            for (index, hash) in indexes.iter().zip(Digest::of_many(Domain::Map, &inputs)) {
-                let Job { parent, side, .. } = self.jobs[*index as usize];
-                match self.jobs.get_mut(parent as usize) {
-                    Some(parent) => parent.input[2..].as_chunks_mut().0[usize::from(side)] = hash.0,
-                    None => top = hash,
-                }
-            }
-        }
-        top
     }
 }
