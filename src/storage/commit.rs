@@ -17,7 +17,7 @@ use super::error::{LogError, failed};
 use super::log::{Log, LogCounts, Position};
 use super::medium::{Directory, Medium};
 use super::reader::LogReader;
-use super::spare_files::Pool;
+use super::spare_files::{Fill, Pool};
 
 /// Limits for the queue and for the size of one group of batches that share a sync.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -234,6 +234,8 @@ impl<M: Medium> Writer<M> {
                 next = if full { None } else { jobs.try_recv().ok() };
             }
             self.finish(group);
+            let active = &self.log.active;
+            self.log.pool.keep_ahead_of(active.end, active.capacity);
             let pruned = prune.is_some();
             if let Some((before, done)) = prune {
                 done(self.log.prune(before));
@@ -244,6 +246,8 @@ impl<M: Medium> Writer<M> {
                 self.wake_up.try_send(()).ok();
             }
         }
+        // Closing the log waits for the preallocation thread.
+        self.log.pool.hurry();
     }
 
     fn append(&mut self, batch: &[(u8, Bytes)]) -> Answer {
@@ -270,7 +274,7 @@ fn prepare_spares<M: Medium>(pool: &Pool<M>, wake_ups: &Receiver<()>) {
     while wake_ups.recv().is_ok() {
         // Ignore a failure to prepare a spare file. The log writer tries again when it needs a new
         // file, and reports any error to its callers.
-        while matches!(pool.prepare(), Ok(true)) {}
+        while matches!(pool.prepare_with(Fill::Paced), Ok(true)) {}
     }
 }
 

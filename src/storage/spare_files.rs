@@ -4,11 +4,17 @@
 //! therefore fills the next file with zeros in advance ([`Pool::prepare`]), reusing a pruned file
 //! if there is one. A spare is named `*.stale` until its zeros are durable, and then `*.ready`.
 //!
+//! A sync of the log waits for everything that the disk is already writing. The background thread
+//! therefore writes its zeros in small steps with pauses, unless the log needs them sooner.
+//!
 //! Recycled files are zeroed even though checksums would reject their old frames. This makes the
 //! end of the records obvious, and lets verification detect a flipped bit anywhere in a file.
 
 use std::io;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::thread;
+use std::time::Duration;
 
 use super::error::{LogError, failed};
 use super::frame::{FILE_HEADER_BYTES, is_zero};
@@ -16,6 +22,21 @@ use super::log::Options;
 use super::medium::{Medium, MediumFile};
 
 static ZEROS: [u8; 64 * 1024] = [0; 64 * 1024];
+
+/// The zeros that a paced fill syncs at once. A disk writes them in about a millisecond.
+const STEP_BYTES: u64 = 256 << 10;
+/// The pause after each step, which leaves the disk to the log most of the time.
+const STEP_PAUSE: Duration = Duration::from_millis(10);
+/// The value of [`Shared::due_parts`] at which the whole spare is due.
+const PARTS: u64 = 1024;
+
+/// How a spare is filled with zeros.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Fill {
+    AtOnce,
+    /// In steps with pauses, except while it is behind the log (see [`Pool::keep_ahead_of`]).
+    Paced,
+}
 
 /// The spare files of one log directory. Clones share the pool.
 pub struct Pool<M: Medium> {
@@ -34,6 +55,8 @@ struct Shared<M> {
     medium: Arc<M>,
     options: Options,
     names: Mutex<Names>,
+    /// How much of the next spare should be filled by now, as a fraction of [`PARTS`].
+    due_parts: AtomicU64,
 }
 
 #[derive(Default)]
@@ -84,6 +107,7 @@ impl<M: Medium> Pool<M> {
                 medium,
                 options,
                 names,
+                due_parts: AtomicU64::new(0),
             }),
         })
     }
@@ -95,6 +119,22 @@ impl<M: Medium> Pool<M> {
     ///
     /// Returns [`LogError::Full`] or [`LogError::Io`]. The log itself is not affected.
     pub fn prepare(&self) -> Result<bool, LogError> {
+        self.prepare_with(Fill::AtOnce)
+    }
+
+    /// Notes that the log has used `used_bytes` of its active file. A paced fill proceeds at least
+    /// twice as fast, so that the spare is ready when half of that file is used.
+    pub(super) fn keep_ahead_of(&self, used_bytes: u32, file_bytes: u32) {
+        let parts = 2 * PARTS * u64::from(used_bytes) / u64::from(file_bytes);
+        self.shared.due_parts.store(parts, Ordering::Relaxed);
+    }
+
+    /// Makes a paced fill finish without further pauses.
+    pub(super) fn hurry(&self) {
+        self.shared.due_parts.store(PARTS, Ordering::Relaxed);
+    }
+
+    pub(super) fn prepare_with(&self, fill: Fill) -> Result<bool, LogError> {
         let (stale, bytes) = {
             let mut names = self.names();
             names.retire();
@@ -104,7 +144,7 @@ impl<M: Medium> Pool<M> {
             names.preparing += 1;
             (names.stale.pop(), names.bytes)
         };
-        let made = self.make(stale, bytes);
+        let made = self.make(stale, bytes, fill);
         let mut names = self.names();
         names.preparing -= 1;
         names.ready.push((made?, bytes));
@@ -122,7 +162,7 @@ impl<M: Medium> Pool<M> {
             }
             names.stale.pop()
         };
-        self.make(stale, bytes)
+        self.make(stale, bytes, Fill::AtOnce)
     }
 
     /// Sets the size of future spares to that of log file `number`.
@@ -159,14 +199,14 @@ impl<M: Medium> Pool<M> {
         Ok(())
     }
 
-    fn make(&self, stale: Option<String>, bytes: u32) -> Result<String, LogError> {
+    fn make(&self, stale: Option<String>, bytes: u32, fill: Fill) -> Result<String, LogError> {
         let stale = match stale {
             Some(name) => self.no_longer_than(bytes, name)?,
             None => None,
         };
         let recycled = stale.is_some();
         let name = stale.unwrap_or_else(|| self.names().fresh());
-        let made = self.zero(&name, recycled, bytes);
+        let made = self.zero(&name, recycled, bytes, fill);
         made.map_err(|source| {
             if recycled {
                 self.give_back(name.clone());
@@ -201,7 +241,7 @@ impl<M: Medium> Pool<M> {
         Ok(Some(stale))
     }
 
-    fn zero(&self, name: &str, recycled: bool, bytes: u32) -> io::Result<String> {
+    fn zero(&self, name: &str, recycled: bool, bytes: u32, fill: Fill) -> io::Result<String> {
         let medium = &self.shared.medium;
         let file = if recycled {
             medium.open(name)?
@@ -214,6 +254,12 @@ impl<M: Medium> Pool<M> {
             let count = (bytes - offset).min(ZEROS.len() as u64);
             file.write_at(offset, &ZEROS[..count as usize])?;
             offset += count;
+            let due_bytes = bytes * self.shared.due_parts.load(Ordering::Relaxed) / PARTS;
+            let is_ahead = (due_bytes..bytes).contains(&offset);
+            if fill == Fill::Paced && is_ahead && offset.is_multiple_of(STEP_BYTES) {
+                file.sync()?;
+                thread::sleep(STEP_PAUSE);
+            }
         }
         file.sync()?;
         let ready = match name.strip_suffix(".stale") {

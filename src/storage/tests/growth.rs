@@ -1,6 +1,7 @@
 //! Files of a young log are short, and grow.
 
 use super::super::frame::FileHeader;
+use super::super::spare_files::Fill;
 use super::*;
 
 const MIB: u32 = 1 << 20;
@@ -105,4 +106,18 @@ fn a_log_whose_files_are_all_long_goes_on() {
         (problems(&disk), open_large(&disk).1),
         (vec![], written.to_vec())
     );
+}
+
+#[test]
+fn a_spare_is_synced_in_small_steps_only_where_it_is_ahead_of_the_log() {
+    // The spare has 2 MiB, which are eight steps.
+    for (used_bytes, syncs) in [(0, 8), (MIB / 4, 5), (MIB / 2, 1), (MIB, 1)] {
+        let disk = SimulatedDisk::new();
+        let pool = open_large(&disk).0.pool();
+        let before = disk.syncs();
+        pool.keep_ahead_of(used_bytes, MIB);
+        assert!(pool.prepare_with(Fill::Paced).expect("a spare"));
+        assert_eq!(disk.syncs() - before, syncs, "{used_bytes} bytes used");
+        assert_eq!(lengths(&disk, ".ready"), [2]);
+    }
 }
