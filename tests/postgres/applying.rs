@@ -352,3 +352,25 @@ fn the_state_of_the_first_release_continues_in_the_middle_of_a_large_row() {
     assert_eq!(rig.local("SELECT count(*) FROM consortium.gaps"), "0");
     assert_eq!(rig.check().1, Some(0));
 }
+
+#[test]
+fn a_transaction_of_many_buffered_batches_is_written_in_order() {
+    let Some(mut rig) = rig(&[]) else { return };
+    rig.alice
+        .sql("alice", "CREATE TABLE t (id int PRIMARY KEY, body text)");
+    rig.share(&["--tables", "t"]);
+    rig.apply(&[]);
+    rig.equal("t");
+    // Each `INSERT` of 75 rows fills a batch. Only the second batch has a row in pieces.
+    rig.alice.sql(
+        "alice",
+        "BEGIN; INSERT INTO t SELECT id, repeat('a', 60000) FROM generate_series(1, 75) id;
+        UPDATE t SET body = 'second' WHERE id <= 10; DELETE FROM t WHERE id BETWEEN 11 AND 20;
+        INSERT INTO t VALUES (0, repeat('large', 60000));
+        INSERT INTO t SELECT id, repeat('b', 60000) FROM generate_series(76, 150) id;
+        UPDATE t SET body = 'third' WHERE id <= 5 AND id > 0; INSERT INTO t VALUES (11, 'again');
+        COMMIT",
+    );
+    rig.arrives("(SELECT count(*) FROM alice.t) = 142");
+    rig.equal("t");
+}

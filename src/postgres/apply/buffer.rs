@@ -4,7 +4,7 @@
 
 use consortium_tables::{Change, LargeRow, Piece, ROW_BYTES_MAX, Stamp};
 use tokio_postgres::types::Type;
-use tokio_postgres::{Client, Error};
+use tokio_postgres::{Client, Error, Row};
 
 use super::super::Halt;
 use super::fault::{FILL_AGAIN, Trouble};
@@ -16,6 +16,15 @@ const RAW_ROWS: u8 = 1;
 /// The fields of a [`Change`] in the order of their declaration, with the length of the row in
 /// place of the row.
 type Header<T> = (T, T, Option<usize>, bool, u64, Option<Stamp>);
+
+/// A part as it was read from the database.
+pub(super) struct StoredPart(Row);
+
+impl StoredPart {
+    pub(super) fn bytes(&self) -> &[u8] {
+        self.0.get(0)
+    }
+}
 
 /// The buffered parts and pieces of one member.
 pub(super) struct Buffer<'a> {
@@ -35,13 +44,11 @@ impl Buffer<'_> {
         self.client.execute_typed(insert, &values).await
     }
 
-    pub(super) async fn part(&self, number: i64) -> Result<Vec<Change>, Trouble> {
+    pub(super) async fn part(&self, number: i64) -> Result<StoredPart, Trouble> {
         let select = "SELECT changes FROM consortium.parts WHERE owner = $1 AND number = $2";
         let values = [(&self.owner as _, Type::TEXT), (&number as _, Type::INT8)];
         let part = self.client.query_typed_opt(select, &values).await?;
-        let changes = part.and_then(|part| decode(part.get(0)));
-        let lost = || Halt::stop("a part is missing from consortium.parts", FILL_AGAIN);
-        changes.ok_or_else(|| Trouble::Halt(lost()))
+        part.map(StoredPart).ok_or_else(lost_part)
     }
 
     /// Stores a piece. `share` may write it a second time after a crash.
@@ -85,6 +92,20 @@ impl Buffer<'_> {
         let owner = [(&self.owner as _, Type::TEXT)];
         self.client.execute_typed(delete, &owner).await
     }
+}
+
+fn lost_part() -> Trouble {
+    let what = "a part is missing from consortium.parts";
+    Trouble::Halt(Halt::stop(what, FILL_AGAIN))
+}
+
+/// Returns the changes of `parts` in order.
+pub(super) fn decode_all(parts: &[StoredPart]) -> Result<Vec<Change>, Trouble> {
+    let mut changes = Vec::new();
+    for part in parts {
+        changes.append(&mut decode(part.bytes()).ok_or_else(lost_part)?);
+    }
+    Ok(changes)
 }
 
 fn encode(changes: &[Change]) -> Vec<u8> {

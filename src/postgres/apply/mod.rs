@@ -21,6 +21,7 @@ mod inspection;
 mod migrate;
 mod namespace;
 mod owner;
+mod prepared;
 mod recent;
 mod retry;
 mod rows;

@@ -24,10 +24,12 @@ use super::super::Halt;
 use super::super::compare::State;
 use super::super::halt::plain;
 use super::backlog::{self, Backlog};
-use super::buffer::Buffer;
+use super::buffer::{Buffer, decode_all};
 use super::copy::TableCopy;
 use super::fault::{ASK_OWNER, Fault, Trouble};
+use super::inspection::{Inspection, inspect};
 use super::migrate::{self, Found, Migration};
+use super::prepared::{Preparation, Prepared, Schemas};
 use super::rows::{self, BATCH_BYTES_MAX, NetChange, Rows};
 use super::state::{Source, Waiting};
 use super::table::{Table, without_schema};
@@ -35,6 +37,8 @@ use super::{Plan, fields, history, namespace};
 
 /// Progress is shown for transactions with at least this many rows.
 const SHOWN_ROWS: u64 = 50_000;
+/// The size of the buffered parts that are prepared together. Decoded, they are about one batch.
+const PREPARED_BYTES: usize = BATCH_BYTES_MAX / 2;
 
 /// One or more complete source transactions.
 pub(super) struct Transaction {
@@ -215,7 +219,7 @@ impl<'a> Owner<'a> {
         let backlog = self.backlog(name);
         let mut reader = backlog.read();
         while let Some(rows) = reader.next().await? {
-            self.write_rows(name, &rows).await?;
+            self.write_rows(name, &rows, None).await?;
         }
         backlog.clear().await?;
         Ok(())
@@ -353,31 +357,94 @@ impl<'a> Owner<'a> {
         if buffered.rows >= SHOWN_ROWS {
             report.begin("write", buffered.rows);
         }
-        let (mut batch, mut bytes, mut done) = (Vec::new(), 0, 0);
-        let mut fetched = BTreeSet::new();
-        for number in 1..=buffered.parts + 1 {
-            let changes = if number <= buffered.parts {
-                buffer.part(number).await?
-            } else {
-                transaction.changes.clone()
-            };
-            done += changes.len() as u64;
-            for mut change in changes {
-                if let Some(stored) = change.row.as_ref().filter(|it| !fields::is_ordinary(it)) {
-                    change.row = Some(self.whole_row(stored, buffered, &mut fetched).await?);
-                }
-                bytes += change.bytes();
-                self.source.retry.on_new_rows(change.bytes());
-                batch.push(change);
-                if bytes > BATCH_BYTES_MAX {
-                    self.write_batch(mem::take(&mut batch), &transaction.at)
-                        .await?;
-                    bytes = 0;
-                }
+        let (mut parts, mut bytes, mut done) = (Vec::new(), 0, 0);
+        let (mut fetched, mut schemas, mut next) = (BTreeSet::new(), None, None);
+        for number in 1..=buffered.parts {
+            let part = buffer.part(number).await?;
+            bytes += part.bytes().len();
+            parts.push(part);
+            if bytes < PREPARED_BYTES {
+                continue;
             }
-            report.advance(done);
+            bytes = 0;
+            let schemas = schemas.get_or_insert_with(|| self.schemas()).clone();
+            let started = Preparation::start(mem::take(&mut parts), schemas, self.plan.has_history);
+            if let Some(earlier) = next.replace(started) {
+                done += self
+                    .write_prepared(earlier, transaction, &mut fetched)
+                    .await?;
+                report.advance(done);
+            }
         }
+        if let Some(last) = next {
+            self.write_prepared(last, transaction, &mut fetched).await?;
+        }
+        let mut rest = decode_all(&parts)?;
+        rest.extend_from_slice(&transaction.changes);
+        self.write_changes(rest, transaction, &mut fetched).await?;
         report.end();
+        Ok(())
+    }
+
+    /// Returns the definitions of the copies that take rows. They do not change during a write.
+    fn schemas(&self) -> Schemas {
+        let takes_rows = |it: &Table| !self.source.is_deferred && !it.is_held && !it.is_absent;
+        let tables = self.source.tables.iter().filter(|(_, it)| takes_rows(it));
+        let applied = tables.filter_map(|(name, it)| Some((name.clone(), it.applied.clone()?)));
+        Schemas::new(applied.collect())
+    }
+
+    /// Writes some buffered changes of `transaction`, and returns their number.
+    async fn write_prepared(
+        &mut self,
+        preparation: Preparation,
+        transaction: &Transaction,
+        fetched: &mut BTreeSet<u64>,
+    ) -> Result<u64, Trouble> {
+        match preparation.finish().await? {
+            Prepared::Changes(changes) => {
+                let changes_count = changes.len() as u64;
+                self.write_changes(changes, transaction, fetched).await?;
+                Ok(changes_count)
+            }
+            Prepared::Merged {
+                tables,
+                changes_count,
+                bytes,
+            } => {
+                self.source.retry.on_new_rows(bytes);
+                for (name, rows, inspection) in tables {
+                    let written = self.write_rows(&name, &rows, inspection).await;
+                    written.map_err(|trouble| self.about(&name, trouble))?;
+                }
+                Ok(changes_count)
+            }
+        }
+    }
+
+    async fn write_changes(
+        &mut self,
+        changes: Vec<Change>,
+        transaction: &Transaction,
+        fetched: &mut BTreeSet<u64>,
+    ) -> Result<(), Trouble> {
+        let (mut batch, mut bytes) = (Vec::new(), 0);
+        for mut change in changes {
+            if let Some(stored) = change.row.as_ref().filter(|it| !fields::is_ordinary(it)) {
+                change.row = Some(
+                    self.whole_row(stored, &transaction.buffered, fetched)
+                        .await?,
+                );
+            }
+            bytes += change.bytes();
+            self.source.retry.on_new_rows(change.bytes());
+            batch.push(change);
+            if bytes > BATCH_BYTES_MAX {
+                self.write_batch(mem::take(&mut batch), &transaction.at)
+                    .await?;
+                bytes = 0;
+            }
+        }
         self.write_batch(batch, &transaction.at).await
     }
 
@@ -413,13 +480,19 @@ impl<'a> Owner<'a> {
             history::record(self.client, self.name, &changes, at).await?;
         }
         for (name, rows) in rows::merge(changes) {
-            let written = self.write_rows(&name, &rows).await;
+            let written = self.write_rows(&name, &rows, None).await;
             written.map_err(|trouble| self.about(&name, trouble))?;
         }
         Ok(())
     }
 
-    async fn write_rows(&mut self, name: &str, rows: &Rows) -> Result<(), Trouble> {
+    /// Writes `rows` to a table's copy or backlog. `inspection` is theirs, if it is already known.
+    async fn write_rows(
+        &mut self,
+        name: &str,
+        rows: &Rows,
+        inspection: Option<Inspection>,
+    ) -> Result<(), Trouble> {
         let table = self.source.tables.get(name);
         if self.source.is_deferred || table.is_some_and(|it| it.is_held) {
             return Ok(self.backlog(name).add(rows).await?);
@@ -429,7 +502,8 @@ impl<'a> Owner<'a> {
         }
         let schema = table.and_then(|it| it.applied.as_ref());
         let copy = self.copy(name, schema.ok_or_else(without_schema)?);
-        let unknown_fields = copy.write(rows).await?;
+        let inspection = inspection.map_or_else(|| inspect(copy.schema, rows), Ok)?;
+        let unknown_fields = copy.write(rows, inspection).await?;
         if self.table(name).hide(unknown_fields) {
             self.source.unsaved.insert(name.into());
         }

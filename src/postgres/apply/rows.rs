@@ -21,7 +21,7 @@ use super::super::Halt;
 use super::super::connect::quoted;
 use super::copy::{SERIAL, TableCopy, exact_cast};
 use super::fault::{FILL_AGAIN, Trouble};
-use super::inspection::inspect;
+use super::inspection::Inspection;
 
 /// The number of bytes of rows that are gathered before they are written.
 pub(super) const BATCH_BYTES_MAX: usize = 4 << 20;
@@ -93,9 +93,13 @@ impl<'a> Parameters<'a> {
 }
 
 impl TableCopy<'_> {
-    /// Writes `rows`, and returns the fields that they contain but the schema does not.
-    pub(super) async fn write(&self, rows: &Rows) -> Result<BTreeSet<String>, Trouble> {
-        let inspection = inspect(self.schema, rows)?;
+    /// Writes `rows`, given their inspection, and returns the fields that they contain but the
+    /// schema does not.
+    pub(super) async fn write(
+        &self,
+        rows: &Rows,
+        inspection: Inspection,
+    ) -> Result<BTreeSet<String>, Trouble> {
         let mut deleted_keys = Vec::new();
         let mut updated = Parameters::default();
         let mut inserted = Parameters::default();
