@@ -246,7 +246,7 @@ impl<M: Medium> Writer<M> {
                 self.wake_up.try_send(()).ok();
             }
         }
-        // Closing the log waits for the preallocation thread.
+        // Closing the log waits for the preallocation thread, so that thread must stop pausing.
         self.log.pool.hurry();
     }
 

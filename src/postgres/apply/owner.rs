@@ -377,7 +377,8 @@ impl<'a> Owner<'a> {
             }
         }
         if let Some(last) = next {
-            self.write_prepared(last, transaction, &mut fetched).await?;
+            done += self.write_prepared(last, transaction, &mut fetched).await?;
+            report.advance(done);
         }
         let mut rest = decode_all(&parts)?;
         rest.extend_from_slice(&transaction.changes);
