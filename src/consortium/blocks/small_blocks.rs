@@ -6,8 +6,8 @@
 //!
 //! Small blocks cost throughput, because every block has a fixed cost. We measure that cost as the
 //! *base latency*, which is the time from proposal to certificate of a nearly empty block.
-//! The *budget* is the amount of other data that adds as much time again. A ledger that
-//! orders such blocks spends about half of its time on the flood. If the members are far apart, the
+//! The *budget* is the amount of other data that adds as much time again. The aim is that
+//! the ledger spends at least half of its time on the flood. If the members are far apart, the
 //! base latency and the budget are large, and blocks stay as they are.
 //!
 //! A client often sends its next transaction as soon as it has a result. As in anticipatory disk
@@ -157,7 +157,12 @@ impl SmallBlocks {
             self.base_latency_us = Some(blend(self.base_latency_us, latency_us).min(lower));
         } else if let Some(base_us) = self.base_latency_us {
             let added_us = latency_us.saturating_sub(base_us).max(1);
-            let sample = (bytes * base_us / added_us).min(EXTRAPOLATION_MAX * bytes);
+            if self.budget_bytes.is_none() && added_us < base_us {
+                return; // Blocks stay full until one of them has been slow.
+            }
+            // A fast block never lowers the budget, however small it is.
+            let most = (EXTRAPOLATION_MAX * bytes).max(self.budget_bytes.unwrap_or_default());
+            let sample = (bytes * base_us / added_us).min(most);
             let budget = blend(self.budget_bytes, sample);
             self.budget_bytes = Some(budget.clamp(BUDGET_BYTES_MIN, BLOCK_BYTES_TARGET as u64));
         }
@@ -171,6 +176,12 @@ impl SmallBlocks {
         let Some(doublings) = has_light.then_some(0).or(since_light) else {
             return Plan::Usual;
         };
+        // An occasional large transaction must not switch off the pacing of many small clients.
+        let latest = self.recent.iter().rev().take(FOLLOWING_BLOCKS);
+        let ordered: usize = latest.map(|it| it.bytes - it.light_bytes).sum();
+        if ordered + backlog.bytes < backlog.light_bytes + BUDGET_BYTES_MIN as usize {
+            return Plan::Usual;
+        }
         let patience = Span(timeout.0 / OVERDUE_SHARE);
         if backlog.oldest >= patience || self.has_passed_over(now, backlog.oldest) {
             return Plan::Usual;
@@ -182,10 +193,10 @@ impl SmallBlocks {
         let is_old = backlog.oldest.0 >= patience.0 / 2;
         let budget = budget.max(2 * backlog.bytes / self.recent_max);
         let budget = budget << (doublings + usize::from(is_old));
-        let open = self.recent.iter().filter(|it| it.height > self.completed.0);
+        let mut open = self.recent.iter().filter(|it| it.height > self.completed.0);
         let open_bytes: usize = open.clone().map(|block| block.bytes).sum();
         let fits = open_bytes + backlog.bytes <= budget;
-        if let Some(last) = open.last() {
+        if let Some(last) = open.next_back() {
             let rest = (last.at + patience) - now;
             return if fits || rest == Span(0) {
                 Plan::Usual
@@ -213,5 +224,49 @@ impl SmallBlocks {
     fn has_passed_over(&self, now: Time, age: Span) -> bool {
         let is_full = self.recent.len() == self.recent_max;
         is_full && self.recent.front().is_some_and(|it| now - it.at < age)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns the plan for a light batch beside `other_bytes`, after blocks with the given sizes
+    /// and latencies in milliseconds.
+    fn plan_after(blocks: &[(usize, u64)], other_bytes: usize) -> Plan {
+        let (mut leader, mut now) = (SmallBlocks::new(8), Time(0));
+        for (height, &(bytes, latency_ms)) in (1..).map(Height).zip(blocks) {
+            leader.proposed(Proposed {
+                height,
+                at: now,
+                light_bytes: 0,
+                bytes,
+                is_sealed: true,
+            });
+            now = now + Span::from_ms(latency_ms);
+            leader.completed(height, now);
+        }
+        let backlog = Backlog {
+            light_bytes: 500,
+            bytes: 500 + other_bytes,
+            oldest: Span(0),
+        };
+        leader.plan(now, backlog, Span::from_ms(2_000))
+    }
+
+    #[test]
+    fn only_slow_blocks_lower_the_budget() {
+        let small = |other_bytes| Plan::Small { other_bytes };
+        let (near, slow, fast) = ((500, 5), (200_000, 25), (4_000, 5));
+        assert_eq!(plan_after(&[near, slow], 100_000), small(50_000));
+        assert_eq!(plan_after(&[near, slow, fast], 100_000), small(50_000));
+        let far = [(500, 120), (4_000, 121), (200_000, 140)];
+        assert_eq!(plan_after(&far, 100_000), small(BLOCK_BYTES_TARGET));
+    }
+
+    #[test]
+    fn small_clients_are_paced_as_usual_soon_after_a_large_transaction() {
+        let blocks = [(500, 5), (20_000, 6), (500, 5), (500, 5)];
+        assert_eq!(plan_after(&blocks, 0), Plan::Usual);
     }
 }

@@ -79,7 +79,7 @@ impl Consortium {
             }
             let digests = self.digests_of(batches.iter());
             self.pool.mark_proposed(height, &digests);
-            let light_bytes = self.pool.light_bytes_among(&digests, now);
+            let light_bytes = light_bytes.map_or(0, |_| self.pool.light_bytes_among(&digests, now));
             // Normally a later block's certificate also covers this block. Ask the committee to
             // sign this block's header if no later block will come soon, or if a light signer would
             // have to wait for it.
