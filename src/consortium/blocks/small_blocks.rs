@@ -157,8 +157,10 @@ impl SmallBlocks {
             self.base_latency_us = Some(blend(self.base_latency_us, latency_us).min(lower));
         } else if let Some(base_us) = self.base_latency_us {
             let added_us = latency_us.saturating_sub(base_us).max(1);
-            if self.budget_bytes.is_none() && added_us < base_us {
-                return; // Blocks stay full until one of them has been slow.
+            // Blocks stay full until a large one has been slow. A slow small block says more about
+            // the disk than about its size.
+            if self.budget_bytes.is_none() && (added_us < base_us || bytes < BUDGET_BYTES_MIN) {
+                return;
             }
             // A fast block never lowers the budget, however small it is.
             let most = (EXTRAPOLATION_MAX * bytes).max(self.budget_bytes.unwrap_or_default());
@@ -260,6 +262,8 @@ mod tests {
         let (near, slow, fast) = ((500, 5), (200_000, 25), (4_000, 5));
         assert_eq!(plan_after(&[near, slow], 100_000), small(50_000));
         assert_eq!(plan_after(&[near, slow, fast], 100_000), small(50_000));
+        let stalled = [near, (4_000, 200)];
+        assert_eq!(plan_after(&stalled, 100_000), small(BLOCK_BYTES_TARGET));
         let far = [(500, 120), (4_000, 121), (200_000, 140)];
         assert_eq!(plan_after(&far, 100_000), small(BLOCK_BYTES_TARGET));
     }
