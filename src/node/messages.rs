@@ -89,6 +89,9 @@ pub(crate) enum ToReplica {
     Notice(Notice),
     /// A user event that the operator wants to broadcast.
     UserEvent(UserEvent),
+    /// Stalls the log's thread, like a slow disk, until the sender of this channel is dropped.
+    #[cfg(test)]
+    StallLog(std::sync::mpsc::Receiver<()>),
     /// Stop after processing the inputs that were already accepted.
     End,
 }

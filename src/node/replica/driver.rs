@@ -261,6 +261,8 @@ impl Driver {
                 self.take_outputs(now);
             }
             ToReplica::Prune(before) => self.ports.log.prune(before),
+            #[cfg(test)]
+            ToReplica::StallLog(until) => self.ports.log.stall(until),
             ToReplica::Durable(number, positions) => {
                 self.barrier.durable(number, positions?, &mut self.released);
                 self.carry_out();

@@ -32,6 +32,13 @@ impl LogPort {
         });
     }
 
+    /// See [`ToReplica::StallLog`].
+    #[cfg(test)]
+    pub(super) fn stall(&self, until: std::sync::mpsc::Receiver<()>) {
+        self.log
+            .submit(Vec::new(), move |_| until.recv().unwrap_or_default());
+    }
+
     /// Deletes the log files below this number.
     pub(super) fn prune(&mut self, before: u64) {
         self.log.prune(before, move |pruned| match pruned {

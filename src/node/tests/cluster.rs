@@ -111,7 +111,7 @@ pub(super) fn client() -> SecretKey {
     SecretKey::from_seed([7; 32])
 }
 
-fn group(chain: &Digest, sequence: u64, value: &[u8]) -> SignedGroup {
+pub(super) fn group(chain: &Digest, sequence: u64, value: &[u8]) -> SignedGroup {
     let operation = consortium_application::kv::Operation::Put { key: b"key", value };
     let transaction = Transaction {
         sequence,
@@ -148,7 +148,7 @@ pub(super) async fn admitted(handle: &Handle, group: SignedGroup, promise: Promi
 }
 
 /// Waits until `node` has executed at least `count` transactions.
-async fn wait_until_executed(node: &Node, count: u64) {
+pub(super) async fn wait_until_executed(node: &Node, count: u64) {
     let mut executed = node.handle().executed();
     let reached = tokio::time::timeout(PATIENCE, executed.wait_for(|now| *now >= count));
     reached.await.expect("in time").expect("it runs");

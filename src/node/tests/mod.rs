@@ -20,6 +20,7 @@ mod samples;
 mod seat_keys;
 mod selftest;
 mod single_member;
+mod slow_disk;
 mod snapshot_store;
 mod surplus_votes;
 mod table_writer;
