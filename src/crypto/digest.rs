@@ -9,6 +9,7 @@ use std::str::FromStr;
 use std::sync::LazyLock;
 
 use blake3::hazmat::{ContextKey, HasherExt, hash_derive_key_context};
+use serde::de::{SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use sha2::Digest as _;
 
@@ -246,7 +247,29 @@ impl<'de> Deserialize<'de> for Digest {
             let text = String::deserialize(deserializer)?;
             text.parse().map_err(serde::de::Error::custom)
         } else {
-            <[u8; 32]>::deserialize(deserializer).map(Self)
+            deserializer.deserialize_tuple(32, DigestVisitor)
         }
+    }
+}
+
+/// Reads the same encoding as `[u8; 32]`. Serde unrolls its own visitor into every type that has a
+/// digest, and fetching that much code takes longer than decoding a vote.
+struct DigestVisitor;
+
+impl<'de> Visitor<'de> for DigestVisitor {
+    type Value = Digest;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("an array of length 32")
+    }
+
+    #[inline(never)]
+    fn visit_seq<A: SeqAccess<'de>>(self, mut bytes: A) -> Result<Digest, A::Error> {
+        let mut digest = Digest::ZERO;
+        for (at, byte) in digest.0.iter_mut().enumerate() {
+            let next = bytes.next_element()?;
+            *byte = next.ok_or_else(|| serde::de::Error::invalid_length(at, &self))?;
+        }
+        Ok(digest)
     }
 }

@@ -87,9 +87,9 @@ impl<'de> Deserialize<'de> for Signature {
             let text = String::deserialize(deserializer)?;
             hex::decode_to_slice(&text, &mut bytes).map_err(serde::de::Error::custom)?;
         } else {
-            let (low, high) = <([u8; 32], [u8; 32])>::deserialize(deserializer)?;
-            bytes[..32].copy_from_slice(&low);
-            bytes[32..].copy_from_slice(&high);
+            let (low, high) = <(Digest, Digest)>::deserialize(deserializer)?;
+            bytes[..32].copy_from_slice(&low.0);
+            bytes[32..].copy_from_slice(&high.0);
         }
         Ok(Self(bytes))
     }

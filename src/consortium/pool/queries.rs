@@ -28,11 +28,18 @@ impl Pool {
         recent.find(|digest| self.get(digest).is_some_and(is_same))
     }
 
+    /// Like [`Pool::find_recent`], for the batches that we know only from open proposals.
+    fn find_inline(&self, bytes: &[u8]) -> Option<Digest> {
+        let mut inline = self.inline_batches.values().take(RECENT_BATCHES);
+        let found = inline.find(|batch| batch.bytes == bytes);
+        found.map(|batch| batch.digest)
+    }
+
     /// Returns the digest of `batch`, without hashing it if it is among the newest in the pool.
     pub(crate) fn digest_of(&self, batch: &BatchRef) -> Digest {
         let known = match batch {
             BatchRef::Named(_) => None,
-            BatchRef::Inline(bytes) => self.find_recent(bytes),
+            BatchRef::Inline(bytes) => self.find_recent(bytes).or_else(|| self.find_inline(bytes)),
         };
         known.unwrap_or_else(|| batch.digest())
     }

@@ -191,7 +191,9 @@ impl Checks {
         if !is_good {
             return Err(refused);
         }
-        self.signature_cache.sift(&mut opened);
+        if may_repeat(&opened) {
+            self.signature_cache.sift(&mut opened);
+        }
         Ok(opened)
     }
 
@@ -237,8 +239,11 @@ impl Checks {
         frame_checker: &FrameChecker,
         mut opened: Vec<Opened>,
     ) -> Vec<Result<Heard, HearError>> {
-        let names = opened.iter().map(|one| SignatureCache::names(one.checks()));
-        let names: Vec<_> = names.collect();
+        let names = |one: &Opened| {
+            let checks = if may_repeat(one) { one.checks() } else { &[] };
+            SignatureCache::names(checks)
+        };
+        let names: Vec<_> = opened.iter().map(names).collect();
         let seat_keys = self
             .seat_keys
             .read()
@@ -302,6 +307,9 @@ impl Checks {
         frame_checker: &FrameChecker,
         order: &fsm::Message,
     ) -> Result<bool, HearError> {
+        if self.rules().format() >= 3 {
+            return Ok(true); // `admits` would accept any batch, so none need be decoded again.
+        }
         let (fsm::Message::Propose(_, payload)
         | fsm::Message::Decision(_, payload)
         | fsm::Message::Payload(_, payload)) = order
@@ -336,6 +344,12 @@ impl Checks {
         }
         Ok((group, check))
     }
+}
+
+/// Returns whether a frame's signatures are worth caching. WRITE and ACCEPT votes are seen again
+/// only after a fault.
+fn may_repeat(opened: &Opened) -> bool {
+    !matches!(opened.claim(), Heard::Order(order) if matches!(**order, fsm::Message::Vote(_)))
 }
 
 fn seat_keys(view: &View) -> UnpackedKeys {

@@ -20,6 +20,7 @@ use std::sync::atomic::{AtomicBool, Ordering, fence};
 use std::sync::{Arc, Mutex, TryLockError};
 use std::time::Duration;
 
+use consortium_host::save_barrier::LINGER;
 use consortium_machine::{Span, Time};
 use consortium_storage::LogError;
 
@@ -68,6 +69,9 @@ struct State {
     sources: Sources,
     /// When the `replica` thread will next wake by itself.
     wakes_at: Time,
+    /// Whether another thread has run a turn since the `replica` thread last went to sleep. Most
+    /// turns set a deadline [`LINGER`] ahead, and would have to wake a thread that sleeps longer.
+    was_helped: bool,
     /// The reason to stop, if a turn has found one. No other thread runs a turn while it is set.
     outcome: Option<Result<(), LogError>>,
 }
@@ -83,6 +87,7 @@ impl Driver {
                 driver: self,
                 sources,
                 wakes_at: Time(0),
+                was_helped: false,
                 outcome: None,
             })),
             has_input: AtomicBool::new(false),
@@ -147,7 +152,8 @@ impl Turns {
             }
             Ok(Drained::Nothing) => {
                 let clock = state.driver.clock;
-                let latest = clock.now() + SLEEP_MAX;
+                let is_active = std::mem::take(&mut state.was_helped);
+                let latest = clock.now() + if is_active { LINGER } else { SLEEP_MAX };
                 state.wakes_at = state.driver.deadline().map_or(latest, |at| at.min(latest));
                 Next::Sleep(clock.until(state.wakes_at))
             }
@@ -192,6 +198,7 @@ impl Turns {
                 Ok(Drained::End) => state.outcome = Some(Ok(())),
                 Err(error) => state.outcome = Some(Err(error)),
             }
+            state.was_helped = true;
             let sooner = state.driver.deadline().filter(|at| *at < state.wakes_at);
             state.wakes_at = sooner.unwrap_or(state.wakes_at);
             let must_hand_over = state.outcome.is_some() || !self.is_light();
