@@ -3,9 +3,9 @@
 //! The faults are injected with strace (see "Tampering" in its manual), and each n uses a new
 //! ledger. A member whose sync fails must exit with an error.
 //!
-//! strace counts each thread's syncs separately, so a kill hits the thread that reaches n first. For
-//! small n, that is usually the one that fills a spare log file. That thread ignores errors, so a
-//! run with `--error` reaches the log's first syncs too.
+//! strace counts each thread's syncs separately, so a kill hits the thread that reaches n first.
+//! For small n, that is usually the one that fills a spare log file. That thread ignores errors, so
+//! a run with `--error` reaches the log's first syncs too.
 
 use clap::Args;
 use serde_json::{Value, json};
