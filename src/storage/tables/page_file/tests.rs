@@ -98,3 +98,47 @@ fn returning_unused_space_keeps_the_pages_on_both_sides() {
     assert_eq!(last.read().expect("read"), [3; 4096][..]);
     assert_eq!(write(&pages, &unused).address(), slots[1].address());
 }
+
+/// Returns a page file on `file`, whose tables in `dir` have been rebuilt once.
+fn rebuilt_once(dir: &Path, file: File) -> PageFile {
+    let tables = dir.join("tables");
+    fs::create_dir(&tables).expect("created");
+    assert_eq!(damage::remove_tables(&tables).expect("removed"), 1);
+    PageFile::new(file, Some(tables)).expect("it opens")
+}
+
+/// A failure that the system has reported is neither damage nor a sign of a corrupting disk.
+fn assert_is_not_damage(pages: &PageFile) {
+    let tables = pages.0.dir.as_ref().expect("it is not temporary");
+    assert!(pages.damage().is_none() && !damaged_tables(tables));
+    assert_eq!(damage::remade_tables(tables), 0);
+}
+
+#[test]
+fn a_failed_write_keeps_the_earlier_pages_and_frees_its_space() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let address = write(&PageFile::open(dir.path()).expect("it opens"), b"kept").address();
+    let read_only = File::open(dir.path().join(PAGE_FILE)).expect("it exists");
+    let pages = rebuilt_once(dir.path(), read_only);
+    let kept = pages.claim(address);
+    pages.reclaim(true).expect("the page is intact");
+    assert!(pages.write(&[&[1; 5000], &[2; 100]]).is_err());
+    assert_eq!(kept.read().expect("read"), b"kept"[..]);
+    assert_eq!(lock(&pages.0.free).take(4), 1);
+    assert_is_not_damage(&pages);
+}
+
+#[test]
+fn after_a_failed_sync_every_later_sync_fails_too() {
+    let dir = tempfile::tempdir().expect("a directory");
+    // A pipe cannot be synced.
+    let (_, pipe) = io::pipe().expect("a pipe");
+    let pages = rebuilt_once(dir.path(), std::os::fd::OwnedFd::from(pipe).into());
+    pages.sync().expect("there is nothing to sync");
+    pages.0.is_dirty.store(true, Ordering::Release);
+    let error = pages.sync().expect_err("the sync fails").to_string();
+    assert!(error.contains("sync"), "{error}");
+    // Nothing has been written since, so only the remembered failure can be reported.
+    assert_eq!(pages.sync().expect_err("it still fails").to_string(), error);
+    assert_is_not_damage(&pages);
+}
