@@ -2,7 +2,8 @@
 //! the member's on-disk [`Store`].
 //!
 //! A leaf that is replaced soon is therefore never written to disk. If there is no store or it is
-//! full, all leaves stay in memory. Readers of the tree see no difference.
+//! full, all leaves stay in memory. Readers of the tree see no difference. A leaf that an edit has
+//! replaced leaves memory as soon as it is stored, because only earlier versions contain it.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Weak};
@@ -15,7 +16,8 @@ use super::leaf::Leaf;
 /// The approximate total size of the leaves that stay in memory. Tests use a small size, so that
 /// their few leaves are evicted too.
 const MEMORY_BYTES: usize = if cfg!(test) { 16 << 10 } else { 128 << 20 };
-/// Dropped leaves are subtracted from the total this many times while the cache is filled once.
+/// Dropped and retired leaves are subtracted from the total this many times while the cache is
+/// filled once.
 const SWEEPS: usize = 8;
 /// The leaves that are evicted together are one of this many parts of the cache.
 const EVICTED_PARTS: usize = 512;
@@ -87,12 +89,21 @@ impl Cache {
         self.held += bytes;
         self.admitted += bytes;
         if self.admitted > self.bytes_max() / SWEEPS {
-            self.leaves.retain(|(leaf, _)| leaf.strong_count() > 0);
+            let is_held = |leaf: &Weak<Leaf>| leaf.upgrade().is_some_and(|it| !it.is_retired());
+            self.leaves.retain(|(leaf, _)| is_held(leaf));
             self.held = self.leaves.iter().map(|(_, bytes)| bytes).sum();
             (self.admitted, self.has_failed) = (0, false);
         }
         if self.held > self.bytes_max() && !self.has_failed {
             self.evict();
+        }
+    }
+
+    /// Tells the cache that an edit has replaced `leaf`. A cache without a store does nothing,
+    /// because it may belong to a temporary copy of the tree.
+    pub(super) fn retire(&self, leaf: &Leaf) {
+        if self.store.is_some() {
+            leaf.retire();
         }
     }
 

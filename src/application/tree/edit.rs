@@ -88,6 +88,7 @@ impl<'a> Editor<'a, '_> {
             Node::Leaf(leaf) => {
                 let (edits, rows) = (&self.edits[visit.edits], &mut self.rows);
                 leaf.with_page(|page| merge_rows(page.row_bytes(), edits, rows));
+                self.unhashed.retire(leaf);
                 return self.cut_rows(low.into());
             }
             Node::Missing => unreachable!("a member's own tree must have no missing page"),

@@ -5,6 +5,7 @@
 //! - A page leaves memory only after it has been stored.
 
 use std::io;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 
 use bytes::Bytes;
@@ -22,6 +23,8 @@ use super::page::Page;
 pub(super) struct Leaf {
     /// The total size of its rows.
     pub(super) bytes: u32,
+    /// Whether only earlier versions of the tree contain the leaf.
+    is_replaced: AtomicBool,
     /// The page's hash, which `Unhashed` sets before the leaf is part of a tree.
     pub(super) hash: OnceLock<Digest>,
     long: Option<Box<Long>>,
@@ -86,6 +89,7 @@ impl Leaf {
         let in_use = Mutex::default();
         Self {
             bytes: u32::try_from(bytes).expect("a page must be under 4 GiB"),
+            is_replaced: AtomicBool::new(false),
             hash: OnceLock::new(),
             long: long_key.map(|key| Box::new(Long { key, in_use })),
             page: Mutex::new(None),
@@ -117,6 +121,9 @@ impl Leaf {
         let pages = Vec::from_iter(pages.iter().map(|page| &page.bytes()[..]));
         for (leaf, handle) in leaves.iter().zip(store.put_all(&pages)?) {
             leaf.stored.get_or_init(|| handle);
+            if leaf.is_replaced.load(Ordering::Relaxed) {
+                leaf.unload();
+            }
         }
         Ok(())
     }
@@ -147,6 +154,19 @@ impl Leaf {
         if self.handle().is_some() {
             *self.in_memory() = None;
         }
+    }
+
+    /// Notes that the newest tree no longer contains the leaf. Earlier versions can be kept for
+    /// long, so the page leaves memory as soon as it is stored. Their proofs and snapshots then
+    /// read it from the store.
+    pub(super) fn retire(&self) {
+        self.is_replaced.store(true, Ordering::Relaxed);
+        self.unload();
+    }
+
+    /// Returns whether the leaf has been replaced and its page has left memory.
+    pub(super) fn is_retired(&self) -> bool {
+        self.is_replaced.load(Ordering::Relaxed) && self.in_memory().is_none()
     }
 
     /// Returns the leaf's page. Panics if the store cannot read it, because a member cannot

@@ -347,3 +347,29 @@ fn reads_keep_no_leaves_in_memory_while_the_store_is_full() {
     }
     assert_eq!(store.reads.load(Ordering::Relaxed), 3);
 }
+
+#[test]
+fn a_replaced_leaf_leaves_memory_once_it_is_stored_unless_a_temporary_copy_replaced_it() {
+    for is_stored_first in [true, false] {
+        let store = Arc::new(Counted::default());
+        let mut subject = Subject {
+            cache: Cache::new(store.clone()),
+            ..Subject::default()
+        };
+        subject.apply([set(7, 500)]);
+        let (before, wanted) = (subject.tree.clone(), key(7));
+        let leaf = before.find(&wanted).leaf;
+        let write = || Leaf::store_all([&**leaf].into_iter(), &*store).expect("it has room");
+        if is_stored_first {
+            write();
+        }
+        let mut copy = before.clone();
+        copy.apply(&[set(7, 1)], &mut Cache::full(), &mut Vec::new());
+        assert!(leaf.in_memory().is_some());
+        subject.apply([set(7, 2)]);
+        assert_eq!(leaf.in_memory().is_none(), is_stored_first);
+        write();
+        assert!(leaf.in_memory().is_none());
+        assert_eq!(before.get(&wanted), set(7, 500).1);
+    }
+}

@@ -37,6 +37,11 @@ impl<'a> Unhashed<'a> {
         }
     }
 
+    /// See [`Cache::retire`].
+    pub(super) fn retire(&self, leaf: &Leaf) {
+        self.cache.retire(leaf);
+    }
+
     /// Creates a leaf, whose hash is set at the latest by [`Unhashed::finish`].
     pub(super) fn leaf(&mut self, page: Page) -> Node {
         if self.leaves.len() == LEAVES_AT_ONCE {
