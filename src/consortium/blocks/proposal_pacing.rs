@@ -27,8 +27,9 @@ use crate::lap_times::LapTimes;
 use crate::replica::Out;
 
 /// The leader proposes a block without delay once this many bytes are waiting to be ordered. For a
-/// block of this size, the fixed cost per block hardly matters.
-const BLOCK_BYTES_GOAL: usize = 512 << 10;
+/// block of this size, the fixed cost per block hardly matters, and it is better to order it while
+/// the members are still executing the previous block.
+const BLOCK_BYTES_GOAL: usize = 192 << 10;
 /// The minimum size of a pipelined proposal. While an earlier proposal is undecided, the leader
 /// proposes again only if it has at least this many bytes to order.
 pub(crate) const PIPELINE_BYTES: usize = 64 << 10;
