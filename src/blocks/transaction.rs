@@ -102,7 +102,9 @@ pub enum GroupError {
 impl SignedGroup {
     /// Encodes `transactions` and signs them for the ledger `chain`.
     pub fn sign(chain: &Digest, secret: &SecretKey, transactions: &[Transaction]) -> Self {
-        let bytes = Bytes::from(codec::encode(&transactions));
+        // The count, and each transaction's sequence number, expiry, length and operation.
+        let sizes = transactions.iter().map(|it| 24 + it.operation.len());
+        let bytes = Bytes::from(codec::encode_sized(&transactions, 8 + sizes.sum::<usize>()));
         let client = secret.public();
         let statement = statement(chain, &client, &Digest::of(Domain::Group, &bytes));
         Self {

@@ -422,9 +422,11 @@ impl Shared {
         wait: Wait,
         start: Instant,
     ) -> Vec<TransactionResult> {
+        // The key, the length and the signature surround the transactions.
+        let size_bytes = 32 + 8 + group.bytes.len() + 64;
         let submission = Submission {
             group: group.clone(),
-            bytes: Bytes::from(codec::encode(group)),
+            bytes: Bytes::from(codec::encode_sized(group, size_bytes)),
             bounds: self.bounds,
             wait,
             limit: self.options.limit.saturating_sub(start.elapsed()),

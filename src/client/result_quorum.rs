@@ -245,18 +245,25 @@ impl<'a> ResultQuorum<'a> {
         }
         let mut stated = Vec::with_capacity(self.pending.len());
         let mut blocks = Vec::with_capacity(self.pending.len());
+        // Most transactions of a group have the same result, which is hashed only once.
+        let mut previous = None;
         for ((place, settled), pending) in (0..).zip(&answers.transactions).zip(&self.pending) {
             if let Settled::Done(submitted) = settled
                 && let (Some(index), Some(result)) = (submitted.index, &submitted.result)
                 && !proof.others.contains(&place)
             {
                 let cut = || unproved("the response's result is not in the stated encoding");
+                let outcome = match previous {
+                    Some((same, digest)) if same == result => digest,
+                    Some(_) | None => shown_digest(result).ok_or_else(cut)?,
+                };
+                previous = Some((result, outcome));
                 stated.push(receipts::Told {
                     place,
                     sequence: pending.sequence,
                     height: submitted.height,
                     index,
-                    outcome: shown_digest(result).ok_or_else(cut)?,
+                    outcome,
                 });
                 blocks.push(submitted.block);
             }

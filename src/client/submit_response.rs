@@ -27,8 +27,9 @@ struct Done {
     block: Option<Hex>,
     result: Option<Outcome>,
     persistence: Wait,
-    certificate: Option<Certificate>,
-    reply: Option<Reply>,
+    // These are large and usually absent, and the parser moves the struct several times.
+    certificate: Option<Box<Certificate>>,
+    reply: Option<Box<Reply>>,
 }
 
 /// A digest that is read without an allocation.
@@ -61,8 +62,8 @@ pub(crate) fn parse(body: &[u8]) -> serde_json::Result<ProvedAnswers> {
             block: done.block.map(|block| block.0),
             result: done.result,
             persistence: done.persistence,
-            certificate: done.certificate,
-            reply: done.reply,
+            certificate: done.certificate.map(|certificate| *certificate),
+            reply: done.reply.map(|reply| *reply),
         }))
     });
     Ok(ProvedAnswers {

@@ -89,6 +89,7 @@ impl<'a> Operation<'a> {
         let mut out = Vec::new();
         match *self {
             Operation::Put { key, value } => {
+                out.reserve_exact(1 + 2 * size_of::<u32>() + key.len() + value.len());
                 out.push(1);
                 KEY.write(key, &mut out)?;
                 VALUE.write(value, &mut out)?;

@@ -11,6 +11,7 @@
 //! - A probe counts only for the requests that were made before it was signed.
 
 use std::iter::once;
+use std::sync::LazyLock;
 
 use bytes::Bytes;
 use consortium_api::Wait;
@@ -19,6 +20,7 @@ use consortium_application::records::{
     private_key_with_value,
 };
 use consortium_blocks::{LedgerRules, SignedGroup};
+use memchr::memmem::Finder;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
@@ -71,7 +73,9 @@ impl Client {
     /// reject it too, but a faulty member could still put it into a block.
     pub(crate) async fn refuse_unsealed(&self, operation: &[u8]) -> Result<(), ClientError> {
         if self.has_private(operation, plain_private_key) {
-            self.unreserved(operation).await?.ok_or_else(refusal)?;
+            // This rare step has a large future, which would make every submission copy it.
+            let client = Box::pin(self.unreserved(operation)).await?;
+            client.ok_or_else(refusal)?;
         }
         Ok(())
     }
@@ -97,7 +101,8 @@ impl Client {
 
     fn has_private(&self, operation: &[u8], find: Find) -> bool {
         // The search is much cheaper than decoding a transaction.
-        memchr::memmem::find(operation, PRIVATE.as_bytes()).is_some()
+        static FINDER: LazyLock<Finder<'static>> = LazyLock::new(|| Finder::new(PRIVATE));
+        FINDER.find(operation).is_some()
             && !self.is_unreserved
             && is_possible(self.shared.rules.genesis())
             && find(operation).is_some()
