@@ -183,7 +183,11 @@ fn a_member_that_uses_up_everything_leaves_the_others_able_to_write_and_to_vote_
     }
     assert_settles(&mut siege.world);
     let deadline = siege.world.now + PATIENCE_US;
-    (siege.world).run_until(deadline, |world| world.counts.views > 0);
+    let observer = siege.honest[0];
+    (siege.world).run_until(deadline, |world| {
+        let running = world.members[observer].running.as_ref();
+        running.is_some_and(|it| it.replica.view().id().0 > 0)
+    });
     assert_settles(&mut siege.world);
     assert_eq!(siege.observer().replica.view().id().0, 1);
     assert_eq!(siege.ledger().register().voters_names().len(), 3);
