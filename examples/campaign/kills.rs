@@ -14,8 +14,9 @@ use serde_json::{Value, json};
 
 use super::{Lacking, Plan, Run, report};
 
-/// The approximate number of lines that a starting member logs at the `debug` level.
-const START_LINES: usize = 20;
+/// The approximate number of lines that a starting member logs at the `debug` level. Each later
+/// line reports a commit of the local database, for which a busy member waits ten seconds.
+const START_LINES: usize = 5;
 
 #[derive(Args)]
 pub(crate) struct Words {
