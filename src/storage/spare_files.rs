@@ -241,6 +241,10 @@ impl<M: Medium> Pool<M> {
         Ok(Some(stale))
     }
 
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "each pause is short, and closing the log prevents further ones"
+    )]
     fn zero(&self, name: &str, recycled: bool, bytes: u32, fill: Fill) -> io::Result<String> {
         let medium = &self.shared.medium;
         let file = if recycled {
