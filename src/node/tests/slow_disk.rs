@@ -1,6 +1,6 @@
 //! Tests that a member whose log is stalled still runs its timers and its network.
 
-use std::sync::mpsc::channel;
+use std::sync::mpsc::sync_channel;
 
 use consortium_api::{Host, Wait};
 use consortium_blocks::Parameters;
@@ -22,7 +22,7 @@ async fn a_stalled_log_stops_neither_timers_nor_the_network() {
     let mut followers = handles.enumerate();
     let follower = followers.find(|(_, handle)| handle.overview().role == "follower");
     let (stalled, handle) = follower.expect("three members follow");
-    let (resume, until) = channel();
+    let (resume, until) = sync_channel(0);
     let sent = handle.parts.to_replica.send(ToReplica::StallLog(until));
     sent.expect("the member runs");
 
