@@ -18,7 +18,8 @@ fn private_is_an_ordinary_prefix_until_the_upgrade_although_a_member_denies_that
     let (shell, place) = (ledger.shell(), &ledger.place);
     let runtime = Runtime::new().expect("a runtime");
     let front = Front::new(&ledger.api("bob"));
-    let client = runtime.block_on(async { ledger.client_at("alice", &[front.url.clone()]) });
+    let client =
+        runtime.block_on(async { ledger.client_at("alice", std::slice::from_ref(&front.url)) });
     let put = |key: &str, value: &str| {
         let (key, value) = (key.as_bytes(), value.as_bytes());
         let operation = kv::Operation::Put { key, value }.to_bytes().expect("short");
