@@ -19,7 +19,7 @@ const MEMORY_BYTES: usize = if cfg!(test) { 16 << 10 } else { 128 << 20 };
 /// Dropped and retired leaves are subtracted from the total this many times while the cache is
 /// filled once.
 const SWEEPS: usize = 8;
-/// The leaves that are evicted together are one of this many parts of the cache.
+/// One eviction frees the cache's size divided by this number.
 const EVICTED_PARTS: usize = 512;
 /// The memory that a leaf and its place in the queue take in addition to its rows.
 const LEAF_OVERHEAD_BYTES: usize = 160;

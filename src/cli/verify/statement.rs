@@ -140,7 +140,8 @@ fn listing(query: &Query, answer: &Answer, header: &Header) -> String {
     }
 }
 
-/// Whoever made a proof chose its query, so a key must not pass for a part of the question.
+/// Describes `query` in words. Keys are quoted if necessary, because the proof's author chose them
+/// and could otherwise make them look like a part of our own sentence.
 fn question(query: &Query, time_us: u64) -> String {
     show::question(query, time_us, terminal::word)
 }
@@ -183,8 +184,8 @@ pub(super) fn signer(names: Option<&str>, key: &PublicKey) -> String {
     }
 }
 
-/// Formats a name that its bearer chose, so that it cannot pass for a part of the sentence, or for
-/// a name that looks the same in another alphabet.
+/// Formats a name that its owner chose, so that it cannot be mistaken for a part of the sentence,
+/// or for a name that looks the same in another alphabet.
 pub(super) fn name(name: &str) -> String {
     let shown = terminal::word(name.as_bytes());
     if name.is_ascii() {

@@ -32,7 +32,7 @@ pub struct OpenedAnswer<E = ClientError> {
     pub first: Page,
 }
 
-/// What a reader can find out about a stored key that comes without an envelope.
+/// The result of looking up the plain name of a stored key that has no envelope.
 enum Name {
     /// The key as its writer gave it.
     Known(Bytes),

@@ -155,7 +155,8 @@ impl Keyring {
         unreachable!("the last attempt returns")
     }
 
-    /// Gives a compare-and-set that was sent as a transaction the result of a plain one.
+    /// Changes the result `unmet` to `mismatch` if `operation` is a compare-and-set. A confidential
+    /// one is sent as a `transact`, but the caller expects the same result as for a plain key.
     async fn report_unmet(
         &self,
         operation: &[u8],

@@ -33,7 +33,7 @@ const FOLLOWING_BLOCKS: usize = 2;
 const RETURN_MAX: Span = Span::from_ms(5);
 /// The latency of a block of at most this size counts as the base latency.
 const NEARLY_EMPTY_BYTES: u64 = 2 << 10;
-/// A fast block shows at most that this many times its size would have been fast too.
+/// A fast block can raise the budget to at most this many times its own size.
 const EXTRAPOLATION_MAX: u64 = 2;
 /// After this many light blocks, one gets no other batches, so that the base latency is measured
 /// again.
@@ -57,7 +57,7 @@ pub(crate) struct Backlog {
     pub(crate) oldest: Span,
 }
 
-/// What the leader should do next.
+/// The leader's decision about its next proposal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Plan {
     /// Follow the usual pacing, and fill the block.
@@ -157,8 +157,8 @@ impl SmallBlocks {
             self.base_latency_us = Some(blend(self.base_latency_us, latency_us).min(lower));
         } else if let Some(base_us) = self.base_latency_us {
             let added_us = latency_us.saturating_sub(base_us).max(1);
-            // Blocks stay full until a large one has been slow. A slow small block says more about
-            // the disk than about its size.
+            // Blocks stay full until a large one has been slow. If a small block is slow, the cause
+            // is probably a stalled disk and not its size.
             if self.budget_bytes.is_none() && (added_us < base_us || bytes < BUDGET_BYTES_MIN) {
                 return;
             }

@@ -154,7 +154,7 @@ fn a_member_that_uses_up_everything_leaves_the_others_able_to_write_and_to_vote_
     );
 }
 
-/// Clients take the code `unmet` for this transaction as proof of a format before 3.
+/// Clients treat the result `unmet` for this transaction as proof that the format is below 3.
 #[test]
 fn the_probe_for_an_ordinary_private_prefix_fails_even_if_a_faulty_leader_orders_it() {
     let is_empty = records::Condition::Value(Bytes::new());

@@ -487,7 +487,8 @@ impl<'a> Owner<'a> {
         Ok(())
     }
 
-    /// Writes `rows` to a table's copy or backlog. `inspection` is theirs, if it is already known.
+    /// Writes `rows` to a table's copy or backlog. `inspection` is their inspection, if it was
+    /// made in advance.
     async fn write_rows(
         &mut self,
         name: &str,

@@ -54,7 +54,8 @@ fn prepare(changes: Vec<Change>, schemas: &Schemas, has_history: bool) -> Prepar
     if has_history || !values.all(fields::is_ordinary) {
         return Prepared::Changes(changes);
     }
-    // The text for `COPY` can be many times as long as its rows, so later tables may have to wait.
+    // The text for `COPY` can be many times as long as its rows. To bound memory, the remaining
+    // tables are inspected only when they are written.
     let mut text_bytes = 0;
     let inspected = |(name, rows): (String, Rows)| {
         let schema = schemas.get(&name).filter(|_| text_bytes < BATCH_BYTES_MAX);

@@ -66,7 +66,8 @@ struct Entry {
     columns: Option<Vec<i16>>,
 }
 
-/// What the arguments that restrict a table are compared with, before they are bound again.
+/// The earlier bindings of `--where` and `--columns`, which the current arguments are checked
+/// against.
 #[derive(Clone, Copy)]
 pub(super) enum Earlier<'a> {
     /// The bindings that are stored in the publication.

@@ -1,4 +1,4 @@
-//! What a hostile reader can do with stored keys in a space that hides names.
+//! Tests that a hostile reader cannot mislead others with stored keys in a space that hides names.
 
 use consortium::api::Wait;
 use consortium::application::records::{Condition, Operation, Proposal, Transaction};
