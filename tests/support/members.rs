@@ -252,6 +252,11 @@ impl Members {
         self.memory_mib(number, "VmHWM:")
     }
 
+    /// Returns the MiB of writable memory that a member has mapped, which `ulimit -d` limits.
+    pub(crate) fn data_mib(&self, number: usize) -> Option<u64> {
+        self.memory_mib(number, "VmData:")
+    }
+
     fn memory_mib(&self, number: usize, field: &str) -> Option<u64> {
         let child = self.all[number].child.as_ref()?;
         let status = fs::read_to_string(format!("/proc/{}/status", child.id())).ok()?;

@@ -63,6 +63,14 @@ impl Run {
 }
 
 #[test]
+fn a_small_member_fits_into_a_data_limit_of_512_mib() {
+    let run = Run::start();
+    let mapped_mib = run.members.data_mib(0).expect("the member runs");
+    assert!(mapped_mib < 512, "{mapped_mib} MiB are mapped");
+    run.finish();
+}
+
+#[test]
 fn a_killed_leader_is_replaced_and_comes_back() {
     let mut run = Run::start();
     let leader = run.members.leader();
