@@ -25,6 +25,15 @@ pub(super) enum Care {
     /// Another member created the batch, but it contains a transaction group that was also
     /// submitted to us.
     Adopted,
+    /// Nobody is responsible for the batch, because ordering it would have no effect. We restored
+    /// it from our log only because a proposal names it.
+    Settled,
+}
+
+impl Care {
+    fn is_ours(self) -> bool {
+        matches!(self, Self::Made | Self::Adopted)
+    }
 }
 
 /// A stored batch with its metadata.
@@ -49,7 +58,7 @@ pub(super) struct Entry {
 
 impl Entry {
     pub(super) fn is_ours(&self) -> bool {
-        self.care != Care::Others
+        self.care.is_ours()
     }
 }
 
@@ -152,7 +161,7 @@ impl BatchStore {
             resent: None,
             expiry,
         };
-        self.ours += usize::from(care != Care::Others);
+        self.ours += usize::from(care.is_ours());
         if care == Care::Adopted {
             self.adopted.add(weight);
         }

@@ -109,6 +109,19 @@ impl Pool {
         }
     }
 
+    /// Adds a batch from our log that can have no effect, but that an open proposal names. We keep
+    /// it so that the proposal can still be decided, and drop it after the proposal is closed.
+    ///
+    /// We do not retransmit, acknowledge or propose such a batch. It may already be in a block, and
+    /// members forget the digests of committed batches when they restart, so they would order it
+    /// again.
+    pub(crate) fn restore_settled(&mut self, batch: Verified<CheckedBatch>, now: Time) {
+        if self.batch_store.get(&batch.digest).is_none() {
+            self.doubtful.insert(batch.digest);
+            self.insert(self.options.me, Care::Settled, batch, now);
+        }
+    }
+
     /// Returns a batch that is known only because it is inline in an open proposal.
     pub fn inline_batch(&self, digest: &Digest) -> Option<&Verified<CheckedBatch>> {
         self.inline_batches.get(digest)

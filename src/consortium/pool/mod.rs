@@ -503,7 +503,8 @@ impl Pool {
     /// Updates every queue and index for a batch. Call this when the batch has been acknowledged,
     /// has moved to another member's quota, or has entered or left a proposal.
     fn place(&mut self, digest: &Digest) {
-        let Some(entry) = self.batch_store.get(digest) else {
+        let entry = self.batch_store.get(digest);
+        let Some(entry) = entry.filter(|entry| entry.care != Care::Settled) else {
             return;
         };
         let Entry {

@@ -181,12 +181,14 @@ impl Consortium {
             pool.mark_proposed(height, &digests);
             named.extend(digests);
         }
-        let open = restored.batches.into_iter();
-        // If the committee is leaderless, keep all batches. The consensus engine's journal may
-        // refer to any of them, and only the engine can read that journal.
-        let is_open = |batch: &CheckedBatch| leaderless.is_some() || named.contains(&batch.digest);
-        for batch in open.filter(|batch| is_open(batch) || !ledger.has_settled(batch)) {
-            pool.restore(batch, now);
+        for batch in restored.batches {
+            // If the committee is leaderless, keep all batches. The consensus engine's journal may
+            // refer to any of them, and only the engine can read that journal.
+            if leaderless.is_some() || !ledger.has_settled(&batch) {
+                pool.restore(batch, now);
+            } else if named.contains(&batch.digest) {
+                pool.restore_settled(batch, now);
+            }
         }
         Ok(Self {
             ordering: Ordering::new(view.clone(), ordering, resumed).led(leaderless.is_none()),

@@ -84,3 +84,51 @@ fn a_batch_that_everybody_has_is_not_spread_again_by_each_member_that_is_asked_t
     bench.pass(900);
     assert!(!bench.spread[follower].contains(&batch.digest));
 }
+
+/// Returns member `n` after a restart in which it forgot the digests of the committed batches. Its
+/// log has a batch that can have no effect, and a proposal that names it but was never decided.
+fn with_stale_proposal(n: usize, batch: &CheckedBatch) -> Restored {
+    let proposal = Proposal {
+        version: FORMAT_VERSION,
+        chain: genesis().chain(),
+        view: ViewId(0),
+        height: Height(2),
+        timestamp_us: 1,
+        is_sealed: true,
+        body: Body::Transactions(vec![BatchRef::Named(batch.digest)]),
+        carried: None,
+    };
+    let (digest, bytes) = (proposal.digest(), proposal.to_bytes());
+    Restored {
+        payloads: vec![(Height(2), fsm::Payload { digest, bytes })],
+        batches: vec![vouch(batch.clone())],
+        ..fresh(n)
+    }
+}
+
+#[test]
+fn a_settled_batch_of_a_stale_proposal_is_not_ordered_again_after_a_restart() {
+    let mut settled = checked(large(1).into_inner().0).into_inner();
+    settled.groups[0].transactions[0].expiry = Height(0);
+    let mut bench = Bench::new(|n| with_stale_proposal(n, &settled));
+    // Replace the leader, so that the proposal is discarded.
+    let (leader, follower) = (bench.leader(), bench.follower());
+    bench.cut = vec![leader];
+    bench.submit(follower, 2);
+    bench.pass(20_000);
+
+    let replica = &bench.replicas[follower];
+    assert!(replica.overview().regency.0 > 0, "the leader was replaced");
+    let ordered = bench.records[follower].iter().map(|record| {
+        let Record::Block(block) = record else {
+            return Vec::new();
+        };
+        block.body.batches().map(BatchRef::digest).collect()
+    });
+    let ordered: Vec<Digest> = ordered.flatten().collect();
+    assert_eq!(ordered.len(), 1, "only the new transaction is ordered");
+    assert_ne!(ordered[0], settled.digest);
+    assert_eq!(replica.pool.len(), 0, "the settled batch is dropped");
+    let is_sent = |sent: &BTreeSet<Digest>| sent.contains(&settled.digest);
+    assert!(!bench.spread.iter().any(is_sent), "nobody retransmits it");
+}
