@@ -271,5 +271,13 @@ fn folders_and_foreign_names_are_found() {
         foreign("Cargo.lock", "source = \"registry+https://example.org\"").len(),
         1
     );
-    assert_eq!(foreign(".cargo/config.toml", "").len(), 1);
+    let variables = "[env]\nNAME = \"value\"\n";
+    let mirror = "[source.mirror]\nregistry = \"https://example.org\"\n";
+    for (text, faults) in [
+        (variables, 0),
+        (mirror, 1),
+        (&format!("{variables}{mirror}"), 1),
+    ] {
+        assert_eq!(foreign(".cargo/config.toml", text).len(), faults, "{text}");
+    }
 }

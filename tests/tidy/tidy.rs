@@ -446,9 +446,15 @@ fn foreign(path: &str, text: &str) -> Vec<String> {
             ));
         }
     }
-    if path.starts_with(".cargo/") {
+    // Registries, proxies and linkers differ between machines. Variables for build scripts do not.
+    let sets_only_variables = || {
+        let lines = text.lines().map(str::trim);
+        let mut lines = lines.filter(|line| !line.is_empty() && !line.starts_with('#'));
+        lines.next() == Some("[env]") && lines.all(|line| !line.starts_with('['))
+    };
+    if path.starts_with(".cargo/") && !sets_only_variables() {
         found.push(format!(
-            "{path}:1: cargo's own configuration belongs to the machine"
+            "{path}:1: Cargo's configuration belongs to the machine, except for the table [env]"
         ));
     }
     found
