@@ -1,6 +1,6 @@
 //! Keeps blocks small while a light signer competes with a flood (see `pool::signers`).
 //!
-//! A transaction waits for the running block and then for its own, so a fair order alone does not
+//! A transaction waits for the current block and then for its own, so a fair order alone does not
 //! help a light signer if both blocks are full of the flood. The leader therefore proposes one
 //! small block at a time, with the light batches first, and asks for a certificate of each.
 //!
@@ -53,7 +53,7 @@ pub(crate) struct Backlog {
     pub(crate) light_bytes: usize,
     /// The size of all batches.
     pub(crate) bytes: usize,
-    /// For how long the oldest batch has waited.
+    /// How long the oldest batch has waited.
     pub(crate) oldest: Span,
 }
 

@@ -213,8 +213,8 @@ impl Admitted {
     }
 
     /// Queues a transaction group, which must not have been admitted already. Gives the group back
-    /// if there is no room for it. If its signer `is_light`, is known and has nothing else here,
-    /// the group skips the fair queue.
+    /// if there is no room for it. The group skips the fair queue if its signer `is_light`, is
+    /// known and has no other admitted transactions.
     pub(super) fn admit(
         &mut self,
         queued: Queued,

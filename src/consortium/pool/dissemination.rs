@@ -19,7 +19,7 @@ use consortium_committee::MemberId;
 use consortium_crypto::{Digest, Verified};
 use consortium_machine::{Span, Time, To};
 
-use super::{Care, Pool};
+use super::Pool;
 use crate::DIGESTS_MAX;
 use crate::catchup::FETCH_BYTES;
 use crate::contract::{Event, Timer, Wanted};
@@ -183,13 +183,9 @@ impl Dissemination {
 }
 
 impl Pool {
-    /// Acknowledges every batch in the pool to `member`, except those that nobody waits for.
+    /// Acknowledges every batch in the pool to `member`, except for settled batches.
     pub(crate) fn acknowledge_all(&self, member: MemberId, out: &mut Out) {
-        let is_awaited = |digest: &Digest| {
-            let entry = self.batch_store.get(digest);
-            entry.is_some_and(|entry| entry.care != Care::Settled)
-        };
-        let held: Vec<_> = self.held().filter(is_awaited).collect();
+        let held: Vec<_> = self.held().filter(|it| !self.is_settled(it)).collect();
         for digests in held.chunks(DIGESTS_MAX) {
             out.send(To::One(member), Message::Held(digests.to_vec()));
         }

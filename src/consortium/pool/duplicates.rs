@@ -109,16 +109,39 @@ impl Pool {
         }
     }
 
-    /// Adds a batch from our log that can have no effect, but that an open proposal names. We keep
-    /// it so that the proposal can still be decided, and drop it after the proposal is closed.
+    /// Adds a *settled* batch, which is one that can have no effect, if an open proposal names it.
+    /// Returns whether the batch was added. We keep it so that the proposal can still be decided,
+    /// and drop it after the proposal is closed.
     ///
-    /// We do not retransmit, acknowledge or propose such a batch. It may already be in a block, and
-    /// members forget the digests of committed batches when they restart, so they would order it
-    /// again.
-    pub(crate) fn restore_settled(&mut self, batch: Verified<CheckedBatch>, now: Time) {
-        if self.batch_store.get(&batch.digest).is_none() {
-            self.doubtful.insert(batch.digest);
-            self.insert(self.options.me, Care::Settled, batch, now);
+    /// We do not retransmit or propose such a batch, nor tell a new leader about it. It may already
+    /// be in a block, and members forget the digests of committed batches when they restart, so
+    /// they would order it again.
+    pub(crate) fn add_settled(
+        &mut self,
+        origin: MemberId,
+        batch: &Verified<CheckedBatch>,
+        now: Time,
+    ) -> bool {
+        let digest = batch.digest;
+        let is_needed = self.open_proposals.contains(&digest) && self.get(&digest).is_none();
+        if is_needed {
+            self.doubtful.insert(digest);
+            self.insert(origin, Care::Settled, batch.clone(), now);
+        }
+        is_needed
+    }
+
+    /// Returns whether we hold the batch only because a proposal has named it.
+    pub(super) fn is_settled(&self, digest: &Digest) -> bool {
+        let entry = self.batch_store.get(digest);
+        entry.is_some_and(|entry| entry.care == Care::Settled)
+    }
+
+    /// Drops a settled batch whose proposal is closed. Call this when a copy arrives, so that a
+    /// sender that keeps waiting for the batch is served as described in the module's introduction.
+    pub(crate) fn drop_settled(&mut self, digest: &Digest) {
+        if self.is_settled(digest) && !self.open_proposals.contains(digest) {
+            self.remove(digest);
         }
     }
 

@@ -1,4 +1,4 @@
-//! Tells light signers from heavy ones, so that the light ones can be served first.
+//! Distinguishes light signers from heavy ones, so that the light ones can be served first.
 //!
 //! A signer's *load* is the cost of its transactions in the pool's batches. As in FQ-CoDel (RFC
 //! 8290), a signer is *light* if it does not build up a queue: its load has recently stayed within
@@ -27,14 +27,14 @@ const LIGHT_COST_MAX: u64 = 4 << 10;
 /// The load at which a signer floods the pool. It is well above [`LIGHT_COST_MAX`], so that signers
 /// with similar loads do not end up on opposite sides.
 const FLOOD_COST: u64 = 16 << 10;
-/// For how long a high load is remembered, at least. A heavy signer has no load between the commit
+/// The minimum time to remember a high load. A heavy signer has no load between the commit
 /// of one group and the arrival of the next, and must not count as light then.
 const MEMORY: Span = Span::from_ms(1_000);
 /// The maximum number of heavy signers in each of the two generations that are remembered.
 const HEAVY_MAX: usize = 4096;
-/// For how long after a light batch we expect another one.
+/// How long after a light batch we expect another one.
 const LIGHT_EXPECTED: Span = Span::from_ms(100);
-/// With more light batches than this, the light signers are a crowd and get no priority.
+/// If there are more light batches than this, none of them gets priority.
 const LIGHT_BATCHES_MAX: usize = 64;
 
 /// One signer's transactions in the pool's batches.
@@ -141,7 +141,8 @@ impl Pool {
             return None;
         }
         let waiting = light.iter().filter(|digest| {
-            !self.open_proposals.contains(digest) && !self.is_proposed_elsewhere(digest)
+            let is_proposed = self.open_proposals.contains(digest);
+            !is_proposed && !self.is_proposed_elsewhere(digest) && !self.is_settled(digest)
         });
         let batches = waiting.filter_map(|digest| self.get(digest));
         let bytes = batches.map(|batch| batch.bytes.len()).sum();
@@ -169,7 +170,7 @@ impl Pool {
         picked.iter().map(|it| self.reference(it)).collect()
     }
 
-    /// Returns the total size of those of the batches that have priority.
+    /// Returns the total size of the given batches that have priority.
     pub(crate) fn light_bytes_among(&self, digests: &[Digest], now: Time) -> usize {
         let light = digests.iter().filter(|it| self.has_priority(it, now));
         let batches = light.filter_map(|digest| self.get(digest));

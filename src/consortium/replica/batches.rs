@@ -176,10 +176,15 @@ impl Consortium {
         out: &mut Out,
     ) {
         let (digest, bytes) = (batch.digest, batch.bytes.clone());
+        self.pool.drop_settled(&digest);
         let is_new = self.pool.get(&digest).is_none();
         let is_settled = is_new && self.chain.ledger().has_settled(&batch);
         if is_new && !self.pool.wants(&digest, is_settled, now) {
             return;
+        }
+        if is_settled && self.leaderless.is_none() && self.pool.add_settled(from, &batch, now) {
+            out.save(Record::Batch(bytes));
+            return self.on_arrived(now, &digest, out);
         }
         match self.pool.add(from, batch, now) {
             Taken::New => {

@@ -1,7 +1,6 @@
 //! Restores the replica from its log, answers queries about its state, and saves that state again
 //! so that old log files can be deleted.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use consortium_blocks::body::Reconfiguration;
@@ -175,19 +174,17 @@ impl Consortium {
         // Keep every batch that an unapplied proposal refers to, even if executing the batch would
         // have no effect. The proposal may still be decided, and if we are the only committee
         // member, no peer could send us the batch again.
-        let mut named = BTreeSet::new();
         let open = held_by(&resumed.payloads).split_off(&ledger.height().next());
         for (height, digests) in open {
             pool.mark_proposed(height, &digests);
-            named.extend(digests);
         }
         for batch in restored.batches {
             // If the committee is leaderless, keep all batches. The consensus engine's journal may
             // refer to any of them, and only the engine can read that journal.
             if leaderless.is_some() || !ledger.has_settled(&batch) {
                 pool.restore(batch, now);
-            } else if named.contains(&batch.digest) {
-                pool.restore_settled(batch, now);
+            } else {
+                pool.add_settled(options.me, &batch, now);
             }
         }
         Ok(Self {

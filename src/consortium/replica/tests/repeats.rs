@@ -1,6 +1,8 @@
 //! Asking again: one block is enough, whichever member is asked, and no origin can hold a
 //! transaction back.
 
+use consortium_committee::Seat;
+
 use super::*;
 
 /// Everybody but `origin` hears this batch from it.
@@ -85,9 +87,20 @@ fn a_batch_that_everybody_has_is_not_spread_again_by_each_member_that_is_asked_t
     assert!(!bench.spread[follower].contains(&batch.digest));
 }
 
+/// Returns a batch that can have no effect, and is too large to be included inline.
+fn settled_batch() -> Verified<CheckedBatch> {
+    let expired = Transaction {
+        sequence: 1,
+        expiry: Height(0),
+        operation: vec![7; pool::INLINE_BYTES_MAX + 1].into(),
+    };
+    let chain = genesis().chain();
+    checked(SignedGroup::sign(&chain, &secret(3, 0), &[expired]))
+}
+
 /// Returns member `n` after a restart in which it forgot the digests of the committed batches. Its
 /// log has a batch that can have no effect, and a proposal that names it but was never decided.
-fn with_stale_proposal(n: usize, batch: &CheckedBatch) -> Restored {
+fn with_stale_proposal(n: usize, batch: &Verified<CheckedBatch>) -> Restored {
     let proposal = Proposal {
         version: FORMAT_VERSION,
         chain: genesis().chain(),
@@ -101,15 +114,14 @@ fn with_stale_proposal(n: usize, batch: &CheckedBatch) -> Restored {
     let (digest, bytes) = (proposal.digest(), proposal.to_bytes());
     Restored {
         payloads: vec![(Height(2), fsm::Payload { digest, bytes })],
-        batches: vec![vouch(batch.clone())],
+        batches: vec![batch.clone()],
         ..fresh(n)
     }
 }
 
 #[test]
 fn a_settled_batch_of_a_stale_proposal_is_not_ordered_again_after_a_restart() {
-    let mut settled = checked(large(1).into_inner().0).into_inner();
-    settled.groups[0].transactions[0].expiry = Height(0);
+    let settled = settled_batch();
     let mut bench = Bench::new(|n| with_stale_proposal(n, &settled));
     // Replace the leader, so that the proposal is discarded.
     let (leader, follower) = (bench.leader(), bench.follower());
@@ -131,4 +143,39 @@ fn a_settled_batch_of_a_stale_proposal_is_not_ordered_again_after_a_restart() {
     assert_eq!(replica.pool.len(), 0, "the settled batch is dropped");
     let is_sent = |sent: &BTreeSet<Digest>| sent.contains(&settled.digest);
     assert!(!bench.spread.iter().any(is_sent), "nobody retransmits it");
+}
+
+#[test]
+fn a_settled_batch_that_was_fetched_for_a_stale_proposal_is_not_proposed() {
+    let settled = settled_batch();
+    let restored = Restored {
+        batches: Vec::new(),
+        ..with_stale_proposal(0, &settled)
+    };
+    let mut replica = replica_of(0, restored);
+    let (from, message) = (id(1), Heard::Batch(settled.clone()));
+    step(&mut replica, Time(0), Input::Message { from, message });
+    assert!(replica.pool.get(&settled.digest).is_some());
+    (0..3).for_each(|seat| replica.pool.hold(&settled.digest, Seat(seat)));
+    replica.pool.unpropose_above(Height(0));
+    assert_eq!(replica.pool.pick(usize::MAX, usize::MAX), []);
+    assert!(!replica.pool.has_work());
+}
+
+#[test]
+fn a_settled_batch_is_ordered_once_if_a_member_of_an_earlier_release_keeps_sending_it() {
+    let settled = settled_batch();
+    let mut bench = Bench::new(|n| with_stale_proposal(n, &settled));
+    for replica in &mut bench.replicas {
+        replica.pool.unpropose_above(Height(0));
+    }
+    let origin = bench.follower();
+    for _ in 0..4 {
+        spread(&mut bench, origin, &settled);
+        bench.pass(1_000);
+    }
+    bench.pass(20_000);
+    bench.assert_certified(1);
+    let regencies = bench.replicas.iter().map(|n| n.overview().regency.0);
+    assert_eq!(regencies.max(), Some(0), "no leader is blamed");
 }
