@@ -17,7 +17,7 @@ use super::{Lacking, Plan, pieces, tool};
 #[derive(Args)]
 pub(crate) struct Arguments {
     /// Duration of each measurement in seconds. The heaviest loads run three times as long.
-    #[arg(long, default_value_t = 2.0)]
+    #[arg(long, default_value_t = 5.0)]
     seconds: f64,
     /// Number of times to repeat all measurements
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..))]
@@ -26,7 +26,7 @@ pub(crate) struct Arguments {
     #[arg(long, default_value_t = 100_000, value_parser = clap::value_parser!(u32).range(1..))]
     fill: u32,
     /// MiB of operations between checkpoints under the heaviest load
-    #[arg(long, default_value_t = 64)]
+    #[arg(long, default_value_t = 32)]
     checkpoint_mib: u32,
     /// Also measure single signatures under load, overload and an idle ledger
     #[arg(long)]

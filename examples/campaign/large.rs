@@ -3,6 +3,10 @@
 //! The ledger changes its view, idles, and recovers a member whose data was wiped. That member must
 //! bootstrap from a checkpoint, regain its seat, reach the same last block as the others, and prove
 //! every value that was written. The report includes the number of links of the idle members.
+//!
+//! With a sampled committee, the first two views still consist of all members, because the first
+//! draw needs a threshold key from an earlier committee. The campaign therefore continues until a
+//! sample is active, and does not wait for the wiped member to be drawn.
 
 use std::fs;
 use std::thread::park_timeout;
@@ -17,11 +21,13 @@ use super::Plan;
 use super::members::Members;
 
 /// The timeout for each step. It is long because all members share one machine's processors.
-const LIMIT: Duration = Duration::from_secs(600);
+const LIMIT: Duration = Duration::from_secs(1_800);
 /// The polling interval.
 const PAUSE: Duration = Duration::from_millis(500);
 /// How long to wait after a view change before the idle measurement.
 const REST: Duration = Duration::from_secs(15);
+/// The number of views within which a sampled committee must be active.
+const VIEWS_TO_DRAW_MAX: u64 = 5;
 /// The number of members that the client connects to.
 const DOORS: usize = 4;
 
@@ -72,13 +78,15 @@ pub(crate) fn run(plan: &Plan, words: &Words) -> Value {
         put_seconds: Vec::new(),
     };
     let ready = timed("all are ready", || ledger.start());
+    let is_sampled = plan.members >= *everyone_below as usize;
     let rotated = timed("a view has ended", || ledger.rotate());
+    let drawn = is_sampled.then(|| timed("a sampled committee is active", || ledger.draw()));
     let idle = ledger.idle(Duration::from_secs(words.idle_seconds));
     let links = ledger.links();
     eprintln!("links: {links}");
     let lost_in = ledger.status(0).order.view;
     let level = timed("the wiped member has caught up", || ledger.wipe());
-    let seated = timed("it has a seat again", || ledger.seat(lost_in));
+    let seated = (!is_sampled).then(|| timed("it has a seat again", || ledger.seat(lost_in)));
     ledger.level();
     let order = ledger.status(0).order;
     let violations = ledger.judge();
@@ -96,7 +104,13 @@ pub(crate) fn run(plan: &Plan, words: &Words) -> Value {
         "overlay": overlay,
         "members": plan.members,
         "views": order.view.0 + 1,
-        "seconds": { "ready": ready, "rotated": rotated, "level": level, "seated": seated },
+        "seconds": {
+            "ready": ready,
+            "rotated": rotated,
+            "drawn": drawn,
+            "level": level,
+            "seated": seated,
+        },
         "puts": puts.len(),
         "put_seconds": { "median": puts[puts.len() / 2], "most": puts.last() },
         "idle": idle,
@@ -160,7 +174,9 @@ impl Ledger {
         until(what, || {
             let (number, start) = (self.put_seconds.len().to_string(), Instant::now());
             self.told(&["submit", "put", &format!("key-{number}"), &number]);
-            self.put_seconds.push(start.elapsed().as_secs_f64());
+            let seconds = start.elapsed().as_secs_f64();
+            eprintln!("put {number}: {seconds:.1} s");
+            self.put_seconds.push(seconds);
             is_done(self).then_some(())
         });
     }
@@ -170,6 +186,20 @@ impl Ledger {
         self.put_until("a new view and a checkpoint", |ledger| {
             let first = ledger.members.metric(0, "consortium_first_block");
             ledger.status(0).order.view.0 > 0 && first > Some(1.0)
+        });
+    }
+
+    /// Writes until the committee is smaller than the membership.
+    fn draw(&mut self) {
+        self.put_until("a sampled committee", |ledger| {
+            let view = ledger.status(0).order.view;
+            let is_outside = |at| ledger.status(at).order.role == Role::Observer;
+            let is_drawn = view.0 > 1 && (0..ledger.members.count()).any(is_outside);
+            assert!(
+                is_drawn || view.0 < VIEWS_TO_DRAW_MAX,
+                "all members are still on the committee; a sample needs more --members"
+            );
+            is_drawn
         });
     }
 
