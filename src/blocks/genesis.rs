@@ -218,9 +218,9 @@ impl Parameters {
     pub fn of_new_ledgers() -> Self {
         Self {
             // Members remember each transaction until it expires, and clients choose an expiry of
-            // about a minute or up to 5,000 blocks. One account can use three quarters of the
-            // limit, which is enough for 100,000 transactions per second, or for 5,000 blocks of
-            // 1,200. A transaction that was signed in a group takes about 65 bytes of memory.
+            // 3,000 to 5,000 blocks, or a minute if that is longer. One account can use three
+            // quarters of the limit, which is enough for 3,000 blocks of 2,000 transactions. A
+            // transaction that was signed in a group takes about 65 bytes of memory.
             remembered_max: 8_000_000,
             ..Self::default()
         }
