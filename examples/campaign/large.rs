@@ -1,19 +1,15 @@
-//! Runs as many members as the machine can handle, by default all of them on the committee.
+//! Runs as many members as the machine can handle, all of them on the committee.
 //!
 //! The ledger changes its view, idles, and recovers a member whose data was wiped. That member must
 //! bootstrap from a checkpoint, regain its seat, reach the same last block as the others, and prove
-//! every value that was written. The report includes the number of links of the idle members.
-//!
-//! With a sampled committee, the first two views still consist of all members, because the first
-//! draw needs a threshold key from an earlier committee. The campaign therefore continues until a
-//! sample is active, and does not wait for the wiped member to be drawn.
+//! every value that was written.
 
 use std::fs;
 use std::thread::park_timeout;
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use consortium::api::{Role, Status};
+use consortium::api::Status;
 use consortium::committee::ViewId;
 use serde_json::{Value, json};
 
@@ -21,13 +17,11 @@ use super::Plan;
 use super::members::Members;
 
 /// The timeout for each step. It is long because all members share one machine's processors.
-const LIMIT: Duration = Duration::from_secs(1_800);
+const LIMIT: Duration = Duration::from_secs(600);
 /// The polling interval.
 const PAUSE: Duration = Duration::from_millis(500);
 /// How long to wait after a view change before the idle measurement.
 const REST: Duration = Duration::from_secs(15);
-/// The number of views within which a sampled committee must be active.
-const VIEWS_TO_DRAW_MAX: u64 = 5;
 /// The number of members that the client connects to.
 const DOORS: usize = 4;
 
@@ -36,9 +30,6 @@ pub(crate) struct Words {
     /// Overlay to use, with optional parameters
     #[arg(long, default_value = "swim")]
     overlay: String,
-    /// Draw the committee at random if there are at least N members
-    #[arg(long, default_value_t = 256, value_name = "N")]
-    everyone_below: u32,
     /// Number of blocks per view and between checkpoints
     #[arg(long, default_value_t = 12)]
     blocks: u32,
@@ -59,13 +50,10 @@ pub(crate) fn run(plan: &Plan, words: &Words) -> Value {
     let folder = folder.expect("a temporary directory");
     eprintln!("large: in {}", folder.path().display());
     let Words {
-        overlay,
-        blocks,
-        everyone_below,
-        ..
+        overlay, blocks, ..
     } = words;
     let init = format!(
-        "--overlay {overlay} --everyone-below {everyone_below} --rotation-blocks {blocks} \
+        "--overlay {overlay} --everyone-below 256 --rotation-blocks {blocks} \
          --checkpoint-blocks {blocks}"
     );
     let init = init.split(' ').map(String::from).collect();
@@ -78,15 +66,11 @@ pub(crate) fn run(plan: &Plan, words: &Words) -> Value {
         put_seconds: Vec::new(),
     };
     let ready = timed("all are ready", || ledger.start());
-    let is_sampled = plan.members >= *everyone_below as usize;
     let rotated = timed("a view has ended", || ledger.rotate());
-    let drawn = is_sampled.then(|| timed("a sampled committee is active", || ledger.draw()));
     let idle = ledger.idle(Duration::from_secs(words.idle_seconds));
-    let links = ledger.links();
-    eprintln!("links: {links}");
     let lost_in = ledger.status(0).order.view;
     let level = timed("the wiped member has caught up", || ledger.wipe());
-    let seated = (!is_sampled).then(|| timed("it has a seat again", || ledger.seat(lost_in)));
+    let seated = timed("it has a seat again", || ledger.seat(lost_in));
     ledger.level();
     let order = ledger.status(0).order;
     let violations = ledger.judge();
@@ -104,23 +88,16 @@ pub(crate) fn run(plan: &Plan, words: &Words) -> Value {
         "overlay": overlay,
         "members": plan.members,
         "views": order.view.0 + 1,
-        "seconds": {
-            "ready": ready,
-            "rotated": rotated,
-            "drawn": drawn,
-            "level": level,
-            "seated": seated,
-        },
+        "seconds": { "ready": ready, "rotated": rotated, "level": level, "seated": seated },
         "puts": puts.len(),
         "put_seconds": { "median": puts[puts.len() / 2], "most": puts.last() },
         "idle": idle,
-        "links": links,
     });
     json!({ "campaign": "large", "facts": facts, "violations": violations })
 }
 
 /// Runs `step`, and prints and returns its duration in seconds.
-fn timed(what: &str, step: impl FnOnce()) -> f64 {
+pub(crate) fn timed(what: &str, step: impl FnOnce()) -> f64 {
     let start = Instant::now();
     step();
     let seconds = start.elapsed().as_secs_f64();
@@ -129,7 +106,7 @@ fn timed(what: &str, step: impl FnOnce()) -> f64 {
 }
 
 /// Polls `look` until it returns a value.
-fn until<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
+pub(crate) fn until<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
     let start = Instant::now();
     loop {
         if let Some(seen) = look() {
@@ -174,9 +151,7 @@ impl Ledger {
         until(what, || {
             let (number, start) = (self.put_seconds.len().to_string(), Instant::now());
             self.told(&["submit", "put", &format!("key-{number}"), &number]);
-            let seconds = start.elapsed().as_secs_f64();
-            eprintln!("put {number}: {seconds:.1} s");
-            self.put_seconds.push(seconds);
+            self.put_seconds.push(start.elapsed().as_secs_f64());
             is_done(self).then_some(())
         });
     }
@@ -186,20 +161,6 @@ impl Ledger {
         self.put_until("a new view and a checkpoint", |ledger| {
             let first = ledger.members.metric(0, "consortium_first_block");
             ledger.status(0).order.view.0 > 0 && first > Some(1.0)
-        });
-    }
-
-    /// Writes until the committee is smaller than the membership.
-    fn draw(&mut self) {
-        self.put_until("a sampled committee", |ledger| {
-            let view = ledger.status(0).order.view;
-            let is_outside = |at| ledger.status(at).order.role == Role::Observer;
-            let is_drawn = view.0 > 1 && (0..ledger.members.count()).any(is_outside);
-            assert!(
-                is_drawn || view.0 < VIEWS_TO_DRAW_MAX,
-                "all members are still on the committee; a sample needs more --members"
-            );
-            is_drawn
         });
     }
 
@@ -220,25 +181,6 @@ impl Ledger {
             "percent_of_a_core_most": percents.iter().copied().fold(0.0, f64::max),
             "resident_mib_most": resident.max(),
         })
-    }
-
-    /// Returns how many peers the members inside and outside the committee are connected to.
-    fn links(&self) -> Value {
-        let (mut inside, mut outside) = (Vec::new(), Vec::new());
-        for at in 0..self.members.count() {
-            let links = until("metrics", || self.members.metric(at, "consortium_peer_up"));
-            if self.status(at).order.role == Role::Observer {
-                outside.push(links);
-            } else {
-                inside.push(links);
-            }
-        }
-        let summary = |mut links: Vec<f64>| {
-            links.sort_by(f64::total_cmp);
-            let median = links.get(links.len() / 2);
-            json!({ "members": links.len(), "median": median, "most": links.last() })
-        };
-        json!({ "committee": summary(inside), "outside": summary(outside) })
     }
 
     /// Wipes the last member's data, rejoins it with a new key, and waits until it has caught up.

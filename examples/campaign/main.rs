@@ -22,8 +22,7 @@
 //! cargo run --release --example campaign -- upgrade --old FILE         # an earlier release
 //! cargo run --release --example campaign -- overlay --overlay hyparview --minutes 10
 //! cargo run --release --example campaign -- large --members 100
-//! cargo run --release --example campaign -- large --members 100 --overlay hyparview \
-//!     --everyone-below 100
+//! cargo run --release --example campaign -- links --most 100
 //! cargo run --release --example campaign -- bench                      # etcd
 //! cargo run --release --example campaign -- pieces
 //! cargo run --release --example campaign -- growth --transactions 10000000
@@ -54,6 +53,7 @@ mod full;
 mod growth;
 mod kills;
 mod large;
+mod links;
 mod neighbours;
 mod overlay;
 mod pieces;
@@ -143,6 +143,8 @@ enum Campaign {
     Overlay(overlay::Words),
     /// Run a very large committee through a view change and the recovery of a wiped member
     Large(large::Words),
+    /// Grow a ledger with a sampled committee, and count the links of each member
+    Links(links::Arguments),
     /// Benchmark the ledger against etcd, and print a Markdown table
     Bench(bench::Arguments),
     /// Time each step of a member's hot path separately, and print a Markdown table
@@ -193,6 +195,7 @@ fn main() -> ExitCode {
         Campaign::Upgrade(arguments) => upgrade::run(&plan, &arguments),
         Campaign::Overlay(words) => Ok(overlay::run(&plan, &words)),
         Campaign::Large(words) => Ok(large::run(&plan, &words)),
+        Campaign::Links(arguments) => Ok(links::run(&plan, &arguments)),
         Campaign::Bench(arguments) => bench::run(&plan, &arguments).map(Value::String),
         Campaign::Pieces => Ok(pieces::run().into()),
         Campaign::Growth(words) => growth::run(&plan, &words),
