@@ -2,6 +2,7 @@
 
 mod agreements;
 mod confidential;
+mod costs;
 mod forms;
 mod forms_format_3;
 mod past;

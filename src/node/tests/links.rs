@@ -30,7 +30,16 @@ async fn until_sparse(nodes: &[Node]) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn members_with_few_links_follow_submit_and_join_the_committee() {
+async fn members_with_few_links_follow_submit_and_join_the_committee_with_hyparview() {
+    follow_submit_and_join("hyparview").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn members_with_few_links_follow_submit_and_join_the_committee_with_brahms() {
+    follow_submit_and_join("brahms").await;
+}
+
+async fn follow_submit_and_join(overlay: &str) {
     let folder = tempfile::tempdir().expect("a temporary directory");
     let views = ViewRules {
         rotation_blocks: 8,
@@ -54,7 +63,7 @@ async fn members_with_few_links_follow_submit_and_join_the_committee() {
         fs::write(file, format!("links_target = 8\n{settings}")).expect("writable");
         let mut options = Options::load(&dir).expect("valid settings");
         // The first member keeps links to everybody, like a member of an earlier release.
-        let overlay = ["hyparview", "full-gossip"][usize::from(number == 0)];
+        let overlay = [overlay, "full-gossip"][usize::from(number == 0)];
         options.config.neighbours.overlay = overlay.into();
         options.p2p = Some(socket);
         Node::start(options).expect("it starts")

@@ -1,5 +1,6 @@
 //! Guards the work that a replica does for each transaction of a large group: how often it
-//! allocates memory, and how many bytes it hashes. Both counts are independent of the machine.
+//! allocates memory, and how many bytes it hashes and logs. The counts are independent of the
+//! machine.
 
 use consortium_crypto::{Domain, hashed_bytes_in_thread};
 
@@ -20,12 +21,32 @@ fn signed_group(number: u64, count: u64) -> SignedGroup {
     SignedGroup::sign(&genesis().chain(), &client, &transactions)
 }
 
+/// Returns the size of the part of `record` that can contain transactions.
+fn transaction_bytes(record: &Record) -> usize {
+    let inline_bytes = |batch: &BatchRef| match batch {
+        BatchRef::Inline(bytes) => bytes.len(),
+        BatchRef::Named(_) => 0,
+    };
+    match record {
+        Record::Batch(bytes) => bytes.len(),
+        Record::Payload(_, payload) => payload.bytes.len(),
+        Record::Block(block) => block.body.batches().map(inline_bytes).sum(),
+        Record::Voter(..)
+        | Record::Decision(_)
+        | Record::Certificate(_)
+        | Record::Engine(..)
+        | Record::Fault(_) => 0,
+    }
+}
+
 /// Drives the replicas as a node does, and does no work of its own for a transaction.
 struct Driver {
     bench: Bench,
     frames: VecDeque<(usize, usize, Bytes)>,
     frame_checker: FrameChecker,
     ids: Vec<MemberId>,
+    /// The size of the batches and proposals that all members have logged.
+    logged_bytes: usize,
 }
 
 impl Driver {
@@ -35,6 +56,7 @@ impl Driver {
             match output {
                 Output::Save(record) => {
                     self.bench.replicas[n].name_of(&record);
+                    self.logged_bytes += transaction_bytes(&record);
                 }
                 Output::Send { to, message } => {
                     let frame = message.to_bytes();
@@ -97,6 +119,7 @@ impl Driver {
 struct Costs {
     hashed_bytes: u64,
     allocations: u64,
+    logged_bytes: u64,
 }
 
 /// Measures the costs of groups with `count` transactions.
@@ -106,6 +129,7 @@ fn costs(count: u64) -> Costs {
         frame_checker: bench.replicas[0].frame_checker(),
         frames: VecDeque::new(),
         ids: (0..members()).map(id).collect(),
+        logged_bytes: 0,
         bench,
     };
     let round = |round: u64| {
@@ -116,11 +140,13 @@ fn costs(count: u64) -> Costs {
     (0..2).for_each(|number| driver.order(round(number)));
     let rounds = [round(2), round(3)];
     let groups = (rounds.len() * members()) as u64 * GROUPS_PER_ROUND;
+    driver.logged_bytes = 0;
     let hashed_before = hashed_bytes_in_thread();
     let memory = allocation_counter::measure(|| rounds.into_iter().for_each(|it| driver.order(it)));
     Costs {
         hashed_bytes: (hashed_bytes_in_thread() - hashed_before) / groups,
         allocations: memory.count_total / groups,
+        logged_bytes: driver.logged_bytes as u64 / groups,
     }
 }
 
@@ -138,6 +164,14 @@ fn a_transaction_in_a_group_is_hashed_three_times_and_has_no_allocation_of_its_o
     let (few, many) = (few.allocations, many.allocations);
     println!("allocations for a group: {few} with 64 transactions, {many} with 256");
     assert!(many < few + 16, "{many} allocations instead of {few}");
+}
+
+#[test]
+fn a_large_group_is_logged_once() {
+    let logged_bytes = costs(256).logged_bytes;
+    // The transactions' fields and the proposals add much less than a tenth.
+    let once = GROUP_BYTES..GROUP_BYTES * 11 / 10;
+    assert!(once.contains(&logged_bytes), "{logged_bytes} bytes");
 }
 
 #[test]
