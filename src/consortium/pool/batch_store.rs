@@ -25,8 +25,8 @@ pub(super) enum Care {
     /// Another member created the batch, but it contains a transaction group that was also
     /// submitted to us.
     Adopted,
-    /// Nobody is responsible for the batch, because ordering it would have no effect. We hold it
-    /// only because a proposal has named it.
+    /// The batch does not need to be committed, because ordering it would have no effect. It is
+    /// stored only because a proposal refers to it.
     Settled,
 }
 

@@ -137,8 +137,8 @@ impl Pool {
         entry.is_some_and(|entry| entry.care == Care::Settled)
     }
 
-    /// Drops a settled batch whose proposal is closed. Call this when a copy arrives, so that a
-    /// sender that keeps waiting for the batch is served as described in the module's introduction.
+    /// Drops a settled batch whose proposal is closed. Call this when a copy arrives. If the sender
+    /// keeps retransmitting the batch, [`Pool::wants`] then accepts it, and the leader orders it.
     pub(crate) fn drop_settled(&mut self, digest: &Digest) {
         if self.is_settled(digest) && !self.open_proposals.contains(digest) {
             self.remove(digest);
