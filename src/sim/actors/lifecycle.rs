@@ -142,8 +142,9 @@ impl World {
         // The member may also have saved a new leader term, and lost power before it reported the
         // change.
         self.on_regency(index, regency);
-        self.oracle
-            .started(index, height.minus(replayed.len() as u64), &replayed);
+        let from = height.minus(replayed.len() as u64);
+        let log = &self.members[index].disk;
+        self.oracle.started(index, from, &replayed, log);
         if !self.oracle.is_faulty(index) {
             for block in &replayed {
                 self.membership_plan.follow(block);
@@ -435,7 +436,8 @@ impl World {
 
     fn on_applied(&mut self, index: usize, applied: &Applied) {
         self.note(6, index, [brief(&applied.digest)]);
-        self.oracle.applied(index, applied);
+        self.oracle
+            .applied(index, applied, &self.members[index].disk);
         let height = applied.block.header.height;
         let member = &mut self.members[index];
         if let Some(running) = &mut member.running {

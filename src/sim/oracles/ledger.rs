@@ -8,19 +8,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use consortium_blocks::body::{Listed, Reconfiguration};
-use consortium_blocks::{Body, Group, Outcome, Parameters};
+use consortium_blocks::{BatchRef, Body, CheckedBatch, Group, Outcome, Parameters};
 use consortium_committee::{Certificate, Height, MemberId, View, ViewId};
 use consortium_crypto::{Digest, PublicKey, Verifier};
 use consortium_replica::ledger::Effect;
+use consortium_replica::serve::Archive;
 use consortium_replica::{Answer, Applied, Executed, Verdict};
+
+use super::copies::Copies;
 
 /// The number of violations that are recorded. Later ones usually follow from the first.
 const VIOLATIONS_MAX: usize = 16;
-
-/// The maximum number of times that one submission of a transaction may appear in the chain.
-/// Duplicates are possible because several members may receive the submission at once, and each may
-/// admit it before it hears from the others.
-const COPIES_MAX: usize = 4;
 
 /// To save time, the oracle verifies a certificate's signatures only if its height is a multiple of
 /// this number.
@@ -86,15 +84,7 @@ pub(crate) struct Oracle {
     recalled: BTreeSet<Name>,
     /// The expiry of each submitted transaction. Simulated clients never change it.
     expiries: BTreeMap<Name, Height>,
-    /// For each transaction, the digests of the submissions that contained it. A submission is a
-    /// group of transactions under one client signature.
-    groups: BTreeMap<Name, BTreeSet<Digest>>,
-    /// How often each transaction appears in the chain.
-    places: BTreeMap<Name, usize>,
-    /// The submissions (signed groups of transactions) in which some transaction was rejected as
-    /// `Busy`. Such a submission is retried as a whole, so its transactions may appear in the chain
-    /// any number of times.
-    tried_again: BTreeSet<Digest>,
+    copies: Copies,
     receipts: u64,
     /// The height that each member has applied since its last start.
     applied: Vec<Height>,
@@ -128,9 +118,7 @@ impl Oracle {
             answered: BTreeMap::new(),
             recalled: BTreeSet::new(),
             expiries: BTreeMap::new(),
-            groups: BTreeMap::new(),
-            places: BTreeMap::new(),
-            tried_again: BTreeSet::new(),
+            copies: Copies::default(),
             receipts: 0,
             applied: vec![Height(0); members],
             kept: vec![Height(0); members],
@@ -197,10 +185,7 @@ impl Oracle {
         let expiries = { group.transactions.iter() }
             .map(|transaction| ((group.client, transaction.sequence), transaction.expiry));
         self.expiries.extend(expiries);
-        for transaction in &group.transactions {
-            let name = (group.client, transaction.sequence);
-            self.groups.entry(name).or_default().insert(group.digest);
-        }
+        self.copies.submitted(group);
     }
 
     /// Checks a member's cached responses to resubmitted transactions. Each response must be the
@@ -225,21 +210,18 @@ impl Oracle {
         }
     }
 
-    /// Counts another appearance of a transaction in the chain, and checks the limit.
-    fn count_place(&mut self, name: Name) {
-        let groups = self.groups.get(&name);
-        if groups.is_some_and(|groups| !groups.is_disjoint(&self.tried_again)) {
-            return;
-        }
-        let places = self.places.entry(name).or_default();
-        *places += 1;
-        let groups = groups.map_or(1, BTreeSet::len);
-        if *places > COPIES_MAX * groups {
-            let what = format!(
-                "the transaction with sequence number {} was submitted in {groups} transaction \
-                 groups, but was ordered {places} times",
-                name.1
-            );
+    /// Checks how often the transactions of a new block have appeared in the chain.
+    fn count_copies(&mut self, applied: &Applied, log: &impl Archive) {
+        let (chain, bounds) = (applied.block.header.chain, self.parameters.bounds());
+        let batches = applied.block.body.batches().filter_map(|batch| {
+            let bytes = match batch {
+                BatchRef::Inline(bytes) => bytes.clone(),
+                BatchRef::Named(digest) => log.batch(digest)?,
+            };
+            let (batch, _) = CheckedBatch::decode(bytes, &chain, &bounds).ok()?;
+            Some(batch.groups)
+        });
+        for what in self.copies.count(&applied.answers, batches) {
             self.breaks("copies", what);
         }
     }
@@ -291,12 +273,20 @@ impl Oracle {
     /// Records that a member started with its stored state at height `from` and replayed `blocks`.
     /// Some of these blocks may not be in the reference chain yet, because the member may have
     /// crashed before it reported them.
-    pub(crate) fn started(&mut self, member: usize, from: Height, blocks: &[Applied]) {
+    pub(crate) fn started(
+        &mut self,
+        member: usize,
+        from: Height,
+        blocks: &[Applied],
+        log: &impl Archive,
+    ) {
         if self.faulty[member] {
             return;
         }
         self.applied[member] = from;
-        blocks.iter().for_each(|block| self.applied(member, block));
+        blocks
+            .iter()
+            .for_each(|block| self.applied(member, block, log));
         if self.applied[member] < self.kept[member] {
             self.breaks("durability", format!("member {member} lost blocks"));
         }
@@ -314,7 +304,8 @@ impl Oracle {
     }
 
     /// Checks a block that a member applied, and appends it to the reference chain if it is new.
-    pub(crate) fn applied(&mut self, member: usize, applied: &Applied) {
+    /// `log` is that member's log, which has the block's batches.
+    pub(crate) fn applied(&mut self, member: usize, applied: &Applied, log: &impl Archive) {
         if self.faulty[member] {
             return;
         }
@@ -345,6 +336,7 @@ impl Oracle {
             ),
             None if height == self.height().next() => {
                 self.judge(applied);
+                self.count_copies(applied, log);
                 self.name(applied);
                 if let Some(names) = self.ordered.remove(&height)
                     && names != canonical.names
@@ -376,12 +368,6 @@ impl Oracle {
             }
             let name = (answer.client, answer.sequence);
             self.answered.insert(name, height);
-            if answer.verdict == Verdict::Busy {
-                let groups = self.groups.get(&name).into_iter().flatten();
-                self.tried_again.extend(groups.copied());
-            } else {
-                self.count_place(name);
-            }
         }
         for receipt in &applied.receipts {
             if receipt.sequence != self.receipts || receipt.height != height.0 {
