@@ -26,6 +26,12 @@ const RETRY_DELAY: Duration = Duration::from_secs(10);
 /// How often `--follow` repeats its warning about a store that keeps failing.
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
+/// How often a run without `--follow` checks the log for a certificate that it is waiting for.
+const CERTIFICATE_POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+/// How many times it checks. The wait is short, because the member may not be running.
+const CERTIFICATE_POLLS: u32 = 15;
+
 #[derive(Debug, Args)]
 pub(crate) struct ArchiveArgs {
     /// A directory, file:///…, s3://bucket/prefix, gs://bucket/prefix or az://container/prefix.
@@ -90,7 +96,7 @@ pub(crate) fn run(common: &Common, args: &ArchiveArgs) -> Result<(), Failure> {
         } else {
             archiver.round(&mut |_, _| {})
         };
-        let round = match round {
+        let mut round = match round {
             Err(error) if args.follow && retries.is_worth_waiting(&error) => {
                 retries.wait(&error);
                 archiver = open(dir, args, &mut retries)?;
@@ -99,6 +105,19 @@ pub(crate) fn run(common: &Common, args: &ArchiveArgs) -> Result<(), Failure> {
             other => other?,
         };
         (retries.warned_at, retries.has_worked) = (None, true);
+        if !args.follow {
+            let is_complete = await_certificate(&mut round, || {
+                sleep(CERTIFICATE_POLL_INTERVAL);
+                archiver.round(&mut |_, _| {})
+            })?;
+            if !is_complete {
+                say(format!(
+                    "note: the blocks above height {} were not archived, because the member has no \
+                     certificate for them yet. Run `archive` again when the member is ready",
+                    round.height
+                ));
+            }
+        }
         let done = Done {
             archive: without_secrets(&args.url),
             chain: archiver.chain(),
@@ -113,6 +132,33 @@ pub(crate) fn run(common: &Common, args: &ArchiveArgs) -> Result<(), Failure> {
         before = Some(done.round.height);
         sleep(POLL_INTERVAL);
     }
+}
+
+/// Runs more rounds until the archive has the blocks that were in the log during the `first` round,
+/// and adds their results to it. Returns `false` if some of those blocks are still missing.
+///
+/// A member saves a block before its certificate, and answers clients in between. Without this
+/// wait, an archive that is made right after a submission could lack that transaction. Later blocks
+/// are not waited for, because a busy member always has some that are not certified yet.
+fn await_certificate(
+    first: &mut Round,
+    mut next_round: impl FnMut() -> Result<Round, ArchiveError>,
+) -> Result<bool, ArchiveError> {
+    let wanted = first.member_height;
+    for _ in 0..CERTIFICATE_POLLS {
+        if first.height >= wanted {
+            break;
+        }
+        let mut next = next_round()?;
+        next.written += first.written;
+        next.present += first.present;
+        next.bytes += first.bytes;
+        if let (Some(tail), Some(earlier)) = (&mut next.tail, first.tail) {
+            tail.written |= earlier.written && earlier.last == tail.last;
+        }
+        *first = next;
+    }
+    Ok(first.height >= wanted)
 }
 
 /// Opens the archive. With `--follow`, temporary errors are retried.
@@ -168,4 +214,40 @@ impl Done {
 )]
 fn sleep(duration: Duration) {
     std::thread::sleep(duration);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::committee::Height;
+
+    fn round(height: u64, member_height: u64, bytes: u64) -> Round {
+        Round {
+            height: Height(height),
+            member_height: Height(member_height),
+            bytes,
+            ..Round::default()
+        }
+    }
+
+    /// Returns whether the archive is complete and the total result. All `later` rounds must run.
+    fn awaited(mut first: Round, later: Vec<Round>) -> (bool, Round) {
+        let mut later = later.into_iter();
+        let is_complete = await_certificate(&mut first, || Ok(later.next().unwrap())).unwrap();
+        assert_eq!(later.len(), 0);
+        (is_complete, first)
+    }
+
+    #[test]
+    fn a_single_run_waits_for_the_blocks_that_it_found_but_not_for_later_ones() {
+        assert_eq!(awaited(round(7, 7, 10), vec![]), (true, round(7, 7, 10)));
+        let later = vec![round(0, 9, 0), round(4, 12, 300), round(8, 16, 500)];
+        assert_eq!(awaited(round(0, 7, 10), later), (true, round(8, 16, 810)));
+    }
+
+    #[test]
+    fn a_single_run_gives_up_if_no_certificate_arrives() {
+        let later = vec![round(5, 7, 0); CERTIFICATE_POLLS as usize];
+        assert_eq!(awaited(round(5, 7, 10), later), (false, round(5, 7, 10)));
+    }
 }
