@@ -4,9 +4,10 @@
 //! space, though, and many copies show that some member sends the same transactions in a loop.
 //!
 //! A transaction with the verdict `Busy` can still execute, so it is right to order it again. Its
-//! client retries the whole signed group. A member that skipped the block by loading a checkpoint
-//! retransmits the whole batch, which may also contain the groups of other clients. The oracle
-//! does not count the copies that these two retries cause.
+//! client retries the whole signed group, so the oracle never counts that group again. A member
+//! that skipped the block by loading a checkpoint retransmits the whole batch, which may also
+//! contain the groups of other clients. Those are excused only in a block in which the batch has a
+//! `Busy` transaction.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -136,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn a_copy_is_excused_only_while_its_batch_has_a_busy_transaction() {
+    fn another_group_is_excused_only_while_its_batch_has_a_busy_transaction() {
         let (busy, expired) = (
             transaction(1, Verdict::Busy),
             transaction(2, Verdict::Expired),
