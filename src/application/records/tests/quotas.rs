@@ -38,6 +38,26 @@ fn key(who: &str, number: usize) -> String {
 }
 
 #[test]
+fn the_default_limit_has_room_for_28_million_keys_of_24_bytes() {
+    let mut ledger = Ledger::of(3, Records::new());
+    assert_eq!(ledger.says("bob", put(&"k".repeat(24), "1")), "done");
+    let mut resources = ledger.records.usage().resources.into_iter();
+    let keys = resources.find(|it| it.resource == Resource::KeyBytes);
+    let count = keys.expect("a resource of records").limit / ledger.used(Resource::KeyBytes, "bob");
+    assert_eq!(count / 1_000_000, 28);
+}
+
+#[test]
+fn the_size_limit_of_earlier_formats_ends_with_the_upgrade() {
+    let mut ledger = Ledger::new();
+    ledger.records.draft.rows_bytes_max = 50;
+    assert_eq!(ledger.says("bob", put("a", "1")), "done");
+    assert_eq!(ledger.says("bob", put("b", "1")), "full");
+    ledger.format = 3;
+    assert_eq!(ledger.says("bob", put("b", "1")), "done");
+}
+
+#[test]
 fn a_member_gets_the_common_room_but_not_another_share() {
     let mut ledger = small(3);
     let (done, last) = flood(&mut ledger, "bob/app", 200, |it| put(&key("b", it), ""));
