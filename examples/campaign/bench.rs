@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use serde_json::Value;
 
-use super::{Lacking, Plan, pieces, tool};
+use super::{Lacking, Plan, pieces, temporary_dir, tool};
 
 #[derive(Args)]
 pub(crate) struct Arguments {
@@ -246,8 +246,7 @@ fn number(of: &Value, place: &str) -> f64 {
 
 /// Returns the processor use of a member of an idle ledger, in percent of a core.
 fn idle(plan: &Plan, length: Duration) -> f64 {
-    let folder = tempfile::Builder::new().prefix("campaign-").tempdir();
-    let folder = folder.expect("a temporary directory");
+    let folder = temporary_dir();
     let mut members = plan.members(&folder.path().join("ledger"));
     members.start_all();
     members.leader();

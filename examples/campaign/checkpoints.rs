@@ -23,7 +23,7 @@ use serde_json::{Value, json};
 
 use super::load::{Load, Pace};
 use super::members::Members;
-use super::{Lacking, Plan};
+use super::{Lacking, Plan, temporary_dir};
 
 #[derive(Args)]
 pub(crate) struct Words {
@@ -66,8 +66,7 @@ fn lost(members: &Members) -> usize {
 }
 
 pub(crate) fn run(plan: &Plan, words: &Words) -> Result<Value, Lacking> {
-    let folder = tempfile::Builder::new().prefix("campaign-").tempdir();
-    let folder = folder.expect("a temporary directory");
+    let folder = temporary_dir();
     let dir = folder.path().join("ledger");
     let mut members = plan.members(&dir);
     settle(&members);

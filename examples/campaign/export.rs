@@ -15,8 +15,8 @@ use clap::Args;
 use serde::Serialize;
 use serde_json::{Map, Value, json};
 
-use super::Plan;
 use super::records::{Ledger, key, put};
+use super::{Plan, temporary_dir};
 
 #[derive(Args)]
 pub(crate) struct Arguments {
@@ -44,8 +44,7 @@ pub(crate) fn run(plan: &Plan, arguments: &Arguments) -> Value {
         ..plan.clone()
     };
     let ledger = Ledger::start(&plan, "records", arguments.keep_all);
-    let folder = tempfile::Builder::new().prefix("campaign-").tempdir();
-    let folder = folder.expect("a temporary directory");
+    let folder = temporary_dir();
     let (dir, genesis) = (ledger.members.folder(0), ledger.members.genesis());
     let [archive, dir, genesis] =
         [folder.path(), &dir, &genesis].map(|path| path.to_str().expect("a path in UTF-8"));

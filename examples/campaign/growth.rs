@@ -28,7 +28,7 @@ use tokio::runtime::Runtime;
 use tokio::task::JoinSet;
 
 use super::members::Members;
-use super::{Lacking, Plan};
+use super::{Lacking, Plan, temporary_dir};
 
 #[derive(Args)]
 pub(crate) struct Words {
@@ -64,8 +64,7 @@ const SCATTER: u64 = 0x9e37_79b9_7f4a_7c15;
 const POLL: Duration = Duration::from_millis(10);
 
 pub(crate) fn run(plan: &Plan, words: &Words) -> Result<Value, Lacking> {
-    let folder = tempfile::Builder::new().prefix("campaign-").tempdir();
-    let folder = folder.expect("a temporary directory");
+    let folder = temporary_dir();
     let mut plan = plan.clone();
     let format = words.format.map(|format| format!("--format={format}"));
     plan.init.extend(format);

@@ -13,8 +13,8 @@ use consortium::api::Status;
 use consortium::committee::ViewId;
 use serde_json::{Value, json};
 
-use super::Plan;
 use super::members::Members;
+use super::{Plan, run_dir};
 
 /// The timeout for each step. It is long because all members share one machine's processors.
 const LIMIT: Duration = Duration::from_secs(600);
@@ -45,10 +45,7 @@ struct Ledger {
 }
 
 pub(crate) fn run(plan: &Plan, words: &Words) -> Value {
-    let mut folder = tempfile::Builder::new();
-    let folder = folder.prefix("campaign-").disable_cleanup(true).tempdir();
-    let folder = folder.expect("a temporary directory");
-    eprintln!("large: in {}", folder.path().display());
+    let folder = run_dir("large");
     let Words {
         overlay, blocks, ..
     } = words;

@@ -13,9 +13,9 @@ use clap::Args;
 use consortium::api::{Role, Status};
 use serde_json::{Value, json};
 
-use super::Plan;
 use super::large::{timed, until};
 use super::members::Members;
+use super::{Plan, run_dir};
 
 /// The most links that a member outside the committee may keep (the default of `links_target`).
 const LINKS_MAX: f64 = 25.0;
@@ -47,10 +47,7 @@ struct Ledger {
 }
 
 pub(crate) fn run(plan: &Plan, arguments: &Arguments) -> Value {
-    let mut folder = tempfile::Builder::new();
-    let folder = folder.prefix("campaign-").disable_cleanup(true).tempdir();
-    let folder = folder.expect("a temporary directory");
-    eprintln!("links: in {}", folder.path().display());
+    let folder = run_dir("links");
     let plan = Plan {
         init: vec!["--everyone-below".into(), (plan.members + 1).to_string()],
         ..plan.clone()

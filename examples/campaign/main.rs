@@ -270,12 +270,7 @@ impl Plan {
 
     /// Creates the members, lets `furnish` configure them, and starts them and the load.
     fn start(&self, name: &str, furnish: impl FnOnce(&mut Members, &Path)) -> Run {
-        let folder = tempfile::Builder::new()
-            .prefix("campaign-")
-            .disable_cleanup(true)
-            .tempdir();
-        let folder = folder.expect("a temporary directory");
-        eprintln!("{name}: in {}", folder.path().display());
+        let folder = run_dir(name);
         let dir = folder.path().join("ledger");
         let mut members = self.members(&dir);
         furnish(&mut members, folder.path());
@@ -349,4 +344,18 @@ fn tool(words: &[&str]) -> Result<String, Lacking> {
         return Err(lacking(&String::from_utf8_lossy(&output.stderr)));
     }
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+}
+
+/// Creates a directory that is removed when the value is dropped.
+fn temporary_dir() -> tempfile::TempDir {
+    tempfile::TempDir::with_prefix("campaign-").expect("a temporary directory")
+}
+
+/// Creates the directory for a run of the campaign `name`, and prints its path. The caller removes
+/// it after a success, so that a failed run can be examined.
+fn run_dir(name: &str) -> tempfile::TempDir {
+    let mut dir = temporary_dir();
+    dir.disable_cleanup(true);
+    eprintln!("{name}: in {}", dir.path().display());
+    dir
 }

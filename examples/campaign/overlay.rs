@@ -18,9 +18,9 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 use tokio::runtime::Runtime;
 
-use super::Plan;
 use super::load::{Load, Size};
 use super::members::{LIMIT, processor_seconds};
+use super::{Plan, run_dir};
 
 /// The default rate of puts. It is low because every process on the machine executes each one.
 const PER_SECOND: u32 = 50;
@@ -61,10 +61,7 @@ struct Dev {
 }
 
 pub(crate) fn run(plan: &Plan, words: &Words) -> Value {
-    let mut folder = tempfile::Builder::new();
-    let folder = folder.prefix("campaign-").disable_cleanup(true).tempdir();
-    let folder = folder.expect("a temporary directory");
-    eprintln!("overlay: in {}", folder.path().display());
+    let folder = run_dir("overlay");
     let dir = folder.path().join("ledger");
     let mut dev = Dev::start(plan, words, &dir);
     let mut violations = Vec::new();

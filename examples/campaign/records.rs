@@ -20,8 +20,8 @@ use futures_util::{StreamExt, stream};
 use serde_json::{Value, json};
 use tokio::runtime::Runtime;
 
-use super::Plan;
 use super::members::Members;
+use super::{Plan, temporary_dir};
 
 #[derive(Args)]
 pub(crate) struct Words {
@@ -136,8 +136,7 @@ pub(crate) struct Ledger {
 impl Ledger {
     /// Starts a new ledger. If `has_spaces` is true, creates spaces that its clients may write to.
     pub(crate) fn start(plan: &Plan, application: &str, has_spaces: bool) -> Self {
-        let folder = tempfile::Builder::new().prefix("campaign-").tempdir();
-        let folder = folder.expect("a temporary directory");
+        let folder = temporary_dir();
         let plan = Plan {
             application: application.into(),
             ..plan.clone()

@@ -22,7 +22,7 @@ use serde_json::{Value, json};
 
 use super::checkpoints::{checkpoint, du, first_log_file};
 use super::members::Members;
-use super::{Lacking, Plan};
+use super::{Lacking, Plan, temporary_dir};
 
 #[derive(Args)]
 pub(crate) struct Words {
@@ -56,8 +56,7 @@ const BEFORE_KILL: u64 = 200;
 const GOAL: f64 = 3.0;
 
 pub(crate) fn run(plan: &Plan, words: &Words) -> Result<Value, Lacking> {
-    let folder = tempfile::Builder::new().prefix("campaign-").tempdir();
-    let folder = folder.expect("a temporary directory");
+    let folder = temporary_dir();
     let dir = words.folder.clone();
     let dir = dir.unwrap_or_else(|| folder.path().to_owned());
     let rotation = words.rotation_blocks.to_string();

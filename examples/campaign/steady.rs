@@ -21,7 +21,7 @@ use serde_json::{Value, json};
 
 use super::checkpoints::{amend, du};
 use super::members::Members;
-use super::{Lacking, Plan};
+use super::{Lacking, Plan, temporary_dir};
 
 #[derive(Args)]
 pub(crate) struct Words {
@@ -59,8 +59,7 @@ const MOST_GROWTH_MAX: f64 = 1.25;
 const FOLDERS: [&str; 4] = ["log", "tables", "snapshots", "views"];
 
 pub(crate) fn run(plan: &Plan, words: &Words) -> Result<Value, Lacking> {
-    let folder = tempfile::Builder::new().prefix("campaign-").tempdir();
-    let folder = folder.expect("a temporary directory");
+    let folder = temporary_dir();
     let dir = folder.path().join("ledger");
     let mut members = plan.members(&dir);
     settle(&members, words);
