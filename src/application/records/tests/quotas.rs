@@ -48,7 +48,7 @@ fn the_default_limit_has_room_for_28_million_keys_of_24_bytes() {
 }
 
 #[test]
-fn the_size_limit_of_earlier_formats_ends_with_the_upgrade() {
+fn format_3_no_longer_applies_the_earlier_size_check() {
     let mut ledger = Ledger::new();
     ledger.records.draft.rows_bytes_max = 50;
     assert_eq!(ledger.says("bob", put("a", "1")), "done");
