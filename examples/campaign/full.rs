@@ -10,7 +10,7 @@ use clap::Args;
 use serde_json::{Value, json};
 
 use super::members::talk;
-use super::{Lacking, Plan, report, tool};
+use super::{Lacking, Plan, report, temporary_dir, tool};
 
 /// The size of the file system, which has little more room than the log and the local database
 /// need.
@@ -26,7 +26,7 @@ pub(crate) struct Words {
 }
 
 pub(crate) fn run(plan: &Plan, words: &Words) -> Result<Value, Lacking> {
-    let folder = tempfile::tempdir().expect("a temporary directory");
+    let folder = temporary_dir();
     let disk = Disk::make(folder.path())?;
     let victim = plan.members - 1;
     let mut run = plan.start("full", |members, _| {

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use serde_json::{Value, json};
 
-use super::{Lacking, Plan, report, tool};
+use super::{Lacking, Plan, report, temporary_dir, tool};
 
 /// The size of the sparse disk image.
 const IMAGE_BYTES: u64 = 8 << 30;
@@ -30,7 +30,7 @@ pub(crate) struct Words {
 
 pub(crate) fn run(plan: &Plan, words: &Words) -> Result<Value, Lacking> {
     let hit = words.hit.unwrap_or(plan.members).min(plan.members);
-    let folder = tempfile::tempdir().expect("a temporary directory");
+    let folder = temporary_dir();
     let mut disk = Disk::make(folder.path())?;
     let mut run = plan.start("power", |members, _| {
         for number in 0..hit {
