@@ -48,16 +48,6 @@ fn the_default_limit_has_room_for_28_million_keys_of_24_bytes() {
 }
 
 #[test]
-fn format_3_no_longer_applies_the_earlier_size_check() {
-    let mut ledger = Ledger::new();
-    ledger.records.draft.rows_bytes_max = 50;
-    assert_eq!(ledger.says("bob", put("a", "1")), "done");
-    assert_eq!(ledger.says("bob", put("b", "1")), "full");
-    ledger.format = 3;
-    assert_eq!(ledger.says("bob", put("b", "1")), "done");
-}
-
-#[test]
 fn a_member_gets_the_common_room_but_not_another_share() {
     let mut ledger = small(3);
     let (done, last) = flood(&mut ledger, "bob/app", 200, |it| put(&key("b", it), ""));

@@ -280,7 +280,7 @@ fn the_keys_of_a_members_tables_are_its_own_from_the_beginning() {
 }
 
 #[test]
-fn a_full_state_refuses_puts_and_takes_deletes() {
+fn a_full_state_accepts_only_deletes_until_format_3() {
     let mut ledger = Ledger::new();
     ledger.records.draft.rows_bytes_max = 50;
     assert_eq!(ledger.says("bob", put("a", "1")), "done");
@@ -288,4 +288,8 @@ fn a_full_state_refuses_puts_and_takes_deletes() {
     let both = json!({"transact": {"do": [del("a"), put("b", "1")]}});
     assert_eq!(ledger.says("bob", both), "full");
     assert_eq!(ledger.says("bob", del("a")), "done");
+    assert_eq!(ledger.says("bob", put("b", "1")), "full");
+    // Format 3 replaces this check with quotas.
+    ledger.format = 3;
+    assert_eq!(ledger.says("bob", put("b", "1")), "done");
 }
