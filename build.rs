@@ -3,6 +3,9 @@
 //! The script reads Git's files instead of running Git, which `cargo install --git` does not need.
 //! It tells Cargo to watch only those files, so an edit never reruns it, and a commit rebuilds only
 //! this package and the examples that depend on it. It therefore cannot notice uncommitted changes.
+//!
+//! Only the profile `release` looks at the checkout. In the profiles for testing and measuring, a
+//! commit must not cause a rebuild.
 
 use std::path::{Path, PathBuf};
 use std::{env, fs};
@@ -19,9 +22,17 @@ fn main() {
         .ok()
         .filter(|given| !given.is_empty())
         .or_else(|| hash(ARCHIVED))
-        .or_else(checked_out);
+        .or_else(|| is_release().then(checked_out).flatten());
     let commit = commit.as_deref().unwrap_or("unknown");
     println!("cargo::rustc-env=SOURCE_COMMIT={commit}");
+}
+
+/// Cargo's variable `PROFILE` is also `release` in a profile that inherits from it, so this reads
+/// the profile's name from the output directory, which is `PROFILE/build/PACKAGE/out`.
+fn is_release() -> bool {
+    let output = PathBuf::from(env::var_os("OUT_DIR").unwrap_or_default());
+    let build = output.ancestors().find(|path| path.ends_with("build"));
+    build.is_some_and(|path| path.ends_with("release/build"))
 }
 
 /// Returns the commit of the checkout in the package's own directory. A repository further up would
