@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 use std::sync::mpsc;
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use consortium::storage::write_sealed;
 use serde_json::Value;
@@ -131,15 +131,10 @@ impl Place {
         serde_json::from_str(&text).expect("a document")
     }
 
-    /// Asks again until `look` sees it.
-    pub(crate) fn until<T>(&self, what: &str, mut look: impl FnMut() -> Option<T>) -> T {
-        let start = Instant::now();
-        loop {
-            if let Some(seen) = look() {
-                return seen;
-            }
-            assert!(start.elapsed() < LIMIT, "not seen in time: {what}");
-        }
+    /// Calls `poll` until it returns a value, with a pause between the calls.
+    #[track_caller]
+    pub(crate) fn until<T>(&self, what: &str, poll: impl FnMut() -> Option<T>) -> T {
+        consortium_testing::until(what, poll)
     }
 
     /// Waits until `count` members that `words` name stand at one height with one digest.

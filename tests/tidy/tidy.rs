@@ -83,6 +83,9 @@ const CODEC: &str = "src/blocks/codec.rs";
 /// The only file that signs votes.
 const VOTER: &str = "src/committee/voter.rs";
 
+/// The file with `until`, which pauses between polls for all tests.
+const UNTIL: &str = "tests/testing/lib.rs";
+
 /// Tests that may sleep, because they pause tokio's clock.
 const VIRTUAL_CLOCKS: &[&str] = &["src/client/tests.rs", "src/client/tail/tests.rs"];
 
@@ -198,7 +201,7 @@ fn no_line_is_wider_than_100_columns() {
 }
 
 #[test]
-fn no_test_sleeps_by_the_clock() {
+fn tests_sleep_only_between_the_polls_of_until() {
     check(sleeps);
 }
 
@@ -341,6 +344,9 @@ fn sleeps(s: &Source) -> Vec<String> {
     if VIRTUAL_CLOCKS.contains(&s.path.as_str()) && s.text.contains("start_paused = true") {
         return Vec::new();
     }
+    if s.path == UNTIL {
+        return Vec::new();
+    }
     let waits = ["sleep", "sleep_ms", "sleep_until", "park_timeout"];
     let mut found = Vec::new();
     for (i, token) in s.tokens.iter().enumerate() {
@@ -348,7 +354,7 @@ fn sleeps(s: &Source) -> Vec<String> {
         let ours = i > 0 && [".", "fn"].contains(&s.tokens[i - 1].text.as_str());
         if waits.contains(&token.text.as_str()) && !ours && s.is_test(token.line) {
             found.push(format!(
-                "{}:{}: sleeps; wait for an event",
+                "{}:{}: sleeps; wait for an event, or poll with `until`",
                 s.path, token.line
             ));
         }
