@@ -3,7 +3,7 @@
 import json
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from . import format3
 from .answers import FoundRules, Provenance
@@ -11,15 +11,13 @@ from .disclosure import PRIVATE
 from .encoding import Text, decode, part, raw, u
 from .errors import need, rule_in
 from .format3 import Step, Transaction
+from .interface import ClientInterface
 from .listing import Listing
 from .member import Member
 from .operations import STAND_IN
 from .proofs import Result, code_name
 from .records import Moment, Query, stand_in
 from .sealing import Blanker
-
-if TYPE_CHECKING:
-    from .client import Client
 
 
 @dataclass(frozen=True)
@@ -44,13 +42,13 @@ class DryRun:
         return rule_in(self.code_name, self.value)
 
 
-def rules(self: "Client", prefix: Text, at: Moment | None = None) -> FoundRules:
+def rules(self: ClientInterface, prefix: Text, at: Moment | None = None) -> FoundRules:
     """Returns the rules that the space with exactly this prefix has, or had at the moment `at`."""
     return Listing[FoundRules](self, Query("rules", raw(prefix), at=at)).first.items[0]
 
 
 def set_rules(
-    self: "Client",
+    self: ClientInterface,
     prefix: Text,
     rules: Mapping[str, str],
     *,
@@ -72,13 +70,13 @@ def set_rules(
     return self.submit(format3.SET_RULES + part(prefix) + u(32, replaces) + part(encoded), id=id)
 
 
-def provenance(self: "Client", key: Text, version: int | None = None) -> Provenance | None:
+def provenance(self: ClientInterface, key: Text, version: int | None = None) -> Provenance | None:
     """Returns one version of `key` with its signers and rules, or None if it has no such one."""
     return next(iter(Listing[Provenance](self, Query("provenance", raw(key), version))), None)
 
 
 def dry_run(
-    self: "Client",
+    self: ClientInterface,
     changes: Mapping[Any, Text | None],
     *,
     if_value: Mapping[Any, Text | None] | None = None,

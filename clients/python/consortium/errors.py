@@ -1,10 +1,8 @@
 """The exceptions of this package, and what each one says about the state of the ledger."""
 
 import re
-from typing import TYPE_CHECKING
 
-if TYPE_CHECKING:
-    from .proofs import Result
+from .results import Result
 
 
 class Error(Exception):
@@ -62,7 +60,7 @@ class AccessError(Error):
 class Rejected(Error):
     """A transaction is recorded in a block, but changed nothing. `code` says why: `denied`, ..."""
 
-    def __init__(self, result: "Result") -> None:
+    def __init__(self, result: Result) -> None:
         has_reason = result.code == 3 or 6 <= result.code < 256
         why = result.value.decode(errors="replace") if has_reason else ""
         super().__init__(f"{result.code_name}: {why}" if why else result.code_name)

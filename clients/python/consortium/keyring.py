@@ -9,8 +9,8 @@ Invariants:
 import importlib
 import math
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass, field, replace
-from typing import TYPE_CHECKING, TypeVar
+from dataclasses import replace
+from typing import TYPE_CHECKING
 
 from .agreement import agreed
 from .answers import ConfidentialSpace, StoredGrant
@@ -18,53 +18,19 @@ from .disclosure import PRIVATE, ConfidentialError
 from .encoding import fixed
 from .errors import Refused, need
 from .format3 import Readers, Transaction
+from .interface import ClientInterface
 from .member import Member
 from .pins import Pin, Pins
 from .records import Query
+from .space_cache import CACHE_MAX as CACHE_MAX
+from .space_cache import Cache as Cache
+from .space_cache import View as View
+from .space_cache import remember as remember
 
 if TYPE_CHECKING:
-    from .client import Client
     from .confidential import EpochKeys
 
-K = TypeVar("K")
-V = TypeVar("V")
-
-CACHE_MAX = 4096
-"""The most spaces, epochs and names that are cached. A full cache is emptied."""
 GRANTS_PER_PAGE = 100
-
-
-@dataclass(frozen=True)
-class View:
-    """A confidential space in one certified state."""
-
-    space: ConfidentialSpace
-    height: int
-    is_confirmed: bool
-    """Whether a correct member was among those that answered."""
-    start: int
-    until: float
-    """`space.grants` has this client's grants for the epochs from `start` up to this one."""
-
-
-@dataclass
-class Cache:
-    """What one reader has learned. Threads share it, and at worst repeat a request."""
-
-    views: dict[bytes, View] = field(default_factory=dict)
-    keys: "dict[tuple[bytes, int | None], EpochKeys]" = field(default_factory=dict)
-    """Opened grants by the space's id and the epoch. The epoch None has any of them."""
-    names: dict[bytes, bytes] = field(default_factory=dict)
-    """The keys behind stored keys."""
-    awaited: dict[tuple[bytes, int], bool] = field(default_factory=dict)
-    """The epochs whose grant has been waited for."""
-
-
-def remember(cache: dict[K, V], key: K, value: V) -> V:
-    if len(cache) >= CACHE_MAX:
-        cache.clear()
-    cache[key] = value
-    return value
 
 
 def member_prefix(key: bytes) -> bytes:
@@ -95,7 +61,7 @@ def no_space(key: bytes) -> ConfidentialError:
 class Keyring:
     """The client's access to confidential spaces. All of its state is in the client's cache."""
 
-    def __init__(self, client: "Client") -> None:
+    def __init__(self, client: ClientInterface) -> None:
         self.client = client
         self.reader = client.key.public if client.key else None
         self.cache = client._caches.setdefault(self.reader, Cache())

@@ -3,15 +3,13 @@
 from collections.abc import Iterator
 from dataclasses import replace
 from datetime import datetime
-from typing import TYPE_CHECKING, Generic, TypeVar
+from typing import Generic, TypeVar
 
 from .errors import Refused, Unreachable
+from .interface import ClientInterface
 from .opening import Opener
 from .proofs import Page
 from .records import Query
-
-if TYPE_CHECKING:
-    from .client import Client
 
 T = TypeVar("T")
 
@@ -19,7 +17,7 @@ T = TypeVar("T")
 class Listing(Generic[T]):
     """The results of a query. Pages are fetched on demand, and all show the same state."""
 
-    def __init__(self, client: "Client", query: Query) -> None:
+    def __init__(self, client: ClientInterface, query: Query) -> None:
         self._client, self._query, self._opener = client, query, Opener(client)
         stored = client.page(self._opener.stored_query(query))
         self.first: Page[T] = self._opener.page(stored, query)

@@ -20,6 +20,10 @@ from .encoding import Reader, Text, fixed, parse_json, part, statement, time_of,
 from .errors import ProofError, need
 from .proof_file import DISCLOSURE, disclosure_file, read_proof
 from .records import NAMES, Next, Query, Reads, Tree
+from .results import CODES as CODES
+from .results import RECORDS_CODES as RECORDS_CODES
+from .results import Result as Result
+from .results import code_name as code_name
 
 Json = dict[str, Any]
 Link = tuple[int, bytes]
@@ -28,49 +32,6 @@ T_co = TypeVar("T_co", covariant=True)
 
 MALFORMED = (ArithmeticError, AttributeError, LookupError, RecursionError, TypeError, ValueError)
 """The exceptions that reading JSON of an unexpected shape can raise."""
-CODES = ("done", "absent", "mismatch", "full", "malformed", "raw", "denied", "fixed", "unmet")
-RECORDS_CODES = (
-    "occupied",
-    "needs_vote",
-    "bad_rules",
-    "no_space",
-    "forgettable",
-    "costly",
-    "reserved",
-    "rule",
-    "confidential",
-    "stale_epoch",
-    "agreement",
-)
-
-
-def code_name(code: int) -> str:
-    names = CODES + RECORDS_CODES
-    return names[code] if code < len(names) else f"code {code}"
-
-
-@dataclass(frozen=True)
-class Result:
-    """The verified result of a transaction."""
-
-    client: str
-    """The public key that signed it, in hex."""
-    sequence: int
-    """The number that the client chose to identify the transaction."""
-    operation: bytes
-    height: int
-    event: int
-    """Its position among all executed transactions, which is the sequence of its event."""
-    code: int
-    value: bytes
-    by: datetime
-    """The time of the certified block. The transaction executed at this time or earlier."""
-    proof: Json = field(repr=False)
-
-    @property
-    def code_name(self) -> str:
-        """The name of the result code in the applications `kv` and `records`."""
-        return code_name(self.code)
 
 
 @dataclass(frozen=True)

@@ -8,19 +8,17 @@ envelope that does not open must never be accepted.
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from datetime import timedelta
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from . import format3, sealing
 from .answers import Agreement
 from .encoding import Text, part, raw
 from .errors import Refused
+from .interface import ClientInterface
 from .listing import Listing
 from .proofs import Result
 from .readers import names_of
 from .records import Query
-
-if TYPE_CHECKING:
-    from .client import Client
 
 
 @dataclass(frozen=True)
@@ -49,7 +47,7 @@ class Accepted(Result):
 
 
 def propose(
-    self: "Client",
+    self: ClientInterface,
     parties: Iterable[str],
     changes: Mapping[Any, Text | None],
     *,
@@ -64,7 +62,7 @@ def propose(
     return Proposed(**vars(sealing.submit(self, operation, id)))
 
 
-def accept(self: "Client", agreement: str, *, id: str | None = None) -> Accepted:
+def accept(self: ClientInterface, agreement: str, *, id: str | None = None) -> Accepted:
     """Accepts an agreement. Raises `ConfidentialError` if one of its envelopes does not open."""
     found = self.agreement(agreement)
     if not found:
@@ -76,18 +74,18 @@ def accept(self: "Client", agreement: str, *, id: str | None = None) -> Accepted
     return Accepted(**vars(self.submit(operation, id=id)))
 
 
-def reject(self: "Client", agreement: str, *, id: str | None = None) -> Result:
+def reject(self: ClientInterface, agreement: str, *, id: str | None = None) -> Result:
     """Closes an open agreement, as one of its parties or as its proposer."""
     return self.submit(format3.REJECT + format3.agreement_id(agreement), id=id)
 
 
-def agreement(self: "Client", agreement: str) -> Agreement | None:
+def agreement(self: ClientInterface, agreement: str) -> Agreement | None:
     """Returns the agreement with this id, or None if the ledger has none."""
     query = Query("agreement", format3.agreement_id(agreement))
     return next(iter(Listing[Agreement](self, query)), None)
 
 
-def agreements(self: "Client", member: str, limit: int = 100) -> Listing[Agreement]:
+def agreements(self: ClientInterface, member: str, limit: int = 100) -> Listing[Agreement]:
     """Returns the open agreements in which a member or one of its clients takes part."""
     if not member or "/" in member:
         raise ValueError("member must be a member's name, without a client")

@@ -13,6 +13,7 @@ from .disclosure import HIDDEN, PRIVATE, VISIBLE, ConfidentialError, is_envelope
 from .encoding import Text, raw, u
 from .errors import Error, Rejected
 from .format3 import GRANTS_MAX, READERS_MAX, Grant, Readers
+from .interface import ClientInterface
 from .keyring import Keyring, need_library
 from .opening import Opener
 from .pins import Pin
@@ -21,28 +22,27 @@ from .proofs import Disclosed, Result
 from .records import Query
 
 if TYPE_CHECKING:
-    from .client import Client
     from .confidential import EpochKeys
 
 
-def announce_reading_key(self: "Client") -> int:
+def announce_reading_key(self: ClientInterface) -> int:
     """Announces this key's reading key unless it has one, and returns its generation."""
     known = own_reading_key(self)
     return known.generation if known else announce(self, 0)
 
 
-def replace_reading_key(self: "Client") -> int:
+def replace_reading_key(self: ClientInterface) -> int:
     """Announces a new reading key for future grants, and returns its generation."""
     known = own_reading_key(self)
     return announce(self, known.generation + 1 if known else 0)
 
 
-def confidential_space(self: "Client", key: Text) -> ConfidentialSpace:
+def confidential_space(self: ClientInterface, key: Text) -> ConfidentialSpace:
     """Returns the confidential space that contains `key`."""
     return Keyring(self).existing(private(key)).space
 
 
-def trust_space(self: "Client", prefix: Text) -> ConfidentialSpace:
+def trust_space(self: ClientInterface, prefix: Text) -> ConfidentialSpace:
     """Accepts a confidential space as it is now, after an error with the code `changed`."""
     keyring = Keyring(self)
     space = keyring.confirmed(private(prefix)).space
@@ -51,7 +51,7 @@ def trust_space(self: "Client", prefix: Text) -> ConfidentialSpace:
 
 
 def change_readers(
-    self: "Client",
+    self: ClientInterface,
     prefix: Text,
     *,
     add: Iterable[str] = (),
@@ -103,7 +103,7 @@ def change_readers(
     return result
 
 
-def disclose(self: "Client", key: Text, version: int | None = None) -> Disclosed:
+def disclose(self: ClientInterface, key: Text, version: int | None = None) -> Disclosed:
     """Reveals one version of a confidential value, by default the newest.
 
     Write the result's `file` to a file, and give it to the outsider.
@@ -122,7 +122,7 @@ def disclose(self: "Client", key: Text, version: int | None = None) -> Disclosed
 
 
 def create_confidential(
-    client: "Client",
+    client: ClientInterface,
     start: bytes,
     prefix: bytes,
     names: Iterable[str],
@@ -195,7 +195,7 @@ def resolve(keyring: Keyring, names: set[str], own: str | None = None) -> dict[s
     return found
 
 
-def recipients(client: "Client", readers: Readers) -> list[AnnouncedKey]:
+def recipients(client: ClientInterface, readers: Readers) -> list[AnnouncedKey]:
     """Returns the proved reading keys of `readers`."""
     if not readers:
         return []
@@ -216,12 +216,12 @@ def grant_all(keys: "EpochKeys", readers: list[AnnouncedKey]) -> list[Grant]:
     return [grant(it) for it in readers]
 
 
-def own_reading_key(client: "Client") -> AnnouncedKey | None:
+def own_reading_key(client: ClientInterface) -> AnnouncedKey | None:
     query = Query("reading-keys", bytes.fromhex(client._own_key().public))
     return next(iter(client.page(query).items), None)
 
 
-def announce(client: "Client", generation: int) -> int:
+def announce(client: ClientInterface, generation: int) -> int:
     need_library()
     key = client._own_key().reading_secret(generation).public.encoded
     try:

@@ -7,27 +7,24 @@ that no confidential space existed when the call began. The result is never cach
 """
 
 import secrets
-from typing import TYPE_CHECKING
 
 from . import format3
 from .disclosure import PRIVATE, ConfidentialError
 from .errors import AccessError, Refused, Rejected, Unreachable
+from .interface import ClientInterface
 from .keys import Key
 from .operations import CAS, PUT, TRANSACT
-
-if TYPE_CHECKING:
-    from .client import Client
 
 PROBE = format3.Transaction.of({}, {PRIVATE: b""}).to_bytes()
 """A condition on a plain value under `_private/`, which is invalid from format 3."""
 
 
-def may_be_unreserved(client: "Client", operation: bytes) -> bool:
+def may_be_unreserved(client: ClientInterface, operation: bytes) -> bool:
     """Returns whether the genesis file allows that `_private/` is ordinary for `operation`."""
     return client.genesis.format < 3 and operation[0] in (PUT, CAS, TRANSACT)
 
 
-def is_unreserved(client: "Client") -> bool:
+def is_unreserved(client: ClientInterface) -> bool:
     """Submits a probe, and returns whether it has executed."""
     # A client without a key can still send what another one has signed.
     key, chain = client.key or Key(secrets.token_bytes(32)), client.genesis.chain
@@ -46,7 +43,7 @@ def is_unreserved(client: "Client") -> bool:
     return True
 
 
-def keep_out_private_values(client: "Client", operation: bytes) -> None:
+def keep_out_private_values(client: ClientInterface, operation: bytes) -> None:
     """Raises if `operation` has a plain value under `_private/`, and that may be reserved."""
     is_records = client.genesis.parameters["application"] == "records"
     if not is_records or not format3.has_plain_private_value(operation):

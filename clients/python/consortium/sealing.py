@@ -9,7 +9,6 @@ Invariants:
 
 import hashlib
 import warnings
-from typing import TYPE_CHECKING
 
 from . import format3
 from .disclosure import (
@@ -24,6 +23,7 @@ from .disclosure import (
 from .encoding import part, u
 from .errors import EpochWarning, Refused, Rejected
 from .format3 import Step, Transaction
+from .interface import ClientInterface
 from .keyring import View
 from .opening import Opener
 from .operations import CAS, DELETE, PUT
@@ -31,23 +31,20 @@ from .proofs import Result
 from .records import Query
 from .reservation import is_unreserved, may_be_unreserved
 
-if TYPE_CHECKING:
-    from .client import Client
-
 NO_VERSION = 2**64 - 1
 """No key ever has this version, so a condition on it is false."""
 ATTEMPTS_MAX = 3
 """How often a write is sealed if the space keeps starting new epochs."""
 
 
-def is_confidential(client: "Client", plain: bytes) -> bool:
+def is_confidential(client: ClientInterface, plain: bytes) -> bool:
     transaction = format3.transaction_of(format3.decode(plain)) if PRIVATE in plain else None
     return transaction is not None and any(
         Opener(client).is_needed(it.key) for it in transaction.steps
     )
 
 
-def submit(client: "Client", plain: bytes, id: str | None) -> Result:
+def submit(client: ClientInterface, plain: bytes, id: str | None) -> Result:
     """Submits a put, a deletion, a compare-and-set, a transaction or a proposal."""
     if not is_confidential(client, plain):
         return client.submit(plain, id=id)
@@ -75,7 +72,7 @@ def submit(client: "Client", plain: bytes, id: str | None) -> Result:
         id = f"resealed-{attempt}-{name.hex()}" if name else None
 
 
-def submit_unreserved(client: "Client", plain: bytes, id: str | None) -> Result | None:
+def submit_unreserved(client: ClientInterface, plain: bytes, id: str | None) -> Result | None:
     """Submits the values under `_private/` as they are, if that is an ordinary prefix."""
     transaction = format3.transaction_of(format3.decode(plain))
     if not transaction or not may_be_unreserved(client, plain):
@@ -93,7 +90,7 @@ def submit_unreserved(client: "Client", plain: bytes, id: str | None) -> Result 
         return None
 
 
-def has_new_epoch(client: "Client", sealed: bytes) -> bool:
+def has_new_epoch(client: ClientInterface, sealed: bytes) -> bool:
     transaction = format3.transaction_of(format3.decode(sealed))
     for step in transaction.changes if transaction else ():
         if step.value and step.key.startswith(PRIVATE):
@@ -108,7 +105,7 @@ class Sealer(Opener):
     """Seals one operation. `saved` is what an earlier call with the same id has signed."""
 
     def __init__(
-        self, client: "Client", nonce: bytes | None = None, saved: Transaction | None = None
+        self, client: ClientInterface, nonce: bytes | None = None, saved: Transaction | None = None
     ) -> None:
         super().__init__(client)
         self._nonce, self._saved = nonce, saved

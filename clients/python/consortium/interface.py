@@ -1,0 +1,42 @@
+"""The part of `Client` that the modules below it may use.
+
+`Client` imports the modules for listings, rules, agreements and confidential spaces, which in turn
+read from and write to the ledger. They depend on this protocol instead of on `Client`, so that all
+imports point in one direction. `Client` documents the methods.
+"""
+
+from collections.abc import Sequence
+from typing import Any, Protocol
+
+from .answers import Agreement, FoundRules
+from .encoding import Text
+from .keys import Key
+from .members import Members
+from .proofs import Genesis, Page
+from .records import Moment, Query
+from .results import Result
+from .space_cache import Cache
+
+
+class ClientInterface(Protocol):
+    """The state of a client, its reads and its writes."""
+
+    genesis: Genesis
+    key: Key | None
+    _members: Members
+    _seen: int
+    _caches: dict[str | None, Cache]
+
+    def page(self, query: Query, state: int | None = None) -> Page[Any]: ...
+    def rules(self, prefix: Text, at: Moment | None = None) -> FoundRules: ...
+    def agreement(self, agreement: str) -> Agreement | None: ...
+    def _newest_page(self, query: Query) -> tuple[Page[Any], bool]: ...
+    def _forgettable_modes(self, keys: Sequence[bytes]) -> dict[bytes, str]: ...
+    def _present(self) -> int: ...
+    def _saw(self, height: int) -> int: ...
+
+    def submit(self, operation: bytes, *, id: str | None = None) -> Result: ...
+    def _send(self, signed: bytes) -> Result: ...
+    def _own_key(self) -> Key: ...
+    def _expiry_blocks(self) -> int: ...
+    def _saved_operation(self, id: str | None) -> bytes: ...
