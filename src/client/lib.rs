@@ -58,6 +58,7 @@ mod forgettable;
 #[doc(hidden)]
 pub mod freshness;
 mod hedge;
+mod invisible;
 mod keystore;
 mod ledger_height;
 mod liveness;
@@ -113,6 +114,9 @@ pub use self::forgettable::Forgettable;
 #[doc(hidden)]
 pub use self::freshness::Proved;
 use self::hedge::Hedge;
+#[doc(hidden)]
+pub use self::invisible::is_invisible;
+pub use self::invisible::printable;
 pub use self::keystore::{ID_BYTES_MAX, IDS_MAX, Kept, Keystore, sequence_of};
 pub use self::member_api::Api;
 #[doc(hidden)]
