@@ -224,6 +224,6 @@ pub(super) async fn bytes_of(
             "try again, or list more members with --api. If the write was interrupted, its author \
              must repeat it",
         )),
-        Err(heard) => Err(targets.request_failed(&heard)),
+        Err(error) => Err(super::reads::proved::failure(targets, &error)),
     }
 }

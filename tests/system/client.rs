@@ -18,9 +18,11 @@ use consortium::crypto::SecretKey;
 use serde_json::Value;
 
 mod behaviours;
+mod calls;
 mod drivers;
 mod liar;
 mod scene;
+mod topic;
 
 /// What a program makes its client of.
 struct Ledger {

@@ -3,27 +3,39 @@
 import { readFileSync } from "node:fs";
 import { createInterface } from "node:readline";
 
-import { Client, Key, LedgerError, ProofError, text, unhex } from "../index.js";
+import { Client, ConfidentialError, Key, LedgerError, ProofError, text, unhex } from "../index.js";
+import { pinFiles } from "../node-pins.js";
 
+const EXPECTED_ERRORS = [ConfidentialError, LedgerError, ProofError, RangeError];
 const genesis = readFileSync(process.argv[2]);
-const signer = await Key.fromText(`consortium client key 1\nsecret ${process.argv[3]}`);
 let client;
 
+const options = ({ id }) => ({ id: id ?? undefined });
+
+function transaction(call) {
+  const step = ([key, it]) => (typeof it === "number" ? { key, version: it } : { key, value: it });
+  return { if: (call.if ?? []).map(step), do: (call.do ?? [[call.key, call.value]]).map(step) };
+}
+
 const CALLS = {
-  async connect({ members, seconds }) {
+  accept: async ({ agreement }) => void (await client.agreements.accept(agreement)),
+  announce: async () => void (await client.confidential.announce()),
+  async cas(call) {
+    await client.compareAndSet(call.key, call.old ?? null, call.value, options(call));
+  },
+  check: ({ file }) => void client.verifier.check(file),
+  async connect({ members, seconds, home, signer }) {
+    const key = await Key.fromText(readFileSync(`${home}/${signer}.key`, "utf8"));
     const timeoutMs = 1000 * seconds;
-    client = await Client.connect({ members, genesis, key: signer, timeoutMs });
+    client = await Client.connect({ members, genesis, key, timeoutMs, pins: pinFiles(home) });
   },
-  submit: async ({ operation }) => void (await client.submit(unhex(operation))),
-  transact: async ({ key, value }) => void (await client.transact({ do: [{ key, value }] })),
-  async put_forgettable({ key, value, id }) {
-    await client.putForgettable(key, value, { id: id ?? undefined });
+  async create_space({ prefix, writers, mode, forgettable, rules, readers, hide_keys: hideKeys }) {
+    await client.createSpace(prefix, { writers, mode, forgettable, rules, readers, hideKeys });
   },
-  get_forgettable: async ({ key }) => text(await client.reveal((await client.record(key)).entry)),
-  get: async ({ key }) => text((await client.get(key)).value),
-  async history({ key }) {
-    const { value: page } = await client.history(key).next();
-    return page.entries.map(({ value }) => text(value));
+  delete: async (call) => void (await client.delete(call.key, options(call))),
+  async dry_run(call) {
+    const { code, message } = await client.rules.dryRun(transaction(call));
+    return { code, message };
   },
   async events({ from, count, prefix }) {
     const [events, signal] = [[], AbortSignal.timeout(60000)];
@@ -36,7 +48,23 @@ const CALLS = {
     }
     return events;
   },
-  check: ({ file }) => void client.verifier.check(file),
+  forget: async ({ key }) => void (await client.forget(key)),
+  get: async ({ key }) => text((await client.get(key)).value),
+  get_forgettable: async ({ key }) => text(await client.reveal((await client.record(key)).entry)),
+  async history({ key }) {
+    const { value: page } = await client.history(key).next();
+    return page.entries.map(({ value }) => text(value));
+  },
+  async propose(call) {
+    const result = await client.agreements.propose(call.parties, transaction(call), options(call));
+    return result.agreement;
+  },
+  put: async (call) => void (await client.put(call.key, call.value, options(call))),
+  async put_forgettable(call) {
+    await client.putForgettable(call.key, call.value, options(call));
+  },
+  submit: async (call) => void (await client.submit(unhex(call.operation), options(call))),
+  transact: async (call) => void (await client.transact(transaction(call), options(call))),
 };
 
 for await (const line of createInterface({ input: process.stdin })) {
@@ -45,7 +73,7 @@ for await (const line of createInterface({ input: process.stdin })) {
   try {
     reply = { ok: (await CALLS[call.call](call)) ?? null };
   } catch (error) {
-    const isExpected = [LedgerError, ProofError, RangeError].some((kind) => error instanceof kind);
+    const isExpected = EXPECTED_ERRORS.some((kind) => error instanceof kind);
     if (!isExpected) throw error;
     const kind = error instanceof ProofError ? "unproved" : error.proved ? "rejected" : "failed";
     reply = { error: kind, message: error.message };

@@ -14,37 +14,66 @@ def shown(event: Event) -> dict[str, Any]:
     return {name: getattr(event, name) for name in fields} | {"time": time}
 
 
+def transaction(call: dict[str, Any]) -> dict[str, Any]:
+    conditions = call.get("if", [])
+    return {
+        "changes": dict(call["do"]) if "do" in call else {call["key"]: call["value"]},
+        "if_value": {key: it for key, it in conditions if not isinstance(it, int)},
+        "if_version": {key: it for key, it in conditions if isinstance(it, int)},
+    }
+
+
 def perform(client: Client, call: dict[str, Any]) -> object:
-    key, value = call.get("key", ""), call.get("value", "")
+    key, value, id = call.get("key", ""), call.get("value", ""), call.get("id")
     match call["call"]:
-        case "submit":
-            client.submit(bytes.fromhex(call["operation"]))
-        case "transact":
-            client.transact({key: value})
-        case "put_forgettable":
-            client.put_forgettable(key, value, id=call.get("id"))
-        case "get_forgettable":
-            return client.get_forgettable(key)
-        case "get":
-            return client.get(key).value
-        case "history":
-            return [entry.value for entry in client.history(key)]
+        case "accept":
+            client.accept(call["agreement"])
+        case "announce":
+            client.announce_reading_key()
+        case "cas":
+            client.cas(key, call.get("old"), value, id=id)
+        case "check":
+            client.genesis.check(call["file"])
+        case "create_space":
+            names = ("prefix", "writers", "mode", "forgettable", "rules", "readers", "hide_keys")
+            client.create_space(**{name: call[name] for name in names if name in call})
+        case "delete":
+            client.delete(key, id=id)
+        case "dry_run":
+            tried = client.dry_run(**transaction(call))
+            return {"code": tried.code, "message": tried.value.decode(errors="replace")}
         case "events":
             with client.events(call["from"], prefix=call["prefix"]) as events:
                 return [shown(event) for event in islice(events, call["count"])]
-        case "check":
-            client.genesis.check(call["file"])
+        case "forget":
+            client.forget(key)
+        case "get":
+            return client.get(key).value
+        case "get_forgettable":
+            return client.get_forgettable(key)
+        case "history":
+            return [entry.value for entry in client.history(key)]
+        case "propose":
+            return client.propose(call["parties"], **transaction(call), id=id).agreement
+        case "put":
+            client.put(key, value, id=id)
+        case "put_forgettable":
+            client.put_forgettable(key, value, id=id)
+        case "submit":
+            client.submit(bytes.fromhex(call["operation"]), id=id)
+        case "transact":
+            client.transact(**transaction(call), id=id)
         case other:
             raise ValueError(f"unknown call {other}")
     return None
 
 
-def main(genesis: str, seed: str) -> None:
-    key = Key(bytes.fromhex(seed))
+def main(genesis: str) -> None:
     for call in map(json.loads, sys.stdin):
         reply: dict[str, object] = {"ok": None}
         try:
             if call["call"] == "connect":
+                key = Key.named(call["signer"], call["home"])
                 client = Client(
                     call["members"], Genesis.load(genesis), key, timeout=call["seconds"]
                 )

@@ -1,7 +1,9 @@
 //! The ledger that the table of behaviours runs on, and one client's view of it.
 
-use std::fs;
+use std::fs::{self, DirBuilder, Permissions};
+use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 
+use consortium::crypto::{SecretKey, sha256};
 use serde_json::{Value, json};
 
 use super::drivers::Driver;
@@ -16,7 +18,12 @@ pub(crate) struct Scene<'a> {
     pub(crate) place: &'a Place,
     pub(crate) members: Vec<String>,
     /// Starts the keys and ids of this client, so that the clients do not disturb each other.
-    name: &'a str,
+    pub(crate) name: &'a str,
+    /// The name of the client's key, which [`Scene::run`] can also use with `--key`. At first all
+    /// clients have the same key and home directory, so that one can finish another's write.
+    pub(crate) signer: String,
+    /// The client's `CONSORTIUM_HOME`, relative to `place`.
+    pub(crate) home: String,
     driver: &'a mut dyn Driver,
 }
 
@@ -30,6 +37,8 @@ impl<'a> Scene<'a> {
             place,
             members: members.collect(),
             name,
+            signer: "driver".to_owned(),
+            home: "home".to_owned(),
             driver,
         };
         scene.connect_to_all();
@@ -40,9 +49,60 @@ impl<'a> Scene<'a> {
         format!("{}/{rest}", self.name)
     }
 
+    pub(crate) fn is_command_line(&self) -> bool {
+        self.name == "cli"
+    }
+
+    /// Replaces the client with a new one that has the key for `role` and lists all members.
+    pub(crate) fn sign_as(&mut self, role: &str) {
+        self.signer = format!("{}-{role}", self.name);
+        self.connect_to_all();
+    }
+
+    /// Like [`Scene::sign_as`], but also registers the key if necessary. Returns `MEMBER/CLIENT`.
+    pub(crate) fn sign_as_client_of(&mut self, member: &str, role: &str) -> String {
+        self.sign_as(role);
+        let name = format!("{member}/{}", self.signer);
+        let known = fetch(&self.members[0], "/v1/signers");
+        let mut known = known["signers"].as_array().expect("a list").iter();
+        if !known.any(|signer| signer["name"] == name) {
+            self.run(&format!("client add {} --as {member}", self.signer));
+        }
+        name
+    }
+
+    /// Replaces the client with a new one that has the same key in another home directory, as on
+    /// another machine, and lists all members.
+    pub(crate) fn move_to_home(&mut self, home: &str) {
+        self.home = format!("home-{}-{home}", self.name);
+        self.connect_to_all();
+    }
+
+    /// Derives the client's key from its name, and stores it for the client and [`Scene::run`].
+    fn store_key(&self) -> SecretKey {
+        let seed = sha256(&[self.signer.as_bytes()]).0;
+        let content = format!("consortium client key 1\nsecret {}\n", hex::encode(seed));
+        for home in ["home", &self.home].map(|home| self.place.path(home)) {
+            let created = DirBuilder::new().recursive(true).mode(0o700).create(&home);
+            created.expect("a directory");
+            let file = home.join(format!("{}.key", self.signer));
+            fs::write(&file, &content).expect("written");
+            fs::set_permissions(file, Permissions::from_mode(0o600)).expect("it is ours");
+        }
+        SecretKey::from_seed(seed)
+    }
+
     /// Replaces the client with a new one that lists `members`.
     pub(crate) fn connect_within(&mut self, members: &[String], seconds: u64) {
-        self.ok(&json!({ "call": "connect", "members": members, "seconds": seconds }));
+        let public = self.store_key().public();
+        self.ok(&json!({
+            "call": "connect",
+            "members": members,
+            "seconds": seconds,
+            "home": self.place.path(&self.home),
+            "signer": self.signer,
+            "public": public,
+        }));
     }
 
     pub(crate) fn connect_to_all(&mut self) {

@@ -1,0 +1,75 @@
+//! The calls that every driver performs. Fields in brackets are optional.
+//!
+//! | Call | Fields | Value |
+//! |---|---|---|
+//! | `accept` | `agreement` | |
+//! | `announce` | | |
+//! | `cas` | `key`, `value`, (`old`, `id`) | |
+//! | `check` | `file` | |
+//! | `create_space` | see [`create_space`] | |
+//! | `delete` | `key`, (`id`) | |
+//! | `dry_run` | a transaction | `code` and `message` |
+//! | `events` | `from`, `count`, `prefix` | the events |
+//! | `forget` | `key` | |
+//! | `get`, `get_forgettable` | `key` | the value |
+//! | `history` | `key` | the values, newest first |
+//! | `propose` | `parties`, a transaction, (`id`) | the agreement's id |
+//! | `put`, `put_forgettable` | `key`, `value`, (`id`) | |
+//! | `submit` | `operation` in hex, (`id`) | |
+//! | `transact` | a transaction, (`id`) | |
+//!
+//! A transaction is `key` and `value`, or `do` and (`if`), which are lists of `[KEY, VALUE]`. A
+//! null value deletes the key or requires it to be absent, and a number requires that version.
+
+use consortium::application::kv;
+use serde_json::{Value, json};
+
+/// Returns `call` with further `fields`.
+pub(crate) fn with(mut call: Value, fields: &Value) -> Value {
+    for (name, value) in fields.as_object().expect("an object") {
+        call[name] = value.clone();
+    }
+    call
+}
+
+/// Submits an encoded put. To call the client's own `put`, which also encrypts, use [`write`].
+pub(crate) fn put(key: &str, value: &str) -> Value {
+    let (key, value) = (key.as_bytes(), value.as_bytes());
+    submit(&kv::Operation::Put { key, value })
+}
+
+pub(crate) fn submit(operation: &kv::Operation<'_>) -> Value {
+    let operation = hex::encode(operation.to_bytes().expect("in bounds"));
+    json!({ "call": "submit", "operation": operation })
+}
+
+pub(crate) fn read(call: &str, key: &str) -> Value {
+    json!({ "call": call, "key": key })
+}
+
+pub(crate) fn write(call: &str, key: &str, value: &str) -> Value {
+    json!({ "call": call, "key": key, "value": value })
+}
+
+pub(crate) fn events(from: u64, count: u64, prefix: &str) -> Value {
+    json!({ "call": "events", "from": from, "count": count, "prefix": prefix })
+}
+
+/// The `settings` are `writers` (by default everybody), `mode`, `forgettable`, `rules` (expressions
+/// by message), `readers` and `hide_keys`.
+pub(crate) fn create_space(prefix: &str, settings: &Value) -> Value {
+    let call = json!({ "call": "create_space", "prefix": prefix, "writers": ["everybody"] });
+    with(call, settings)
+}
+
+pub(crate) fn transact(changes: &Value) -> Value {
+    json!({ "call": "transact", "do": changes })
+}
+
+pub(crate) fn propose(party: &str, changes: &Value) -> Value {
+    json!({ "call": "propose", "parties": [party], "do": changes })
+}
+
+pub(crate) fn accept(agreement: &Value) -> Value {
+    json!({ "call": "accept", "agreement": agreement })
+}

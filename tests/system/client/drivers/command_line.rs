@@ -1,0 +1,206 @@
+//! Performs each call by running the program once.
+//!
+//! The field `flags` of a call adds arguments, and the field `stderr` of a reply has the notes and
+//! warnings.
+
+use std::fs::{self, File};
+use std::io::{BufRead, BufReader};
+use std::process::{Command, ExitStatus, Stdio};
+
+use consortium::application::Application;
+use consortium::application::records::{Operation, Records};
+use serde_json::{Value, json};
+
+use super::{
+    Driver, Failure, items, reply, rule_file, show_dry_run, show_event, text, transaction,
+};
+use crate::support::{Place, Running};
+
+/// Longer operations go to standard input, because Linux limits an argument to 128 KiB.
+const ARGUMENT_BYTES_MAX: usize = 64 << 10;
+const EXIT_UNPROVED: i32 = 4;
+
+pub(super) struct CommandLine<'a> {
+    place: &'a Place,
+    /// The last `connect` call.
+    connection: Value,
+}
+
+impl Driver for CommandLine<'_> {
+    fn call(&mut self, call: &Value) -> Value {
+        if call["call"] == "connect" {
+            self.connection = call.clone();
+            return reply(Ok(Value::Null));
+        }
+        let mut reply = reply(self.perform(call));
+        reply["stderr"] = self.stderr().into();
+        reply
+    }
+}
+
+impl<'a> CommandLine<'a> {
+    pub(super) fn new(place: &'a Place) -> Self {
+        let connection = Value::Null;
+        Self { place, connection }
+    }
+
+    fn perform(&self, call: &Value) -> Result<Value, Failure> {
+        let (key, value) = (text(&call["key"]), text(&call["value"]));
+        let run = |words: &[&str]| self.run(&mut self.command(call, words));
+        let write = |words: &[&str]| run(words).map(|_| Value::Null);
+        let transact = || {
+            let operation = Operation::Transact(transaction(call)).to_bytes();
+            json_of(&operation.expect("in bounds"))
+        };
+        match text(&call["call"]) {
+            "accept" => write(&["accept", text(&call["agreement"])]),
+            "announce" => write(&["reading-key", "announce"]),
+            "cas" => match call["old"].as_str() {
+                Some(old) => write(&["submit", "cas", key, old, value]),
+                None => write(&["submit", "--absent", "cas", key, value]),
+            },
+            "check" => {
+                let file = self.file("driver.proof", text(&call["file"]));
+                let verified = self.run(&mut self.offline(&["verify", "--proof", file]));
+                verified.map(|_| Value::Null)
+            }
+            "create_space" => self.create_space(call),
+            "delete" => write(&["submit", "del", key]),
+            "dry_run" => {
+                let mut tried = self.document(call, &["submit", "--dry-run", &transact()])?;
+                let result = serde_json::from_value(tried["result"].take());
+                Ok(show_dry_run(&result.expect("a result")))
+            }
+            "events" => {
+                let lines = self.follow(call, &["--from", &call["from"].to_string()])?;
+                let show = |line| show_event(&serde_json::from_value(line).expect("an event"));
+                Ok(lines.into_iter().map(show).collect())
+            }
+            "forget" => write(&["forget", key]),
+            "get" | "get_forgettable" => Ok(self.document(call, &["get", key])?["value"].take()),
+            "history" => {
+                let page = run(&["history", key])?;
+                let values = items(&page["entries"]).map(|entry| entry["value"].clone());
+                Ok(values.collect())
+            }
+            "propose" => {
+                let parties = list(&call["parties"]);
+                Ok(run(&["propose", "--with", &parties, &transact()])?["id"].take())
+            }
+            "put" | "put_forgettable" => self.submit(call, &["put", key, value]),
+            "submit" => {
+                let operation = hex::decode(text(&call["operation"])).expect("hex");
+                self.submit(call, &[&json_of(&operation)])
+            }
+            "transact" => self.submit(call, &[&transact()]),
+            other => panic!("unknown call {other}"),
+        }
+    }
+
+    fn submit(&self, call: &Value, operation: &[&str]) -> Result<Value, Failure> {
+        let (mut command, line) = (self.command(call, &["submit"]), operation.join(" "));
+        if line.len() > ARGUMENT_BYTES_MAX {
+            let input = File::open(self.place.path(self.file("driver.input", &line)));
+            command.arg("-").stdin(input.expect("a file"));
+        } else {
+            command.args(operation);
+        }
+        self.run(&mut command).map(|_| Value::Null)
+    }
+
+    fn create_space(&self, call: &Value) -> Result<Value, Failure> {
+        let mut command = self.command(call, &["space", "create", text(&call["prefix"])]);
+        command.args(["--writers", &list(&call["writers"])]);
+        command.args((call["mode"] == "once").then_some("--once"));
+        command.args((call["mode"] == "grow").then_some("--grow"));
+        command.args((call["forgettable"] == true).then_some("--forgettable"));
+        command.args((call["hide_keys"] == true).then_some("--hide-keys"));
+        if call["readers"].is_array() {
+            // The option needs a value, and the signer is a reader in any case.
+            let own = json!([self.connection["public"]]);
+            let readers = Some(&call["readers"]).filter(|it| **it != json!([]));
+            command.args(["--readers", &list(readers.unwrap_or(&own))]);
+        }
+        if let Some(rules) = rule_file(call) {
+            command.args(["--rules", self.file("driver.rules", &rules)]);
+        }
+        self.run(&mut command).map(|_| Value::Null)
+    }
+
+    /// Returns the first `count` lines of `tail --follow`.
+    fn follow(&self, call: &Value, options: &[&str]) -> Result<Vec<Value>, Failure> {
+        let mut command = self.command(call, &["tail", "--follow"]);
+        command
+            .args(options)
+            .args(["--prefix", text(&call["prefix"])]);
+        let mut tail = Running(command.stdout(Stdio::piped()).spawn().expect("it starts"));
+        let mut lines = BufReader::new(tail.0.stdout.take().expect("piped")).lines();
+        let next = |_| match lines.next() {
+            Some(line) => Ok(serde_json::from_str(&line.expect("text")).expect("JSON")),
+            None => Err(self.failure(tail.0.wait().expect("it ends"))),
+        };
+        let count = call["count"].as_u64().expect("a number");
+        (0..count).map(next).collect()
+    }
+
+    fn offline(&self, words: &[&str]) -> Command {
+        let mut command = self.place.program(words);
+        command.args(["--genesis", "ledger/genesis.json", "-o", "json"]);
+        command.env("CONSORTIUM_HOME", text(&self.connection["home"]));
+        command.stderr(File::create(self.place.path("driver.stderr")).expect("a file"));
+        command
+    }
+
+    fn command(&self, call: &Value, words: &[&str]) -> Command {
+        let mut command = self.offline(words);
+        command.args(items(&call["flags"]).map(text));
+        command.args(call["id"].as_str().map(|id| format!("--id={id}")));
+        command.args(["--api", &list(&self.connection["members"])]);
+        command.args(["--timeout", &self.connection["seconds"].to_string()]);
+        command.args(["--key", text(&self.connection["signer"])]);
+        command
+    }
+
+    /// Returns the document that a successful command prints, or null if it prints none.
+    fn run(&self, command: &mut Command) -> Result<Value, Failure> {
+        let output = command.output().expect("the program runs");
+        if !output.status.success() {
+            return Err(self.failure(output.status));
+        }
+        Ok(serde_json::from_slice(&output.stdout).unwrap_or_default())
+    }
+
+    /// Returns the document of a command that also fails if its answer is negative.
+    fn document(&self, call: &Value, words: &[&str]) -> Result<Value, Failure> {
+        let output = self.command(call, words).output().expect("it runs");
+        serde_json::from_slice(&output.stdout).map_err(|_| self.failure(output.status))
+    }
+
+    fn failure(&self, status: ExitStatus) -> Failure {
+        let message = self.stderr();
+        let kind = match status.code() {
+            Some(1) if message.contains("recorded but changed nothing") => "rejected",
+            Some(1..EXIT_UNPROVED) => "failed",
+            Some(EXIT_UNPROVED) => "unproved",
+            Some(_) | None => panic!("the program ended with {status}: {message}"),
+        };
+        Failure::new(kind, message)
+    }
+
+    fn stderr(&self) -> String {
+        fs::read_to_string(self.place.path("driver.stderr")).expect("a command has run")
+    }
+
+    fn file(&self, name: &'static str, content: &str) -> &'static str {
+        fs::write(self.place.path(name), content).expect("written");
+        name
+    }
+}
+
+fn json_of(operation: &[u8]) -> String {
+    Records::new().operation_to_json(operation).to_string()
+}
+
+fn list(field: &Value) -> String {
+    Vec::from_iter(items(field).map(text)).join(",")
+}

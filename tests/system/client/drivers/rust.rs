@@ -1,0 +1,298 @@
+//! Performs calls with the Rust client.
+//!
+//! A call that mentions `_private/` goes through the `Keyring`, and any other through the `Client`.
+//! The field `keyring` (true or false) overrides that choice.
+
+use std::fs;
+use std::sync::Arc;
+use std::time::Duration;
+
+use consortium::api::{Chosen, EventFilter, Submitted, Wait};
+use consortium::application::records::{self, NewSpace, Operation, Proposal, Query, Who};
+use consortium::application::{code_name, kv};
+use consortium::blocks::Genesis;
+use consortium::blocks::proof::Proof;
+use consortium::client::confidential::{ConfidentialError, Keyring, Names, PRIVATE};
+use consortium::client::{
+    Api, AskError, Client, ClientError, Doors, Forgettable, Keystore, Members, Options, Rules,
+    check_proof,
+};
+use consortium_rules::RuleSet;
+use serde_json::Value;
+
+use super::{
+    Driver, Failure, bytes, items, reply, rule_file, show_dry_run, show_event, text, transaction,
+};
+use crate::support::Place;
+
+/// How long a proposal stays open, which is the default of the other clients.
+const PROPOSAL_SECONDS: u32 = 7 * 24 * 3600;
+
+pub(crate) struct Rust {
+    runtime: tokio::runtime::Runtime,
+    genesis: Genesis,
+    connection: Option<Connection>,
+}
+
+impl Rust {
+    pub(crate) fn new(place: &Place) -> Self {
+        let genesis = fs::read_to_string(place.path("ledger/genesis.json")).expect("is there");
+        let mut runtime = tokio::runtime::Builder::new_current_thread();
+        Self {
+            runtime: runtime.enable_all().build().expect("a runtime"),
+            genesis: Genesis::from_json(&genesis).expect("a document"),
+            connection: None,
+        }
+    }
+}
+
+impl Driver for Rust {
+    fn call(&mut self, call: &Value) -> Value {
+        if call["call"] == "connect" {
+            let _inside = self.runtime.enter();
+            self.connection = Some(Connection::new(&self.genesis, call));
+            return reply(Ok(Value::Null));
+        }
+        let connection = self.connection.as_ref().expect("connect comes first");
+        reply(self.runtime.block_on(Box::pin(connection.perform(call))))
+    }
+}
+
+struct Connection {
+    genesis: Genesis,
+    client: Client,
+    keyring: Keyring,
+    keystore: Keystore,
+    members: Members,
+}
+
+impl Connection {
+    fn new(genesis: &Genesis, call: &Value) -> Self {
+        let api = |url| Api::new(text(url)).expect("an address");
+        let apis: Vec<Api> = items(&call["members"]).map(api).collect();
+        let limit = Duration::from_secs(call["seconds"].as_u64().expect("a number"));
+        let options = Options {
+            limit,
+            ..Options::default()
+        };
+        let keystore = Keystore::at(text(&call["home"]));
+        let secret = keystore.key(text(&call["signer"])).expect("a key");
+        let rules = Rules::of(genesis).expect("it makes a view");
+        let doors = Arc::new(Doors(apis.clone()));
+        let client = Client::new(doors, rules, &genesis.parameters, secret, options);
+        Self {
+            genesis: genesis.clone(),
+            keyring: Keyring::new(&client, Some(keystore.clone())),
+            client,
+            keystore,
+            members: Members::new(apis, limit),
+        }
+    }
+
+    async fn perform(&self, call: &Value) -> Result<Value, Failure> {
+        let (client, keyring) = (&self.client, &self.keyring);
+        let (key, value) = (&bytes(&call["key"]), &bytes(&call["value"]));
+        let write = async |operation: Result<Vec<u8>, _>| {
+            let operation = operation.map_err(|why| Failure::new("failed", why))?;
+            outcome(self.write(call, &operation).await?)
+        };
+        match text(&call["call"]) {
+            "accept" => {
+                let id = text(&call["agreement"]).parse().expect("an id");
+                let agreement = client.agreement(id).await?.answer.agreements.remove(0);
+                outcome(if call["keyring"] == false {
+                    client.accept(&agreement).await?
+                } else {
+                    keyring.accept(&agreement).await?
+                })
+            }
+            "announce" => Ok(keyring.announce().await.map(|_| Value::Null)?),
+            "cas" => {
+                let (old, new) = (call["old"].as_str().map(str::as_bytes), value);
+                write(kv::Operation::CompareAndSet { key, old, new }.to_bytes()).await
+            }
+            "check" => {
+                let proof = Proof::from_json(text(&call["file"]));
+                let proof = proof.map_err(|error| Failure::new("unproved", error))?;
+                check_proof(&proof, &self.genesis)?;
+                Ok(Value::Null)
+            }
+            "create_space" => outcome(self.create_space(call).await?),
+            "delete" => write(kv::Operation::Delete { key }.to_bytes()).await,
+            "dry_run" => {
+                let mut operation = encode(&Operation::Transact(transaction(call)))?;
+                if uses_keyring(call) {
+                    operation = keyring.seal(&operation).await?.into();
+                }
+                Ok(show_dry_run(&client.dry_run(&operation).await?.result))
+            }
+            "events" => self.events(call).await,
+            "forget" => outcome(client.forget(key).await?),
+            "get" if uses_keyring(call) => {
+                let value = keyring.get(key).await?.and_then(|version| version.value);
+                Ok(value.as_deref().map(show).into())
+            }
+            "get" => Ok(client.get(key).await?.value.as_deref().map(show).into()),
+            "get_forgettable" => {
+                let found = client.get_forgettable(key).await?;
+                let Forgettable::Value(value) = found else {
+                    return Err(Failure::new("failed", format!("{found:?}")));
+                };
+                Ok(show(&value))
+            }
+            "history" => self.history(call).await,
+            "propose" => {
+                let parties = names(&call["parties"])?;
+                let proposal = Proposal::new(parties, PROPOSAL_SECONDS, transaction(call));
+                let operation = encode(&Operation::Propose(proposal))?;
+                Ok(result_of(self.write(call, &operation).await?)?.into())
+            }
+            "put" => write(kv::Operation::Put { key, value }.to_bytes()).await,
+            "put_forgettable" => outcome(match call["id"].as_str() {
+                Some(id) => {
+                    let put = client.put_forgettable_named(&self.keystore, id, key, value);
+                    put.await?
+                }
+                None => client.put_forgettable(key, value).await?,
+            }),
+            "submit" => write(Ok(hex::decode(text(&call["operation"])).expect("hex"))).await,
+            "transact" => write(Ok(encode(&Operation::Transact(transaction(call)))?)).await,
+            other => panic!("unknown call {other}"),
+        }
+    }
+
+    /// Submits `operation` with the method that a program would use for it.
+    async fn write(&self, call: &Value, operation: &[u8]) -> Result<Submitted, Failure> {
+        let (client, wait) = (&self.client, Wait::Durable);
+        let named = call["id"].as_str().map(|id| (&self.keystore, id));
+        let encoded = operation.to_vec().into();
+        if uses_keyring(call) {
+            return Ok(self.keyring.submit(encoded, named, wait).await?);
+        }
+        if let Some((keystore, id)) = named {
+            return Ok(client.submit_named(keystore, id, encoded, wait).await?);
+        }
+        let simple = kv::Operation::from_bytes(operation);
+        Ok(match (simple, Operation::from_bytes(operation)) {
+            (Ok(kv::Operation::Put { key, value }), _) => client.put(key, value).await,
+            (Ok(kv::Operation::CompareAndSet { key, old, new }), _) => {
+                client.cas(key, old, new).await
+            }
+            (_, Ok(Operation::Transact(transaction))) => client.transact(transaction).await,
+            (_, Ok(Operation::Propose(proposal))) => client.propose(proposal).await,
+            _ => client.submit(encoded, wait).await,
+        }?)
+    }
+
+    async fn create_space(&self, call: &Value) -> Result<Submitted, Failure> {
+        let rules = records::Rules {
+            writers: names(&call["writers"])?,
+            mode: serde_json::from_value(call["mode"].clone()).unwrap_or_default(),
+            is_forgettable: call["forgettable"] == true,
+            ..records::Rules::default()
+        };
+        let mut space = NewSpace::new(bytes(&call["prefix"]), rules);
+        if let Some(file) = rule_file(call) {
+            let set = RuleSet::from_file(&file).map_err(|why| Failure::new("failed", why))?;
+            space.rule_set = Some(set.to_bytes().into());
+        }
+        if call["readers"].is_array() {
+            let readers: Vec<Who> = names(&call["readers"])?;
+            let names = if call["hide_keys"] == true {
+                Names::Hidden
+            } else {
+                Names::Visible
+            };
+            return Ok(self.keyring.create_space(space, &readers, names).await?);
+        }
+        let operation = match space.rule_set {
+            Some(_) => Operation::CreateSpaceWith(Box::new(space)),
+            None => Operation::CreateSpace(space.prefix, space.rules),
+        };
+        self.write(call, &encode(&operation)?).await
+    }
+
+    async fn events(&self, call: &Value) -> Result<Value, Failure> {
+        let number = |name: &str| call[name].as_u64().expect("a number");
+        let filter = EventFilter::new(bytes(&call["prefix"]), None);
+        let tail = self.members.events(number("from")).only(filter);
+        let (mut tail, mut events) = (tail.verified(&Rules::of(&self.genesis)?), Vec::new());
+        while (events.len() as u64) < number("count") {
+            if let Chosen::Event(event) = tail.step().await? {
+                events.push(show_event(&event));
+            }
+        }
+        Ok(events.into())
+    }
+
+    async fn history(&self, call: &Value) -> Result<Value, Failure> {
+        let (key, from, limit) = (bytes(&call["key"]), None, records::LIMIT);
+        let answer = if uses_keyring(call) {
+            let query = Query::History { key, from, limit };
+            self.keyring.query(query).await?.answer
+        } else {
+            self.client.history(key).await?.answer
+        };
+        let values = answer
+            .entries
+            .into_iter()
+            .filter_map(|it| it.version?.value);
+        Ok(values.map(|value| show(&value)).collect())
+    }
+}
+
+fn uses_keyring(call: &Value) -> bool {
+    let is_private = || call.to_string().contains(&format!("\"{PRIVATE}"));
+    call["keyring"].as_bool().unwrap_or_else(is_private)
+}
+
+fn names<T: FromIterator<Who>>(field: &Value) -> Result<T, Failure> {
+    let names: Result<T, _> = items(field).map(|it| text(it).parse::<Who>()).collect();
+    names.map_err(|why| Failure::new("failed", why))
+}
+
+fn encode(operation: &Operation) -> Result<Vec<u8>, Failure> {
+    let encoded = operation.to_bytes();
+    encoded.map_err(|why| Failure::new("failed", why))
+}
+
+fn show(bytes: &[u8]) -> Value {
+    String::from_utf8_lossy(bytes).into()
+}
+
+fn outcome(submitted: Submitted) -> Result<Value, Failure> {
+    result_of(submitted).map(|_| Value::Null)
+}
+
+fn result_of(submitted: Submitted) -> Result<String, Failure> {
+    let result = submitted.result.expect("it executed");
+    if result.code == 0 {
+        return Ok(result.value);
+    }
+    let name = code_name(result.code).unwrap_or_default();
+    let message = format!("{name}: {}", result.value);
+    Err(Failure::new("rejected", message))
+}
+
+impl From<ClientError> for Failure {
+    fn from(error: ClientError) -> Self {
+        let is_unproved = matches!(error, ClientError::Unproved { .. });
+        Self::new(if is_unproved { "unproved" } else { "failed" }, error)
+    }
+}
+
+impl From<AskError> for Failure {
+    fn from(error: AskError) -> Self {
+        let is_unproved = matches!(error, AskError::Malformed(_));
+        Self::new(if is_unproved { "unproved" } else { "failed" }, error)
+    }
+}
+
+impl From<ConfidentialError> for Failure {
+    fn from(error: ConfidentialError) -> Self {
+        if let ConfidentialError::Client(error) = error {
+            return error.into();
+        }
+        Self::new("failed", error)
+    }
+}
