@@ -51,7 +51,7 @@ pub(crate) fn run(plan: &Plan, words: &Words) -> Result<Value, Lacking> {
             key: "probe".into(),
             value: format!("probe-{kill}"),
             sent_us: 0,
-            told: None,
+            acknowledged: None,
         };
         let outage = probe.measure(&mut run, (leader, observer), &put);
         puts.push(put);

@@ -18,8 +18,6 @@ use super::{Plan, run_dir};
 
 /// The timeout for each step. It is long because all members share one machine's processors.
 const LIMIT: Duration = Duration::from_secs(600);
-/// The polling interval.
-const PAUSE: Duration = Duration::from_millis(500);
 /// How long to wait after a view change before the idle measurement.
 const REST: Duration = Duration::from_secs(15);
 /// The number of members that the client connects to.
@@ -103,18 +101,8 @@ pub(crate) fn timed(what: &str, step: impl FnOnce()) -> f64 {
 }
 
 /// Polls `look` until it returns a value.
-pub(crate) fn until<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
-    let start = Instant::now();
-    loop {
-        if let Some(seen) = look() {
-            return seen;
-        }
-        assert!(
-            start.elapsed() < LIMIT,
-            "timed out after {LIMIT:?} waiting for {what}"
-        );
-        park_timeout(PAUSE);
-    }
+pub(crate) fn until<T>(what: &str, look: impl FnMut() -> Option<T>) -> T {
+    consortium_testing::until_within(LIMIT, what, look)
 }
 
 impl Ledger {

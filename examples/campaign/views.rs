@@ -242,7 +242,11 @@ impl Town {
         let heights = listed.iter().filter_map(|number| members.status(*number));
         let height = heights.map(|status| status.tip.height.0).max();
         violations.extend(folders(&mut members, &listed));
-        let told = history.puts.iter().filter(|put| put.told.is_some()).count();
+        let told = history
+            .puts
+            .iter()
+            .filter(|put| put.acknowledged.is_some())
+            .count();
         if violations.is_empty() {
             fs::remove_dir_all(folder.path()).expect("the run's directory can be removed")
         } else {

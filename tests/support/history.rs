@@ -1,44 +1,43 @@
-//! Judges a run: compares what clients saw with what members executed.
+//! Checks a run by comparing what the clients observed with what the members executed.
 //!
-//! In: puts with the times of sending and of the answer, reads with the height they cite, each
-//! member's executed order. Out: [`Violation`]s. Holds: O(n log n) in the length of the history;
-//! every value is put by one put only, so a value names its put.
-//! Elsewhere: the clients (`load`), where orders come from (`members`).
+//! The history has each put with the times of its request and response, and each read with its
+//! height. Every put has a different value, so a value identifies its put. The check takes O(n log
+//! n) time in the length of the history.
 
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// Where a transaction stands in the chain.
+/// The position of a transaction in the chain.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Place {
     pub(crate) height: u64,
     pub(crate) index: u64,
 }
 
-/// A put that was sent. Times are microseconds of one clock.
+/// A put that was sent. All times are in microseconds on the same clock.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Put {
     pub(crate) key: String,
     /// No other put has this value.
     pub(crate) value: String,
     pub(crate) sent_us: u64,
-    /// The answer; without one it may or may not have executed.
-    pub(crate) told: Option<Told>,
+    /// The acknowledgement. A put without one may or may not have executed.
+    pub(crate) acknowledged: Option<Acknowledgement>,
 }
 
-/// What a client was told about a put.
+/// The time at which a put was acknowledged, and the position that the response gave.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Told {
+pub(crate) struct Acknowledgement {
     pub(crate) at_us: u64,
     pub(crate) place: Place,
 }
 
-/// What one member said to stand under a key.
+/// One member's response to a read.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Read {
     pub(crate) key: String,
     pub(crate) value: Option<String>,
-    /// The height after which it holds.
+    /// The height of the state that was read.
     pub(crate) height: u64,
 }
 
@@ -50,21 +49,21 @@ pub(crate) struct Executed {
     pub(crate) value: String,
 }
 
-/// What all clients of one run did.
+/// The requests and responses of all clients in one run.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct History {
     pub(crate) puts: Vec<Put>,
     pub(crate) reads: Vec<Read>,
-    /// Answers that no correct member gives to such clients.
+    /// Rejections, which a correct member never sends to these clients.
     pub(crate) refused: Vec<String>,
 }
 
-/// What must not be. Members are named by their place in the list of orders.
+/// A broken guarantee. A member is identified by its index in the list of orders.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Violation {
     /// Two members differ at `position` of their orders.
     Differ { member: usize, position: usize },
-    /// An order goes back, or has two puts at one place.
+    /// The positions in a member's order do not increase.
     Unordered { member: usize, position: usize },
     /// A put was executed more than once.
     Doubled { value: String },
@@ -72,13 +71,16 @@ pub(crate) enum Violation {
     Foreign { value: String },
     /// An acknowledged put is not in the order of `member`.
     Lost { value: String, member: usize },
-    /// An acknowledged put stands elsewhere than its client was told.
+    /// An acknowledged put is not at the position that its response gave.
     Moved { value: String, found: Place },
-    /// `later` was sent after `earlier` was acknowledged, and stands before it.
+    /// `later` was sent after `earlier` was acknowledged, but executed before it.
     Reordered { earlier: String, later: String },
-    /// A read gave what did not stand there at the height that it cites.
-    Misread { read: Read, stood: Option<String> },
-    /// A client got an answer that it never should.
+    /// A read returned a value that the key did not have at that height.
+    Misread {
+        read: Read,
+        expected: Option<String>,
+    },
+    /// A valid request was rejected.
     Refused { what: String },
 }
 
@@ -88,7 +90,7 @@ impl fmt::Display for Violation {
     }
 }
 
-/// Everything in `history` that contradicts `orders`, which hold each member's whole order.
+/// Returns every contradiction between `history` and `orders`, which has each member's whole order.
 pub(crate) fn check(history: &History, orders: &[Vec<Executed>]) -> Vec<Violation> {
     let empty = Vec::new();
     let longest = orders.iter().max_by_key(|order| order.len());
@@ -115,7 +117,7 @@ pub(crate) fn check(history: &History, orders: &[Vec<Executed>]) -> Vec<Violatio
     found
 }
 
-/// Every order is ordered, and a prefix of the longest.
+/// Checks that every order is sorted by position, and is a prefix of the longest one.
 fn prefixes(orders: &[Vec<Executed>], longest: &[Executed]) -> Vec<Violation> {
     let mut found = Vec::new();
     for (member, order) in orders.iter().enumerate() {
@@ -132,7 +134,7 @@ fn prefixes(orders: &[Vec<Executed>], longest: &[Executed]) -> Vec<Violation> {
     found
 }
 
-/// Nothing was executed that was not sent.
+/// Checks that every executed put was sent by a client.
 fn sources(history: &History, longest: &[Executed]) -> Vec<Violation> {
     let sent = history.puts.iter();
     let sent: BTreeMap<&str, &str> = sent.map(|put| (&*put.value, &*put.key)).collect();
@@ -144,14 +146,14 @@ fn sources(history: &History, longest: &[Executed]) -> Vec<Violation> {
     values.map(|value| Violation::Foreign { value }).collect()
 }
 
-/// An acknowledged put stands at its place at every member.
+/// Checks that every member has an acknowledged put at the acknowledged position.
 fn kept(
     put: &Put,
     orders: &[Vec<Executed>],
     longest: &[Executed],
     positions: &BTreeMap<&str, usize>,
 ) -> Vec<Violation> {
-    let Some(told) = put.told else {
+    let Some(acknowledged) = put.acknowledged else {
         return Vec::new();
     };
     let position = positions.get(put.value.as_str());
@@ -165,7 +167,7 @@ fn kept(
         })
         .collect();
     let place = position.map(|position| longest[*position].place);
-    if let Some(place) = place.filter(|place| *place != told.place) {
+    if let Some(place) = place.filter(|place| *place != acknowledged.place) {
         let value = put.value.clone();
         found.push(Violation::Moved {
             value,
@@ -175,7 +177,7 @@ fn kept(
     found
 }
 
-/// What was acknowledged before another was sent stands before it.
+/// Checks that a put executed after all puts that were acknowledged before it was sent.
 fn real_time(history: &History, positions: &BTreeMap<&str, usize>) -> Vec<Violation> {
     let position = |put: &Put| positions.get(put.value.as_str()).copied();
     let placed = history.puts.iter();
@@ -183,16 +185,18 @@ fn real_time(history: &History, positions: &BTreeMap<&str, usize>) -> Vec<Violat
         .filter_map(|put| Some((put.sent_us, position(put)?, put)))
         .collect();
     sent.sort_by_key(|(sent_us, ..)| *sent_us);
-    let mut told: Vec<(u64, usize, &Put)> = sent
+    let mut acknowledged: Vec<(u64, usize, &Put)> = sent
         .iter()
-        .filter_map(|(_, at, put)| Some((put.told?.at_us, *at, *put)))
+        .filter_map(|(_, at, put)| Some((put.acknowledged?.at_us, *at, *put)))
         .collect();
-    told.sort_by_key(|(told_us, ..)| *told_us);
-    let mut told = told.into_iter().peekable();
+    acknowledged.sort_by_key(|(acknowledged_us, ..)| *acknowledged_us);
+    let mut acknowledged = acknowledged.into_iter().peekable();
     let mut last: Option<(usize, &Put)> = None;
     let mut found = Vec::new();
     for (sent_us, at, later) in sent {
-        while let Some((_, at, put)) = told.next_if(|(told_us, ..)| *told_us < sent_us) {
+        while let Some((_, at, put)) =
+            acknowledged.next_if(|(acknowledged_us, ..)| *acknowledged_us < sent_us)
+        {
             if last.is_none_or(|(last, _)| last < at) {
                 last = Some((at, put));
             }
@@ -207,31 +211,31 @@ fn real_time(history: &History, positions: &BTreeMap<&str, usize>) -> Vec<Violat
     found
 }
 
-/// A read gives the last put of its key at or below the height that it cites.
+/// Checks that each read returned the last put of its key at or below the read's height.
 fn reads(history: &History, longest: &[Executed]) -> Vec<Violation> {
     let mut puts: BTreeMap<&str, Vec<&Executed>> = BTreeMap::new();
     for executed in longest {
         puts.entry(&executed.key).or_default().push(executed);
     }
-    let stood = |read: &Read| {
+    let expected = |read: &Read| {
         let puts = puts.get(read.key.as_str())?;
         let count = puts.partition_point(|put| put.place.height <= read.height);
         Some(puts[..count].last()?.value.clone())
     };
-    let told = history.reads.iter().map(|read| (read, stood(read)));
-    let wrong = told.filter(|(read, stood)| read.value != *stood);
-    let named = wrong.map(|(read, stood)| Violation::Misread {
+    let acknowledged = history.reads.iter().map(|read| (read, expected(read)));
+    let wrong = acknowledged.filter(|(read, expected)| read.value != *expected);
+    let named = wrong.map(|(read, expected)| Violation::Misread {
         read: read.clone(),
-        stood,
+        expected,
     });
     named.collect()
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Executed, History, Place, Put, Read, Told, Violation, check};
+    use super::{Acknowledgement, Executed, History, Place, Put, Read, Violation, check};
 
-    /// Ten puts to two keys in turn, one after the other, two a block.
+    /// Returns ten sequential puts that alternate between two keys, with two in each block.
     fn ten() -> (History, Vec<Executed>) {
         let place = |n: u64| Place {
             height: n / 2 + 1,
@@ -242,7 +246,7 @@ mod tests {
             key: key(n),
             value: value(n),
             sent_us: n * 10,
-            told: Some(Told {
+            acknowledged: Some(Acknowledgement {
                 at_us: n * 10 + 5,
                 place: place(n),
             }),
@@ -279,8 +283,8 @@ mod tests {
     }
 
     #[test]
-    fn what_was_not_acknowledged_executes_once_or_never() {
-        let forget = |history: &mut History| history.puts[9].told = None;
+    fn an_unacknowledged_put_may_execute_or_not() {
+        let forget = |history: &mut History| history.puts[9].acknowledged = None;
         assert_eq!(found(|history, _| forget(history)), []);
         let never = found(|history, orders| {
             forget(history);
@@ -290,9 +294,9 @@ mod tests {
     }
 
     #[test]
-    fn a_member_that_is_behind_with_nothing_acknowledged_is_no_violation() {
+    fn a_member_may_lack_an_unacknowledged_put() {
         let behind = found(|history, orders| {
-            history.puts[9].told = None;
+            history.puts[9].acknowledged = None;
             orders[2].truncate(9);
         });
         assert_eq!(behind, []);
@@ -346,7 +350,7 @@ mod tests {
     }
 
     #[test]
-    fn two_orders_are_found() {
+    fn a_fork_is_found() {
         let forked = found(|_, orders| {
             orders[1][7].value = "value-6".into();
         });
@@ -355,17 +359,17 @@ mod tests {
     }
 
     #[test]
-    fn an_order_that_goes_back_is_found() {
+    fn an_unsorted_order_is_found() {
         let back = found(|_, orders| orders[0].swap(2, 3));
         let (member, position) = (0, 3);
         assert!(back.contains(&Violation::Unordered { member, position }));
     }
 
     #[test]
-    fn what_was_sent_after_an_answer_stands_after_it() {
+    fn a_put_that_overtakes_an_acknowledged_one_is_found() {
         let late = found(|history, _| {
             history.puts[3].sent_us = 56;
-            history.puts[3].told = None;
+            history.puts[3].acknowledged = None;
         });
         let (earlier, later) = ("value-5".into(), "value-3".into());
         assert_eq!(late, [Violation::Reordered { earlier, later }]);
@@ -374,7 +378,7 @@ mod tests {
     }
 
     #[test]
-    fn what_nobody_sent_is_found() {
+    fn a_put_that_no_client_sent_is_found() {
         let foreign = found(|history, _| drop(history.puts.remove(8)));
         let value = String::from("value-8");
         assert_eq!(foreign, [Violation::Foreign { value }]);
@@ -386,10 +390,10 @@ mod tests {
     #[test]
     fn a_read_of_another_height_is_found() {
         let stale = found(|history, _| history.reads[4].height = 5);
-        let [Violation::Misread { stood, .. }] = stale.as_slice() else {
+        let [Violation::Misread { expected, .. }] = stale.as_slice() else {
             panic!("{stale:?}");
         };
-        assert_eq!(stood.as_deref(), Some("value-8"));
+        assert_eq!(expected.as_deref(), Some("value-8"));
         let invented = found(|history, _| history.reads[0].value = Some("value-0".into()));
         assert_eq!(invented.len(), 1);
     }

@@ -1,27 +1,24 @@
-//! The end of every run from outside: all members agree, the history holds, every folder verifies.
-//!
-//! In: running members, what clients saw. Out: [`Verdict`].
-//! Holds: it waits for agreement before it compares; the members have ended afterwards.
-//! Elsewhere: the rules (`history`), the processes (`members`).
+//! The final check of a run with real members: they must agree, the clients' history must be
+//! consistent with their order, and every member's directory must verify.
 
 use std::collections::BTreeSet;
 
 use super::history::{History, check};
 use super::members::{Members, talk};
 
-/// What a run came to.
+/// The result of a run.
 #[derive(Clone, Debug, serde::Serialize)]
 pub(crate) struct Verdict {
     pub(crate) sent: usize,
     pub(crate) acknowledged: usize,
-    /// Transactions in every member's order.
+    /// The number of transactions that each member executed.
     pub(crate) executed: u64,
     pub(crate) reads: usize,
-    /// What must not be: of the history, of ends in disorder, of folders.
+    /// Inconsistencies in the history, unclean exits, and directories that failed verification.
     pub(crate) violations: Vec<String>,
 }
 
-/// Judges `history` by all of `members`, which are running, and ends them.
+/// Waits until the running `members` agree, checks `history` against them, and stops them.
 pub(crate) fn judge(members: &mut Members, history: &History) -> Verdict {
     let executed = members.settle();
     let numbers = 0..members.count();
@@ -31,23 +28,23 @@ pub(crate) fn judge(members: &mut Members, history: &History) -> Verdict {
     for (number, ended) in members.end().into_iter().enumerate() {
         if ended != Some(0) {
             let talk = talk(&members.at(number).dir);
-            violations.push(format!("member {number} ends with {ended:?}: {talk}"));
+            violations.push(format!("member {number} exited with {ended:?}: {talk}"));
         }
     }
     let mut digests = BTreeSet::new();
     for number in numbers {
         match members.verify(number) {
             Ok(digest) => drop(digests.insert(digest)),
-            Err(said) => violations.push(format!("folder of member {number}: {said}")),
+            Err(said) => violations.push(format!("directory of member {number}: {said}")),
         }
     }
     if digests.len() > 1 {
-        violations.push(format!("folders differ: {digests:?}"));
+        violations.push(format!("directories differ: {digests:?}"));
     }
-    let told = history.puts.iter().filter(|put| put.told.is_some());
+    let acknowledged = history.puts.iter().filter(|put| put.acknowledged.is_some());
     Verdict {
         sent: history.puts.len(),
-        acknowledged: told.count(),
+        acknowledged: acknowledged.count(),
         executed,
         reads: history.reads.len(),
         violations,

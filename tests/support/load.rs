@@ -1,8 +1,7 @@
-//! Clients that put and read without pause, and keep what they saw for the judge.
+//! Clients that continuously write and read, and record a [`History`] for `judge`.
 //!
-//! Source: `docs/use/write-a-client.md`. In: addresses of members, the genesis document.
-//! Out: [`History`]. Holds: a put is noted before it is sent, its answer after it came; every value
-//! is put once. Elsewhere: what a history must be (`history`), members (`members`).
+//! A put is recorded before it is sent, and its response after it arrives, so the recorded interval
+//! always contains the real one. Every put has a different value.
 
 use std::num::NonZeroU32;
 use std::path::Path;
@@ -19,26 +18,26 @@ use consortium::client::{Api, Client, ClientError, Doors, Options, Rules};
 use consortium::crypto::SecretKey;
 use tokio::time::{Interval, interval};
 
-use super::history::{History, Place, Put, Read, Told};
+use super::history::{Acknowledgement, History, Place, Put, Read};
 
-/// Keys that are put again and again.
+/// The number of keys that the clients overwrite.
 const REGISTERS: usize = 16;
-/// Every so many puts one key is read.
+/// The number of puts for each read.
 const READ_EVERY: usize = 8;
-/// How long an answer is waited for in a run.
+/// How long a client waits for a response.
 const LIMIT: Duration = Duration::from_secs(60);
 
-/// How much is done at once.
+/// The concurrency and rate of a load.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Size {
     pub(crate) clients: usize,
-    /// Puts of one client that wait for an answer at once.
+    /// The number of puts that each client has in flight.
     pub(crate) under_way: usize,
-    /// Puts of all of them a second, at most and about; without it as many as are answered.
+    /// The approximate limit on the puts of all clients in a second, if there is one.
     pub(crate) per_second: Option<NonZeroU32>,
 }
 
-/// What was acknowledged in a while.
+/// The rate and latency of the acknowledged puts in a period.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Pace {
     pub(crate) per_second: f64,
@@ -52,7 +51,7 @@ pub(crate) struct Load {
     thread: JoinHandle<()>,
 }
 
-/// Where clients wait for their turn to put.
+/// The timer that the clients share to limit their rate.
 type Turns = tokio::sync::Mutex<Interval>;
 
 struct Shared {
@@ -67,12 +66,12 @@ struct Shared {
 #[derive(Default)]
 struct Seen {
     history: History,
-    told: usize,
+    acknowledged: usize,
 }
 
 impl Load {
-    /// Starts clients at `doors`; `name` makes the values of this run different from others'.
-    pub(crate) fn start(name: &str, genesis: &Path, doors: &[String], size: Size) -> Self {
+    /// Starts clients of the members at `apis`. `name` makes the values of this run unique.
+    pub(crate) fn start(name: &str, genesis: &Path, apis: &[String], size: Size) -> Self {
         let shared = Arc::new(Shared {
             name: name.into(),
             began: Instant::now(),
@@ -83,51 +82,51 @@ impl Load {
         });
         let text = std::fs::read_to_string(genesis).expect("a genesis document");
         let genesis = Genesis::from_json(&text).expect("a genesis document");
-        let apis = doors.iter().map(|door| Api::new(door).expect("an address"));
+        let apis = apis.iter().map(|api| Api::new(api).expect("an address"));
         let (apis, run): (Vec<Api>, _) = (apis.collect(), Arc::clone(&shared));
         let thread = std::thread::spawn(move || {
             let runtime = tokio::runtime::Builder::new_current_thread()
                 .enable_all()
                 .build();
-            let runtime = runtime.expect("the system gives a runtime");
+            let runtime = runtime.expect("a runtime");
             runtime.block_on(run.clients(&genesis, &apis, size));
         });
         Self { shared, thread }
     }
 
-    /// Waits until `more` puts were acknowledged from now on.
+    /// Waits until `more` further puts have been acknowledged.
     pub(crate) fn wait_for(&self, more: usize) {
         let seen = self.shared.seen();
-        let wanted = seen.told + more;
+        let wanted = seen.acknowledged + more;
         let waited = self
             .shared
             .changed
-            .wait_timeout_while(seen, LIMIT, |seen| seen.told < wanted);
+            .wait_timeout_while(seen, LIMIT, |seen| seen.acknowledged < wanted);
         let (seen, ended) = waited.unwrap_or_else(PoisonError::into_inner);
-        let lacking = wanted.saturating_sub(seen.told);
+        let lacking = wanted.saturating_sub(seen.acknowledged);
         assert!(
             !ended.timed_out(),
-            "{lacking} of {more} answers do not come"
+            "{lacking} of {more} responses did not arrive"
         );
     }
 
-    /// What was acknowledged since `from`, until now.
+    /// Measures the puts that were acknowledged since `from`.
     pub(crate) fn pace_since(&self, from: Instant) -> Pace {
         self.pace_in(&[(from, Instant::now())])
     }
 
-    /// What was acknowledged in spans of time, all of them together.
+    /// Measures the puts that were acknowledged in any of `spans`.
     pub(crate) fn pace_in(&self, spans: &[(Instant, Instant)]) -> Pace {
         let since = |at: Instant| at.duration_since(self.shared.began).as_micros() as u64;
         let spans = spans.iter().map(|(from, to)| since(*from)..since(*to));
         let spans: Vec<_> = spans.collect();
         let seen = self.shared.seen();
-        let told = seen.history.puts.iter().filter_map(|put| {
-            let told = put.told?.at_us;
-            let is_in = spans.iter().any(|span| span.contains(&told));
-            is_in.then(|| told - put.sent_us)
+        let acknowledged = seen.history.puts.iter().filter_map(|put| {
+            let acknowledged = put.acknowledged?.at_us;
+            let is_in = spans.iter().any(|span| span.contains(&acknowledged));
+            is_in.then(|| acknowledged - put.sent_us)
         });
-        let mut took: Vec<u64> = told.collect();
+        let mut took: Vec<u64> = acknowledged.collect();
         took.sort_unstable();
         let at = |percent: usize| match took.len() {
             0 => f64::NAN,
@@ -141,7 +140,7 @@ impl Load {
         }
     }
 
-    /// Lets every client finish what it waits for; gives what they all saw.
+    /// Waits for the requests in flight, stops the clients, and returns their history.
     pub(crate) fn finish(self) -> History {
         self.shared.stops.store(true, Ordering::Relaxed);
         self.thread.join().expect("clients do not panic");
@@ -155,18 +154,18 @@ impl Shared {
     }
 
     fn now_us(&self) -> u64 {
-        u64::try_from(self.began.elapsed().as_micros()).expect("runs of less than an age")
+        u64::try_from(self.began.elapsed().as_micros()).expect("the time fits in 64 bits")
     }
 
-    async fn clients(self: Arc<Self>, genesis: &Genesis, doors: &[Api], size: Size) {
-        let rules = Rules::of(genesis).expect("a genesis document that holds");
+    async fn clients(self: Arc<Self>, genesis: &Genesis, apis: &[Api], size: Size) {
+        let rules = Rules::of(genesis).expect("a valid genesis file");
         let mut tasks = tokio::task::JoinSet::new();
         let pace = size.per_second.map(|count| {
-            // What is late is made up for: the load is what was asked for.
+            // The timer catches up on missed ticks, so the average rate is the requested one.
             Arc::new(Turns::new(interval(Duration::from_secs(1) / count.get())))
         });
         for number in 0..size.clients {
-            // Keys of a test: nothing is behind them.
+            // Predictable keys are good enough for a test.
             let mut seed = [7; 32];
             seed[..8].copy_from_slice(&number.to_le_bytes());
             let options = Options {
@@ -174,16 +173,16 @@ impl Shared {
                 ..Options::default()
             };
             let client = Client::new(
-                Arc::new(Doors(doors.to_vec())),
+                Arc::new(Doors(apis.to_vec())),
                 rules.clone(),
                 &genesis.parameters,
                 SecretKey::from_seed(seed),
                 options,
             );
             for _ in 0..size.under_way {
-                let (run, client, doors) = (Arc::clone(&self), client.clone(), doors.to_vec());
+                let (run, client, apis) = (Arc::clone(&self), client.clone(), apis.to_vec());
                 let pace = pace.clone();
-                tasks.spawn(async move { run.client(&client, &doors, pace.as_deref()).await });
+                tasks.spawn(async move { run.client(&client, &apis, pace.as_deref()).await });
             }
         }
         while let Some(ended) = tasks.join_next().await {
@@ -191,7 +190,7 @@ impl Shared {
         }
     }
 
-    async fn client(&self, client: &Client, doors: &[Api], pace: Option<&Turns>) {
+    async fn client(&self, client: &Client, apis: &[Api], pace: Option<&Turns>) {
         while !self.stops.load(Ordering::Relaxed) {
             if let Some(pace) = pace {
                 pace.lock().await.tick().await;
@@ -207,22 +206,22 @@ impl Shared {
             let slot = self.note(key.clone(), value);
             self.answer(slot, client.submit(operation, Wait::Durable).await);
             if number.is_multiple_of(READ_EVERY) {
-                let door = &doors[number / READ_EVERY % doors.len()];
-                self.read(door, &key).await;
+                let api = &apis[number / READ_EVERY % apis.len()];
+                self.read(api, &key).await;
             }
         }
     }
 
     fn note(&self, key: String, value: String) -> usize {
         let mut seen = self.seen();
-        // Under the lock, so that what is noted is in the order of its times.
+        // The time is read under the lock, so that the puts are recorded in order of time.
         let sent_us = self.now_us();
-        let told = None;
+        let acknowledged = None;
         seen.history.puts.push(Put {
             key,
             value,
             sent_us,
-            told,
+            acknowledged,
         });
         seen.history.puts.len() - 1
     }
@@ -235,20 +234,20 @@ impl Shared {
                 let height = submitted.height.0;
                 let index = submitted.index.map_or(u64::MAX, u64::from);
                 let place = Place { height, index };
-                seen.history.puts[slot].told = Some(Told { at_us, place });
-                seen.told += 1;
+                seen.history.puts[slot].acknowledged = Some(Acknowledgement { at_us, place });
+                seen.acknowledged += 1;
             }
             Ok(submitted) => seen.history.refused.push(format!("{submitted:?}")),
-            // It may still execute, or it never will: both are right.
+            // The outcome is unknown, so the put is allowed to execute or not.
             Err(ClientError::TimedOut { .. } | ClientError::Unreachable { .. }) => {}
             Err(error) => seen.history.refused.push(error.to_string()),
         }
         self.changed.notify_all();
     }
 
-    async fn read(&self, door: &Api, key: &str) {
-        // A member that is down or slow is no answer.
-        let Ok(value) = door.value(key.as_bytes(), false, LIMIT / 60).await else {
+    async fn read(&self, api: &Api, key: &str) {
+        // A member may be down or slow, so a failed read is not recorded.
+        let Ok(value) = api.value(key.as_bytes(), false, LIMIT / 60).await else {
             return;
         };
         let bytes = value.value.and_then(|text| value.encoding.read(&text));

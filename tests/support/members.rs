@@ -1,9 +1,5 @@
-//! Members of one ledger as processes: made, started, killed, paused, watched, compared.
-//!
-//! Source: `docs/reference/command-line.md`. In: the built program, a folder.
-//! Out: running members, their orders. Holds: every process is a child of this one and ends with
-//! it; a wait is for something observed. Elsewhere: the load (`load`), links between members
-//! (`proxy`), what must hold (`history`).
+//! Runs the members of a ledger as child processes, which a test or campaign can start, kill, pause
+//! and compare. Dropping [`Members`] kills those that still run.
 
 use std::collections::BTreeSet;
 use std::ffi::OsStr;
@@ -13,50 +9,51 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::mpsc::sync_channel;
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use consortium::api::{Event, Role, Status};
 use consortium::client::{Api, EventStream};
+use consortium_testing::until;
 use serde_json::Value;
 
 use super::history::{Executed, Place};
 
-/// How long something is waited for; far above what it takes on a busy machine.
+/// The deadline of a wait, which is far above what a busy machine needs.
 pub(crate) const LIMIT: Duration = Duration::from_secs(60);
-/// Until a member's answer is given up: it may be paused.
+/// The timeout of a request. It is short because the member may be paused.
 const ASK_LIMIT: Duration = Duration::from_millis(500);
 
-/// One member's folder and process.
+/// One member's directory and process.
 pub(crate) struct Member {
     pub(crate) dir: PathBuf,
-    /// Where members and clients reach it.
+    /// The address at which other members reach it.
     pub(crate) p2p: String,
     pub(crate) api: String,
-    /// What runs it; none: the program of all.
+    /// The program of this member, if it differs from [`Members::program`].
     program: Option<PathBuf>,
-    door: Api,
+    client: Api,
     child: Option<Child>,
 }
 
 /// All members of one ledger.
 pub(crate) struct Members {
-    /// What runs the members, and checks their folders.
+    /// The program that runs the members and verifies their directories.
     pub(crate) program: PathBuf,
     dir: PathBuf,
     log_file_mib: u32,
-    /// What keeps their tables; none: what a member chooses.
+    /// The storage engine, if it is not the default.
     pub(crate) tables: Option<String>,
     runtime: tokio::runtime::Runtime,
     all: Vec<Member>,
 }
 
 impl Members {
-    /// Makes the folders of `count` members in `dir`, or takes over those that were made there.
+    /// Creates the directories of `count` members in `dir`, unless `dir` already has a ledger.
     pub(crate) fn make(program: &Path, dir: &Path, count: usize, log_file_mib: u32) -> Self {
         Self::make_with(program, dir, count, log_file_mib, &[])
     }
 
-    /// As [`Members::make`], with more words for `init`.
+    /// Like [`Members::make`], with more arguments for `init`.
     pub(crate) fn make_with(
         program: &Path,
         dir: &Path,
@@ -80,14 +77,14 @@ impl Members {
             dir: dir.into(),
             log_file_mib,
             tables: None,
-            runtime: runtime.expect("the system gives a runtime"),
+            runtime: runtime.expect("a runtime"),
             all: Vec::new(),
         };
         members.all = numbers.map(|number| members.member(number)).collect();
         members
     }
 
-    /// Makes the folder of a newcomer, whose number follows those that are there.
+    /// Creates the directory of a new member, which must have the next free number.
     pub(crate) fn furnish(&mut self, number: usize) {
         assert_eq!(number, self.count(), "numbers follow each other");
         let mut made = command(&self.program);
@@ -98,11 +95,11 @@ impl Members {
         self.all.push(member);
     }
 
-    /// What the program says to `words`, as JSON; it must succeed.
-    pub(crate) fn told(&self, words: &[&str]) -> Value {
-        let mut asked = command(&self.program);
-        asked.args(words).args(["-o", "json"]);
-        serde_json::from_str(&done(&mut asked)).expect("JSON")
+    /// Runs a command that must succeed, and returns its JSON output.
+    pub(crate) fn told(&self, args: &[&str]) -> Value {
+        let mut request = command(&self.program);
+        request.args(args).args(["-o", "json"]);
+        serde_json::from_str(&done(&mut request)).expect("JSON")
     }
 
     pub(crate) fn folder(&self, number: usize) -> PathBuf {
@@ -118,7 +115,7 @@ impl Members {
         let address = |name: &str| settings[name].as_str().expect("an address").to_owned();
         let api = format!("http://{}", address("listen_api"));
         Member {
-            door: Api::new(&api).expect("an address"),
+            client: Api::new(&api).expect("an address"),
             dir,
             p2p: address("listen_p2p"),
             api,
@@ -135,17 +132,17 @@ impl Members {
         self.all.len()
     }
 
-    /// The member called `number`.
+    /// Returns the member with this number.
     pub(crate) fn at(&self, number: usize) -> &Member {
         &self.all[number]
     }
 
-    /// Every member's door.
+    /// Returns the API addresses of all members.
     pub(crate) fn doors(&self) -> Vec<String> {
         self.all.iter().map(|member| member.api.clone()).collect()
     }
 
-    /// Has `from` dial `to` at `address`; holds from its next start on.
+    /// Makes `from` connect to `to` at `address`, from its next start on.
     pub(crate) fn redirect(&self, from: usize, to: usize, address: &str) {
         // The settings end with the table of peers.
         let file = OpenOptions::new()
@@ -156,7 +153,7 @@ impl Members {
         written.expect("the member's settings");
     }
 
-    /// Has a member keep log and tables in `folder`; holds from its next start on.
+    /// Makes a member store its log and database in `folder`, from its next start on.
     pub(crate) fn keep_data_in(&self, number: usize, folder: &Path) {
         let path = self.all[number].dir.join("member.toml");
         let text = fs::read_to_string(&path).expect("the member's settings");
@@ -166,7 +163,7 @@ impl Members {
         fs::write(&path, changed).expect("the member's settings");
     }
 
-    /// Has a member run `program`, or without one that of all; holds from its next start on.
+    /// Sets the program for a member's next start. `None` selects [`Members::program`].
     pub(crate) fn run_by(&mut self, number: usize, program: Option<&Path>) {
         self.all[number].program = program.map(Path::to_owned);
     }
@@ -175,12 +172,12 @@ impl Members {
         (0..self.count()).for_each(|number| self.start(number));
     }
 
-    /// Starts a member; it may not answer yet.
+    /// Starts a member without waiting until it responds.
     pub(crate) fn start(&mut self, number: usize) {
         self.start_under::<&str>(number, &[]);
     }
 
-    /// Starts a member under `tracer`, a program and its words, which ends when the member does.
+    /// Starts a member under `tracer`, which is a command such as `strace` with its arguments.
     pub(crate) fn start_under<W: AsRef<OsStr>>(&mut self, number: usize, tracer: &[W]) {
         let settings = self.settings();
         let member = &mut self.all[number];
@@ -205,10 +202,10 @@ impl Members {
             .stdin(Stdio::piped())
             .stdout(Stdio::null())
             .stderr(talk.expect("a file"));
-        member.child = Some(started.spawn().expect("it starts"));
+        member.child = Some(started.spawn().expect("the process starts"));
     }
 
-    /// Starts a member and gives its talk, which ends when it does.
+    /// Starts a member, and returns its log output as a stream.
     pub(crate) fn start_heard(&mut self, number: usize, level: &str) -> std::process::ChildStderr {
         let settings = self.settings();
         let member = &mut self.all[number];
@@ -222,13 +219,13 @@ impl Members {
             .stdin(Stdio::piped())
             .stdout(Stdio::null())
             .stderr(Stdio::piped());
-        let mut child = started.spawn().expect("it starts");
+        let mut child = started.spawn().expect("the process starts");
         let talk = child.stderr.take().expect("piped");
         member.child = Some(child);
         talk
     }
 
-    /// What a member's process is told besides its own settings.
+    /// Returns the environment variables that override a member's settings.
     fn settings(&self) -> Vec<(&'static str, String)> {
         let file = ("CONSORTIUM_LOG_FILE_MIB", self.log_file_mib.to_string());
         let tables = self.tables.clone();
@@ -236,13 +233,13 @@ impl Members {
         [file].into_iter().chain(tables).collect()
     }
 
-    /// Seconds of processor time that a member's process used so far, by proc(5).
+    /// Returns the processor time that a member has used since it started.
     pub(crate) fn processor_seconds(&self, number: usize) -> f64 {
-        let child = self.all[number].child.as_ref().expect("it runs");
+        let child = self.all[number].child.as_ref().expect("the process runs");
         processor_seconds(child.id())
     }
 
-    /// MiB that a member's process holds in memory, by proc(5).
+    /// Returns a member's resident memory.
     pub(crate) fn resident_mib(&self, number: usize) -> Option<u64> {
         self.memory_mib(number, "VmRSS:")
     }
@@ -268,44 +265,44 @@ impl Members {
         self.all[number].child.is_some()
     }
 
-    /// The members that run.
+    /// Returns the numbers of the running members.
     pub(crate) fn running(&self) -> Vec<usize> {
         let numbers = 0..self.count();
         numbers.filter(|number| self.is_running(*number)).collect()
     }
 
-    /// Ends a member as `kill -9` does.
+    /// Kills a member with SIGKILL, and waits until it has exited.
     pub(crate) fn kill(&mut self, number: usize) {
         self.strike(number);
         self.ended(number);
     }
 
-    /// Kills a member without a wait for its end, which [`Members::ended`] is for.
+    /// Kills a member without waiting. Call [`Members::ended`] afterwards.
     pub(crate) fn strike(&mut self, number: usize) {
-        let child = self.all[number].child.as_mut().expect("it runs");
-        child.kill().expect("it is ours");
+        let child = self.all[number].child.as_mut().expect("the process runs");
+        child.kill().expect("the process can be killed");
     }
 
-    /// Waits until a member ends by itself; gives its exit code, none where a signal ended it.
+    /// Waits until a member exits. Returns its exit code, or `None` if a signal ended it.
     pub(crate) fn ended(&mut self, number: usize) -> Option<i32> {
-        let mut child = self.all[number].child.take().expect("it runs");
-        // Its input stays open meanwhile: `wait` alone would close it.
+        let mut child = self.all[number].child.take().expect("the process runs");
+        // `wait` would close the member's standard input, which would stop the member.
         let input = child.stdin.take();
-        let ended = child.wait().expect("it ends");
+        let ended = child.wait().expect("the process exits");
         drop(input);
         ended.code()
     }
 
-    /// Waits until a member ends by itself, and kills it where it does not: then nothing.
+    /// Waits until a member exits by itself. After [`LIMIT`], kills it and returns `None`.
     pub(crate) fn ended_in_time(&mut self, number: usize) -> Option<ExitStatus> {
-        let mut child = self.all[number].child.take().expect("it runs");
+        let mut child = self.all[number].child.take().expect("the process runs");
         let (input, id) = (child.stdin.take(), child.id());
-        let (tell, told) = sync_channel(1);
+        let (sender, receiver) = sync_channel(1);
         let waiter = thread::spawn(move || {
-            let ended = child.wait().expect("it ends");
-            tell.send(ended).ok(); // who waited may have given up
+            let ended = child.wait().expect("the process exits");
+            sender.send(ended).ok(); // The receiver may have timed out.
         });
-        let ended = told.recv_timeout(LIMIT).ok();
+        let ended = receiver.recv_timeout(LIMIT).ok();
         if ended.is_none() {
             send("KILL", id);
         }
@@ -323,53 +320,48 @@ impl Members {
     }
 
     fn signal(&self, number: usize, name: &str) {
-        let child = self.all[number].child.as_ref().expect("it runs");
+        let child = self.all[number].child.as_ref().expect("the process runs");
         send(name, child.id());
     }
 
-    /// Ends a member in order; gives its exit code.
+    /// Stops a member cleanly, and returns its exit code.
     pub(crate) fn end_one(&mut self, number: usize) -> Option<i32> {
-        let child = self.all[number].child.as_mut().expect("it runs");
-        drop(child.stdin.take()); // whose end ends a member
+        let child = self.all[number].child.as_mut().expect("the process runs");
+        drop(child.stdin.take()); // Closing it stops the member.
         self.ended(number)
     }
 
-    /// Ends every member in order; gives their exit codes.
+    /// Stops all members cleanly, and returns their exit codes.
     pub(crate) fn end(&mut self) -> Vec<Option<i32>> {
         for member in &mut self.all {
-            // The end of its standard input ends a member.
+            // A member stops when its standard input is closed.
             member.child.as_mut().map(|child| child.stdin.take());
         }
         let running = self.running();
         running.into_iter().map(|at| self.ended(at)).collect()
     }
 
-    /// What a member says of itself; nothing where it gives no answer now.
+    /// Returns a member's status, or `None` if it does not respond.
     pub(crate) fn status(&self, number: usize) -> Option<Status> {
-        let asked = self.all[number].door.status(ASK_LIMIT);
-        self.runtime.block_on(asked).ok()
+        let request = self.all[number].client.status(ASK_LIMIT);
+        self.runtime.block_on(request).ok()
     }
 
-    /// Whether a member says that it can serve now.
+    /// Returns whether a member reports that it is ready.
     pub(crate) fn is_ready(&self, number: usize) -> bool {
-        let asked = self.all[number].door.is_ready(ASK_LIMIT);
-        self.runtime.block_on(asked)
+        let request = self.all[number].client.is_ready(ASK_LIMIT);
+        self.runtime.block_on(request)
     }
 
-    /// What a member counts, by the metric's name.
+    /// Returns the sum of all series of a metric.
     pub(crate) fn metric(&self, number: usize, name: &str) -> Option<f64> {
-        let asked = self.all[number].door.metrics(ASK_LIMIT);
-        let text = self.runtime.block_on(asked).ok()?;
-        let of_name = |line: &&str| line.split([' ', '{']).next() == Some(name);
-        let values = text.lines().filter(of_name);
-        let values = values.filter_map(|line| line.rsplit(' ').next()?.parse::<f64>().ok());
-        Some(values.sum())
+        self.metric_of(number, name, &[])
     }
 
-    /// What a member counts, by the metric's name and what stands in its labels.
+    /// Returns the sum of those series of a metric that have all of `labels`.
     pub(crate) fn metric_of(&self, number: usize, name: &str, labels: &[&str]) -> Option<f64> {
-        let asked = self.all[number].door.metrics(ASK_LIMIT);
-        let text = self.runtime.block_on(asked).ok()?;
+        let request = self.all[number].client.metrics(ASK_LIMIT);
+        let text = self.runtime.block_on(request).ok()?;
         let is_it = |line: &&str| {
             line.split([' ', '{']).next() == Some(name)
                 && labels.iter().all(|label| line.contains(label))
@@ -379,29 +371,24 @@ impl Members {
         Some(values.sum())
     }
 
-    /// Asks again until `look` sees it.
-    pub(crate) fn until<T>(&self, what: &str, mut look: impl FnMut(&Self) -> Option<T>) -> T {
-        let start = Instant::now();
-        loop {
-            if let Some(seen) = look(self) {
-                return seen;
-            }
-            let seen = start.elapsed();
-            assert!(seen < LIMIT, "not seen in {seen:?}: {what}");
-            thread::yield_now();
-        }
+    /// Calls `poll` until it returns a value, with a pause between the calls.
+    #[track_caller]
+    pub(crate) fn until<T>(&self, what: &str, mut poll: impl FnMut(&Self) -> Option<T>) -> T {
+        until(what, || poll(self))
     }
 
-    /// The member that leads, as most of those that run say.
+    /// Waits until a majority is in the newest regency, and returns the number of its leader.
     pub(crate) fn leader(&self) -> usize {
         self.until("a leader", |members| {
             let running = members.running();
-            let told: Vec<Status> = running.iter().flat_map(|at| members.status(*at)).collect();
-            let newest = told.iter().max_by_key(|status| status.order.regency)?;
+            let statuses: Vec<Status> = running.iter().flat_map(|at| members.status(*at)).collect();
+            let newest = statuses.iter().max_by_key(|status| status.order.regency)?;
             let (leader, regency) = (newest.order.leader?, newest.order.regency);
-            let agree = told.iter().filter(|status| status.order.regency == regency);
+            let agree = statuses
+                .iter()
+                .filter(|status| status.order.regency == regency);
             let is_led = agree.count() * 2 > members.count();
-            let number = told.iter().position(|status| {
+            let number = statuses.iter().position(|status| {
                 status.member.id == leader && matches!(status.order.role, Role::Leader)
             });
             number.filter(|_| is_led).map(|number| running[number])
@@ -410,34 +397,28 @@ impl Members {
 
     /// Waits until a member has executed `sequence` transactions.
     pub(crate) fn reach(&self, number: usize, sequence: u64) {
-        let start = Instant::now();
-        while let Some(last) = sequence.checked_sub(1) {
-            // An open stream waits at the member: nobody asks in circles.
-            let seen = self.runtime.block_on(async {
-                let door = &self.all[number].door;
-                let first = async { door.events(last).await.ok()?.next().await.ok() };
+        let Some(last) = sequence.checked_sub(1) else {
+            return;
+        };
+        until(&format!("member {number} to reach {sequence}"), || {
+            // The member delivers the event when it has it, so this repeats only after an error.
+            self.runtime.block_on(async {
+                let client = &self.all[number].client;
+                let first = async { client.events(last).await.ok()?.next().await.ok() };
                 tokio::time::timeout(LIMIT, first).await.ok().flatten()
-            });
-            if seen.is_some() {
-                return;
-            }
-            let seen = start.elapsed();
-            assert!(
-                seen < LIMIT,
-                "member {number} is not at {sequence} in {seen:?}"
-            );
-            thread::yield_now();
-        }
+            })
+        });
     }
 
-    /// Waits until all running members stand at one height with one digest; gives the sequence.
+    /// Waits until all running members have the same height and digests, and returns the number of
+    /// executed transactions.
     pub(crate) fn settle(&self) -> u64 {
         self.until("members that agree", |members| {
             let running = members.running();
-            let told = running.iter().map(|at| members.status(*at));
-            let told: Vec<Status> = told.collect::<Option<_>>()?;
-            let sequence = told.iter().map(|status| status.tip.sequence).max()?;
-            let tips = told.iter().map(|status| {
+            let statuses = running.iter().map(|at| members.status(*at));
+            let statuses: Vec<Status> = statuses.collect::<Option<_>>()?;
+            let sequence = statuses.iter().map(|status| status.tip.sequence).max()?;
+            let tips = statuses.iter().map(|status| {
                 let tip = &status.tip;
                 (tip.height, tip.digest, tip.state_digest, tip.sequence)
             });
@@ -449,8 +430,8 @@ impl Members {
         })
     }
 
-    /// Everything that a member executed for clients, up to `sequence` transactions, from its own
-    /// stream; the ledger's own operations are nobody's puts.
+    /// Returns the clients' puts among the first `sequence` transactions in a member's event
+    /// stream. The ledger's own operations are left out.
     pub(crate) fn order(&self, number: usize, sequence: u64) -> Vec<Executed> {
         let events = self.runtime.block_on(async {
             let mut events = Vec::new();
@@ -467,11 +448,11 @@ impl Members {
     }
 
     async fn events(&self, number: usize, from: u64) -> EventStream {
-        let opened = self.all[number].door.events(from).await;
+        let opened = self.all[number].client.events(from).await;
         opened.unwrap_or_else(|error| panic!("member {number}: {error}"))
     }
 
-    /// Checks a member's folder with the program itself; gives the digest of its newest block.
+    /// Runs `verify` on a member's directory, and returns the digest of its newest block.
     pub(crate) fn verify(&self, number: usize) -> Result<String, String> {
         let mut verify = command(&self.program);
         verify.args(["verify", "-o", "json", "--genesis"]);
@@ -497,14 +478,14 @@ impl Drop for Members {
     }
 }
 
-/// Seconds of processor time that the process `id` used so far, by proc(5).
+/// Returns the processor time that the process `id` has used, as proc(5) reports it.
 pub(crate) fn processor_seconds(id: u32) -> f64 {
     let stat = fs::read_to_string(format!("/proc/{id}/stat"));
     let stat = stat.expect("Linux says it of a process that runs");
     let (_, fields) = stat.rsplit_once(") ").expect("a name in brackets");
     let fields: Vec<&str> = fields.split_whitespace().collect();
     let ticks = |at: usize| fields[at].parse::<f64>().expect("a number");
-    (ticks(11) + ticks(12)) / 100.0 // ticks, of which Linux counts a hundred a second
+    (ticks(11) + ticks(12)) / 100.0 // Linux reports 100 ticks a second.
 }
 
 /// Sends the signal called `name` to the process `id`.
@@ -517,7 +498,7 @@ fn send(name: &str, id: u32) {
     );
 }
 
-/// A program with nothing of this process's settings.
+/// Returns a command that does not inherit our `CONSORTIUM_` variables.
 fn command(program: impl AsRef<OsStr>) -> Command {
     let mut command = Command::new(program);
     for (name, _) in std::env::vars_os() {
@@ -529,11 +510,11 @@ fn command(program: impl AsRef<OsStr>) -> Command {
     command
 }
 
-/// Runs what must succeed; gives its standard output.
+/// Runs a command that must succeed, and returns its standard output.
 fn done(command: &mut Command) -> String {
     let output = command.output().expect("the program runs");
-    let said = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "{command:?}: {said}");
+    let text = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "{command:?}: {text}");
     String::from_utf8(output.stdout).expect("text")
 }
 
@@ -550,7 +531,7 @@ fn executed(event: &Event) -> Executed {
     }
 }
 
-/// What `fs::read_to_string` gives of a member's talk, for a failure's message.
+/// Returns the last lines of a member's log, for the message of a failure.
 pub(crate) fn talk(dir: &Path) -> String {
     let text = fs::read_to_string(dir.join("talk")).unwrap_or_default();
     let lines: Vec<&str> = text.lines().rev().take(20).collect();

@@ -1,8 +1,7 @@
-//! Runs the built program for the tests from outside: folders, members, histories of clients.
+//! Runs the built program for the system tests.
 //!
-//! Source: `docs/reference/command-line.md`. In: words. Out: outputs, running members, what clients
-//! were told. Holds: nothing sleeps, a wait asks the program again until a deadline; what is
-//! started here ends here. Elsewhere: the tests (`ledger.rs`, `refusals.rs`).
+//! Each test has a [`Place`], which is a temporary directory with its own home directory and
+//! environment, so that tests can run side by side. A process is killed when its handle is dropped.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
@@ -17,34 +16,34 @@ use std::time::Duration;
 use consortium::storage::write_sealed;
 use serde_json::Value;
 
-/// How long a state is waited for; far above what it takes on a busy machine.
-const LIMIT: Duration = Duration::from_secs(60);
+/// How long a command that must exit by itself may run.
+const EXIT_LIMIT: Duration = Duration::from_secs(60);
 
-/// So many of the last lines of each member stand below a test that fails.
-const TALK_LINES: usize = 60;
+/// A failed test prints this many of the last lines of each member's log.
+const LOG_LINES: usize = 60;
 
-/// A folder of a test, and the program in it.
+/// The temporary directory in which a test runs the program.
 pub(crate) struct Place(tempfile::TempDir);
 
 impl Place {
     pub(crate) fn new() -> Self {
-        Self(tempfile::tempdir().expect("a folder"))
+        Self(tempfile::tempdir().expect("a temporary directory"))
     }
 
     pub(crate) fn path(&self, name: &str) -> PathBuf {
         self.0.path().join(name)
     }
 
-    /// The program with nothing of this process's settings; its logs are short.
-    pub(crate) fn program(&self, words: &[&str]) -> Command {
-        self.other(Path::new(env!("CARGO_BIN_EXE_consortium")), words)
+    /// Returns a command for the program, with a clean environment and small log files.
+    pub(crate) fn program(&self, args: &[&str]) -> Command {
+        self.other(Path::new(env!("CARGO_BIN_EXE_consortium")), args)
     }
 
-    /// As [`Place::program`], of another program with the same verbs.
-    pub(crate) fn other(&self, program: &Path, words: &[&str]) -> Command {
+    /// Like [`Place::program`], for another program that has the same commands.
+    pub(crate) fn other(&self, program: &Path, args: &[&str]) -> Command {
         let mut command = Command::new(program);
         command
-            .args(words)
+            .args(args)
             .current_dir(self.0.path())
             .env_clear()
             .env("CONSORTIUM_HOME", self.path("home"))
@@ -53,43 +52,43 @@ impl Place {
         command
     }
 
-    pub(crate) fn run(&self, words: &[&str]) -> Output {
-        self.program(words).output().expect("the program runs")
+    pub(crate) fn run(&self, args: &[&str]) -> Output {
+        self.program(args).output().expect("the program runs")
     }
 
-    /// Runs what must end by itself soon: its exit code, none where it had to be killed, and what
-    /// it said on standard error.
-    pub(crate) fn ends(&self, words: &[&str]) -> (Option<i32>, String) {
-        let mut command = self.program(words);
+    /// Runs a command that should exit soon, and returns its exit code and standard error. The code
+    /// is `None` if the command had to be killed.
+    pub(crate) fn ends(&self, args: &[&str]) -> (Option<i32>, String) {
+        let mut command = self.program(args);
         let started = command.stdout(Stdio::null()).stderr(Stdio::piped()).spawn();
-        let mut child = started.expect("it starts");
+        let mut child = started.expect("the process starts");
         let stderr = child.stderr.take().expect("piped");
-        let (tell, told) = mpsc::sync_channel(1);
+        let (sender, receiver) = mpsc::sync_channel(1);
         let reader = thread::spawn(move || {
-            let mut words = String::new();
+            let mut errors = String::new();
             let lines = BufReader::new(stderr).lines().map_while(Result::ok);
-            lines.for_each(|line| words += &(line + "\n"));
-            tell.send(()).ok(); // who waited may have given up
-            words
+            lines.for_each(|line| errors += &(line + "\n"));
+            sender.send(()).ok(); // The receiver may have timed out.
+            errors
         });
-        let is_over = told.recv_timeout(LIMIT / 3).is_ok();
+        let is_over = receiver.recv_timeout(EXIT_LIMIT).is_ok();
         if !is_over {
-            child.kill().expect("it runs");
+            child.kill().expect("the process runs");
         }
-        let ended = child.wait().expect("it ends");
-        let words = reader.join().expect("a reader of lines does not fail");
-        (ended.code(), words)
+        let ended = child.wait().expect("the process exits");
+        let errors = reader.join().expect("a reader of lines does not fail");
+        (ended.code(), errors)
     }
 
-    /// Runs what must succeed; gives its standard output.
-    pub(crate) fn done(&self, words: &[&str]) -> String {
-        let output = self.run(words);
-        assert_eq!(code(&output), 0, "{words:?}: {}", err(&output));
+    /// Runs a command that must succeed, and returns its standard output.
+    pub(crate) fn done(&self, args: &[&str]) -> String {
+        let output = self.run(args);
+        assert_eq!(code(&output), 0, "{args:?}: {}", err(&output));
         String::from_utf8(output.stdout).expect("text")
     }
 
-    /// Posts an operation as JSON to the member in `dir`, which signs it; gives the status and the
-    /// answer.
+    /// Posts an operation as JSON to the member in `dir`, which signs it. Returns the status and
+    /// the body of the response.
     pub(crate) fn post(&self, dir: &str, operation: &Value) -> (u16, Value) {
         self.post_bytes(
             dir,
@@ -125,9 +124,9 @@ impl Place {
         (status.expect("a status"), body)
     }
 
-    /// Runs what must give one document.
-    pub(crate) fn json(&self, words: &[&str]) -> Value {
-        let text = self.done(&[words, &["-o", "json"]].concat());
+    /// Runs a command that must succeed, and returns its JSON output.
+    pub(crate) fn json(&self, args: &[&str]) -> Value {
+        let text = self.done(&[args, &["-o", "json"]].concat());
         serde_json::from_str(&text).expect("a document")
     }
 
@@ -137,10 +136,11 @@ impl Place {
         consortium_testing::until(what, poll)
     }
 
-    /// Waits until `count` members that `words` name stand at one height with one digest.
-    pub(crate) fn agree(&self, words: &[&str], count: usize) -> (u64, String) {
+    /// Waits until exactly `count` of the members that `args` selects are reachable and have the
+    /// same height and digest, and returns both.
+    pub(crate) fn agree(&self, args: &[&str], count: usize) -> (u64, String) {
         self.until("members that agree", || {
-            let status = self.json(&[words, &["status"]].concat());
+            let status = self.json(&[args, &["status"]].concat());
             let members = status["members"].as_array().expect("a list").iter();
             let up: Vec<&Value> = members.filter(|m| m["reachable"] == true).collect();
             let tips: BTreeSet<(u64, String)> = up.iter().map(|member| tip(member)).collect();
@@ -149,7 +149,7 @@ impl Place {
         })
     }
 
-    /// Starts the member in `dir`, and gives it back once it serves.
+    /// Starts the member in `dir`, and waits until it responds.
     pub(crate) fn start(&self, dir: &str) -> Running {
         let mut member = self.launch(dir, &[]);
         self.until("a member that serves", || {
@@ -162,7 +162,7 @@ impl Place {
         member
     }
 
-    /// Starts the member in `dir` with more words; it may not answer yet.
+    /// Starts the member in `dir` with more arguments, without waiting until it responds.
     pub(crate) fn launch(&self, dir: &str, more: &[&str]) -> Running {
         let talk = File::create(self.talk(dir));
         let started = self
@@ -170,17 +170,17 @@ impl Place {
             .stderr(talk.expect("a file"))
             .stdout(Stdio::null())
             .spawn();
-        Running(started.expect("it starts"))
+        Running(started.expect("the process starts"))
     }
 
-    /// Where the member in `dir` says what it does.
+    /// Returns the file with the log output of the member in `dir`.
     pub(crate) fn talk(&self, dir: &str) -> PathBuf {
         self.path(&format!("{}.log", dir.replace('/', "-")))
     }
 }
 
 impl Drop for Place {
-    /// A test that fails shows what its members said last: the folder goes with it.
+    /// Prints the end of each log if the test failed, because the directory is about to be deleted.
     fn drop(&mut self) {
         if !thread::panicking() {
             return;
@@ -188,9 +188,9 @@ impl Drop for Place {
         for file in fs::read_dir(self.0.path()).into_iter().flatten().flatten() {
             let path = file.path();
             if path.extension().is_some_and(|extension| extension == "log") {
-                let said = fs::read_to_string(&path).unwrap_or_default();
-                let lines: Vec<&str> = said.lines().collect();
-                let last = lines.len().saturating_sub(TALK_LINES);
+                let text = fs::read_to_string(&path).unwrap_or_default();
+                let lines: Vec<&str> = text.lines().collect();
+                let last = lines.len().saturating_sub(LOG_LINES);
                 eprintln!("{}:\n{}", path.display(), lines[last..].join("\n"));
             }
         }
@@ -202,15 +202,15 @@ fn tip(member: &Value) -> (u64, String) {
     (height, member["digest"].as_str().expect("a digest").into())
 }
 
-/// Notes in the folder of a member that it has to fetch a checkpoint, as it does itself once nobody
-/// has the blocks that it lacks.
+/// Marks a member's directory as needing a checkpoint. A member does this itself when no other
+/// member has the blocks that it lacks.
 pub(crate) fn want_checkpoint(place: &Place, member: &str, local: u64) {
     let folder = place.path(member).join("data/bootstrap");
     write_sealed(&folder, "wanted", &local.to_le_bytes()).expect("written");
 }
 
 pub(crate) fn code(output: &Output) -> i32 {
-    output.status.code().expect("it ends by itself")
+    output.status.code().expect("no signal ended the process")
 }
 
 pub(crate) fn err(output: &Output) -> String {
@@ -225,7 +225,7 @@ pub(crate) fn signal(name: &str, id: u32) {
     assert!(sent.expect("kill runs").success(), "{name} to {id}");
 }
 
-/// A process that stands still until this is dropped.
+/// A process that is suspended until this value is dropped.
 pub(crate) struct Frozen(u32);
 
 impl Frozen {
@@ -240,24 +240,24 @@ impl Drop for Frozen {
         let thaw = Command::new("kill")
             .args(["-CONT", &self.0.to_string()])
             .status();
-        thaw.ok(); // it may have ended
+        thaw.ok(); // It may already have exited.
     }
 }
 
-/// A process that ends with the test.
+/// A process that is killed when this value is dropped.
 pub(crate) struct Running(pub(crate) Child);
 
 impl Running {
-    /// Kills it as a power loss would.
+    /// Kills the process with SIGKILL.
     pub(crate) fn kill(mut self) {
-        self.0.kill().expect("it runs");
-        self.0.wait().expect("it ends");
+        self.0.kill().expect("the process runs");
+        self.0.wait().expect("the process exits");
     }
 
-    /// Asks it to end with the signal called `name`; gives its exit code.
+    /// Sends the signal called `name`, waits for the process, and returns its exit code.
     pub(crate) fn end(mut self, name: &str) -> Option<i32> {
         signal(name, self.0.id());
-        self.0.wait().expect("it ends").code()
+        self.0.wait().expect("the process exits").code()
     }
 }
 
@@ -268,7 +268,7 @@ impl Drop for Running {
     }
 }
 
-/// A `dev` in `ledger` that ends with the test.
+/// A running `consortium dev` in the directory `ledger`.
 pub(crate) struct Dev(pub(crate) Running);
 
 impl Dev {
@@ -276,10 +276,10 @@ impl Dev {
         Self::run(place.program(&[&["dev", "--dir", "ledger"], more].concat()))
     }
 
-    /// Runs `command`, which is a `dev`, until it is ready.
+    /// Starts a `dev` command, and waits until the ledger is ready.
     pub(crate) fn run(mut command: Command) -> Self {
         let started = command.stdout(Stdio::piped()).spawn();
-        let mut child = started.expect("it starts");
+        let mut child = started.expect("the process starts");
         let lines = BufReader::new(child.stdout.take().expect("piped")).lines();
         let ready = lines
             .map_while(Result::ok)
@@ -289,9 +289,9 @@ impl Dev {
         dev
     }
 
-    /// The process ids of its members.
+    /// Returns the process ids of the members.
     pub(crate) fn members(place: &Place) -> Vec<u32> {
-        let text = fs::read_to_string(place.path("ledger/cluster.json")).expect("is there");
+        let text = fs::read_to_string(place.path("ledger/cluster.json")).expect("the file exists");
         let cluster: Value = serde_json::from_str(&text).expect("JSON");
         let members = cluster["members"].as_array().expect("a list").iter();
         let ids = members.map(|member| member["pid"].as_u64().expect("a pid"));
@@ -299,10 +299,10 @@ impl Dev {
     }
 }
 
-/// Clients that submit at once, and what they were told.
+/// Concurrent `submit` commands, and the results that they have printed.
 pub(crate) struct Load {
     clients: Vec<(Running, BufReader<std::process::ChildStdout>)>,
-    told: Vec<Value>,
+    results: Vec<Value>,
 }
 
 impl Load {
@@ -315,45 +315,48 @@ impl Load {
                 writeln!(input, "put {key}-{number} value-{number}").expect("written");
             }
             std::io::Seek::rewind(&mut input).expect("a file");
-            let words = [
+            let args = [
                 "submit", "--dir", "ledger", "--key", &key, "-o", "json", "-",
             ];
-            let mut command = place.program(&words);
+            let mut command = place.program(&args);
             let started = command.stdin(input).stdout(Stdio::piped()).spawn();
-            let mut child = started.expect("it starts");
+            let mut child = started.expect("the process starts");
             let lines = BufReader::new(child.stdout.take().expect("piped"));
             (Running(child), lines)
         };
         let clients = (0..clients).map(start).collect();
-        let told = Vec::new();
-        Self { clients, told }
+        let results = Vec::new();
+        Self { clients, results }
     }
 
-    /// Reads until the first client was told of `count` submissions.
+    /// Waits until the first client has printed `count` more results.
     pub(crate) fn wait_for(&mut self, count: usize) {
         let (_, lines) = self.clients.first_mut().expect("a client");
         for line in lines.lines().take(count) {
             let line = line.expect("text");
-            self.told.push(serde_json::from_str(&line).expect("JSON"));
+            self.results
+                .push(serde_json::from_str(&line).expect("JSON"));
         }
     }
 
-    /// Waits until every client is done, without a failure; gives what they were told.
+    /// Waits until every client has exited successfully, and returns all results.
     pub(crate) fn finish(mut self) -> Vec<Value> {
         for (mut client, lines) in self.clients {
             for line in lines.lines() {
                 let line = line.expect("text");
-                self.told.push(serde_json::from_str(&line).expect("JSON"));
+                self.results
+                    .push(serde_json::from_str(&line).expect("JSON"));
             }
-            let ended = client.0.wait().expect("it ends");
-            assert!(ended.success(), "a client ends with {ended}");
+            let ended = client.0.wait().expect("the process exits");
+            assert!(ended.success(), "a client exited with {ended}");
         }
-        self.told
+        self.results
     }
 }
 
-/// Every member tells the same history, and each of `told` stands in it once, at its place.
-pub(crate) fn check_history(place: &Place, members: usize, told: &[Value]) {
+/// Checks that all members have the same history, and that it contains each of `results` exactly
+/// once, at the acknowledged position.
+pub(crate) fn check_history(place: &Place, members: usize, results: &[Value]) {
     let tails = (0..members).map(|member| {
         let dir = format!("ledger/member-{member}");
         place.done(&["tail", "--from", "0", "-o", "json", "--dir", &dir])
@@ -368,20 +371,20 @@ pub(crate) fn check_history(place: &Place, members: usize, told: &[Value]) {
         let at = (line["height"].as_u64(), line["index"].as_u64());
         assert_eq!(places.insert(name, at), None, "executed once: {line}");
     }
-    for told in told {
-        let name = (told["client"].to_string(), told["sequence"].as_u64());
-        let at = (told["height"].as_u64(), told["index"].as_u64());
-        assert_eq!(places.get(&name), Some(&at), "acknowledged: {told}");
+    for result in results {
+        let name = (result["client"].to_string(), result["sequence"].as_u64());
+        let at = (result["height"].as_u64(), result["index"].as_u64());
+        assert_eq!(places.get(&name), Some(&at), "acknowledged: {result}");
     }
 }
 
-/// Writes the bytes of `path` after `change`, runs `then`, and puts them back.
+/// Applies `change` to the file at `path`, runs `then`, and restores the file.
 pub(crate) fn with_changed<T>(
     path: &Path,
     change: impl FnOnce(&mut Vec<u8>),
     then: impl FnOnce() -> T,
 ) -> T {
-    let before = fs::read(path).expect("is there");
+    let before = fs::read(path).expect("the file exists");
     let mut bytes = before.clone();
     change(&mut bytes);
     fs::write(path, bytes).expect("written");

@@ -1,9 +1,8 @@
-//! A real PostgreSQL in a folder of its own, as a child of this process.
+//! Runs a real PostgreSQL server in a temporary directory, as a child process.
 //!
-//! Source: the manuals of `initdb`, `postgres` and `psql`. In: settings, SQL. Out: what `psql`
-//! prints. Holds: it listens on a socket in its folder, and on loopback if asked; as root it runs
-//! as `postgres`. `TEST_POSTGRES` names another folder of programs than the newest of Debian's.
-//! Elsewhere: the ledger and the programs beside it (`tables.rs`).
+//! The server listens on a socket in that directory, and on loopback only if a test asks for it. If
+//! the tests run as root, it runs as the user `postgres`. By default, its programs are those of
+//! Debian's newest version. Set `TEST_POSTGRES` to use another directory of programs.
 
 use std::fs::{self, DirBuilder, File};
 use std::io::Write;
@@ -12,24 +11,24 @@ use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::OnceLock;
-use std::time::{Duration, Instant};
 
-/// How long something is waited for; far above what it takes on a busy machine.
-pub(crate) const LIMIT: Duration = Duration::from_secs(120);
-/// What sharing needs.
+pub(crate) use consortium_testing::LIMIT;
+use consortium_testing::{skip, try_until};
+
+/// The settings that `share` needs.
 pub(crate) const LOGICAL: &str = "wal_level = logical\nmax_slot_wal_keep_size = '10GB'";
 
-/// One server.
+/// A server, which is stopped when this value is dropped.
 pub(crate) struct Server {
     programs: PathBuf,
     folder: tempfile::TempDir,
-    /// The user and the group that it runs as, where those are not ours.
+    /// The user and group of the server, if they differ from ours.
     account: Option<(u32, u32)>,
     pub(crate) port: u16,
     child: Option<Child>,
 }
 
-/// The folder with PostgreSQL's programs.
+/// Returns the directory with PostgreSQL's programs.
 fn programs() -> Option<PathBuf> {
     let debian = (13..40).rev();
     let debian = debian.map(|version| format!("/usr/lib/postgresql/{version}/bin").into());
@@ -43,22 +42,23 @@ fn programs() -> Option<PathBuf> {
 }
 
 impl Server {
-    /// A server with these lines of settings and these databases; none where none is installed.
+    /// Starts a server with these settings and databases. Returns `None` if PostgreSQL is not
+    /// installed.
     pub(crate) fn new(settings: &str, databases: &[&str]) -> Option<Self> {
         let Some(programs) = programs() else {
-            // Past the capture of a test that passes.
-            let told = writeln!(
-                std::io::stderr(),
-                "skipped: PostgreSQL is not installed (./test)"
-            );
-            told.expect("somebody listens");
+            skip("PostgreSQL is not installed");
             return None;
         };
-        let folder = tempfile::tempdir().expect("a folder");
-        let is_root = folder.path().metadata().expect("it is there").uid() == 0;
+        let folder = tempfile::tempdir().expect("a temporary directory");
+        let is_root = folder
+            .path()
+            .metadata()
+            .expect("the directory exists")
+            .uid()
+            == 0;
         let id = |flag| {
-            let said = run(Command::new("id").args([flag, "postgres"]));
-            said.expect("a user postgres").parse().expect("a number")
+            let text = run(Command::new("id").args([flag, "postgres"]));
+            text.expect("a user postgres").parse().expect("a number")
         };
         let mut server = Self {
             account: is_root.then(|| (id("-u"), id("-g"))),
@@ -85,9 +85,9 @@ impl Server {
     fn create_cluster(&self) {
         static FILES: OnceLock<Vec<(PathBuf, Option<Vec<u8>>)>> = OnceLock::new();
         let files = FILES.get_or_init(|| {
-            let words = ["-D", "data", "-U", "postgres", "-E", "UTF8", "--no-locale"];
+            let args = ["-D", "data", "-U", "postgres", "-E", "UTF8", "--no-locale"];
             let mut initdb = self.as_server("initdb");
-            run(initdb.args(words).arg("-N")).expect("initdb");
+            run(initdb.args(args).arg("-N")).expect("initdb");
             let (mut files, mut unread) = (Vec::new(), vec![PathBuf::from("data")]);
             while let Some(name) = unread.pop() {
                 let path = self.socket().join(&name);
@@ -108,7 +108,7 @@ impl Server {
         }
     }
 
-    /// The folder of its socket.
+    /// Returns the directory of the server's socket.
     pub(crate) fn socket(&self) -> &Path {
         self.folder.path()
     }
@@ -118,27 +118,27 @@ impl Server {
         format!("postgres://postgres@/{database}?host={socket}&port={port}")
     }
 
-    /// Adds lines to a file of its data folder.
+    /// Appends lines to a file in the data directory.
     pub(crate) fn add(&self, file: &str, lines: &str) {
         let before = fs::read_to_string(self.socket().join("data").join(file));
         self.put(file, &format!("{}\n{lines}\n", before.unwrap_or_default()));
     }
 
-    /// Writes a file of its data folder, which only it reads.
+    /// Writes a file in the data directory that only the server can read.
     pub(crate) fn put(&self, file: &str, text: &str) {
         use std::os::unix::fs::PermissionsExt;
         let path = self.socket().join("data").join(file);
         fs::write(&path, text).expect("written");
-        fs::set_permissions(&path, fs::Permissions::from_mode(0o600)).expect("ours");
+        fs::set_permissions(&path, fs::Permissions::from_mode(0o600)).expect("we own it");
         self.give(&path);
     }
 
     fn give(&self, path: &Path) {
         let (user, group) = self.account.unzip();
-        chown(path, user, group).expect("ours to give");
+        chown(path, user, group).expect("the owner can be changed");
     }
 
-    /// One of PostgreSQL's programs, with nothing of this process's settings.
+    /// Returns a command for one of PostgreSQL's programs, which connects to this server.
     pub(crate) fn tool(&self, name: &str) -> Command {
         let mut command = Command::new(self.programs.join(name));
         command
@@ -162,52 +162,55 @@ impl Server {
         command
     }
 
-    /// Starts it, and waits until it answers. It ends at once while sessions of the last one live.
+    /// Starts the server, and waits until it responds. After a crash this can take several
+    /// attempts, because a new server exits while sessions of the old one remain.
     pub(crate) fn start(&mut self) {
-        let (start, log) = (Instant::now(), self.socket().join("log"));
-        while self.try_sql("postgres", "").is_err() || self.child.is_none() {
-            let said = || fs::read_to_string(&log).unwrap_or_default();
-            assert!(start.elapsed() < LIMIT, "it does not start: {}", said());
+        let log = self.socket().join("log");
+        let ready = try_until(LIMIT, || {
             self.child
-                .take_if(|it| it.try_wait().expect("ours").is_some());
+                .take_if(|it| it.try_wait().expect("we own it").is_some());
             if self.child.is_none() {
                 let mut command = self.as_server("postgres");
                 let log = File::create(&log).expect("a file");
                 let started = command.args(["-D", "data"]).stderr(log).spawn();
-                self.child = Some(started.expect("it starts"));
+                self.child = Some(started.expect("the process starts"));
             }
-        }
+            self.try_sql("postgres", "").ok()
+        });
+        let log = fs::read_to_string(&log).unwrap_or_default();
+        assert!(ready.is_some(), "PostgreSQL did not start: {log}");
     }
 
-    /// Ends it by the signal called `name`: `INT` in order, `QUIT` or `KILL` as a crash.
+    /// Stops the server with a signal: `INT` for a clean shutdown, or `QUIT` or `KILL` for a crash.
     pub(crate) fn stop(&mut self, name: &str) {
         if let Some(mut child) = self.child.take() {
-            let words = [format!("-{name}"), child.id().to_string()];
-            run(Command::new("kill").args(words)).expect("a signal");
-            child.wait().expect("it ends");
+            let args = [format!("-{name}"), child.id().to_string()];
+            run(Command::new("kill").args(args)).expect("a signal");
+            child.wait().expect("the process exits");
         }
     }
 
-    /// The process that all its others descend from.
+    /// Returns the id of the server's main process.
     pub(crate) fn id(&self) -> u32 {
-        self.child.as_ref().expect("it runs").id()
+        self.child.as_ref().expect("the process runs").id()
     }
 
-    /// What `psql` prints of a script, or what it says of the first statement that fails.
+    /// Runs a script in `psql`, and returns its output or the error of the first failed statement.
     pub(crate) fn try_sql(&self, database: &str, script: &str) -> Result<String, String> {
         let mut input = tempfile::tempfile().expect("a file");
         input.write_all(script.as_bytes()).expect("written");
         std::io::Seek::rewind(&mut input).expect("a file");
-        let words = ["-XAtq", "-v", "ON_ERROR_STOP=1", database];
-        run(self.tool("psql").args(words).stdin(input))
+        let args = ["-XAtq", "-v", "ON_ERROR_STOP=1", database];
+        run(self.tool("psql").args(args).stdin(input))
     }
 
     pub(crate) fn sql(&self, database: &str, script: &str) -> String {
-        let said = self.try_sql(database, script);
-        said.unwrap_or_else(|why| panic!("{script}: {why}"))
+        let text = self.try_sql(database, script);
+        text.unwrap_or_else(|why| panic!("{script}: {why}"))
     }
 
-    /// Whether `condition` comes to hold within so many seconds; it may name what is not there yet.
+    /// Returns whether `condition` becomes true within `seconds`. It may refer to tables and
+    /// columns that do not exist yet.
     pub(crate) fn comes_true(&self, database: &str, condition: &str, seconds: u64) -> bool {
         let wait = format!(
             "SET statement_timeout = '{seconds}s'; DO $wait$ BEGIN LOOP
@@ -230,7 +233,7 @@ impl Drop for Server {
     }
 }
 
-/// What a program prints, or what it says where it fails.
+/// Runs a command, and returns its standard output or, if it fails, its standard error.
 pub(crate) fn run(command: &mut Command) -> Result<String, String> {
     let output = command.output().map_err(|error| error.to_string())?;
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).trim_end().to_owned();

@@ -1,8 +1,7 @@
-//! One link between two members that a test can delay, cut, hold or corrupt, byte by byte.
+//! A TCP proxy with which a test can delay, hold, cut or corrupt the link between two members.
 //!
-//! In: connections to a port of its own. Out: the same bytes at the target, later, changed, or not
-//! at all. Holds: bytes keep their order; a connection that is cut is closed at both ends; what is
-//! held is not lost. Elsewhere: the members that dial through it (`members`).
+//! The proxy never reorders bytes, and loses none while it holds them. Cutting a connection closes
+//! both of its ends.
 
 use std::io::{self, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
@@ -11,27 +10,27 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// Pieces of one direction that wait at once; when full, the sender waits.
+/// The number of reads that are buffered in each direction before the sender has to wait.
 const PIECES_MAX: usize = 256;
 const PIECE_BYTES: usize = 16 << 10;
 const LIMIT: Duration = Duration::from_secs(60);
 
-/// What a link does with bytes.
+/// How the proxy treats the traffic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Way {
-    /// They go through at once.
+    /// Forwards bytes at once.
     Open,
-    /// Each goes through so much later.
+    /// Forwards bytes after this delay.
     Late(Duration),
-    /// They wait; connections stay.
+    /// Holds bytes back, but keeps the connections open.
     Held,
-    /// Connections are closed, new ones as well.
+    /// Closes existing and new connections.
     Cut,
-    /// One bit of the next piece's last byte is another, then they go through.
+    /// Flips one bit in the last byte of the next read, and then changes to `Open`.
     CorruptOnce,
 }
 
-/// A listener that passes connections on to one target.
+/// A listener that forwards connections to one target.
 pub(crate) struct Proxy {
     address: SocketAddr,
     shared: Arc<Shared>,
@@ -45,14 +44,14 @@ struct Shared {
 
 struct State {
     way: Way,
-    /// Connections that were passed on since the start.
+    /// The number of connections that have been forwarded.
     opened: u64,
     streams: Vec<TcpStream>,
     ends: bool,
 }
 
 impl Proxy {
-    /// A link to `target`, open.
+    /// Starts a proxy that forwards to `target` without faults.
     pub(crate) fn new(target: &str) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
         let address = listener.local_addr().expect("it is bound");
@@ -71,7 +70,7 @@ impl Proxy {
         Self { address, shared }
     }
 
-    /// Where to dial.
+    /// Returns the address on which the proxy listens.
     pub(crate) fn address(&self) -> String {
         self.address.to_string()
     }
@@ -85,12 +84,12 @@ impl Proxy {
         self.shared.changed.notify_all();
     }
 
-    /// Connections that were passed on since the start.
+    /// Returns the number of connections that have been forwarded.
     pub(crate) fn opened(&self) -> u64 {
         self.shared.state().opened
     }
 
-    /// Waits until more than `count` connections were passed on since the start.
+    /// Waits until more than `count` connections have been forwarded.
     pub(crate) fn wait_for_more_than(&self, count: u64) {
         let wait = self
             .shared
@@ -98,7 +97,11 @@ impl Proxy {
             .wait_timeout_while(self.shared.state(), LIMIT, |state| state.opened <= count);
         let (state, ended) = wait.unwrap_or_else(PoisonError::into_inner);
         drop(state);
-        assert!(!ended.timed_out(), "nobody dials {}", self.shared.target);
+        assert!(
+            !ended.timed_out(),
+            "no connection arrived for {}",
+            self.shared.target
+        );
     }
 }
 
@@ -109,7 +112,7 @@ impl Drop for Proxy {
         close(&mut state.streams);
         drop(state);
         self.shared.changed.notify_all();
-        // The listener looks at the state when somebody comes.
+        // A connection wakes the listener's thread, which then notices that it must stop.
         TcpStream::connect(self.address).ok();
     }
 }
@@ -125,7 +128,7 @@ impl Shared {
                 return;
             }
             if let Ok(incoming) = incoming {
-                // A target that is down closes the connection, as without a proxy.
+                // If the target is down, the incoming connection is closed.
                 self.pass_on(incoming).ok();
             }
         }
@@ -144,7 +147,7 @@ impl Shared {
             (outgoing.try_clone()?, incoming.try_clone()?),
         ];
         let mut state = self.state();
-        // It may have been cut since the look above.
+        // The link may have been cut since the check above.
         if state.way == Way::Cut || state.ends {
             close(&mut vec![incoming, outgoing]);
             return Ok(());
@@ -173,7 +176,7 @@ impl Shared {
         Ok(())
     }
 
-    /// Writes what comes when the way lets it, until either end is gone.
+    /// Forwards each piece when the current mode allows it, until either end is closed.
     fn write(&self, mut to: TcpStream, pieces: &Receiver<(Instant, Vec<u8>)>) {
         for (at, mut piece) in pieces {
             let is_over = !self.wait(at, &mut piece);
@@ -184,7 +187,7 @@ impl Shared {
         to.shutdown(Shutdown::Both).ok();
     }
 
-    /// Waits until a piece that came at `at` may go; false where it never may.
+    /// Waits until a piece that arrived at `at` is due. Returns false if it must be dropped.
     fn wait(&self, at: Instant, piece: &mut [u8]) -> bool {
         let mut state = self.state();
         loop {
@@ -194,8 +197,9 @@ impl Shared {
                 Way::Open => return true,
                 Way::CorruptOnce => {
                     state.way = Way::Open;
-                    // The last byte is under the record's tag. A record's type and version are
-                    // not: TLS takes a record that carries others, and nothing is amiss.
+                    // The last byte belongs to the TLS record's authentication tag. A change to the
+                    // record's type or version could go unnoticed, because TLS ignores those
+                    // fields.
                     *piece.last_mut().expect("a piece has bytes") ^= 1;
                     return true;
                 }
@@ -225,7 +229,7 @@ mod tests {
 
     use super::{Proxy, Way};
 
-    /// Both ends of a connection through `proxy`.
+    /// Returns both ends of a new connection through `proxy`.
     fn connect(proxy: &Proxy, target: &TcpListener) -> (TcpStream, TcpStream) {
         let near = TcpStream::connect(proxy.address()).expect("it listens");
         let (far, _) = target.accept().expect("it is passed on");
@@ -241,12 +245,12 @@ mod tests {
     fn sent(near: &mut TcpStream, far: &mut TcpStream, bytes: [u8; 4]) -> [u8; 4] {
         near.write_all(&bytes).expect("it is open");
         let mut heard = [0; 4];
-        far.read_exact(&mut heard).expect("it comes");
+        far.read_exact(&mut heard).expect("the bytes arrive");
         heard
     }
 
     #[test]
-    fn bytes_go_through_late_and_in_order() {
+    fn delayed_bytes_arrive_in_order() {
         let (target, proxy) = target();
         let (mut near, mut far) = connect(&proxy, &target);
         assert_eq!(sent(&mut near, &mut far, *b"once"), *b"once");
@@ -268,20 +272,20 @@ mod tests {
     }
 
     #[test]
-    fn a_cut_closes_and_what_was_held_comes_later() {
+    fn held_bytes_arrive_later_and_a_cut_closes_the_connection() {
         let (target, proxy) = target();
         let (mut near, mut far) = connect(&proxy, &target);
         proxy.set(Way::Held);
         near.write_all(b"held").expect("it is open");
         proxy.set(Way::Open);
         let mut heard = [0; 4];
-        far.read_exact(&mut heard).expect("it comes");
+        far.read_exact(&mut heard).expect("the bytes arrive");
         assert_eq!(heard, *b"held");
         proxy.set(Way::Cut);
         assert_eq!(near.read(&mut heard).unwrap_or(0), 0, "closed");
         assert_eq!(proxy.opened(), 1);
         proxy.set(Way::Open);
         let (mut near, mut far) = connect(&proxy, &target);
-        assert_eq!(sent(&mut near, &mut far, *b"anew"), *b"anew");
+        assert_eq!(sent(&mut near, &mut far, *b"more"), *b"more");
     }
 }

@@ -1,27 +1,24 @@
-//! A ledger of real processes whose committees change, for the tests from outside.
-//!
-//! Source: `docs/operate/members.md`. In: names of folders.
-//! Out: what members say, what was written. Holds: everything that was acknowledged is counted.
-//! Elsewhere: the program (`support`), the tests.
+//! A ledger of real processes whose committee changes. It counts the acknowledged writes, so that a
+//! test can check at the end that every member has all of them.
 
 use serde_json::Value;
 
 use crate::support::{Place, Running};
 
-/// Members of one ledger, by the names of their folders.
+/// The running members of a ledger, each with the name of its directory.
 pub(crate) struct Ledger {
     pub(crate) place: Place,
     pub(crate) running: Vec<(String, Running)>,
-    /// Values that were acknowledged: `k0` to here.
+    /// The number of acknowledged writes, whose keys are `k0`, `k1` and so on.
     pub(crate) written: u32,
 }
 
 impl Ledger {
-    /// Four founders whose committees rotate every so many blocks.
+    /// Starts four founders whose committee rotates every `rotation_blocks` blocks.
     pub(crate) fn start(rotation_blocks: u32) -> Self {
         let place = Place::new();
         let rotation_blocks = rotation_blocks.to_string();
-        let words = [
+        let args = [
             "init",
             "--members",
             "4",
@@ -30,7 +27,7 @@ impl Ledger {
             "--rotation-blocks",
             &rotation_blocks,
         ];
-        place.done(&words);
+        place.done(&args);
         let names = (0..4).map(|number| format!("ledger/member-{number}"));
         let running = names
             .map(|name| (name.clone(), place.start(&name)))
@@ -42,7 +39,7 @@ impl Ledger {
         }
     }
 
-    /// The doors of those that run.
+    /// Returns the API addresses of the running members, separated by commas.
     pub(crate) fn doors(&self) -> String {
         let doors: Vec<String> = self
             .running
@@ -60,9 +57,8 @@ impl Ledger {
         )
     }
 
-    pub(crate) fn done(&self, words: &[&str]) -> Value {
-        self.place
-            .json(&[words, &["--api", &self.doors()]].concat())
+    pub(crate) fn done(&self, args: &[&str]) -> Value {
+        self.place.json(&[args, &["--api", &self.doors()]].concat())
     }
 
     pub(crate) fn write(&mut self, count: u32) {
@@ -75,15 +71,19 @@ impl Ledger {
         }
     }
 
-    /// Writes until `look` sees it in the list of members: countdowns are blocks.
-    pub(crate) fn write_until(&mut self, what: &str, look: impl Fn(&[Value]) -> bool) {
+    /// Writes until the list of members satisfies `poll`. Waiting alone would not be enough,
+    /// because the delays of membership changes are counted in blocks.
+    pub(crate) fn write_until(&mut self, what: &str, poll: impl Fn(&[Value]) -> bool) {
         for _ in 0..200 {
-            if look(&self.members()) {
+            if poll(&self.members()) {
                 return;
             }
             self.write(1);
         }
-        panic!("not seen in 200 blocks: {what}: {:#?}", self.members());
+        panic!(
+            "still waiting after 200 blocks for: {what}: {:#?}",
+            self.members()
+        );
     }
 
     pub(crate) fn members(&self) -> Vec<Value> {
@@ -100,9 +100,9 @@ impl Ledger {
             .into()
     }
 
-    /// `verb` of as many members as it needs.
+    /// Runs `member VERB ID` for one member after another, until the ballot passes.
     pub(crate) fn vote(&self, verb: &str, id: &str) {
-        // Who moved something votes first in the tests, and only once.
+        // The first member usually opened the ballot and has already voted, so start at the end.
         for (name, _) in self.running.iter().rev() {
             let told = self.done(&["member", verb, id, "--dir", name]);
             if told["result"] == "done" {
@@ -114,10 +114,10 @@ impl Ledger {
 
     pub(crate) fn stop(&mut self, name: &str) -> Running {
         let at = self.running.iter().position(|(other, _)| other == name);
-        self.running.remove(at.expect("it runs")).1
+        self.running.remove(at.expect("the process runs")).1
     }
 
-    /// Everybody has everything that was acknowledged.
+    /// Waits until every running member has every acknowledged write.
     pub(crate) fn settle(&self) {
         let last = format!("k{}", self.written - 1);
         for (name, _) in &self.running {

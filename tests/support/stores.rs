@@ -1,9 +1,8 @@
-//! Object stores of clouds on this machine, for the tests of archives.
+//! Local emulators of cloud object stores, for the tests of archives.
 //!
-//! Source: the documentation of moto and azurite. Out: where a store is and what reaches it.
-//! Holds: Google Cloud Storage has a stand-in of our own, since all its emulators ignore
-//! `x-goog-if-generation-match`; nothing is downloaded; what is not installed is told and left out,
-//! what does not start fails the test. Elsewhere: what is kept there (`archive.rs`).
+//! S3 is emulated by moto, and Azure Blob Storage by Azurite. Google Cloud Storage has a small mock
+//! here, because its emulators ignore `x-goog-if-generation-match`. A test is skipped if its
+//! emulator is not installed, and fails if the emulator does not start.
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, ErrorKind, Read, Write};
@@ -22,45 +21,46 @@ use axum::routing::get;
 
 use crate::support::Running;
 
-/// How long a server may take to listen; one that ends is seen at once.
+/// How long an emulator may take to start listening.
 const START_LIMIT: Duration = Duration::from_secs(120);
-/// What a shell says, and a stand-in for programs of several versions, where there is no program.
+/// The exit code with which a shell, or a version manager's shim, reports a missing program.
 const NO_PROGRAM: i32 = 127;
 
-/// The account that azurite has by itself, and its key, which everybody knows.
+/// Azurite's built-in account, whose key is public.
 const ACCOUNT: &str = "devstoreaccount1";
 const ACCOUNT_KEY: &str =
     "Eby8vdM02xNOcqFlqUwJPLlmEtlCDXJ1OUzFT50uSRZ6IFsuFq2UVErCz4I6tq/K1SZFPTOtr/KBHBeksoGMGw==";
-/// Signed with that key: until 2099 its holder may list, read and write, and make containers.
+/// A shared access signature for that account. Until 2099, it allows listing, reading, writing and
+/// creating containers.
 const ACCOUNT_GRANT: &str = "sv=2019-12-12&ss=b&srt=sco&sp=rwlc&se=2099-01-01\
     &sig=HL4xbvuLIQQJjFRMzxPBEN6%2F%2BjeI1xvT908gO030a1o%3D";
 
-/// Variables of the environment.
+/// Environment variables with their values.
 pub(crate) type Settings = [(&'static str, String)];
 
-/// A store with one empty bucket; its server ends with it.
+/// A store with one empty bucket. Dropping it stops its emulator.
 pub(crate) struct Store {
-    /// A place in the bucket.
+    /// The URL of a prefix in the bucket.
     pub(crate) url: &'static str,
-    /// What reaches it; the last one permits plain HTTP.
+    /// The variables that give access to the store. The last one permits plain HTTP.
     pub(crate) settings: Vec<(&'static str, String)>,
-    /// What reaches it in another way.
+    /// Variables that give access with another kind of credentials.
     pub(crate) other_settings: Vec<(&'static str, String)>,
-    /// Stands in the settings and nowhere else.
+    /// A secret from the settings, which must never appear in any output.
     pub(crate) secret: &'static str,
-    /// A place in no bucket, and what the store says of it.
+    /// A URL in a bucket that does not exist, and the store's error for it.
     pub(crate) nowhere: (&'static str, &'static str),
-    /// Shows a folder in the bucket, by an object without content, as the store's console does.
+    /// Creates the empty object with which the store's web console represents a directory.
     show_folder: Box<dyn Fn(&str)>,
     _server: Option<(Running, tempfile::TempDir)>,
 }
 
 impl Store {
-    /// S3 as moto has it: a bucket with Object Lock.
+    /// Starts moto, and creates a bucket with Object Lock.
     pub(crate) fn s3() -> Option<Self> {
         let mut command = Command::new("moto_server");
         command.args(["-H", "127.0.0.1", "-p", "0"]);
-        // Listings come in several pages.
+        // This makes even short listings span several pages.
         command.env("MOTO_S3_DEFAULT_MAX_KEYS", "3");
         let (server, address) = started(command, "Running on ", "pip install 'moto[server,s3]'")?;
         let locked = "x-amz-bucket-object-lock-enabled: true\r\n";
@@ -100,7 +100,7 @@ impl Store {
         })
     }
 
-    /// Azure Blob Storage as azurite has it.
+    /// Starts Azurite, and creates a container.
     pub(crate) fn azure() -> Option<Self> {
         let folder = tempfile::tempdir().expect("a temporary folder");
         let mut command = Command::new("azurite-blob");
@@ -136,7 +136,7 @@ impl Store {
         })
     }
 
-    /// Generations and conditions as Google Cloud Storage documents them; a stand-in.
+    /// Starts a mock with the generations and preconditions that Google Cloud Storage documents.
     pub(crate) fn google() -> Self {
         let address = generations().to_string();
         let settings = vec![
@@ -159,66 +159,64 @@ impl Store {
         }
     }
 
-    /// Shows the folder of a chain as consoles do.
+    /// Creates directory markers for a chain, as a web console would.
     pub(crate) fn show_folder(&self, chain: &str) {
         (self.show_folder)(&format!("of/ledger/{chain}"));
         (self.show_folder)(&format!("of/ledger/{chain}/more"));
     }
 }
 
-/// Starts a server and reads where it listens: behind `mark` and `http://`. Nothing where it is not
-/// installed, which is told with how to `install` it.
+/// Starts a server, and returns the address that it prints after `mark` and `http://`. If it is not
+/// installed, reports the test as skipped with the hint `install`.
 fn started(mut command: Command, mark: &str, install: &str) -> Option<(Running, String)> {
     let name = command.get_program().to_string_lossy().into_owned();
-    let (talk, talks) = std::io::pipe().expect("a pipe");
-    let errors = talks.try_clone().expect("a pipe");
-    command.stdin(Stdio::null()).stdout(talks).stderr(errors);
+    let (reader, writer) = std::io::pipe().expect("a pipe");
+    let errors = writer.try_clone().expect("a pipe");
+    command.stdin(Stdio::null()).stdout(writer).stderr(errors);
     let spawned = command.spawn();
-    drop(command); // with its ends of the pipe
+    drop(command); // This closes our copies of the writing end.
     let missing = || {
-        let told = format!("skipped: {name} is not installed ({install})");
-        // Past the capture of a test that passes.
-        writeln!(std::io::stderr(), "{told}").expect("somebody listens");
+        consortium_testing::skip(&format!("{name} is not installed ({install})"));
         None
     };
     let mut server = match spawned {
         Err(error) if error.kind() == ErrorKind::NotFound => return missing(),
         spawned => Running(spawned.expect("what is installed can be run")),
     };
-    let (tell, told) = mpsc::sync_channel(2);
+    let (sender, receiver) = mpsc::sync_channel(2);
     let mark = format!("{mark}http://");
-    // Reads on to the end: a full pipe would stop the server.
+    // The thread keeps reading, because a full pipe would block the server.
     thread::spawn(move || {
-        let mut said = String::new();
-        for line in BufReader::new(talk).lines().map_while(Result::ok) {
+        let mut text = String::new();
+        for line in BufReader::new(reader).lines().map_while(Result::ok) {
             if let Some((_, address)) = line.split_once(&mark) {
-                tell.try_send(Ok(address.trim().to_owned())).ok(); // who waited may have given up
+                sender.try_send(Ok(address.trim().to_owned())).ok(); // The receiver may have timed out.
             }
-            said = format!("{said}{line}\n");
+            text = format!("{text}{line}\n");
         }
-        tell.try_send(Err(said)).ok();
+        sender.try_send(Err(text)).ok();
     });
-    let told = told.recv_timeout(START_LIMIT);
-    match told.unwrap_or_else(|_| Err(format!("nothing in {START_LIMIT:?}"))) {
+    let address = receiver.recv_timeout(START_LIMIT);
+    match address.unwrap_or_else(|_| Err(format!("nothing in {START_LIMIT:?}"))) {
         Ok(address) => Some((server, address)),
-        Err(said) => {
-            server.0.kill().ok(); // it may have ended
-            match server.0.wait().expect("it ends").code() {
+        Err(text) => {
+            server.0.kill().ok(); // It may already have exited.
+            match server.0.wait().expect("the process exits").code() {
                 Some(NO_PROGRAM) => missing(),
-                _ => panic!("{name} is installed and does not start: {said}"),
+                _ => panic!("{name} is installed and does not start: {text}"),
             }
         }
     }
 }
 
-/// Makes what has this path, a bucket or an object without content.
+/// Creates a bucket or an empty object at `path`.
 fn make(address: &str, path: &str, head: &str) {
     let mut socket = TcpStream::connect(address).expect("it listens");
-    let asked = format!(
+    let request = format!(
         "PUT {path} HTTP/1.1\r\nHost: {address}\r\nContent-Length: 0\r\n{head}\
          Connection: close\r\n\r\n"
     );
-    socket.write_all(asked.as_bytes()).expect("sent");
+    socket.write_all(request.as_bytes()).expect("sent");
     let mut answer = String::new();
     socket.read_to_string(&mut answer).expect("answered");
     assert!(answer.starts_with("HTTP/1.1 20"), "{path}: {answer}");
@@ -247,28 +245,28 @@ fn generations() -> SocketAddr {
     address
 }
 
-async fn list(State(held): State<Held>, Query(asked): Query<BTreeMap<String, String>>) -> String {
+async fn list(State(held): State<Held>, Query(request): Query<BTreeMap<String, String>>) -> String {
     let held = held.lock().expect("no panic");
     let found = held
         .iter()
-        .filter(|(name, _)| name.starts_with(&asked["prefix"]));
-    let told = found.map(|(name, (generation, bytes))| {
+        .filter(|(name, _)| name.starts_with(&request["prefix"]));
+    let entries = found.map(|(name, (generation, bytes))| {
         let (size, time) = (bytes.len(), "2000-01-01T00:00:00Z");
         format!(
             "<Contents><Key>{name}</Key><Size>{size}</Size><LastModified>{time}</LastModified>\
              <ETag>{generation}</ETag></Contents>"
         )
     });
-    let told: String = told.collect();
-    format!("<ListBucketResult>{told}</ListBucketResult>")
+    let entries: String = entries.collect();
+    format!("<ListBucketResult>{entries}</ListBucketResult>")
 }
 
-async fn read(State(held): State<Held>, Path(name): Path<String>, asked: HeaderMap) -> Response {
+async fn read(State(held): State<Held>, Path(name): Path<String>, request: HeaderMap) -> Response {
     let found = held.lock().expect("no panic").get(&name).cloned();
     let Some((generation, bytes)) = found else {
         return StatusCode::NOT_FOUND.into_response();
     };
-    let range = asked.get("range").map(|range| {
+    let range = request.get("range").map(|range| {
         let last = range.to_str().ok()?.strip_prefix("bytes=0-")?;
         last.parse::<usize>().ok()
     });
@@ -284,13 +282,13 @@ async fn read(State(held): State<Held>, Path(name): Path<String>, asked: HeaderM
 async fn write(
     State(held): State<Held>,
     Path(name): Path<String>,
-    asked: HeaderMap,
+    request: HeaderMap,
     bytes: Bytes,
 ) -> Response {
     let mut held = held.lock().expect("no panic");
-    // None is there: generation 0.
+    // Generation 0 means that the object does not exist.
     let generation = held.get(&name).map_or(0, |(generation, _)| *generation);
-    let wanted = asked.get("x-goog-if-generation-match");
+    let wanted = request.get("x-goog-if-generation-match");
     if wanted.is_some_and(|wanted| *wanted != generation.to_string()) {
         return StatusCode::PRECONDITION_FAILED.into_response();
     }
@@ -303,7 +301,7 @@ async fn remove(State(held): State<Held>, Path(name): Path<String>) -> StatusCod
     removed.map_or(StatusCode::NOT_FOUND, |_| StatusCode::NO_CONTENT)
 }
 
-/// What stands beside every object.
+/// Returns the response headers that describe an object.
 fn marks(generation: u64) -> [(&'static str, String); 3] {
     [
         ("etag", format!("\"{generation}\"")),

@@ -1,15 +1,12 @@
-//! Four members, two servers, `share` at alice's and `apply` at bob's, and faults for all of them.
-//!
-//! Source: `docs/use/postgres.md`. In: the built program. Out: running programs, what they say.
-//! Holds: every process is a child of this one and ends with it; a wait is for something observed.
-//! Elsewhere: the servers (`postgres.rs`), the tests (`tests/postgres.rs`), the campaigns.
+//! The set-up for tests of shared tables: a ledger, two PostgreSQL servers, `share` for Alice's
+//! database and `apply` for Bob's. [`Rig::storm`] kills each of them under load.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::time::Instant;
 
+use consortium_testing::{try_until, until};
 use rand::RngExt;
 use rand::rngs::ChaCha8Rng;
 use serde_json::Value;
@@ -21,7 +18,7 @@ pub(crate) const MEMBERS: [&str; 4] = ["alice", "bob", "carol", "dave"];
 /// The ledger and the databases `alice` and `bob`.
 pub(crate) struct Rig {
     program: PathBuf,
-    /// By a name of the caller's: the process, and its words.
+    /// The running processes with their arguments, by the name that the test gave them.
     running: BTreeMap<String, (Child, Vec<String>)>,
     pub(crate) alice: Server,
     pub(crate) bob: Server,
@@ -43,24 +40,24 @@ impl Rig {
             bob: Server::new(LOGICAL, &["bob"])?,
             program: program.into(),
             running: BTreeMap::new(),
-            folder: tempfile::tempdir().expect("a folder"),
+            folder: tempfile::tempdir().expect("a temporary directory"),
         })
     }
 
     /// Kills all programs, and starts a ledger of `members` in a new directory.
     pub(crate) fn new_ledger(&mut self, members: &[&str], init: &[&str]) {
         self.kill_all();
-        self.folder = tempfile::tempdir().expect("a folder");
+        self.folder = tempfile::tempdir().expect("a temporary directory");
         let (count, names) = (members.len().to_string(), members.join(","));
-        let words = ["init", "--members", &count, "--names", &names, "--dir", "."];
-        self.done(&[&words, init].concat());
+        let args = ["init", "--members", &count, "--names", &names, "--dir", "."];
+        self.done(&[&args, init].concat());
         for member in members {
             self.start(member, &["start", "--dir", member]);
         }
         for member in members {
-            let asked = ["submit", "--dir", member, "put", "ready", member];
+            let request = ["submit", "--dir", member, "put", "ready", member];
             self.until("a member that orders", |rig| {
-                run(&mut rig.command(&asked)).is_ok()
+                run(&mut rig.command(&request)).is_ok()
             });
         }
     }
@@ -75,35 +72,35 @@ impl Rig {
         self.folder.path().join(name)
     }
 
-    /// The program with nothing of this process's settings.
-    pub(crate) fn command(&self, words: &[&str]) -> Command {
+    /// Returns a command for the program, with a clean environment.
+    pub(crate) fn command(&self, args: &[&str]) -> Command {
         let mut command = Command::new(&self.program);
-        command.args(words).env_clear().env("HOME", self.path(""));
+        command.args(args).env_clear().env("HOME", self.path(""));
         command.current_dir(self.path("")).stdin(Stdio::null());
         command
     }
 
-    /// Runs what must succeed; gives what it prints.
-    pub(crate) fn done(&self, words: &[&str]) -> String {
-        run(&mut self.command(words)).unwrap_or_else(|why| panic!("{words:?}: {why}"))
+    /// Runs a command that must succeed, and returns its standard output.
+    pub(crate) fn done(&self, args: &[&str]) -> String {
+        run(&mut self.command(args)).unwrap_or_else(|why| panic!("{args:?}: {why}"))
     }
 
-    pub(crate) fn json(&self, words: &[&str]) -> Value {
-        serde_json::from_str(&self.done(&[words, &["-o", "json"]].concat())).expect("JSON")
+    pub(crate) fn json(&self, args: &[&str]) -> Value {
+        serde_json::from_str(&self.done(&[args, &["-o", "json"]].concat())).expect("JSON")
     }
 
-    /// Runs `words` beside the caller under `name`, instead of what ran under it.
-    pub(crate) fn start(&mut self, name: &str, words: &[&str]) {
+    /// Starts a command in the background, and first kills any earlier process with this name.
+    pub(crate) fn start(&mut self, name: &str, args: &[&str]) {
         self.kill(name);
         let talk = File::create(self.path(&format!("{name}.log"))).expect("a file");
         let started = self
-            .command(words)
+            .command(args)
             .stdout(Stdio::null())
             .stderr(talk)
             .spawn();
-        let words = words.iter().map(ToString::to_string).collect();
+        let args = args.iter().map(ToString::to_string).collect();
         self.running
-            .insert(name.into(), (started.expect("it starts"), words));
+            .insert(name.into(), (started.expect("the process starts"), args));
     }
 
     pub(crate) fn share(&mut self, more: &[&str]) {
@@ -132,14 +129,14 @@ impl Rig {
         ]
     }
 
-    /// Ends it as `kill -9` does, if it runs; gives its words.
+    /// Kills the process with SIGKILL if it is running, and returns its arguments.
     pub(crate) fn kill(&mut self, name: &str) -> Vec<String> {
-        let Some((mut child, words)) = self.running.remove(name) else {
+        let Some((mut child, args)) = self.running.remove(name) else {
             return Vec::new();
         };
-        child.kill().ok(); // it may have ended
-        child.wait().expect("it ends");
-        words
+        child.kill().ok(); // It may already have exited.
+        child.wait().expect("the process exits");
+        args
     }
 
     pub(crate) fn kill_all(&mut self) {
@@ -151,12 +148,14 @@ impl Rig {
     /// Returns the name of a program that has ended by itself, if there is one.
     pub(crate) fn ended(&mut self) -> Option<String> {
         let mut all = self.running.iter_mut();
-        all.find_map(|(name, (child, _))| child.try_wait().expect("ours").map(|_| name.clone()))
+        all.find_map(|(name, (child, _))| {
+            child.try_wait().expect("we own it").map(|_| name.clone())
+        })
     }
 
     pub(crate) fn restart(&mut self, name: &str) {
-        let words = self.kill(name);
-        self.start(name, &words.iter().map(String::as_str).collect::<Vec<_>>());
+        let args = self.kill(name);
+        self.start(name, &args.iter().map(String::as_str).collect::<Vec<_>>());
     }
 
     pub(crate) fn id(&self, name: &str) -> u32 {
@@ -167,55 +166,50 @@ impl Rig {
         fs::read_to_string(self.path(&format!("{name}.log"))).unwrap_or_default()
     }
 
-    /// Waits until it has said `what`.
+    /// Waits until the log of the process contains `what`.
     pub(crate) fn hear(&mut self, name: &str, what: &str) {
         self.until(what, |rig| rig.said(name).contains(what));
     }
 
-    /// Waits until it stops with exit code 1; gives what it said.
+    /// Waits until the process exits with code 1, and returns its log.
     pub(crate) fn stopped(&mut self, name: &str) -> String {
         let (mut child, _) = self.running.remove(name).expect("it was started");
-        let start = Instant::now();
-        while child.try_wait().expect("ours").is_none() && start.elapsed() < LIMIT {
-            self.rest();
-        }
-        child.kill().ok(); // it has ended, unless the test fails
-        assert_eq!(child.wait().expect("it ends").code(), Some(1), "{name}");
+        try_until(LIMIT, || child.try_wait().expect("we own it"));
+        child.kill().ok(); // It is only still running if the wait timed out.
+        assert_eq!(
+            child.wait().expect("the process exits").code(),
+            Some(1),
+            "{name}"
+        );
         self.said(name)
     }
 
-    /// Asks again until `look` sees it; whatever runs must go on running meanwhile.
-    pub(crate) fn until(&mut self, what: &str, mut look: impl FnMut(&Self) -> bool) {
-        let start = Instant::now();
-        while !look(self) {
-            if let Some(name) = self.ended() {
-                panic!("{name} has ended: {}", self.said(&name));
+    /// Calls `poll` until it returns true. Fails if a background process exits in the meantime.
+    pub(crate) fn until(&mut self, what: &str, mut poll: impl FnMut(&Self) -> bool) {
+        until(what, || {
+            if poll(self) {
+                return Some(());
             }
-            assert!(start.elapsed() < LIMIT, "not seen in time: {what}");
-            self.rest();
-        }
+            let name = self.ended()?;
+            panic!("{name} has exited: {}", self.said(&name));
+        });
     }
 
-    /// Leaves the processor to those who are waited for.
-    fn rest(&self) {
-        self.bob.try_sql("bob", "SELECT pg_sleep(0.03)").ok(); // it may be away
-    }
-
-    /// Waits until `condition` holds at bob's.
+    /// Waits until `condition` is true in Bob's database.
     pub(crate) fn arrives(&mut self, condition: &str) {
         self.until(condition, |rig| rig.bob.comes_true("bob", condition, 1));
     }
 
-    /// Waits until bob's copy of `table` reads as alice's table does.
+    /// Waits until Bob's copy of `table` equals Alice's table.
     pub(crate) fn equal(&mut self, table: &str) {
         let digest = "SELECT md5(coalesce(string_agg(t::text, ',' ORDER BY t::text), '')) FROM";
         let want = self.alice.sql("alice", &format!("{digest} {table} t"));
         self.arrives(&format!("({digest} alice.{table} t) = '{want}'"));
     }
 
-    /// What `apply --check` finds at bob's, and its exit code.
+    /// Runs `apply --check` on Bob's database, and returns its report and exit code.
     pub(crate) fn check(&mut self) -> (Value, Option<i32>) {
-        let words = [
+        let args = [
             "apply",
             &self.bob.url("bob"),
             "--dir",
@@ -224,21 +218,21 @@ impl Rig {
             "-o",
             "json",
         ];
-        let mut told = None;
+        let mut report = None;
         self.until("a check that its member answers", |rig| {
-            let output = rig.command(&words).output().expect("it runs");
+            let output = rig.command(&args).output().expect("the process runs");
             let said = String::from_utf8_lossy(&output.stderr);
             let found = serde_json::from_slice(&output.stdout).ok();
             assert!(found.is_some() || said.contains("try again"), "{said}");
-            told = found.map(|found| (found, output.status.code()));
-            told.is_some()
+            report = found.map(|found| (found, output.status.code()));
+            report.is_some()
         });
-        told.expect("it was waited for")
+        report.expect("it was waited for")
     }
 }
 
 impl Drop for Rig {
-    /// A run that fails shows what its programs said last: the folder goes with it.
+    /// Prints the end of each log if the test failed, because the directory is about to be deleted.
     fn drop(&mut self) {
         self.kill_all();
         for name in ["alice", "share", "apply"]
@@ -255,7 +249,7 @@ impl Drop for Rig {
     }
 }
 
-/// Accounts whose sum is 0, a counter of transactions, and the last thousand numbers that it gave.
+/// Accounts whose sum is 0, a counter of transactions, and a journal of its last thousand values.
 const BANK: &str = "
     CREATE TABLE account (id int PRIMARY KEY, balance bigint NOT NULL, note text);
     INSERT INTO account SELECT id, 0, repeat('x', 40) FROM generate_series(1, 3000) id;
@@ -286,8 +280,8 @@ type Fault = fn(&mut Rig, &mut ChaCha8Rng);
 const FAULTS: [(&str, Fault); 6] = [
     ("share", |rig, _| rig.restart("share")),
     ("apply", |rig, _| rig.restart("apply")),
-    ("a member", |rig, dice| {
-        rig.restart(MEMBERS[dice.random_range(0..4)])
+    ("a member", |rig, rng| {
+        rig.restart(MEMBERS[rng.random_range(0..4)])
     }),
     ("the leader", |rig, _| rig.restart(rig.leader())),
     ("alice's database", |rig, _| crash(&mut rig.alice)),
@@ -299,18 +293,18 @@ fn crash(server: &mut Server) {
     server.start();
 }
 
-/// `pgbench` at alice's, until it is dropped.
+/// A `pgbench` process that writes to Alice's database until it is dropped.
 struct Load(Child);
 
 impl Drop for Load {
     fn drop(&mut self) {
-        self.0.kill().ok(); // it ends with its server
+        self.0.kill().ok(); // It has already exited if its server crashed.
         self.0.wait().ok();
     }
 }
 
 impl Rig {
-    /// Who says that it leads; alice while nobody does.
+    /// Returns the member that reports being the leader, or Alice if none does.
     fn leader(&self) -> &'static str {
         let leads = |member: &&str| {
             let status = run(&mut self.command(&["status", "--dir", member, "-o", "json"]));
@@ -329,7 +323,7 @@ impl Rig {
             .arg("alice")
             .stdout(Stdio::null())
             .stderr(Stdio::null());
-        Load(command.spawn().expect("it starts"))
+        Load(command.spawn().expect("the process starts"))
     }
 
     /// Lets the load run `more` transactions, and returns the number that it has run so far.
@@ -349,12 +343,13 @@ impl Rig {
         }
     }
 
-    /// Shares a bank under load, from the first copy on, and kills one thing after the other for
-    /// as long as `goes_on` says, each kind first. Then the tables must be equal, and each
-    /// transaction applied once. Gives the faults by kind, and the transactions.
+    /// Shares the bank's tables under load, and injects faults while `goes_on` returns true: first
+    /// one of each kind, and then random ones. Afterwards, checks that the tables are equal and
+    /// that each transaction was applied once. Returns the number of faults of each kind and the
+    /// number of transactions.
     pub(crate) fn storm(
         &mut self,
-        (dice, per_second): (&mut ChaCha8Rng, u32),
+        (rng, per_second): (&mut ChaCha8Rng, u32),
         mut goes_on: impl FnMut(usize) -> bool,
     ) -> (BTreeMap<&'static str, usize>, u64) {
         self.alice.sql("alice", BANK);
@@ -364,17 +359,17 @@ impl Rig {
         let permitted = PERMITTED_SECONDS * per_second;
         for round in (0..).take_while(|round| goes_on(*round)) {
             // Two faults may follow each other before anything has recovered.
-            if round % 2 == 0 || dice.random() {
-                let ahead = self.permit(permitted) + dice.random_range(1..u64::from(per_second));
+            if round % 2 == 0 || rng.random() {
+                let ahead = self.permit(permitted) + rng.random_range(1..u64::from(per_second));
                 self.catch_up(ahead);
                 let whole = "SELECT sum(balance), (SELECT count(*) FROM alice.journal) \
                     = (SELECT least(count, 1000) FROM alice.counter) FROM alice.account";
                 assert_eq!(self.bob.sql("bob", whole), "0|t", "whole transactions");
             }
             self.permit(permitted);
-            let any = FAULTS[dice.random_range(0..FAULTS.len())];
+            let any = FAULTS[rng.random_range(0..FAULTS.len())];
             let (name, fault) = FAULTS.get(round).copied().unwrap_or(any);
-            fault(self, dice);
+            fault(self, rng);
             *counts.entry(name).or_default() += 1;
             if name == "alice's database" {
                 load = self.load(per_second);

@@ -260,10 +260,9 @@ async fn rust_keyrings(clients: [Client; 3]) {
 
 /// Returns an agreement as soon as a member proves it.
 async fn agreement_of(client: &Client, id: Digest) -> Agreement {
-    loop {
+    consortium_testing::until_async("the agreement", async || {
         let mut page = client.agreement(id).await.expect("it is proved");
-        if let Some(agreement) = page.answer.agreements.pop() {
-            return agreement;
-        }
-    }
+        page.answer.agreements.pop()
+    })
+    .await
 }

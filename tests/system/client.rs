@@ -72,10 +72,11 @@ async fn what_a_client_wrote_it_reads_back_with_a_proof() {
             .submit(put, Wait::Durable)
             .await
             .expect("it executes");
-        let mut held = client.get(key.as_bytes()).await.expect("it is proved");
-        while held.height < told.height {
-            held = client.get(key.as_bytes()).await.expect("it is proved");
-        }
+        let held = consortium_testing::until_async("a state with the put", async || {
+            let held = client.get(key.as_bytes()).await.expect("it is proved");
+            (held.height >= told.height).then_some(held)
+        })
+        .await;
         assert_eq!(held.value.as_deref(), Some(&b"paid"[..]));
         fs::write(place.path("order.proof"), held.proof.to_json()).expect("written");
         let verify = ["verify", "--genesis", "ledger/genesis.json", "--proof"];

@@ -12,10 +12,10 @@ use std::time::Duration;
 use crate::support::{Place, code, err, want_checkpoint};
 use consortium::api::{OverlayMember, UserEventOrder};
 use consortium::client::{Api, AskError};
+use consortium_testing::until_async;
 use serde_json::json;
-use tokio::time::{interval, timeout};
 
-/// How long a state is waited for; far above what it takes on a busy machine.
+/// The timeout of a request, which is far above what a busy machine needs.
 const LIMIT: Duration = Duration::from_secs(90);
 
 fn words(line: &str) -> Vec<&str> {
@@ -42,27 +42,13 @@ fn setting(place: &Place, member: &str, key: &str) -> String {
     settings[key].as_str().expect("text").into()
 }
 
-/// Asks again, ten times a second, until `look` sees it.
-async fn until<T>(what: &str, look: impl AsyncFn() -> Option<T>) -> T {
-    let mut ticks = interval(Duration::from_millis(100));
-    let looking = async {
-        loop {
-            ticks.tick().await;
-            if let Some(seen) = look().await {
-                return seen;
-            }
-        }
-    };
-    timeout(LIMIT, looking).await.expect(what)
-}
-
 /// Waits until `api` knows the member `name` so.
 async fn knows(api: &Api, name: &str, what: &str, is_so: impl Fn(&OverlayMember) -> bool) {
     let look = async || {
         let mut members = api.overlay(LIMIT).await.ok()?.members.into_iter();
         members.find(|member| member.name == name && is_so(member))
     };
-    until(what, look).await;
+    until_async(what, look).await;
 }
 
 /// Waits until the series that begins with `name` is above zero.
@@ -72,7 +58,7 @@ async fn counts(api: &Api, name: &str) {
         let line = metrics.lines().find(|line| line.starts_with(name))?;
         (!line.ends_with(" 0")).then_some(())
     };
-    until(name, look).await;
+    until_async(name, look).await;
 }
 
 #[tokio::test]
@@ -179,7 +165,7 @@ async fn events(place: &Place, apis: &[Api; 4]) {
                 .ok()
                 .filter(|heard| heard.next > 1)
         };
-        let heard = until("both events", look).await.events.into_iter();
+        let heard = until_async("both events", look).await.events.into_iter();
         let mut heard: Vec<_> = heard
             .map(|one| [one.member_name, one.name, one.text])
             .collect();
@@ -263,7 +249,7 @@ async fn a_member_that_fetches_a_checkpoint_is_on_the_overlay_meanwhile() {
     counts(&dave, "consortium_bootstrapping").await;
 
     let _others = ["bob", "carol"].map(start);
-    until("it serves", async || {
+    until_async("it serves", async || {
         dave.is_ready(LIMIT).await.then_some(())
     })
     .await;

@@ -3,7 +3,6 @@
 //! The guide consists of shell commands, so the scenario is the shell script `production/follow`.
 //! It can also be run by hand, with the path of the program as its argument.
 
-use std::io::{self, Write as _};
 use std::process::{Command, Stdio};
 
 /// The status with which the script reports that this machine cannot provide its namespaces.
@@ -25,8 +24,7 @@ fn four_organisations_that_follow_the_guide_run_a_ledger_that_only_they_can_use(
     let steps = String::from_utf8_lossy(&output.stdout);
     let errors = String::from_utf8_lossy(&output.stderr);
     if output.status.code() == Some(UNAVAILABLE) {
-        // This bypasses the capture of output, so that `./test` sees it and fails.
-        writeln!(io::stderr(), "skipped: the production guide: {errors}").expect("written");
+        consortium_testing::skip(&format!("the production guide: {errors}"));
         return;
     }
     assert!(

@@ -5,7 +5,6 @@
 //! Holds: nothing is written into the checkout, and nothing is fetched.
 //! Elsewhere: the tests themselves (`clients/python/tests`).
 
-use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -24,9 +23,7 @@ impl Checkout {
         let installed = Path::new(ROOT).join("target/servers/python/bin/python");
         let python = std::env::var_os("TEST_PYTHON").map_or(installed, PathBuf::from);
         if !python.exists() {
-            let told = "skipped: Python with the client's tools is not installed (./test)";
-            // Past the capture of a test that passes.
-            writeln!(std::io::stderr(), "{told}").expect("somebody listens");
+            consortium_testing::skip("Python with the client's tools is not installed");
             return None;
         }
         let folder = tempfile::tempdir().expect("a folder");

@@ -246,14 +246,13 @@ async fn round(client: &Client, value: usize) -> Page {
         .transact((0..6).fold(Transaction::default(), put))
         .await;
     let height = told.expect("it executes").height;
-    loop {
+    consortium_testing::until_async("a page with the puts", async || {
         let page = client
             .query(Query::List(Range::of("k"), None).limited(2))
             .await;
-        if let Some(page) = Some(page.expect("it is proved")).filter(|it| it.height >= height) {
-            return page;
-        }
-    }
+        Some(page.expect("it is proved")).filter(|page| page.height >= height)
+    })
+    .await
 }
 
 /// The values of `page` and those after it, and whether the last one looked back.

@@ -6,7 +6,7 @@
 //! Elsewhere: hand-over under every fault (`simulate --rotation-blocks`).
 
 use std::fs::{self, File};
-use std::io::{ErrorKind, Write, stderr};
+use std::io::ErrorKind;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::process::Stdio;
@@ -85,11 +85,7 @@ fn an_old_secret_is_in_no_memory_of_a_member_that_runs() {
     let mut old = vec![secret(&path)];
     match remembers(process, &old[0]) {
         None => {
-            let test = "an_old_secret_is_in_no_memory_of_a_member_that_runs";
-            let told = "this system shows nobody's memory (as root, or with \
-                        kernel.yama.ptrace_scope=0, it does)";
-            // Past the capture of a test that passes.
-            writeln!(stderr(), "skipped: {test}: {told}").expect("somebody listens");
+            consortium_testing::skip("reading a child's memory needs root or ptrace_scope below 2");
             return;
         }
         Some(is_there) => assert!(is_there, "the scan finds what is there"),

@@ -4,6 +4,7 @@
 //! without a pause would take the processor from the members that it waits for. This is the only
 //! test code that may sleep, so that no test relies on a fixed delay instead of a condition.
 
+use std::io::{self, Write};
 use std::time::{Duration, Instant};
 
 /// The default deadline, which is far above what a busy machine needs.
@@ -19,6 +20,16 @@ const PAUSE_MAX: Duration = Duration::from_millis(200);
 pub fn tiered<T>(quick: T, long: T) -> T {
     let is_long = std::env::var_os("TEST_LONG").is_some_and(|value| value == "1");
     if is_long { long } else { quick }
+}
+
+/// Reports that a test cannot run on this machine. Under `./test`, which installs everything that
+/// the tests need, this fails the test.
+#[track_caller]
+pub fn skip(reason: &str) {
+    let is_allowed = std::env::var_os("TEST_NO_SKIP").is_none();
+    assert!(is_allowed, "this test cannot run: {reason}");
+    // `eprintln!` would be captured, and the output of a test that passes is not shown.
+    writeln!(io::stderr(), "skipped: {reason}").expect("standard error is open");
 }
 
 /// Calls `poll` until it returns a value, and panics with `what` after [`LIMIT`].

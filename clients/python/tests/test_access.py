@@ -10,6 +10,7 @@ import subprocess
 import sys
 import tempfile
 import threading
+import time
 import traceback
 import unittest
 import warnings
@@ -277,7 +278,7 @@ class Access(Guarded):
         height = alice.get("any").height
         for entry in self.credentials():
             while self.connect([entry]).get("any").height < height:
-                pass
+                time.sleep(0.05)
         self.enterContext(warnings.catch_warnings(action="error", category=StaleWarning))
         self.assertIsNone(self.connect(credentials).get("mine/gone").value)
         self.assertEqual(self.connect(credentials).get("mine/kept").value, b"1")

@@ -3,6 +3,7 @@
 import json
 import pickle
 import signal
+import time
 import warnings
 
 from consortium import Client, Error, Genesis, Key, Refused, StaleWarning, Unreachable
@@ -58,7 +59,7 @@ class Lies(Ledger):
         """Waits until each member has certified that block."""
         for url in self.urls:
             while self.client([url]).get("any").height < height:
-                pass
+                time.sleep(0.05)
 
     def test_old_proofs_bring_no_plain_value_into_a_forgettable_space(self) -> None:
         old: dict[str, bytes] = {}

@@ -139,12 +139,12 @@ pub(super) async fn put_bytes(
 
 /// Submits again as long as the member is busy, as clients do.
 pub(super) async fn admitted(handle: &Handle, group: SignedGroup, promise: Promise) -> Settlement {
-    loop {
-        match handle.submit(group.clone(), promise).await {
-            Err(Refused::Denied(Denied::Busy { .. })) => tokio::task::yield_now().await,
-            settled => return settled.expect("admitted"),
-        }
-    }
+    let handle = handle.clone();
+    let submit = async move || match handle.submit(group.clone(), promise).await {
+        Err(Refused::Denied(Denied::Busy { .. })) => None,
+        settled => Some(settled.expect("admitted")),
+    };
+    consortium_testing::until_async("the member to admit the group", submit).await
 }
 
 /// Waits until `node` has executed at least `count` transactions.

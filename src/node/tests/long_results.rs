@@ -67,15 +67,15 @@ async fn read_on_every_route(handle: Handle) {
     let (stop, stopped) = tokio::sync::oneshot::channel::<()>();
     let shutdown = async { _ = stopped.await };
     let server = tokio::spawn(api::serve(listener, Arc::new(handle.clone()), shutdown));
-    let answers: ProvedAnswers = loop {
+    let response = consortium_testing::until_async("a response other than busy", async || {
         let request = reqwest::Client::new().post(format!("http://{address}/v1/transactions"));
         let request = request.header("content-type", "application/octet-stream");
         let response = request.body(codec::encode(&group(&handle))).send().await;
         let response = response.expect("a response");
-        if response.status() != 429 {
-            break response.json().await.expect("answers");
-        }
-    };
+        (response.status() != 429).then_some(response)
+    })
+    .await;
+    let answers: ProvedAnswers = response.json().await.expect("answers");
     drop(stop);
     server.await.expect("the server stops");
 

@@ -153,10 +153,11 @@ async fn a_running_member_that_reads_a_damaged_page_restarts_and_loses_nothing()
     damage_pages(&dir);
     let (handle, group) = (node.handle(), puts(&node, 2));
     let submit = async {
-        let submit = || handle.submit(group.clone(), Promise::Durable);
-        while let Err(Refused::Denied(Denied::Busy { .. })) = submit().await {
-            tokio::task::yield_now().await;
-        }
+        consortium_testing::until_async("a response other than busy", async || {
+            let response = handle.submit(group.clone(), Promise::Durable).await;
+            (!matches!(response, Err(Refused::Denied(Denied::Busy { .. })))).then_some(())
+        })
+        .await;
         node.wait().await;
     };
     tokio::time::timeout(PATIENCE, submit)

@@ -2,7 +2,6 @@
 
 use std::fs;
 use std::path::PathBuf;
-use std::time::Duration;
 
 use consortium_api::{ForgettableHost, Host, Refusal, Wait};
 use consortium_blocks::{BatchRef, Parameters, SignedGroup, Transaction};
@@ -30,16 +29,7 @@ struct Ledger {
 }
 
 pub(super) async fn until<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
-    let mut ticks = tokio::time::interval(Duration::from_millis(20));
-    let found = tokio::time::timeout(PATIENCE, async {
-        loop {
-            ticks.tick().await;
-            if let Some(found) = look() {
-                return found;
-            }
-        }
-    });
-    found.await.expect(what)
+    consortium_testing::until_async(what, async || look()).await
 }
 
 impl Ledger {

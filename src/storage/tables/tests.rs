@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::io::{self, Write};
+use std::io;
 use std::path::Path;
 use std::process::Command;
 use std::sync::{Arc, Mutex};
@@ -567,11 +567,11 @@ fn syncs_seen(act: &str) -> Option<usize> {
     Some(text[from..to].lines().filter(is_sync).count())
 }
 
-/// Says that `test` was left out for want of a trace, past the capture of a test that passes.
+/// Reports that `test` is skipped, because system calls cannot be traced.
 fn untraced(test: &str) {
-    let told = "system calls cannot be traced here (apt-get install strace; in a container \
-                --cap-add SYS_PTRACE)";
-    writeln!(io::stderr(), "skipped: {test}: {told}").expect("somebody listens");
+    consortium_testing::skip(&format!(
+        "{test} needs strace, and in a container --cap-add SYS_PTRACE"
+    ));
 }
 
 /// Not a test: what `syncs_seen` runs under the trace.

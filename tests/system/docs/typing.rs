@@ -7,7 +7,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::fs;
-use std::io::{self, Write as _};
 use std::os::unix::fs::symlink;
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
@@ -112,9 +111,7 @@ pub(crate) fn run_page(name: &str, page: &str) -> String {
     for program in ["curl", "python3"] {
         let is_there = || Command::new(program).arg("--version").output().is_ok();
         if has_word(&script, program) && !is_there() {
-            // Past the capture of a test that passes.
-            let told = writeln!(io::stderr(), "skipped: {name}: {program} is not installed");
-            told.expect("somebody listens");
+            consortium_testing::skip(&format!("{name}: {program} is not installed"));
             return String::new();
         }
     }
