@@ -8,7 +8,23 @@ as_root() {
 
 # Installs Debian packages if a program is missing: install PROGRAM PACKAGE...
 install() {
-    need "$1" || { as_root apt-get update && as_root apt-get install -y "${@:2}"; }
+    need "$1" || install_packages "${@:2}"
+}
+
+install_packages() {
+    echo "Installing the Debian packages $*."
+    update_package_lists "$@"
+    as_root env DEBIAN_FRONTEND=noninteractive apt-get install -qq -y "$@"
+}
+
+# Updates apt's lists once in each run. The arguments are the packages that are needed.
+update_package_lists() {
+    if ! need apt-get; then
+        echo "error: this system has no apt. Install its equivalent of these packages: $*" >&2
+        exit 1
+    fi
+    [ -n "${has_package_lists:-}" ] || as_root apt-get update -qq
+    has_package_lists=yes
 }
 
 # Installs Cargo and a C compiler if they are missing.
@@ -18,6 +34,7 @@ install_toolchain() {
     need cargo || [ ! -f "$HOME/.cargo/env" ] || . "$HOME/.cargo/env"
     if ! need cargo; then
         install curl curl ca-certificates
+        echo "Installing Rust into $HOME/.cargo."
         curl --proto '=https' --tlsv1.2 -sSf https://sh.rustup.rs | sh -s -- -y --profile minimal
         # shellcheck disable=SC1091
         . "$HOME/.cargo/env"
@@ -32,7 +49,8 @@ servers=$PWD/target/servers
 # Installing the package would start a service.
 unpack() {
     need "$2" && return
-    as_root apt-get update
+    echo "Unpacking the Debian package $3 into $servers/$1."
+    update_package_lists "$3"
     mkdir -p "$servers/$1"
     (cd "$servers/$1" && rm -f "$3"_*.deb && apt-get download "$3" && dpkg -x "$3"_*.deb .)
 }
@@ -40,10 +58,24 @@ unpack() {
 # Creates the virtual environment $1 with the listed packages, unless it has the program $2.
 python_with() {
     [ -x "$servers/$1/bin/$2" ] && return
-    python3 -c 'import ensurepip' 2>/dev/null ||
-        { as_root apt-get update && as_root apt-get install -y python3-venv; }
+    echo "Installing ${*:3} into $servers/$1."
+    python3 -c 'import ensurepip' 2>/dev/null || install_packages python3-venv
     python3 -m venv "$servers/$1"
     "$servers/$1/bin/pip" install --quiet --disable-pip-version-check "${@:3}"
+}
+
+# Installs the test runner. Compiling it takes minutes, so its makers' binary is tried first.
+install_nextest() {
+    PATH=$servers/nextest/bin:$PATH
+    cargo nextest show-config version >/dev/null 2>&1 && return
+    local version=0.9.143
+    local url
+    url=https://get.nexte.st/$version/$(uname -m)-unknown-linux-gnu.tar.gz
+    echo "Installing cargo-nextest into $servers/nextest."
+    install curl curl ca-certificates
+    mkdir -p "$servers/nextest/bin"
+    curl --proto '=https' -LsSf "$url" | tar -xzf - -C "$servers/nextest/bin" ||
+        cargo install --locked --debug --force --root "$servers/nextest" "cargo-nextest@$version"
 }
 
 # Installs the dependencies of the Python client, its linter and its type checker.
@@ -58,6 +90,7 @@ install_javascript_tools() {
     install npm npm
     local tools=$servers/lint
     cmp -s .ci/scripts/package.json "$tools/package.json" && return
+    echo "Installing ESLint and TypeScript into $tools."
     rm -rf "$tools" && mkdir -p "$tools.new"
     cp .ci/scripts/package.json "$tools.new"
     npm install --silent --no-fund --no-audit --prefix "$tools.new"

@@ -300,45 +300,6 @@ fn faults_read_back_as_they_are_written() {
     assert!("bogus".parse::<Faults>().is_err());
 }
 
-/// Runs what the environment asks for and prints it.
-#[test]
-#[ignore = "explores; run by hand with SIM_FIRST, _COUNT, _STEPS, _MEMBERS, _FAULTS, _VILLAIN"]
-fn explore() {
-    let number = |name: &str, or: u64| {
-        std::env::var(name).map_or(or, |text| text.parse().expect("a number"))
-    };
-    let faults = std::env::var("SIM_FAULTS").unwrap_or("all".into());
-    let options = Options {
-        seed: number("SIM_FIRST", 0),
-        members: usize::try_from(number("SIM_MEMBERS", 4)).expect("a number"),
-        steps: number("SIM_STEPS", 6_000),
-        faults: faults.parse().expect("faults"),
-        villain: std::env::var("SIM_VILLAIN")
-            .ok()
-            .map(|name| name.parse().expect("a villain")),
-        ..Options::default()
-    };
-    let summary = run_many(&options, number("SIM_COUNT", 10), 2, &|report| {
-        println!(
-            "{} steps {} sim {:.1} wall {:.2} blocks {} reg {} {:?}",
-            report.seed,
-            report.steps,
-            report.simulated_seconds,
-            report.wall_seconds,
-            report.blocks,
-            report.regencies,
-            report.faults
-        );
-        for violation in &report.violations {
-            println!("   {}: {}", violation.oracle, violation.what);
-        }
-    });
-    println!(
-        "{} blocks, {:.1} s simulated in {:.1} s",
-        summary.blocks, summary.simulated_seconds, summary.wall_seconds
-    );
-}
-
 /// BFT-SMaRt came to a livelock after one node was cut off and came back.
 #[test]
 fn each_member_cut_off_in_turn_stops_nobody_else() {
@@ -382,7 +343,6 @@ fn a_member_that_is_heard_and_hears_nothing_stops_nobody() {
 }
 
 #[test]
-#[ignore = "a hunt: `cargo test --workspace -- --ignored planted every_bug`"]
 fn ten_of_the_planted_bugs_break_a_rule_within_five_short_worlds() {
     let quick = [
         Mutant::SmallQuorum,
@@ -404,7 +364,6 @@ fn ten_of_the_planted_bugs_break_a_rule_within_five_short_worlds() {
 }
 
 #[test]
-#[ignore = "a hunt: `cargo test --workspace -- --ignored planted every_bug`"]
 fn planted_bugs_in_the_code_shared_with_real_members_are_found() {
     let plants = [
         Mutant::SendOvertakesSave,
@@ -511,7 +470,6 @@ fn links_of_leaders_that_flap_for_minutes_change_few_regencies_and_then_none() {
 }
 
 #[test]
-#[ignore = "a hunt: `cargo test --workspace -- --ignored planted every_bug`"]
 fn planted_bugs_that_need_the_network_are_found_where_it_does_nothing_else() {
     let subtle = [
         Mutant::LowestLock,

@@ -84,19 +84,18 @@ fn one_height_holds_in_two_regencies() {
 }
 
 #[test]
-#[ignore = "minutes: `docs/internals/figures.md` has the command and what it gave"]
+#[ignore = "takes minutes"]
 fn one_height_holds_in_three_regencies() {
     explore_all(&[2], 2);
 }
 
 #[test]
-#[ignore = "minutes: `docs/internals/figures.md` has the command and what it gave"]
+#[ignore = "takes minutes"]
 fn two_heights_hold_in_two_regencies() {
     explore_all(&[1, 1], 1);
 }
 
 #[test]
-#[ignore = "a hunt: `cargo test --workspace -- --ignored planted every_bug`"]
 fn every_bug_that_breaks_the_rules_is_found() {
     let (one, two): (&[u64], &[u64]) = (&[2], &[1, 1]);
     let cases = [

@@ -146,7 +146,6 @@ fn no_act_begins_that_could_leave_a_committee_with_too_many_suspects() {
 }
 
 #[test]
-#[ignore = "a hunt: `cargo test --workspace -- --ignored planted every_bug`"]
 fn planted_bugs_of_hand_overs_break_a_rule_within_a_few_worlds() {
     let plants = [
         Mutant::AnyCall,

@@ -94,7 +94,6 @@ fn every_engine_orders_across_a_switch() {
 }
 
 #[test]
-#[ignore = "a hunt: `cargo test --workspace -- --ignored planted every_bug`"]
 fn planted_bugs_in_the_switch_are_found() {
     let plants = crate::mutant_hunt::OF_UPGRADES;
     assert_all_found(&upgrading(1, "loss"), plants, 200);

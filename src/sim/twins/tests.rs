@@ -73,7 +73,6 @@ fn a_seat_that_is_only_asked_learns_that_it_lags() {
 }
 
 #[test]
-#[ignore = "a hunt: `cargo test --workspace -- --ignored planted every_bug`"]
 fn planted_bugs_of_the_ordering_rules_are_found_in_two_rounds() {
     for plant in [
         Mutant::SmallQuorum,
