@@ -21,6 +21,7 @@ pub mod map;
 mod read;
 pub mod records;
 mod registry;
+mod services;
 mod store;
 mod tree;
 mod usage;
@@ -43,9 +44,10 @@ pub use self::kv::{Handled, Handler, State};
 pub use self::read::ReadError;
 #[doc(hidden)]
 pub use self::records::Image;
-#[doc(hidden)]
-pub use self::registry::code_name;
 pub use self::registry::{Plugin, Registration, Registry, RegistryError};
+#[doc(hidden)]
+pub use self::registry::{code_name, offers};
+pub use self::services::{KeyAccess, Service};
 #[doc(hidden)]
 pub use self::store::{PageAddress, Paged, Pieces, PutEntry, SavedEntries, SavedEntry};
 pub use self::store::{Store, Stored};
@@ -94,6 +96,19 @@ pub struct Snapshot {
     pub chunks: Box<dyn Iterator<Item = Bytes> + Send>,
 }
 
+/// The result of a dry run.
+#[doc(hidden)]
+#[derive(Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Tried {
+    /// The outcome that the operation would have.
+    pub outcome: Outcome,
+    /// The keys on which the outcome depends.
+    pub keys: Vec<Bytes>,
+    /// The key of the operation whose check failed. The text of the outcome does not name it.
+    pub failed_key: Option<Bytes>,
+}
+
 /// An immutable view of one state, which any thread can read while execution continues.
 pub trait Reader: Send + Sync {
     /// Returns the height of the last block that this state includes.
@@ -136,12 +151,33 @@ pub trait Reader: Send + Sync {
         0
     }
 
+    /// Returns the keys and prefixes whose values a rejected write to `keys` could reveal in this
+    /// state, beyond those in [`Application::key_access`]. In `records`, a space's rules can do so.
+    ///
+    /// A token must be allowed to read them to submit such a write, or to see its rejection. The
+    /// method should not read the disk.
+    fn revealed_by_writes(&self, keys: &[Bytes]) -> Vec<Bytes> {
+        let _ = keys;
+        Vec::new()
+    }
+
     /// Returns the outcome that the only operation of `block` would have in this state, and the
     /// keys on which it depends. Returns `None` if the application cannot try that operation.
     #[doc(hidden)]
     fn dry_run(&self, block: &Block<'_>, signers: &Signers) -> Option<(Outcome, Vec<Bytes>)> {
         let _ = (block, signers);
         None
+    }
+
+    /// Like [`Reader::dry_run`], but can also tell which key failed. Members call this method.
+    #[doc(hidden)]
+    fn try_write(&self, block: &Block<'_>, signers: &Signers) -> Option<Tried> {
+        let (outcome, keys) = self.dry_run(block, signers)?;
+        Some(Tried {
+            outcome,
+            keys,
+            failed_key: None,
+        })
     }
 
     /// Returns each account's use of the resources that the application divides between the
@@ -279,6 +315,21 @@ pub trait Application: Send + Sync {
     fn keys(&self, operation: &[u8]) -> Vec<Bytes> {
         let _ = operation;
         Vec::new()
+    }
+
+    /// Returns the keys that `operation` reads and writes, for [`Service::PrefixTokens`].
+    ///
+    /// It can be called with any bytes. If it returns `None`, the operation could reveal anything,
+    /// so only a token with the scope `read` may submit or see it.
+    fn key_access(&self, operation: &[u8]) -> Option<KeyAccess> {
+        let _ = operation;
+        None
+    }
+
+    /// Returns whether members should provide `service`. The answer must not depend on the state.
+    fn offers(&self, service: Service) -> bool {
+        let _ = service;
+        false
     }
 
     /// Returns an example operation in JSON that succeeds on a new ledger. It is shown to users who

@@ -3,7 +3,7 @@
 //! Other crates add applications with `inventory::submit!`. The built-in ones are also registered
 //! explicitly, because the linker can drop code that nothing references.
 
-use super::{Application, kv, records};
+use super::{Application, Service, kv, records};
 
 /// An application that a genesis file can select.
 #[derive(Debug)]
@@ -49,6 +49,13 @@ impl Registry {
 
 fn submitted() -> impl Iterator<Item = &'static Plugin> {
     inventory::iter::<Registration>().map(|Registration(plugin)| *plugin)
+}
+
+/// Returns whether this program has an application called `name` that offers `service`.
+#[doc(hidden)]
+pub fn offers(name: &str, service: Service) -> bool {
+    let mut plugins = BUILT_IN.into_iter().chain(submitted());
+    plugins.any(|plugin| plugin.name == name && (plugin.make)().offers(service))
 }
 
 /// Returns the name of a result code. If the program includes a third-party application, only code

@@ -38,7 +38,7 @@ impl Analysis<'_> {
         }
     }
 
-    fn collect_key(&self, key: &Node, uses_contents: bool, reads: &mut Vec<Read>) {
+    pub(crate) fn collect_key(&self, key: &Node, uses_contents: bool, reads: &mut Vec<Read>) {
         if let Node::Conditional(parts) = key {
             self.collect_key(&parts[1], uses_contents, reads);
             self.collect_key(&parts[2], uses_contents, reads);

@@ -4,9 +4,11 @@ use std::fmt::Write;
 
 use crate::context::Context;
 use crate::evaluate::Evaluator;
+use crate::mentions::{collect_signers, uses_key_name};
 use crate::parser::parse;
 use crate::reads::{Analysis, Read};
 use crate::rejection::{Reason, Rejection};
+use crate::revealed::Revealed;
 use crate::source::SourceErrorKind::{Limit, Syntax};
 use crate::source::{Problem, SourceError, is_deceptive};
 use crate::steps::Steps;
@@ -53,6 +55,12 @@ impl Rule {
     /// fails if the value is hidden.
     pub fn uses_contents(&self) -> bool {
         self.root.uses_contents()
+    }
+
+    /// Returns whether the rule examines `key`, which ends in a hash if the space hides its names.
+    #[doc(hidden)]
+    pub fn uses_key_name(&self) -> bool {
+        uses_key_name(&self.root)
     }
 
     pub(crate) fn check(&self, evaluator: &mut Evaluator<'_>) -> Result<(), Reason> {
@@ -158,6 +166,33 @@ impl RuleSet {
         reads.sort();
         reads.dedup();
         reads
+    }
+
+    /// Returns what the rules can reveal to a writer, if they belong to the space with this prefix.
+    #[doc(hidden)]
+    pub fn revealed(&self, space: &[u8]) -> Revealed {
+        let (mut revealed, literals) = (Revealed::default(), &self.literals);
+        for (rule, Rule { root, .. }) in self.rules.iter().enumerate() {
+            let analysis = Analysis {
+                rule,
+                literals,
+                space,
+            };
+            revealed.add(&analysis, root);
+        }
+        revealed
+    }
+
+    /// Returns each rule with the literal names that it passes to `signed`, in ascending order.
+    #[doc(hidden)]
+    pub fn signers(&self) -> impl Iterator<Item = (&Rule, Vec<&str>)> {
+        self.rules.iter().map(|rule| {
+            let mut names = Vec::new();
+            collect_signers(&rule.root, &self.literals, &mut Vec::new(), &mut names);
+            names.sort_unstable();
+            names.dedup();
+            (rule, names)
+        })
     }
 
     /// Checks one write. Use the same `steps` for all the writes of an operation.

@@ -31,8 +31,8 @@ use self::view::View;
 use super::map::{Edit, KEY, Map, MapProof, VALUE, key_path, value_digest};
 pub use super::map::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use super::{
-    Application, Block, Change, CheckError, Chunks, Executed, Outcome, Plugin, QueryError, Reader,
-    Registration, RestoreError, Snapshot, TableEntries, VerifyError,
+    Application, Block, Change, CheckError, Chunks, Executed, KeyAccess, Outcome, Plugin,
+    QueryError, Reader, Registration, RestoreError, Service, Snapshot, TableEntries, VerifyError,
 };
 
 /// The maximum size of the state. Each entry counts as its key and value plus [`ENTRY_BYTES`]. A
@@ -339,6 +339,14 @@ impl Application for Kv {
             .ok()
             .and_then(|read| read.key());
         key.map(Bytes::copy_from_slice).into_iter().collect()
+    }
+
+    fn key_access(&self, operation: &[u8]) -> Option<KeyAccess> {
+        Some(Operation::from_bytes(operation).ok()?.into_key_access())
+    }
+
+    fn offers(&self, service: Service) -> bool {
+        service == Service::PrefixTokens
     }
 
     fn first_operation(&self) -> Option<Value> {

@@ -11,6 +11,9 @@
 //! | `04` | compare-and-set | key, then `00` or `01` and the old value, then the new value |
 //! | `05` | raw | bytes |
 
+use bytes::Bytes;
+
+use super::super::KeyAccess;
 use super::super::map::{KEY, VALUE, VALUE_BYTES_MAX};
 use super::super::read::{Bound, ReadError, check_end, cursor_over, unknown};
 
@@ -77,6 +80,21 @@ impl<'a> Operation<'a> {
         match *self {
             Operation::Get { key } | Operation::CompareAndSet { key, .. } => Some(key),
             Operation::Put { .. } | Operation::Delete { .. } | Operation::Raw { .. } => None,
+        }
+    }
+
+    /// See `Application::key_access`.
+    pub(crate) fn into_key_access(self) -> KeyAccess {
+        let written = match self {
+            Operation::Put { key, .. }
+            | Operation::Delete { key }
+            | Operation::CompareAndSet { key, .. } => Some(key),
+            Operation::Get { .. } | Operation::Raw { .. } => None,
+        };
+        KeyAccess {
+            reads: Vec::from_iter(self.read_key().map(Bytes::copy_from_slice)),
+            writes: Vec::from_iter(written.map(Bytes::copy_from_slice)),
+            later_reads: Vec::new(),
         }
     }
 

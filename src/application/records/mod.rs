@@ -14,106 +14,82 @@
 //!                                 x time key    -> (check this key for expiry)
 //! ```
 //!
-//! From format 3, `budget` enforces quotas with the help of `counters`, and `removals` carries out
-//! removals that take several blocks. That format also adds business rules (`ruled`), confidential
-//! spaces (`confidential`) and agreements (`execute_agreements`), whose rows are `paid` rows.
+//! The source has five layers, each of which imports only from those before it: `encoding`,
+//! `state`, `queries`, `features` and `dispatch`. This file combines them into the application.
 //!
 //! `docs/use/records.md` is the guide, and `docs/reference/records.md` specifies the rules and
 //! encodings. Formats 2 and 3 are frozen, so anything that changes a result or a row must apply
 //! only from a new format. `tests/compatibility` checks that.
 
-mod agreement;
-mod answer;
-mod answer_format_3;
-mod budget;
-mod confidential;
-mod counters;
-mod draft;
-mod dry_run;
-mod execute;
-mod execute_agreements;
-mod execute_spaces;
-mod forgettable;
-mod form;
-mod json;
-mod json_format_3;
-mod operation;
-mod paid;
-mod parameters;
-mod prefetch;
-mod private;
-mod proof;
-mod query;
-mod reader_operations;
-mod reader_rows;
-mod removals;
-mod reserved;
-mod rights;
-mod rows;
-mod rule_checks;
-mod rule_rows;
-mod ruled;
-mod saved;
-mod space;
-mod stored;
-mod view;
-mod waiting;
-#[doc(hidden)]
-pub mod wanted;
+mod dispatch;
+mod encoding;
+mod features;
+mod queries;
+mod state;
 
 #[cfg(test)]
 mod tests;
 
 use std::collections::BTreeMap;
+use std::io;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use consortium_crypto::{Digest, Domain, Hasher};
 use serde_json::Value;
 
-pub use self::agreement::{
+use self::dispatch::dry_run::Derived;
+use self::dispatch::view::{Sealed, View};
+pub use self::encoding::agreement::{
     Agreement, AgreementState, PARTIES_MAX, PROPOSAL_SECONDS_MAX, Party, Proposal,
 };
-use self::budget::{Budget, Limits, Meter};
-pub use self::budget::{KEYS_MAX, OPERATION_WORK, WORK_PER_BYTE};
-use self::counters::{Counters, Tally};
-pub use self::draft::ROWS_BYTES_MAX;
-use self::draft::{Draft, State};
-use self::execute::Step;
-pub use self::forgettable::{digest_in, stand_in};
-pub use self::form::FormError;
-pub use self::operation::{Code, Condition, Operation, SpaceChange, Transaction, code_name};
-pub use self::paid::Stamp;
-pub use self::private::{
+pub use self::encoding::code::{Code, code_name};
+pub use self::encoding::forgettable::{digest_in, stand_in};
+pub use self::encoding::form::FormError;
+pub use self::encoding::operation::{Operation, SpaceChange};
+pub use self::encoding::paid::Stamp;
+pub use self::encoding::private::{
     is_new_in_format_3, needs_reader, plain_private_key, private_key_with_value,
 };
-pub use self::proof::check_answer;
-pub use self::query::{
+pub use self::encoding::query::{
     Answer, Difference, Entry, LIMIT, LIMIT_MAX, Moment, MomentError, Next, Query, Range,
 };
-pub use self::reader_operations::{
+pub use self::encoding::reader_operations::{
     GRANTS_MAX, Grant, NewConfidential, NewSpace, READERS_MAX, ReaderChange,
 };
-pub use self::reader_rows::{AnnouncedKey, ConfidentialSpace, SpaceReader, StoredGrant};
-use self::removals::{Removals, Remover};
-pub use self::reserved::{Effect, TABLES};
-pub use self::rights::SPACES_MAX;
-use self::rights::Spaces;
-pub use self::rows::Version;
-pub use self::rule_rows::RuleVersion;
+pub use self::encoding::reader_rows::{AnnouncedKey, ConfidentialSpace, SpaceReader, StoredGrant};
+pub use self::encoding::rows::Version;
+pub use self::encoding::rule_rows::RuleVersion;
+pub use self::encoding::space::{Keep, Mode, Rules, Space, WRITERS_MAX, Who, WhoError};
+pub use self::encoding::transaction::{Condition, KEYS_MAX, Transaction};
+use self::encoding::{json, private, rows};
+use self::features::budget::{Budget, Limits, Meter};
+pub use self::features::budget::{OPERATION_WORK, WORK_PER_BYTE};
+use self::features::removals::Remover;
+pub use self::features::reserved::{Effect, TABLES};
+use self::features::step::Step;
+use self::queries::proof;
+pub use self::queries::proof::check_answer;
 #[doc(hidden)]
-pub use self::saved::Image;
-pub use self::space::{Keep, Mode, Rules, Space, WRITERS_MAX, Who, WhoError};
-use self::stored::Loaded;
-use self::view::{Sealed, View};
-use super::kv::json::check_error;
-use super::kv::{self, Kv, ROOTS_MAX};
-use super::map::Map;
-use super::tree::{Cache, Piece, Tree};
-use super::{
-    Application, Block, Change, CheckError, Chunks, Executed, LedgerRules, Outcome, Paged, Plugin,
-    Reader, Registration, ResourceUse, RestoreError, Signers, Snapshot, Store, TableEntries, Usage,
-    VerifyError,
+pub use self::queries::wanted;
+use self::state::counters::{Counters, Tally};
+pub use self::state::draft::ROWS_BYTES_MAX;
+use self::state::draft::{Draft, State};
+use self::state::removals::Removals;
+#[doc(hidden)]
+pub use self::state::saved::Image;
+use self::state::saved::reopen;
+pub use self::state::spaces::SPACES_MAX;
+use self::state::spaces::Spaces;
+use self::state::stored::{self, Loaded};
+use crate::kv::json::check_error;
+use crate::kv::{self, Kv, ROOTS_MAX};
+use crate::map::Map;
+use crate::tree::{Cache, Piece, Tree};
+use crate::{
+    Application, Block, Change, CheckError, Chunks, Executed, KeyAccess, LedgerRules, Outcome,
+    Paged, Pieces, Plugin, Reader, Registration, ResourceUse, RestoreError, SavedEntries, Service,
+    Signers, Snapshot, Store, TableEntries, Usage, VerifyError,
 };
 
 /// The plug-in that a genesis file selects with the name `records`.
@@ -233,6 +209,14 @@ impl Records {
             pages: self.pages.take(),
         };
     }
+
+    /// See `Application::counters_digest`.
+    fn hash_counters(&self) -> Digest {
+        let mut hasher = Hasher::new(Domain::State);
+        hasher.update(&self.draft.state.map.bytes().to_le_bytes());
+        self.draft.counters.hash_unerased(&mut hasher);
+        hasher.finish()
+    }
 }
 
 /// The stateless methods, such as `check`, decode the operations that `records` adds
@@ -245,7 +229,7 @@ impl Application for Records {
     fn check_under(&self, rules: LedgerRules, operation: &[u8]) -> Result<(), CheckError> {
         if !rules.has_quotas() && Operation::has_format_3_tag(operation) {
             Err(check_error("this operation requires a ledger of format 3"))
-        } else if rules.has_quotas() && Operation::count_keys(operation) > Some(KEYS_MAX) {
+        } else if rules.has_quotas() && Transaction::count_keys(operation) > Some(KEYS_MAX) {
             Err(check_error(format!(
                 "a transaction can have at most {KEYS_MAX} conditions and changes together, \
                  so split it into smaller ones"
@@ -313,6 +297,7 @@ impl Application for Records {
                 cosigners: &[],
                 signers,
                 returned: &mut returned,
+                failed_key: &mut None,
             };
             step.run(bytes)
         });
@@ -360,7 +345,12 @@ impl Application for Records {
             state: self.draft.state.clone(),
             sealed: self.sealed.clone(),
             usage: self.usage(),
-            derived: Some(dry_run::Derived::of(self)),
+            derived: Some(Derived::of(
+                &self.draft.counters,
+                &self.spaces,
+                &self.removals,
+                self.limits,
+            )),
         })
     }
 
@@ -401,6 +391,23 @@ impl Application for Records {
         }
         let read = Operation::from_bytes(operation);
         read.map_or_else(|_| Kv::new().keys(operation), |read| read.keys())
+    }
+
+    fn key_access(&self, operation: &[u8]) -> Option<KeyAccess> {
+        Some(if Operation::has_records_tag(operation) {
+            Operation::from_bytes(operation).ok()?.into_key_access()
+        } else {
+            kv::Operation::from_bytes(operation).ok()?.into_key_access()
+        })
+    }
+
+    fn offers(&self, service: Service) -> bool {
+        match service {
+            Service::PrefixTokens
+            | Service::Queries
+            | Service::ForgettableValues
+            | Service::ConfidentialSpaces => true,
+        }
     }
 
     fn first_operation(&self) -> Option<Value> {
@@ -456,6 +463,35 @@ impl Application for Records {
 
     fn load(&mut self, entries: TableEntries<'_>, height: u64) -> Result<(), RestoreError> {
         let loaded = stored::load(entries, &mut self.draft.cache)?;
+        self.replace(height, loaded);
+        Ok(())
+    }
+}
+
+impl Paged for Records {
+    fn use_pages(&mut self, store: Arc<dyn Store>) {
+        self.draft.cache = Cache::new(Arc::clone(&store));
+        self.pages = Some(store);
+    }
+
+    fn image(&mut self) -> Option<Image> {
+        self.pages
+            .is_some()
+            .then(|| Image::take(&mut self.draft, false))
+    }
+
+    fn whole_image(&mut self) -> Image {
+        Image::take(&mut self.draft, true)
+    }
+
+    fn pieces(&self, piece_bytes: usize) -> Pieces {
+        Box::new(stored::write(&self.draft.state, self.height, piece_bytes))
+    }
+
+    fn reopen(&mut self, entries: &mut dyn SavedEntries, height: u64) -> Result<(), RestoreError> {
+        let store = self.pages.as_deref();
+        let store = store.ok_or_else(|| io::Error::other("the application has no page file"))?;
+        let loaded = reopen(entries, store)?;
         self.replace(height, loaded);
         Ok(())
     }

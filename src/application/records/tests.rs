@@ -13,6 +13,7 @@ mod rights;
 mod ruled;
 mod saved;
 mod state;
+mod transcripts;
 
 use std::collections::BTreeSet;
 

@@ -48,10 +48,10 @@ pub(super) fn dry_run(parts: &Parts, request: &DryRunRequest) -> Result<DryRun, 
     };
     let unsupported = "a dry run needs the records application, and one of the operations put, \
                        del, cas and transact";
-    let tried = reader.dry_run(&block, &signers);
-    let (outcome, keys) = tried.ok_or_else(|| invalid(unsupported.into()))?;
-    let result = Outcome::new(outcome.code, &outcome.bytes);
-    Ok(DryRun::new(Height(block.height - 1), result, keys))
+    let tried = reader.try_write(&block, &signers);
+    let tried = tried.ok_or_else(|| invalid(unsupported.into()))?;
+    let result = Outcome::new(tried.outcome.code, &tried.outcome.bytes);
+    Ok(DryRun::new(Height(block.height - 1), result, tried.keys))
 }
 
 /// Returns the signer that the key or name in `text` stands for in the block at `height`.

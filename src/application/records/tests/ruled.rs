@@ -55,9 +55,9 @@ fn with_rules(rules: &[(&str, &str)]) -> Ledger {
 /// Executes `operation`, and returns its rule's rejection, or else the name of its code. A dry run
 /// before it must give the same outcome.
 fn verdict(ledger: &mut Ledger, who: &str, operation: Value) -> String {
-    let (tried, _) = dry_run(ledger, who, &operation).expect("a write");
+    let tried = dry_run(ledger, who, &operation).expect("a write");
     let outcome = ledger.does(who, operation);
-    assert_eq!(tried, outcome);
+    assert_eq!(tried.outcome, outcome);
     let text = String::from_utf8_lossy(&outcome.bytes);
     match text.strip_prefix("space r/ of alice: rule ") {
         Some(rejection) if outcome.code == Code::Rule as u16 => rejection.to_owned(),
@@ -65,7 +65,7 @@ fn verdict(ledger: &mut Ledger, who: &str, operation: Value) -> String {
     }
 }
 
-fn dry_run(ledger: &Ledger, who: &str, operation: &Value) -> Option<(Outcome, Vec<Bytes>)> {
+fn dry_run(ledger: &Ledger, who: &str, operation: &Value) -> Option<crate::Tried> {
     let members: BTreeSet<Arc<str>> = ["alice".into(), "bob".into()].into();
     let signers = Signers::new(vec![signer(who)], Arc::new(members));
     let block = Block {
@@ -75,7 +75,7 @@ fn dry_run(ledger: &Ledger, who: &str, operation: &Value) -> Option<(Outcome, Ve
         sealed: false,
     };
     let reader = ledger.records.reader();
-    reader.dry_run(&block, &signers.under(LedgerRules::new(ledger.format, 0)))
+    reader.try_write(&block, &signers.under(LedgerRules::new(ledger.format, 0)))
 }
 
 fn messages(answer: &Answer) -> Vec<String> {
@@ -168,8 +168,9 @@ fn rules_see_the_block_the_signers_and_other_keys() {
 fn a_dry_run_reports_the_keys_that_decide_it_and_tries_only_writes() {
     let ledger = with_rules(&[("a", "get('x') == null && after('y') != null")]);
     let write = json!({"transact": {"if": [{"absent": {"key": "c"}}], "do": [put("r/1", "1")]}});
-    let (_, keys) = dry_run(&ledger, "bob", &write).expect("a write");
-    assert_eq!(keys, ["c", "r/1", "x", "y"]);
+    let tried = dry_run(&ledger, "bob", &write).expect("a write");
+    assert_eq!(tried.keys, ["c", "r/1", "x", "y"]);
+    assert_eq!(tried.failed_key, Some("r/1".into()));
     for other in [json!({"get": {"key": "x"}}), remove(), set_rules(1, &[])] {
         assert_eq!(dry_run(&ledger, "alice", &other), None);
     }

@@ -1,0 +1,69 @@
+//! Decodes an operation, and passes it to the feature that executes it.
+
+use bytes::Bytes;
+
+use crate::Outcome;
+use crate::kv::{self, outcome};
+use crate::records::encoding::operation::Operation;
+use crate::records::encoding::transaction::{KEYS_MAX, Transaction};
+use crate::records::features::budget::costly;
+use crate::records::features::step::Step;
+use crate::records::features::writes::bare_outcome;
+
+impl Step<'_, '_> {
+    pub(crate) fn run(mut self, bytes: &[u8]) -> Outcome {
+        let done = if self.meter.must_wait() {
+            Some(Err(Outcome::postponed()))
+        } else if self.has_quotas() && Transaction::count_keys(bytes) > Some(KEYS_MAX) {
+            Some(Err(costly()))
+        } else if !self.has_quotas() && Operation::has_format_3_tag(bytes) {
+            None
+        } else if Operation::has_records_tag(bytes) {
+            let read = Operation::from_bytes(bytes).ok();
+            read.map(|read| self.execute_records(read, bytes))
+        } else {
+            let read = kv::Operation::from_bytes(bytes).ok();
+            read.map(|read| self.execute_kv(read))
+        };
+        match done {
+            Some(Ok(bytes)) => outcome(kv::Code::Done, bytes),
+            Some(Err(refusal)) => {
+                self.meter.note_refusal(&refusal);
+                refusal
+            }
+            None => bare_outcome(kv::Code::Malformed),
+        }
+    }
+
+    fn execute_records(&mut self, operation: Operation, bytes: &[u8]) -> Result<Bytes, Outcome> {
+        if !matches!(operation, Operation::Transact(_)) {
+            self.meter.keys(1)?;
+        }
+        match operation {
+            Operation::Transact(transaction) => return self.transact(transaction),
+            Operation::CreateSpace(prefix, rules) => self.create_space(prefix, rules)?,
+            Operation::ClaimSpace(prefix, rules) => self.claim_space(prefix, rules)?,
+            Operation::ChangeSpace(prefix, change) => {
+                return self.change_space(&prefix, &change, bytes);
+            }
+            Operation::RemoveSpace(prefix) => return self.remove_space(&prefix, bytes),
+            Operation::ClearSpace(prefix) => self.clear_space(&prefix)?,
+            Operation::RemoveAccount(account) => self.remove_account(&account)?,
+            Operation::CreateSpaceWith(space) => self.create_space_with(*space)?,
+            Operation::SetRules {
+                prefix,
+                replaces,
+                rule_set,
+            } => return self.set_rules(&prefix, replaces, &rule_set, bytes),
+            Operation::AnnounceReadingKey(key) => self.announce_reading_key(key)?,
+            Operation::ChangeReaders(prefix, change) => {
+                return self.change_readers(&prefix, &change);
+            }
+            Operation::Propose(proposal) => return self.propose(proposal, bytes),
+            Operation::Accept(id, transaction) => return self.accept(&id, transaction),
+            Operation::Reject(id) => self.reject(&id)?,
+            Operation::Forget(key) => self.forget(&key)?,
+        }
+        Ok(Bytes::new())
+    }
+}

@@ -1,0 +1,120 @@
+//! The [`Reader`] of the `records` application, which serves reads and proofs from an immutable
+//! state.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use consortium_crypto::Digest;
+
+use super::dry_run::Derived;
+use crate::kv::view::{malformed, requested_key};
+use crate::map::KEY;
+use crate::records::encoding::operation::Operation;
+use crate::records::encoding::query::Query;
+use crate::records::encoding::rows::{self, ENTRY, Head};
+use crate::records::encoding::transaction::Transaction;
+use crate::records::queries::{proof, wanted};
+use crate::records::state::draft::State;
+use crate::{Block, Outcome, QueryError, Reader, Signers, Tried, Usage, kv};
+
+/// The past states that are retained for proofs, by height.
+pub(crate) type Sealed = BTreeMap<u64, (Digest, State)>;
+
+/// The state at one height, with the past states that are retained for proofs.
+pub(crate) struct View {
+    pub(crate) height: u64,
+    pub(crate) state: State,
+    pub(crate) sealed: Sealed,
+    /// The usage in the newest state. It is empty in a view of a past state.
+    pub(crate) usage: Usage,
+    /// What a dry run needs. A view of a past state lacks it.
+    pub(crate) derived: Option<Derived>,
+}
+
+impl View {
+    fn under(&self, root: &Digest) -> Option<(u64, &State)> {
+        let mut newest_first = self.sealed.iter().rev();
+        let (height, (_, state)) = newest_first.find(|(_, (sealed, _))| sealed == root)?;
+        Some((*height, state))
+    }
+}
+
+impl Reader for View {
+    fn height(&self) -> u64 {
+        self.height
+    }
+
+    /// Runs a query. For a [`Query`], the response is a proof under this state's root, from which
+    /// the caller computes the result.
+    fn query(&self, request: &[u8]) -> Result<Vec<u8>, QueryError> {
+        if let Some(rows) = wanted::answer(&self.state.tree, request) {
+            return Ok(rows);
+        }
+        if Query::has_records_tag(request) {
+            return proof::prove(&self.state, request).map_err(malformed);
+        }
+        let value = value(&self.state, requested_key(request)?);
+        Ok(value.map_or(vec![0], |value| [&[1], &value[..]].concat()))
+    }
+
+    fn prove(&self, key: &[u8], root: &Digest) -> Result<Vec<u8>, QueryError> {
+        KEY.check(key.len()).map_err(malformed)?;
+        let (_, state) = self.under(root).ok_or(QueryError::Root { root: *root })?;
+        let proof = state.map.prove_with(key, value(state, key)).to_bytes();
+        Ok(proof.expect("a stored value must be within the size limit"))
+    }
+
+    fn read_bytes(&self, operation: &[u8]) -> usize {
+        let of_key = |key: &[u8]| self.state.tree.long_row_bytes(&rows::row(ENTRY, key));
+        if !Operation::has_records_tag(operation) {
+            let operation = kv::Operation::from_bytes(operation).ok();
+            return operation.and_then(|it| it.read_key()).map_or(0, of_key);
+        }
+        if !Transaction::has_conditions(operation) {
+            return 0;
+        }
+        let Ok(Operation::Transact(transaction)) = Operation::from_bytes(operation) else {
+            return 0;
+        };
+        let conditions = transaction.conditions.iter();
+        conditions.map(|(key, _)| of_key(key)).sum()
+    }
+
+    fn sealed(&self, root: &Digest) -> Option<Arc<dyn Reader>> {
+        let (height, state) = self.under(root)?;
+        Some(Arc::new(Self {
+            height,
+            state: state.clone(),
+            sealed: [(height, (*root, state.clone()))].into(),
+            usage: Usage::default(),
+            derived: None,
+        }))
+    }
+
+    fn revealed_by_writes(&self, keys: &[Bytes]) -> Vec<Bytes> {
+        match &self.derived {
+            Some(derived) => derived.spaces.ruled.revealed_by_writes(keys),
+            // A past state has no compiled rules, so no key can be ruled out.
+            None => vec![Bytes::new()],
+        }
+    }
+
+    fn dry_run(&self, block: &Block<'_>, signers: &Signers) -> Option<(Outcome, Vec<Bytes>)> {
+        let tried = self.try_write(block, signers)?;
+        Some((tried.outcome, tried.keys))
+    }
+
+    fn try_write(&self, block: &Block<'_>, signers: &Signers) -> Option<Tried> {
+        self.derived.as_ref()?.dry_run(&self.state, block, signers)
+    }
+
+    fn usage(&self) -> Usage {
+        self.usage.clone()
+    }
+}
+
+fn value(state: &State, key: &[u8]) -> Option<Bytes> {
+    let body = state.tree.get(&rows::row(ENTRY, key))?;
+    Head::from_body(&body).ok()?.version.value
+}

@@ -1,0 +1,485 @@
+//! Converts the operations and query results of `records` to and from JSON, as
+//! `src/api/openapi.json` specifies.
+//!
+//! If any key or value in an operation is not valid UTF-8, all of them are written in hex, and
+//! `"encoding": "hex"` is added. An operation therefore always converts back to the same bytes.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use consortium_blocks::time;
+use consortium_confidential::ReadingKey;
+use consortium_crypto::{Digest, PublicKey};
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value, json};
+
+use super::agreement::{Agreement, Proposal};
+use super::code::code_name;
+use super::json_format_3::{ConfidentialForm, GrantForm, ReaderForm, RuleSetForm};
+use super::json_transaction::TransactForm;
+use super::operation::{Operation, SpaceChange};
+use super::query::{Answer, Entry, Next, Query};
+use super::reader_operations::{NewSpace, ReaderChange};
+use super::reader_rows::{AnnouncedKey, ConfidentialSpace, StoredGrant};
+use super::rule_rows::RuleVersion;
+use super::space::{Keep, Mode, Rules, Space, Who};
+use crate::kv::json::{Encoding, check_error};
+use crate::{CheckError, Outcome};
+
+/// The JSON tags of the variants of [`Form`].
+const NAMES: [&str; 13] = [
+    "transact",
+    "create_space",
+    "change_space",
+    "remove_space",
+    "forget",
+    "clear_space",
+    "remove_account",
+    "set_rules",
+    "announce_reading_key",
+    "change_readers",
+    "propose",
+    "accept",
+    "reject",
+];
+
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "snake_case", deny_unknown_fields)]
+enum Form {
+    Transact(TransactForm),
+    CreateSpace {
+        prefix: String,
+        writers: BTreeSet<Who>,
+        #[serde(default)]
+        mode: Mode,
+        #[serde(default)]
+        keep_versions: u32,
+        #[serde(default)]
+        keep_seconds: u32,
+        #[serde(default)]
+        forgettable: bool,
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        evict: bool,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        rules: Option<RuleSetForm>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        confidential: Option<ConfidentialForm>,
+        #[serde(default, skip_serializing_if = "Encoding::is_utf8")]
+        encoding: Encoding,
+    },
+    ChangeSpace {
+        prefix: String,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        owner: Option<Who>,
+        #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+        add_writers: BTreeSet<Who>,
+        #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+        remove_writers: BTreeSet<Who>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        mode: Option<Mode>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        keep_versions: Option<u32>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        keep_seconds: Option<u32>,
+        #[serde(default, skip_serializing_if = "Encoding::is_utf8")]
+        encoding: Encoding,
+    },
+    RemoveSpace {
+        prefix: String,
+        #[serde(default, skip_serializing_if = "Encoding::is_utf8")]
+        encoding: Encoding,
+    },
+    ClearSpace {
+        prefix: String,
+        #[serde(default, skip_serializing_if = "Encoding::is_utf8")]
+        encoding: Encoding,
+    },
+    RemoveAccount {
+        account: String,
+    },
+    Forget {
+        key: String,
+        #[serde(default, skip_serializing_if = "Encoding::is_utf8")]
+        encoding: Encoding,
+    },
+    SetRules {
+        prefix: String,
+        replaces: u32,
+        rules: RuleSetForm,
+        #[serde(default, skip_serializing_if = "Encoding::is_utf8")]
+        encoding: Encoding,
+    },
+    AnnounceReadingKey {
+        key: String,
+    },
+    ChangeReaders {
+        prefix: String,
+        revision: u32,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        check: Option<Digest>,
+        #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+        remove: BTreeSet<PublicKey>,
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        add: Vec<ReaderForm>,
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        grants: Vec<GrantForm>,
+        #[serde(default, skip_serializing_if = "Encoding::is_utf8")]
+        encoding: Encoding,
+    },
+    Propose {
+        parties: BTreeSet<Who>,
+        seconds: u32,
+        transact: TransactForm,
+    },
+    Accept {
+        id: Digest,
+        transact: TransactForm,
+    },
+    Reject {
+        id: Digest,
+    },
+}
+
+pub(crate) fn operation(operation: &Operation) -> Value {
+    let named = |key: &[u8]| (Encoding::of(&[key]).write(key), Encoding::of(&[key]));
+    let form = match operation.clone() {
+        Operation::Transact(transaction) => Form::Transact(TransactForm::of(&transaction)),
+        Operation::ClearSpace(prefix) => {
+            let (prefix, encoding) = named(&prefix);
+            Form::ClearSpace { prefix, encoding }
+        }
+        Operation::RemoveAccount(account) => Form::RemoveAccount { account },
+        Operation::CreateSpace(prefix, rules) => create_space(NewSpace::new(prefix, rules), false),
+        Operation::ClaimSpace(prefix, rules) => create_space(NewSpace::new(prefix, rules), true),
+        Operation::CreateSpaceWith(space) => create_space(*space, false),
+        Operation::ChangeSpace(prefix, change) => {
+            let (prefix, encoding) = named(&prefix);
+            Form::ChangeSpace {
+                prefix,
+                owner: change.owner,
+                add_writers: change.add_writers,
+                remove_writers: change.remove_writers,
+                mode: change.mode,
+                keep_versions: change.keep_versions,
+                keep_seconds: change.keep_seconds,
+                encoding,
+            }
+        }
+        Operation::RemoveSpace(prefix) => {
+            let (prefix, encoding) = named(&prefix);
+            Form::RemoveSpace { prefix, encoding }
+        }
+        Operation::Forget(key) => {
+            let (key, encoding) = named(&key);
+            Form::Forget { key, encoding }
+        }
+        Operation::SetRules {
+            prefix,
+            replaces,
+            rule_set,
+        } => {
+            let (prefix, encoding) = named(&prefix);
+            Form::SetRules {
+                prefix,
+                replaces,
+                rules: RuleSetForm::of(&rule_set),
+                encoding,
+            }
+        }
+        Operation::AnnounceReadingKey(key) => Form::AnnounceReadingKey {
+            key: hex::encode(key.to_bytes()),
+        },
+        Operation::ChangeReaders(prefix, change) => {
+            let (prefix, encoding) = named(&prefix);
+            Form::ChangeReaders {
+                prefix,
+                revision: change.revision,
+                check: change.check.map(Digest),
+                remove: change.remove,
+                add: ReaderForm::all(&change.add),
+                grants: change.grants.iter().map(GrantForm::of).collect(),
+                encoding,
+            }
+        }
+        Operation::Propose(proposal) => Form::Propose {
+            parties: proposal.parties,
+            seconds: proposal.seconds,
+            transact: TransactForm::of(&proposal.transaction),
+        },
+        Operation::Accept(id, transaction) => Form::Accept {
+            id,
+            transact: TransactForm::of(&transaction),
+        },
+        Operation::Reject(id) => Form::Reject { id },
+    };
+    serde_json::to_value(form).expect("an operation must serialise to JSON")
+}
+
+fn create_space(space: NewSpace, evict: bool) -> Form {
+    let (rules, encoding) = (space.rules, Encoding::of(&[&space.prefix]));
+    Form::CreateSpace {
+        prefix: encoding.write(&space.prefix),
+        writers: rules.writers,
+        mode: rules.mode,
+        keep_versions: rules.keep.versions,
+        keep_seconds: rules.keep.seconds,
+        forgettable: rules.is_forgettable,
+        evict,
+        rules: space.rule_set.as_deref().map(RuleSetForm::of),
+        confidential: space.confidential.as_ref().map(ConfidentialForm::of),
+        encoding,
+    }
+}
+
+/// Encodes an operation that was written as JSON. Returns `None` if it has none of the tags in
+/// [`NAMES`].
+pub(crate) fn parse(value: &Value) -> Option<Result<Vec<u8>, CheckError>> {
+    NAMES.iter().find(|name| value.get(name).is_some())?;
+    let read = Form::deserialize(value).map_err(check_error).and_then(read);
+    Some(read.and_then(|operation| operation.to_bytes().map_err(check_error)))
+}
+
+fn read(form: Form) -> Result<Operation, CheckError> {
+    let bytes = |encoding: Encoding, text: String| encoding.read(&text).map(Bytes::from);
+    Ok(match form {
+        Form::Transact(form) => Operation::Transact(form.read()?),
+        Form::CreateSpace {
+            prefix,
+            writers,
+            mode,
+            keep_versions: versions,
+            keep_seconds: seconds,
+            forgettable: is_forgettable,
+            evict,
+            rules: rule_set,
+            confidential,
+            encoding,
+        } => {
+            let rules = Rules {
+                writers,
+                mode,
+                keep: Keep { versions, seconds },
+                is_forgettable,
+            };
+            let prefix = bytes(encoding, prefix)?;
+            match (rule_set, confidential, evict) {
+                (None, None, false) => Operation::CreateSpace(prefix, rules),
+                (None, None, true) => Operation::ClaimSpace(prefix, rules),
+                (rule_set, confidential, false) => Operation::CreateSpaceWith(Box::new(NewSpace {
+                    prefix,
+                    rules,
+                    rule_set: rule_set.map(RuleSetForm::read).transpose()?,
+                    confidential: confidential.map(ConfidentialForm::read).transpose()?,
+                })),
+                (_, _, true) => {
+                    return Err(check_error(
+                        "evict cannot be combined with rules or readers: set the rules afterwards",
+                    ));
+                }
+            }
+        }
+        Form::ChangeSpace {
+            prefix,
+            owner,
+            add_writers,
+            remove_writers,
+            mode,
+            keep_versions,
+            keep_seconds,
+            encoding,
+        } => {
+            let change = SpaceChange {
+                owner,
+                add_writers,
+                remove_writers,
+                mode,
+                keep_versions,
+                keep_seconds,
+            };
+            Operation::ChangeSpace(bytes(encoding, prefix)?, change)
+        }
+        Form::RemoveSpace { prefix, encoding } => Operation::RemoveSpace(bytes(encoding, prefix)?),
+        Form::ClearSpace { prefix, encoding } => Operation::ClearSpace(bytes(encoding, prefix)?),
+        Form::RemoveAccount { account } => Operation::RemoveAccount(account),
+        Form::Forget { key, encoding } => Operation::Forget(bytes(encoding, key)?),
+        Form::SetRules {
+            prefix,
+            replaces,
+            rules,
+            encoding,
+        } => Operation::SetRules {
+            prefix: bytes(encoding, prefix)?,
+            replaces,
+            rule_set: rules.read()?,
+        },
+        Form::AnnounceReadingKey { key } => {
+            let key = ReadingKey::from_bytes(&Encoding::Hex.read(&key)?);
+            Operation::AnnounceReadingKey(key.map_err(check_error)?)
+        }
+        Form::ChangeReaders {
+            prefix,
+            revision,
+            check,
+            remove,
+            add,
+            grants,
+            encoding,
+        } => {
+            let change = ReaderChange {
+                revision,
+                check: check.map(|check| check.0),
+                remove,
+                add: ReaderForm::read_all(add)?,
+                grants: GrantForm::read_all(grants)?,
+            };
+            Operation::ChangeReaders(bytes(encoding, prefix)?, change)
+        }
+        Form::Propose {
+            parties,
+            seconds,
+            transact,
+        } => Operation::Propose(Proposal::new(parties, seconds, transact.read()?)),
+        Form::Accept { id, transact } => Operation::Accept(id, transact.read()?),
+        Form::Reject { id } => Operation::Reject(id),
+    })
+}
+
+/// Converts a rejection that is specific to `records` to JSON, with its code and reason.
+pub(crate) fn refusal(outcome: &Outcome) -> Value {
+    let reason = String::from_utf8_lossy(&outcome.bytes);
+    json!({ "code": outcome.code, "status": code_name(outcome.code), "reason": reason })
+}
+
+impl Operation {
+    /// Converts the operation to the JSON in which it can be submitted.
+    pub fn to_json(&self) -> Value {
+        operation(self)
+    }
+}
+
+impl Answer {
+    /// Converts this page of results to JSON. The object has the list of items that `query` asks
+    /// for, and the field `next`.
+    pub fn to_json(&self, query: &Query) -> Map<String, Value> {
+        let mut page = Map::new();
+        let (name, items) = match query {
+            Query::Get(..) | Query::List(..) | Query::History { .. } => {
+                ("entries", self.entries.iter().map(Entry::to_json).collect())
+            }
+            Query::Spaces(_) => ("spaces", self.spaces.iter().map(Space::to_json).collect()),
+            Query::Rules(..) => {
+                page.insert("rules_dropped".into(), self.are_rules_dropped.into());
+                (
+                    "rules",
+                    self.rules.as_ref().map(RuleVersion::to_json).into(),
+                )
+            }
+            Query::Provenance { .. } => {
+                let rules = self.rules.as_ref().map(RuleVersion::to_json);
+                page.insert("rules".into(), rules.into());
+                page.insert("rules_dropped".into(), self.are_rules_dropped.into());
+                page.insert(
+                    "spaces".into(),
+                    self.spaces.iter().map(Space::to_json).collect(),
+                );
+                ("entries", self.entries.iter().map(Entry::to_json).collect())
+            }
+            Query::Confidential { .. } => {
+                let space = self.confidential.as_ref().map(ConfidentialSpace::to_json);
+                page.insert("confidential".into(), space.into());
+                page.insert(
+                    "succeeded".into(),
+                    self.succeeded_us.map(time::write).into(),
+                );
+                (
+                    "grants",
+                    self.grants.iter().map(StoredGrant::to_json).collect(),
+                )
+            }
+            Query::ReadingKeys(_) => {
+                let keys = self.reading_keys.iter().map(AnnouncedKey::to_json);
+                ("reading_keys", keys.collect())
+            }
+            Query::Agreement(_) | Query::Agreements { .. } => {
+                let agreements = self.agreements.iter().map(Agreement::to_json);
+                ("agreements", agreements.collect())
+            }
+            Query::Diff(..) => {
+                let differences = self.differences.iter().map(|difference| {
+                    let side = |entry: &Option<Entry>| entry.as_ref().map(Entry::to_json);
+                    let (before, after) = (side(&difference.before), side(&difference.after));
+                    let mut both = Map::new();
+                    text(&mut both, "key", "key_encoding", &difference.key);
+                    both.insert("before".into(), before.into());
+                    both.insert("after".into(), after.into());
+                    both
+                });
+                ("differences", differences.collect())
+            }
+        };
+        page.insert(name.into(), items);
+        match &self.next {
+            Some(Next::Key(key)) => text(&mut page, "next", "next_encoding", key),
+            Some(Next::Version(number)) => drop(page.insert("next".into(), (*number).into())),
+            None => drop(page.insert("next".into(), Value::Null)),
+        }
+        page
+    }
+}
+
+impl Entry {
+    /// Converts the entry to JSON. The field `state` is the value of [`Entry::state`].
+    pub fn to_json(&self) -> Value {
+        let mut entry = Map::new();
+        text(&mut entry, "key", "key_encoding", &self.key);
+        entry.insert("state".into(), self.state().into());
+        let Some(version) = &self.version else {
+            return entry.into();
+        };
+        match &version.value {
+            Some(value) => text(&mut entry, "value", "encoding", value),
+            None => drop(entry.insert("value".into(), Value::Null)),
+        }
+        entry.insert("version".into(), version.number.into());
+        entry.insert("height".into(), version.height.into());
+        entry.insert("time".into(), time::write(version.time_us).into());
+        entry.insert("client".into(), version.client.to_string().into());
+        entry.insert("signer".into(), version.signer.clone().into());
+        entry.into()
+    }
+
+    /// Returns `present`, `deleted`, `forgotten` or `not_kept`.
+    pub fn state(&self) -> &'static str {
+        match &self.version {
+            None => "not_kept",
+            Some(version) if version.is_forgotten => "forgotten",
+            Some(version) if version.value.is_none() => "deleted",
+            Some(_) => "present",
+        }
+    }
+}
+
+impl Space {
+    /// Converts the space to JSON.
+    pub fn to_json(&self) -> Value {
+        let Self { owner, rules, .. } = self;
+        let encoding = Encoding::of(&[&self.prefix]);
+        json!({
+            "prefix": encoding.write(&self.prefix),
+            "encoding": encoding,
+            "owner": owner,
+            "writers": rules.writers,
+            "mode": rules.mode,
+            "keep_versions": rules.keep.versions,
+            "keep_seconds": rules.keep.seconds,
+            "forgettable": rules.is_forgettable,
+        })
+    }
+}
+
+/// Inserts `bytes` as text in the field `name`, and its encoding in the field `encoding_field`.
+fn text(object: &mut Map<String, Value>, name: &str, encoding_field: &str, bytes: &[u8]) {
+    let encoding = Encoding::of(&[bytes]);
+    object.insert(name.into(), encoding.write(bytes).into());
+    object.insert(encoding_field.into(), json!(encoding));
+}

@@ -1,0 +1,65 @@
+//! Declares which keys each operation uses, which decides what a token may submit and see.
+//!
+//! The match has no wildcard, so a new operation does not compile until it has been added here.
+
+use bytes::Bytes;
+use consortium_rules::RuleSet;
+
+use super::operation::Operation;
+use super::transaction::Transaction;
+use crate::KeyAccess;
+
+impl Operation {
+    /// See `Application::key_access`.
+    pub(crate) fn into_key_access(self) -> KeyAccess {
+        match self {
+            Self::Transact(transaction) => of_transaction(transaction),
+            Self::Propose(proposal) => of_transaction(proposal.transaction),
+            // The result tells whether the stored proposal has exactly these values.
+            Self::Accept(_, transaction) => {
+                let mut access = of_transaction(transaction);
+                access.reads.extend_from_slice(&access.writes);
+                access
+            }
+            Self::CreateSpaceWith(space) => of_management(space.prefix, space.rule_set),
+            Self::SetRules {
+                prefix, rule_set, ..
+            } => of_management(prefix, Some(rule_set)),
+            Self::CreateSpace(prefix, _)
+            | Self::ClaimSpace(prefix, _)
+            | Self::ChangeSpace(prefix, _)
+            | Self::RemoveSpace(prefix)
+            | Self::ClearSpace(prefix)
+            | Self::ChangeReaders(prefix, _)
+            | Self::Forget(prefix) => of_management(prefix, None),
+            // These name no key, and their results do not depend on any.
+            Self::RemoveAccount(_) | Self::AnnounceReadingKey(_) | Self::Reject(_) => {
+                KeyAccess::default()
+            }
+        }
+    }
+}
+
+fn of_transaction(transaction: Transaction) -> KeyAccess {
+    let Transaction {
+        conditions,
+        changes,
+    } = transaction;
+    KeyAccess {
+        reads: conditions.into_iter().map(|(key, _)| key).collect(),
+        writes: changes.into_iter().map(|(key, _)| key).collect(),
+        later_reads: Vec::new(),
+    }
+}
+
+/// Managing a prefix counts as reading it, because the result tells whether it has entries.
+fn of_management(prefix: Bytes, rule_set: Option<Bytes>) -> KeyAccess {
+    // Rules that do not compile are never stored, so they read nothing.
+    let rules = rule_set.and_then(|bytes| RuleSet::from_bytes(&bytes));
+    let reads = rules.unwrap_or_default().reads(&prefix);
+    KeyAccess {
+        reads: vec![prefix],
+        writes: Vec::new(),
+        later_reads: reads.into_iter().map(|read| read.prefix.into()).collect(),
+    }
+}

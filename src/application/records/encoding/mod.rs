@@ -1,0 +1,22 @@
+//! The types of operations, queries and rows, with their binary and JSON forms. Nothing in this
+//! layer reads the state.
+
+pub(super) mod agreement;
+pub(super) mod code;
+pub(super) mod forgettable;
+pub(super) mod form;
+pub(super) mod json;
+mod json_format_3;
+mod json_transaction;
+mod key_access;
+pub(super) mod operation;
+pub(super) mod paid;
+mod parameters;
+pub(super) mod private;
+pub(super) mod query;
+pub(super) mod reader_operations;
+pub(super) mod reader_rows;
+pub(super) mod rows;
+pub(super) mod rule_rows;
+pub(super) mod space;
+pub(super) mod transaction;

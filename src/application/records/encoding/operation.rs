@@ -1,0 +1,315 @@
+//! The operations that `records` adds to those of `kv`, and their canonical encoding.
+//!
+//! The encoding is specified in `docs/reference/records.md`.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use consortium_confidential::ReadingKey;
+use consortium_crypto::Digest;
+
+use super::agreement::{Proposal, read_agreed, write_agreed};
+use super::form::{FormError, copy, read_some, write_some};
+use super::reader_operations::{NewSpace, ReaderChange, read_reading_key};
+use super::rule_rows::RULE_SET;
+use super::space::{Mode, PREFIX, Rules, Who};
+use super::transaction::{TRANSACT, Transaction};
+use crate::map::KEY;
+use crate::read::{Bound, Cursor, check_end, cursor_over, unknown};
+
+const CREATE_SPACE: u8 = 0x11;
+const CHANGE_SPACE: u8 = 0x12;
+const FORGET: u8 = 0x13;
+const REMOVE_SPACE: u8 = 0x14;
+const CLAIM_SPACE: u8 = 0x15;
+const CLEAR_SPACE: u8 = 0x16;
+const REMOVE_ACCOUNT: u8 = 0x17;
+const CREATE_SPACE_WITH: u8 = 0x18;
+const SET_RULES: u8 = 0x19;
+const ANNOUNCE_READING_KEY: u8 = 0x1a;
+const CHANGE_READERS: u8 = 0x1b;
+const PROPOSE: u8 = 0x1c;
+const ACCEPT: u8 = 0x1d;
+const REJECT: u8 = 0x1e;
+
+const ACCOUNT: Bound = Bound {
+    field: "account",
+    min: 0,
+    max: consortium_blocks::NAME_BYTES_MAX,
+};
+
+/// An operation of `records`, in addition to those of [`kv::Operation`](crate::kv::Operation).
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Operation {
+    /// Applies several changes atomically.
+    Transact(Transaction),
+    /// Creates a space, which is a key prefix with an owner and access rules. The prefix must not
+    /// have any entries yet. The signer must be a member or one of its registered clients, and
+    /// becomes the owner.
+    CreateSpace(Bytes, Rules),
+    /// Changes the owner or rules of the space (owned key prefix) with this prefix. The owner may
+    /// do this alone, but a change that loosens the rules requires a vote of the members.
+    ChangeSpace(Bytes, SpaceChange),
+    /// Erases all past and current values of a key. The key must be in a space (owned key prefix)
+    /// that allows erasure, and the signer must own that space.
+    Forget(Bytes),
+    /// Removes the space (owned key prefix) with this prefix. The owner alone may remove an empty
+    /// space. Removing a non-empty space requires a vote of the members, and leaves its entries
+    /// writable by anyone. A space with erasable values can be removed only if it is empty,
+    /// except that from format 3 a vote removes it like [`Operation::ClearSpace`].
+    RemoveSpace(Bytes),
+    /// Like [`Operation::CreateSpace`], but first removes the deleted keys under the prefix and the
+    /// entries that unnamed keys wrote there. This can take several blocks. If the prefix has a
+    /// member's entry, it removes nothing and creates no space. It requires format 3.
+    ClaimSpace(Bytes, Rules),
+    /// Removes a space together with all its entries, which can take several blocks. It requires a
+    /// vote of the members and format 3.
+    ClearSpace(Bytes),
+    /// Removes the spaces and entries of the member with this name, or those of the unnamed keys if
+    /// it is empty. This can take many blocks. It requires a vote of the members and format 3.
+    RemoveAccount(String),
+    /// Like [`Operation::CreateSpace`], for a space with business rules or readers. This and all
+    /// the following operations require format 3.
+    CreateSpaceWith(Box<NewSpace>),
+    /// Replaces the business rules of a space.
+    SetRules {
+        /// The space's prefix.
+        prefix: Bytes,
+        /// The number of the prefix's newest rule set, or 0 if it never had one.
+        replaces: u32,
+        /// The rules, in the form of [`RuleSet::to_bytes`](consortium_rules::RuleSet::to_bytes).
+        rule_set: Bytes,
+    },
+    /// Publishes the key to which the signer's grants are to be encrypted.
+    AnnounceReadingKey(ReadingKey),
+    /// Changes the readers, the grants or the epoch of the confidential space with this prefix.
+    ChangeReaders(Bytes, ReaderChange),
+    /// Proposes an agreement. The result is its id in hex.
+    Propose(Proposal),
+    /// Accepts the agreement with this id, and repeats its transaction. The signer thus signs what
+    /// it accepts, and followers see the changes in the operation that makes them.
+    Accept(Digest, Transaction),
+    /// Rejects or withdraws the open agreement with this id.
+    Reject(Digest),
+}
+
+/// The changes to make to a space. The default changes nothing.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct SpaceChange {
+    /// The new owner.
+    pub owner: Option<Who>,
+    /// The writers to add.
+    pub add_writers: BTreeSet<Who>,
+    /// The writers to remove.
+    pub remove_writers: BTreeSet<Who>,
+    /// The new mode, which says how entries may change.
+    pub mode: Option<Mode>,
+    /// The new limit on the number of versions. See [`Keep`](super::space::Keep).
+    pub keep_versions: Option<u32>,
+    /// The new limit on the age of versions. See [`Keep`](super::space::Keep).
+    pub keep_seconds: Option<u32>,
+}
+
+impl SpaceChange {
+    fn write(&self, out: &mut Vec<u8>) -> Result<(), FormError> {
+        write_some(self.owner.as_ref(), out, Who::write)?;
+        Who::write_all(&self.add_writers, out)?;
+        Who::write_all(&self.remove_writers, out)?;
+        out.push(self.mode.is_some().into());
+        out.extend(self.mode.map(|mode| mode as u8));
+        for bound in [self.keep_versions, self.keep_seconds] {
+            out.push(bound.is_some().into());
+            out.extend(bound.into_iter().flat_map(u32::to_le_bytes));
+        }
+        Ok(())
+    }
+
+    fn read(cursor: &mut Cursor<'_>) -> Result<Self, FormError> {
+        Ok(Self {
+            owner: read_some(cursor, Who::read)?,
+            add_writers: Who::read_all(cursor)?,
+            remove_writers: Who::read_all(cursor)?,
+            mode: read_some(cursor, Mode::read)?,
+            keep_versions: read_some(cursor, Cursor::u32)?,
+            keep_seconds: read_some(cursor, Cursor::u32)?,
+        })
+    }
+}
+
+impl Operation {
+    /// Returns whether `bytes` has the tag of a `records` operation, as opposed to a `kv`
+    /// operation.
+    pub(crate) fn has_records_tag(bytes: &[u8]) -> bool {
+        bytes.first() >= Some(&TRANSACT)
+    }
+
+    /// Returns whether `bytes` has the tag of an operation that format 3 added.
+    pub(crate) fn has_format_3_tag(bytes: &[u8]) -> bool {
+        matches!(bytes.first(), Some(CLAIM_SPACE..=REJECT))
+    }
+
+    /// Returns whether `bytes` has the tag of a proposal, an acceptance or a rejection.
+    #[doc(hidden)]
+    pub fn has_agreement_tag(bytes: &[u8]) -> bool {
+        matches!(bytes.first(), Some(PROPOSE..=REJECT))
+    }
+
+    /// Returns the transaction that the operation executes, proposes or accepts.
+    pub fn transaction(&self) -> Option<&Transaction> {
+        if let Self::Transact(transaction)
+        | Self::Propose(Proposal { transaction, .. })
+        | Self::Accept(_, transaction) = self
+        {
+            Some(transaction)
+        } else {
+            None
+        }
+    }
+
+    /// Returns the keys or the prefix that the operation changes, or that its agreement would.
+    pub fn keys(&self) -> Vec<Bytes> {
+        match self {
+            Self::Transact(all)
+            | Self::Propose(Proposal {
+                transaction: all, ..
+            })
+            | Self::Accept(_, all) => all.changes.iter().map(|(key, _)| key.clone()).collect(),
+            Self::CreateSpaceWith(space) => vec![space.prefix.clone()],
+            Self::CreateSpace(key, _)
+            | Self::ChangeSpace(key, _)
+            | Self::Forget(key)
+            | Self::RemoveSpace(key)
+            | Self::ClaimSpace(key, _)
+            | Self::ClearSpace(key)
+            | Self::SetRules { prefix: key, .. }
+            | Self::ChangeReaders(key, _) => vec![key.clone()],
+            Self::RemoveAccount(_) | Self::AnnounceReadingKey(_) | Self::Reject(_) => Vec::new(),
+        }
+    }
+
+    /// Encodes the operation.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`FormError`] if a field exceeds its limit, or if a transaction changes a key twice.
+    pub fn to_bytes(&self) -> Result<Vec<u8>, FormError> {
+        let mut out = Vec::new();
+        match self {
+            Self::Transact(transaction) => {
+                out.push(TRANSACT);
+                transaction.write(&mut out)?;
+            }
+            Self::CreateSpace(prefix, rules) => {
+                out.push(CREATE_SPACE);
+                PREFIX.write(prefix, &mut out)?;
+                rules.write(&mut out)?;
+            }
+            Self::ChangeSpace(prefix, change) => {
+                out.push(CHANGE_SPACE);
+                PREFIX.write(prefix, &mut out)?;
+                change.write(&mut out)?;
+            }
+            Self::RemoveSpace(prefix) => {
+                out.push(REMOVE_SPACE);
+                PREFIX.write(prefix, &mut out)?;
+            }
+            Self::ClaimSpace(prefix, rules) => {
+                out.push(CLAIM_SPACE);
+                PREFIX.write(prefix, &mut out)?;
+                rules.write(&mut out)?;
+            }
+            Self::ClearSpace(prefix) => {
+                out.push(CLEAR_SPACE);
+                PREFIX.write(prefix, &mut out)?;
+            }
+            Self::RemoveAccount(account) => {
+                out.push(REMOVE_ACCOUNT);
+                ACCOUNT.write(account.as_bytes(), &mut out)?;
+            }
+            Self::Forget(key) => {
+                out.push(FORGET);
+                KEY.write(key, &mut out)?;
+            }
+            Self::CreateSpaceWith(space) => {
+                out.push(CREATE_SPACE_WITH);
+                space.write(&mut out)?;
+            }
+            Self::SetRules {
+                prefix,
+                replaces,
+                rule_set,
+            } => {
+                out.push(SET_RULES);
+                PREFIX.write(prefix, &mut out)?;
+                out.extend_from_slice(&replaces.to_le_bytes());
+                RULE_SET.write(rule_set, &mut out)?;
+            }
+            Self::AnnounceReadingKey(key) => {
+                out.push(ANNOUNCE_READING_KEY);
+                out.extend_from_slice(&key.to_bytes());
+            }
+            Self::ChangeReaders(prefix, change) => {
+                out.push(CHANGE_READERS);
+                PREFIX.write(prefix, &mut out)?;
+                change.write(&mut out)?;
+            }
+            Self::Propose(proposal) => {
+                out.push(PROPOSE);
+                proposal.write(&mut out)?;
+            }
+            Self::Accept(id, transaction) => {
+                out.push(ACCEPT);
+                out.extend_from_slice(id.as_bytes());
+                write_agreed(transaction, &mut out)?;
+            }
+            Self::Reject(id) => {
+                out.push(REJECT);
+                out.extend_from_slice(id.as_bytes());
+            }
+        }
+        Ok(out)
+    }
+
+    /// Decodes an operation.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`FormError`] if `bytes` is not a valid encoding.
+    pub fn from_bytes(bytes: &[u8]) -> Result<Self, FormError> {
+        let cursor = &mut cursor_over(bytes);
+        let operation = match cursor.u8()? {
+            TRANSACT => Self::Transact(Transaction::read(cursor)?),
+            CREATE_SPACE => Self::CreateSpace(copy(cursor, PREFIX)?, Rules::read(cursor)?),
+            CHANGE_SPACE => Self::ChangeSpace(copy(cursor, PREFIX)?, SpaceChange::read(cursor)?),
+            REMOVE_SPACE => Self::RemoveSpace(copy(cursor, PREFIX)?),
+            FORGET => Self::Forget(copy(cursor, KEY)?),
+            CLAIM_SPACE => Self::ClaimSpace(copy(cursor, PREFIX)?, Rules::read(cursor)?),
+            CLEAR_SPACE => Self::ClearSpace(copy(cursor, PREFIX)?),
+            REMOVE_ACCOUNT => {
+                let name = str::from_utf8(ACCOUNT.read(cursor)?).ok();
+                let name = name.filter(|it| it.is_empty() || consortium_blocks::is_name(it));
+                Self::RemoveAccount(
+                    name.ok_or(FormError::Rule("the account has an invalid name"))?
+                        .to_owned(),
+                )
+            }
+            CREATE_SPACE_WITH => Self::CreateSpaceWith(Box::new(NewSpace::read(cursor)?)),
+            SET_RULES => Self::SetRules {
+                prefix: copy(cursor, PREFIX)?,
+                replaces: cursor.u32()?,
+                rule_set: copy(cursor, RULE_SET)?,
+            },
+            ANNOUNCE_READING_KEY => Self::AnnounceReadingKey(read_reading_key(cursor)?),
+            CHANGE_READERS => {
+                Self::ChangeReaders(copy(cursor, PREFIX)?, ReaderChange::read(cursor)?)
+            }
+            PROPOSE => Self::Propose(Proposal::read(cursor)?),
+            ACCEPT => Self::Accept(Digest(cursor.array()?), read_agreed(cursor)?),
+            REJECT => Self::Reject(Digest(cursor.array()?)),
+            value => return Err(unknown("operation", value).into()),
+        };
+        check_end(cursor.rest())?;
+        Ok(operation)
+    }
+}

@@ -1,0 +1,386 @@
+//! Executes the operations that propose, accept and reject agreements, and expires agreements.
+//!
+//! The last acceptance executes the transaction on the state as it is then, with the proposer's
+//! rights and at the proposer's expense. If the transaction is rejected, so is that acceptance, and
+//! the agreement stays open. The texts are part of certified results, so they must not change.
+//!
+//! Invariants:
+//! - All checks happen before the first change.
+//! - An agreement executes at most once, and only with a valid acceptance for each party.
+//! - Each agreement has exactly one deadline row. It is in its members' lists while it is open.
+//! - The proposer pays in advance for everything that the parties can add to the agreement's rows.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use consortium_blocks::is_signer_name;
+use consortium_crypto::Digest;
+
+use super::step::Step;
+use crate::records::encoding::agreement::{Agreement, AgreementState, Party, Proposal};
+use crate::records::encoding::code::{Code, refused};
+use crate::records::encoding::paid::{Paid, Stamp};
+use crate::records::encoding::rows::{self, AGREEMENT, DEADLINE, member_of};
+use crate::records::encoding::space::Who;
+use crate::records::encoding::transaction::Transaction;
+use crate::records::state::draft::Draft;
+use crate::{Outcome, Signer};
+
+/// The maximum number of open proposals of one member and its clients that name one other member
+/// or its clients. It keeps a member from flooding another's list.
+const OPEN_MAX: usize = 256;
+/// How long an agreement is retained after it was closed, which is 30 days.
+const RETAINED_US: u64 = 30 * 86_400 * 1_000_000;
+/// The proposer's charge for each party and for itself, which covers a stamp and a row in a list.
+const PARTY_BYTES: u64 = 512;
+/// The maximum length of the names of all signers, which a version stores after a u8 length.
+const SIGNERS_BYTES_MAX: usize = u8::MAX as usize;
+/// The work of expiring agreements before a block, and what each of its operations adds to that.
+const EXPIRY_WORK: u64 = 4 << 20;
+const EXPIRY_WORK_PER_OPERATION: u64 = 1 << 10;
+
+impl Step<'_, '_> {
+    /// Records a proposal, and returns its id in hex. `operation` is the encoded operation.
+    pub(crate) fn propose(
+        &mut self,
+        proposal: Proposal,
+        operation: &[u8],
+    ) -> Result<Bytes, Outcome> {
+        let (Some(key), Some(name)) = (self.signer.key(), self.signer.name()) else {
+            let why = "only a member or a named client can propose an agreement";
+            return Err(refused(Code::Denied, why));
+        };
+        self.check_not_removed(None)?;
+        let mut parties = Vec::from_iter(proposal.parties);
+        parties.sort_by_cached_key(ToString::to_string);
+        for who in &parties {
+            self.check_party(who)?;
+        }
+        join_names(std::iter::once(name).chain(parties.iter().map(Who::to_string)))?;
+        let transaction = proposal.transaction;
+        self.check_agreed_keys(&transaction)?;
+        self.meter.keys(transaction.changes.len())?;
+        for (key, new) in &transaction.changes {
+            self.check_write(key, new.as_deref())?;
+        }
+        let lifetime_us = u64::from(proposal.seconds) * 1_000_000;
+        let parties = parties.into_iter().map(|who| Party {
+            who,
+            acceptance: None,
+        });
+        let agreement = Agreement {
+            id: Agreement::id_of(key, self.block.height, operation),
+            proposer: self.stamp(),
+            deadline_us: self.block.timestamp_us.saturating_add(lifetime_us),
+            state: AgreementState::Open,
+            closed_by: None,
+            parties: parties.collect(),
+            transaction,
+        };
+        self.check_lists(&agreement)?;
+        self.touch_indexes(&agreement)?;
+        self.meter.touch(self.draft, &agreement.row(), false)?;
+        if self.draft.row(&agreement.row()).is_some() {
+            return Err(rejection("this block already has the same proposal"));
+        }
+        let mut paid = Paid::new(agreement.row(), self.signer, agreement.to_content());
+        paid.amount += PARTY_BYTES * (agreement.parties.len() as u64 + 1);
+        self.take_paid(std::slice::from_ref(&paid))?;
+        self.draft.set_paid(&paid);
+        for row in open_rows(&agreement) {
+            self.draft.set(row, Some(Bytes::new()));
+        }
+        Ok(agreement.id.to_string().into())
+    }
+
+    /// Records the signer's acceptance, and executes the transaction if no other one is missing.
+    pub(crate) fn accept(
+        &mut self,
+        id: &Digest,
+        transaction: Transaction,
+    ) -> Result<Bytes, Outcome> {
+        let (mut paid, mut agreement) = self.open_agreement(id)?;
+        if agreement.transaction != transaction {
+            return Err(rejection("the agreement has another transaction"));
+        }
+        let is_party = |party: &Party| party.who.writes_as(self.signer);
+        if !agreement.parties.iter().any(is_party) {
+            let why = "the signer is not a party to the agreement";
+            return Err(refused(Code::Denied, why));
+        }
+        // A client could otherwise stand in for its own member, and agree with itself.
+        if self.signer.key() == Some(&agreement.proposer.client) {
+            let why = "the proposer cannot accept for another party";
+            return Err(refused(Code::Denied, why));
+        }
+        let Some(proposer) = self.still_named(&agreement.proposer) else {
+            return Err(rejection(
+                "the proposer's key has lost its name, so the agreement must be proposed again",
+            ));
+        };
+        let mut acceptors = Vec::new();
+        for party in &mut agreement.parties {
+            let mut acceptor = party
+                .acceptance
+                .as_ref()
+                .and_then(|it| self.still_named(it));
+            if acceptor.is_none() {
+                acceptor = is_party(party).then(|| self.signer.clone());
+                party.acceptance = acceptor.as_ref().map(|_| self.stamp());
+            }
+            acceptors.extend(acceptor.filter(|it| !acceptors.contains(it)));
+        }
+        let names = join_names(
+            [&proposer]
+                .into_iter()
+                .chain(&acceptors)
+                .flat_map(Signer::name),
+        )?;
+        let missing = Vec::from_iter(agreement.missing().map(Who::to_string));
+        if !missing.is_empty() {
+            paid.content = agreement.to_content();
+            self.draft.set_paid(&paid);
+            return Ok(format!("waiting for {}", missing.join(",")).into());
+        }
+        // A forgettable space can have been created since the proposal.
+        self.check_agreed_keys(&transaction)?;
+        self.touch_indexes(&agreement)?;
+        let mut agreed = Step {
+            draft: self.draft,
+            spaces: self.spaces,
+            removals: self.removals,
+            meter: self.meter.rest(),
+            block: self.block,
+            signer: &proposer,
+            cosigners: &acceptors,
+            signers: self.signers,
+            returned: self.returned,
+            failed_key: self.failed_key,
+        };
+        agreed.transact(transaction)?;
+        let result = format!("executed {} {names}", agreement.proposer.client);
+        (agreement.state, agreement.closed_by) = (AgreementState::Executed, Some(self.stamp()));
+        self.draft.close_agreement(paid, &agreement);
+        Ok(result.into())
+    }
+
+    /// Closes an open agreement for one of its parties, or for its proposer.
+    pub(crate) fn reject(&mut self, id: &Digest) -> Result<(), Outcome> {
+        let (paid, mut agreement) = self.open_agreement(id)?;
+        let proposer = agreement.proposer.signer.as_deref().unwrap_or_default();
+        // A member can withdraw for its client, whose key may be lost.
+        let names = [proposer, member_of(proposer)];
+        let is_proposer = self.signer.name().is_some_and(|it| names.contains(&&*it));
+        let is_party = |party: &Party| party.who.writes_as(self.signer);
+        if !is_proposer && !agreement.parties.iter().any(is_party) {
+            let why = "the signer is neither the proposer nor a party to the agreement";
+            return Err(refused(Code::Denied, why));
+        }
+        self.touch_indexes(&agreement)?;
+        (agreement.state, agreement.closed_by) = (AgreementState::Rejected, Some(self.stamp()));
+        self.draft.close_agreement(paid, &agreement);
+        Ok(())
+    }
+
+    fn check_party(&self, who: &Who) -> Result<(), Outcome> {
+        let is_possible = !matches!(who, Who::Client(_, name) if !is_signer_name(name));
+        if !is_possible || !who.member().is_some_and(|it| self.signers.is_member(it)) {
+            Err(rejection(format!(
+                "{who} is neither a member nor a member's client"
+            )))
+        } else if self.signer.name() == Some(who.to_string()) {
+            Err(rejection(format!(
+                "{who} is the proposer, which accepts by proposing: name only the other parties"
+            )))
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Rejects keys whose followers or whose storage expect writes to be ordinary operations.
+    fn check_agreed_keys(&self, transaction: &Transaction) -> Result<(), Outcome> {
+        for (key, _) in &transaction.changes {
+            if self.is_table_key(key) {
+                return Err(rejection("an agreement cannot change a shared table"));
+            }
+            if let Some(space) = self.spaces.of(key).filter(|it| it.rules.is_forgettable) {
+                let why = "an agreement cannot change a forgettable space";
+                return Err(space.refused(Code::Agreement, why));
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks that the lists of the parties' members have room for another proposal of the signer.
+    fn check_lists(&mut self, agreement: &Agreement) -> Result<(), Outcome> {
+        let account = self.signer.account();
+        for member in members(agreement).into_iter().filter(|it| *it != account) {
+            let prefix = rows::open_agreements(member, account);
+            let work = self.draft.scan_work(&prefix, u64::MAX);
+            self.meter.long(work)?;
+            let mut count = 0;
+            self.draft.rows_of(&prefix, |_, _| {
+                count += 1;
+                count < OPEN_MAX
+            });
+            if count >= OPEN_MAX {
+                return Err(rejection(format!(
+                    "{account} has {OPEN_MAX} open proposals for {member}: withdraw some, or wait \
+                     until they are answered"
+                )));
+            }
+        }
+        Ok(())
+    }
+
+    /// Counts the work of adding `agreement` to the lists and deadlines, or of closing it.
+    fn touch_indexes(&mut self, agreement: &Agreement) -> Result<(), Outcome> {
+        let mut rows = open_rows(agreement);
+        let dropped_us = self.block.timestamp_us.saturating_add(RETAINED_US);
+        rows.push(rows::deadline(dropped_us, &agreement.id));
+        self.meter.keys(rows.len())?;
+        let mut rows = rows.iter();
+        rows.try_for_each(|row| self.meter.touch(self.draft, row, true))
+    }
+
+    fn open_agreement(&mut self, id: &Digest) -> Result<(Paid, Agreement), Outcome> {
+        let row = rows::row(AGREEMENT, id.as_bytes());
+        self.meter.touch(self.draft, &row, true)?;
+        let found = self.draft.agreement(&row);
+        let (paid, agreement) = found.ok_or_else(|| rejection("no agreement has this id"))?;
+        match agreement.state_at(self.block.timestamp_us) {
+            AgreementState::Open => Ok((paid, agreement)),
+            AgreementState::Executed => Err(rejection("the agreement has already executed")),
+            AgreementState::Rejected => Err(rejection("the agreement was rejected")),
+            AgreementState::Expired => Err(rejection("the agreement has expired")),
+        }
+    }
+
+    /// Returns the signer of `stamp`, unless its key has lost that name since. A stolen key can
+    /// thus be revoked before what it signed takes effect.
+    fn still_named(&self, stamp: &Stamp) -> Option<Signer> {
+        let name = stamp.signer.as_deref()?;
+        // `name_of` does not know the names that were given in this block.
+        let is_new = stamp.height == self.block.height && stamp.time_us == self.block.timestamp_us;
+        if !is_new && self.signers.name_of(&stamp.client).name().as_deref() != Some(name) {
+            return None;
+        }
+        let (key, member) = (stamp.client, member_of(name).into());
+        Some(match name.split_once('/') {
+            Some((_, client)) => Signer::Client {
+                key,
+                member,
+                name: client.into(),
+            },
+            None => Signer::Member { key, member },
+        })
+    }
+}
+
+impl Draft {
+    fn agreement(&self, row: &Bytes) -> Option<(Paid, Agreement)> {
+        let paid = self.paid(row)?;
+        let agreement = Agreement::read(row, &paid.content);
+        Some((paid, agreement.expect("a stored agreement must decode")))
+    }
+
+    /// Stores an agreement that is no longer open, and schedules its removal.
+    fn close_agreement(&mut self, mut paid: Paid, agreement: &Agreement) {
+        for row in open_rows(agreement) {
+            self.set(row, None);
+        }
+        self.set(drop_row(agreement), Some(Bytes::new()));
+        paid.content = agreement.to_content();
+        self.set_paid(&paid);
+    }
+
+    /// Removes the agreement in `row` with its other rows, and returns the work that this took.
+    pub(crate) fn drop_agreement(&mut self, row: &Bytes) -> u64 {
+        let Some((_, agreement)) = self.agreement(row) else {
+            return 0;
+        };
+        let others = if agreement.state == AgreementState::Open {
+            open_rows(&agreement)
+        } else {
+            vec![drop_row(&agreement)]
+        };
+        let work = others.iter().chain([row]).map(|it| self.row_work(it)).sum();
+        others.into_iter().for_each(|other| self.set(other, None));
+        self.remove_paid(row);
+        work
+    }
+
+    /// Closes the agreements whose deadline has passed, and drops those that have been closed for
+    /// long enough. This runs before each block, and does a bounded amount of work.
+    pub(crate) fn expire_agreements(&mut self, now_us: u64, operations: usize) {
+        let mut left = EXPIRY_WORK + EXPIRY_WORK_PER_OPERATION * operations as u64;
+        let mut from = Bytes::from_static(&[DEADLINE]);
+        while left > 0 {
+            let mut due = None;
+            self.state.tree.scan_from(&from, &[DEADLINE], |row, _| {
+                due = rows::read_deadline(&row).filter(|(at, _)| *at <= now_us);
+                false
+            });
+            let Some((at_us, id)) = due else {
+                return;
+            };
+            from = [&rows::deadline(at_us, &id), &[0][..]].concat().into();
+            left = left.saturating_sub(self.expire_agreement(&id).max(1));
+        }
+    }
+
+    /// Closes or drops one agreement, and returns the work that this took.
+    fn expire_agreement(&mut self, id: &Digest) -> u64 {
+        let row = rows::row(AGREEMENT, id.as_bytes());
+        let found = self.agreement(&row);
+        let Some((paid, mut agreement)) = found.filter(|(_, it)| it.state == AgreementState::Open)
+        else {
+            return self.drop_agreement(&row);
+        };
+        agreement.state = AgreementState::Expired;
+        let rows = open_rows(&agreement).into_iter();
+        let rows = rows.chain([row, drop_row(&agreement)]);
+        let work = rows.map(|row| self.row_work(&row)).sum();
+        self.close_agreement(paid, &agreement);
+        work
+    }
+}
+
+/// Returns the members of the proposer and of the parties.
+fn members(agreement: &Agreement) -> BTreeSet<&str> {
+    let parties = agreement.parties.iter().filter_map(|it| it.who.member());
+    let proposer = agreement.proposer.signer.as_deref().map(member_of);
+    parties.chain(proposer).collect()
+}
+
+/// Returns the rows that exist while `agreement` is open: its deadline, and its places in lists.
+fn open_rows(agreement: &Agreement) -> Vec<Bytes> {
+    let account = member_of(agreement.proposer.signer.as_deref().unwrap_or_default());
+    let lists = members(agreement).into_iter();
+    let lists = lists.map(|member| rows::open_agreement(member, account, &agreement.id));
+    let deadline = rows::deadline(agreement.deadline_us, &agreement.id);
+    lists.chain([deadline]).collect()
+}
+
+/// Returns the row that schedules the removal of a closed agreement.
+fn drop_row(agreement: &Agreement) -> Bytes {
+    let closed_by = agreement.closed_by.as_ref();
+    let closed_us = closed_by.map_or(agreement.deadline_us, |stamp| stamp.time_us);
+    rows::deadline(closed_us.saturating_add(RETAINED_US), &agreement.id)
+}
+
+/// Returns the signer's name for the versions that an agreement writes.
+fn join_names(names: impl Iterator<Item = String>) -> Result<String, Outcome> {
+    let joined = Vec::from_iter(names).join(",");
+    if joined.len() <= SIGNERS_BYTES_MAX {
+        Ok(joined)
+    } else {
+        Err(rejection(
+            "the names of an agreement's signers can have at most 255 bytes together",
+        ))
+    }
+}
+
+fn rejection(why: impl Into<Bytes>) -> Outcome {
+    refused(Code::Agreement, why)
+}

@@ -1,0 +1,134 @@
+//! Drops the earlier versions of keys when their retention time has passed.
+//!
+//! A key with such versions has a row that says when to look at it again. A bounded number of these
+//! rows is processed before each block. The state depends on the constants, so they must not
+//! change.
+
+use bytes::Bytes;
+
+use crate::records::encoding::rows::{self, CHARGE, DUE, ENTRY, Head, Version};
+use crate::records::encoding::space::{Keep, Space};
+use crate::records::state::counters::version_charge;
+use crate::records::state::draft::{DROPPED_MAX, Draft, after, keep};
+
+/// The maximum number of keys whose expired versions are dropped before a block executes. The limit
+/// is raised by one for each operation in the block.
+const EXPIRED_MAX: usize = 64;
+
+/// Charges for expiry rows end on the hour, which bounds the number of their rows for one account.
+const CHARGE_STEP_US: u64 = 3_600_000_000;
+
+impl Draft {
+    /// Drops the old versions of keys whose retention time has passed. This runs before each block,
+    /// and processes at most `EXPIRED_MAX + operations` keys. It also stops when its work reaches
+    /// `work_max`, if that is given.
+    pub(crate) fn expire<'a>(
+        &mut self,
+        now_us: u64,
+        operations: usize,
+        mut work_max: Option<u64>,
+        space_of: impl Fn(&[u8]) -> Option<&'a Space>,
+    ) {
+        let mut due = Vec::new();
+        self.state.tree.scan(&[DUE], |row, _| {
+            let is_due = rows::read_due(&row).is_some_and(|(at, _)| at <= now_us);
+            due.extend(is_due.then_some(row));
+            is_due && due.len() < EXPIRED_MAX + operations
+        });
+        for row in due {
+            if work_max == Some(0) {
+                break;
+            }
+            let (_, key) =
+                rows::read_due(&row).expect("an expiry row that parsed once must parse again");
+            self.set(row.clone(), None);
+            let head = self.head(key);
+            if let Some(left) = &mut work_max {
+                let numbers = head
+                    .iter()
+                    .flat_map(|head| head.oldest..head.version.number);
+                let earlier = numbers
+                    .take(DROPPED_MAX as usize + 1)
+                    .map(|it| rows::earlier(key, it));
+                let rows = earlier.chain([rows::row(ENTRY, key)]);
+                *left = left.saturating_sub(rows.map(|row| self.row_work(&row)).sum());
+            }
+            if let Some(head) = head {
+                self.expire_key(key, space_of(key), head, now_us);
+            }
+        }
+    }
+
+    fn expire_key(&mut self, key: &[u8], space: Option<&Space>, mut head: Head, now_us: u64) {
+        let keep = keep(space);
+        let mut next = self.expiry(key, &head, keep);
+        for _ in 0..DROPPED_MAX {
+            if next.is_none_or(|at| at > now_us) {
+                break;
+            }
+            self.drop_oldest(key, &mut head);
+            next = self.expiry(key, &head, keep);
+        }
+        // Remove a deleted key completely once its history has expired, unless the key is in a
+        // space (an owned key prefix). Without this, the deletion markers of short-lived keys would
+        // eventually fill the state.
+        if next.is_none() && space.is_none() && head.version.value.is_none() {
+            return self.purge(key, head);
+        }
+        head.is_due = next.is_some();
+        if let Some(at) = next {
+            self.set(rows::due(at, key), Some(Bytes::new()));
+        }
+        self.set_head(key, &head);
+    }
+
+    /// Returns when the oldest version of `key` expires. Returns `None` if only the current version
+    /// is left, or if versions have no age limit.
+    fn expiry(&self, key: &[u8], head: &Head, keep: Keep) -> Option<u64> {
+        if keep.seconds == 0 || head.oldest == head.version.number {
+            return None;
+        }
+        let next = self.row(&rows::earlier(key, head.oldest + 1));
+        let next = next.and_then(|body| Version::read(&body, 0).ok());
+        Some(after(next.as_ref().unwrap_or(&head.version).time_us, keep))
+    }
+
+    /// Charges the last writer of a purged key for its expiry row. That row stays until it is due,
+    /// because its time is unknown here. The charge is at most what purging `head` has refunded.
+    pub(crate) fn charge_expiry_row(&mut self, key: &[u8], head: &Head, now_us: u64) {
+        if !head.is_due || head.version.is_voted() {
+            return;
+        }
+        let until_us = after(now_us, Keep::OUTSIDE)
+            .div_ceil(CHARGE_STEP_US)
+            .saturating_mul(CHARGE_STEP_US);
+        let (account, more) = (head.version.account(), version_charge(key, None));
+        let row = rows::charge(until_us, account);
+        let before = self
+            .row(&row)
+            .and_then(|body| rows::read_charge(&row, &body));
+        let amount = more + before.map_or(0, |(.., amount)| amount);
+        self.counters.stored_bytes.add(account, more);
+        self.set(row, Some(Bytes::copy_from_slice(&amount.to_le_bytes())));
+    }
+
+    /// Ends the charges for expiry rows, once all rows up to a charge's time are gone. This runs
+    /// before each block, from format 3.
+    pub(crate) fn end_charges(&mut self, now_us: u64) {
+        let (mut before_us, mut ended) = (now_us, Vec::new());
+        self.state.tree.scan(&[DUE], |row, _| {
+            before_us = rows::read_due(&row).map_or(now_us, |(at, _)| at.min(now_us));
+            false
+        });
+        self.state.tree.scan(&[CHARGE], |row, body| {
+            let charge = rows::read_charge(&row, &body).filter(|(at, ..)| *at < before_us);
+            let Some((_, account, amount)) = charge else {
+                return false;
+            };
+            self.counters.stored_bytes.subtract(account, amount);
+            ended.push(row);
+            ended.len() < EXPIRED_MAX
+        });
+        ended.into_iter().for_each(|row| self.set(row, None));
+    }
+}

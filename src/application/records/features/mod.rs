@@ -1,0 +1,17 @@
+//! The checks and effects of operations, and the work that is done between blocks.
+//!
+//! `step` is the context of an operation, and `budget` enforces the quotas. `writes` and `spaces`
+//! consult `rights`, the business rules and `confidential`, and `agreements` builds on `writes`.
+
+mod agreements;
+pub(super) mod budget;
+mod confidential;
+mod history;
+pub(super) mod removals;
+pub(super) mod reserved;
+mod rights;
+mod rule_checks;
+mod rules;
+mod spaces;
+pub(super) mod step;
+pub(super) mod writes;

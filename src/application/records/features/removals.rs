@@ -1,0 +1,411 @@
+//! Removals that can be too large for one block, from format 3.
+//!
+//! An operation only records such a removal as a row. After the operations of each block, the
+//! removals in progress do a bounded amount of work, and store where to continue. They advance only
+//! while the ledger produces blocks.
+//!
+//! Invariants:
+//! - Between any two blocks, each key has an unbroken history, so that every query can be proved.
+//! - A forgettable space is removed only after its last entry.
+//! - The constants determine the state after each block, so they must not change.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use consortium_crypto::{Digest, PublicKey};
+
+use super::{confidential, rules};
+use crate::records::encoding::paid::{PAID_KINDS, Paid, Stamp};
+use crate::records::encoding::rows::{
+    self, AGREEMENT, EARLIER, ENTRY, ERASED, Head, RULE_SET, SPACE, Version,
+};
+use crate::records::encoding::space::Space;
+use crate::records::state::draft::Draft;
+use crate::records::state::removals::{Kind, Removals, claim_body, is_evicted, read_claim};
+use crate::records::state::spaces::Spaces;
+use crate::{Block, Signer};
+
+/// The work that all removals together do in one block.
+const BLOCK_WORK: u64 = 16 << 20;
+/// The size of the rows that are read together.
+const BATCH_BYTES: u64 = 256 << 10;
+/// The work of reading a batch of rows, in addition to their size.
+const BATCH_WORK: u64 = 32 << 10;
+/// The work of looking at one row or one space, in addition to its size.
+const ITEM_WORK: u64 = 128;
+
+/// Signals that the block's work is used up, and contains the position at which to resume.
+struct Paused(Bytes);
+
+/// Does one block's work on the removals.
+pub(crate) struct Remover<'a> {
+    pub(crate) draft: &'a mut Draft,
+    pub(crate) spaces: &'a mut Spaces,
+    pub(crate) removals: &'a mut Removals,
+    pub(crate) block: &'a Block<'a>,
+    /// The work that has been done in this block.
+    pub(crate) work: u64,
+}
+
+impl Remover<'_> {
+    /// Advances the removals. The one that goes first changes with each block, so that a large
+    /// removal cannot hold up the others. Returns the work that was done.
+    pub(crate) fn run(mut self) -> u64 {
+        let all = Arc::clone(self.removals.rows());
+        let first = self.block.height.checked_rem(all.len() as u64).unwrap_or(0);
+        for (row, body) in all.iter().cycle().skip(first as usize).take(all.len()) {
+            let kind = Kind::ALL
+                .into_iter()
+                .find(|kind| row.get(1) == Some(&(*kind as u8)));
+            let Some(kind) = kind.filter(|_| self.removals.rows().contains_key(row)) else {
+                continue;
+            };
+            if self.work >= BLOCK_WORK {
+                break;
+            }
+            self.work += BATCH_WORK;
+            let target = &row[2..];
+            let done = match kind {
+                Kind::Account => self.remove_account(&String::from_utf8_lossy(target), body),
+                Kind::Claim => self.claim(target, body),
+                Kind::Space => self.remove_space(target),
+                Kind::Trim => self.trim(target, body),
+            };
+            match (done, kind) {
+                (Ok(()), _) => self.removals.set(self.draft, kind, target, None),
+                (Err(Paused(from)), Kind::Account | Kind::Claim | Kind::Trim) => {
+                    self.removals.set(self.draft, kind, target, Some(from));
+                }
+                // The rows that were handled are gone, so the removal can resume at the prefix.
+                (Err(_), Kind::Space) => {}
+            }
+        }
+        self.work
+    }
+
+    fn claim(&mut self, prefix: &[u8], body: &[u8]) -> Result<(), Paused> {
+        let Some((unchecked, space)) = read_claim(prefix, body) else {
+            return Ok(());
+        };
+        if !unchecked.is_empty() {
+            let checked = self.each_head(prefix, unchecked, |_, _, head| {
+                Ok(is_evicted(&space, &head.version))
+            });
+            if !checked.map_err(|Paused(from)| Paused(claim_body(&from, &space)))? {
+                return Ok(());
+            }
+        }
+        // Since the check passed, only a vote can have put an entry here that must stay.
+        let removed = self.each_head(prefix, &[], |this, key, head| {
+            let goes = is_evicted(&space, &head.version);
+            if goes {
+                this.remove_key(key, head.clone())?;
+                this.draft
+                    .charge_expiry_row(key, &head, this.block.timestamp_us);
+            }
+            Ok(goes)
+        });
+        if removed.map_err(|_| Paused(claim_body(&[], &space)))? {
+            self.spaces.store(self.draft, space, None);
+        }
+        Ok(())
+    }
+
+    fn remove_space(&mut self, prefix: &[u8]) -> Result<(), Paused> {
+        self.each_head(prefix, &[], |this, key, head| {
+            this.remove_key(key, head).map(|()| true)
+        })?;
+        let stamp = Stamp::new(self.block, &Signer::Vote);
+        self.spaces.remove(self.draft, prefix, &stamp);
+        Ok(())
+    }
+
+    fn trim(&mut self, prefix: &[u8], from: &[u8]) -> Result<(), Paused> {
+        let Some(keep) = self.spaces.at(prefix).map(|space| space.rules.keep) else {
+            return Ok(());
+        };
+        let trimmed = self.each_head(prefix, from, |this, key, mut head| {
+            if head.oldest == head.version.number {
+                return Ok(true);
+            }
+            if keep.versions > 0 {
+                let kept = (head.version.number + 1).saturating_sub(keep.versions.into());
+                this.drop_while(key, &mut head, |oldest| oldest.number < kept)?;
+            }
+            if keep.seconds > 0 {
+                head.is_due = true;
+                this.draft
+                    .set(rows::due(this.block.timestamp_us, key), Some(Bytes::new()));
+            }
+            this.set_head(key, &head);
+            Ok(true)
+        });
+        trimmed.map(drop)
+    }
+
+    /// Removes the account's spaces, its paid rows, the keys that it wrote last, and then its older
+    /// versions. The first byte of `from` says which of these steps has been reached.
+    fn remove_account(&mut self, account: &str, mut from: &[u8]) -> Result<(), Paused> {
+        if let [SPACE, prefix @ ..] = from {
+            self.remove_spaces_of(account, prefix)?;
+            from = &[AGREEMENT];
+        }
+        if from.first().is_some_and(|kind| PAID_KINDS.contains(kind)) {
+            self.remove_paid_rows(account, from)?;
+            from = &[ENTRY];
+        }
+        let has_more = |this: &Self| this.draft.counters.stored_bytes.of(account) > 0;
+        let is_theirs = |it: &Version| it.is_by(account);
+        if from.first() == Some(&ENTRY) && has_more(self) {
+            self.each_head(&[], from, |this, key, head| {
+                if is_theirs(&head.version) {
+                    this.remove_newest(key, head, &is_theirs)?;
+                }
+                Ok(has_more(this))
+            })?;
+        }
+        if !has_more(self) {
+            return Ok(());
+        }
+        let scanned = self.each_row(&[EARLIER], from, |this, row, body| {
+            let version = Version::read(body, 0).ok().filter(is_theirs);
+            if let Some((version, key)) = version.zip(rows::key_in_earlier(row)) {
+                this.remove_earlier(key, version.number, &is_theirs)?;
+            }
+            Ok(has_more(this))
+        });
+        scanned.map(drop)
+    }
+
+    /// Removes the rows that the account pays for, except those that others still depend on.
+    fn remove_paid_rows(&mut self, account: &str, from: &[u8]) -> Result<(), Paused> {
+        for kind in PAID_KINDS
+            .into_iter()
+            .filter(|kind| Some(kind) >= from.first())
+        {
+            self.each_row(&[kind], from, |this, row, body| {
+                let paid = Paid::read(row, body).expect("a stored paid row must decode");
+                if paid.account != account || paid.amount == 0 {
+                    return Ok(true);
+                }
+                if kind == AGREEMENT {
+                    this.work += this.draft.drop_agreement(row);
+                } else if kind == RULE_SET {
+                    this.work += rules::drop_row(this.draft, this.spaces, &paid);
+                } else if confidential::may_drop(this.spaces, &paid) {
+                    this.work += this.draft.row_work(row);
+                    this.draft.remove_paid(row);
+                }
+                Ok(true)
+            })?;
+        }
+        Ok(())
+    }
+
+    fn remove_spaces_of(&mut self, account: &str, from: &[u8]) -> Result<(), Paused> {
+        let mut from = from.to_vec();
+        while let Some(space) = self.spaces.first_from(&from) {
+            let prefix = space.prefix.clone();
+            self.pause_at(&rows::row(SPACE, &prefix))?;
+            self.work += ITEM_WORK;
+            from = [&prefix, &[0][..]].concat();
+            let payer = self.spaces.unaccepted_payer(&prefix);
+            if payer != Some(account) && !space.owner.accounts().any(|it| it == account) {
+                continue;
+            }
+            // A key has no account of its own, so its space belongs to the account that pays for
+            // it.
+            if space.owner.member().is_none() && self.spaces.payer(space) != account {
+                continue;
+            }
+            self.work += BATCH_WORK;
+            let others = space
+                .owner
+                .without(account)
+                .filter(|_| payer != Some(account));
+            if let Some(owner) = others {
+                let (space, payer) = (
+                    Space {
+                        owner,
+                        ..space.clone()
+                    },
+                    payer.map(str::to_owned),
+                );
+                self.spaces.store(self.draft, space, payer);
+            } else if space.rules.is_forgettable {
+                self.removals
+                    .set(self.draft, Kind::Space, &prefix, Some(Bytes::new()));
+            } else if !self.removals.has(Kind::Space, &prefix) {
+                let stamp = Stamp::new(self.block, &Signer::Vote);
+                self.spaces.remove(self.draft, &prefix, &stamp);
+            }
+        }
+        Ok(())
+    }
+
+    /// Removes a key that the account wrote last. In another owner's space, the other writers'
+    /// versions must stay, so a key that has any is only deleted.
+    fn remove_newest(
+        &mut self,
+        key: &[u8],
+        mut head: Head,
+        is_theirs: &dyn Fn(&Version) -> bool,
+    ) -> Result<(), Paused> {
+        if self.spaces.of(key).is_none() {
+            return self.remove_key(key, head);
+        }
+        self.drop_while(key, &mut head, is_theirs)?;
+        if head.oldest == head.version.number {
+            return self.remove_key(key, head);
+        }
+        self.set_head(key, &head);
+        if head.version.value.is_some() {
+            let deletion = Version {
+                number: 0,
+                height: self.block.height,
+                time_us: self.block.timestamp_us,
+                client: PublicKey(Digest::ZERO),
+                signer: None,
+                value: None,
+                is_forgotten: false,
+            };
+            self.work += self
+                .draft
+                .row_work(&rows::earlier(key, head.version.number));
+            self.draft
+                .write(key, self.spaces.of(key), Some(head), deletion);
+        }
+        Ok(())
+    }
+
+    /// Drops the account's version `number` of `key`. A history cannot have gaps, so all older
+    /// versions are dropped too. In another owner's space, only the account's own oldest versions
+    /// are dropped.
+    fn remove_earlier(
+        &mut self,
+        key: &[u8],
+        number: u64,
+        is_theirs: &dyn Fn(&Version) -> bool,
+    ) -> Result<(), Paused> {
+        self.work += self.draft.row_work(&rows::row(ENTRY, key));
+        let Some(mut head) = self.draft.head(key).filter(|head| head.oldest <= number) else {
+            return Ok(());
+        };
+        if self.spaces.of(key).is_none() {
+            let dropped = self.drop_while(key, &mut head, |oldest| oldest.number <= number);
+            dropped.map_err(|_| Paused(rows::earlier(key, number)))?;
+        } else if head.oldest == number {
+            let dropped = self.drop_while(key, &mut head, is_theirs);
+            dropped.map_err(|_| Paused(rows::earlier(key, head.oldest)))?;
+        } else {
+            return Ok(());
+        }
+        self.set_head(key, &head);
+        Ok(())
+    }
+
+    /// Removes a key with all its versions.
+    fn remove_key(&mut self, key: &[u8], mut head: Head) -> Result<(), Paused> {
+        self.drop_while(key, &mut head, |_| true)?;
+        if self
+            .spaces
+            .of(key)
+            .is_some_and(|space| space.rules.is_forgettable)
+        {
+            let (row, number) = (rows::row(ERASED, key), head.version.number.to_le_bytes());
+            self.work += self.draft.row_work(&row);
+            self.draft.set(row, Some(Bytes::copy_from_slice(&number)));
+        }
+        self.work += self.draft.row_work(&rows::row(ENTRY, key));
+        self.draft.purge(key, head);
+        Ok(())
+    }
+
+    /// Drops the oldest earlier version of `key` as long as `goes` returns true for it. If the work
+    /// runs out, this stores `head`. Otherwise the caller must store it.
+    fn drop_while(
+        &mut self,
+        key: &[u8],
+        head: &mut Head,
+        goes: impl Fn(&Version) -> bool,
+    ) -> Result<(), Paused> {
+        while head.oldest < head.version.number {
+            if self.work >= BLOCK_WORK {
+                self.set_head(key, head);
+                return Err(Paused(rows::row(ENTRY, key)));
+            }
+            self.work += self.draft.row_work(&rows::earlier(key, head.oldest));
+            if self
+                .draft
+                .oldest(key, head)
+                .is_some_and(|oldest| !goes(&oldest))
+            {
+                break;
+            }
+            self.draft.drop_oldest(key, head);
+        }
+        Ok(())
+    }
+
+    fn set_head(&mut self, key: &[u8], head: &Head) {
+        self.work += self.draft.row_work(&rows::row(ENTRY, key));
+        self.draft.set_head(key, head);
+    }
+
+    fn pause_at(&self, row: &[u8]) -> Result<(), Paused> {
+        if self.work >= BLOCK_WORK {
+            Err(Paused(Bytes::copy_from_slice(row)))
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Like [`Remover::each_row`], for the keys under `prefix` with their newest versions.
+    fn each_head(
+        &mut self,
+        prefix: &[u8],
+        from: &[u8],
+        mut each: impl FnMut(&mut Self, &[u8], Head) -> Result<bool, Paused>,
+    ) -> Result<bool, Paused> {
+        self.each_row(&rows::row(ENTRY, prefix), from, |this, row, body| {
+            each(
+                this,
+                &row[1..],
+                Head::from_body(body).expect("a stored entry must decode"),
+            )
+        })
+    }
+
+    /// Calls `each` for the rows under `prefix`, starting at the row key `from`, until it returns
+    /// false. Returns whether it reached the end. Rows are read in batches, so `each` does not see
+    /// changes that were made since the batch was read.
+    fn each_row(
+        &mut self,
+        prefix: &[u8],
+        from: &[u8],
+        mut each: impl FnMut(&mut Self, &Bytes, &Bytes) -> Result<bool, Paused>,
+    ) -> Result<bool, Paused> {
+        let mut from = Bytes::copy_from_slice(from.max(prefix));
+        loop {
+            self.pause_at(&from)?;
+            self.draft.apply();
+            let (mut batch, mut bytes) = (Vec::new(), 0);
+            self.draft.state.tree.scan_from(&from, prefix, |row, body| {
+                bytes += ITEM_WORK + (row.len() + body.len()) as u64;
+                batch.push((row, body));
+                bytes < BATCH_BYTES
+            });
+            self.work += BATCH_WORK + bytes;
+            for (row, body) in &batch {
+                self.pause_at(row)?;
+                if !each(self, row, body)? {
+                    return Ok(false);
+                }
+            }
+            match batch.last().filter(|_| bytes >= BATCH_BYTES) {
+                Some((last, _)) => from = [last, &[0][..]].concat().into(),
+                None => return Ok(true),
+            }
+        }
+    }
+}

@@ -1,0 +1,201 @@
+//! Checks writes against the business rules of their spaces.
+//!
+//! The steps of a check are known only afterwards. They are charged to the signer's account whether
+//! the write passes or not, and an account that has exceeded its part of the block gets no further
+//! checks in it. The texts are part of certified results, so they must not change.
+//!
+//! Invariant: no space is written after its rules have changed in the same block. A version has
+//! therefore met exactly the newest rules that were set in an earlier block.
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use consortium_confidential::PRIVATE;
+use consortium_rules::{Context, RuleSet, Scratch, Steps, Stopped, Stored};
+
+use super::budget::{BlockChecks, LaterWrites};
+use super::step::Step;
+use crate::records::encoding::code::Code;
+use crate::{Outcome, Signer};
+
+/// A key with its new value, or with `None` if it is deleted.
+type Change<'c> = (&'c [u8], Option<&'c [u8]>);
+
+impl Step<'_, '_> {
+    /// Checks the changes of one operation against the rules of their spaces.
+    pub(crate) fn check_rules<'c>(
+        &mut self,
+        changes: impl Iterator<Item = Change<'c>> + Clone,
+    ) -> Result<(), Outcome> {
+        let Some(budget) = &self.meter.budget else {
+            return Ok(());
+        };
+        if !budget.checks.changed.is_empty() {
+            self.check_unchanged(&budget.checks.changed, changes.clone())?;
+        }
+        let ruled = &self.spaces.ruled;
+        if ruled.is_empty() || changes.clone().all(|(key, _)| ruled.of(key).is_none()) {
+            return Ok(());
+        }
+        self.meter.check_steps_left()?;
+        let checks = self.checks().map(|it| std::mem::take(&mut it.scratch));
+        let mut scratch = checks.unwrap_or_default();
+        let mut steps = Steps::for_operation(self.meter.operation_bytes);
+        let mut write = Write {
+            step: self,
+            changes: changes.clone(),
+            by_key: None,
+            change: (&[], None),
+            old: None,
+            other: None,
+            refusal: None,
+        };
+        let checked = { changes }.try_for_each(|change| {
+            let rules = write.step.spaces.ruled.of(change.0).map(Arc::clone);
+            rules.map_or(Ok(()), |it| {
+                write.check(change, &it, &mut steps, &mut scratch)
+            })
+        });
+        if let Some(checks) = self.checks() {
+            checks.scratch = scratch;
+        }
+        self.meter.steps(steps.used()).and(checked)
+    }
+
+    fn checks(&mut self) -> Option<&mut BlockChecks> {
+        self.meter.budget.as_mut().map(|budget| &mut budget.checks)
+    }
+
+    /// Postpones or rejects an operation that writes to one of the `changed` spaces.
+    fn check_unchanged<'c>(
+        &self,
+        changed: &BTreeMap<Bytes, LaterWrites>,
+        changes: impl Iterator<Item = Change<'c>>,
+    ) -> Result<(), Outcome> {
+        let mut result = Ok(());
+        for space in changes.filter_map(|(key, _)| self.spaces.of(key)) {
+            let Some(later) = changed.get(&space.prefix) else {
+                continue;
+            };
+            // Nobody could send a vote's operation again.
+            if *later == LaterWrites::Rejected || *self.signer == Signer::Vote {
+                return Err(space.refused(Code::Rule, "its rules have changed in this block"));
+            }
+            result = Err(Outcome::postponed());
+        }
+        result
+    }
+
+    /// Returns what rules see of a `value` of `key`.
+    fn visible<'v>(&self, key: &[u8], value: Option<&'v [u8]>) -> Stored<'v> {
+        let is_forgettable = || {
+            self.spaces
+                .of(key)
+                .is_some_and(|it| it.rules.is_forgettable)
+        };
+        match value {
+            Some(_) if key.starts_with(PRIVATE.as_bytes()) || is_forgettable() => Stored::Hidden,
+            value => value.into(),
+        }
+    }
+}
+
+/// The view that rules get of one operation, and of the change that is being checked.
+struct Write<'s, 'a, 'b, 'c, Changes> {
+    step: &'s mut Step<'a, 'b>,
+    changes: Changes,
+    /// The changes by key, once a rule has called `after`.
+    by_key: Option<BTreeMap<&'c [u8], Option<&'c [u8]>>>,
+    change: Change<'c>,
+    old: Option<Bytes>,
+    /// The value of the other key that was read last.
+    other: Option<Bytes>,
+    /// Why the ledger has stopped the check.
+    refusal: Option<Outcome>,
+}
+
+impl<'c, Changes: Iterator<Item = Change<'c>> + Clone> Write<'_, '_, '_, 'c, Changes> {
+    fn check(
+        &mut self,
+        change: Change<'c>,
+        rules: &RuleSet,
+        steps: &mut Steps,
+        scratch: &mut Scratch,
+    ) -> Result<(), Outcome> {
+        let (key, new) = change;
+        // The check of the signer's rights has already counted the work of reading this entry.
+        let Ok(head) = (self.step.draft).metered_head(key, |_, _| Ok::<_, Infallible>(()));
+        (self.change, self.old) = (change, head.and_then(|head| head.version.value));
+        if self.old.is_none() && new.is_none() {
+            return Ok(());
+        }
+        let Err(rejection) = rules.check(self, steps, scratch) else {
+            return Ok(());
+        };
+        *self.step.failed_key = Some(Bytes::copy_from_slice(key));
+        Err(self.refusal.take().unwrap_or_else(|| {
+            let space = self.step.spaces.of(key).expect("rules must have a space");
+            space.refused(Code::Rule, &rejection.to_string())
+        }))
+    }
+}
+
+impl<'c, Changes: Iterator<Item = Change<'c>> + Clone> Context for Write<'_, '_, '_, 'c, Changes> {
+    fn key(&self) -> &[u8] {
+        self.change.0
+    }
+
+    fn old_value(&self) -> Stored<'_> {
+        self.step.visible(self.change.0, self.old.as_deref())
+    }
+
+    fn new_value(&self) -> Stored<'_> {
+        self.step.visible(self.change.0, self.change.1)
+    }
+
+    fn now(&self) -> i64 {
+        (self.step.block.timestamp_us / 1_000_000) as i64
+    }
+
+    fn height(&self) -> i64 {
+        i64::try_from(self.step.block.height).unwrap_or(i64::MAX)
+    }
+
+    fn signed(&self, name: &str) -> bool {
+        let mut signers = std::iter::once(self.step.signer).chain(self.step.cosigners);
+        // A key is never taken for a name, because a member could choose such a name.
+        let mut key = [0; 32];
+        if hex::decode_to_slice(name, &mut key).is_ok() {
+            return signers.any(|signer| signer.key().is_some_and(|it| *it.as_bytes() == key));
+        }
+        signers.any(|signer| match (signer, name.split_once('/')) {
+            (Signer::Client { member, name, .. }, Some(both)) => both == (&**member, &**name),
+            _ => signer.member() == Some(name),
+        })
+    }
+
+    fn get(&mut self, key: &[u8]) -> Result<Stored<'_>, Stopped> {
+        let step = &mut *self.step;
+        if let Some(reads) = step.checks().and_then(|checks| checks.reads.as_mut()) {
+            reads.push(Bytes::copy_from_slice(key));
+        }
+        match step.meter.keys(1).and_then(|()| step.head(key, false)) {
+            Ok(head) => self.other = head.and_then(|head| head.version.value),
+            Err(refusal) => {
+                self.refusal = Some(refusal);
+                return Err(Stopped);
+            }
+        }
+        Ok(self.step.visible(key, self.other.as_deref()))
+    }
+
+    fn after(&mut self, key: &[u8]) -> Result<Stored<'_>, Stopped> {
+        let all = || self.changes.clone().collect();
+        match self.by_key.get_or_insert_with(all).get(key).copied() {
+            Some(new) => Ok(self.step.visible(key, new)),
+            None => self.get(key),
+        }
+    }
+}

@@ -1,0 +1,309 @@
+//! Executes the operations that create, change and remove spaces, and those that remove an account.
+//!
+//! As in `writes`, all checks happen before the first change. The texts are part of certified
+//! results, so they must not change.
+
+use bytes::Bytes;
+use consortium_blocks::quota::Resource;
+
+use super::reserved;
+use super::step::Step;
+use crate::records::encoding::code::{Code, refused};
+use crate::records::encoding::operation::SpaceChange;
+use crate::records::encoding::paid::Paid;
+use crate::records::encoding::reader_operations::NewSpace;
+use crate::records::encoding::rows::{self, ENTRY, Head, SPACE};
+use crate::records::encoding::space::{Keep, Rules, Space};
+use crate::records::state::removals::{Kind, claim_body, is_evicted};
+use crate::tree::LEAF_BYTES_MAX;
+use crate::{Outcome, Signer};
+
+/// Creating a space (an owned key prefix) purges the history of the deleted keys under its prefix.
+/// To bound that work, the creation fails if there are more deleted keys than this.
+const DELETED_MAX: usize = 1024;
+/// From format 3, a prefix counts as occupied if looking for its keys would take more work.
+const SCAN_WORK_MAX: u64 = 1 << 20;
+
+impl Step<'_, '_> {
+    pub(crate) fn create_space(&mut self, prefix: Bytes, rules: Rules) -> Result<(), Outcome> {
+        let space = self.new_space(prefix, rules, false)?;
+        self.store_new_space(space, Vec::new(), 0)
+    }
+
+    pub(crate) fn create_space_with(&mut self, new: NewSpace) -> Result<(), Outcome> {
+        let space = self.new_space(new.prefix, new.rules, new.confidential.is_some())?;
+        let (mut rows, mut key_bytes) = (Vec::new(), 0);
+        if let Some(rule_set) = &new.rule_set {
+            let (row, memory) = self.first_rules(&space, rule_set)?;
+            rows.push(row);
+            key_bytes = memory;
+        }
+        if let Some(confidential) = &new.confidential {
+            rows.extend(self.first_readers(&space, confidential)?);
+        }
+        let prefix = space.prefix.clone();
+        self.store_new_space(space, rows, key_bytes)?;
+        if new.rule_set.is_some() {
+            self.start_rules(&prefix);
+        }
+        Ok(())
+    }
+
+    /// Runs the last checks for a new space, and stores it with its paid `rows`. Its rules need
+    /// `key_bytes` of memory.
+    fn store_new_space(
+        &mut self,
+        space: Space,
+        rows: Vec<Paid>,
+        key_bytes: u64,
+    ) -> Result<(), Outcome> {
+        let deleted = self.deleted_keys(&space.prefix)?;
+        let growth = self.paid_growth(&rows)?;
+        if let Some(budget) = &mut self.meter.budget {
+            let used = &self.draft.counters;
+            let needs = [
+                (Resource::Spaces, &self.spaces.counts, 1),
+                (Resource::KeyBytes, &used.key_bytes, key_bytes),
+                (Resource::StoredBytes, &used.stored_bytes, growth),
+            ];
+            budget.take(space.first_account(), needs)?;
+        }
+        // The history of deleted keys would otherwise appear to belong to the new owner.
+        for (key, head) in deleted {
+            if self.has_quotas() {
+                self.draft
+                    .charge_expiry_row(&key, &head, self.block.timestamp_us);
+            }
+            self.draft.purge(&key, head);
+        }
+        self.spaces.store(self.draft, space, None);
+        self.store_paid(rows);
+        Ok(())
+    }
+
+    pub(crate) fn claim_space(&mut self, prefix: Bytes, rules: Rules) -> Result<(), Outcome> {
+        let space = self.new_space(prefix, rules, false)?;
+        let (account, prefix) = (space.first_account(), &space.prefix);
+        if self.removals.claim_of(account).is_some() {
+            let why = "this member has a claim in progress: wait until it ends";
+            return Err(refused(Code::Occupied, why));
+        }
+        // A prefix that is too large to look at here is checked before its keys are removed.
+        let stays = |head: &Head| !is_evicted(&space, &head.version);
+        let found = self.heads(prefix, usize::MAX, stays)?.unwrap_or_default();
+        if found.iter().any(|(_, head)| stays(head)) {
+            let why = "the prefix has an entry that a member or a vote wrote";
+            return Err(refused(Code::Occupied, why));
+        }
+        self.take_space(account)?;
+        let body = claim_body(&[ENTRY], &space);
+        self.removals
+            .set(self.draft, Kind::Claim, prefix, Some(body));
+        Ok(())
+    }
+
+    /// Changes a space. `operation` is the encoded operation, on which joint owners must agree.
+    pub(crate) fn change_space(
+        &mut self,
+        prefix: &[u8],
+        change: &SpaceChange,
+        operation: &[u8],
+    ) -> Result<Bytes, Outcome> {
+        let space = self
+            .spaces
+            .changed(prefix, change, self.signer, self.signers)?;
+        let before = self.spaces.owned(prefix, self.signer)?.clone();
+        if !self.has_quotas() {
+            self.spaces.store(self.draft, space, None);
+            return Ok(Bytes::new());
+        }
+        self.check_not_removed(Some(&before))?;
+        self.check_confidential_change(&before, &space)?;
+        if let Some(waiting) = self.wait_for_owners(&before, operation) {
+            return Ok(waiting);
+        }
+        if !space.rules.keep.covers(before.rules.keep) {
+            self.removals
+                .set(self.draft, Kind::Trim, prefix, Some(Bytes::new()));
+        }
+        let payer = self.payer_after(&before, &space);
+        self.spaces.store(self.draft, space, payer);
+        Ok(Bytes::new())
+    }
+
+    /// Removes a space. `operation` is the encoded operation, on which joint owners must agree.
+    pub(crate) fn remove_space(
+        &mut self,
+        prefix: &[u8],
+        operation: &[u8],
+    ) -> Result<Bytes, Outcome> {
+        let space = self.spaces.owned(prefix, self.signer)?.clone();
+        if self.has_quotas() && space.rules.is_forgettable && *self.signer == Signer::Vote {
+            return self.clear_space(prefix).map(|()| Bytes::new());
+        }
+        self.check_not_removed(Some(&space))?;
+        let was_written = self
+            .heads(prefix, 1, |_| true)?
+            .is_none_or(|found| !found.is_empty());
+        self.spaces.check_remove(prefix, was_written, self.signer)?;
+        // The owner could otherwise replace the space with one that has weaker rules.
+        if *self.signer != Signer::Vote && self.spaces.ruled.needs_vote(self.draft, prefix) {
+            let why = "removing a space that has rules requires a vote of the members";
+            return Err(space.refused(Code::NeedsVote, why));
+        }
+        if let Some(waiting) = self.wait_for_owners(&space, operation) {
+            return Ok(waiting);
+        }
+        let (had_rules, stamp) = (self.spaces.ruled.of(prefix).is_some(), self.stamp());
+        self.spaces.remove(self.draft, prefix, &stamp);
+        // A write to a new space at this prefix would otherwise appear to have met the old rules.
+        if had_rules {
+            self.stop_writes(&space.prefix);
+        }
+        Ok(Bytes::new())
+    }
+
+    pub(crate) fn clear_space(&mut self, prefix: &[u8]) -> Result<(), Outcome> {
+        self.check_vote()?;
+        self.spaces.owned(prefix, self.signer)?;
+        self.removals
+            .set(self.draft, Kind::Space, prefix, Some(Bytes::new()));
+        Ok(())
+    }
+
+    pub(crate) fn remove_account(&mut self, account: &str) -> Result<(), Outcome> {
+        self.check_vote()?;
+        if let Some(prefix) = self.removals.claim_of(account) {
+            self.removals.set(self.draft, Kind::Claim, &prefix, None);
+        }
+        let from = Some(Bytes::from_static(&[SPACE]));
+        self.removals
+            .set(self.draft, Kind::Account, account.as_bytes(), from);
+        Ok(())
+    }
+
+    fn check_vote(&self) -> Result<(), Outcome> {
+        if *self.signer == Signer::Vote {
+            Ok(())
+        } else {
+            Err(refused(
+                Code::NeedsVote,
+                "removing entries takes the members' vote",
+            ))
+        }
+    }
+
+    /// Validates and returns the space that the signer wants to create.
+    fn new_space(
+        &self,
+        prefix: Bytes,
+        rules: Rules,
+        is_confidential: bool,
+    ) -> Result<Space, Outcome> {
+        reserved::check_space(&prefix, self.signer)?;
+        let space = self
+            .spaces
+            .created(prefix, rules, self.signer, self.signers)?;
+        if self.has_quotas() {
+            reserved::check_member_space(&space.prefix, self.signer, self.signers)?;
+            self.check_private_prefix(&space.prefix, is_confidential)?;
+            self.check_not_removed(None)?;
+            if self.removals.overlaps_claim(&space.prefix) {
+                let why = "a member is creating a space that overlaps this prefix";
+                return Err(refused(Code::Occupied, why));
+            }
+        }
+        Ok(space)
+    }
+
+    /// Takes the room for one more space of `account`.
+    fn take_space(&mut self, account: &str) -> Result<(), Outcome> {
+        match &mut self.meter.budget {
+            Some(budget) => budget.take(account, [(Resource::Spaces, &self.spaces.counts, 1)]),
+            None => Ok(()),
+        }
+    }
+
+    /// Returns the account that pays for a changed space in place of its owner. An owner accepts a
+    /// space with the first change that it makes itself, if it has room. A vote needs no
+    /// acceptance.
+    fn payer_after(&mut self, before: &Space, after: &Space) -> Option<String> {
+        let payer = self.spaces.payer(before).to_owned();
+        let (is_vote, is_kept) = (*self.signer == Signer::Vote, before.owner == after.owner);
+        let is_same = after.first_account() == payer;
+        let is_accepted = if is_kept && self.spaces.unaccepted_payer(&after.prefix).is_none() {
+            true
+        } else if after.owner.member().is_none() {
+            is_same
+        } else if is_kept {
+            !is_vote && (is_same || self.take_space(after.first_account()).is_ok())
+        } else {
+            is_vote || is_same && !after.owner.is_joint()
+        };
+        (!is_accepted).then_some(payer)
+    }
+
+    /// Returns the deleted keys under `prefix`, which is to become a space. Fails if any key under
+    /// it has a value, or if there is too much to purge.
+    fn deleted_keys(&mut self, prefix: &[u8]) -> Result<Vec<(Bytes, Head)>, Outcome> {
+        let occupied = || {
+            refused(
+                Code::Occupied,
+                "the prefix has entries, or too many deleted ones",
+            )
+        };
+        let has_value = |head: &Head| head.version.value.is_some();
+        let found = self
+            .heads(prefix, DELETED_MAX + 1, has_value)?
+            .ok_or_else(occupied)?;
+        let stays = |(_, head): &(Bytes, Head)| {
+            let earlier = head.version.number - head.oldest;
+            head.version.value.is_some() || earlier >= Keep::OUTSIDE.versions.into()
+        };
+        if found.len() > DELETED_MAX || found.iter().any(stays) {
+            return Err(occupied());
+        }
+        let mut count = || {
+            self.meter.keys(found.len())?;
+            found.iter().try_for_each(|(key, head)| {
+                let mut earlier =
+                    (head.oldest..head.version.number).map(|it| rows::earlier(key, it));
+                earlier.try_for_each(|row| self.meter.touch(self.draft, &row, true))
+            })
+        };
+        match count() {
+            Err(refusal) if refusal.code == Code::Costly as u16 => Err(occupied()),
+            counted => counted.map(|()| found),
+        }
+    }
+
+    /// Returns up to `count` keys under `prefix` with their newest versions, stopping at the first
+    /// for which `is_last` is true. Returns `None` if the prefix has too many rows to look at.
+    fn heads(
+        &mut self,
+        prefix: &[u8],
+        count: usize,
+        is_last: impl Fn(&Head) -> bool,
+    ) -> Result<Option<Vec<(Bytes, Head)>>, Outcome> {
+        let prefix = rows::row(ENTRY, prefix);
+        if self.has_quotas() {
+            let work = self.draft.scan_work(&prefix, SCAN_WORK_MAX);
+            // An ordinary prefix needs two pages, which the charge for its key covers.
+            self.meter.long(
+                work.min(SCAN_WORK_MAX)
+                    .saturating_sub(2 * (1 + LEAF_BYTES_MAX as u64)),
+            )?;
+            if work > SCAN_WORK_MAX {
+                return Ok(None);
+            }
+        }
+        let mut found = Vec::new();
+        self.draft.rows_of(&prefix, |row, body| {
+            let head = Head::from_body(&body).ok();
+            let goes_on = !head.as_ref().is_some_and(&is_last);
+            found.extend(head.map(|head| (row.slice(1..), head)));
+            goes_on && found.len() < count
+        });
+        Ok(Some(found))
+    }
+}

@@ -1,0 +1,183 @@
+//! The context in which one operation executes, with the checks and charges that all features
+//! share.
+//!
+//! Each feature adds its operations to [`Step`] as methods. All checks of an operation happen
+//! before its first change, so a rejected operation changes nothing.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use consortium_blocks::quota::Resource;
+use consortium_crypto::{Digest, Domain};
+
+use super::budget::Meter;
+use super::reserved::{self, is_reserved};
+use crate::read::cursor_over;
+use crate::records::encoding::code::{Code, refused};
+use crate::records::encoding::paid::{Paid, Stamp};
+use crate::records::encoding::rows::{self, APPROVALS, Head};
+use crate::records::encoding::space::Space;
+use crate::records::state::counters::{key_charge, version_charge};
+use crate::records::state::draft::Draft;
+use crate::records::state::removals::{Kind, Removals};
+use crate::records::state::spaces::Spaces;
+use crate::{Block, Outcome, Signer, Signers};
+
+/// The context in which one operation executes.
+pub(crate) struct Step<'a, 'b> {
+    pub(crate) draft: &'a mut Draft,
+    pub(crate) spaces: &'a mut Spaces,
+    pub(crate) removals: &'a mut Removals,
+    pub(crate) meter: Meter<'a, 'b>,
+    pub(crate) block: &'a Block<'a>,
+    pub(crate) signer: &'a Signer,
+    /// The parties that have accepted, while an agreement executes. `signer` is then its proposer.
+    pub(crate) cosigners: &'a [Signer],
+    pub(crate) signers: &'a Signers,
+    /// A cache of the values that this block's read operations have returned. A value is removed
+    /// from the cache when its key changes.
+    pub(crate) returned: &'a mut BTreeMap<Vec<u8>, Bytes>,
+    /// Receives the key whose check rejects a transaction. Only a dry run reports it.
+    pub(crate) failed_key: &'a mut Option<Bytes>,
+}
+
+/// The room that one operation needs. Deletions need none, so that they always work.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Growth {
+    pub(crate) key_bytes: u64,
+    pub(crate) stored_bytes: u64,
+}
+
+impl Growth {
+    /// Adds the change of `key` from `head` to `new`, which `account` makes.
+    pub(crate) fn add(
+        &mut self,
+        account: &str,
+        key: &[u8],
+        head: &Option<Head>,
+        new: Option<&[u8]>,
+    ) {
+        let is_own = |head: &Head| head.version.value.is_some() && head.version.is_by(account);
+        if new.is_some() {
+            self.stored_bytes += version_charge(key, new);
+            self.key_bytes += u64::from(!head.as_ref().is_some_and(is_own)) * key_charge(key);
+        }
+    }
+}
+
+impl Step<'_, '_> {
+    pub(crate) fn has_quotas(&self) -> bool {
+        self.signers.rules().has_quotas()
+    }
+
+    /// Returns whether `key` belongs to a shared table, which only transactions may write.
+    pub(crate) fn is_table_key(&self, key: &[u8]) -> bool {
+        key.first() == Some(&b'_')
+            && (is_reserved(key) || self.has_quotas() && reserved::is_private_table(key))
+    }
+
+    /// Returns the newest version of `key`, after counting the work of reading or changing it.
+    pub(crate) fn head(&mut self, key: &[u8], is_written: bool) -> Result<Option<Head>, Outcome> {
+        let (meter, applications) = (&mut self.meter, self.draft.applications);
+        self.draft.metered_head(key, |place, buffered| {
+            meter.touch_at(applications, place, buffered, is_written)
+        })
+    }
+
+    /// Takes the room that `growth` needs. This must be the last check of an operation.
+    pub(crate) fn take_room(&mut self, growth: Growth) -> Result<(), Outcome> {
+        let budget = self.meter.budget.as_mut();
+        let Some(budget) = budget.filter(|_| *self.signer != Signer::Vote) else {
+            return Ok(());
+        };
+        let used = &self.draft.counters;
+        let needs = [
+            (Resource::KeyBytes, &used.key_bytes, growth.key_bytes),
+            (
+                Resource::StoredBytes,
+                &used.stored_bytes,
+                growth.stored_bytes,
+            ),
+        ];
+        budget.take(self.signer.account(), needs)
+    }
+
+    pub(crate) fn stamp(&self) -> Stamp {
+        Stamp::new(self.block, self.signer)
+    }
+
+    /// Counts the work of writing `rows`, and returns how much more the signer's account will pay.
+    pub(crate) fn paid_growth(&mut self, rows: &[Paid]) -> Result<u64, Outcome> {
+        self.meter.keys(rows.len())?;
+        let is_own = |paid: &Paid| paid.account == self.signer.account();
+        let (mut added, mut refunded) = (0_u64, 0);
+        for paid in rows {
+            self.meter.touch(self.draft, &paid.row, true)?;
+            added += if is_own(paid) { paid.amount } else { 0 };
+            let old = self.draft.paid(&paid.row).filter(is_own);
+            refunded += old.map_or(0, |old| old.amount);
+        }
+        Ok(added.saturating_sub(refunded))
+    }
+
+    /// Takes the room that `rows` need. This must be the last check of an operation.
+    pub(crate) fn take_paid(&mut self, rows: &[Paid]) -> Result<(), Outcome> {
+        let growth = self.paid_growth(rows)?;
+        let need = (
+            Resource::StoredBytes,
+            &self.draft.counters.stored_bytes,
+            growth,
+        );
+        match self.meter.budget.as_mut() {
+            Some(budget) if *self.signer != Signer::Vote => {
+                budget.take(self.signer.account(), [need])
+            }
+            Some(_) | None => Ok(()),
+        }
+    }
+
+    /// Writes `rows`, and updates what is derived from them in memory.
+    pub(crate) fn store_paid(&mut self, rows: Vec<Paid>) {
+        for paid in rows {
+            self.draft.set_paid(&paid);
+            let loaded = self.spaces.load_paid(&paid);
+            loaded.expect("a row that was just encoded must decode");
+        }
+    }
+
+    /// Checks that neither the signer's account nor `space` is being removed.
+    pub(crate) fn check_not_removed(&self, space: Option<&Space>) -> Result<(), Outcome> {
+        if let Some(space) = space.filter(|it| self.removals.has(Kind::Space, &it.prefix)) {
+            return Err(space.refused(Code::Fixed, "it is being removed"));
+        }
+        let account = self.signer.account().as_bytes();
+        if *self.signer != Signer::Vote && self.removals.has(Kind::Account, account) {
+            let why = "the signer's entries are being removed by vote: wait until that has ended";
+            return Err(refused(Code::Reserved, why));
+        }
+        Ok(())
+    }
+
+    /// Records that a joint owner asks for `operation`, in place of its earlier request. Returns
+    /// the operation's result if other owners have not asked for the same operation yet.
+    pub(crate) fn wait_for_owners(&mut self, space: &Space, operation: &[u8]) -> Option<Bytes> {
+        let member = self.signer.member().filter(|_| space.owner.is_joint())?;
+        let (row, wanted) = (
+            rows::row(APPROVALS, &space.prefix),
+            Digest::of(Domain::Operation, operation),
+        );
+        let stored = self.draft.row(&row).unwrap_or_default();
+        let mut cursor = cursor_over(&stored);
+        let requests = std::iter::repeat_with(|| cursor.array().map_or(Digest::ZERO, Digest));
+        let mut requests: BTreeMap<&str, Digest> = space.owner.accounts().zip(requests).collect();
+        requests.insert(member, wanted);
+        let missing = requests.iter().filter(|(_, request)| **request != wanted);
+        let missing: Vec<&str> = missing.map(|(owner, _)| *owner).collect();
+        if missing.is_empty() {
+            return None;
+        }
+        let body: Vec<u8> = requests.values().flat_map(|request| request.0).collect();
+        self.draft.set(row, Some(body.into()));
+        Some(format!("waiting for {}", missing.join(",")).into())
+    }
+}

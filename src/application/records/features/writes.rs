@@ -1,0 +1,264 @@
+//! Executes the operations on keys, as `docs/reference/records.md` specifies.
+//!
+//! Invariants:
+//! - All checks happen before the first change, so a rejected operation changes nothing.
+//! - A `kv` operation has the same outcome as in the `kv` application, unless its key is reserved
+//!   or lies in a space (a key prefix with an owner and rules).
+
+use std::collections::BTreeMap;
+use std::fmt::Write;
+
+use bytes::Bytes;
+use consortium_confidential::PRIVATE;
+use consortium_crypto::{Digest, PublicKey};
+
+use super::reserved::{self, Effect, is_reserved};
+use super::step::{Growth, Step};
+use crate::kv::{self, outcome};
+use crate::map::value_digest;
+use crate::records::encoding::code::{Code, refused};
+use crate::records::encoding::rows::{self, Head, Version};
+use crate::records::encoding::transaction::{Condition, Transaction};
+use crate::records::state::counters::is_stand_in;
+use crate::records::state::draft::versions_to_drop;
+use crate::records::state::prefetch::Prefetcher;
+use crate::tree::LEAF_BYTES_MAX;
+use crate::{Outcome, Signer};
+
+/// The number of short entries that a transaction keeps from its checks to its changes. Each one
+/// holds its page in memory, so further entries and long ones are read again.
+const KEPT_HEADS_MAX: usize = 1024;
+
+impl Step<'_, '_> {
+    pub(crate) fn execute_kv(&mut self, operation: kv::Operation<'_>) -> Result<Bytes, Outcome> {
+        let (key, new) = match operation {
+            kv::Operation::Raw { .. } => return Err(bare_outcome(kv::Code::Raw)),
+            kv::Operation::Get { key } => {
+                self.meter.keys(1)?;
+                return self.get(key)?.ok_or_else(|| bare_outcome(kv::Code::Absent));
+            }
+            kv::Operation::Delete { key } => (key, None),
+            kv::Operation::Put { key, value: new }
+            | kv::Operation::CompareAndSet { key, new, .. } => (key, Some(new)),
+        };
+        if self.is_table_key(key) {
+            return Err(reserved::refusal());
+        }
+        self.meter.keys(1)?;
+        let head = self.check_write(key, new)?;
+        let present = value(&head);
+        let result_text = match operation {
+            kv::Operation::CompareAndSet { old, .. } if present != old => {
+                let digest = present.map(|value| value_digest(value).0.to_vec());
+                return Err(outcome(
+                    kv::Code::Mismatch,
+                    digest.unwrap_or_default().into(),
+                ));
+            }
+            kv::Operation::Delete { .. } if present.is_none() => {
+                return Err(bare_outcome(kv::Code::Absent));
+            }
+            kv::Operation::Put { .. } if present.is_some() => &[1][..],
+            kv::Operation::Put { .. } => &[0],
+            kv::Operation::CompareAndSet { .. }
+            | kv::Operation::Delete { .. }
+            | kv::Operation::Get { .. }
+            | kv::Operation::Raw { .. } => &[],
+        };
+        self.check_rules(std::iter::once((key, new)))?;
+        let mut growth = Growth::default();
+        growth.add(self.signer.account(), key, &head, new);
+        self.take_room(growth)?;
+        let new = new.map(|value| self.draft.buffer.concat(&[value]));
+        self.write(key, head, new);
+        Ok(Bytes::from_static(result_text))
+    }
+
+    /// Returns the value of `key`. All results of a block are in memory at once, so repeated reads
+    /// of a value share one copy of it.
+    fn get(&mut self, key: &[u8]) -> Result<Option<Bytes>, Outcome> {
+        if let Some(value) = self.returned.get(key) {
+            return Ok(Some(value.clone()));
+        }
+        let Some(mut value) = self.head(key, false)?.and_then(|head| head.version.value) else {
+            return Ok(None);
+        };
+        if value.len() <= LEAF_BYTES_MAX {
+            // A longer value has been counted with its page.
+            self.meter.long(value.len() as u64)?;
+            // Copy a short value. Without the copy, the value would be a slice of its B+ tree page
+            // and would keep that whole page in memory.
+            value = Bytes::copy_from_slice(&value);
+        }
+        self.returned.insert(key.to_vec(), value.clone());
+        Ok(Some(value))
+    }
+
+    pub(crate) fn transact(&mut self, transaction: Transaction) -> Result<Bytes, Outcome> {
+        self.meter
+            .keys(transaction.conditions.len() + transaction.changes.len())?;
+        let mut growth = Growth::default();
+        let (mut heads, mut heads_left) = (Vec::new(), KEPT_HEADS_MAX);
+        let mut prefetcher = Prefetcher::default();
+        for (index, (key, new)) in transaction.changes.iter().enumerate() {
+            prefetcher.advance(self.draft, &transaction.changes, index);
+            let checked = self.check_write(key, new.as_deref());
+            let head = checked.inspect_err(|_| *self.failed_key = Some(key.clone()))?;
+            growth.add(self.signer.account(), key, &head, new.as_deref());
+            let is_short = value(&head).is_none_or(|value| value.len() <= LEAF_BYTES_MAX);
+            let is_kept = head.is_none() || is_short && heads_left > 0;
+            heads_left -= usize::from(is_kept && head.is_some());
+            heads.push(is_kept.then_some(head));
+        }
+        // Check each distinct condition only once, because a check may have to read a long value.
+        // For each key, `held` lists the conditions that were already found true. These lists stay
+        // short, because only a few different conditions can be true for one key.
+        let mut held: BTreeMap<&Bytes, Vec<&Condition>> = BTreeMap::new();
+        for (index, (key, condition)) in transaction.conditions.iter().enumerate() {
+            let held = held.entry(key).or_default();
+            if held.contains(&condition) {
+                continue;
+            }
+            held.push(condition);
+            let head = self.head(key, false)?;
+            let holds = match condition {
+                Condition::Absent => value(&head).is_none(),
+                Condition::Value(wanted) => value(&head) == Some(wanted),
+                Condition::Version(number) => *number == head.map_or(0, |it| it.version.number),
+            };
+            if !holds {
+                *self.failed_key = Some(key.clone());
+                return Err(refused(
+                    Code::Unmet,
+                    format!("condition {index} does not hold"),
+                ));
+            }
+        }
+        let changes = transaction.changes.iter();
+        self.check_rules(changes.map(|(key, new)| (&key[..], new.as_deref())))?;
+        self.take_room(growth)?;
+        let mut keys = transaction.changes.iter();
+        let reports_effects = keys.any(|(key, _)| self.is_table_key(key));
+        let mut result_text = String::new();
+        // A transaction changes each key once, so the entries from the checks are still current.
+        for ((key, new), kept) in transaction.changes.into_iter().zip(heads) {
+            let head = kept.unwrap_or_else(|| self.draft.head(&key));
+            let version = self
+                .draft
+                .next_number(&key, self.spaces.of(&key), head.as_ref());
+            let effect = Effect::of(version, value(&head).is_some(), new.is_some());
+            if effect != Effect::Nothing {
+                self.write(&key, head, new);
+            }
+            if reports_effects {
+                write!(result_text, "{effect} ").expect("writing to a String must not fail");
+            }
+        }
+        Ok(Bytes::copy_from_slice(result_text.trim_end().as_bytes()))
+    }
+
+    /// Marks all values of `key` as erased.
+    pub(crate) fn forget(&mut self, key: &[u8]) -> Result<(), Outcome> {
+        self.spaces.check_forget(key, self.signer)?;
+        let head = self.head(key, true)?;
+        self.draft
+            .forget(key, head.ok_or(bare_outcome(kv::Code::Absent))?);
+        Ok(())
+    }
+
+    /// Checks that the signer may write the value `new` to `key`. Returns the key's newest version.
+    pub(crate) fn check_write(
+        &mut self,
+        key: &[u8],
+        new: Option<&[u8]>,
+    ) -> Result<Option<Head>, Outcome> {
+        let head = self.head(key, true)?;
+        if let Some(space) = self.spaces.of(key) {
+            space.check_writer(self.signer)?;
+            space.check_change(value(&head), new)?;
+        } else if is_reserved(key) {
+            return Err(reserved::refusal());
+        }
+        if self.has_quotas() {
+            self.check_quota_write(key, head.as_ref(), new)?;
+            if key.starts_with(PRIVATE.as_bytes()) {
+                self.check_envelope(key, new)?;
+            }
+        } else if new.is_some() && self.draft.is_full() {
+            return Err(bare_outcome(kv::Code::Full));
+        }
+        Ok(head)
+    }
+
+    /// Runs the additional checks that format 3 requires for a write, and counts the write's work
+    /// on the key's history.
+    fn check_quota_write(
+        &mut self,
+        key: &[u8],
+        head: Option<&Head>,
+        new: Option<&[u8]>,
+    ) -> Result<(), Outcome> {
+        // Anyone can sign for this key, and its versions would be mistaken for those written by a
+        // vote, which are charged to no account.
+        if self.signer.key() == Some(&PublicKey(Digest::ZERO)) {
+            let why = "the all-zero key cannot write: sign with another key";
+            return Err(refused(Code::Reserved, why));
+        }
+        let is_put = new.is_some();
+        let (space, account) = (self.spaces.of(key), self.signer.account());
+        let is_own = head.is_some_and(|head| head.version.is_by(account));
+        if space.is_none() && (is_put || !is_own) {
+            reserved::check_member_key(key, self.signer, self.signers)?;
+        }
+        // Such a value is charged at the maximum size, which only erasing it refunds.
+        if new.is_some_and(is_stand_in) && !space.is_some_and(|it| it.rules.is_forgettable) {
+            let why = "the value has the form of a salted digest, which only a forgettable space \
+                       takes: choose another value";
+            return Err(refused(Code::Reserved, why));
+        }
+        if is_put {
+            self.check_not_removed(space)?;
+            let is_exempt = *self.signer == Signer::Vote || space.is_some();
+            if !is_exempt && self.removals.blocks_put(key, account) {
+                let why = "a member is creating a space on this prefix: choose another key";
+                return Err(refused(Code::Reserved, why));
+            }
+        }
+        let Some(head) = head else {
+            return Ok(());
+        };
+        let dropped = (head.oldest..).take(versions_to_drop(head, space) as usize);
+        for number in dropped.chain([head.version.number]) {
+            self.meter
+                .touch(self.draft, &rows::earlier(key, number), true)?;
+        }
+        Ok(())
+    }
+
+    fn write(&mut self, key: &[u8], head: Option<Head>, value: Option<Bytes>) {
+        self.returned.remove(key);
+        let mut signer = self.signer.name();
+        for cosigner in self.cosigners {
+            signer = signer.zip(cosigner.name()).map(|(all, it)| all + "," + &it);
+        }
+        let next = Version {
+            number: 0,
+            height: self.block.height,
+            time_us: self.block.timestamp_us,
+            client: *self.signer.key().unwrap_or(&PublicKey(Digest::ZERO)),
+            signer,
+            value,
+            is_forgotten: false,
+        };
+        self.removals.note_write(self.draft, key, &next);
+        self.draft.write(key, self.spaces.of(key), head, next);
+    }
+}
+
+fn value(head: &Option<Head>) -> Option<&[u8]> {
+    head.as_ref()?.version.value.as_deref()
+}
+
+pub(crate) fn bare_outcome(code: kv::Code) -> Outcome {
+    outcome(code, Bytes::new())
+}

@@ -1,0 +1,205 @@
+//! Evaluates queries on the Merkle B+ tree of `records`. The member runs this code to build a
+//! proof, and the verifier runs it again on the tree pages in that proof.
+//!
+//! Results are paginated without gaps: a response contains every matching item before the start of
+//! the next response. A response ends early if a tree page is missing, for example because the
+//! proof reached its size limit. Every response must cover at least one row.
+
+use bytes::Bytes;
+
+use super::answer_format_3 as format_3;
+use super::scan::{each_row, head, read_head};
+use crate::read::cursor_over;
+use crate::records::encoding::paid::Stamp;
+use crate::records::encoding::query::{Answer, Difference, Entry, Moment, Next, Query, Range};
+use crate::records::encoding::rows::{self, ENTRY, Head, SPACE, SUCCEEDED, Version};
+use crate::records::encoding::space::Space;
+use crate::tree::{Missing, Walk};
+
+/// Returns the page of results for `query`. Fails if the first row is malformed, or if a tree page
+/// that is needed to read that row is missing.
+pub(crate) fn answer(walk: &Walk, query: &Query) -> Result<Answer, Missing> {
+    let past = Past::new(walk, query)?;
+    let mut page = Answer::default();
+    page.next = match query {
+        Query::Get(key, at) => {
+            if let Some(head) = head(walk, key)? {
+                page.entries.extend(past.entry(key, &head, *at)?);
+            }
+            None
+        }
+        Query::List(range, at) => each_row(walk, ENTRY, range, |key, body| {
+            let is_there = |entry: &Entry| entry.version.iter().all(|it| it.value.is_some());
+            let entry = past.entry(&key, &read_head(&body)?, *at)?;
+            page.entries.extend(entry.filter(is_there));
+            Ok(page.entries.len())
+        })?,
+        Query::Diff(range, since, until) => each_row(walk, ENTRY, range, |key, body| {
+            let head = read_head(&body)?;
+            let before = past.entry(&key, &head, Some(*since))?;
+            let after = past.entry(&key, &head, *until)?;
+            // Also report the key as changed if its versions at both compared moments have been
+            // pruned, because we cannot tell whether they differed.
+            let is_unknown = before.as_ref().is_some_and(|it| it.version.is_none());
+            if before != after || is_unknown {
+                page.differences.push(Difference { key, before, after });
+            }
+            Ok(page.differences.len())
+        })?,
+        Query::Spaces(range) => spaces(walk, range, &mut page.spaces)?,
+        Query::History { key, from, limit } => {
+            history(walk, key, *from, *limit, &mut page.entries)?
+        }
+        Query::Rules(prefix, at) => {
+            let is_early = |stamp: &Stamp| past.includes(*at, stamp.height, stamp.time_us);
+            format_3::rules(walk, prefix, is_early, &mut page)?;
+            None
+        }
+        Query::Confidential {
+            key,
+            reader,
+            from,
+            limit,
+        } => {
+            page.succeeded_us = succeeded_us(walk)?;
+            page.confidential = format_3::confidential(walk, key)?;
+            match (&page.confidential, reader) {
+                (Some(space), Some(reader)) => {
+                    format_3::grants(walk, &space.id, reader, *from, *limit, &mut page.grants)?
+                }
+                (None, _) | (_, None) => None,
+            }
+        }
+        Query::ReadingKeys(keys) => {
+            page.reading_keys = format_3::reading_keys(walk, keys)?;
+            None
+        }
+        Query::Agreement(id) => {
+            page.agreements.extend(format_3::agreement(walk, id)?);
+            None
+        }
+        Query::Agreements {
+            member,
+            from,
+            limit,
+        } => format_3::agreements(walk, member, from, *limit, &mut page.agreements)?,
+        Query::Provenance { key, version } => {
+            format_3::provenance(walk, key, *version, &mut page)?;
+            None
+        }
+    };
+    Ok(page)
+}
+
+fn spaces(walk: &Walk, range: &Range, found: &mut Vec<Space>) -> Result<Option<Next>, Missing> {
+    let space = |prefix: &[u8], body: &[u8]| Space::from_body(prefix, body).or(Err(Missing));
+    for length in 1..range.prefix.len() {
+        let shorter = &range.prefix[..length];
+        if let Some(body) = walk.get(&rows::row(SPACE, shorter))? {
+            // Spaces (owned key prefixes) do not overlap. If the queried prefix lies inside one
+            // space, no other space can match.
+            found.push(space(shorter, &body)?);
+            return Ok(None);
+        }
+    }
+    each_row(walk, SPACE, range, |prefix, body| {
+        found.push(space(&prefix, &body)?);
+        Ok(found.len())
+    })
+}
+
+fn history(
+    walk: &Walk,
+    key: &Bytes,
+    from: Option<u64>,
+    limit: u16,
+    found: &mut Vec<Entry>,
+) -> Result<Option<Next>, Missing> {
+    let Some(head) = head(walk, key)? else {
+        return Ok(None);
+    };
+    let newest = head.version.number;
+    let mut next = from.map_or(newest, |from| from.min(newest));
+    let lowest = head.oldest.max(next.saturating_sub(u64::from(limit) - 1));
+    let mut take = |version, next: &mut u64| {
+        let (key, version) = (key.clone(), Some(version));
+        found.push(Entry { key, version });
+        *next -= 1;
+        *next >= lowest
+    };
+    if next == newest {
+        take(head.version.clone(), &mut next);
+    }
+    if next >= lowest {
+        let scanned = walk.scan(&rows::earlier(key, next), |row, body| {
+            let version = Version::read(&body, head.forgotten).ok();
+            let version = version.filter(|_| row == rows::earlier(key, next));
+            Ok(take(version.ok_or(Missing)?, &mut next))
+        });
+        if found.is_empty() {
+            return scanned.and(Err(Missing));
+        }
+    }
+    Ok((next >= head.oldest).then_some(Next::Version(next)))
+}
+
+/// Returns the time of this ledger's first block, if it took over the state of an earlier ledger.
+fn succeeded_us(walk: &Walk) -> Result<Option<u64>, Missing> {
+    let body = walk.get(SUCCEEDED)?;
+    let time = body.map(|body| cursor_over(&body).u64().or(Err(Missing)));
+    time.transpose()
+}
+
+/// Looks up the version that a key had at a given moment.
+struct Past<'a> {
+    walk: &'a Walk,
+    /// The time of this ledger's first block, if the ledger was restored from an earlier ledger. A
+    /// version of a key that was written before that time records a block height of the earlier
+    /// ledger. Heights of the two ledgers cannot be compared, so a query by height treats such a
+    /// version as older than every block of this ledger.
+    succeeded_us: u64,
+}
+
+impl<'a> Past<'a> {
+    fn new(walk: &'a Walk, query: &Query) -> Result<Self, Missing> {
+        let time = query.height().map(|_| succeeded_us(walk)).transpose()?;
+        let succeeded_us = time.flatten().unwrap_or(0);
+        Ok(Self { walk, succeeded_us })
+    }
+
+    /// Returns whether the state at `moment` includes the block with this height and time.
+    fn includes(&self, moment: Option<Moment>, height: u64, time_us: u64) -> bool {
+        match moment {
+            None => true,
+            Some(Moment::Time(last_us)) => time_us <= last_us,
+            Some(Moment::Height(last)) => height <= last || time_us < self.succeeded_us,
+        }
+    }
+
+    /// Returns the entry for `key` at `moment`, or `None` if the key had no version yet.
+    fn entry(
+        &self,
+        key: &Bytes,
+        head: &Head,
+        moment: Option<Moment>,
+    ) -> Result<Option<Entry>, Missing> {
+        let was_there = |version: &Version| self.includes(moment, version.height, version.time_us);
+        let mut version = Some(head.version.clone()).filter(was_there);
+        // Binary search for the first version after `moment`, which is within `low..=high`.
+        let high = head.version.number;
+        let (mut low, mut high) = (version.as_ref().map_or(head.oldest, |_| high), high);
+        while low < high {
+            let middle = low + (high - low) / 2;
+            let body = self.walk.get(&rows::earlier(key, middle))?.ok_or(Missing)?;
+            let found = Version::read(&body, head.forgotten).or(Err(Missing))?;
+            if was_there(&found) {
+                (low, version) = (middle + 1, Some(found))
+            } else {
+                high = middle
+            }
+        }
+        let is_known = version.is_some() || head.oldest > 1;
+        let key = key.clone();
+        Ok(is_known.then_some(Entry { key, version }))
+    }
+}

@@ -1,0 +1,7 @@
+//! Reads from an immutable state, and their proofs.
+
+mod answer;
+mod answer_format_3;
+pub(super) mod proof;
+mod scan;
+pub mod wanted;

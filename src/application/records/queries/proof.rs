@@ -1,0 +1,123 @@
+//! Proofs for query results.
+//!
+//! A proof contains the query, the Merkle path from the state root to the ordered tree's root, and
+//! the tree pages that the query reads. It does not contain the result, which the verifier computes
+//! by running the query on those pages. The encoding is canonical, so unused pages are rejected.
+//!
+//! A query proof takes the place of a map proof for the empty key. It consists of `02`, the query's
+//! digest, and then these parts, each with a u32 length prefix: the query, the map's proof for the
+//! empty key, and the pages in ascending order of digest.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use consortium_crypto::{Digest, Domain};
+
+use super::answer::answer;
+use crate::VerifyError;
+use crate::map::MapProof;
+use crate::read::{Bound, cursor_over, unknown};
+use crate::records::encoding::form::{FormError, require};
+use crate::records::encoding::query::{Answer, Query};
+use crate::records::state::draft::State;
+use crate::tree::{Page, Walk};
+
+/// The first byte of a query proof. A map proof starts with `01`.
+const VERSION: u8 = 2;
+
+/// When the tree pages in a proof exceed this total size, the result ends early, even if it has
+/// fewer items than the query asked for.
+const PAGES_BYTES: usize = if cfg!(test) { 32 << 10 } else { 1 << 20 };
+
+const PART: Bound = Bound {
+    field: "part of a proof",
+    min: 1,
+    max: 1 << 20,
+};
+
+/// Returns the proof for the encoded `query` on `state`. Fails if the query is invalid.
+pub(crate) fn prove(state: &State, query: &[u8]) -> Result<Vec<u8>, FormError> {
+    let walk = Walk::of_tree(&state.tree, PAGES_BYTES);
+    // Running the query records the tree pages that it reads. It can fail if this ledger inherited
+    // malformed rows from a faulty earlier ledger. In that case, return the proof anyway and let
+    // the verifier reject it.
+    answer(&walk, &Query::from_bytes(query)?).ok();
+    let root = Bytes::copy_from_slice(&state.tree.root().0);
+    let way = state.map.prove_with(&[], Some(root)).to_bytes();
+    let mut out = vec![VERSION];
+    out.extend_from_slice(query_digest(query).as_bytes());
+    PART.write(query, &mut out)?;
+    PART.write(
+        &way.expect("the tree's root must fit in a map proof"),
+        &mut out,
+    )?;
+    for page in walk.into_pages().values() {
+        PART.write(page.bytes(), &mut out)?;
+    }
+    Ok(out)
+}
+
+/// Verifies `proof` against the state root `root`, and returns the query that it contains with its
+/// result.
+///
+/// # Errors
+///
+/// Returns [`VerifyError`] if the proof is invalid.
+pub fn check_answer(root: &Digest, proof: &Bytes) -> Result<(Query, Answer), VerifyError> {
+    check(root, proof).map(|(_, query, answer)| (query, answer))
+}
+
+/// Like [`check_answer`], but also returns the root of the ordered tree.
+pub(crate) fn check(root: &Digest, proof: &Bytes) -> Result<(Digest, Query, Answer), VerifyError> {
+    let (query, way, pages) = parts(proof).map_err(refused)?;
+    let way = MapProof::from_bytes(way).map_err(refused)?;
+    let tree = way.verify(root, &[]).map_err(refused)?;
+    let tree = tree.and_then(|value| value[..].try_into().ok()).map(Digest);
+    let tree =
+        tree.ok_or_else(|| refused("the state does not belong to the records application"))?;
+    let hashes: Vec<Digest> = pages.iter().map(Page::hash).collect();
+    let pages: BTreeMap<Digest, Page> = hashes.iter().copied().zip(pages).collect();
+    let walk = Walk::of_pages(&tree, pages);
+    let answer = answer(&walk, &query).map_err(|_| refused("a tree node is missing or altered"))?;
+    if walk.into_pages().keys().eq(&hashes) {
+        Ok((tree, query, answer))
+    } else {
+        Err(refused(
+            "the tree pages are out of order or include one that is not needed",
+        ))
+    }
+}
+
+fn parts(proof: &Bytes) -> Result<(Query, &[u8], Vec<Page>), FormError> {
+    let mut cursor = cursor_over(proof);
+    match cursor.u8()? {
+        VERSION => {}
+        value => return Err(unknown("proof version", value).into()),
+    }
+    let (digest, query) = (Digest(cursor.array()?), PART.read(&mut cursor)?);
+    // Compare the query with the digest stored in the proof, to detect an edited query in a proof
+    // file. Without the digest, an edit could go unnoticed, because the same tree pages can also
+    // answer a similar query, such as one with another limit.
+    require(
+        digest == query_digest(query),
+        "the query does not match its digest",
+    )?;
+    let (query, way, mut pages) = (
+        Query::from_bytes(query)?,
+        PART.read(&mut cursor)?,
+        Vec::new(),
+    );
+    while !cursor.is_empty() {
+        pages.push(Page::from_bytes(proof.slice_ref(PART.read(&mut cursor)?))?);
+    }
+    Ok((query, way, pages))
+}
+
+fn query_digest(query: &[u8]) -> Digest {
+    Digest::of(Domain::Map, &[&[7], query].concat())
+}
+
+fn refused(reason: impl ToString) -> VerifyError {
+    let reason = reason.to_string();
+    VerifyError { reason }
+}

@@ -1,0 +1,47 @@
+//! The reads of rows that all queries share.
+
+use bytes::Bytes;
+
+use crate::records::encoding::query::{Next, Range};
+use crate::records::encoding::rows::{self, ENTRY, Head};
+use crate::tree::{Missing, Walk};
+
+/// Calls the closure `each` with the key and body of every row of the given kind in `range`. The
+/// closure returns the number of results so far, and the scan stops when that number reaches the
+/// limit. Returns the position at which the next page starts.
+pub(crate) fn each_row(
+    walk: &Walk,
+    kind: u8,
+    range: &Range,
+    mut each: impl FnMut(Bytes, Bytes) -> Result<usize, Missing>,
+) -> Result<Option<Next>, Missing> {
+    let prefix = rows::row(kind, &range.prefix);
+    let from = rows::row(kind, &range.from).max(prefix.clone());
+    let (mut last, mut next, mut count) = (None, None, 0);
+    let scanned = walk.scan(&from, |row, body| {
+        if !row.starts_with(&prefix) {
+            return Ok(false);
+        }
+        let key = row.slice(1..);
+        if count >= usize::from(range.limit) {
+            next = Some(key);
+            return Ok(false);
+        }
+        count = each(key.clone(), body)?;
+        last = Some(key);
+        Ok(true)
+    });
+    if scanned.is_err() {
+        next = Some([&last.ok_or(Missing)?[..], &[0]].concat().into());
+    }
+    Ok(next.map(Next::Key))
+}
+
+pub(crate) fn head(walk: &Walk, key: &[u8]) -> Result<Option<Head>, Missing> {
+    let body = walk.get(&rows::row(ENTRY, key))?;
+    body.as_ref().map(read_head).transpose()
+}
+
+pub(crate) fn read_head(body: &Bytes) -> Result<Head, Missing> {
+    Head::from_body(body).or(Err(Missing))
+}

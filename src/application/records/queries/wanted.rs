@@ -1,0 +1,293 @@
+//! Lets a member find out which erasable (forgettable) values it must store and which it must
+//! erase.
+//!
+//! The member can access the application's state only through a [`Reader`]. This module therefore
+//! adds an internal query that returns raw rows of the B+ tree. Nothing here changes the state or
+//! affects results. Each call reads a bounded amount, such as one key's history or one page of
+//! keys. The values themselves are managed by `node::forgettable`.
+
+use std::collections::BTreeSet;
+use std::ops::Bound::{Excluded, Included, Unbounded};
+use std::ops::RangeInclusive;
+
+use bytes::Bytes;
+use consortium_crypto::{Digest, PublicKey};
+
+use crate::read::cursor_over;
+use crate::records::encoding::forgettable::digest_in;
+use crate::records::encoding::operation::Operation;
+use crate::records::encoding::rows::{self, ENTRY, ERASED, Head, SPACE, Version};
+use crate::records::encoding::space::Space;
+use crate::records::encoding::transaction::Condition;
+use crate::tree::{Tree, read_row, write_row};
+use crate::{Change, Reader, kv};
+
+/// The tag byte of an internal request that reads raw rows. The tag is followed by the row count
+/// (u8), a prefix length n (u16), and the key at which to start. The response contains only rows
+/// whose keys have the same first n bytes as the start key.
+const ROWS: u8 = 0x1f;
+/// How many rows are read per request.
+const PAGE_ROWS: u8 = 64;
+
+/// Responds to a request for raw rows. Returns `None` for any other request.
+pub(crate) fn answer(tree: &Tree, request: &[u8]) -> Option<Vec<u8>> {
+    let [ROWS, count, low, high, from @ ..] = request else {
+        return None;
+    };
+    let prefix = from.get(..u16::from_le_bytes([*low, *high]).into())?;
+    let (mut left, mut out) = (*count, Vec::new());
+    if left > 0 {
+        tree.scan_from(from, prefix, |key, body| {
+            write_row(&key, &body, &mut out);
+            left -= 1;
+            left > 0
+        });
+    }
+    Some(out)
+}
+
+/// Reads up to `count` rows, starting at the key `from`. It stops at the first key that differs
+/// from `from` within the first `shared` bytes.
+fn read_rows(reader: &dyn Reader, from: &[u8], shared: usize, count: u8) -> Vec<(Bytes, Bytes)> {
+    let shared = u16::try_from(shared).unwrap_or(u16::MAX).to_le_bytes();
+    let request = [&[ROWS, count], &shared[..], from].concat();
+    let answer = Bytes::from(reader.query(&request).unwrap_or_default());
+    let mut cursor = cursor_over(&answer);
+    let rows = std::iter::from_fn(|| read_row(&mut cursor).ok());
+    let rows = rows.map(|(key, body)| (answer.slice_ref(key), answer.slice_ref(body)));
+    rows.collect()
+}
+
+fn read_body(reader: &dyn Reader, row: &[u8]) -> Option<Bytes> {
+    let (key, body) = read_rows(reader, row, row.len(), 1).pop()?;
+    (key == row).then_some(body)
+}
+
+/// Returns the prefix of the space (owned key prefix) that contains `key`, if that space's values
+/// are erasable.
+#[doc(hidden)]
+pub fn forgettable_space<'a>(reader: &dyn Reader, key: &'a [u8]) -> Option<&'a [u8]> {
+    for length in 1..=key.len() {
+        let (prefix, row) = (&key[..length], rows::row(SPACE, &key[..length]));
+        // Stop if no space's prefix starts with these bytes of the key. A longer part of the key
+        // cannot match a space either.
+        let (found, body) = read_rows(reader, &row, row.len(), 1).pop()?;
+        if found == row {
+            return is_forgettable(prefix, &body).then_some(prefix);
+        }
+    }
+    None
+}
+
+fn is_forgettable(prefix: &[u8], body: &[u8]) -> bool {
+    Space::from_body(prefix, body).is_ok_and(|space| space.rules.is_forgettable)
+}
+
+/// Returns the keys for which `operation` contains a plain value instead of a salted digest,
+/// including values in conditions.
+#[doc(hidden)]
+pub fn plain_keys(operation: &[u8]) -> Vec<Bytes> {
+    let is_plain = |value: &[u8]| digest_in(value).is_none();
+    let decoded = Operation::from_bytes(operation).ok();
+    if let Some(transaction) = decoded.as_ref().and_then(Operation::transaction) {
+        let conditions = transaction.conditions.iter().cloned();
+        let conditions = conditions.map(|(key, condition)| match condition {
+            Condition::Value(value) => (key, Some(value)),
+            Condition::Absent | Condition::Version(_) => (key, None),
+        });
+        let named = conditions.chain(transaction.changes.iter().cloned());
+        let plain = named.filter(|(_, value)| value.as_deref().is_some_and(is_plain));
+        return plain.map(|(key, _)| key).collect();
+    }
+    match kv::Operation::from_bytes(operation) {
+        Ok(kv::Operation::Put { key, value }) if is_plain(value) => {
+            vec![Bytes::copy_from_slice(key)]
+        }
+        Ok(kv::Operation::CompareAndSet { key, old, new })
+            if is_plain(new) || old.is_some_and(is_plain) =>
+        {
+            vec![Bytes::copy_from_slice(key)]
+        }
+        Ok(_) | Err(_) => Vec::new(),
+    }
+}
+
+/// All key prefixes whose values are erasable (the forgettable spaces).
+#[derive(Debug, Default)]
+#[doc(hidden)]
+pub struct Prefixes(BTreeSet<Bytes>);
+
+impl Prefixes {
+    /// Reads the prefixes from the state that `reader` gives access to.
+    pub fn of(reader: &dyn Reader) -> Self {
+        let (mut prefixes, mut from) = (Self::default(), vec![SPACE]);
+        loop {
+            let rows = read_rows(reader, &from, 1, PAGE_ROWS);
+            let Some((last, _)) = rows.last() else {
+                return prefixes;
+            };
+            from = [last, &[0][..]].concat();
+            rows.iter().for_each(|(row, body)| prefixes.note(row, body));
+        }
+    }
+
+    /// Updates the set of key prefixes with erasable values from `changes`, which must be sorted by
+    /// key. Returns the changed keys that lie under one of those prefixes, and the keys that a vote
+    /// has removed from one.
+    pub fn touched(&mut self, changes: &[Change]) -> Vec<Bytes> {
+        let of_kind = |kind: u8| {
+            let first = changes.partition_point(|(row, _)| row.first() < Some(&kind));
+            let rest = changes[first..].iter();
+            rest.take_while(move |(row, _)| row.first() == Some(&kind))
+        };
+        for (row, body) in of_kind(SPACE) {
+            self.note(row, body.as_deref().unwrap_or_default());
+        }
+        let keys = of_kind(ENTRY).take_while(|_| !self.0.is_empty());
+        let keys = keys
+            .map(|(row, _)| &row[1..])
+            .filter(|key| self.around(key).is_some());
+        let keys = keys.chain(of_kind(ERASED).map(|(row, _)| &row[1..]));
+        keys.map(Bytes::copy_from_slice).collect()
+    }
+
+    /// Returns the next page of keys in these spaces, including deleted ones and those that a vote
+    /// has removed, starting at the key `from`. The page is empty at the end.
+    pub fn keys(&self, reader: &dyn Reader, from: &[u8]) -> Vec<Bytes> {
+        let later = self.0.range::<[u8], _>((Excluded(from), Unbounded));
+        let mut pages = self.around(from).into_iter().chain(later).map(|prefix| {
+            let row = rows::row(ENTRY, from.max(&prefix[..]));
+            read_rows(reader, &row, 1 + prefix.len(), PAGE_ROWS)
+        });
+        let rows = pages.find(|rows| !rows.is_empty()).unwrap_or_default();
+        let pages = [
+            rows,
+            read_rows(reader, &rows::row(ERASED, from), 1, PAGE_ROWS),
+        ];
+        // Stop where the first of the two pages ends, because it may omit later keys.
+        let end = pages
+            .iter()
+            .filter_map(|page| Some(&page.last()?.0[1..]))
+            .min();
+        let keys = pages.iter().flatten().map(|(row, _)| &row[1..]);
+        let keys: BTreeSet<&[u8]> = keys.filter(|key| Some(*key) <= end).collect();
+        keys.into_iter().map(Bytes::copy_from_slice).collect()
+    }
+
+    fn note(&mut self, row: &[u8], body: &[u8]) {
+        if is_forgettable(&row[1..], body) {
+            self.0.insert(Bytes::copy_from_slice(&row[1..]));
+        } else {
+            self.0.remove(&row[1..]);
+        }
+    }
+
+    fn around(&self, key: &[u8]) -> Option<&Bytes> {
+        let mut below = self.0.range::<[u8], _>((Unbounded, Included(key)));
+        below.next_back().filter(|prefix| key.starts_with(prefix))
+    }
+}
+
+/// Returns the state of a key whose versions up to `number` are all gone.
+fn erased(number: u64) -> Head {
+    Head {
+        oldest: number,
+        forgotten: number,
+        is_due: false,
+        version: Version {
+            number,
+            height: 0,
+            time_us: 0,
+            client: PublicKey(Digest::ZERO),
+            signer: None,
+            value: None,
+            is_forgotten: false,
+        },
+    }
+}
+
+/// Reads the version history of one key whose values are erasable. Each version contains a salted
+/// digest in place of the value.
+#[doc(hidden)]
+pub struct StandIns<'a> {
+    reader: &'a dyn Reader,
+    key: &'a [u8],
+    head: Head,
+}
+
+impl<'a> StandIns<'a> {
+    /// Looks up `key`. Returns `None` if it has no version or its values are not erasable. A key
+    /// that a vote has removed from a forgettable space appears as deleted and forgotten.
+    pub fn of(reader: &'a dyn Reader, key: &'a [u8]) -> Option<Self> {
+        let body =
+            forgettable_space(reader, key).and_then(|_| read_body(reader, &rows::row(ENTRY, key)));
+        let head = match body {
+            Some(body) => Head::from_body(&body).ok()?,
+            None => erased(rows::read_erased(&read_body(
+                reader,
+                &rows::row(ERASED, key),
+            )?)?),
+        };
+        Some(Self { reader, key, head })
+    }
+
+    /// Returns the lowest version number whose value may still be needed. Every earlier version has
+    /// been erased or is no longer retained. The number never decreases.
+    pub fn floor(&self) -> u64 {
+        self.head.oldest.max(self.head.forgotten.saturating_add(1))
+    }
+
+    /// Returns the number of the newest version.
+    pub fn newest(&self) -> u64 {
+        self.head.version.number
+    }
+
+    /// Returns the salted digest in version `number`, unless that is a deletion or is no longer
+    /// retained.
+    pub fn digest(&self, number: u64) -> Option<Digest> {
+        if number == self.newest() {
+            return digest_in(self.head.version.value.as_deref()?);
+        }
+        let body = read_body(self.reader, &rows::earlier(self.key, number))?;
+        digest_in(&Version::read(&body, 0).ok()?.value?)
+    }
+
+    /// Returns the highest version number whose value has been erased at the owner's request.
+    pub fn forgotten(&self) -> u64 {
+        self.head.forgotten
+    }
+
+    /// Returns whether an erased version of the key has the salted digest `digest`. Digests are
+    /// public, so a writer could store the same digest again in a new version. Doing so must not
+    /// bring the erased value back.
+    pub fn was_forgotten(&self, digest: &Digest) -> bool {
+        self.find(1..=self.forgotten(), digest).is_some()
+    }
+
+    /// Returns the newest retained version in the range `numbers` that contains the salted digest
+    /// `digest`.
+    pub fn find(&self, numbers: RangeInclusive<u64>, digest: &Digest) -> Option<u64> {
+        let found = self.digests(numbers).find(|(_, found)| found == digest);
+        found.map(|(number, _)| number)
+    }
+
+    /// Returns the version number and salted digest of each retained version in the range
+    /// `numbers`, newest first. Deletions are skipped. Each version is read only once, in pages.
+    pub fn digests(&self, numbers: RangeInclusive<u64>) -> impl Iterator<Item = (u64, Digest)> {
+        let lowest = self.head.oldest.max(*numbers.start());
+        let highest = (self.newest() - 1).min(*numbers.end());
+        let pages = (lowest..=highest).rev().step_by(PAGE_ROWS.into());
+        let rows = pages.flat_map(move |first| {
+            let from = rows::earlier(self.key, first);
+            let count = (first - lowest + 1).min(PAGE_ROWS.into()) as u8;
+            read_rows(self.reader, &from, from.len() - size_of::<u64>(), count)
+        });
+        let earlier = rows.filter_map(|(_, body)| Version::read(&body, 0).ok());
+        let newest = numbers.contains(&self.newest());
+        let versions = newest
+            .then(|| self.head.version.clone())
+            .into_iter()
+            .chain(earlier);
+        versions.filter_map(|version| Some((version.number, digest_in(&version.value?)?)))
+    }
+}

@@ -1,0 +1,393 @@
+//! The mutable state of `records` while a block executes.
+//!
+//! The state consists of a B+ tree, which stores the values and their history, and a Merkle map,
+//! which proves current values. Changed rows are buffered and applied to both in batches. This
+//! module also moves replaced versions into the history. The features decide whether a change is
+//! allowed.
+//!
+//! Invariant: the map contains the digest of each current value in the tree, and the tree's root
+//! under the empty key. It contains nothing else.
+
+use std::mem;
+
+use bytes::Bytes;
+use consortium_crypto::Digest;
+use consortium_lanes::Region;
+
+use super::counters::Counters;
+use super::waiting::{RowBuffer, Waiting};
+use crate::Change;
+use crate::kv::{ENTRY_BYTES, STATE_BYTES_MAX};
+use crate::map::{Edit, Map};
+use crate::records::encoding::paid::Paid;
+use crate::records::encoding::rows::{self, ENTRY, ERASED, Head, Version};
+use crate::records::encoding::space::{Keep, Space};
+use crate::tree::{Cache, Place, Tree};
+
+/// The limit on the total size of all rows, including history. Above it, a put fails with `Full`.
+/// Results depend on this limit, so it must not change.
+pub const ROWS_BYTES_MAX: u64 = 64 << 30;
+
+/// When the buffered rows exceed this size, they are applied to the tree before the block ends. The
+/// moment at which rows are applied affects how the tree splits into pages, and thus the state
+/// root. This constant must therefore not change, and neither must `DROPPED_MAX`.
+const WAITING_BYTES_MAX: u64 = 4 << 20;
+/// The maximum number of versions of one key that are dropped in one step.
+pub(crate) const DROPPED_MAX: u64 = 16;
+/// The work of visiting a row, in addition to the size of its page.
+const ROW_WORK: u64 = 256;
+
+/// The path of a changed key, and the digest of its value or `None` if it has none.
+pub(crate) type ChangedDigest = (Digest, Option<Digest>);
+
+/// The two Merkle trees of the state at one point in time. Cloning it takes constant time.
+#[derive(Clone, Debug)]
+pub(crate) struct State {
+    pub(crate) map: Map,
+    pub(crate) tree: Tree,
+}
+
+impl State {
+    /// Creates the state from a B+ tree and the Merkle map of the tree's current values.
+    pub(crate) fn new(map: Map, tree: Tree) -> Self {
+        let mut state = Self { map, tree };
+        state.map.apply(&Edit::all(&[state.binding()]));
+        state
+    }
+
+    /// Returns the change that stores the B+ tree's root hash in the map under the empty key. No
+    /// operation can write the empty key.
+    fn binding(&self) -> Change {
+        let root = Bytes::copy_from_slice(&self.tree.root().0);
+        (Bytes::new(), Some(root))
+    }
+}
+
+/// The state together with its buffered changes.
+#[derive(Debug)]
+pub(crate) struct Draft {
+    pub(crate) state: State,
+    pub(crate) cache: Cache,
+    pub(crate) counters: Counters,
+    /// How often the buffered rows have been applied. Each time rewrites the pages that they touch.
+    pub(crate) applications: u64,
+    rows: Waiting,
+    pub(crate) buffer: RowBuffer,
+    /// Temporary space for a row's key or metadata.
+    scratch: Vec<u8>,
+    /// The changes to the map, in order.
+    edits: Vec<Change>,
+    /// The total size of all buffered row writes, including those that were overwritten.
+    waiting: u64,
+    /// The changes that the local database has not received yet, in the order in which they were
+    /// made.
+    changes: Vec<Change>,
+    /// The changes to the map since the last image, if the member saves images.
+    pub(crate) digests: Option<Vec<ChangedDigest>>,
+    /// [`ROWS_BYTES_MAX`], except in tests.
+    pub(crate) rows_bytes_max: u64,
+}
+
+impl Draft {
+    pub(crate) fn new(state: State, cache: Cache, counters: Counters) -> Self {
+        Self {
+            state,
+            cache,
+            counters,
+            applications: 0,
+            rows: Waiting::default(),
+            buffer: RowBuffer::default(),
+            scratch: Vec::new(),
+            edits: Vec::new(),
+            waiting: 0,
+            changes: Vec::new(),
+            digests: None,
+            rows_bytes_max: ROWS_BYTES_MAX,
+        }
+    }
+
+    /// Returns whether puts must be rejected. The Merkle map has the same size limit as in `kv`,
+    /// although here it stores digests instead of values.
+    pub(crate) fn is_full(&self) -> bool {
+        let State { map, tree } = &self.state;
+        let entries = map.len() + self.edits.len() as u64;
+        map.bytes() + entries * ENTRY_BYTES > STATE_BYTES_MAX
+            || tree.bytes() + self.waiting > self.rows_bytes_max
+    }
+
+    /// Returns the newest version of `key`, including buffered changes.
+    pub(crate) fn head(&self, key: &[u8]) -> Option<Head> {
+        let body = self.row(&rows::row(ENTRY, key))?;
+        Some(Head::from_body(&body).expect("a stored entry must decode"))
+    }
+
+    /// Like [`Draft::head`], but first passes the row's leaf and its buffered size to `charge`,
+    /// which can refuse the read. The leaf then stays in memory for the change that may follow.
+    pub(crate) fn metered_head<E>(
+        &mut self,
+        key: &[u8],
+        charge: impl FnOnce(Place, Option<u64>) -> Result<(), E>,
+    ) -> Result<Option<Head>, E> {
+        let row = &mut self.scratch;
+        row.clear();
+        row.push(ENTRY);
+        row.extend_from_slice(key);
+        let (found, buffered) = (self.state.tree.find(row), self.rows.get(row));
+        charge(found.place(), buffered.map(body_bytes))?;
+        let body = buffered.cloned();
+        let body = body.unwrap_or_else(|| found.load(&mut self.cache));
+        Ok(body.map(|body| Head::from_body(&body).expect("a stored entry must decode")))
+    }
+
+    /// Prefetches the tree nodes for the newest versions of a few dozen `keys`, and returns the
+    /// memory of their pages.
+    pub(crate) fn prefetch<'a>(&self, keys: impl Iterator<Item = &'a [u8]>) -> Vec<Region> {
+        let (mut rows, mut ends) = (Vec::new(), vec![0]);
+        for key in keys {
+            rows.push(ENTRY);
+            rows.extend_from_slice(key);
+            ends.push(rows.len());
+        }
+        let rows = ends.windows(2).map(|ends| &rows[ends[0]..ends[1]]);
+        self.state.tree.prefetch(rows)
+    }
+
+    pub(crate) fn set_head(&mut self, key: &[u8], head: &Head) {
+        self.scratch.clear();
+        head.write_metadata(&mut self.scratch);
+        let row = self.buffer.concat(&[&[ENTRY], key]);
+        self.set_version(row, &head.version);
+    }
+
+    /// Sets `row` to the metadata in `scratch`, followed by the value of `version`.
+    fn set_version(&mut self, row: Bytes, version: &Version) {
+        let value = version.value.as_deref().unwrap_or_default();
+        let body = self.buffer.concat(&[&self.scratch, value]);
+        self.set(row, Some(body));
+    }
+
+    /// Stores the version `next` as the newest one of `key`, and gives it a version number. The
+    /// previous version, `head`, moves into the history. Old versions are then dropped according to
+    /// the key's retention rules.
+    pub(crate) fn write(
+        &mut self,
+        key: &[u8],
+        space: Option<&Space>,
+        head: Option<Head>,
+        next: Version,
+    ) {
+        self.edits
+            .push((self.buffer.concat(&[key]), next.value.clone()));
+        self.counters.add_newest(key, &next);
+        let now_us = next.time_us;
+        let number = self.next_number(key, space, head.as_ref());
+        let Some(mut head) = head else {
+            let head = Head {
+                oldest: number,
+                forgotten: number - 1,
+                is_due: false,
+                version: Version { number, ..next },
+            };
+            return self.set_head(key, &head);
+        };
+        let beyond = versions_to_drop(&head, space);
+        let replaced = mem::replace(&mut head.version, Version { number, ..next });
+        self.counters.remove_newest(key, &replaced);
+        self.counters.add_earlier(key, &replaced);
+        self.scratch.clear();
+        replaced.write_metadata(&mut self.scratch);
+        self.set_version(rows::earlier(key, replaced.number), &replaced);
+        let keep = keep(space);
+        (0..beyond).for_each(|_| self.drop_oldest(key, &mut head));
+        if keep.seconds > 0 && !mem::replace(&mut head.is_due, true) {
+            self.set(rows::due(after(now_us, keep), key), Some(Bytes::new()));
+        }
+        self.set_head(key, &head);
+    }
+
+    /// Returns the number of the next version of `key`. If a vote has removed the key from a
+    /// forgettable space, its numbers continue, because members erase all values up to that number.
+    pub(crate) fn next_number(
+        &self,
+        key: &[u8],
+        space: Option<&Space>,
+        head: Option<&Head>,
+    ) -> u64 {
+        let erased = || {
+            space.filter(|space| space.rules.is_forgettable)?;
+            rows::read_erased(&self.row(&rows::row(ERASED, key))?)
+        };
+        head.map(|head| head.version.number)
+            .or_else(erased)
+            .unwrap_or(0)
+            + 1
+    }
+
+    /// Marks all values of `key` as erased.
+    pub(crate) fn forget(&mut self, key: &[u8], mut head: Head) {
+        self.counters.forget(key, &head);
+        head.forgotten = head.version.number;
+        self.set_head(key, &head);
+    }
+
+    /// Removes a key with all its versions.
+    pub(crate) fn purge(&mut self, key: &[u8], mut head: Head) {
+        while head.oldest < head.version.number {
+            self.drop_oldest(key, &mut head);
+        }
+        if head.version.value.is_some() {
+            self.edits.push((Bytes::copy_from_slice(key), None));
+        }
+        self.counters.remove_newest(key, &head.version);
+        self.set(rows::row(ENTRY, key), None);
+    }
+
+    /// Returns the size of the buffered body of `row`, if a change to it is buffered.
+    pub(crate) fn buffered_bytes(&self, row: &[u8]) -> Option<u64> {
+        self.rows.get(row).map(body_bytes)
+    }
+
+    /// Returns the work of reading or changing `row` on its own.
+    pub(crate) fn row_work(&self, row: &[u8]) -> u64 {
+        let stored = self.state.tree.place_of(row).bytes;
+        ROW_WORK + stored.max(self.buffered_bytes(row).unwrap_or(0))
+    }
+
+    /// Returns the work of [`Draft::rows_of`]. It stops counting once the work exceeds `most`.
+    pub(crate) fn scan_work(&mut self, prefix: &Bytes, most: u64) -> u64 {
+        let mut work = self.state.tree.scan_bytes(prefix, most);
+        for (_, body) in self.rows.with_prefix(prefix) {
+            if work > most {
+                break;
+            }
+            work += ROW_WORK + body_bytes(body);
+        }
+        work
+    }
+
+    /// Calls the closure `each` for the rows that start with `prefix`, including buffered ones,
+    /// until the closure returns false. The rows are not sorted.
+    pub(crate) fn rows_of(&mut self, prefix: &Bytes, mut each: impl FnMut(Bytes, Bytes) -> bool) {
+        let waiting = self.rows.with_prefix(prefix);
+        let mut waiting = waiting.filter_map(|(key, body)| Some((key.clone(), body.clone()?)));
+        let goes_on = waiting.all(|(key, body)| each(key, body));
+        drop(waiting);
+        if goes_on {
+            let stored = |key: Bytes, body| self.rows.get(&key).is_some() || each(key, body);
+            self.state.tree.scan(prefix, stored);
+        }
+    }
+
+    /// Returns the oldest retained version of `key`, unless that is the newest one.
+    pub(crate) fn oldest(&self, key: &[u8], head: &Head) -> Option<Version> {
+        Version::read(&self.row(&rows::earlier(key, head.oldest))?, head.forgotten).ok()
+    }
+
+    /// Drops the oldest version of `key`. The caller must store the changed `head`.
+    pub(crate) fn drop_oldest(&mut self, key: &[u8], head: &mut Head) {
+        if let Some(version) = self.oldest(key, head) {
+            self.counters.remove_earlier(key, &version);
+        }
+        self.set(rows::earlier(key, head.oldest), None);
+        head.oldest += 1;
+    }
+
+    /// Returns the body of a row, including buffered changes.
+    pub(crate) fn row(&self, key: &[u8]) -> Option<Bytes> {
+        let waiting = self.rows.get(key).cloned();
+        waiting.unwrap_or_else(|| self.state.tree.get(key))
+    }
+
+    /// Sets or removes a row.
+    pub(crate) fn set(&mut self, key: Bytes, body: Option<Bytes>) {
+        self.waiting += (key.len() + body.as_ref().map_or(0, Bytes::len)) as u64;
+        self.rows.insert(key, body);
+        // Check the buffer's size after every change. A short operation can move a long value into
+        // the history, so even a small block can fill the buffer.
+        if self.waiting > WAITING_BYTES_MAX {
+            self.apply();
+        }
+    }
+
+    /// Applies the buffered rows to the tree and the map.
+    pub(crate) fn apply(&mut self) {
+        if self.rows.is_empty() {
+            return;
+        }
+        let rows = self.rows.take();
+        let tree = &mut self.state.tree;
+        tree.apply(&rows, &mut self.cache, &mut self.changes);
+        self.changes.extend(rows);
+        let mut values = mem::take(&mut self.edits);
+        values.push(self.state.binding());
+        let edits = Edit::all(&values);
+        self.state.map.apply(&edits);
+        if let (Some(digests), [of_keys @ .., _binding]) = (&mut self.digests, &edits[..]) {
+            digests.extend(of_keys.iter().map(|edit| (edit.path, edit.digest)));
+        }
+        self.waiting = 0;
+        self.applications += 1;
+    }
+
+    /// Returns the last change to each key since the previous call, sorted by key.
+    pub(crate) fn drain_changes(&mut self) -> Vec<Change> {
+        let mut changes = mem::take(&mut self.changes);
+        changes.sort_by(|(one, _), (other, _)| one.cmp(other));
+        changes.dedup_by(|later, kept| {
+            let is_same = later.0 == kept.0;
+            if is_same {
+                mem::swap(later, kept);
+            }
+            is_same
+        });
+        changes
+    }
+
+    /// Returns the paid row with the key `row`, including buffered changes.
+    pub(crate) fn paid(&self, row: &Bytes) -> Option<Paid> {
+        let body = self.row(row)?;
+        Some(Paid::read(row, &body).expect("a stored paid row must decode"))
+    }
+
+    /// Adds or replaces a paid row.
+    pub(crate) fn set_paid(&mut self, paid: &Paid) {
+        self.refund(&paid.row);
+        self.counters.stored_bytes.add(&paid.account, paid.amount);
+        self.set(paid.row.clone(), Some(paid.to_body()));
+    }
+
+    pub(crate) fn remove_paid(&mut self, row: &Bytes) {
+        self.refund(row);
+        self.set(row.clone(), None);
+    }
+
+    fn refund(&mut self, row: &Bytes) {
+        if let Some(old) = self.paid(row) {
+            let used = &mut self.counters.stored_bytes;
+            used.subtract(&old.account, old.amount);
+        }
+    }
+}
+
+fn body_bytes(body: &Option<Bytes>) -> u64 {
+    body.as_ref().map_or(0, Bytes::len) as u64
+}
+
+/// Returns how many of a key's oldest versions its next change drops.
+pub(crate) fn versions_to_drop(head: &Head, space: Option<&Space>) -> u64 {
+    match keep(space).versions {
+        0 => 0,
+        kept => (head.version.number + 2 - head.oldest)
+            .saturating_sub(kept.into())
+            .min(DROPPED_MAX),
+    }
+}
+
+pub(crate) fn keep(space: Option<&Space>) -> Keep {
+    space.map_or(Keep::OUTSIDE, |space| space.rules.keep)
+}
+
+/// Returns when a version that was replaced at `time_us` expires.
+pub(crate) fn after(time_us: u64, keep: Keep) -> u64 {
+    time_us.saturating_add(u64::from(keep.seconds) * 1_000_000)
+}

@@ -1,0 +1,13 @@
+//! The stored rows, what is derived from them in memory, and how both are saved and loaded. This
+//! layer keeps them consistent, but does not decide whether a change is allowed.
+
+pub(super) mod counters;
+pub(super) mod draft;
+pub(super) mod prefetch;
+mod readers;
+pub(super) mod removals;
+pub(super) mod rule_sets;
+pub(super) mod saved;
+pub(super) mod spaces;
+pub(super) mod stored;
+mod waiting;

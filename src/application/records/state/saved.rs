@@ -1,0 +1,259 @@
+//! Saves the state of `records` so that a member can start without reading its rows.
+//!
+//! The rows stay in the leaves of the ordered tree, which are written to a durable store. The
+//! member's local database gets only these entries:
+//!
+//! ```text
+//! e              the counting version, the size of the map, and each account's use of resources
+//! m path         the digest of a current value, in the order in which the map is built
+//! t level low    a node of the ordered tree (see `tree::saved`)
+//! u digest       the accounts that pay for a key's earlier forgettable values
+//! ```
+//!
+//! The first entry is not a valid row. A release that expects rows in the database therefore
+//! rejects it at once, and rebuilds the database.
+
+use std::collections::BTreeMap;
+use std::io;
+
+use bytes::Bytes;
+use consortium_crypto::Digest;
+
+use super::counters::{COUNTING_VERSION, Counters, Tally};
+use super::draft::{ChangedDigest, Draft, State};
+use super::removals::Removals;
+use super::rule_sets::is_superseded;
+use super::spaces::Spaces;
+use super::stored::Loaded;
+use crate::map::{self, Map, key_path};
+use crate::read::{ReadError, check_end, cursor_over, unknown};
+use crate::records::encoding::paid::Paid;
+use crate::records::encoding::rows::{CONFIDENTIAL, PAYER, REMOVAL, RULE_SET, SPACE};
+use crate::records::encoding::space::Space;
+use crate::tree::{Directory, NODE, Tree};
+use crate::{PutEntry, RestoreError, SavedEntries, Store};
+
+const TOTALS: u8 = b'e';
+const DIGEST: u8 = b'm';
+const UNERASED: u8 = b'u';
+/// The size of the map's entry for the tree's root. It follows from the tree, so it is not saved.
+const ROOT_BYTES: u64 = 32;
+
+/// The state at one height, with what has changed since the previous image. Later execution does
+/// not affect it, and any thread can save it.
+#[derive(Debug)]
+pub struct Image {
+    tree: Tree,
+    map_bytes: u64,
+    /// The accounts' key bytes and stored bytes.
+    tallies: [Tally; 2],
+    /// The map, if all of its digests must be saved.
+    map: Option<Map>,
+    /// Lists of changed digests, in the order of the changes.
+    digests: Vec<Vec<ChangedDigest>>,
+    /// The changed [`UNERASED`] entries. An empty value means that the entry is removed.
+    unerased: BTreeMap<Digest, Vec<u8>>,
+}
+
+impl Image {
+    /// Returns the image of `draft`, which then starts to record changes for the next one.
+    pub(crate) fn take(draft: &mut Draft, is_whole: bool) -> Self {
+        let (state, counters) = (&draft.state, &mut draft.counters);
+        let mut unerased = BTreeMap::new();
+        for key in counters.take_unerased_keys(is_whole) {
+            let mut value = Vec::new();
+            write_amounts(counters.unerased_of(&key), &mut value);
+            unerased.insert(key, value);
+        }
+        Self {
+            tree: state.tree.clone(),
+            map_bytes: state.map.bytes() - ROOT_BYTES,
+            tallies: [counters.key_bytes.clone(), counters.stored_bytes.clone()],
+            map: is_whole.then(|| state.map.clone()),
+            digests: Vec::from_iter(draft.digests.replace(Vec::new())),
+            unerased,
+        }
+    }
+
+    /// Returns the number of changes to keys.
+    pub fn changed_keys(&self) -> usize {
+        self.digests.iter().map(Vec::len).sum()
+    }
+
+    /// Takes over the changes of the previous image, which then need not be saved.
+    pub fn include(&mut self, mut earlier: Self) {
+        assert!(earlier.map.is_none(), "a whole image must be saved itself");
+        earlier.digests.append(&mut self.digests);
+        earlier.unerased.extend(std::mem::take(&mut self.unerased));
+        (self.digests, self.unerased) = (earlier.digests, earlier.unerased);
+    }
+
+    /// Writes the leaves that are not in `store` yet, and passes the entries that have changed
+    /// since the image `saved` to `put`. The image then holds only its leaves.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the store does. The entries are then incomplete.
+    pub fn save(
+        &mut self,
+        saved: Option<&Self>,
+        store: &dyn Store,
+        put: PutEntry<'_>,
+    ) -> io::Result<()> {
+        let mut totals = [&[COUNTING_VERSION], &self.map_bytes.to_le_bytes()[..]].concat();
+        for tally in &self.tallies {
+            totals.extend_from_slice(&(tally.iter().count() as u64).to_le_bytes());
+            write_amounts(tally.iter(), &mut totals);
+        }
+        put(&[TOTALS], Some(&totals));
+        self.save_digests(put);
+        self.tree.save(saved.map(|it| &it.tree), store, put)?;
+        for (key, value) in std::mem::take(&mut self.unerased) {
+            let value = (!value.is_empty()).then_some(&value[..]);
+            put(&[&[UNERASED], &key.0[..]].concat(), value);
+        }
+        Ok(())
+    }
+
+    fn save_digests(&mut self, put: PutEntry<'_>) {
+        let mut key = [DIGEST; 33];
+        let mut put = |path: &Digest, digest: Option<&Digest>| {
+            key[1..].copy_from_slice(path.as_bytes());
+            put(&key, digest.map(|digest| &digest.0[..]));
+        };
+        if let Some(map) = self.map.take() {
+            let root = key_path(&[]);
+            let digests = map.digests().filter(|(path, _)| *path != root);
+            return digests.for_each(|(path, digest)| put(&path, Some(&digest)));
+        }
+        // Sorting the first bytes of the paths is several times faster than moving whole changes.
+        let lists = std::mem::take(&mut self.digests);
+        let first_bytes = |path: &Digest| path.0.first_chunk().map(|it| u64::from_be_bytes(*it));
+        let changes = lists.iter().flatten();
+        let mut changes = Vec::from_iter(changes.map(|it| (first_bytes(&it.0).unwrap_or(0), it)));
+        changes.sort_by(|one, other| one.0.cmp(&other.0).then_with(|| one.1.0.cmp(&other.1.0)));
+        for same in changes.chunk_by(|one, next| one.0 == next.0 && one.1.0 == next.1.0) {
+            let (_, (path, digest)) = same[same.len() - 1];
+            put(path, digest.as_ref());
+        }
+    }
+}
+
+/// Appends each account's name with a u8 length prefix, and its amount (u64).
+fn write_amounts<'a>(amounts: impl Iterator<Item = (&'a str, u64)>, out: &mut Vec<u8>) {
+    for (account, amount) in amounts {
+        out.push(u8::try_from(account.len()).expect("a name must be shorter than 256 bytes"));
+        out.extend_from_slice(account.as_bytes());
+        out.extend_from_slice(&amount.to_le_bytes());
+    }
+}
+
+/// Removes an account and its amount from the start of `bytes`.
+fn read_amount<'a>(bytes: &mut &'a [u8]) -> Result<(&'a str, u64), ReadError> {
+    let mut cursor = cursor_over(bytes);
+    let length = cursor.u8()?;
+    let account = str::from_utf8(cursor.take(length.into())?);
+    let account = account.map_err(|_| unknown("account of length", length))?;
+    let amount = cursor.u64()?;
+    *bytes = cursor.rest();
+    Ok((account, amount))
+}
+
+fn read_number(bytes: &mut &[u8]) -> Result<u64, ReadError> {
+    let (number, rest) = bytes.split_first_chunk().ok_or(ReadError::Short)?;
+    *bytes = rest;
+    Ok(u64::from_le_bytes(*number))
+}
+
+fn read_digest(bytes: &[u8]) -> Result<Digest, ReadError> {
+    bytes.try_into().map(Digest).or(Err(ReadError::Short))
+}
+
+pub(crate) fn reopen(
+    entries: &mut dyn SavedEntries,
+    store: &dyn Store,
+) -> Result<Loaded, RestoreError> {
+    let (mut map, mut directory) = (map::Builder::default(), Directory::default());
+    let (mut counters, mut map_bytes) = (Counters::default(), None);
+    while let Some((key, value)) = entries.next_entry()? {
+        let Some(mut value) = value else { continue };
+        match key {
+            [TOTALS] => {
+                let version = *value.split_off_first().ok_or(ReadError::Short)?;
+                if version != COUNTING_VERSION {
+                    return Err(unknown("version of the saved counters", version).into());
+                }
+                map_bytes = Some(read_number(&mut value)?);
+                for tally in [&mut counters.key_bytes, &mut counters.stored_bytes] {
+                    for _ in 0..read_number(&mut value)? {
+                        let (account, amount) = read_amount(&mut value)?;
+                        tally.add(account, amount);
+                    }
+                }
+                check_end(value)?;
+            }
+            [DIGEST, path @ ..] => map.push(read_digest(path)?, read_digest(value)?),
+            [NODE, key @ ..] => directory.add(key, value, store)?,
+            [UNERASED, key @ ..] => {
+                while !value.is_empty() {
+                    let (account, count) = read_amount(&mut value)?;
+                    counters.add_unerased(read_digest(key)?, account, count);
+                }
+            }
+            _ => return Err(unknown("saved entry", key.first().copied().unwrap_or(0)).into()),
+        }
+    }
+    let (map, tree) = (
+        map.finish(map_bytes.ok_or(ReadError::Short)?),
+        directory.finish()?,
+    );
+    let mut removals = Removals::default();
+    for (row, body) in rows_of(&tree, REMOVAL) {
+        removals.load(row, body);
+    }
+    Ok(Loaded {
+        spaces: read_spaces(&tree)?,
+        state: State::new(map, tree),
+        counters,
+        removals,
+    })
+}
+
+fn read_spaces(tree: &Tree) -> Result<Spaces, ReadError> {
+    let (mut spaces, payers) = (Spaces::default(), rows_of(tree, PAYER));
+    let payers: BTreeMap<_, _> = payers.iter().map(|(row, body)| (&row[1..], body)).collect();
+    let all = rows_of(tree, SPACE);
+    // Only existing spaces have readers or rules in memory.
+    for kind in [CONFIDENTIAL, RULE_SET]
+        .into_iter()
+        .filter(|_| !all.is_empty())
+    {
+        // There can be many earlier rule sets, so the rows are not collected first.
+        let (mut is_valid, mut previous) = (true, Bytes::new());
+        tree.scan(&[kind], |row, body| {
+            is_valid = is_superseded(&previous, &row)
+                || Paid::read(&row, &body).is_ok_and(|paid| spaces.load_paid(&paid).is_ok());
+            previous = row;
+            is_valid
+        });
+        if !is_valid {
+            return Err(unknown("row", kind));
+        }
+    }
+    for (row, body) in all {
+        let space = Space::from_body(&row[1..], &body).or(Err(unknown("row", SPACE)))?;
+        let payer = payers.get(&row[1..]);
+        spaces.insert(space, payer.map(|it| String::from_utf8_lossy(it).into()));
+    }
+    Ok(spaces)
+}
+
+/// Returns copies of the rows of one kind, so that their pages do not stay in memory.
+fn rows_of(tree: &Tree, kind: u8) -> Vec<(Bytes, Bytes)> {
+    let mut rows = Vec::new();
+    tree.scan(&[kind], |row, body| {
+        rows.push((Bytes::copy_from_slice(&row), Bytes::copy_from_slice(&body)));
+        true
+    });
+    rows
+}

@@ -1,0 +1,134 @@
+//! The index of all spaces, which is kept in memory and changed together with their rows.
+
+use std::collections::BTreeMap;
+use std::ops::Bound::{Included, Unbounded};
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use super::counters::Tally;
+use super::draft::Draft;
+use super::readers::ConfidentialSpaces;
+use super::rule_sets::RuleSets;
+use crate::records::encoding::form::FormError;
+use crate::records::encoding::paid::{Paid, Stamp};
+use crate::records::encoding::rows::{self, APPROVALS, CONFIDENTIAL, PAYER, RULE_SET, SPACE};
+use crate::records::encoding::space::Space;
+
+/// The limit on the number of spaces in a ledger. Below format 3, creating another fails with
+/// `Full`. From format 3, it is divided between the members.
+pub const SPACES_MAX: usize = 16_384;
+
+/// All spaces, and the accounts to which they are charged. Cloning it takes constant time.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Spaces {
+    by_prefix: Arc<BTreeMap<Bytes, Arc<Space>>>,
+    /// The accounts that continue to pay for spaces that they handed over, until the new owners
+    /// accept them. Otherwise a member could use up another member's share with unwanted spaces.
+    payers: Arc<BTreeMap<Bytes, Arc<str>>>,
+    pub(crate) counts: Tally,
+    pub(crate) ruled: RuleSets,
+    pub(crate) confidential: ConfidentialSpaces,
+}
+
+impl Spaces {
+    pub(crate) fn len(&self) -> usize {
+        self.by_prefix.len()
+    }
+
+    /// Returns the space that contains `key`.
+    pub(crate) fn of(&self, key: &[u8]) -> Option<&Space> {
+        let mut below = self.by_prefix.range::<[u8], _>((Unbounded, Included(key)));
+        let (prefix, space) = below.next_back()?;
+        key.starts_with(prefix).then_some(&**space)
+    }
+
+    /// Returns the space with exactly this prefix.
+    pub(crate) fn at(&self, prefix: &[u8]) -> Option<&Space> {
+        self.by_prefix.get(prefix).map(Arc::as_ref)
+    }
+
+    /// Returns the first space whose prefix is not below `from`.
+    pub(crate) fn first_from(&self, from: &[u8]) -> Option<&Space> {
+        let mut above = self.by_prefix.range::<[u8], _>((Included(from), Unbounded));
+        above.next().map(|(_, space)| &**space)
+    }
+
+    /// Returns a space that overlaps `prefix`.
+    pub(crate) fn overlapping(&self, prefix: &[u8]) -> Option<&Space> {
+        let within = self
+            .first_from(prefix)
+            .filter(|it| it.prefix.starts_with(prefix));
+        self.of(prefix).or(within)
+    }
+
+    /// Returns the account that pays for the space at `prefix` although it has handed it over.
+    pub(crate) fn unaccepted_payer(&self, prefix: &[u8]) -> Option<&str> {
+        self.payers.get(prefix).map(Arc::as_ref)
+    }
+
+    /// Returns the account to which `space` is charged.
+    pub(crate) fn payer<'a>(&'a self, space: &'a Space) -> &'a str {
+        self.unaccepted_payer(&space.prefix)
+            .unwrap_or(space.first_account())
+    }
+
+    /// Adds a space without changing any row. `payer` is its [`Spaces::unaccepted_payer`].
+    pub(crate) fn insert(&mut self, space: Space, payer: Option<String>) {
+        self.counts
+            .add(payer.as_deref().unwrap_or(space.first_account()), 1);
+        if let Some(payer) = payer {
+            Arc::make_mut(&mut self.payers).insert(space.prefix.clone(), payer.into());
+        }
+        Arc::make_mut(&mut self.by_prefix).insert(space.prefix.clone(), Arc::new(space));
+    }
+
+    /// Adds or replaces a space and its rows.
+    pub(crate) fn store(&mut self, draft: &mut Draft, space: Space, payer: Option<String>) {
+        let before = self.at(&space.prefix);
+        if before.is_some_and(|it| it.owner.is_joint() && it.owner != space.owner) {
+            self.ruled.on_new_owner(draft, &space);
+        }
+        self.take_out(draft, &space.prefix);
+        draft.set(rows::row(SPACE, &space.prefix), Some(space.to_body()));
+        if let Some(payer) = &payer {
+            draft.set(rows::row(PAYER, &space.prefix), Some(payer.clone().into()));
+        }
+        self.insert(space, payer);
+    }
+
+    /// Takes note of a paid row that was loaded or written.
+    pub(crate) fn load_paid(&mut self, paid: &Paid) -> Result<(), FormError> {
+        match paid.row.first() {
+            Some(&RULE_SET) => self.ruled.load(paid),
+            Some(&CONFIDENTIAL) => self.confidential.load(paid),
+            _ => Ok(()),
+        }
+    }
+
+    /// Removes a space and its rows. Its entries stay. `by` says who removes it.
+    pub(crate) fn remove(&mut self, draft: &mut Draft, prefix: &[u8], by: &Stamp) {
+        if let Some(space) = self.by_prefix.get(prefix) {
+            self.ruled.on_remove(draft, space, by);
+            self.confidential.on_remove(draft, space);
+        }
+        self.take_out(draft, prefix);
+        draft.set(rows::row(SPACE, prefix), None);
+    }
+
+    /// Forgets the space at `prefix`, its payer, and the changes that its owners have asked for.
+    fn take_out(&mut self, draft: &mut Draft, prefix: &[u8]) {
+        let Some(space) = Arc::make_mut(&mut self.by_prefix).remove(prefix) else {
+            return;
+        };
+        let payer = Arc::make_mut(&mut self.payers).remove(prefix);
+        self.counts
+            .subtract(payer.as_deref().unwrap_or(space.first_account()), 1);
+        if payer.is_some() {
+            draft.set(rows::row(PAYER, prefix), None);
+        }
+        if space.owner.is_joint() {
+            draft.set(rows::row(APPROVALS, prefix), None);
+        }
+    }
+}

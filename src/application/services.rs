@@ -1,0 +1,35 @@
+//! What an application declares about itself, so that a member need not know it by name.
+
+use bytes::Bytes;
+
+/// Something that a member provides only if the application [offers](crate::Application::offers)
+/// it. All but the first need the state and the [`Reader`](crate::Reader) of `records`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Service {
+    /// Tokens without the scope `read` can submit operations, follow events and get proofs. The
+    /// application must implement [`key_access`](crate::Application::key_access), and prove its
+    /// values with a [`MapProof`](crate::map::MapProof).
+    PrefixTokens,
+    /// Lists, history and the other kinds of [`Query`](crate::records::Query).
+    Queries,
+    /// Members store the values of forgettable spaces outside the chain, and erase them on request.
+    ForgettableValues,
+    /// Values under `_private/` are encrypted, so a member never signs one for a caller.
+    ConfidentialSpaces,
+}
+
+/// The keys that one operation uses. A key prefix stands for all keys that start with it.
+///
+/// A token may submit the operation if it may read `reads` and `later_reads`. It sees the same
+/// operation from another client if it may read `reads` and `writes`, unless both are empty.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct KeyAccess {
+    /// The keys and prefixes whose contents the operation returns, compares, copies or manages.
+    pub reads: Vec<Bytes>,
+    /// The keys that it sets or deletes.
+    pub writes: Vec<Bytes>,
+    /// The keys and prefixes that it makes later operations read, for example by storing a rule.
+    pub later_reads: Vec<Bytes>,
+}

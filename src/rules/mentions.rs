@@ -1,0 +1,47 @@
+//! Finds the signers that a rule names and its uses of `key`, without evaluating it.
+//!
+//! The ledger accepts a rule with a misspelt signer, or one that tests a name which it cannot see.
+//! Correcting such a rule takes a vote, so clients warn before they sign it.
+
+use crate::tree::{Input, Node, Unary};
+use crate::value::Value;
+
+/// Returns whether the expression does more with `key` than pass it to `get` or `after`.
+pub(crate) fn uses_key_name(node: &Node) -> bool {
+    let is_key = |node: &Node| matches!(node, Node::Input(Input::Key));
+    let is_lookup = matches!(node, Node::Unary(Unary::Get | Unary::After, key) if is_key(key));
+    is_key(node) || !is_lookup && node.children().iter().any(uses_key_name)
+}
+
+/// Adds the names in `signed("a")` and in `["a", "b"].all(name, signed(name))`. `loops` has the
+/// collections of the enclosing loops, starting with the outermost one.
+pub(crate) fn collect_signers<'a>(
+    node: &'a Node,
+    literals: &'a str,
+    loops: &mut Vec<&'a Node>,
+    names: &mut Vec<&'a str>,
+) {
+    if let Node::Unary(Unary::Signed, argument) = node {
+        let mut candidates = node.children();
+        if let Node::Variable(index) = **argument
+            && let Some(Node::List(items)) = loops.get(index).copied()
+        {
+            candidates = items;
+        }
+        for candidate in candidates {
+            if let Node::Literal(Value::String(text)) = candidate {
+                names.push(&literals[text.range()]);
+            }
+        }
+    }
+    if let Node::Loop(_, parts) = node {
+        collect_signers(&parts[0], literals, loops, names);
+        loops.push(&parts[0]);
+        collect_signers(&parts[1], literals, loops, names);
+        loops.pop();
+        return;
+    }
+    for child in node.children() {
+        collect_signers(child, literals, loops, names);
+    }
+}
