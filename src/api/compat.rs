@@ -1,5 +1,6 @@
 //! Old names and superseded types, which exist only to keep existing programs compiling.
 
+use consortium_application::records::Records;
 use consortium_blocks::{Header, time};
 use consortium_committee::{Certificate, MemberId};
 use consortium_crypto::Digest;
@@ -9,7 +10,7 @@ use serde::{Deserialize, Serialize};
 pub use crate::server::{HostSwitch as Entrance, StartupHost as Foyer};
 use crate::{
     BlockKind, BlockTransaction, DetailedBlock, DetailedEvent, DetailedTransaction, Event,
-    ProvedAnswers, Settled,
+    ProvedAnswers, Scopes, Settled,
 };
 
 /// [`ProvedAnswers`] without the proof.
@@ -100,5 +101,12 @@ impl From<Event> for DetailedEvent {
             signer: None,
             subject: None,
         }
+    }
+}
+
+impl Scopes {
+    /// [`Scopes::sees`] for an operation of `kv` or `records`.
+    pub fn sees_operation(&self, operation: &[u8]) -> bool {
+        self.sees(&Records::new(), operation)
     }
 }

@@ -76,7 +76,7 @@ pub struct EventFilter {
     /// [`EventFilter::takes_agreement`].
     pub party: Option<Who>,
     /// The scopes of a caller that may not read everything. The host must skip the operations for
-    /// which [`Scopes::sees_operation`] is false.
+    /// which [`Scopes::sees`] is false, and rejected ones unless [`Scopes::sees_rejection`].
     #[doc(hidden)]
     pub scopes: Option<Arc<Scopes>>,
     /// Whether the reader prefers the application's operations as their bytes in hex, which is much

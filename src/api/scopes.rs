@@ -1,15 +1,16 @@
 //! The scopes of a credential, and the rules for what they permit.
 //!
 //! A credential without the scope `read` must not learn other keys and values. That concerns more
-//! than the read routes, because the result of an operation can reveal a value too. This module
-//! therefore decodes the operations of `kv` and `records`. An operation that it cannot decode could
-//! reveal anything, so only a credential that may read everything can submit or see it.
+//! than the read routes, because the result of an operation can reveal a value too. The
+//! application therefore declares the keys of each operation. An operation that it does not declare
+//! could reveal anything, so only a credential that may read everything can submit or see it.
 
 use std::fmt::{self, Write};
 use std::str::FromStr;
 
-use consortium_application::kv;
-use consortium_application::records::{self, Agreement, Proposal, Space};
+use bytes::Bytes;
+use consortium_application::records::{Agreement, Space};
+use consortium_application::{Application, KeyAccess, Reader};
 use consortium_membership::register::{Act, is_own};
 use serde::{Deserialize, Serialize};
 
@@ -100,89 +101,68 @@ impl Scopes {
         keys.all(|key| self.reads(key))
     }
 
-    /// Returns whether the credential may read every key that an operation of `kv` or `records`
-    /// names. An operation without keys is visible only with the scope `read`.
-    pub fn sees_operation(&self, operation: &[u8]) -> bool {
-        let mut count = 0;
-        self.read
-            || all_keys(operation, |key, _| {
-                count += 1;
-                self.reads(key)
-            }) && count > 0
+    /// Returns whether the credential may read every key that `operation` names. An operation
+    /// without keys is visible only with the scope `read`.
+    pub fn sees(&self, application: &dyn Application, operation: &[u8]) -> bool {
+        let is_visible = |KeyAccess { reads, writes, .. }| {
+            reads.len() + writes.len() > 0 && self.reads_all(&reads) && self.reads_all(&writes)
+        };
+        self.read || key_access(application, operation).is_some_and(is_visible)
     }
 
-    /// Returns whether the result of an operation of `kv` or `records` reveals only what the
-    /// credential may read.
+    /// Returns whether the credential may learn why `operation` is rejected in `state`.
+    pub fn sees_rejection(
+        &self,
+        application: &dyn Application,
+        state: &dyn Reader,
+        operation: &[u8],
+    ) -> bool {
+        let is_visible = |it: KeyAccess| self.reads_all(&state.revealed_by_writes(&it.writes));
+        self.read || key_access(application, operation).is_some_and(is_visible)
+    }
+
+    /// Checks that submitting `operations` reveals only what the credential may read. The error
+    /// completes the sentence "this request needs …". It names no key, because the keys in a
+    /// space's rules may be hidden from the caller too.
     #[cfg(any(test, feature = "server"))]
-    pub(crate) fn may_learn_result(&self, operation: &[u8]) -> bool {
-        self.read || all_keys(operation, |key, used| used == Use::Write || self.reads(key))
+    pub(crate) fn check_submission<'a>(
+        &self,
+        application: &dyn Application,
+        state: &dyn Reader,
+        operations: impl IntoIterator<Item = &'a [u8]>,
+    ) -> Result<(), &'static str> {
+        const READS: &str = "the scope read, or read:PREFIX for the keys that its operations \
+                             read, compare or manage";
+        const LATER_READS: &str =
+            "the scope read, or read:PREFIX for all keys that its rules can read with get or after";
+        const REVEALED: &str =
+            "the scope read, or read:PREFIX for the keys whose values the space's rules can reveal";
+        let require = |keys: &[Bytes], needed| self.reads_all(keys).then_some(()).ok_or(needed);
+        let mut writes = Vec::new();
+        for operation in operations {
+            let access = key_access(application, operation).ok_or(READS)?;
+            require(&access.reads, READS)?;
+            require(&access.later_reads, LATER_READS)?;
+            writes.extend(access.writes);
+        }
+        require(&state.revealed_by_writes(&writes), REVEALED)
+    }
+
+    fn reads_all(&self, keys: &[Bytes]) -> bool {
+        keys.iter().all(|key| self.reads(key))
     }
 }
 
-/// How an operation uses a key or a prefix.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Use {
-    /// It sets or deletes the key, whatever its value is.
-    Write,
-    /// Its result depends on what is stored there.
-    Read,
-}
-
-/// Returns whether `operation` is a known one, and `holds` is true for each of its keys.
-fn all_keys(operation: &[u8], holds: impl FnMut(&[u8], Use) -> bool) -> bool {
+/// Returns the keys of an operation of the ledger or of `application`, if they are known.
+fn key_access(application: &dyn Application, operation: &[u8]) -> Option<KeyAccess> {
     if !is_own(operation) {
-        return all_application_keys(operation, holds);
+        return application.key_access(operation);
     }
     // The ledger's own operations name no keys, except for a vote on an application's operation.
     if let Ok(Act::MoveApplication(moved)) = Act::from_bytes(operation) {
-        all_application_keys(&moved, holds)
+        application.key_access(&moved)
     } else {
-        true
-    }
-}
-
-fn all_application_keys(operation: &[u8], mut holds: impl FnMut(&[u8], Use) -> bool) -> bool {
-    use kv::Operation::{CompareAndSet, Delete, Get, Put, Raw};
-    use records::Operation::{
-        Accept, AnnounceReadingKey, ChangeReaders, ChangeSpace, ClaimSpace, ClearSpace,
-        CreateSpace, CreateSpaceWith, Forget, Propose, Reject, RemoveAccount, RemoveSpace,
-        SetRules, Transact,
-    };
-    match kv::Operation::from_bytes(operation) {
-        Ok(Put { key, .. } | Delete { key }) => holds(key, Use::Write),
-        Ok(Get { key } | CompareAndSet { key, .. }) => holds(key, Use::Read),
-        Ok(Raw { .. }) => true,
-        Err(_) => match records::Operation::from_bytes(operation) {
-            Ok(
-                Transact(all)
-                | Propose(Proposal {
-                    transaction: all, ..
-                }),
-            ) => {
-                all.conditions.iter().all(|(key, _)| holds(key, Use::Read))
-                    && all.changes.iter().all(|(key, _)| holds(key, Use::Write))
-            }
-            // The result tells whether the stored proposal has exactly this transaction.
-            Ok(Accept(_, all)) => {
-                all.conditions.iter().all(|(key, _)| holds(key, Use::Read))
-                    && all.changes.iter().all(|(key, _)| holds(key, Use::Read))
-            }
-            Ok(CreateSpaceWith(space)) => holds(&space.prefix, Use::Read),
-            // These report whether entries exist, so they could be used to search for keys.
-            Ok(
-                CreateSpace(key, _)
-                | ClaimSpace(key, _)
-                | ChangeSpace(key, _)
-                | RemoveSpace(key)
-                | ClearSpace(key)
-                | Forget(key)
-                | SetRules { prefix: key, .. }
-                | ChangeReaders(key, _),
-            ) => holds(&key, Use::Read),
-            // These name no key, and their results do not depend on any.
-            Ok(RemoveAccount(_) | AnnounceReadingKey(_) | Reject(_)) => true,
-            Ok(_) | Err(_) => false,
-        },
+        Some(KeyAccess::default())
     }
 }
 
@@ -276,7 +256,8 @@ fn is_key_name(name: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use consortium_application::records::{Condition, Transaction};
+    use consortium_application::kv;
+    use consortium_application::records::{self, Condition, Records, Transaction};
     use proptest::prelude::*;
     use proptest::test_runner::RngSeed;
 
@@ -340,8 +321,10 @@ mod tests {
             ("vote on a get", vote, false, false),
             ("unknown", vec![0x7e, 1, 2], false, false),
         ] {
-            assert_eq!(scopes.may_learn_result(&operation), may_submit, "{name}");
-            assert_eq!(scopes.sees_operation(&operation), is_visible, "{name}");
+            let records = Records::new();
+            let checked = scopes.check_submission(&records, &*records.reader(), [&operation[..]]);
+            assert_eq!(checked.is_ok(), may_submit, "{name}");
+            assert_eq!(scopes.sees(&records, &operation), is_visible, "{name}");
         }
     }
 

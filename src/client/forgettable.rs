@@ -14,10 +14,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use consortium_api::{ForgettableValue, Problem, Submitted, Wait};
-use consortium_application::kv;
 use consortium_application::records::{
-    self, LIMIT_MAX, Mode, Operation, Query, Range, Version, digest_in, stand_in,
+    LIMIT_MAX, Mode, Operation, Query, Range, Version, digest_in, stand_in,
 };
+use consortium_application::{Service, kv, offers};
 use consortium_blocks::Genesis;
 use consortium_committee::Height;
 use consortium_util::Backoff;
@@ -100,8 +100,12 @@ impl Members {
         known: Height,
         rules: &Rules,
     ) -> Result<Vec<ForgettableSpace>, AskError> {
-        let is_other =
-            |genesis: &Genesis| genesis.parameters.application_name() != records::PLUGIN.name;
+        let is_other = |genesis: &Genesis| {
+            !offers(
+                genesis.parameters.application_name(),
+                Service::ForgettableValues,
+            )
+        };
         if rules.genesis().is_some_and(is_other)
             || known == Height(0) && self.is_empty_ledger(rules).await
         {

@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use consortium_api::{Outcome, Submitted, Wait, reply_statement};
-use consortium_application::{Registry, records};
+use consortium_application::{Registry, Service};
 use consortium_blocks::OUTCOME_BYTES_MAX;
 use consortium_blocks::proof::{Proof, ProofError, Proved, StateProof, TransactionProof};
 use consortium_blocks::receipts::{Receipt, outcome_digest, verify_inclusion};
@@ -397,7 +397,7 @@ fn shown(proof: &Proof, genesis: &Genesis, checked: &VerifiedCache) -> Result<Sh
             let value = application
                 .verify(&root, &proof.key, &proof.map)
                 .map_err(unproved)?;
-            if plugin.name == records::PLUGIN.name && proof.key.is_empty() {
+            if application.offers(Service::Queries) && proof.key.is_empty() {
                 // A query's result must have been computed at the height of the certified header.
                 // The application's proof check does not compare these heights, but `Page::of`
                 // does. We pass it `Rules::unchecked`, which skips the certificate, because the

@@ -6,9 +6,8 @@
 use std::io;
 use std::path::Path;
 
-use consortium_application::Application;
 use consortium_application::records::wanted::{Prefixes, StandIns};
-use consortium_application::records::{self, Records};
+use consortium_application::{Application, Registry, Service};
 use consortium_crypto::Digest;
 use consortium_node::Config;
 use consortium_node::forgettable::files::{FOLDER, Files, Name, Place, Salted};
@@ -38,7 +37,9 @@ pub struct Carried {
 /// Copies the erasable values that a new ledger inherits with its predecessor's final state
 /// (`legacy`). They are written to a directory next to the genesis file at the path `document`.
 pub fn carry(origin: &Origin<'_>, legacy: &Legacy, document: &Path) -> io::Result<Carried> {
-    if legacy.parameters.application_name() != records::PLUGIN.name {
+    let plugin = Registry::standard().and_then(|it| it.get(legacy.parameters.application_name()));
+    let application = (plugin.map_err(io::Error::other)?.make)();
+    if !application.offers(Service::ForgettableValues) {
         return Ok(Carried::default());
     }
     let to = Files(folder(document));
@@ -47,13 +48,13 @@ pub fn carry(origin: &Origin<'_>, legacy: &Legacy, document: &Path) -> io::Resul
             let config = Config::load(dir).map_err(io::Error::other)?;
             let files = Files(dir.join(config.data).join(FOLDER));
             let read = |place: &Place, number, digest| files.read(place, number, digest);
-            copy(legacy, &to, |place| files.names(place), read)
+            copy(application, legacy, &to, |place| files.names(place), read)
         }
         Origin::Archive(objects) => {
             let chain = &legacy.predecessor.chain;
             let held = listed(objects, chain).map_err(io::Error::other)?;
             let names = |place: &Place| Ok(held.get(place).cloned().unwrap_or_default());
-            copy(legacy, &to, names, |place, number, digest| {
+            copy(application, legacy, &to, names, |place, number, digest| {
                 let found =
                     fetch(objects, chain, place, number, digest).map_err(io::Error::other)?;
                 found.map_err(io::Error::other)
@@ -63,13 +64,13 @@ pub fn carry(origin: &Origin<'_>, legacy: &Legacy, document: &Path) -> io::Resul
 }
 
 fn copy(
+    mut application: Box<dyn Application>,
     legacy: &Legacy,
     to: &Files,
     names: impl Fn(&Place) -> io::Result<Vec<Name>>,
     read: impl Fn(&Place, u64, Digest) -> io::Result<Option<Salted>>,
 ) -> io::Result<Carried> {
-    let mut application = Records::new();
-    let filled = legacy.carried.fill(&mut application);
+    let filled = legacy.carried.fill(&mut *application);
     filled.map_err(io::Error::other)?;
     let state = application.reader();
     let (prefixes, mut from) = (Prefixes::of(&*state), Vec::new());

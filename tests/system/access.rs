@@ -18,8 +18,10 @@ use crate::support::{Place, Running, code, err};
 
 mod files;
 mod routes;
+mod rules;
 mod scopes;
 mod wire;
+mod wrapper;
 
 /// The directory of the member under test.
 const DIR: &str = "ledger/alice";

@@ -24,7 +24,7 @@ const SECRET: &str = "Ada Lovelace, 12 St James's Square";
 const OWNER: [&str; 4] = ["--dir", "ledger/member-0", "--as", "member-0"];
 
 /// The files below `path` that hold `bytes`.
-fn holding(path: &Path, bytes: &[u8]) -> Vec<PathBuf> {
+pub(crate) fn holding(path: &Path, bytes: &[u8]) -> Vec<PathBuf> {
     match fs::read_dir(path) {
         Ok(entries) => {
             let below = entries.flatten().map(|entry| holding(&entry.path(), bytes));

@@ -12,6 +12,7 @@ use std::sync::LazyLock;
 use source::{Source, module_of};
 
 mod examples;
+mod layers;
 mod source;
 
 /// The crates that must be deterministic, because the simulator replays them from a seed. Cargo
@@ -258,6 +259,11 @@ fn import_cycle(home: &str, sources: &[Source]) -> Vec<String> {
             }
         }
     }
+    on_cycles(imports)
+}
+
+/// Reports the `imports` that lie on or between cycles. Each pair of modules maps to its place.
+fn on_cycles(mut imports: BTreeMap<(String, String), String>) -> Vec<String> {
     // An import of a module that imports nothing, or by one that nothing imports, is on no cycle.
     loop {
         let (importers, imported): (BTreeSet<_>, BTreeSet<_>) = imports.keys().cloned().unzip();

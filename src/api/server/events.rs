@@ -109,7 +109,7 @@ async fn open(
     filter.has_hex_operations = matches!(query.format, Format::Hex);
     if let Some(scopes) = pass.limited() {
         let needed = "the scope read, because the keys of this application's events are unknown";
-        pass.require_that(member.has_known_application(), needed)?;
+        pass.require_that(member.serves_prefix_tokens(), needed)?;
         // A filter that nothing readable can match is a mistake, so do not stream nothing for it.
         let is_wider = |readable: &Vec<u8>| readable.starts_with(&filter.prefix);
         if !scopes.prefixes.iter().any(is_wider) {

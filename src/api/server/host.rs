@@ -4,8 +4,10 @@
 //! ledger are made by a [`Host`], which `node` implements.
 
 use std::pin::Pin;
+use std::sync::Arc;
 
 use bytes::Bytes;
+use consortium_application::{Application, Reader};
 use consortium_blocks::proof::Proof;
 use consortium_blocks::{Chance, Genesis, SignedGroup};
 use consortium_committee::{Height, ViewId};
@@ -228,7 +230,7 @@ pub trait Host: Send + Sync + 'static {
     ///
     /// # Errors
     ///
-    /// - [`Refusal::Invalid`] if the ledger runs a different application.
+    /// - [`Refusal::Invalid`] if the ledger's application does not offer such queries.
     /// - [`Refusal::Pruned`] if the requested state is no longer retained.
     fn records(&self, query: RecordsQuery) -> Answer<'_, Records> {
         let reason = format!("this ledger does not support the query '{}'", query.name);
@@ -243,6 +245,13 @@ pub trait Host: Send + Sync + 'static {
     fn dry_run(&self, _request: crate::DryRunRequest) -> Answer<'_, crate::DryRun> {
         let reason = "this member does not support dry runs".into();
         Box::pin(std::future::ready(Err(Refusal::Invalid { reason })))
+    }
+
+    /// Returns an instance of the ledger's application, and its newest state. The server needs them
+    /// to serve callers that may read only some keys.
+    #[doc(hidden)]
+    fn application_and_state(&self) -> Option<(&dyn Application, Arc<dyn Reader>)> {
+        None
     }
 
     /// Returns the store of forgettable (erasable) values, if this member has one.

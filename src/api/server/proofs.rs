@@ -61,7 +61,7 @@ pub(super) async fn keys(
         return member.read_with_chance(member.host.proofs(keys)).await;
     }
     keys.iter().try_for_each(|key| pass.require_key(key))?;
-    if !member.has_known_application() {
+    if !member.serves_prefix_tokens() {
         return Err(Problem::proof_withheld(OTHER_APPLICATION));
     }
     let mut proofs = member.state.read(member.host.proofs(keys.clone())).await?;
@@ -100,9 +100,13 @@ pub(super) async fn receipts(
                 signature: Signature([0; 64]),
             };
             let all = group.transactions(&bounds);
-            all.is_ok_and(|all| all.iter().all(|it| scopes.sees_operation(&it.operation)))
+            // A receipt contains only the digest of a result.
+            all.is_ok_and(|all| {
+                all.iter()
+                    .all(|it| member.shows(scopes, &it.operation, false))
+            })
         };
-        if !member.has_known_application() || !proof.groups.iter().all(|it| is_visible(&it.0)) {
+        if !member.serves_prefix_tokens() || !proof.groups.iter().all(|it| is_visible(&it.0)) {
             return Err(Problem::proof_withheld("the proof of these events"));
         }
     }

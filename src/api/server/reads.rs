@@ -155,7 +155,7 @@ fn may_see_group(member: &Member, pass: &Pass, proof: Option<&Proof>) -> bool {
     let transactions = proof.group.transactions(&member.host.about().bounds);
     transactions.is_ok_and(|all| {
         all.iter().all(|it| {
-            (member.has_known_application() && scopes.sees_operation(&it.operation))
+            member.shows(scopes, &it.operation, proof.outcome.code != 0)
                 || pass.has_submitted(proof.group.client, it.sequence)
         })
     })
@@ -198,7 +198,7 @@ async fn value(
     let key = key.ok_or_else(|| Problem::malformed("the key is not valid hex"))?;
     pass.require_key(&key)?;
     let is_limited_proof = query.certified && pass.limited().is_some();
-    if is_limited_proof && !member.has_known_application() {
+    if is_limited_proof && !member.serves_prefix_tokens() {
         return Err(Problem::proof_withheld(OTHER_APPLICATION));
     }
     if !query.certified {

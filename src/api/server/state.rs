@@ -9,7 +9,7 @@ use std::time::Duration;
 use axum::Json;
 use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
-use consortium_application::{kv, records};
+use consortium_application::{Application, Reader, Service};
 use consortium_blocks::WithChance;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
@@ -19,7 +19,7 @@ use super::allowed_hosts::AllowedHosts;
 use super::host::{Answer, Host, StartupHost};
 use super::response_budget::ResponseBudget;
 use super::slots::Slots;
-use crate::Problem;
+use crate::{Problem, Scopes};
 
 /// How long a read waits for the member to catch up. This avoids errors from a member that is only
 /// slightly behind, for example just after it has started.
@@ -193,12 +193,24 @@ impl FromRequestParts<Arc<AppState>> for Member {
 }
 
 impl Member {
-    /// Returns whether the ledger runs `kv` or `records`. Only for these does the server know what
-    /// operations and proofs reveal.
-    pub(super) fn has_known_application(&self) -> bool {
-        self.host.genesis().is_some_and(|genesis| {
-            [kv::PLUGIN.name, records::PLUGIN.name].contains(&genesis.parameters.application_name())
-        })
+    /// Returns the application and its state, if it declares what its operations and proofs reveal.
+    pub(super) fn scoped_application(&self) -> Option<(&dyn Application, Arc<dyn Reader>)> {
+        let both = self.host.application_and_state();
+        both.filter(|(application, _)| application.offers(Service::PrefixTokens))
+    }
+
+    pub(super) fn serves_prefix_tokens(&self) -> bool {
+        self.scoped_application().is_some()
+    }
+
+    /// Returns whether a caller with `scopes` may see an `operation` that it has not submitted.
+    /// `with_rejection` says whether the response also contains a rejection.
+    pub(super) fn shows(&self, scopes: &Scopes, operation: &[u8], with_rejection: bool) -> bool {
+        self.scoped_application()
+            .is_some_and(|(application, state)| {
+                scopes.sees(application, operation)
+                    && (!with_rejection || scopes.sees_rejection(application, &*state, operation))
+            })
     }
 
     /// Adds the error probability to a response, if the ledger's finality is probabilistic.

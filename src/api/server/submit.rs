@@ -107,13 +107,12 @@ fn admit(member: &Member, pass: &Pass, group: &SignedGroup) -> Result<(), Proble
     let transactions = group.transactions(&member.host.about().bounds);
     let transactions = transactions.map_err(|why| Problem::malformed(why.to_string()))?;
     if let Some(scopes) = pass.limited() {
-        let needed = "the scope read, because this application's results may reveal any key";
-        pass.require_that(member.has_known_application(), needed)?;
-        let mut all = transactions.iter();
-        let is_permitted = all.all(|it| scopes.may_learn_result(&it.operation));
-        let needed = "the scope read, or read:PREFIX for the keys that its operations read, \
-                      compare or manage";
-        pass.require_that(is_permitted, needed)?;
+        let operations = transactions.iter().map(|it| &it.operation[..]);
+        let checked = match member.scoped_application() {
+            Some((application, state)) => scopes.check_submission(application, &*state, operations),
+            None => Err("the scope read, because this application's results may reveal any key"),
+        };
+        checked.or_else(|needed| pass.require_that(false, needed))?;
         pass.remember_group(&member.host.about().chain, group);
     }
     pass.charge(transactions.len())?;

@@ -19,7 +19,7 @@ use super::show::names;
 use super::{ballots, folders, lookup};
 use crate::api::{Health, NamedMember};
 use crate::application::records::{self, Agreement, AgreementState, LIMIT_MAX, Query};
-use crate::application::words;
+use crate::application::{Service, offers, words};
 use crate::blocks::time;
 use crate::client::{Api, AskError, Members, Page, Rules};
 use crate::committee::MemberId;
@@ -150,7 +150,7 @@ async fn upgrades(targets: &Targets, own: &BTreeSet<MemberId>) -> Result<Vec<Dec
 async fn agreements(targets: &Targets, own: &BTreeSet<MemberId>) -> Result<Vec<Decision>, Failure> {
     let progress = proved::Progress::ask(targets).await?;
     // A query would make a ledger without blocks create one.
-    if targets.application() != records::PLUGIN.name || progress.is_at_genesis {
+    if !offers(targets.application(), Service::Queries) || progress.is_at_genesis {
         return Ok(Vec::new());
     }
     let (rules, mut found) = (targets.rules().await?, BTreeMap::new());

@@ -8,7 +8,7 @@ use tokio::task::block_in_place;
 
 use crate::api::{DetailedEvent, Event, EventFilter, Outcome};
 use crate::application::records::{self, Query, Range, digest_in};
-use crate::application::{QueryError, ordered_json, ordered_keys};
+use crate::application::{QueryError, Service, offers, ordered_json, ordered_keys};
 use crate::blocks::proof::Proof;
 use crate::blocks::{Chance, Genesis, time};
 use crate::cli::args::Common;
@@ -200,7 +200,7 @@ impl Archive {
     /// Runs a query of `records`, and returns one page.
     pub(crate) fn page(&self, query: &Query) -> Result<Page, Failure> {
         let (state, name) = (self.state()?, self.genesis.parameters.application_name());
-        if name != records::PLUGIN.name {
+        if !offers(name, Service::Queries) {
             return Err(Failure::refused(
                 format!("this ledger runs the application {name}, which has no lists and history"),
                 "read its transactions with `consortium tail --genesis FILE --archive URL`",
@@ -223,8 +223,9 @@ impl Archive {
     /// Returns the actual value of `key`, given the bytes `held` that the ledger stores. The two
     /// differ only in a forgettable space.
     pub(crate) fn reveal(&self, key: &[u8], held: Bytes) -> Result<Bytes, Failure> {
-        let is_records = self.genesis.parameters.application_name() == records::PLUGIN.name;
-        let Some(digest) = digest_in(&held).filter(|_| is_records) else {
+        let name = self.genesis.parameters.application_name();
+        let is_possible = offers(name, Service::ForgettableValues);
+        let Some(digest) = digest_in(&held).filter(|_| is_possible) else {
             return Ok(held);
         };
         let spaces = self

@@ -30,7 +30,7 @@ mod reservation;
 mod sealing;
 
 use bytes::Bytes;
-use consortium_application::records;
+use consortium_application::{Service, offers};
 use consortium_blocks::Genesis;
 #[doc(inline)]
 pub use consortium_confidential::{Header, Names, Opened, PRIVATE, Sealed};
@@ -61,7 +61,12 @@ pub fn is_private(key: &[u8]) -> bool {
 /// rule that out, because a member could lie.
 #[doc(hidden)]
 pub fn is_possible(genesis: Option<&Genesis>) -> bool {
-    genesis.is_none_or(|it| it.parameters.application_name() == records::PLUGIN.name)
+    genesis.is_none_or(|it| {
+        offers(
+            it.parameters.application_name(),
+            Service::ConfidentialSpaces,
+        )
+    })
 }
 
 /// Shortens `prefix` to `_private/MEMBER/` or `_private/` if the rest of it may be a hidden name.

@@ -125,7 +125,12 @@ impl Cursor {
             let signer = register.signer_at(&kept.client, executed.height, executed.index);
             let signer = signer.name();
             let scopes = self.filter.scopes.as_ref();
-            let is_hidden = scopes.is_some_and(|scopes| !scopes.sees_operation(operation));
+            let is_hidden = scopes.is_some_and(|scopes| {
+                let application = &*parts.application;
+                !scopes.sees(application, operation)
+                    || executed.outcome.code != 0
+                        && !scopes.sees_rejection(application, &*parts.latest.get(), operation)
+            });
             if is_hidden
                 || !self.filter.takes(&keys, &kept.client, signer.as_deref())
                 || !self.filter.takes_agreement(operation, signer.as_deref())

@@ -9,6 +9,7 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use consortium_api::{self as api, Answer, Answers, ProvedAnswers, Refusal, Wait};
+use consortium_application::{Application, Reader};
 use consortium_blocks::{Chance, Genesis, SignedGroup};
 use consortium_committee::{Height, ViewId};
 use consortium_crypto::{PublicKey, SecretKey};
@@ -163,6 +164,10 @@ impl api::Host for Handle {
 
     fn records(&self, query: api::RecordsQuery) -> Answer<'_, api::Records> {
         Box::pin(records::page(self, query))
+    }
+
+    fn application_and_state(&self) -> Option<(&dyn Application, Arc<dyn Reader>)> {
+        Some((&*self.parts.application, self.parts.latest.get()))
     }
 
     fn dry_run(&self, request: api::DryRunRequest) -> Answer<'_, api::DryRun> {

@@ -7,8 +7,8 @@ use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use consortium_api::{self as api, RecordsQuery, Refusal, Scopes};
-use consortium_application::QueryError;
-use consortium_application::records::{self, Answer, LIMIT_MAX, Next, Query, Range, check_answer};
+use consortium_application::records::{Answer, LIMIT_MAX, Next, Query, Range, check_answer};
+use consortium_application::{QueryError, Service};
 use consortium_blocks::proof::Proof;
 use consortium_blocks::time;
 use consortium_committee::Height;
@@ -53,8 +53,8 @@ async fn let_go(parts: Weak<Parts>, height: Height) {
 
 /// Returns the page of records that the query requests.
 pub(crate) async fn page(handle: &Handle, asked: RecordsQuery) -> Result<api::Records, Refusal> {
-    let application = handle.genesis().parameters.application_name();
-    if application != records::PLUGIN.name {
+    if !handle.parts.application.offers(Service::Queries) {
+        let application = handle.genesis().parameters.application_name();
         let reason = format!(
             "this ledger runs the application {application}, but only the records application has \
              lists and history"
@@ -92,20 +92,33 @@ fn run(state: &State, query: &Query) -> Result<(Answer, Bytes), Refusal> {
     Ok((answer, proof))
 }
 
-/// Returns one page of the spaces that `scopes` may see. It reads past the hidden ones, so that the
-/// start of the next page does not name one of them.
-fn visible_spaces(state: &State, range: &Range, scopes: &Scopes) -> Result<Answer, Refusal> {
-    let mut page = Answer::default();
-    let mut next = Some(Query::Spaces(range.clone()).limited(LIMIT_MAX));
+/// Returns up to `limit` results of a `query` for spaces or agreements that `scopes` may see. It
+/// reads past the hidden ones, so that the start of the next page does not name one of them. Even
+/// the id of an agreement would let the caller test guesses of its terms.
+fn visible(state: &State, query: &Query, limit: u16, scopes: &Scopes) -> Result<Answer, Refusal> {
+    let (mut page, limit) = (Answer::default(), usize::from(limit));
+    let mut next = Some(query.clone().limited(LIMIT_MAX));
     while let Some(query) = next {
-        let (answer, _) = run(state, &query)?;
+        let (mut answer, _) = run(state, &query)?;
         next = query.after(&answer);
         for space in answer.spaces.into_iter().filter(|it| scopes.sees_space(it)) {
-            if page.spaces.len() == usize::from(range.limit) {
+            if page.spaces.len() == limit {
                 page.next = Some(Next::Key(space.prefix));
                 return Ok(page);
             }
             page.spaces.push(space);
+        }
+        // Agreements can be large, so a page takes them from only one proof, whose size is bounded.
+        let is_full = !page.agreements.is_empty();
+        answer.agreements.retain(|it| scopes.sees_agreement(it));
+        for agreement in answer.agreements {
+            if let Query::Agreements { member, .. } = &query
+                && (is_full || page.agreements.len() == limit)
+            {
+                page.next = Some(Next::Key(agreement.position_in_list(member)));
+                return Ok(page);
+            }
+            page.agreements.push(agreement);
         }
     }
     Ok(page)
@@ -121,8 +134,8 @@ fn read(
     scopes: Option<&Scopes>,
 ) -> Result<(api::Records, bool), Refusal> {
     let (mut answer, proof) = match (query, scopes) {
-        (Query::Spaces(range), Some(scopes)) => {
-            (visible_spaces(state, range, scopes)?, Bytes::new())
+        (Query::Spaces(Range { limit, .. }) | Query::Agreements { limit, .. }, Some(scopes)) => {
+            (visible(state, query, *limit, scopes)?, Bytes::new())
         }
         _ => run(state, query)?,
     };

@@ -9,8 +9,9 @@
 //! - Nothing that only a reader of a confidential space may sign is signed for a caller.
 
 use consortium_api::{self as api, Refusal};
+use consortium_application::Service;
+use consortium_application::records::needs_reader;
 use consortium_application::records::wanted::{forgettable_space, plain_keys};
-use consortium_application::records::{self, needs_reader};
 use consortium_blocks::{SignedGroup, Signer, Transaction};
 use consortium_committee::Height;
 use consortium_crypto::{Domain, Hasher, PublicKey, SecretKey};
@@ -65,9 +66,8 @@ fn sign_with(
         reason: error.reason,
     })?;
     check_forgettable(parts, &bytes)?;
-    let is_records = parts.who.genesis.parameters.application_name() == records::PLUGIN.name;
     let rules = parts.shared_status.register().1.rules_in_effect();
-    if is_records && needs_reader(rules, &bytes) {
+    if application.offers(Service::ConfidentialSpaces) && needs_reader(rules, &bytes) {
         let reason = "a member does not sign values under _private/, reading keys or changes of \
                       readers for a caller. Use consortium submit or a client library, which \
                       encrypt and sign with the caller's own key";

@@ -6,7 +6,7 @@
 use std::sync::mpsc::sync_channel;
 use std::sync::{Arc, Mutex};
 
-use consortium_application::records;
+use consortium_application::Service;
 use consortium_bootstrap::QuotaOptions;
 use consortium_committee::MemberId;
 use consortium_crypto::Digest;
@@ -104,6 +104,7 @@ pub(super) fn start(
     let shared_leases = SharedLeases::default();
     let dropped = Arc::<DroppedFrames>::default();
     let validator = (files.plugin.make)();
+    let has_forgettable_values = validator.offers(Service::ForgettableValues);
     let checks = Checks::new(replica.frame_checker(), validator, Arc::clone(&dropped));
     let checks = Arc::new(checks.with_state(Arc::clone(&latest)));
     checks.use_rules(replica.ledger().rules_in_effect());
@@ -124,7 +125,7 @@ pub(super) fn start(
     let observers = peers.observers();
     let published = OverlayState::at(replica.hosted_overlay(), [].iter());
     let board = Arc::new(Board::new(published, Clock::wall()));
-    let holdings = (parameters.application_name() == records::PLUGIN.name).then(|| {
+    let holdings = has_forgettable_values.then(|| {
         let (files, latest) = (Files(data.join(forgettable::FOLDER)), Arc::clone(&latest));
         Arc::new(Holdings::new(files, Box::new(move || latest.get())))
     });

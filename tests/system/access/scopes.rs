@@ -97,6 +97,17 @@ fn agreements_stay_within_the_prefixes(place: &Place, billing: &mut Caller) {
         (found(&mut operator(place), all).len() == ids.len()).then_some(())
     });
     assert_eq!(found(billing, all), ids[3..]);
+    // The start of the next page contains an id, so it must skip the hidden agreements too.
+    let first = format!("{all}&limit=1");
+    assert_eq!(found(billing, &first), ids[3..]);
+    assert_eq!(
+        billing.get(&format!("/v1/{first}")).ok()["next"],
+        Value::Null
+    );
+    let wide = &mut holder(place, "wide", "read:a/,read:b/");
+    let page = wide.get(&format!("/v1/{first}")).ok();
+    let rest = format!("{all}&from={}", page["next"].as_str().expect("a next page"));
+    assert_eq!(found(wide, &rest), found(&mut operator(place), all)[1..]);
     let shop = &mut holder(place, "party", "sign-as:shop,read:a/");
     for (index, (id, transact)) in ids.iter().zip(&transactions).enumerate() {
         let (query, is_visible) = (format!("agreement?id={id}"), index == 3);
