@@ -49,7 +49,7 @@ export async function* followChanges(ledger, opener, following) {
 /** @typedef {{name: string, [field: string]: any}} Decoded */
 
 /** Returns an event's operation with keys and values as bytes. @param {any} json */
-function decode(json) {
+export function decode(json) {
   if (typeof json === "string") return describeOperation(unhex(json));
   const [[name, fields]] = Object.entries(json);
   if ("ledger" in json) return null;
@@ -114,7 +114,7 @@ async function show(ledger, opener, event, operation) {
  * @param {Event} event @param {Decoded} operation
  * @returns {{agreement?: AgreementStep, proposer?: Writer}}
  */
-function agreementIn({ result }, { name, id }) {
+export function agreementIn({ result }, { name, id }) {
   if (result.code !== 0) return {};
   if (name === "propose") return { agreement: { id: result.value, step: "proposed" } };
   if (name === "reject") return { agreement: { id, step: "rejected" } };

@@ -25,6 +25,7 @@ import { isBare } from "./credentials.js";
 import { isEnvelope } from "./disclosure.js";
 import { LedgerError, need } from "./errors.js";
 import { follow } from "./events.js";
+import { feed } from "./feed.js";
 import { deriveSalt, fetchValue, handOver } from "./forgettable.js";
 import * as format3 from "./format3.js";
 import { readNewest } from "./freshness.js";
@@ -91,6 +92,7 @@ export class Client {
       page: (query) => this.#page(query),
       pages: (query) => this.#pages(query),
       agreed: (question) => this.#agreed(question),
+      newestBlock: async () => (await this.get("\0")).certified,
       events: (following) => this.#events(following),
       forgettable: (keys) => this.#forgettable(keys),
       reached: (height) => this.#saw({ certified: { ...this.#seen, height } }),
@@ -488,6 +490,12 @@ export class Client {
   spaces(prefix = "", options = {}, ...surplus) {
     checkCall("spaces(prefix", ["from", "limit"], options, surplus);
     return this.#pages({ name: "spaces", ...rangeOf(prefix, options) });
+  }
+
+  /** Follows what has really changed. @param {import("./index.js").FeedOptions} [options] */
+  changes(options = {}, ...surplus) {
+    checkCall("changes(", ["from", "prefix", "signal"], options, surplus);
+    return feed(this.#connection, this.#opener, options);
   }
 
   /**

@@ -15,7 +15,8 @@
  * @property {() => Key} ownKey Throws if the client has no key.
  * @property {(query: Query) => Promise<ProvedPage>} page
  * @property {(query: Query) => AsyncGenerator<ProvedPage>} pages
- * @property {<T>(question: Question<T>) => Promise<{answer: T}>} agreed
+ * @property {<T>(question: Question<T>) => Promise<{answer: T, height: number}>} agreed
+ * @property {() => Promise<{sequence: number, height: number, time: string} | null>} newestBlock
  * @property {(following: Following) => AsyncGenerator<Event>} events
  * @property {(keys: Uint8Array[]) => Promise<{prefix: Uint8Array}[]>} forgettable
  * @property {(height: number) => void} reached Makes later reads at least this new.

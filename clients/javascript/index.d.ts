@@ -333,6 +333,53 @@ export interface LedgerEvent {
   unreadable?: Unreadable[];
 }
 
+// --- The feed of changes ---
+
+export interface FeedOptions {
+  /** A sequence number, such as a page's `certified.sequence`, or a `position`. The default is 0. */
+  from?: number | string;
+  prefix?: Data;
+  /** Ends the feed after the current transaction. */
+  signal?: AbortSignal;
+}
+
+/** One thing that has happened to a key, to a prefix or to an agreement. */
+export interface FeedChange {
+  kind:
+    | ("put" | "delete" | "forget" | "unreadable" | "reload")
+    | ("proposed" | "accepted" | "executed" | "rejected");
+  /** The key, or the prefix to reload. It is empty for an agreement, or an unknown hidden name. */
+  key: Uint8Array;
+  /** The key as the ledger stores it, which differs in a space that hides names. */
+  storedKey: Uint8Array;
+  /** The value of a `put`. In a forgettable space, it is the value's salted digest. */
+  value: Uint8Array | null;
+  /** Why the change is `unreadable`. */
+  problem: string | null;
+  /** The reason for a `reload`. */
+  cause: "vote" | "eviction" | "removal" | "grant" | "pruned" | "unknown" | null;
+  /** The id of the agreement that took this step or made this write. */
+  agreement: string | null;
+  waitingFor: string[];
+  /** The key that signed, which is the proposer's if an agreement executed. */
+  client: string | null;
+  /** The names of all who signed. A key without a name is not listed. */
+  signers: string[];
+  sequence: number;
+  /** After a `reload`, list a state of at least this height. */
+  height: number;
+  time: string;
+  /** Whether this is the last change that the feed delivers of its transaction. */
+  isLast: boolean;
+  /** Pass this as `from` to resume after this change. */
+  position: string;
+}
+
+export interface Feed extends AsyncGenerator<FeedChange> {
+  /** Where to resume. It also advances over transactions that change nothing under the prefix. */
+  readonly position: string;
+}
+
 // --- Business rules ---
 
 /** Who signed an operation, and when it executed. */
@@ -588,7 +635,9 @@ export class Client {
   diff(prefix: Data, options: Paging & { since: When; until?: When }): AsyncGenerator<ProvedPage>;
   /** Yields the spaces that overlap `prefix`. */
   spaces(prefix?: Data, options?: Paging): AsyncGenerator<ProvedPage>;
-  /** Yields executed transactions in order, and survives restarts of members. */
+  /** Yields what has really changed, for programs that keep a copy of the data. */
+  changes(options?: FeedOptions): Feed;
+  /** Yields executed transactions in order, also rejected ones, through restarts of members. */
   events(options?: EventOptions): AsyncGenerator<LedgerEvent>;
 }
 

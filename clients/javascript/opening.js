@@ -37,7 +37,7 @@ const [GRANT_TRIES, GRANT_PAUSE_MS] = [20, 250];
 const NAME_VERSIONS_MAX = 20;
 
 /** Returns whether a stored key may be the tag of a name under `prefix`. @param {Uint8Array} key */
-function mayHide(key, prefix = key) {
+export function mayHide(key, prefix = key) {
   const isTag = /^[0-9a-f]{64}$/.test(text(key.subarray(-TAG_DIGITS)) ?? "");
   return isTag && isPrivate(key) && startsWith(prefix, key.subarray(0, -TAG_DIGITS));
 }
@@ -199,6 +199,36 @@ export class Opener {
       report(repeated.key, "its name is also the key of another change");
     }
     return { transaction: repeated ? steps : transaction, unreadable };
+  }
+
+  /**
+   * Opens a put or a deletion that has executed. An unknown hidden name becomes empty. Returns null
+   * for the deletion of a key that cannot exist.
+   * @param {Uint8Array} storedKey @param {Uint8Array | null} value @param {Writer} writer
+   * @param {number} height
+   */
+  async change(storedKey, value, writer, height) {
+    let problem = null;
+    if (value) {
+      if (!isEnvelope(value)) return { key: storedKey, value, problem };
+      const opened = await this.#open(storedKey, value, writer, height);
+      if (!(opened instanceof ConfidentialError)) return { ...opened, problem };
+      problem = opened.message;
+    }
+    const key = await this.#nameOf(storedKey, height);
+    if (!same(key, storedKey)) return { key, value: null, problem };
+    let isHidden = mayHide(key);
+    if (this.#keyring.reader) {
+      const cached = this.#keyring.cached(key);
+      const isRecent = cached && cached.page.certified.height >= height;
+      const space = (isRecent ? cached : await this.#keyring.load(key, 0))?.space;
+      const isTag = isHidden && key.length - TAG_DIGITS === space?.prefix.length;
+      isHidden = Boolean(space?.hidesNames);
+      if (isHidden && !isTag && !problem) return null;
+    }
+    if (!isHidden) return { key, value: null, problem };
+    problem ??= "the hidden name of a deleted key does not open";
+    return { key: new Uint8Array(), value: null, problem };
   }
 
   /**

@@ -7,6 +7,7 @@
 
 mod agreed;
 mod archive;
+mod changes;
 mod events;
 pub(super) mod listing;
 pub(super) mod proved;

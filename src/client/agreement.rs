@@ -49,7 +49,7 @@ struct ListedSpace {
 
 impl Members {
     /// Returns the answers to `question` of enough members that agree, as `is_same` judges.
-    async fn agreed<T, F: Future<Output = Result<T, AskError>>>(
+    pub(crate) async fn agreed<T, F: Future<Output = Result<T, AskError>>>(
         &self,
         faults: usize,
         question: impl Fn(Api) -> F,
@@ -151,7 +151,7 @@ impl Client {
 
 /// Repeats the request `ask` for a moment while its answer is from a state below `known`, and
 /// then fails. A member that lags could otherwise confirm the outdated answer of a faulty one.
-async fn since<T, F: Future<Output = Result<T, AskError>>>(
+pub(crate) async fn since<T, F: Future<Output = Result<T, AskError>>>(
     known: Height,
     ask: impl Fn() -> F,
     height: impl Fn(&T) -> Height,

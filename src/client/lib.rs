@@ -2,6 +2,7 @@
 //!
 //! - [`Client`] signs and submits operations with one key, and reads values with proofs.
 //! - [`Members`] reads from several members without a key, and follows events through a [`Tail`].
+//! - [`feed`] follows what has really changed, for programs that keep a copy of the data.
 //! - [`Api`] calls one member's HTTP API, without retries or verification.
 //! - [`Credentials`] and [`CredentialsFile`] hold the token and the certificates for each member.
 //! - [`Rules`] says what responses are verified against, which is normally the genesis file.
@@ -54,6 +55,7 @@ mod error;
 pub mod event_check;
 mod event_verifier;
 mod events;
+pub mod feed;
 mod forgettable;
 #[doc(hidden)]
 pub mod freshness;

@@ -23,6 +23,15 @@ const CALLS = {
   async cas(call) {
     await client.compareAndSet(call.key, call.old ?? null, call.value, options(call));
   },
+  async changes({ from, count, prefix }) {
+    const [changes, signal] = [[], AbortSignal.timeout(60000)];
+    for await (const it of client.changes({ from, prefix, signal })) {
+      const texts = { key: text(it.key), stored_key: text(it.storedKey), value: text(it.value) };
+      const renamed = { waiting_for: it.waitingFor, is_last: it.isLast, storedKey: undefined };
+      if (changes.push({ ...it, ...texts, ...renamed }) === count) break;
+    }
+    return changes;
+  },
   check: ({ file }) => void client.verifier.check(file),
   async connect({ members, seconds, home, signer }) {
     const key = await Key.fromText(readFileSync(`${home}/${signer}.key`, "utf8"));

@@ -62,6 +62,10 @@ for await (const page of client.diff("", { since: 3, until: "2026-01-01" })) {
   console.log(page.differences[0]?.after?.version);
 }
 try {
+  const feed = client.changes({ prefix: "a", from: 0, signal: AbortSignal.timeout(1) });
+  for await (const { kind, value, signers } of feed) {
+    if (kind === "put") console.log(value?.length, signers.join(), feed.position.length);
+  }
   for await (const event of client.events({ prefix: "a", signal: AbortSignal.timeout(1) })) {
     const { result }: LedgerEvent = event;
     console.log(result.code, (await client.transaction(event)).codeName);

@@ -16,11 +16,12 @@ from .answers import (
     Stamp,
     Unreadable,
 )
-from .asynchronous import AsyncClient, AsyncEvents, AsyncListing, PendingListing
+from .asynchronous import AsyncClient, AsyncEvents, AsyncFeed, AsyncListing, PendingListing
 from .business_rules import DryRun
 from .client import Client, Listing
 from .credentials import Credentials
 from .disclosure import ConfidentialError
+from .effects import Change
 from .errors import (
     AccessError,
     EpochWarning,
@@ -34,6 +35,7 @@ from .errors import (
 )
 from .event_proofs import AgreementStep, Event
 from .events import Events
+from .feed import Feed
 from .format3 import Step, Transaction
 from .keys import Key
 from .opening import ConfidentialEntry
@@ -48,7 +50,9 @@ __all__ = [
     "AgreementStep",
     "AsyncClient",
     "AsyncEvents",
+    "AsyncFeed",
     "AsyncListing",
+    "Change",
     "Client",
     "ConfidentialEntry",
     "ConfidentialError",
@@ -62,6 +66,7 @@ __all__ = [
     "Error",
     "Event",
     "Events",
+    "Feed",
     "Forgotten",
     "FoundRules",
     "Genesis",

@@ -12,21 +12,25 @@ import weakref
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Generator, Iterable
 from contextlib import suppress
 from functools import partial, wraps
-from typing import Any, Concatenate, Generic, ParamSpec, Self, TypeVar
+from typing import Any, Concatenate, Generic, ParamSpec, Protocol, Self, TypeVar
 
 from .cancellation import Cancelled, Scope
 from .client import Client, Listing
 from .credentials import Credentials, File
+from .effects import Change
 from .encoding import Text
 from .errors import Error, Unreachable
 from .event_proofs import Event
 from .events import Events
+from .feed import Feed
 from .keys import Key
 from .proofs import Genesis, Page
 
 P = ParamSpec("P")
 R = TypeVar("R")
 T = TypeVar("T")
+Item_co = TypeVar("Item_co", covariant=True)
+Position_co = TypeVar("Position_co", covariant=True)
 
 CALLS_MAX = 64
 """The most calls of one client that run at once. A member accepts 256 connections in total."""
@@ -115,7 +119,7 @@ class AsyncClient:
             self._client.genesis = genesis
         self._slots = asyncio.Semaphore(CALLS_MAX)
         self._calls: set[Scope] = set()
-        self._streams: weakref.WeakSet[AsyncEvents] = weakref.WeakSet()
+        self._streams: weakref.WeakSet[AsyncEvents | AsyncFeed] = weakref.WeakSet()
         # Counts the calls of `close`, which also ends the calls that wait for a slot.
         self._closings = 0
 
@@ -208,6 +212,18 @@ class AsyncClient:
     trust_space = awaited(Client.trust_space)
     disclose = awaited(Client.disclose)
 
+    def changes(
+        self, start: int | str = 0, end: int | None = None, *, prefix: Text = ""
+    ) -> "AsyncFeed":
+        """Follows what has really changed under `prefix`, like `Client.changes`."""
+
+        async def connect() -> Feed:
+            return (await self._connected()).changes(start, end, prefix=prefix)
+
+        feed = AsyncFeed(connect, str(start))
+        self._streams.add(feed)
+        return feed
+
     def events(
         self,
         start: int = 0,
@@ -266,25 +282,36 @@ class PendingListing(Generic[T]):
             yield page
 
 
-class AsyncEvents:
-    """Like `Events`, but for `async for` and `async with`.
+class Stream(Protocol[Item_co, Position_co]):
+    """What `Events` and `Feed` have in common."""
+
+    @property
+    def position(self) -> Position_co: ...
+    @property
+    def _scope(self) -> Scope: ...
+    def _next(self, scope: Scope) -> Item_co | None: ...
+    def close(self) -> None: ...
+
+
+class AsyncStream(Generic[T, R]):
+    """Adapts a blocking stream to `async for` and `async with`.
 
     Cancelling a wait closes the connection and loses no event, because the next wait resumes at
     `position`. Only one task at a time may wait for the next event.
     """
 
-    def __init__(self, connect: Callable[[], Awaitable[Events]], start: int) -> None:
+    def __init__(self, connect: Callable[[], Awaitable[Stream[T, R]]], start: R) -> None:
         self._connect, self.position = connect, start
-        self._events: Events | None = None
+        self._events: Stream[T, R] | None = None
         # The thread that fetches the next event. It outlives a wait that is cancelled, because it
         # may already have taken an event from the stream.
-        self._step: asyncio.Future[Event | None] | None = None
+        self._step: asyncio.Future[T | None] | None = None
         self._is_waiting = False
 
     def __aiter__(self) -> Self:
         return self
 
-    async def __anext__(self) -> Event:
+    async def __anext__(self) -> T:
         if self._is_waiting:
             raise RuntimeError("another task is already waiting for the next event")
         self._is_waiting = True
@@ -299,7 +326,7 @@ class AsyncEvents:
             raise StopAsyncIteration
         return event
 
-    async def _next(self) -> Event | None:
+    async def _next(self) -> T | None:
         events = self._events = self._events or await self._connect()
         scope = events._scope
         if self._step and (event := await self._finish(self._step, events)):
@@ -309,7 +336,7 @@ class AsyncEvents:
         self._step.add_done_callback(lambda step: step.cancelled() or step.exception())
         return await self._finish(self._step, events)
 
-    async def _finish(self, step: "asyncio.Future[Event | None]", events: Events) -> Event | None:
+    async def _finish(self, step: "asyncio.Future[T | None]", events: Stream[T, R]) -> T | None:
         await asyncio.wait([step])
         self._step, self.position = None, events.position
         return step.result()
@@ -324,3 +351,11 @@ class AsyncEvents:
 
     async def __aexit__(self, *_: object) -> None:
         await self.close()
+
+
+class AsyncEvents(AsyncStream[Event, int]):
+    """Like `Events`, but for `async for` and `async with`."""
+
+
+class AsyncFeed(AsyncStream[Change, str]):
+    """Like `Feed`, but for `async for` and `async with`."""

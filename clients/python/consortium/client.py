@@ -29,6 +29,7 @@ from .encoding import Text, decode, part, raw, u
 from .errors import AccessError, Error, Forgotten, Refused, Rejected, Unreachable, need
 from .event_proofs import Event as Event
 from .events import Events
+from .feed import Feed
 from .keyring import Cache
 from .keys import Key
 from .listing import Listing as Listing
@@ -90,7 +91,7 @@ class Client:
             credentials = [credentials]
         urls = [urls] if isinstance(urls, str) else urls
         self._members, self.key = Members(urls, timeout, tls, credentials), key
-        self._streams: weakref.WeakSet[Events] = weakref.WeakSet()
+        self._streams: weakref.WeakSet[Events | Feed] = weakref.WeakSet()
         # The greatest height that this client has verified. No read returns an older state.
         self._seen = 0
         # Whether the members have said that the credentials may not read every key.
@@ -561,6 +562,16 @@ class Client:
         self._saw(newest.height)
         return newest
 
+    def changes(self, start: int | str = 0, end: int | None = None, *, prefix: Text = "") -> Feed:
+        """Follows what has really changed under `prefix`, up to the transaction `end`.
+
+        `start` is a sequence number, such as a listing's `event`, or the `position` of a change.
+        """
+        feed = Feed(self, start, end, raw(prefix))
+        with self._lock:
+            self._streams.add(feed)
+        return feed
+
     def events(
         self,
         start: int = 0,
@@ -572,6 +583,7 @@ class Client:
     ) -> "Events":
         """Follows the executed transactions from sequence `start` up to, but excluding, `end`.
 
+        They include rejected writes, so use `changes` to keep a copy of the data.
         `party` selects the proposals of or for that name, and every acceptance and rejection.
         """
         changes = Changes(Opener(self), raw(prefix))

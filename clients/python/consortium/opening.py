@@ -136,6 +136,36 @@ class Opener(Keyring):
                 return stored, tuple(unreadable)
         return Transaction(tuple(conditions), tuple(changes)), tuple(unreadable)
 
+    def change(
+        self, stored: Step, client: str, signer: str | None, height: int
+    ) -> tuple[Step | None, str | None]:
+        """Opens a put or a deletion that has executed, and also returns why it does not open.
+
+        An unknown hidden name becomes empty. The deletion of a key that cannot exist becomes None.
+        """
+        problem = None
+        if stored.value is not None:
+            if not is_envelope(stored.value):
+                return stored, None
+            try:
+                return self._open(stored.key, stored.value, client, signer, height), None
+            except ConfidentialError as error:
+                problem = str(error)
+        if (key := self._name_of(stored.key, height)) != stored.key:
+            return Step(key), problem
+        is_hidden = may_hide(key)
+        if self.reader:
+            view = self.cached(key)
+            if not view or view.height < height:
+                view = self.load(key, 0)
+            is_tag = is_hidden and view and key[:-TAG_DIGITS] == view.space.prefix
+            is_hidden = bool(view and view.space.hides_names)
+            if is_hidden and not is_tag and not problem:
+                return None, None
+        if is_hidden:
+            return Step(b""), problem or "the hidden name of a deleted key does not open"
+        return Step(key), problem
+
     def disclose(
         self, stored_key: bytes, envelope: bytes, client: str, signer: str | None, height: int
     ) -> Disclosure:

@@ -7,10 +7,12 @@ from typing import Any
 
 from consortium import Client, Error, Event, Genesis, Key, ProofError, Rejected
 
+TIME = "%Y-%m-%dT%H:%M:%S.%fZ"
+
 
 def shown(event: Event) -> dict[str, Any]:
     fields = ("sequence", "height", "client", "signer", "operation", "code")
-    time = event.time and event.time.strftime("%Y-%m-%dT%H:%M:%S.%fZ")
+    time = event.time and event.time.strftime(TIME)
     return {name: getattr(event, name) for name in fields} | {"time": time}
 
 
@@ -32,6 +34,10 @@ def perform(client: Client, call: dict[str, Any]) -> object:
             client.announce_reading_key()
         case "cas":
             client.cas(key, call.get("old"), value, id=id)
+        case "changes":
+            with client.changes(call["from"], prefix=call["prefix"]) as feed:
+                changes = islice(feed, call["count"])
+                return [vars(it) | {"time": it.time.strftime(TIME)} for it in changes]
         case "check":
             client.genesis.check(call["file"])
         case "create_space":
@@ -64,7 +70,7 @@ def perform(client: Client, call: dict[str, Any]) -> object:
         case "transact":
             client.transact(**transaction(call), id=id)
         case other:
-            raise ValueError(f"unknown call {other}")
+            raise LookupError(f"unknown call {other}")
     return None
 
 
@@ -79,7 +85,7 @@ def main(genesis: str) -> None:
                 )
             else:
                 reply["ok"] = perform(client, call)
-        except Error as error:
+        except (Error, ValueError) as error:
             kinds: dict[type, str] = {ProofError: "unproved", Rejected: "rejected"}
             kind = next((name for it, name in kinds.items() if isinstance(error, it)), "failed")
             reply = {"error": kind, "message": str(error)}

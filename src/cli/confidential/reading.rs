@@ -12,7 +12,7 @@ use super::explain;
 use crate::api::{self, DetailedEvent, Encoding, Event};
 use crate::application::Application;
 use crate::application::records::{Next, Operation, Query, Records};
-use crate::blocks::Chance;
+use crate::blocks::{Chance, Genesis};
 use crate::cli::args::Common;
 use crate::cli::failure::Failure;
 use crate::cli::output::{say, short};
@@ -25,7 +25,7 @@ use crate::client::confidential::{
     private_keys,
 };
 use crate::client::{AgreementEvent, AgreementStep, Page, Proved};
-use crate::crypto::PublicKey;
+use crate::crypto::{PublicKey, SecretKey};
 
 /// How many different notes on unreadable values one command prints.
 const NOTES_MAX: usize = 20;
@@ -54,16 +54,16 @@ impl ReadAs {
         self.name().map(|_| self).ok_or_else(none)
     }
 
-    /// Returns the decrypter for the keys of `source` that begin with `prefix`.
+    /// Returns the reader's key, if one is named and the keys under `prefix` may need it.
     ///
     /// The environment can name a key for signing, which these options then inherit. They therefore
     /// cause an error only if `prefix` lies under `_private/`.
-    pub(crate) fn of<'a>(
+    pub(crate) fn secret(
         &self,
         common: &Common,
-        source: &'a Source,
+        genesis: Option<&Genesis>,
         prefix: &[u8],
-    ) -> Result<Decrypter<'a>, Failure> {
+    ) -> Result<Option<SecretKey>, Failure> {
         let signing = Signing {
             key: self.reader_key.clone(),
             member: self.reader.clone(),
@@ -72,20 +72,30 @@ impl ReadAs {
         let secret = name.map(|_| {
             let what = "decrypting needs the genesis file, to verify the keys that members send";
             let none = || Failure::usage(what, "add --genesis FILE");
-            source.genesis().ok_or_else(none)?;
+            genesis.ok_or_else(none)?;
             signing.secret(common)
         });
-        let secret = match secret.transpose() {
+        match secret.transpose() {
             Err(failure) if !is_private(prefix) => {
                 say(format!("note: nothing is decrypted: {}", failure.what));
-                None
+                Ok(None)
             }
-            secret => secret?,
-        };
+            secret => secret,
+        }
+    }
+
+    /// Returns the decrypter for the keys of `source` that begin with `prefix`.
+    pub(crate) fn of<'a>(
+        &self,
+        common: &Common,
+        source: &'a Source,
+        prefix: &[u8],
+    ) -> Result<Decrypter<'a>, Failure> {
+        let secret = self.secret(common, source.genesis(), prefix)?;
         let genesis = source.genesis().filter(|it| is_possible(Some(it)));
         Ok(Decrypter {
             source,
-            name: secret.as_ref().and(name).map(str::to_owned),
+            name: secret.as_ref().and(self.name()).map(str::to_owned),
             opener: genesis.map(|it| Opener::new(source, it.chain(), secret)),
             hidden: None,
             notes: RefCell::default(),

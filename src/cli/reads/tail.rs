@@ -9,6 +9,7 @@ use std::io::{self, IsTerminal};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
+use bytes::Bytes;
 use clap::{Args, ValueEnum};
 use tokio::time::timeout;
 
@@ -25,11 +26,12 @@ use super::super::spreadsheet::Separator;
 use super::super::target::{QUICK, Targets};
 use super::archive::Archive;
 use super::events::EventPrinter;
-use super::proved;
 use super::source::{ArchiveOption, Source};
+use super::{changes, proved};
 use crate::api::{Chosen, DetailedEvent, EventFilter, Whose};
 use crate::application::records::{TABLES, Who};
 use crate::blocks::{Chance, Genesis};
+use crate::client::feed::Position;
 use crate::client::{Api, AskError, Rules, Shown, Tail, check_proof};
 use crate::crypto::Digest;
 use crate::tables::{Part, row_events};
@@ -44,7 +46,11 @@ const FURTHER: u64 = 8;
 pub(crate) struct TailArgs {
     /// Start at this sequence number [default: the last ten, or with --follow the next one].
     #[arg(long, value_name = "SEQUENCE")]
-    from: Option<u64>,
+    from: Option<Position>,
+    /// Print only what has really changed, one key on each line. --from then also takes the
+    /// position of a change, and without --follow it defaults to the oldest retained one.
+    #[arg(long, conflicts_with_all = ["signer", "party", "format", "proof", "archive"])]
+    changes: bool,
     /// Keep waiting for new transactions.
     #[arg(long, conflicts_with = "archive")]
     follow: bool,
@@ -84,6 +90,10 @@ pub(crate) struct TailArgs {
 }
 
 impl TailArgs {
+    fn sequence(&self) -> Option<u64> {
+        self.from.map(|position| position.sequence())
+    }
+
     /// Returns the printer for the format that the options select.
     fn printer(&self, output: Output, ledger: Ledger<'_>) -> Result<EventPrinter, Failure> {
         let explainer = Explainer::new(ledger.application, ledger.genesis);
@@ -120,6 +130,13 @@ struct Reach {
 
 pub(crate) async fn tail(common: &Common, args: &TailArgs) -> Result<(), Failure> {
     let prefix = key_of(args.prefix.as_deref().unwrap_or_default(), args.hex)?;
+    if args.changes {
+        return of_changes(common, args, prefix).await;
+    }
+    if args.from != args.sequence().map(Position::from) {
+        let what = "--from is the position of a change";
+        return Err(Failure::usage(what, "add --changes"));
+    }
     let prefix = if args.rows && prefix.is_empty() {
         TABLES.into()
     } else {
@@ -145,7 +162,7 @@ pub(crate) async fn tail(common: &Common, args: &TailArgs) -> Result<(), Failure
         note_unknown_signers(&targets, std::slice::from_ref(name)).await;
     }
     let output = Output::new(common);
-    let Reach { chain, kept } = match (reach(&targets).await, args.from, args.format) {
+    let Reach { chain, kept } = match (reach(&targets).await, args.sequence(), args.format) {
         // No member responded. With `--from` and `--follow`, the command can still wait for a
         // member to start. The exception is `--format`, whose output needs the chain id.
         (Err(_), Some(from), None) if args.follow => Reach {
@@ -188,13 +205,13 @@ pub(crate) async fn tail(common: &Common, args: &TailArgs) -> Result<(), Failure
                 .try_for_each(|row| output.lines(&row.to_string()))
         }
     };
-    if let (Some(path), Some(from)) = (&args.proof, args.from) {
+    if let (Some(path), Some(from)) = (&args.proof, args.sequence()) {
         return print(prove_first(&targets, &filter, from..kept.end, path).await?).await;
     }
-    if let Some(from) = args.from.filter(|from| *from >= kept.end) {
+    if let Some(from) = args.sequence().filter(|from| *from >= kept.end) {
         say(beyond(from, kept.end, args.follow));
     }
-    let sequences = match (args.from, args.follow) {
+    let sequences = match (args.sequence(), args.follow) {
         (from, true) => from.unwrap_or(kept.end)..u64::MAX,
         (Some(from), false) => from..kept.end,
         (None, false) => {
@@ -207,6 +224,32 @@ pub(crate) async fn tail(common: &Common, args: &TailArgs) -> Result<(), Failure
     let events = open(&targets, &filter, sequences.start)?;
     read(&targets, events, sequences.end, print).await?;
     Ok(())
+}
+
+/// Prints the feed of changes under `prefix`.
+async fn of_changes(common: &Common, args: &TailArgs, prefix: Bytes) -> Result<(), Failure> {
+    let targets = Targets::find(common)?;
+    let genesis = targets.need_genesis()?;
+    let (from, end) = match (args.from, args.follow) {
+        (Some(from), true) => (from, None),
+        (None, true) => (reach(&targets).await?.kept.end.into(), None),
+        (from, false) => {
+            let kept = reach(&targets).await?.kept;
+            if from.is_none() && kept.start > 0 {
+                say(format!(
+                    "note: the first {} transactions are pruned",
+                    kept.start
+                ));
+            }
+            (from.unwrap_or(kept.start.into()), Some(kept.end))
+        }
+    };
+    let secret = args.reader.secret(common, Some(genesis), &prefix)?;
+    let mut feed = targets.asks().changes(prefix, from, &Rules::of(genesis)?)?;
+    if let Some(secret) = secret {
+        feed = feed.read_as(secret);
+    }
+    changes::print(&targets, feed, end, Output::new(common), args.separator).await
 }
 
 /// Prints the events of an archive while it executes the archive's blocks.
@@ -224,7 +267,7 @@ async fn of_archive(
         genesis: Some(&archive.genesis),
     };
     let mut printer = args.printer(Output::new(common), ledger)?;
-    let (from, mut last) = (args.from.unwrap_or(0), VecDeque::new());
+    let (from, mut last) = (args.sequence().unwrap_or(0), VecDeque::new());
     let (is_terminal, mut has_matched) = (io::stdout().is_terminal(), false);
     while archive.advance()? {
         if archive.executed() <= from {
@@ -242,7 +285,7 @@ async fn of_archive(
             let Some(event) = decrypt(event).await? else {
                 continue;
             };
-            if args.from.is_none() {
+            if args.sequence().is_none() {
                 last.push_back(event);
                 last.drain(..last.len().saturating_sub(LAST));
                 continue;
@@ -271,7 +314,7 @@ async fn of_archive(
     if args.proof.is_some() {
         return Err(nothing_to_prove(from));
     }
-    if args.from.is_some() && from >= archive.executed() {
+    if args.sequence().is_some() && from >= archive.executed() {
         say(format!(
             "note: the archive has only {} transactions",
             archive.executed()

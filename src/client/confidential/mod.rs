@@ -36,6 +36,8 @@ use consortium_blocks::Genesis;
 pub use consortium_confidential::{Header, Names, Opened, PRIVATE, Sealed};
 
 pub use self::disclosure::{Disclosed, DisclosureFile};
+#[cfg(feature = "confidential")]
+pub(crate) use self::opening::Name;
 pub(crate) use self::reservation::LastProbe;
 #[cfg(feature = "confidential")]
 pub use self::{

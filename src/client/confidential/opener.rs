@@ -99,7 +99,7 @@ impl Cached {
 
 /// Decrypts what one reader may read. Without a key, it only recognises confidential spaces.
 pub struct Opener<P> {
-    pub(super) pages: P,
+    pub(crate) pages: P,
     chain: Digest,
     secret: Option<SecretKey>,
     cache: Mutex<BTreeMap<Bytes, Cached>>,
@@ -204,6 +204,16 @@ impl<P: Pages> Opener<P> {
     pub fn expire(&self) {
         let mut cache = lock(&self.cache);
         cache.values_mut().for_each(|it| it.is_expired = true);
+    }
+
+    /// Makes the next use of the space of `key` read it again, if it was read below `height`.
+    pub(crate) fn expire_below(&self, key: &[u8], height: Height) {
+        let old = self.cached(key, |it| (it.seen.height < height).then(|| it.seen.clone()));
+        if let Some(seen) = old
+            && let Some(cached) = lock(&self.cache).get_mut(&seen.space.prefix)
+        {
+            cached.is_expired = true;
+        }
     }
 
     fn cached<T>(&self, key: &[u8], get: impl FnOnce(&Cached) -> Option<T>) -> Option<T> {

@@ -33,7 +33,7 @@ pub struct OpenedAnswer<E = ClientError> {
 }
 
 /// The result of looking up the plain name of a stored key that has no envelope.
-enum Name {
+pub(crate) enum Name {
     /// The key as its writer gave it.
     Known(Bytes),
     /// It has the form of a hidden name, but no recent version shows which.
@@ -287,7 +287,7 @@ impl<P: Pages> Opener<P> {
     }
 
     /// Looks for the writer's key of a stored key in its recent versions.
-    async fn name_of(&self, stored_key: &Bytes) -> Result<Name, Failed<P>> {
+    pub(crate) async fn name_of(&self, stored_key: &Bytes) -> Result<Name, Failed<P>> {
         let seen = self.of_stored(stored_key, 1).await?;
         let Some(seen) = seen.filter(|it| it.space.names == Names::Hidden) else {
             return Ok(Name::Known(stored_key.clone()));

@@ -9,8 +9,10 @@
 //! TEST_CLIENT=python,cli TEST_ROW=newest cargo test --test system behaviours::reads
 //! ```
 
+mod changes;
 mod events;
 mod forgettable;
 mod proofs;
+mod pruning;
 mod reads;
 mod spaces;

@@ -5,6 +5,7 @@
 //! | `accept` | `agreement` | |
 //! | `announce` | | |
 //! | `cas` | `key`, `value`, (`old`, `id`) | |
+//! | `changes` | `from`, `count`, `prefix` | the changes |
 //! | `check` | `file` | |
 //! | `create_space` | see [`create_space`] | |
 //! | `delete` | `key`, (`id`) | |
@@ -49,6 +50,10 @@ pub(crate) fn read(call: &str, key: &str) -> Value {
 
 pub(crate) fn write(call: &str, key: &str, value: &str) -> Value {
     json!({ "call": call, "key": key, "value": value })
+}
+
+pub(crate) fn changes(from: &Value, count: usize, prefix: &str) -> Value {
+    json!({ "call": "changes", "from": from, "count": count, "prefix": prefix })
 }
 
 pub(crate) fn events(from: u64, count: u64, prefix: &str) -> Value {

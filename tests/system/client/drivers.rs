@@ -13,6 +13,7 @@ use std::fmt::Display;
 use std::io::{BufRead, BufReader, Write};
 use std::path::{Path, PathBuf};
 use std::process::{ChildStdout, Command, Stdio};
+use std::time::Duration;
 
 use bytes::Bytes;
 use consortium::api::{DetailedEvent, Outcome};
@@ -25,6 +26,8 @@ use crate::node::{has, has_node};
 use crate::support::{Place, Running};
 
 const ROOT: &str = env!("CARGO_MANIFEST_DIR");
+/// How long a follower waits for an item, so that a missing one fails its row.
+const FOLLOW_LIMIT: Duration = Duration::from_secs(90);
 pub(crate) const NAMES: [&str; 4] = ["rust", "cli", "python", "javascript"];
 
 pub(crate) trait Driver {

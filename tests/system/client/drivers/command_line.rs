@@ -6,13 +6,16 @@
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader};
 use std::process::{Command, ExitStatus, Stdio};
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::thread;
 
 use consortium::application::Application;
 use consortium::application::records::{Operation, Records};
 use serde_json::{Value, json};
 
 use super::{
-    Driver, Failure, items, reply, rule_file, show_dry_run, show_event, text, transaction,
+    Driver, FOLLOW_LIMIT, Failure, items, reply, rule_file, show_dry_run, show_event, text,
+    transaction,
 };
 use crate::support::{Place, Running};
 
@@ -59,6 +62,11 @@ impl<'a> CommandLine<'a> {
                 Some(old) => write(&["submit", "cas", key, old, value]),
                 None => write(&["submit", "--absent", "cas", key, value]),
             },
+            "changes" => {
+                let from = call["from"].to_string();
+                let options = ["--changes", "--from", from.trim_matches('"')];
+                Ok(self.follow(call, &options)?.into())
+            }
             "check" => {
                 let file = self.file("driver.proof", text(&call["file"]));
                 let verified = self.run(&mut self.offline(&["verify", "--proof", file]));
@@ -135,9 +143,14 @@ impl<'a> CommandLine<'a> {
             .args(["--prefix", text(&call["prefix"])]);
         let mut tail = Running(command.stdout(Stdio::piped()).spawn().expect("it starts"));
         let mut lines = BufReader::new(tail.0.stdout.take().expect("piped")).lines();
-        let next = |_| match lines.next() {
-            Some(line) => Ok(serde_json::from_str(&line.expect("text")).expect("JSON")),
-            None => Err(self.failure(tail.0.wait().expect("it ends"))),
+        let (sender, receiver) = mpsc::sync_channel(0);
+        thread::spawn(move || lines.try_for_each(|line| sender.send(line)));
+        let next = |_| match receiver.recv_timeout(FOLLOW_LIMIT) {
+            Ok(line) => Ok(serde_json::from_str(&line.expect("text")).expect("JSON")),
+            Err(RecvTimeoutError::Timeout) => panic!("too few lines: {}", self.stderr()),
+            Err(RecvTimeoutError::Disconnected) => {
+                Err(self.failure(tail.0.wait().expect("it ends")))
+            }
         };
         let count = call["count"].as_u64().expect("a number");
         (0..count).map(next).collect()

@@ -13,6 +13,7 @@ use consortium::application::{code_name, kv};
 use consortium::blocks::Genesis;
 use consortium::blocks::proof::Proof;
 use consortium::client::confidential::{ConfidentialError, Keyring, Names, PRIVATE};
+use consortium::client::feed::Position;
 use consortium::client::{
     Api, AskError, Client, ClientError, Doors, Forgettable, Keystore, Members, Options, Rules,
     check_proof,
@@ -21,7 +22,8 @@ use consortium_rules::RuleSet;
 use serde_json::Value;
 
 use super::{
-    Driver, Failure, bytes, items, reply, rule_file, show_dry_run, show_event, text, transaction,
+    Driver, FOLLOW_LIMIT, Failure, bytes, items, reply, rule_file, show_dry_run, show_event, text,
+    transaction,
 };
 use crate::support::Place;
 
@@ -111,6 +113,7 @@ impl Connection {
                 let (old, new) = (call["old"].as_str().map(str::as_bytes), value);
                 write(kv::Operation::CompareAndSet { key, old, new }.to_bytes()).await
             }
+            "changes" => self.changes(call).await,
             "check" => {
                 let proof = Proof::from_json(text(&call["file"]));
                 let proof = proof.map_err(|error| Failure::new("unproved", error))?;
@@ -182,6 +185,26 @@ impl Connection {
             (_, Ok(Operation::Propose(proposal))) => client.propose(proposal).await,
             _ => client.submit(encoded, wait).await,
         }?)
+    }
+
+    async fn changes(&self, call: &Value) -> Result<Value, Failure> {
+        let from = call["from"]
+            .to_string()
+            .trim_matches('"')
+            .parse::<Position>();
+        let from = from.map_err(|why| Failure::new("failed", why))?;
+        let mut feed = self.client.changes(bytes(&call["prefix"]), from)?;
+        let count = call["count"].as_u64().expect("a number");
+        // Programs run a feed in a task of its own, so its futures must be `Send`.
+        let task = tokio::spawn(async move {
+            let mut changes = Vec::new();
+            for _ in 0..count {
+                let change = tokio::time::timeout(FOLLOW_LIMIT, feed.next()).await;
+                changes.push(change.expect("a further change")?.to_json());
+            }
+            Ok(changes.into())
+        });
+        task.await.expect("the task ends")
     }
 
     async fn create_space(&self, call: &Value) -> Result<Submitted, Failure> {

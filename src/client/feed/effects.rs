@@ -1,0 +1,160 @@
+//! Lists what a verified event has changed, with keys and values as the ledger stores them.
+
+use bytes::Bytes;
+use consortium_api::Event;
+use consortium_application::records::{Operation, Records, Transaction};
+use consortium_application::{Application, kv};
+use consortium_crypto::PublicKey;
+use consortium_membership::register::{self, Act, Done, is_own};
+
+use super::{Cause, Change, Kind};
+use crate::confidential::is_private;
+use crate::{AgreementEvent, AgreementStep};
+
+/// The length of the tag that the ledger stores in place of a hidden name.
+const TAG_DIGITS: usize = 64;
+
+/// What a follower is interested in.
+pub(super) struct Interest {
+    pub(super) prefix: Bytes,
+    pub(super) reader: Option<PublicKey>,
+}
+
+impl Interest {
+    /// Returns whether `stored_key` is under the prefix, or may hide a name that is.
+    pub(super) fn may_match(&self, stored_key: &[u8]) -> bool {
+        stored_key.starts_with(&self.prefix)
+            || before_tag(stored_key).is_some_and(|space| self.prefix.starts_with(space))
+    }
+
+    /// Returns the effects of `event` as variations of `base`. Positions count writes, so these
+    /// come first, and include the ones outside the prefix.
+    pub(super) fn effects(&self, event: &Event, base: &Change) -> Vec<Change> {
+        if event.result.code != 0 {
+            return Vec::new();
+        }
+        let known = self.known_effects(event, base);
+        known.unwrap_or_else(|| self.reload(base, Cause::Unknown, &self.prefix))
+    }
+
+    #[expect(
+        clippy::wildcard_enum_match_arm,
+        reason = "the other operations change no value"
+    )]
+    fn known_effects(&self, event: &Event, base: &Change) -> Option<Vec<Change>> {
+        let json = &event.operation;
+        let bytes = match json.get("bytes").unwrap_or(json).as_str() {
+            Some(digits) => const_hex::decode(digits).ok()?,
+            None => Records::new().operation_from_json(json).ok()?,
+        };
+        let result = event.result.encoding.read(&event.result.value)?;
+        if is_own(&bytes) {
+            let reload = || base.reload(Cause::Vote, &self.prefix);
+            return Some(Vec::from_iter(passes_ballot(&bytes, &result).then(reload)));
+        }
+        if let Ok(simple) = kv::Operation::from_bytes(&bytes) {
+            let copy = Bytes::copy_from_slice;
+            return Some(match simple {
+                kv::Operation::Put { key, value: new }
+                | kv::Operation::CompareAndSet { key, new, .. } => {
+                    vec![write(base, copy(key), Some(copy(new)))]
+                }
+                kv::Operation::Delete { key } => vec![write(base, copy(key), None)],
+                kv::Operation::Get { .. } | kv::Operation::Raw { .. } => Vec::new(),
+            });
+        }
+        Some(match Operation::from_bytes(&bytes).ok()? {
+            Operation::Transact(transaction) => writes(base, transaction),
+            Operation::Forget(key) => vec![Change {
+                kind: Kind::Forget,
+                ..write(base, key, None)
+            }],
+            Operation::ClaimSpace(prefix, _) => self.reload(base, Cause::Eviction, &prefix),
+            Operation::ChangeReaders(prefix, change) if !result.starts_with(b"waiting for ") => {
+                let own = change
+                    .grants
+                    .iter()
+                    .filter(|it| Some(it.reader) == self.reader);
+                // The grant for an epoch that starts here opens no earlier value.
+                if own.count() <= usize::from(change.check.is_some()) {
+                    return Some(Vec::new());
+                }
+                self.reload(base, Cause::Grant, &prefix)
+            }
+            step @ (Operation::Propose(_) | Operation::Accept(..) | Operation::Reject(_)) => {
+                let matches = |it: &Transaction| it.changes.iter().any(|it| self.may_match(&it.0));
+                if !step.transaction().is_none_or(matches) {
+                    return Some(Vec::new());
+                }
+                agreement(base, AgreementEvent::of(event)?)
+            }
+            _ => Vec::new(),
+        })
+    }
+
+    /// Returns a reload of the keys that are under both `prefix` and the follower's prefix, if any.
+    fn reload(&self, base: &Change, cause: Cause, prefix: &Bytes) -> Vec<Change> {
+        let (outer, inner) = (prefix.min(&self.prefix), prefix.max(&self.prefix));
+        Vec::from_iter(inner.starts_with(outer).then(|| base.reload(cause, inner)))
+    }
+}
+
+/// Returns what precedes the tag, if `stored_key` has the form of a hidden name.
+pub(super) fn before_tag(stored_key: &[u8]) -> Option<&[u8]> {
+    let (space, tag) = stored_key.split_last_chunk::<TAG_DIGITS>()?;
+    let is_digit = |it: &u8| matches!(it, b'0'..=b'9' | b'a'..=b'f');
+    (is_private(space) && tag.iter().all(is_digit)).then_some(space)
+}
+
+/// Returns whether a successful operation of the ledger may have executed a voted operation. An
+/// approval has only the id of its ballot, and the result of a ballot on the membership is also
+/// that of a put, so every deciding approval counts.
+fn passes_ballot(operation: &[u8], result: &[u8]) -> bool {
+    let own = register::Operation::from_bytes(operation);
+    let is_vote = matches!(own, Ok(register::Operation::Approve(_)))
+        || matches!(Act::from_bytes(operation), Ok(Act::MoveApplication(_)));
+    is_vote && !matches!(Done::from_bytes(result), Some(Done::Open { .. }))
+}
+
+fn write(base: &Change, key: Bytes, value: Option<Bytes>) -> Change {
+    Change {
+        kind: value.as_ref().map_or(Kind::Delete, |_| Kind::Put),
+        stored_key: key.clone(),
+        key,
+        value,
+        ..base.clone()
+    }
+}
+
+fn writes(base: &Change, transaction: Transaction) -> Vec<Change> {
+    let changes = transaction.changes.into_iter();
+    Vec::from_iter(changes.map(|(key, value)| write(base, key, value)))
+}
+
+fn agreement(base: &Change, event: AgreementEvent) -> Vec<Change> {
+    let (mut step, mut all) = (base.clone(), Vec::new());
+    step.agreement = Some(event.id);
+    step.kind = match event.step {
+        AgreementStep::Proposed(proposal) => {
+            step.waiting_for = proposal.parties.iter().map(ToString::to_string).collect();
+            Kind::Proposed
+        }
+        AgreementStep::Accepted { waiting_for } => {
+            step.waiting_for = waiting_for;
+            Kind::Accepted
+        }
+        AgreementStep::Executed {
+            proposer,
+            signers,
+            transaction,
+        } => {
+            (step.client, step.signers) = (Some(proposer), signers);
+            all = writes(&step, transaction);
+            Kind::Executed
+        }
+        AgreementStep::Rejected => Kind::Rejected,
+    };
+    step.waiting_for.sort();
+    all.push(step);
+    all
+}

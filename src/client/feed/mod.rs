@@ -1,0 +1,332 @@
+//! A verified feed of what has really changed in a `records` or `kv` ledger.
+//!
+//! The stream of events also has rejected writes and proposals, and it lacks what votes and
+//! removals do. A [`Feed`] turns it into the changes that a copy of the data needs.
+//! `docs/use/changes.md` is the guide.
+//!
+//! Invariants:
+//! - The feed reads all events and filters them itself, because a member can omit events from a
+//!   filtered stream.
+//! - Nothing that a writer stores ends the feed. Only a failed request does.
+//! - Progress is stored in the `Feed`, so no change is lost if a call fails or is cancelled.
+
+mod change;
+#[cfg(feature = "confidential")]
+mod decrypter;
+mod effects;
+mod position;
+
+use std::collections::VecDeque;
+
+use bytes::Bytes;
+use consortium_api::{Chosen, DetailedEvent, EventFilter, Usage};
+use consortium_application::kv;
+use consortium_blocks::time;
+use consortium_committee::Height;
+
+pub use self::change::{Cause, Change, Kind};
+use self::effects::{Interest, before_tag};
+pub use self::position::{ParsePositionError, Position};
+use crate::agreement::since;
+use crate::confidential::{Header, is_possible, is_private};
+use crate::error::{invalid, malformed};
+use crate::{Api, AskError, Client, ClientError, Members, Proved, Rules, Tail};
+
+const UNKNOWN_NAME: &str = "the hidden name of a deleted key does not open";
+
+/// The changes under one prefix, in ledger order.
+///
+/// ```no_run
+/// # use consortium_client::{Client, feed::Kind};
+/// # async fn example(client: Client) -> Result<(), Box<dyn std::error::Error>> {
+/// let page = client.list("invoices/").await?;
+/// let mut feed = client.changes("invoices/", page.sequence)?;
+/// loop {
+///     let change = feed.next().await?;
+///     match change.kind {
+///         Kind::Put => println!("{:?} is {:?}", change.key, change.value),
+///         Kind::Delete | Kind::Forget | Kind::Unreadable => println!("drop {:?}", change.key),
+///         Kind::Reload => println!("list {:?} again", change.key),
+///         _ => {}
+///     }
+/// }
+/// # }
+/// ```
+pub struct Feed {
+    members: Members,
+    rules: Rules,
+    interest: Interest,
+    #[cfg(feature = "confidential")]
+    decrypter: Option<decrypter::Decrypter>,
+    tail: Tail,
+    position: Position,
+    /// The event that has been taken from `tail`, but whose changes are not in `ready` yet.
+    event: Option<DetailedEvent>,
+    ready: VecDeque<Change>,
+    /// The height at which the members last reported on their removals.
+    removals_height: Height,
+}
+
+impl Members {
+    /// Follows the changes of the keys under `prefix`, from a [`Position`] or a sequence number.
+    ///
+    /// # Errors
+    ///
+    /// [`ClientError::Refused`] if `rules` has no genesis file, if the ledger runs neither
+    /// `records` nor `kv`, or if `from` comes from another ledger.
+    pub fn changes(
+        &self,
+        prefix: impl Into<Bytes>,
+        from: impl Into<Position>,
+        rules: &Rules,
+    ) -> Result<Feed, ClientError> {
+        let Some(genesis) = rules.genesis() else {
+            return Err(invalid("following changes needs the genesis file"));
+        };
+        if !is_possible(Some(genesis)) && genesis.parameters.application_name() != kv::PLUGIN.name {
+            return Err(invalid("only records and kv have a feed of changes"));
+        }
+        let Some(position) = from.into().on(rules.chain()) else {
+            return Err(invalid(
+                "the position belongs to another ledger, so list the keys again and follow from \
+                 that listing",
+            ));
+        };
+        let (prefix, reader) = (prefix.into(), None);
+        Ok(Feed {
+            members: self.clone(),
+            rules: rules.clone(),
+            interest: Interest { prefix, reader },
+            #[cfg(feature = "confidential")]
+            decrypter: None,
+            tail: all_events(self, position.sequence, rules),
+            position,
+            event: None,
+            ready: VecDeque::new(),
+            removals_height: Height(0),
+        })
+    }
+}
+
+impl Client {
+    /// Like [`Members::changes`]. With the feature `confidential`, the feed decrypts what this
+    /// client's key may read.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`Members::changes`], and if the transport has no HTTP addresses.
+    pub fn changes(
+        &self,
+        prefix: impl Into<Bytes>,
+        from: impl Into<Position>,
+    ) -> Result<Feed, ClientError> {
+        let feed = self.members()?.changes(prefix, from, &self.shared.rules)?;
+        #[cfg(feature = "confidential")]
+        let feed = feed.read_as(self.shared.secret.clone());
+        Ok(feed)
+    }
+}
+
+impl Feed {
+    /// Decrypts the confidential spaces that the holder of `secret` may read.
+    #[cfg(feature = "confidential")]
+    #[must_use]
+    pub fn read_as(mut self, secret: consortium_crypto::SecretKey) -> Self {
+        let (members, rules) = (self.members.clone(), self.rules.clone());
+        self.interest.reader = Some(secret.public());
+        self.decrypter = Some(decrypter::Decrypter::new(members, rules, secret));
+        self
+    }
+
+    /// Returns the position at which to resume. It also advances over the transactions that change
+    /// nothing under the prefix.
+    pub fn position(&self) -> Position {
+        self.position
+    }
+
+    /// Returns the most recent error of the stream, like [`Tail::trouble`].
+    pub fn trouble(&self) -> Option<&AskError> {
+        self.tail.trouble()
+    }
+
+    /// Waits for the next change, indefinitely if there is none. It is safe to cancel.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`Tail::next`], except that pruned events cause a [`Kind::Reload`]. The next call
+    /// continues at the same position.
+    pub async fn next(&mut self) -> Result<Change, AskError> {
+        loop {
+            if let Some(change) = self.step().await? {
+                return Ok(change);
+            }
+        }
+    }
+
+    /// Like [`Feed::next`], but returns `None` after a transaction that has changed nothing under
+    /// the prefix, so that the caller can save the position or stop.
+    pub async fn step(&mut self) -> Result<Option<Change>, AskError> {
+        if self.ready.is_empty() {
+            Box::pin(self.advance()).await?;
+        }
+        let change = self.ready.pop_front();
+        Ok(change.inspect(|change| self.position = change.position))
+    }
+
+    /// Reads one event, and queues its changes.
+    async fn advance(&mut self) -> Result<(), AskError> {
+        let detailed = match &self.event {
+            Some(event) => event,
+            None => match self.tail.step().await {
+                Ok(Chosen::Event(event)) => self.event.insert(*event),
+                Ok(Chosen::Passed { .. }) => return Err(malformed("an event was left out")),
+                Err(error) if error.has_code("pruned") => return self.skip_pruned(error).await,
+                Err(error) => return Err(error),
+            },
+        };
+        let (event, time_us) = (
+            &detailed.event,
+            detailed.time.as_deref().and_then(time::read),
+        );
+        let time_us = time_us.ok_or_else(|| malformed("an event has no time"))?;
+        let base = Change {
+            client: Some(event.client),
+            signers: Vec::from_iter(detailed.signer.clone()),
+            ..Change::new(Kind::Put, event.sequence, event.height, time_us)
+        };
+        let effects = self.interest.effects(event, &base);
+        self.queue(&base, effects, base.sequence + 1).await?;
+        self.event = None;
+        Ok(())
+    }
+
+    /// Moves to the newest certified state, after enough members have responded with `pruned`.
+    async fn skip_pruned(&mut self, pruned: AskError) -> Result<(), AskError> {
+        let genesis = self
+            .rules
+            .genesis()
+            .expect("a feed must have a genesis file");
+        let any = self.members.certified(&[0], genesis).await?;
+        let (header, sequence) = (any.header(), self.position.sequence);
+        if header.receipts.size <= sequence {
+            return Err(pruned);
+        }
+        let base = Change::new(Kind::Reload, sequence, header.height, header.timestamp_us);
+        let reload = base.reload(Cause::Pruned, &self.interest.prefix);
+        self.queue(&base, vec![reload], header.receipts.size)
+            .await?;
+        self.tail = all_events(&self.members, header.receipts.size, &self.rules);
+        Ok(())
+    }
+
+    /// Queues the `effects` that the follower wants and has not had. `next` is the sequence number
+    /// at which the feed continues after them.
+    async fn queue(
+        &mut self,
+        base: &Change,
+        mut effects: Vec<Change>,
+        next: u64,
+    ) -> Result<(), AskError> {
+        let before = self.position;
+        let mut after = Position {
+            sequence: next,
+            index: 0,
+            ..before
+        };
+        let (mut height, mut changes) = (self.removals_height, VecDeque::new());
+        let may_remove = |it: &Change| it.cause.is_some_and(|cause| cause != Cause::Grant);
+        if effects.iter().any(may_remove) || before.is_removing && base.height > height {
+            (after.is_removing, height) = self.removals(base.height).await?;
+            if before.is_removing && !after.is_removing {
+                let cause = effects
+                    .pop_if(|it| it.cause.is_some())
+                    .and_then(|it| it.cause);
+                effects.push(base.reload(cause.unwrap_or(Cause::Removal), &self.interest.prefix));
+            }
+        }
+        for (index, mut change) in (1..).zip(effects) {
+            change.position = Position { index, ..before };
+            // A reload is always the last change, so no position inside the transaction follows it.
+            if change.kind == Kind::Reload {
+                change.height = change.height.max(height);
+                changes.push_back(change);
+            } else if index > before.index {
+                changes.extend(self.select(change).await?);
+            }
+        }
+        match changes.back_mut() {
+            Some(last) => (last.is_last, last.position) = (true, after),
+            None => self.position = after,
+        }
+        (self.ready, self.removals_height) = (changes, height);
+        Ok(())
+    }
+
+    /// Decrypts `change`, and returns it unless it is known to be outside the prefix.
+    async fn select(&mut self, change: Change) -> Result<Option<Change>, AskError> {
+        if !change.key.is_empty() && !self.interest.may_match(&change.key) {
+            return Ok(None);
+        }
+        // Before format 3, a value under `_private/` can be plain.
+        let is_sealed = is_private(&change.key)
+            && change.kind != Kind::Forget
+            && change
+                .value
+                .as_ref()
+                .is_none_or(|it| Header::read(it).is_ok())
+            && is_possible(self.rules.genesis());
+        let opened = if is_sealed {
+            self.open(change).await?
+        } else {
+            Some(change)
+        };
+        Ok(opened.filter(|it| it.key.is_empty() || it.key.starts_with(&self.interest.prefix)))
+    }
+
+    async fn open(&mut self, mut change: Change) -> Result<Option<Change>, AskError> {
+        #[cfg(feature = "confidential")]
+        if let Some(decrypter) = &mut self.decrypter {
+            return decrypter.open(change).await;
+        }
+        if before_tag(&change.key).is_some() {
+            change.key.clear();
+        }
+        Ok(Some(match &change.value {
+            Some(_) => unreadable(change, "the value is confidential, and no reader was named"),
+            None if change.key.is_empty() => unreadable(change, UNKNOWN_NAME),
+            None => change,
+        }))
+    }
+
+    /// Returns whether a removal is in progress at a height from `floor` on, and that height. No
+    /// proof shows this, so f + 1 members must agree.
+    async fn removals(&self, floor: Height) -> Result<(bool, Height), AskError> {
+        let limit = self.members.limit;
+        let ask = |api: Api| async move {
+            match since(floor, || api.usage(limit), |it: &Usage| it.height).await {
+                // Releases without this route have no removals either.
+                Err(error) if error.has_code("unknown_path") => Ok((false, floor)),
+                usage => usage.map(|it| (it.removals > 0, it.height)),
+            }
+        };
+        let agreed = self
+            .members
+            .agreed(self.rules.faults(), ask, |a, b| a.0 == b.0);
+        agreed.await?.into_iter().min().ok_or(AskError::Silent)
+    }
+}
+
+fn all_events(members: &Members, from: u64, rules: &Rules) -> Tail {
+    let mut all = EventFilter::default();
+    all.has_hex_operations = true;
+    members.events(from).only(all).verified(rules)
+}
+
+fn unreadable(change: Change, problem: &str) -> Change {
+    Change {
+        kind: Kind::Unreadable,
+        value: None,
+        problem: Some(problem.to_owned()),
+        ..change
+    }
+}
