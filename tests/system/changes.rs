@@ -10,12 +10,16 @@ fn tail_prints_changes_and_says_where_to_continue() {
     let place = Place::new();
     let _dev = Dev::start(&place, &[]);
     let run = |words: &[&str]| place.run(&[&["--dir", "ledger"], words].concat());
-    let tail = |more: &[&str]| place.done(&[&["--dir", "ledger", "tail", "--changes"], more].concat());
+    let tail =
+        |more: &[&str]| place.done(&[&["--dir", "ledger", "tail", "--changes"], more].concat());
     assert_eq!(code(&run(&["submit", "put", "a", "one\ntwo"])), 0);
     assert_eq!(code(&run(&["submit", "del", "absent"])), 1);
     let text = tail(&[]);
     assert_eq!(text.lines().count(), 1, "{text}");
-    assert!(text.contains("  put  a  ") && text.contains("one\\ntwo"), "{text}");
+    assert!(
+        text.contains("  put  a  ") && text.contains("one\\ntwo"),
+        "{text}"
+    );
 
     let note = err(&run(&["tail", "--changes"]));
     let (_, position) = note.trim().split_once("--from ").expect("a position");

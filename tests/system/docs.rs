@@ -67,6 +67,7 @@ pages! {
     use_client: "docs/use/write-a-client.md",
     use_python: "docs/use/python.md",
     use_javascript: "docs/use/javascript.md",
+    use_changes: "docs/use/changes.md",
     use_page: "docs/use/page.md",
     use_engines: "docs/use/choose-an-engine.md",
     use_overlays: "docs/use/choose-an-overlay.md",

@@ -8,6 +8,7 @@ mod agreements;
 mod archive;
 mod auditing;
 mod browser;
+mod changes;
 mod chaos;
 mod checkpoints;
 mod cli;
