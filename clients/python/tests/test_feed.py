@@ -1,0 +1,68 @@
+"""What the shared table of behaviours leaves out: asyncio, no key, and the manual's copy."""
+
+import asyncio
+import os
+import subprocess
+from collections.abc import Iterator
+from contextlib import nullcontext
+from pathlib import Path
+from typing import Any
+from unittest.mock import patch
+
+from consortium import AsyncClient, Change, Client
+
+from .ledger import PROGRAM, TIMEOUT, Ledger
+
+
+class Following(Ledger):
+    def test_a_cancelled_wait_loses_no_change(self) -> None:
+        start = self.client().transact({"async/1": "a", "async/2": "b"}).event
+
+        async def follow() -> None:
+            async with AsyncClient(self.urls, self.genesis(), timeout=TIMEOUT) as client:
+                feed = client.changes(start, start + 1, prefix="async/")
+                for key in (b"async/1", b"async/2"):
+                    waiting = asyncio.ensure_future(anext(feed))
+                    await asyncio.sleep(0)
+                    self.assertTrue(waiting.cancel())
+                    await asyncio.wait([waiting])
+                    change = await anext(feed)
+                    self.assertEqual((change.key, change.position), (key, feed.position))
+                self.assertEqual([it async for it in feed], [])
+
+        asyncio.run(follow())
+
+    def test_a_client_without_a_key_gets_no_envelope(self) -> None:
+        alice, key = self.member(0), b"_private/alice/deals/1"
+        alice.create_space(key[:-1], ["alice"], readers=[])
+        start, end = alice.put(key, "120").event, alice.delete(key).event + 1
+        with Client(self.urls, self.genesis(), timeout=TIMEOUT) as client:
+            changes = [(it.kind, it.key, it.value) for it in client.changes(start, end)]
+        self.assertEqual(changes, [("unreadable", key, None), ("delete", key, None)])
+
+    def test_the_copy_of_the_manual_follows_a_removal_over_several_blocks(self) -> None:
+        page = Path(os.environ["TEST_PAGE"]).with_name("changes.md").read_text()
+        example: dict[str, Any] = {}
+        exec(page.split("```python\n")[1].split("```")[0], example)
+        alice = self.enterContext(self.member(0))
+        alice.create_space("big/", ["alice"])
+        # One block cannot remove all of these, and the followed keys come after them.
+        lines = "".join(f"put big/{number} {'x' * 120_000}\n" for number in range(100))
+        command = [PROGRAM, "submit", "-", "--dir", "ledger", "--as", "alice"]
+        env = {"CONSORTIUM_HOME": str(self.folder / "home")}
+        subprocess.check_output(command, input=lines.encode(), cwd=self.folder, env=env)
+        feed = alice.changes(alice.put("big/z1", "1").event + 1, prefix="big/z")
+        copy: dict[bytes, bytes] = {}
+
+        def steps() -> Iterator[Change]:
+            alice.put("big/z2", "2")
+            yield next(feed)
+            self.verb("space", "remove", "big/", "--entries", "--vote", "--dir", "ledger")
+            yield next(feed)
+            self.assertEqual(copy, {b"big/z1": b"1", b"big/z2": b"2"})
+            self.verb("usage", "finish", "--dir", "ledger")
+            yield next(feed)
+
+        with patch.object(alice, "changes", return_value=nullcontext(steps())):
+            example["keep_copy"](alice, "big/z", copy)
+        self.assertEqual(copy, {})
