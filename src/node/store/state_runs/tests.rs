@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use consortium_storage::{TableOptions, engines, open_tables};
+use consortium_testing::tiered;
 use rand::rngs::ChaCha8Rng;
 use rand::{RngExt, SeedableRng};
 
@@ -148,7 +149,11 @@ fn agrees(engine: &str, seed: u64) -> [bool; 3] {
 #[test]
 fn any_changes_merges_and_kills_give_the_entries_of_a_plain_map() {
     for engine in engines() {
-        let seeds = if engine == "memory" { 20 } else { 6 };
+        let seeds = if engine == "memory" {
+            tiered(20, 100)
+        } else {
+            6
+        };
         let long: Vec<_> = (0..seeds).map(|seed| agrees(engine, seed)).collect();
         let acts = ["merge", "removal of a run", "removal of old rows"];
         for (act, name) in acts.into_iter().enumerate() {
