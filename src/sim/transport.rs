@@ -135,8 +135,11 @@ impl World {
         self.send_plain(from, to, message);
     }
 
-    /// Sends a message without showing it to the oracles.
+    /// Sends a message without checking that its sender may send it.
     pub(crate) fn send_plain(&mut self, from: usize, to: To<MemberId>, message: Message) {
+        if let Message::Batch(batch) = &message {
+            self.oracle.copies.sent(from, batch);
+        }
         let (lane, length) = (message.lane(), length(&message));
         self.note(3, from, summary(&message));
         let content = if self.ground.setting.is_complete {

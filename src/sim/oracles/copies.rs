@@ -3,94 +3,157 @@
 //! Copies are harmless to the state, because a transaction executes at most once. They waste block
 //! space, though, and many copies show that some member sends the same transactions in a loop.
 //!
-//! A transaction with the verdict `Busy` can still execute, so it is right to order it again. Its
-//! client retries the whole signed group, so the oracle never counts that group again. A member
-//! that skipped the block by loading a checkpoint retransmits the whole batch, which may also
-//! contain the groups of other clients. Those are excused only in a block in which the batch has a
-//! `Busy` transaction.
+//! A transaction with the verdict `Busy` can still execute, so it is right to order it again if
+//! somebody asks for that. Each such *retry* allows one more copy of the transactions in it:
+//!
+//! - A client submits a signed group again while one of its transactions is busy.
+//! - A member sends a batch that had a busy transaction, without having applied the batch's block.
+//!   For example, the member lags, or has skipped the block by loading a checkpoint. This counts
+//!   once for each member, until the batch is ordered again or the member restarts.
+//!
+//! If a client's retry would produce the same batch again, the pool pads that batch by repeating
+//! one group. Each earlier form of the batch allows one such repetition.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use consortium_blocks::Group;
+use bytes::Bytes;
+use consortium_blocks::{CheckedBatch, Group};
+use consortium_committee::Height;
 use consortium_crypto::Digest;
 use consortium_replica::{Answer, Verdict};
 
 use super::ledger::Name;
 
-/// The maximum number of times that one submission of a transaction may appear in the chain.
-/// Duplicates are possible because several members may receive the submission at once, and each may
-/// admit it before it hears from the others.
+/// The maximum number of times that one submission of a transaction may appear in the chain without
+/// a retry. Duplicates are possible because several members may receive the submission at once, and
+/// each may admit it before it hears from the others.
 const COPIES_MAX: usize = 4;
 
-/// Counts the appearances of each transaction in the chain.
+/// How often one transaction was requested, and how often it was ordered.
 #[derive(Default)]
-pub(super) struct Copies {
-    /// For each transaction, the digests of the submissions that contained it. A submission is a
-    /// group of transactions under one client signature.
-    groups: BTreeMap<Name, BTreeSet<Digest>>,
-    counts: BTreeMap<Name, usize>,
-    /// The submissions in which some transaction was rejected as `Busy`.
-    retried: BTreeSet<Digest>,
+struct Tally {
+    /// The digests of the signed groups that contained it.
+    groups: BTreeSet<Digest>,
+    retries: usize,
+    /// How many of the `copies` were needed to pad a batch.
+    padding: usize,
+    copies: usize,
+}
+
+/// A batch that had a busy transaction when it was last ordered.
+struct Unfinished {
+    height: Height,
+    names: BTreeSet<Name>,
+    /// The members that have applied the block at `height`, or whose retry is already counted.
+    spent: BTreeSet<usize>,
+}
+
+/// Counts the retries of each transaction, and its appearances in the chain.
+#[derive(Default)]
+pub(crate) struct Copies {
+    tallies: BTreeMap<Name, Tally>,
+    /// The transactions that were busy in the last block that contained them.
+    busy: BTreeSet<Name>,
+    /// The unfinished batches, by their encoding.
+    unfinished: BTreeMap<Bytes, Unfinished>,
+    /// The digests of the groups in each batch that has ever been unfinished.
+    forms: BTreeSet<Vec<Digest>>,
 }
 
 impl Copies {
     /// Records a submitted group of transactions.
     pub(super) fn submitted(&mut self, group: &Group) {
+        let has_busy = names(group).any(|name| self.busy.contains(&name));
         for name in names(group) {
-            self.groups.entry(name).or_default().insert(group.digest);
+            let tally = self.tallies.entry(name).or_default();
+            let is_new = tally.groups.insert(group.digest);
+            tally.retries += usize::from(has_busy && !is_new);
         }
     }
 
-    /// Counts the transactions of a new block, and describes each one that exceeds the limit.
-    /// `batches` yields the groups in each of the block's batches, and is read only if needed.
+    /// Records that a member has sent an encoded batch.
+    pub(crate) fn sent(&mut self, member: usize, batch: &Bytes) {
+        if let Some(batch) = self.unfinished.get_mut(batch)
+            && batch.spent.insert(member)
+        {
+            for name in &batch.names {
+                self.tallies.entry(*name).or_default().retries += 1;
+            }
+        }
+    }
+
+    /// Records that a member has applied a block, so that it has no reason to resend its batches.
+    pub(super) fn applied(&mut self, member: usize, height: Height) {
+        for batch in self.unfinished.values_mut() {
+            if batch.height == height {
+                batch.spent.insert(member);
+            }
+        }
+    }
+
+    /// Records that a member has started, and may have forgotten which batches were ordered.
+    pub(super) fn started(&mut self, member: usize) {
+        for batch in self.unfinished.values_mut() {
+            batch.spent.remove(&member);
+        }
+    }
+
+    /// Counts the transactions of a new block, and describes each one that exceeds its limit.
+    /// `batches` yields the block's batches, and is read only if needed.
     pub(super) fn count(
         &mut self,
+        height: Height,
         answers: &[Answer],
-        batches: impl Iterator<Item = Vec<Group>>,
+        batches: impl Iterator<Item = CheckedBatch>,
     ) -> Vec<String> {
         let name_of = |answer: &Answer| (answer.client, answer.sequence);
-        let busy = answers.iter().filter(|it| it.verdict == Verdict::Busy);
-        let busy: BTreeSet<Name> = busy.map(name_of).collect();
-        for groups in busy.iter().filter_map(|name| self.groups.get(name)) {
-            self.retried.extend(groups);
+        for answer in answers {
+            self.busy.remove(&name_of(answer));
         }
-        let excused = with_their_batches(busy, batches);
+        let busy = answers.iter().filter(|it| it.verdict == Verdict::Busy);
+        self.busy.extend(busy.map(name_of));
+        if !self.busy.is_empty() || !self.forms.is_empty() {
+            batches.for_each(|batch| self.record_batch(height, batch));
+        }
         let counted = answers.iter().map(name_of);
-        let counted = counted.filter(|name| !excused.contains(name));
         counted.filter_map(|name| self.count_one(name)).collect()
     }
 
-    fn count_one(&mut self, name: Name) -> Option<String> {
-        let groups = self.groups.get(&name);
-        if groups.is_some_and(|groups| !groups.is_disjoint(&self.retried)) {
-            return None;
+    fn record_batch(&mut self, height: Height, batch: CheckedBatch) {
+        let form: Vec<Digest> = batch.groups.iter().map(|group| group.digest).collect();
+        for (index, group) in batch.groups.iter().enumerate() {
+            let before = &form[..index];
+            if self.forms.contains(before) && before.contains(&group.digest) {
+                names(group).for_each(|name| self.tallies.entry(name).or_default().padding += 1);
+            }
         }
-        let count = self.counts.entry(name).or_default();
-        *count += 1;
-        let groups = groups.map_or(1, BTreeSet::len);
-        (*count > COPIES_MAX * groups).then(|| {
+        let names: BTreeSet<Name> = batch.groups.iter().flat_map(names).collect();
+        if names.is_disjoint(&self.busy) {
+            self.unfinished.remove(&batch.bytes);
+            return;
+        }
+        let unfinished = Unfinished {
+            height,
+            names,
+            spent: BTreeSet::new(),
+        };
+        self.unfinished.insert(batch.bytes, unfinished);
+        self.forms.insert(form);
+    }
+
+    fn count_one(&mut self, name: Name) -> Option<String> {
+        let tally = self.tallies.entry(name).or_default();
+        tally.copies += 1;
+        let (groups, retries) = (tally.groups.len().max(1), tally.retries);
+        let count = tally.copies.saturating_sub(tally.padding);
+        (count > COPIES_MAX * groups + retries).then(|| {
             format!(
                 "the transaction with sequence number {} was submitted in {groups} transaction \
-                 groups, but was ordered {count} times",
+                 groups and retried {retries} times, but was ordered {count} times",
                 name.1
             )
         })
     }
-}
-
-/// Returns the `busy` transactions, and all others that share a batch with one of them.
-fn with_their_batches(
-    mut busy: BTreeSet<Name>,
-    batches: impl Iterator<Item = Vec<Group>>,
-) -> BTreeSet<Name> {
-    if busy.is_empty() {
-        return busy;
-    }
-    let batches = batches.map(|groups| groups.iter().flat_map(names).collect::<BTreeSet<Name>>());
-    let unfinished = batches.filter(|batch| !batch.is_disjoint(&busy));
-    let others: Vec<Name> = unfinished.flatten().collect();
-    busy.extend(others);
-    busy
 }
 
 fn names(group: &Group) -> impl Iterator<Item = Name> {
@@ -101,66 +164,124 @@ fn names(group: &Group) -> impl Iterator<Item = Name> {
 #[cfg(test)]
 mod tests {
     use consortium_blocks::Transaction;
-    use consortium_committee::Height;
     use consortium_crypto::SecretKey;
 
     use super::*;
 
-    /// Returns a group with one transaction, and an answer with this verdict.
-    fn transaction(client: u8, verdict: Verdict) -> (Group, Answer) {
-        let group = Group {
-            client: SecretKey::from_seed([client; 32]).public(),
-            digest: Digest([client; 32]),
+    /// The numbers of two groups, each with one transaction that always gets this verdict.
+    const BUSY: u8 = 1;
+    const EXPIRED: u8 = 2;
+    const HEIGHT: Height = Height(1);
+
+    fn group(number: u8) -> Group {
+        Group {
+            client: SecretKey::from_seed([number; 32]).public(),
+            digest: Digest([number; 32]),
             transactions: vec![Transaction {
-                sequence: client.into(),
+                sequence: number.into(),
                 expiry: Height(100),
-                operation: Default::default(),
+                operation: Bytes::new(),
             }],
-        };
-        let answer = Answer {
-            client: group.client,
-            sequence: client.into(),
-            verdict,
-        };
-        (group, answer)
+        }
     }
 
-    /// Orders a block with these batches several times, and returns the violations.
-    fn order(copies: &mut Copies, batches: &[&[&(Group, Answer)]], times: usize) -> Vec<String> {
-        let all = || batches.iter().copied().flatten();
-        all().for_each(|(group, _)| copies.submitted(group));
-        let answers: Vec<Answer> = all().map(|(_, answer)| answer.clone()).collect();
-        let groups = |batch: &&[&(Group, Answer)]| batch.iter().map(|it| it.0.clone()).collect();
-        (0..times)
-            .flat_map(|_| copies.count(&answers, batches.iter().map(groups)))
-            .collect()
+    fn batch(numbers: &[u8]) -> CheckedBatch {
+        CheckedBatch {
+            digest: Digest::ZERO,
+            bytes: Bytes::copy_from_slice(numbers),
+            groups: numbers.iter().copied().map(group).collect(),
+        }
     }
 
-    #[test]
-    fn another_group_is_excused_only_while_its_batch_has_a_busy_transaction() {
-        let (busy, expired) = (
-            transaction(1, Verdict::Busy),
-            transaction(2, Verdict::Expired),
-        );
+    /// Orders a block with these batches, and returns the violations.
+    fn order(copies: &mut Copies, batches: &[&[u8]]) -> Vec<String> {
+        let answer = |number: u8| Answer {
+            client: group(number).client,
+            sequence: number.into(),
+            verdict: if number == BUSY {
+                Verdict::Busy
+            } else {
+                Verdict::Expired
+            },
+        };
+        let answers: Vec<Answer> = batches.concat().into_iter().map(answer).collect();
+        copies.count(HEIGHT, &answers, batches.iter().copied().map(batch))
+    }
+
+    /// Returns an oracle that has seen these batches as often as it allows without a retry.
+    fn at_the_limit(batches: &[&[u8]]) -> Copies {
         let mut copies = Copies::default();
-        assert!(order(&mut copies, &[&[&busy, &expired]], 20).is_empty());
+        copies.submitted(&group(BUSY));
+        copies.submitted(&group(EXPIRED));
+        for _ in 0..COPIES_MAX {
+            assert!(order(&mut copies, batches).is_empty());
+        }
+        copies
+    }
 
-        let ended = transaction(1, Verdict::Expired);
-        assert!(order(&mut copies, &[&[&ended, &expired]], COPIES_MAX).is_empty());
-        let violations = order(&mut copies, &[&[&ended, &expired]], 1);
-        assert_eq!(violations.len(), 1, "{violations:?}");
-        assert!(violations[0].contains("number 2 "), "{violations:?}");
+    /// Returns how many more copies of the busy and of the expired transaction are allowed.
+    fn allowed(mut copies: Copies) -> [usize; 2] {
+        [BUSY, EXPIRED].map(|number| {
+            let passes = |_: &u8| order(&mut copies, &[&[number]]).is_empty();
+            (0..100).take_while(passes).count()
+        })
     }
 
     #[test]
-    fn a_busy_transaction_does_not_excuse_another_batch_of_its_block() {
-        let (busy, expired) = (
-            transaction(1, Verdict::Busy),
-            transaction(2, Verdict::Expired),
-        );
-        let block: [&[_]; 2] = [&[&busy], &[&expired]];
-        let violations = order(&mut Copies::default(), &block, COPIES_MAX + 1);
-        assert_eq!(violations.len(), 1, "{violations:?}");
-        assert!(violations[0].contains("number 2 "), "{violations:?}");
+    fn a_busy_verdict_alone_allows_no_further_copy() {
+        assert_eq!(allowed(at_the_limit(&[&[BUSY, EXPIRED]])), [0, 0]);
+    }
+
+    #[test]
+    fn each_resubmission_of_a_busy_group_allows_one_copy() {
+        let mut copies = at_the_limit(&[&[BUSY, EXPIRED]]);
+        for _ in 0..3 {
+            copies.submitted(&group(BUSY));
+            copies.submitted(&group(EXPIRED));
+        }
+        assert_eq!(allowed(copies), [3, 0]);
+    }
+
+    #[test]
+    fn each_member_that_missed_the_block_may_retry_the_whole_batch_once() {
+        let mut copies = at_the_limit(&[&[BUSY, EXPIRED]]);
+        copies.applied(0, HEIGHT.next());
+        for member in [0, 0, 0, 1] {
+            copies.sent(member, &batch(&[BUSY, EXPIRED]).bytes);
+        }
+        assert_eq!(allowed(copies), [2, 2]);
+    }
+
+    #[test]
+    fn a_member_that_applied_the_block_may_retry_only_after_a_restart() {
+        for (restarted, expected) in [(0, [1, 1]), (1, [0, 0])] {
+            let mut copies = at_the_limit(&[&[BUSY, EXPIRED]]);
+            copies.applied(0, HEIGHT);
+            copies.started(restarted);
+            copies.sent(0, &batch(&[BUSY, EXPIRED]).bytes);
+            assert_eq!(allowed(copies), expected);
+        }
+    }
+
+    #[test]
+    fn sending_a_batch_without_a_busy_transaction_is_not_a_retry() {
+        let mut copies = at_the_limit(&[&[BUSY], &[EXPIRED]]);
+        copies.sent(0, &batch(&[BUSY]).bytes);
+        copies.sent(0, &batch(&[EXPIRED]).bytes);
+        assert_eq!(allowed(copies), [1, 0]);
+    }
+
+    #[test]
+    fn a_retry_may_be_padded_only_as_far_as_it_must_differ_from_earlier_batches() {
+        let mut copies = at_the_limit(&[&[BUSY]]);
+        let mut retry = |length| {
+            copies.submitted(&group(BUSY));
+            order(&mut copies, &[&vec![BUSY; length]])
+        };
+        assert!(retry(2).is_empty());
+        assert!(retry(3).is_empty());
+        let expected = "the transaction with sequence number 1 was submitted in 1 transaction \
+                        groups and retried 3 times, but was ordered 8 times";
+        assert_eq!(retry(5), [expected]);
     }
 }

@@ -84,7 +84,7 @@ pub(crate) struct Oracle {
     recalled: BTreeSet<Name>,
     /// The expiry of each submitted transaction. Simulated clients never change it.
     expiries: BTreeMap<Name, Height>,
-    copies: Copies,
+    pub(crate) copies: Copies,
     receipts: u64,
     /// The height that each member has applied since its last start.
     applied: Vec<Height>,
@@ -219,9 +219,10 @@ impl Oracle {
                 BatchRef::Named(digest) => log.batch(digest)?,
             };
             let (batch, _) = CheckedBatch::decode(bytes, &chain, &bounds).ok()?;
-            Some(batch.groups)
+            Some(batch)
         });
-        for what in self.copies.count(&applied.answers, batches) {
+        let height = applied.block.header.height;
+        for what in self.copies.count(height, &applied.answers, batches) {
             self.breaks("copies", what);
         }
     }
@@ -284,6 +285,7 @@ impl Oracle {
             return;
         }
         self.applied[member] = from;
+        self.copies.started(member);
         blocks
             .iter()
             .for_each(|block| self.applied(member, block, log));
@@ -353,6 +355,7 @@ impl Oracle {
                 format!("member {member} applied block {height} before its parent"),
             ),
         }
+        self.copies.applied(member, height);
     }
 
     /// Checks a new block against the model of exactly-once execution, and checks its receipts.
