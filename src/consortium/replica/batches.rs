@@ -257,7 +257,8 @@ impl Consortium {
     /// are omitted, because we can embed them in a proposal. If we lag, the result is empty,
     /// because the batches may already have been ordered.
     pub(super) fn to_spread(&self) -> impl Iterator<Item = &Verified<CheckedBatch>> {
-        let (leads, is_lagging) = (self.ordering.is_leading(), self.is_lagging());
+        let leads = self.ordering.is_leading();
+        let is_lagging = self.is_lagging() || self.peers_ahead.have_left(&self.view);
         let own = self.pool.own().filter(move |_| !is_lagging);
         own.filter(move |batch| !leads || batch.bytes.len() > INLINE_BYTES_MAX)
     }

@@ -238,6 +238,7 @@ impl Consortium {
     pub(super) fn on_elsewhere(&mut self, now: Time, from: MemberId, view: ViewId, out: &mut Out) {
         let ours = self.view.id();
         if view > ours {
+            self.peers_ahead.record(from, view);
             if self.is_paused() {
                 return; // We could not execute that member's blocks.
             }

@@ -53,6 +53,7 @@ use crate::pool::Pool;
 use crate::pool::dissemination::Dissemination;
 use crate::views::Handover;
 use crate::views::lost_seats::Vacancies;
+use crate::views::peers_ahead::PeersAhead;
 use crate::wall_clock::WallClock;
 
 /// One member's replica, a state machine without I/O. See the [module documentation](crate).
@@ -81,6 +82,7 @@ pub struct Consortium {
     faults: Faults,
     handover: Handover,
     vacancies: Vacancies,
+    peers_ahead: PeersAhead,
     checkpoints: Checkpoints,
     anchors: AnchorVotes,
     wall: WallClock,

@@ -35,6 +35,7 @@ use crate::pool::Pool;
 use crate::pool::dissemination::Dissemination;
 use crate::views::Handover;
 use crate::views::lost_seats::Vacancies;
+use crate::views::peers_ahead::PeersAhead;
 use crate::wall_clock::WallClock;
 use crate::{MemoryUse, Overview, Untimely, pool};
 
@@ -207,6 +208,7 @@ impl Consortium {
             faults: Faults::restore(&restored.faults),
             handover: Handover::new(restored.opened, restored.ending),
             vacancies: Vacancies::default(),
+            peers_ahead: PeersAhead::default(),
             checkpoints: Checkpoints::default(),
             anchors: AnchorVotes::default(),
             wall: WallClock::default(),

@@ -5,6 +5,7 @@ mod clocks;
 #[cfg(feature = "threshold")]
 mod committee_draw;
 mod costs;
+mod ended_views;
 mod floods;
 mod gate;
 mod halts;

@@ -224,6 +224,7 @@ impl Consortium {
         self.seals = Seals::default();
         self.witnessed = Witnessed::default();
         let connected = self.catchup.connected().clone();
+        self.peers_ahead.retain(&connected);
         let next = CatchUp::in_view(self.options.me, &self.view, self.ordering.has_voter());
         for member in std::mem::replace(&mut self.catchup, next).suspects() {
             self.catchup.suspect(*member, true);

@@ -17,6 +17,7 @@
 mod committee_draw;
 mod elsewhere;
 pub(super) mod lost_seats;
+pub(super) mod peers_ahead;
 
 use consortium_blocks::body::{Assemble, Reconfiguration};
 use consortium_blocks::{Body, Call, Link, NextKey};
