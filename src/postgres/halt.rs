@@ -16,13 +16,14 @@ use tokio::time::{Instant, sleep};
 
 use super::lag::Report;
 
-/// The SQLSTATE prefixes of transient errors: connection failures, rollbacks, insufficient
-/// resources, an object in use, an unavailable lock, and a server that is stopping or starting.
-const PASSING: [&str; 8] = [
-    "08", "40", "53", "55006", "55P03", "57P01", "57P02", "57P03",
+/// The SQLSTATE prefixes of transient errors: connection failures, a read-only server, rollbacks,
+/// insufficient resources, an object in use, an unavailable lock, a cancelled query, and a server
+/// that is stopping or starting.
+const PASSING: [&str; 10] = [
+    "08", "25006", "40", "53", "55006", "55P03", "57014", "57P01", "57P02", "57P03",
 ];
 /// The advice for fatal errors, by SQLSTATE prefix. The first match is used.
-const NEXT: [(&str, &str); 5] = [
+const NEXT: [(&str, &str); 4] = [
     (
         "28",
         "check the user and password in the connection string, and the server's pg_hba.conf",
@@ -35,7 +36,6 @@ const NEXT: [(&str, &str); 5] = [
         "42501",
         "grant the role the privileges that docs/use/postgres.md lists under 'Privileges'",
     ),
-    ("25006", "connect to the primary server, not to a standby"),
     ("", "see the PostgreSQL server's log for details"),
 ];
 /// The initial delay between retries. It doubles up to `PAUSE_MOST`.

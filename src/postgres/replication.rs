@@ -21,6 +21,7 @@ use tokio_postgres::types::PgLsn;
 
 use super::connect::{Address, Link, SETTINGS, application, in_time, quoted};
 use super::halt::Halt;
+use super::lag::LOOK_EVERY;
 use super::pgoutput;
 
 /// The number of bytes that are reserved for each read from the socket.
@@ -40,13 +41,18 @@ const SASL_ENDS: u32 = 12;
 pub(super) struct Replication {
     link: Link,
     read: BytesMut,
+    reads_count: u64,
 }
 
 impl Replication {
     pub(super) async fn open(address: &Address) -> Result<Self, Halt> {
         in_time(address, async {
             let (link, read) = (Link::open(address).await?, BytesMut::new());
-            let mut session = Self { link, read };
+            let mut session = Self {
+                link,
+                read,
+                reads_count: 0,
+            };
             let parameters = [
                 ("user", &address.user[..]),
                 ("database", address.database()),
@@ -76,6 +82,30 @@ impl Replication {
             .ok_or_else(|| odd("a new replication slot"))
     }
 
+    /// Fails unless the other end understands replication commands.
+    pub(super) async fn identify(&mut self) -> Result<(), Halt> {
+        self.command("IDENTIFY_SYSTEM", b'Z').await.map(drop)
+    }
+
+    /// Returns the history file of `timeline`, which must not be the first one.
+    pub(super) async fn history(&mut self, timeline: u32) -> Result<String, Halt> {
+        let ask = format!("TIMELINE_HISTORY {timeline}");
+        let row = self.command(&ask, b'Z').await?;
+        let history = row.and_then(|row| field(&row, 1).map(str::to_owned));
+        history.ok_or_else(|| odd("the history of a timeline"))
+    }
+
+    /// Lets standbys keep a copy of the slot, which needs PostgreSQL 17.
+    pub(super) async fn enable_failover(&mut self, slot: &str) -> Result<(), Halt> {
+        let alter = format!("ALTER_REPLICATION_SLOT {} (FAILOVER true)", quoted(slot));
+        self.command(&alter, b'Z').await.map(drop)
+    }
+
+    /// Returns a number that grows whenever more bytes have been received.
+    pub(super) fn reads_count(&self) -> u64 {
+        self.reads_count
+    }
+
     /// Starts streaming the transactions whose commit record starts at or after `lsn`.
     pub(super) async fn start(
         &mut self,
@@ -103,6 +133,17 @@ impl Replication {
                     return Err(Halt::passing("the database ended the replication stream"));
                 }
                 _ => {}
+            }
+        }
+    }
+
+    /// Discards the rest of a stream that the server has stopped sending, and returns the reason.
+    pub(super) async fn last_error(mut self) -> Halt {
+        loop {
+            match tokio::time::timeout(LOOK_EVERY, self.next()).await {
+                Ok(Ok(_)) => {}
+                Ok(Err(halt)) => return halt,
+                Err(_) => return Halt::passing("the replication connection has gone silent"),
             }
         }
     }
@@ -250,6 +291,7 @@ impl Replication {
                     "the database closed the replication connection",
                 ));
             }
+            self.reads_count += 1;
         }
     }
 }

@@ -32,6 +32,15 @@ pub struct Position {
     #[doc(hidden)]
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub inserts: bool,
+    /// If present, nothing on the ledger reflects the WAL after this position. It has no meaning
+    /// for readers.
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub idle_since: Option<u64>,
+    /// The major version of the source's PostgreSQL server.
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub postgres: Option<u32>,
     /// The amount of data that has been shared so far.
     pub totals: Totals,
 }

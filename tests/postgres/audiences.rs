@@ -36,7 +36,7 @@ impl Rig {
     }
 
     /// Waits until the query `copy` in the database of `reader` gives what `source` gives alice.
-    fn copies(&mut self, reader: &str, copy: &str, source: &str) {
+    pub(crate) fn copies(&mut self, reader: &str, copy: &str, source: &str) {
         let digest = "SELECT md5(coalesce(string_agg(t::text, ',' ORDER BY t::text), '')) FROM";
         let want = self.alter(&format!("{digest} ({source}) t"));
         let is_equal = format!("({digest} ({copy}) t) = '{want}'");
@@ -44,7 +44,7 @@ impl Rig {
     }
 
     /// Returns all events of the ledger, decrypted as far as `reader` can.
-    fn seen_by(&self, reader: &str) -> String {
+    pub(crate) fn seen_by(&self, reader: &str) -> String {
         let tail = ["tail", "--from", "0", "-o", "json"];
         let events = self.done(&[&tail[..], &["--dir", reader, "--as", reader]].concat());
         // An operation is printed in hexadecimal if any of its values is not text.
@@ -53,7 +53,7 @@ impl Rig {
         String::from_utf8_lossy(&bytes).into()
     }
 
-    fn fails(&self, words: &[&str]) -> String {
+    pub(crate) fn fails(&self, words: &[&str]) -> String {
         run(&mut self.command(words)).expect_err("it must fail")
     }
 
@@ -297,7 +297,11 @@ fn a_failed_start_does_not_let_the_next_one_share_more() {
     assert_eq!(rig.alter("SELECT count(*) FROM pg_replication_slots"), "0");
     rig.alter("DROP EVENT TRIGGER refuse");
     stops(&mut rig, &[], "shared with --where before");
-    stops(&mut rig, one, "shared with one more --where before");
+    stops(
+        &mut rig,
+        one,
+        "selected the rows where (customer = 'bob') AND (price < 100)",
+    );
     share(&mut rig, &both);
     rig.copies("bob", copy, "SELECT 1");
 
@@ -310,8 +314,11 @@ fn a_failed_start_does_not_let_the_next_one_share_more() {
     rig.share(&["--publication", "everything", "--for", "bob"]);
     assert_says(&rig.stopped("share"), "which --publication does not apply");
 
-    // With --again, the omission is intended, and later starts are compared with the new options.
-    share(&mut rig, &[one, &["--again"]].concat());
+    // With --widen, the omission is intended, and later starts are compared with the new options.
+    rig.widen(
+        &[&["--tables=deal", "--for=bob"], one].concat(),
+        "bob could get",
+    );
     rig.copies("bob", copy, "VALUES (1), (2)");
     share(&mut rig, one);
     rig.alter("INSERT INTO deal VALUES (4, 'bob', 600)");

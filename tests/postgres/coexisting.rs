@@ -1,6 +1,5 @@
 //! `share` and the owner's other sessions do not wait for each other.
 
-use super::postgres::run;
 use super::source::Session;
 use super::{assert_says, rig};
 
@@ -95,19 +94,22 @@ fn share_is_no_synchronous_standby_and_a_failed_first_run_leaves_nothing() {
     rig.alter("ALTER SYSTEM SET synchronous_standby_names = '*'; SELECT pg_reload_conf()");
     rig.hear("share", "does not act as a synchronous standby");
     let before = rig.alter("SELECT pg_current_wal_lsn()");
+    rig.alter("SET synchronous_commit = local; INSERT INTO t VALUES ('local')");
+    rig.shares("t");
     let mut writer = Session::open(&rig, "alice", "");
     writer.send("INSERT INTO t VALUES ('unreplicated')");
-    let waits = "EXISTS (SELECT FROM pg_stat_activity WHERE wait_event = 'SyncRep')";
-    rig.holds(waits);
-    rig.until("the row", |rig| {
-        run(&mut rig.command(&["row", "alice.t", "unreplicated", "--dir", "bob"])).is_ok()
-    });
+    rig.status_says("is waiting for a synchronous standby");
     // The slot still advances, and that does not release the commit.
     rig.restart("share");
     rig.holds(&format!(
         "(SELECT confirmed_flush_lsn > '{before}' FROM pg_replication_slots)"
     ));
-    assert_eq!(rig.alter(&format!("SELECT {waits}")), "t");
+    rig.hear("share", "is waiting for a synchronous standby");
+    rig.holds("EXISTS (SELECT FROM pg_stat_activity WHERE wait_event = 'SyncRep')");
+    assert_eq!(rig.stored("table/t/").len(), 2);
+    rig.alter("ALTER SYSTEM RESET synchronous_standby_names; SELECT pg_reload_conf()");
+    writer.run("");
+    rig.shares("t");
 }
 
 #[test]

@@ -9,7 +9,7 @@ use consortium_admin::ports;
 
 use super::postgres::run;
 use super::tables::Rig;
-use super::{assert_says, rig};
+use super::{assert_says, pair, rig};
 
 /// Who is let in how; nobody without TLS but `hashed`.
 const RULES: &str = "local all postgres trust
@@ -143,5 +143,101 @@ fn every_way_to_be_let_in_carries_the_stream_and_a_wrong_server_is_refused() {
             !said.contains("mistaken") && !said.contains("wörd"),
             "{said}"
         );
+    }
+}
+
+/// Creates certificates for the server's key: one without extensions, one that has expired, one of
+/// an intermediate authority, and a list that revokes the usual one.
+const UNUSUAL_CERTIFICATES: &str = r"set -e
+    openssl req -new -key server.key -subj /CN=server -out request
+    echo subjectAltName=IP:127.0.0.1 >names
+    openssl x509 -req -in request -CA ca.crt -CAkey ca.key -set_serial 1 -out bare.crt
+    openssl req -x509 -key other.key -subj /CN=middle -CA ca.crt -CAkey ca.key -out middle.crt
+    openssl x509 -req -in request -CA middle.crt -CAkey other.key -extfile names -out deep.crt
+    cat middle.crt ca.crt >chain.crt
+    printf '%s\n' [ca] default_ca=ca database=index default_md=sha256 rand_serial=yes \
+        serial=serial unique_subject=no new_certs_dir=. policy=any [any] CN=supplied >ca.conf
+    touch index; mkdir -p revoked/.postgresql; cp ca.crt revoked/.postgresql/root.crt
+    openssl ca -batch -config ca.conf -selfsign -keyfile server.key -in request -extfile names \
+        -startdate 200101000000Z -enddate 200102000000Z -notext -out expired.crt
+    authority='openssl ca -config ca.conf -cert ca.crt -keyfile ca.key'
+    $authority -revoke server.crt
+    $authority -gencrl -crldays 2 -out revoked/.postgresql/root.crl
+    cp shown.key open.key; chmod 644 open.key";
+
+#[test]
+fn a_connection_is_encrypted_or_refused_whenever_that_of_psql_is() {
+    let Some(mut rig) = pair() else { return };
+    let port = listen(&mut rig);
+    let mut shell = Command::new("sh");
+    run(shell
+        .args(["-c", UNUSUAL_CERTIFICATES])
+        .current_dir(rig.path("")))
+    .expect("certificates");
+    // Only an encrypted connection can log in.
+    rig.alice.put(
+        "pg_hba.conf",
+        "local all all trust\nhostssl all all 127.0.0.1/32 trust",
+    );
+    let address = format!("hostaddr=127.0.0.1 port={port} dbname=alice user=postgres");
+    let mut installed = None;
+    for (certificate, version, variables, refusal) in [
+        ("bare", "1.3", "", None),
+        ("bare", "1.3", "PGHOST=not..valid", None),
+        ("bare", "1.2", "", None),
+        (
+            "bare",
+            "1.2",
+            "PGSSLMINPROTOCOLVERSION=TLSv1.3",
+            Some("ProtocolVersion"),
+        ),
+        ("deep", "1.3", "PGSSLROOTCERT=chain.crt", None),
+        (
+            "deep",
+            "1.3",
+            "PGSSLROOTCERT=middle.crt",
+            Some("UnknownIssuer"),
+        ),
+        (
+            "expired",
+            "1.3",
+            "PGSSLROOTCERT=expired.crt",
+            Some("Expired"),
+        ),
+        ("server", "1.3", "HOME=revoked", Some("root.crl")),
+        (
+            "server",
+            "1.3",
+            "PGSSLCERT=shown.crt PGSSLKEY=open.key",
+            Some("0600"),
+        ),
+    ] {
+        if installed.replace((certificate, version)) != installed {
+            let file = fs::read_to_string(rig.path(&format!("{certificate}.crt")));
+            rig.alice.put("server.crt", &file.expect("a certificate"));
+            rig.alice.add(
+                "postgresql.conf",
+                &format!("ssl_max_protocol_version = 'TLSv{version}'"),
+            );
+            rig.alice.stop("INT");
+            rig.alice.start();
+        }
+        let environment = || variables.split(' ').filter_map(|it| it.split_once('='));
+        let mut psql = rig.alice.tool("psql");
+        psql.current_dir(rig.path(""))
+            .env("HOME", ".")
+            .env_remove("PGHOST");
+        let theirs = run(psql.envs(environment()).args(["-Xc", "", &address]));
+        assert_eq!(
+            theirs.is_err(),
+            refusal.is_some(),
+            "{certificate} {variables}: {theirs:?}"
+        );
+        let mut check = rig.command(&["share", &address, "--check", "--dir=alice"]);
+        match (run(check.envs(environment())), refusal) {
+            (Ok(_), None) => {}
+            (Err(said), Some(why)) => assert_says(&said, why),
+            (ours, _) => panic!("{certificate} {variables}: {ours:?}"),
+        }
     }
 }

@@ -277,3 +277,22 @@ fn a_members_schema_hides_no_local_table_and_can_be_given_another_name() {
     rig.copy_is("consortium.as_of(null::from_alice.t, now())", "(1)");
     assert_eq!(rig.local("SELECT to_regnamespace('alice')"), "");
 }
+
+#[test]
+fn a_value_of_a_newer_server_is_reported_with_both_versions() {
+    let Some(mut rig) = super::pair() else { return };
+    rig.alter("CREATE TABLE t (id int PRIMARY KEY, span interval); INSERT INTO t VALUES (1)");
+    rig.share(&["--tables=t"]);
+    rig.apply(&[]);
+    rig.equal("t");
+    rig.kill("share");
+    let ours = rig.local("SELECT :SERVER_VERSION_NUM / 10000");
+    let position = rig.done(&["get", "_tables/alice/position", "--dir=alice"]);
+    let position = position.replace(&format!(r#""postgres":{ours}"#), r#""postgres":99"#);
+    let row = r#"{"id":"2","span":"1 aeon"}"#;
+    rig.writes("alice", &[put("position", position), put("table/t/2", row)]);
+    rig.pauses(
+        "alice",
+        &format!("PostgreSQL 99, and this server runs PostgreSQL {ours}"),
+    );
+}

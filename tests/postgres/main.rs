@@ -17,12 +17,15 @@ mod coexisting;
 mod connecting;
 mod credentials;
 mod destination;
+mod failover;
+mod filtering;
 mod following;
 #[expect(dead_code, reason = "the system tests use the rest")]
 #[path = "../system/confidential/front.rs"]
 mod front;
 mod isolating;
 mod migrating;
+mod pooling;
 #[expect(dead_code, reason = "campaigns use the rest")]
 #[path = "../support/postgres.rs"]
 mod postgres;
@@ -33,9 +36,17 @@ mod source;
 #[path = "../support/tables.rs"]
 mod tables;
 mod upgrading;
+mod widening;
 
 fn program() -> &'static Path {
     Path::new(env!("CARGO_BIN_EXE_consortium"))
+}
+
+/// Starts a ledger of only alice and bob, which is cheaper if no member has to fail.
+fn pair() -> Option<Rig> {
+    let mut rig = Rig::without_ledger(program())?;
+    rig.new_ledger(&["alice", "bob"], &[]);
+    Some(rig)
 }
 
 fn rig(init: &[&str]) -> Option<Rig> {

@@ -58,6 +58,7 @@ pages! {
     use_rules: "docs/use/rules.md",
     use_agreements: "docs/use/agreements.md",
     use_postgres: "docs/use/postgres.md",
+    use_postgres_clusters: "docs/use/postgres-clusters.md",
     use_audiences: "docs/use/audiences.md",
     use_migrations: "docs/use/migrations.md",
     use_proofs: "docs/use/proofs.md",

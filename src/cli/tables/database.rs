@@ -80,6 +80,10 @@ pub(crate) struct ShareArgs {
     /// Start from a new replication slot, and share the differences from the ledger.
     #[arg(long)]
     again: bool,
+    /// Share rows or columns that were hidden before. Without this option, share lists them with
+    /// the code to give here, and stops.
+    #[arg(long, value_name = "CODE", conflicts_with_all = ["check", "end"])]
+    widen: Option<String>,
     /// Drop the replication slot and the publication, and exit. Shared rows stay on the ledger.
     #[arg(long, conflicts_with = "again")]
     end: bool,
@@ -166,15 +170,13 @@ pub(super) async fn share(common: &Common, args: &ShareArgs) -> Result<ExitCode,
     }
     let report = Reporter::new(common, dir.as_deref(), "share", &title);
     if args.end {
-        say(
-            if share::end(&address, ledger.rules.chain(), &owner, &report).await? {
-                "the replication slot and the publication were removed. The shared rows remain \
+        say(if share::end(&address, &ledger, &owner, &report).await? {
+            "the replication slot and the publication were removed. The shared rows remain \
                      on the ledger"
-            } else {
-                "this database has no replication slot or publication for this member and \
+        } else {
+            "this database has no replication slot or publication for this member and \
                      ledger"
-            },
-        );
+        });
         report.remove_file();
         return Ok(ExitCode::SUCCESS);
     }
@@ -206,6 +208,7 @@ pub(super) async fn share(common: &Common, args: &ShareArgs) -> Result<ExitCode,
         leaves_out: args.leave_out,
         kept_bytes_max: u64::from(args.keep_mib) << 20,
         compare_every: args.compare_every,
+        widening_code: args.widen.clone(),
         is_again: Cell::new(args.again),
         report: &report,
     };

@@ -16,7 +16,7 @@ use tokio_postgres::{Client, SimpleQueryMessage};
 
 use super::super::Halt;
 use super::super::compare::State;
-use super::super::connect::{quoted, session};
+use super::super::connect::{Access, quoted, session};
 use super::super::halt::plain;
 use super::copy::TableCopy;
 use super::fault::FILL_AGAIN;
@@ -65,7 +65,7 @@ pub struct Checked {
 /// Compares every replicated table with the ledger. It uses the history and exclusion options that
 /// `apply` stored in the database, and ignores those in `plan`.
 pub async fn check(mut plan: Plan<'_>) -> Result<Vec<Checked>, Halt> {
-    let client = session(&plan.address).await?;
+    let client = session(&plan.address, Access::Read).await?;
     let Aligned {
         stored,
         height,

@@ -18,8 +18,11 @@ pub(super) const ASK_OWNER: &str = "the member that shares the table must correc
 const REMOVE_OBSTACLE: &str = "drop or change the object that is named";
 const DROP_COPY: &str = "drop the copy, so that it is loaded again from the ledger";
 
-/// The SQLSTATE prefixes of connection failures, a full disk, and a server that is stopping.
-const UNAVAILABLE: [&str; 3] = ["08", "53100", "57P"];
+/// The SQLSTATE prefixes of connection failures, a full disk, and a server that is read-only or
+/// stopping.
+const UNAVAILABLE: [&str; 4] = ["08", "25006", "53100", "57P"];
+/// The SQLSTATE prefixes of an invalid value, a value with unknown syntax, and an unknown type.
+const ABOUT_DATA: [&str; 3] = ["22", "42601", "42704"];
 /// The advice for a fault, by SQLSTATE prefix. The first match is used.
 const NEXT: [(&str, &str); 11] = [
     ("22", ASK_OWNER),
@@ -44,6 +47,9 @@ const NEXT: [(&str, &str); 11] = [
 pub(super) struct Fault {
     what: String,
     next: String,
+    /// Whether the server has rejected a value or a type.
+    #[serde(skip)]
+    is_about_data: bool,
 }
 
 /// An error while one member's changes were being applied.
@@ -60,7 +66,23 @@ impl Fault {
         Self {
             what: plain(&what.to_string()),
             next: plain(&next.to_string()),
+            is_about_data: false,
         }
+    }
+
+    /// Names both major versions if the owner's newer PostgreSQL may explain the fault.
+    pub(super) fn with_versions(self, owners: Option<u32>, ours: u32) -> Self {
+        let Some(owners) = owners.filter(|it| self.is_about_data && *it > ours) else {
+            return self;
+        };
+        let Self { what, next, .. } = self;
+        Self::new(
+            format!(
+                "{what}. The table comes from PostgreSQL {owners}, and this server runs PostgreSQL \
+                 {ours}, which may be too old to hold its values"
+            ),
+            format!("upgrade this server, or {next}"),
+        )
     }
 }
 
@@ -72,7 +94,10 @@ impl Trouble {
     /// Puts `context` in front of a fault's description.
     pub(super) fn within(self, context: &str) -> Self {
         match self {
-            Self::Fault(Fault { what, next }) => Self::fault(format!("{context}: {what}"), next),
+            Self::Fault(fault) => Self::Fault(Fault {
+                what: plain(&format!("{context}: {}", fault.what)),
+                ..fault
+            }),
             halt @ Self::Halt(_) => halt,
         }
     }
@@ -80,7 +105,10 @@ impl Trouble {
     /// Replaces the advice if this is a fault.
     pub(super) fn or_next(self, next: &str) -> Self {
         match self {
-            Self::Fault(fault) => Self::fault(fault.what, next),
+            Self::Fault(fault) => Self::Fault(Fault {
+                next: plain(next),
+                ..fault
+            }),
             halt @ Self::Halt(_) => halt,
         }
     }
@@ -113,10 +141,12 @@ impl From<tokio_postgres::Error> for Trouble {
         }
         let what = format!("{}. {}", said.message(), said.detail().unwrap_or_default());
         let next = NEXT.iter().find(|(start, _)| code.starts_with(start));
-        Self::fault(
+        let mut fault = Fault::new(
             what.trim_end_matches([' ', '.']).replace('\n', "; "),
             next.map_or("", |(_, next)| next),
-        )
+        );
+        fault.is_about_data = ABOUT_DATA.iter().any(|start| code.starts_with(start));
+        Self::Fault(fault)
     }
 }
 

@@ -96,7 +96,11 @@ impl<'a> Owner<'a> {
         let start = Instant::now();
         self.source.is_deferred = false;
         self.source.fault = self.attempt(None).await?;
-        if self.source.fault.is_some() {
+        if let Some(fault) = self.source.fault.take() {
+            let ask = "SELECT current_setting('server_version_num')::int4 / 10000";
+            let ours: i32 = self.client.query_typed_one(ask, &[]).await?.get(0);
+            let owners = self.source.newest().position.postgres;
+            self.source.fault = Some(fault.with_versions(owners, ours.unsigned_abs()));
             self.source.is_deferred = true;
             let took = start.elapsed();
             self.source.retry.on_failure(Instant::now(), took);

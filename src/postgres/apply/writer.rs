@@ -15,7 +15,7 @@ use consortium_tables::{Change, Flaw, Part, Place, Stamp, is_table_name, space_o
 use tokio::time::Instant;
 use tokio_postgres::Client;
 
-use super::super::connect::{alone, qualified, session};
+use super::super::connect::{Access, Session, alone, qualified, session};
 use super::super::halt::plain;
 use super::super::{Applying, Halt};
 use super::audience::Search;
@@ -45,7 +45,7 @@ const BEGIN: &str = "BEGIN; SET CONSTRAINTS ALL IMMEDIATE";
 pub(super) struct Writer<'a> {
     pub(super) plan: &'a Plan<'a>,
     applied: &'a RefCell<Applied>,
-    client: Client,
+    client: Session,
     /// The sequence number of the next event to apply.
     pub(super) next: u64,
     /// The value of `next` at the last database commit.
@@ -72,7 +72,7 @@ impl<'a> Writer<'a> {
         plan: &'a Plan<'a>,
         applied: &'a RefCell<Applied>,
     ) -> Result<(Self, bool), Halt> {
-        let client = session(&plan.address).await?;
+        let client = session(&plan.address, Access::Write).await?;
         require_utf8(&client).await?;
         alone(&client, "apply").await?;
         client.batch_execute(SETTINGS).await?;

@@ -8,14 +8,14 @@
 //! - An unsupported parameter that would affect which server is trusted is rejected, never ignored.
 
 use std::collections::BTreeMap;
-use std::os::unix::fs::PermissionsExt;
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use percent_encoding::percent_decode_str;
 
 /// The supported parameters, each with the environment variable that provides its default.
-const KEYS: [(&str, &str); 15] = [
+const KEYS: [(&str, &str); 20] = [
     ("application_name", "PGAPPNAME"),
     ("channel_binding", "PGCHANNELBINDING"),
     ("connect_timeout", "PGCONNECT_TIMEOUT"),
@@ -26,54 +26,68 @@ const KEYS: [(&str, &str); 15] = [
     ("passfile", "PGPASSFILE"),
     ("password", "PGPASSWORD"),
     ("port", "PGPORT"),
+    ("ssl_max_protocol_version", "PGSSLMAXPROTOCOLVERSION"),
+    ("ssl_min_protocol_version", "PGSSLMINPROTOCOLVERSION"),
     ("sslcert", "PGSSLCERT"),
+    ("sslcertmode", "PGSSLCERTMODE"),
     ("sslkey", "PGSSLKEY"),
     ("sslmode", "PGSSLMODE"),
     ("sslrootcert", "PGSSLROOTCERT"),
+    ("sslsni", "PGSSLSNI"),
+    ("target_session_attrs", "PGTARGETSESSIONATTRS"),
     ("user", "PGUSER"),
 ];
-/// The parameters of libpq that we do not implement, each with the values for which ignoring it is
-/// harmless. `*` stands for any value. Any other value would restrict which servers are trusted, or
-/// change where we connect.
-const IGNORED: [(&str, &[&str]); 28] = [
-    ("client_encoding", &["*"]),
-    ("fallback_application_name", &["*"]),
-    ("gssdelegation", &["*"]),
-    ("gssencmode", &["disable", "prefer"]),
-    ("gsslib", &["*"]),
-    ("keepalives", &["*"]),
-    ("keepalives_count", &["*"]),
-    ("keepalives_idle", &["*"]),
-    ("keepalives_interval", &["*"]),
-    ("krbsrvname", &["*"]),
-    ("load_balance_hosts", &["*"]),
-    ("max_protocol_version", &["*"]),
-    ("min_protocol_version", &["3.0"]),
-    ("replication", &["0", "false", "no", "off", "database"]),
-    ("require_auth", &[]),
-    ("requirepeer", &[]),
-    ("service", &[]),
-    ("ssl_max_protocol_version", &["TLSv1.3"]),
-    ("ssl_min_protocol_version", &["TLSv1", "TLSv1.1", "TLSv1.2"]),
-    ("sslcertmode", &["allow"]),
-    ("sslcompression", &["*"]),
-    ("sslcrl", &[]),
-    ("sslcrldir", &[]),
-    ("sslkeylogfile", &["*"]),
-    ("sslnegotiation", &["postgres"]),
-    ("sslsni", &["*"]),
-    ("target_session_attrs", &["*"]),
-    ("tcp_user_timeout", &["*"]),
+/// The values that some of the supported parameters can have.
+const CHOICES: [(&str, &[&str]); 5] = [
+    ("channel_binding", &["disable", "prefer", "require"]),
+    ("ssl_max_protocol_version", &TLS_VERSIONS),
+    ("ssl_min_protocol_version", &TLS_VERSIONS),
+    ("sslcertmode", &["disable", "allow"]),
+    (
+        "target_session_attrs",
+        &[
+            "any",
+            "primary",
+            "read-write",
+            "standby",
+            "read-only",
+            "prefer-standby",
+        ],
+    ),
 ];
-/// Environment variables that we do not support, and that restrict which servers `psql` trusts.
-/// Setting one is an error, because ignoring it could make us trust the wrong server.
-const REFUSED: [&str; 5] = [
-    "PGREQUIREAUTH",
-    "PGREQUIREPEER",
-    "PGSERVICE",
-    "PGSSLCRL",
-    "PGSSLCRLDIR",
+const TLS_VERSIONS: [&str; 4] = ["TLSv1", "TLSv1.1", "TLSv1.2", "TLSv1.3"];
+/// The parameters of libpq that we do not implement, and that cannot make a connection safer.
+const IGNORED: [&str; 15] = [
+    "client_encoding",
+    "fallback_application_name",
+    "gssdelegation",
+    "gsslib",
+    "keepalives",
+    "keepalives_count",
+    "keepalives_idle",
+    "keepalives_interval",
+    "krbsrvname",
+    "load_balance_hosts",
+    "max_protocol_version",
+    "replication",
+    "sslcompression",
+    "sslkeylogfile",
+    "tcp_user_timeout",
 ];
+/// The parameters that we do not implement, and that restrict trust or change where `psql`
+/// connects. Each comes with its environment variable, and the values that are safe to ignore.
+const REFUSED: [(&str, &str, &[&str]); 8] = [
+    ("gssencmode", "PGGSSENCMODE", &["disable", "prefer"]),
+    ("min_protocol_version", "PGMINPROTOCOLVERSION", &["3.0"]),
+    ("require_auth", "PGREQUIREAUTH", &[]),
+    ("requirepeer", "PGREQUIREPEER", &[]),
+    ("service", "PGSERVICE", &[]),
+    ("sslcrl", "PGSSLCRL", &[]),
+    ("sslcrldir", "PGSSLCRLDIR", &[]),
+    ("sslnegotiation", "PGSSLNEGOTIATION", &["postgres"]),
+];
+/// The server settings that libpq takes from the environment, and that can affect `--where`.
+const SETTINGS: [(&str, &str); 2] = [("datestyle", "PGDATESTYLE"), ("timezone", "PGTZ")];
 /// The directories to search for the server's socket: Debian's, and then PostgreSQL's default.
 const SOCKETS: [&str; 2] = ["/var/run/postgresql", "/tmp"];
 const PORT: u16 = 5432;
@@ -95,7 +109,10 @@ pub struct Address {
     given: BTreeMap<String, String>,
     home: PathBuf,
     pub(crate) user: String,
+    /// The port of the first host.
     pub(super) port: u16,
+    /// The port of each host.
+    ports: Vec<u16>,
     pub(super) tls: Tls,
     pub(super) limit: Duration,
 }
@@ -112,14 +129,15 @@ impl Address {
             Some(("postgres" | "postgresql", rest)) => of_url(rest)?,
             _ if text.contains('=') => of_pairs(text)?,
             Some(_) => return Err("a URL must start with postgres://".into()),
+            None if text.is_empty() => BTreeMap::new(),
             None => [("dbname".into(), text.into())].into(),
         };
-        given.retain(|_, value| !value.is_empty());
-        for (key, harmless) in IGNORED {
-            let is_harmless = |value: &str| harmless == ["*"] || harmless.contains(&value);
-            if given.remove(key).is_some_and(|value| !is_harmless(&value)) {
+        given.retain(|key, _| !IGNORED.contains(&&key[..]));
+        for (key, name, harmless) in REFUSED {
+            let value = given.remove(key).or_else(|| variable(name));
+            if value.is_some_and(|it| !it.is_empty() && !harmless.contains(&&it[..])) {
                 return Err(format!(
-                    "this value of the parameter {key} is not supported"
+                    "this value of the parameter {key} or the variable {name} is not supported"
                 ));
             }
         }
@@ -127,7 +145,10 @@ impl Address {
         for (key, required, optional) in [("ssl", "true", None), ("requiressl", "1", Some("0"))] {
             match given.remove(key).as_deref() {
                 Some(value) if value == required => {
-                    given.entry("sslmode".into()).or_insert("require".into());
+                    let mode = given.entry("sslmode".into()).or_default();
+                    if !mode.starts_with("verify") {
+                        *mode = "require".into();
+                    }
                 }
                 value if value.is_none() || value == optional => {}
                 _ => return Err(format!("use sslmode instead of the parameter {key}")),
@@ -140,22 +161,23 @@ impl Address {
                 "unsupported parameter; the supported ones are: {known}"
             ));
         }
-        if let Some(name) = REFUSED.iter().find(|name| variable(name).is_some()) {
-            return Err(format!("{name} is set, but is not supported"));
-        }
-        for (key, name) in KEYS {
+        for (key, name) in KEYS.into_iter().chain(SETTINGS) {
             if let Some(value) = variable(name).filter(|value| !value.is_empty()) {
                 given.entry(key.into()).or_insert(value);
             }
         }
-        Self::of(given, variable("HOME").unwrap_or_default().into())
+        if variable("PGREQUIRESSL").is_some_and(|it| it.starts_with('1')) {
+            given.entry("sslmode".into()).or_insert("require".into());
+        }
+        // As in libpq, an empty value overrides the variable, and then stands for the default.
+        given
+            .retain(|key, value| !value.is_empty() || key == "sslmode" || key == "channel_binding");
+        // A service often has no HOME, and libpq then asks the user database too.
+        Self::of(given, std::env::home_dir().unwrap_or_default())
     }
 
     fn of(given: BTreeMap<String, String>, home: PathBuf) -> Result<Self, String> {
         let get = |key: &str| given.get(key).map(String::as_str);
-        if get("host").is_some_and(|host| host.contains(',')) {
-            return Err("multiple hosts are not supported".into());
-        }
         let tls = match get("sslmode") {
             None if get("sslrootcert") == Some("system") => Tls::VerifyFull,
             Some("disable") => Tls::Disable,
@@ -172,18 +194,23 @@ impl Address {
         if get("sslrootcert") == Some("system") && tls != Tls::VerifyFull {
             return Err("sslrootcert=system requires sslmode=verify-full".into());
         }
-        if get("channel_binding").is_some_and(|it| !["disable", "prefer", "require"].contains(&it))
-        {
-            return Err("channel_binding must be disable, prefer or require".into());
+        if tls == Tls::VerifyFull && get("hostaddr").is_some() && get("host").is_none() {
+            return Err("sslmode=verify-full requires host in addition to hostaddr".into());
+        }
+        for (key, values) in CHOICES {
+            if get(key).is_some_and(|it| !values.contains(&it)) {
+                return Err(format!("{key} must be one of: {}", values.join(", ")));
+            }
         }
         let seconds = get("connect_timeout").map(str::parse).transpose();
         let seconds = seconds.or(Err("connect_timeout must be a number of seconds"))?;
-        let port = get("port").map_or(Ok(PORT), str::parse);
+        let ports = ports(&given)?;
         let user = get("user").map(str::to_owned);
         let user = user.or_else(|| whoami::username().ok());
         Ok(Self {
             user: user.ok_or("cannot determine the current user name; specify a user")?,
-            port: port.or(Err("the port must be a number up to 65535"))?,
+            port: ports[0],
+            ports,
             limit: (seconds.filter(|it| *it > 0)).map_or(CONNECT_WITHIN, Duration::from_secs),
             tls,
             given,
@@ -193,6 +220,27 @@ impl Address {
 
     pub(crate) fn get(&self, key: &str) -> Option<&str> {
         self.given.get(key).map(String::as_str)
+    }
+
+    /// Returns an address for each of the hosts, in their order.
+    pub(super) fn servers(&self) -> impl Iterator<Item = Self> {
+        self.ports.iter().enumerate().map(|(place, port)| {
+            let mut server = self.clone();
+            (server.port, server.ports) = (*port, vec![*port]);
+            for key in ["host", "hostaddr"] {
+                let list = server.given.remove(key).unwrap_or_default();
+                let own = list.split(',').nth(place).filter(|it| !it.is_empty());
+                server.given.extend(own.map(|it| (key.into(), it.into())));
+            }
+            server
+        })
+    }
+
+    /// Returns whether `version`, which is one of [`TLS_VERSIONS`], may be used.
+    pub(super) fn allows_tls_version(&self, version: &str) -> bool {
+        let least = self.get("ssl_min_protocol_version").unwrap_or(version);
+        let most = self.get("ssl_max_protocol_version").unwrap_or(version);
+        (least..=most).contains(&version)
     }
 
     /// Returns the name of the database.
@@ -207,8 +255,18 @@ impl Address {
             (Some(_), _) => None,
             (None, Some(host)) => host.starts_with('/').then(|| inside(host)),
             (None, None) => {
-                let found = SOCKETS.map(inside).into_iter().find(|path| path.exists());
-                Some(found.unwrap_or_else(|| inside(SOCKETS[0])))
+                // Anyone can create a socket in /tmp. If this system keeps its sockets elsewhere,
+                // `psql` would not look there, so we accept only one of our own user.
+                let [usual, temporary] = SOCKETS.map(inside);
+                let is_trusted = temporary.symlink_metadata().is_ok_and(|it| {
+                    it.uid() == rustix::process::geteuid().as_raw()
+                        || !Path::new(SOCKETS[0]).exists()
+                });
+                Some(if is_trusted && !usual.exists() {
+                    temporary
+                } else {
+                    usual
+                })
             }
         }
     }
@@ -242,6 +300,33 @@ impl Address {
     }
 }
 
+/// Returns the port of each host. A single port applies to all hosts.
+fn ports(given: &BTreeMap<String, String>) -> Result<Vec<u16>, &'static str> {
+    let count = |key: &str| given.get(key).map(|list| list.split(',').count());
+    let hosts = count("host").or(count("hostaddr")).unwrap_or(1);
+    if count("hostaddr").is_some_and(|it| it != hosts) {
+        return Err("host and hostaddr must list the same number of servers");
+    }
+    if count("port").is_some_and(|it| it != 1 && it != hosts) {
+        return Err("give one port, or one for each host");
+    }
+    let listed = given.get("port").map_or("", String::as_str).split(',');
+    let read = |port: &str| match port {
+        "" => Ok(PORT),
+        _ => port
+            .parse()
+            .or(Err("the port must be a number up to 65535")),
+    };
+    listed.cycle().take(hosts).map(read).collect()
+}
+
+fn host_and_port(server: &str) -> (&str, &str) {
+    match server.strip_prefix('[').and_then(|it| it.split_once(']')) {
+        Some((host, port)) => (host, port.trim_start_matches(':')),
+        None => server.split_once(':').unwrap_or((server, "")),
+    }
+}
+
 /// Parses the part of a URL that follows `postgres://`.
 fn of_url(rest: &str) -> Result<BTreeMap<String, String>, String> {
     // Split off the login first, because a password may contain `?`. It cannot contain `/`.
@@ -252,15 +337,14 @@ fn of_url(rest: &str) -> Result<BTreeMap<String, String>, String> {
     let (user, password) = login.split_once(':').unwrap_or((login, ""));
     let (rest, query) = rest.split_once('?').unwrap_or((rest, ""));
     let (server, database) = rest.split_once('/').unwrap_or((rest, ""));
-    let (host, port) = match server.strip_prefix('[').and_then(|it| it.split_once(']')) {
-        Some((host, port)) => (host, port.trim_start_matches(':')),
-        None => server.split_once(':').unwrap_or((server, "")),
-    };
+    let (hosts, ports): (Vec<_>, Vec<_>) = server.split(',').map(host_and_port).unzip();
+    let (host, port) = (&hosts.join(",")[..], &ports.join(",")[..]);
     if server.contains('@') || database.contains('@') {
         return Err("in a URL's password, write @ as %40 and / as %2F".into());
     }
     let mut pairs = vec![("user", user), ("password", password), ("host", host)];
     pairs.extend([("port", port), ("dbname", database)]);
+    pairs.retain(|(_, value)| !value.is_empty());
     for pair in query.split('&').filter(|pair| !pair.is_empty()) {
         pairs.push(pair.split_once('=').ok_or("a parameter has no =")?);
     }
@@ -366,7 +450,7 @@ mod tests {
             "postgres://u:secret@db:port/erp",
             "postgres://u:sec@ret@db/erp",
             "postgres://u:sec/ret@db/erp",
-            "postgres://u:secret@a,b/erp",
+            "postgres://u:secret@a,b/erp?port=1,2,3",
             "postgres://u:secret@db/erp?sslmode=verify",
             "postgres://u:secret@db/erp?sslcrl=file",
             "password=my secret host=db",
@@ -390,11 +474,60 @@ mod tests {
             ),
             ("requiressl=1 load_balance_hosts=random", Some(Tls::Require)),
             ("gssencmode=require", None),
-            ("ssl_min_protocol_version=TLSv1.3", None),
+            ("ssl_min_protocol_version=TLSv1.4", None),
+            ("sslmode=disable requiressl=1", Some(Tls::Require)),
+            ("sslmode=''", None),
+            ("sslmode=verify-full hostaddr=127.0.0.1", None),
             ("require_auth=scram-sha-256", None),
             ("sslcertmode=require", None),
         ] {
             assert_eq!(read(parameters).ok().map(|it| it.tls), want, "{parameters}");
+        }
+    }
+
+    #[test]
+    fn a_variable_that_restricts_trust_is_honoured_or_refused() {
+        for (text, name, value, want) in [
+            ("erp", "PGREQUIRESSL", "1", Some(Tls::Require)),
+            ("sslmode=disable", "PGREQUIRESSL", "1", Some(Tls::Disable)),
+            ("erp", "PGGSSENCMODE", "require", None),
+            (
+                "gssencmode=disable",
+                "PGGSSENCMODE",
+                "require",
+                Some(Tls::Prefer),
+            ),
+            ("erp", "PGSSLCERTMODE", "require", None),
+            ("erp", "PGSSLNEGOTIATION", "direct", None),
+            ("erp", "PGMINPROTOCOLVERSION", "3.2", None),
+            ("erp", "PGREQUIREPEER", "postgres", None),
+            ("erp", "PGSSLCRLDIR", "lists", None),
+            ("erp", "PGSSLROOTCERT", "system", Some(Tls::VerifyFull)),
+            (
+                "sslrootcert=''",
+                "PGSSLROOTCERT",
+                "system",
+                Some(Tls::Prefer),
+            ),
+        ] {
+            let address = Address::with(text, |it| (it == name).then(|| value.into()));
+            assert_eq!(address.ok().map(|it| it.tls), want, "{text} {name}");
+        }
+    }
+
+    #[test]
+    fn each_of_several_hosts_gets_its_port() {
+        for (text, want) in [
+            ("postgres://a:1,[::1]:2,c/erp", "a 1, ::1 2, c 5432"),
+            ("host=a,b", "a 6000, b 6000"),
+            ("host=a,,/run port=1,2,", "a 1, localhost 2, /run 5432"),
+            ("hostaddr=127.0.0.1,::1 port=7", "127.0.0.1 7, ::1 7"),
+        ] {
+            let address = read(text).expect(text);
+            let servers = address
+                .servers()
+                .map(|it| format!("{} {}", it.host(), it.port));
+            assert_eq!(Vec::from_iter(servers).join(", "), want);
         }
     }
 
@@ -429,7 +562,7 @@ mod tests {
         }
 
         #[test]
-        fn no_text_makes_it_panic(text in "(postgres://)?[a@/:?&=%'\\\\\\[\\] é]{0,12}") {
+        fn no_text_makes_it_panic(text in "(postgres://)?[a,@/:?&=%'\\\\\\[\\] é]{0,12}") {
             prop_assert!(read(&text).err().is_none_or(|why| !why.is_empty()));
         }
     }

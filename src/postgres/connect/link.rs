@@ -4,8 +4,10 @@
 //! servers. See "SSL Session Encryption" in the PostgreSQL manual.
 
 use std::io;
+use std::net::Ipv4Addr;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll};
 
 use bytes::BytesMut;
@@ -23,7 +25,7 @@ use super::tls;
 /// The idle time before the first TCP keepalive probe, and the interval between probes.
 const KEEPALIVE_SECONDS: u64 = 10;
 
-trait Socket: AsyncRead + AsyncWrite + Send + Unpin {}
+pub(super) trait Socket: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Socket for T {}
 
 /// A byte stream to one server.
@@ -31,6 +33,8 @@ pub(crate) struct Link {
     socket: Box<dyn Socket>,
     /// The `tls-server-end-point` data for SCRAM channel binding, or `None` without TLS.
     pub(crate) end_point: Option<Vec<u8>>,
+    /// The number of completed reads and writes, which shows whether the link makes progress.
+    pub(super) transfers: Arc<AtomicU64>,
 }
 
 impl Link {
@@ -55,32 +59,43 @@ impl Link {
             b'N' => "the server does not support TLS".into(),
             _ => return Err(Halt::passing("the database is not accepting connections")),
         };
-        match address.tls {
-            Tls::Disable | Tls::Prefer => Ok(Self::plain(dial(address).await?)),
-            Tls::Require | Tls::VerifyCa | Tls::VerifyFull => Err(Halt::stop(
-                format!("{}: {refused}", address.host()),
-                "check sslmode and sslrootcert. The server's certificate must be X.509 version 3, \
-                 and for verify-full it must list the host as a subject alternative name",
-            )),
-        }
+        // Unlike libpq, we do not try again without TLS, because we may have failed on a
+        // certificate or an algorithm with which `psql` gets an encrypted connection.
+        Err(Halt::stop(
+            format!("{}: {refused}", address.host()),
+            "check sslmode and sslrootcert. To be verified, the server's certificate must be X.509 \
+             version 3, and for verify-full it must list the host as a subject alternative name",
+        ))
     }
 
-    fn plain(socket: impl Socket + 'static) -> Self {
+    fn count<T>(&self, transfer: Poll<T>) -> Poll<T> {
+        let count = transfer.is_ready().into();
+        self.transfers.fetch_add(count, Ordering::Relaxed);
+        transfer
+    }
+
+    pub(super) fn plain(socket: impl Socket + 'static) -> Self {
         Self {
             socket: Box::new(socket),
             end_point: None,
+            transfers: Arc::default(),
         }
     }
 
     /// Performs the TLS handshake. The inner error says why TLS could not be negotiated.
     async fn secure(socket: TcpStream, address: &Address) -> Result<Result<Self, String>, Halt> {
-        let Ok(name) = ServerName::try_from(address.host().to_owned()) else {
+        // Only verify-full needs the name. An IP address in its place is not sent to the server.
+        let unnamed = (address.tls < Tls::VerifyFull).then(|| Ipv4Addr::UNSPECIFIED.into());
+        let name = ServerName::try_from(address.host().to_owned()).ok();
+        let Some(name) = name.or(unnamed) else {
             return Ok(Err(
                 "the host is not a valid name for a certificate; use a DNS name or an IP address"
                     .into(),
             ));
         };
-        let connector = TlsConnector::from(Arc::new(tls::config(address)?));
+        let mut config = tls::config(address)?;
+        config.enable_sni = address.get("sslsni").is_none_or(|it| it.starts_with('1'));
+        let connector = TlsConnector::from(Arc::new(config));
         let stream = match connector.connect(name, socket).await {
             Ok(stream) => stream,
             Err(why) if why.kind() == io::ErrorKind::InvalidData => {
@@ -95,7 +110,7 @@ impl Link {
             .and_then(<[_]>::first);
         Ok(Ok(Self {
             end_point: own.and_then(|own| tls::end_point(own)),
-            socket: Box::new(stream),
+            ..Self::plain(stream)
         }))
     }
 }
@@ -152,7 +167,8 @@ impl AsyncRead for Link {
         context: &mut Context<'_>,
         into: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.socket).poll_read(context, into)
+        let transfer = Pin::new(&mut self.socket).poll_read(context, into);
+        self.count(transfer)
     }
 }
 
@@ -162,7 +178,8 @@ impl AsyncWrite for Link {
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.socket).poll_write(context, bytes)
+        let transfer = Pin::new(&mut self.socket).poll_write(context, bytes);
+        self.count(transfer)
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {

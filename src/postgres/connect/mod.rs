@@ -6,13 +6,23 @@
 
 mod address;
 mod link;
+mod pooler;
 mod tls;
+mod watchdog;
 
+use std::ops::Deref;
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::time::Duration;
+
+use futures_util::FutureExt;
 use postgres_protocol::escape::escape_identifier;
-use tokio::time::timeout;
+use tokio::sync::oneshot;
+use tokio::task::{AbortHandle, JoinSet};
+use tokio::time::{sleep, timeout};
 use tokio_postgres::config::{ChannelBinding, SslMode, SslNegotiation};
 use tokio_postgres::types::Type;
-use tokio_postgres::{Client, Config};
+use tokio_postgres::{Client, Config, SimpleQueryMessage};
 
 pub use self::address::Address;
 pub(super) use self::link::Link;
@@ -31,6 +41,47 @@ pub(super) const SETTINGS: &str = "\
     SELECT set_config(name, '0', false) FROM pg_settings
     WHERE name IN ('idle_session_timeout', 'transaction_timeout')";
 
+/// How long a dropped connection may wait for outstanding responses, which may never arrive.
+const CLOSE_WITHIN: Duration = Duration::from_secs(1);
+
+/// What a session needs from its server.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Access {
+    /// A single check, which can also run on a standby.
+    Read,
+    /// Lasting work on the primary.
+    Write,
+}
+
+/// An SQL session, which ends when it is dropped.
+pub(super) struct Session {
+    connection: Arc<Connection>,
+    /// The address, with only the host that was chosen.
+    pub(super) address: Address,
+    /// Whether the connection goes through a pooler in session mode or a similar proxy.
+    pub(super) is_proxied: bool,
+    _watchdog: JoinSet<()>,
+}
+
+/// An authenticated connection.
+struct Connection {
+    client: Client,
+    /// The task that owns the socket.
+    task: AbortHandle,
+    /// See [`Link::transfers`].
+    transfers: Arc<AtomicU64>,
+    /// Dropping this starts [`CLOSE_WITHIN`].
+    _closing: oneshot::Sender<()>,
+}
+
+impl Deref for Session {
+    type Target = Client;
+
+    fn deref(&self) -> &Client {
+        &self.connection.client
+    }
+}
+
 /// Returns the name under which our sessions appear in `pg_stat_activity`.
 pub(super) fn application(address: &Address) -> &str {
     address.get("application_name").unwrap_or("consortium")
@@ -45,8 +96,98 @@ pub(super) async fn in_time<T>(
     opened.unwrap_or_else(|_| Err(Halt::passing("timed out while connecting to the database")))
 }
 
-/// Opens an SQL session, which ends when the client is dropped.
-pub(super) async fn session(address: &Address) -> Result<Client, Halt> {
+/// Opens a session with the first of the address's hosts that is available and has the right role.
+pub(super) async fn session(address: &Address, access: Access) -> Result<Session, Halt> {
+    let wanted = address.get("target_session_attrs");
+    if access == Access::Write && matches!(wanted, Some("standby" | "read-only")) {
+        return Err(Halt::stop(
+            "target_session_attrs excludes the primary server, which this command needs",
+            "set it to primary or read-write, or omit it",
+        ));
+    }
+    let mut reasons = Vec::new();
+    for server in address.servers() {
+        match session_with(server, access).await {
+            Err(Halt::Passing(why)) => reasons.push(why),
+            outcome => return outcome,
+        }
+    }
+    Err(Halt::Passing(reasons.join("; ")))
+}
+
+async fn session_with(address: Address, access: Access) -> Result<Session, Halt> {
+    let opening = in_time(&address, async {
+        let connection = connect(&address).await??;
+        let role = "SELECT CASE WHEN pg_catalog.pg_is_in_recovery() THEN 'standby' \
+            WHEN pg_catalog.current_setting('transaction_read_only')::bool THEN 'read-only' END";
+        let role = match &text_of(&connection.client, role).await?[..] {
+            "standby" => Role::Standby,
+            "read-only" => Role::ReadOnlyPrimary,
+            _ => Role::Primary,
+        };
+        if let Some(why) = role.objection(access, address.get("target_session_attrs")) {
+            let (host, port) = (address.host(), address.port);
+            return Err(Halt::passing(format!("the server at {host}:{port} {why}")));
+        }
+        Ok((pooler::process_id(&connection.client).await?, connection))
+    });
+    let (process, connection) = opening.await?;
+    let is_proxied = pooler::check(&address, &connection.client, process).await?;
+    let backend = watchdog::BACKEND;
+    let set_up =
+        format!("{SETTINGS}; SELECT {backend} FROM pg_stat_activity WHERE pid = {process}");
+    let backend = in_time(&address, text_of(&connection.client, &set_up)).await?;
+    let (connection, mut watchdog) = (Arc::new(connection), JoinSet::new());
+    // A check reads its rows only as fast as the ledger responds, which would look like silence.
+    if access == Access::Write {
+        watchdog.spawn(watchdog::watch(
+            address.clone(),
+            connection.clone(),
+            backend,
+        ));
+    }
+    Ok(Session {
+        connection,
+        address,
+        is_proxied,
+        _watchdog: watchdog,
+    })
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Role {
+    Primary,
+    /// The sessions of this primary are read-only by default.
+    ReadOnlyPrimary,
+    Standby,
+}
+
+impl Role {
+    /// Returns why such a server is unsuitable. `wanted` is the value of `target_session_attrs`.
+    fn objection(self, access: Access, wanted: Option<&str>) -> Option<&'static str> {
+        match (self, access, wanted) {
+            (Self::Standby, Access::Write, _)
+            | (Self::Standby, _, Some("primary" | "read-write")) => Some("is a standby"),
+            (Self::ReadOnlyPrimary, _, Some("read-write")) => Some("is read-only"),
+            (Self::Primary | Self::ReadOnlyPrimary, _, Some("standby")) => Some("is not a standby"),
+            (Self::Primary, _, Some("read-only")) => Some("is not read-only"),
+            _ => None,
+        }
+    }
+}
+
+/// Returns the first value of the last row that `statements` select, or else an empty text.
+async fn text_of(client: &Client, statements: &str) -> Result<String, Halt> {
+    for message in client.simple_query(statements).await?.iter().rev() {
+        if let SimpleQueryMessage::Row(row) = message {
+            return Ok(row.get(0).unwrap_or_default().into());
+        }
+    }
+    Ok(String::new())
+}
+
+/// Connects to a single host. The inner error is that of the login.
+async fn connect(address: &Address) -> Result<Result<Connection, tokio_postgres::Error>, Halt> {
     let mut config = Config::new();
     config.user(&address.user).dbname(address.database());
     config.application_name(application(address));
@@ -63,15 +204,25 @@ pub(super) async fn session(address: &Address) -> Result<Client, Halt> {
     if let Some(options) = address.get("options") {
         config.options(options);
     }
-    in_time(address, async {
-        let link = Link::open(address).await?;
-        let (client, connection) = config.connect_raw(link, link::Opened).await?;
+    let link = Link::open(address).await?;
+    let transfers = link.transfers.clone();
+    let connected = config.connect_raw(link, link::Opened).await;
+    Ok(connected.map(|(client, socket)| {
+        let (closing, closed) = oneshot::channel();
         // If the connection fails, the next use of the client reports an error.
-        tokio::spawn(connection);
-        client.batch_execute(SETTINGS).await?;
-        Ok(client)
-    })
-    .await
+        let task = tokio::spawn(async {
+            tokio::select! {
+                _ = socket => {}
+                () = closed.then(|_| sleep(CLOSE_WITHIN)) => {}
+            }
+        });
+        Connection {
+            client,
+            task: task.abort_handle(),
+            transfers,
+            _closing: closing,
+        }
+    }))
 }
 
 /// Takes an advisory lock named after `what` for the rest of the session. Fails with a transient
@@ -96,4 +247,26 @@ pub(super) fn quoted(name: &str) -> String {
 /// Returns the quoted, schema-qualified name of a table.
 pub(super) fn qualified(schema: &str, table: &str) -> String {
     format!("{}.{}", quoted(schema), quoted(table))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_server_must_suit_both_the_command_and_target_session_attrs() {
+        let roles = [Role::Primary, Role::ReadOnlyPrimary, Role::Standby];
+        for (access, wanted, suitable) in [
+            (Access::Write, None, [true, true, false]),
+            (Access::Write, Some("any"), [true, true, false]),
+            (Access::Write, Some("read-write"), [true, false, false]),
+            (Access::Read, None, [true, true, true]),
+            (Access::Read, Some("primary"), [true, true, false]),
+            (Access::Read, Some("read-only"), [false, true, true]),
+            (Access::Read, Some("standby"), [false, false, true]),
+        ] {
+            let got = roles.map(|role| role.objection(access, wanted).is_none());
+            assert_eq!(got, suitable, "{access:?} {wanted:?}");
+        }
+    }
 }

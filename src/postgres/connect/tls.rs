@@ -4,6 +4,7 @@
 //! verifies the server's certificate only if a root certificate file exists.
 
 use std::fmt::Display;
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -13,10 +14,14 @@ use rustls::crypto::{self, WebPkiSupportedAlgorithms, ring};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
-use rustls::{ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
+use rustls::version::{TLS12, TLS13};
+use rustls::{
+    CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
+};
 use sha2::{Digest, Sha256, Sha384, Sha512};
-use x509_cert::der::Decode;
+use x509_cert::Certificate;
 use x509_cert::der::oid::db::rfc5912 as signed;
+use x509_cert::der::{Decode, Encode};
 
 use super::super::halt::Halt;
 use super::address::{Address, Tls};
@@ -25,20 +30,50 @@ use super::address::{Address, Tls};
 pub(super) fn config(address: &Address) -> Result<ClientConfig, Halt> {
     let provider = ring::default_provider();
     let vouching = vouching(address)?;
+    let revocations = address.file("sslcrl", ".postgresql/root.crl");
+    if let Some(path) = revocations.filter(|_| vouching.is_some()) {
+        return Err(Halt::stop(
+            format!(
+                "certificate revocation lists are not supported, but {} exists",
+                path.display()
+            ),
+            "run this command as a user without that file. To trust only the server's current \
+             certificate, give that certificate as sslrootcert",
+        ));
+    }
+    // As in OpenSSL, a chain must end at a self-signed certificate that is valid now.
+    let is_root = |it: &CertificateDer<'_>| {
+        read(it).is_ok_and(|it| {
+            it.tbs_certificate.issuer == it.tbs_certificate.subject
+                && check_validity(&it, UnixTime::now()).is_ok()
+        })
+    };
+    let (anchors, intermediates): (Vec<_>, _) =
+        vouching.iter().flatten().cloned().partition(is_root);
     let mut roots = RootCertStore::empty();
-    roots.add_parsable_certificates(vouching.iter().flatten().cloned());
+    roots.add_parsable_certificates(anchors);
     let trust = Trust {
         vouching,
         roots,
+        intermediates,
         checks_name: address.tls == Tls::VerifyFull,
         algorithms: provider.signature_verification_algorithms,
     };
+    let versions = [("TLSv1.2", &TLS12), ("TLSv1.3", &TLS13)].into_iter();
+    let versions = versions.filter(|(name, _)| address.allows_tls_version(name));
+    let versions: Vec<_> = versions.map(|(_, version)| version).collect();
     let builder = ClientConfig::builder_with_provider(Arc::new(provider))
-        .with_safe_default_protocol_versions()
-        .expect("the ring provider must support the default TLS versions")
+        .with_protocol_versions(&versions)
+        .map_err(|_| {
+            Halt::stop(
+                "neither TLS 1.2 nor TLS 1.3 is allowed",
+                "check ssl_min_protocol_version and ssl_max_protocol_version",
+            )
+        })?
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(trust));
-    let Some(chain) = address.file("sslcert", ".postgresql/postgresql.crt") else {
+    let chain = address.file("sslcert", ".postgresql/postgresql.crt");
+    let Some(chain) = chain.filter(|_| address.get("sslcertmode") != Some("disable")) else {
         return Ok(builder.with_no_client_auth());
     };
     let path = address.file("sslkey", ".postgresql/postgresql.key");
@@ -48,6 +83,14 @@ pub(super) fn config(address: &Address) -> Result<ClientConfig, Halt> {
             "the certificate's private key is missing; set sslkey",
         )
     })?;
+    let file = path.metadata().map_err(|why| unusable(&path, why))?;
+    let forbidden = if file.uid() == 0 { 0o037 } else { 0o077 };
+    if file.mode() & forbidden != 0 {
+        return Err(Halt::stop(
+            format!("other users have access to the key {}", path.display()),
+            "give it the permissions 0600, or 0640 if root owns it",
+        ));
+    }
     let key = PrivateKeyDer::from_pem_file(&path).map_err(|why| unusable(&path, why))?;
     let config = builder.with_client_auth_cert(certificates(&chain)?, key);
     config.map_err(|why| unusable(&path, why))
@@ -78,6 +121,23 @@ fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, Halt> {
     }
 }
 
+/// Parses a certificate of any X.509 version. `rustls` itself reads only version 3, but the recipe
+/// in the PostgreSQL manual can produce version 1.
+fn read(certificate: &[u8]) -> Result<Certificate, CertificateError> {
+    Certificate::from_der(certificate).or(Err(CertificateError::BadEncoding))
+}
+
+fn check_validity(certificate: &Certificate, now: UnixTime) -> Result<(), CertificateError> {
+    let validity = certificate.tbs_certificate.validity;
+    if now.as_secs() < validity.not_before.to_unix_duration().as_secs() {
+        Err(CertificateError::NotValidYet)
+    } else if now.as_secs() > validity.not_after.to_unix_duration().as_secs() {
+        Err(CertificateError::Expired)
+    } else {
+        Ok(())
+    }
+}
+
 fn unusable(path: &Path, why: impl Display) -> Halt {
     let next =
         "sslrootcert, sslcert and sslkey must be PEM files, and the key must not have a passphrase";
@@ -87,7 +147,7 @@ fn unusable(path: &Path, why: impl Display) -> Halt {
 /// Returns the `tls-server-end-point` channel binding (RFC 5929). This is a hash of the
 /// certificate, computed with the hash function that the certificate's signature uses.
 pub(super) fn end_point(certificate: &[u8]) -> Option<Vec<u8>> {
-    let read = x509_cert::Certificate::from_der(certificate).ok()?;
+    let read = Certificate::from_der(certificate).ok()?;
     match read.signature_algorithm.oid {
         signed::SHA_1_WITH_RSA_ENCRYPTION
         | signed::SHA_256_WITH_RSA_ENCRYPTION
@@ -106,6 +166,7 @@ pub(super) fn end_point(certificate: &[u8]) -> Option<Vec<u8>> {
 struct Trust {
     vouching: Option<Vec<CertificateDer<'static>>>,
     roots: RootCertStore,
+    intermediates: Vec<CertificateDer<'static>>,
     checks_name: bool,
     algorithms: WebPkiSupportedAlgorithms,
 }
@@ -123,13 +184,15 @@ impl ServerCertVerifier for Trust {
             return Ok(ServerCertVerified::assertion());
         };
         let parsed = ParsedCertificate::try_from(own)?;
-        // A self-signed certificate is trusted if it is itself in the root certificate file.
-        if !vouching.iter().any(|known| known == own) {
+        // A certificate is trusted if it is itself in the root certificate file.
+        if vouching.iter().any(|known| known == own) {
+            check_validity(&read(own)?, now)?;
+        } else {
             let algorithms = self.algorithms.all;
             verify_server_cert_signed_by_trust_anchor(
                 &parsed,
                 &self.roots,
-                chain,
+                &[chain, &self.intermediates].concat(),
                 now,
                 algorithms,
             )?;
@@ -146,7 +209,22 @@ impl ServerCertVerifier for Trust {
         own: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        crypto::verify_tls12_signature(message, own, signed, &self.algorithms)
+        if ParsedCertificate::try_from(own).is_ok() {
+            return crypto::verify_tls12_signature(message, own, signed, &self.algorithms);
+        }
+        let key = read(own)?.tbs_certificate.subject_public_key_info;
+        let key = key.subject_public_key.raw_bytes();
+        let schemes = self.algorithms.mapping.iter();
+        let schemes = schemes.filter(|(scheme, _)| *scheme == signed.scheme);
+        let mut algorithms = schemes.flat_map(|(_, algorithms)| *algorithms);
+        if algorithms.any(|it| {
+            it.verify_signature(key, message, signed.signature())
+                .is_ok()
+        }) {
+            Ok(HandshakeSignatureValid::assertion())
+        } else {
+            Err(CertificateError::BadSignature.into())
+        }
     }
 
     fn verify_tls13_signature(
@@ -155,7 +233,12 @@ impl ServerCertVerifier for Trust {
         own: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        crypto::verify_tls13_signature(message, own, signed, &self.algorithms)
+        if ParsedCertificate::try_from(own).is_ok() {
+            return crypto::verify_tls13_signature(message, own, signed, &self.algorithms);
+        }
+        let key = read(own)?.tbs_certificate.subject_public_key_info.to_der();
+        let key = key.or(Err(CertificateError::BadEncoding))?.into();
+        crypto::verify_tls13_signature_with_raw_key(message, &key, signed, &self.algorithms)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {

@@ -119,6 +119,7 @@ pub(super) type Types = BTreeMap<TypeId, TypeDefinition>;
 pub(super) struct Catalog {
     definitions: Statement,
     types: Statement,
+    dependencies: Statement,
 }
 
 impl Catalog {
@@ -126,6 +127,7 @@ impl Catalog {
         Ok(Self {
             definitions: client.prepare(include_str!("definitions.sql")).await?,
             types: client.prepare(include_str!("types.sql")).await?,
+            dependencies: client.prepare(include_str!("dependencies.sql")).await?,
         })
     }
 
@@ -147,6 +149,21 @@ impl Catalog {
         };
         let rows = client.query(&self.definitions, &[&oids]).await?;
         rows.iter().map(read).collect()
+    }
+
+    /// Returns a digest of the user-defined functions and types that `condition` may use on
+    /// `columns`, if there are any.
+    pub(super) async fn dependencies(
+        &self,
+        client: &Client,
+        condition: &str,
+        columns: &[Attribute],
+    ) -> Result<Option<String>, Halt> {
+        let types: Vec<u32> = columns.iter().map(|it| it.kind.type_oid).collect();
+        let row = client
+            .query_one(&self.dependencies, &[&condition, &types])
+            .await?;
+        Ok(row.get(0))
     }
 
     /// Returns the definition of each of `kinds`.
@@ -175,6 +192,15 @@ impl Catalog {
 }
 
 impl Definition {
+    pub(super) fn column(&self, number: i16) -> Option<&Attribute> {
+        self.columns.iter().find(|it| it.number == number)
+    }
+
+    /// Returns the table's schema and name.
+    pub(super) fn full_name(&self) -> (String, String) {
+        (self.schema.clone(), self.name.clone())
+    }
+
     /// Returns the table itself, as opposed to its partitions.
     pub(super) fn root(&self) -> &Part {
         &self.parts[0]

@@ -22,9 +22,6 @@ use super::rows::{Shape, digest};
 use super::screen::{Ruling, Screen};
 use super::table::{SourceColumn, published};
 
-/// How often we check whether a transaction has become visible, which takes about a second.
-const VISIBILITY_ATTEMPTS: u32 = 50;
-
 /// A table as the stream last described it.
 pub(super) struct Relation {
     attributes: Vec<pgoutput::Attribute>,
@@ -96,7 +93,7 @@ impl Follower<'_> {
         stream: &Replication,
     ) -> Result<(), Halt> {
         let (oid, mut old, mut new) = match change {
-            Change::Truncate(oids) => return self.truncate(&oids, xid).await,
+            Change::Truncate(oids) => return self.truncate(&oids).await,
             Change::Insert(oid, new) => (oid, None, Some(new)),
             Change::Delete(oid, old) => (oid, Some(old), None),
             Change::Update(oid, old, new) => {
@@ -106,7 +103,7 @@ impl Follower<'_> {
         if let Some(partition) = described.filter(|it| *it != oid) {
             self.on_partition(oid, partition).await?;
         }
-        let Some(table) = self.followed(oid, xid).await? else {
+        let Some(table) = self.followed(oid).await? else {
             return Ok(());
         };
         let Shape {
@@ -120,7 +117,7 @@ impl Follower<'_> {
         if let Some(screen) = &table.screen {
             old = old.map(|old| screen.project(&old));
             if let Some(row) = new.take() {
-                match screen.judge(&self.source.client, &row, stream).await? {
+                match screen.judge(self.source, &row, stream).await? {
                     Ruling::Included => new = Some(screen.project(&row)),
                     // If the old row was included, it is deleted below.
                     Ruling::Excluded => {}
@@ -270,9 +267,9 @@ impl Follower<'_> {
 
     /// Deletes each row of the truncated tables from the ledger individually, so that no proof can
     /// still show one of them as present.
-    async fn truncate(&mut self, oids: &[u32], xid: u32) -> Result<(), Halt> {
+    async fn truncate(&mut self, oids: &[u32]) -> Result<(), Halt> {
         for oid in oids {
-            let Some(table) = self.followed(*oid, xid).await? else {
+            let Some(table) = self.followed(*oid).await? else {
                 continue;
             };
             let name = &table.shape.name;
@@ -290,7 +287,7 @@ impl Follower<'_> {
     }
 
     /// Returns how the changes of the table `oid` are shared, or `None` if they are skipped.
-    async fn followed(&mut self, oid: u32, xid: u32) -> Result<Option<Rc<Followed>>, Halt> {
+    async fn followed(&mut self, oid: u32) -> Result<Option<Rc<Followed>>, Halt> {
         let Some(relation) = self.relations.get(&oid) else {
             return Ok(None);
         };
@@ -299,7 +296,7 @@ impl Follower<'_> {
             Handling::Skipped => Ok(None),
             Handling::Undecided => {
                 let attributes = relation.attributes.clone();
-                let table = self.adopt(oid, &attributes, xid).await?.map(Rc::new);
+                let table = self.adopt(oid, &attributes).await?.map(Rc::new);
                 let handling = table.clone().map_or(Handling::Skipped, Handling::Followed);
                 let relation = Relation {
                     attributes,
@@ -316,7 +313,6 @@ impl Follower<'_> {
         &mut self,
         oid: u32,
         attributes: &[pgoutput::Attribute],
-        xid: u32,
     ) -> Result<Option<Followed>, Halt> {
         let mut entries = self.entries.iter();
         let found = entries.find(|(_, entry)| entry.origin.oid == oid && entry.is_live());
@@ -334,7 +330,7 @@ impl Follower<'_> {
             numbers,
             is_certain,
             restricted,
-        } = self.match_columns(&old, attributes, xid).await?;
+        } = self.match_columns(&old, attributes).await?;
         let (screen, streamed) = restricted.unzip();
         let describe = |(it, number): (&pgoutput::Attribute, i16)| Attribute {
             number,
@@ -382,28 +378,18 @@ impl Follower<'_> {
         }))
     }
 
-    /// Finds out which columns of `entry` the transaction `xid` has described as `attributes`.
+    /// Finds out which columns of `entry` the stream has described as `attributes`.
     async fn match_columns(
         &self,
         entry: &Entry,
         attributes: &[pgoutput::Attribute],
-        xid: u32,
     ) -> Result<Matched, Halt> {
         let (source, oid) = (self.source, entry.origin.oid);
         let table = self.selection.table(oid).filter(|it| it.flaw.is_none());
         let binding = table.and_then(|it| it.binding.as_ref());
         let names: Vec<&str> = attributes.iter().map(|it| &it.name[..]).collect();
-        // The catalog shows new columns only once the transaction is visible. If the columns look
-        // unchanged, we do not hold up the stream for long, and compare the table instead.
-        let looks_unchanged = entry.schema.columns.iter().map(|it| &it.name).eq(&names)
-            || entry.streamed_count() == names.len();
-        let attempts = if looks_unchanged {
-            VISIBILITY_ATTEMPTS
-        } else {
-            u32::MAX
-        };
         let mut matched = Matched {
-            is_certain: source.becomes_visible(xid, attempts).await?,
+            is_certain: true,
             now: source.definition(oid).await?.unwrap_or_default(),
             attributes: attributes.to_vec(),
             numbers: Vec::new(),
@@ -411,7 +397,7 @@ impl Follower<'_> {
         };
         if let Some(binding) = binding {
             let numbers = entry.align_restricted(&names, &matched.now);
-            if let Some(numbers) = numbers.filter(|_| matched.is_certain)
+            if let Some(numbers) = numbers
                 && let Some(screen) =
                     Screen::new(&source.client, oid, binding, attributes, &numbers).await?
             {

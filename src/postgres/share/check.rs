@@ -90,10 +90,11 @@ pub(super) async fn is_running(source: &Source) -> Result<bool, Halt> {
 pub async fn check(plan: &Plan<'_>) -> Result<Vec<Checked>, Halt> {
     let source = Source::of(plan).await?;
     let schemas = Place::Schema("").key(&plan.owner);
-    let entries = entries(plan.ledger.list(schemas, State::Since(0)), &source).await?;
-    let selection = Selection::read(&source, &choose(plan, &entries), Earlier::Stored).await?;
+    let entries = entries(plan.ledger.list(schemas, State::Since(0)), &source.identity).await?;
+    let (choice, bindings) = (choose(plan, &entries), source.bindings().await?);
+    let selection = Selection::read(&source, &choice, Earlier::Proposed(&bindings)).await?;
     let names = assign_names(&selection.tables, &entries);
-    let scanners = Scanners::new(Source::of(plan).await?, &plan.ledger, &plan.owner);
+    let scanners = Scanners::new(source.another().await?, &plan.ledger, &plan.owner);
     let (scanners, findings) = scanners.await?;
     let mut checker = Checker {
         plan,

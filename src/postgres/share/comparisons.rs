@@ -92,8 +92,8 @@ pub(super) struct Comparisons {
 }
 
 impl Comparisons {
-    pub(super) async fn new(plan: &Plan<'_>) -> Result<Self, Halt> {
-        let source = Source::of(plan).await?;
+    pub(super) async fn new(plan: &Plan<'_>, source: &Source) -> Result<Self, Halt> {
+        let source = source.another().await?;
         let (scanners, findings) = Scanners::new(source, &plan.ledger, &plan.owner).await?;
         Ok(Self {
             running: BTreeMap::new(),

@@ -15,6 +15,7 @@ use consortium_tables::{Column, NAME_BYTES_MAX, Schema, is_table_name, keeps_tex
 use serde::{Deserialize, Serialize};
 
 use super::catalog::{Definition, TypeDefinition};
+use super::restriction::Binding;
 use super::table::{SourceColumn, Table, published};
 
 /// The number of fields of dropped columns that are remembered. Beyond that, every new field gets a
@@ -46,6 +47,14 @@ pub(super) struct Origin {
     pub(super) selector: Option<String>,
     /// The operator's publication through which the table is shared.
     pub(super) publication: Option<String>,
+    /// See [`Binding::meaning`].
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) selection: Option<String>,
+    /// Whether some rows, or some columns, are not shared.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(super) is_filtered: bool,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(super) hides_columns: bool,
     /// The number of each of the schema's columns.
     pub(super) numbers: Vec<i16>,
     /// If the table has a restriction, the numbers of all columns in the stream.
@@ -108,6 +117,23 @@ impl Entry {
 
     pub(super) fn is_live(&self) -> bool {
         self.schema.ended.is_none()
+    }
+
+    /// Returns whether the table was last shared with `--where` or `--columns`.
+    pub(super) fn is_restricted(&self) -> bool {
+        self.origin.selection.is_some() || !self.origin.streamed.is_empty()
+    }
+
+    /// Returns whether the rows on the ledger were selected as those of `table` are.
+    pub(super) fn is_selected_like(&self, table: &Table) -> bool {
+        self.origin.selection == table.binding.as_ref().map(Binding::meaning)
+    }
+
+    /// Records how the rows and columns of `table` are selected.
+    pub(super) fn mark_selection(&mut self, table: &Table) {
+        self.origin.selection = table.binding.as_ref().map(Binding::meaning);
+        self.origin.is_filtered = table.is_filtered();
+        self.origin.hides_columns = table.hides_columns();
     }
 
     /// Makes `table` the source of this entry. If that is another table than before, the columns
@@ -208,6 +234,7 @@ impl Entry {
     /// `was_watched` is false if the previous marks may be old. A new enum label could then have
     /// been used and renamed in the meantime.
     pub(super) fn mark(&mut self, table: &Table, was_watched: bool) -> bool {
+        self.mark_selection(table);
         let definition = &table.definition;
         let versions: Vec<_> = definition.columns.iter().map(|it| &it.version).collect();
         let user_defined = table.columns.iter();
@@ -305,11 +332,6 @@ impl Entry {
         let origin = &mut self.origin;
         origin.last_number = numbers.iter().copied().fold(origin.last_number, i16::max);
         origin.streamed = numbers;
-    }
-
-    /// Returns the number of columns that the stream had most recently.
-    pub(super) fn streamed_count(&self) -> usize {
-        self.origin.streamed.len()
     }
 
     /// `known` are the numbers of the stream's columns at the time of this entry.
@@ -415,21 +437,31 @@ pub(super) fn assign_names(tables: &[Table], entries: &Entries) -> Vec<String> {
                 .iter()
                 .find(|(name, it)| is_inherited(name, &it.origin))
         });
-        let qualified = format!("{}.{}", definition.schema, definition.name);
-        let hash = short_hash(&format!("{}\0{}", definition.schema, definition.name));
-        let mut shortened = definition
-            .name
-            .replace(|it: char| it == '/' || it.is_control(), "_");
-        shortened.truncate(shortened.floor_char_boundary(NAME_BYTES_MAX - hash.len() - 1));
+        let [bare, qualified, hashed] = possible_names(definition);
         let is_free = |name: &String| {
             is_table_name(name) && !entries.contains_key(name) && !names.contains(name)
         };
-        let bare = may_be_bare.then(|| definition.name.clone());
+        let bare = may_be_bare.then_some(bare);
         let fresh = bare.into_iter().chain([qualified]).find(is_free);
         let name = known.map(|(name, _)| name.clone()).or(fresh);
-        names.push(name.unwrap_or_else(|| format!("{shortened}~{hash}")));
+        names.push(name.unwrap_or(hashed));
     }
     names
+}
+
+/// Returns the names that a table can get on the ledger, with the preferred one first.
+pub(super) fn possible_names(definition: &Definition) -> [String; 3] {
+    let qualified = format!("{}.{}", definition.schema, definition.name);
+    let hash = short_hash(&format!("{}\0{}", definition.schema, definition.name));
+    let mut shortened = definition
+        .name
+        .replace(|it: char| it == '/' || it.is_control(), "_");
+    shortened.truncate(shortened.floor_char_boundary(NAME_BYTES_MAX - hash.len() - 1));
+    [
+        definition.name.clone(),
+        qualified,
+        format!("{shortened}~{hash}"),
+    ]
 }
 
 #[cfg(test)]

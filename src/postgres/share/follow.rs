@@ -10,6 +10,7 @@
 //! - We confirm no WAL position beyond the one that is durable on the ledger. If the slot is ahead
 //!   of the ledger, someone else has therefore moved it.
 //! - We confirm nothing on a connection that the server would count as a synchronous standby.
+//! - No change is read before its commit is complete (see `visibility`).
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -17,9 +18,10 @@ use std::rc::Rc;
 use std::time::{Duration, SystemTime};
 
 use consortium_tables::Unfinished;
-use tokio::time::{Instant, MissedTickBehavior, interval};
+use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 
 use super::super::Halt;
+use super::super::connect::in_time;
 use super::super::lag::LOOK_EVERY;
 use super::super::pgoutput::Message;
 use super::super::replication::Replication;
@@ -33,6 +35,7 @@ use super::scan::Finding;
 use super::selection::Selection;
 use super::source::{COMPARE_AGAIN, Source};
 use super::start::publications;
+use super::visibility::Snapshot;
 use super::watch::Poll;
 use super::{Exchange, Plan};
 
@@ -47,6 +50,10 @@ const IDLE_POSITIONS: [(u64, Duration); 3] = [
 /// How often the slot is advanced if we cannot confirm positions in the stream. The stream has to
 /// be restarted each time.
 const ADVANCE_EVERY: Duration = Duration::from_secs(30);
+/// The longest pause between two checks of whether a commit is complete.
+const COMMIT_PAUSE_MAX: Duration = Duration::from_millis(100);
+/// The first version of PostgreSQL whose standbys can keep copies of logical slots.
+const FAILOVER_VERSION: i32 = 17;
 
 /// The source transaction that is being read.
 struct Current {
@@ -86,6 +93,11 @@ pub(super) struct Follower<'a> {
     seen: u64,
     confirmed: u64,
     advanced_at: Option<Instant>,
+    snapshot: Option<Snapshot>,
+    /// Since when the stream has been waiting for the current transaction's commit to complete.
+    held_since: Option<Instant>,
+    /// The stream's [`Replication::reads_count`] at the last tick.
+    reads_count: u64,
 }
 
 impl<'a> Follower<'a> {
@@ -107,12 +119,15 @@ impl<'a> Follower<'a> {
             selection,
             relations: BTreeMap::new(),
             altered_at: Instant::now(),
-            comparisons: Comparisons::new(plan).await?,
+            comparisons: Comparisons::new(plan, source).await?,
             overview: Overview::default(),
             blocked: BTreeMap::new(),
             current: None,
             confirmed: 0,
             advanced_at: None,
+            snapshot: None,
+            held_since: None,
+            reads_count: 0,
         })
     }
 
@@ -121,6 +136,7 @@ impl<'a> Follower<'a> {
         if self.outbox.position.copying {
             self.compare_all().await?;
         }
+        self.on_new_selection().await?;
         let mut polls = self.exchange.polls.subscribe();
         self.exchange.is_started.set(true);
         self.exchange.poll_now.notify_one();
@@ -134,9 +150,13 @@ impl<'a> Follower<'a> {
                 stream = self.on_poll(&poll, stream).await?;
             }
             if let Some(finding) = finding.take_if(|it| self.has_reached(it.watermark)) {
+                // Each operation must say how recent its rows can be (see `recovery`).
+                self.outbox.position.lsn = self.seen;
                 self.on_finding(finding).await?;
                 self.flush().await?;
             }
+            // Most commits complete within milliseconds, so the pause starts short and doubles.
+            let pause = self.held_since.map(|it| it.elapsed().min(COMMIT_PAUSE_MAX));
             tokio::select! {
                 biased;
                 settled = self.outbox.settle() => settled?,
@@ -149,7 +169,10 @@ impl<'a> Follower<'a> {
                     finding = found;
                     stream.acknowledge(self.seen, true).await?;
                 }
-                bytes = stream.next() => {
+                () = sleep(pause.unwrap_or_default()), if pause.is_some() => {
+                    self.hold_until_committed().await?;
+                }
+                bytes = stream.next(), if pause.is_none() => {
                     let bytes = bytes.map_err(|halt| halt.or_next(COMPARE_AGAIN))?;
                     let message =
                         Message::read(&bytes).map_err(|why| Halt::stop(why, COMPARE_AGAIN))?;
@@ -161,14 +184,37 @@ impl<'a> Follower<'a> {
         }
     }
 
+    /// Holds or releases the stream, depending on whether the current commit is complete.
+    async fn hold_until_committed(&mut self) -> Result<(), Halt> {
+        let xid = self.current.as_ref().expect("a transaction has begun").xid;
+        let includes = |snapshot: &Snapshot| snapshot.includes(xid);
+        if !self.snapshot.as_ref().is_some_and(includes) {
+            self.snapshot = Some(Snapshot::take(&self.source.client).await?);
+        }
+        let is_complete = self.snapshot.as_ref().is_some_and(includes);
+        let since = self.held_since.unwrap_or_else(Instant::now);
+        self.held_since = (!is_complete).then_some(since);
+        if since.elapsed() > LOOK_EVERY {
+            let why = "a commit in the database is waiting for a synchronous standby";
+            self.plan.report.waits((!is_complete).then_some(why));
+        }
+        Ok(())
+    }
+
     /// Starts the stream at `seen`. If the slot is already beyond that, compares all tables.
     async fn open_stream(&mut self) -> Result<Replication, Halt> {
         let (plan, source) = (self.plan, self.source);
-        let mut stream = Replication::open(&plan.address).await?;
+        let address = &source.client.address;
+        let mut stream = Replication::open(address).await?;
         source.free_slot().await?;
         let publications = publications(plan, source, &self.outbox.position);
-        let started = stream.start(&source.slot, &publications, self.seen).await;
-        started.map_err(|halt| halt.or_next(COMPARE_AGAIN))?;
+        let started = in_time(address, async {
+            if source.version >= FAILOVER_VERSION {
+                stream.enable_failover(&source.slot).await?;
+            }
+            stream.start(&source.slot, &publications, self.seen).await
+        });
+        started.await.map_err(|halt| halt.or_next(COMPARE_AGAIN))?;
         self.relations.clear();
         // Nobody else can move the slot while we are reading it.
         self.confirmed = source.confirmed_lsn().await?;
@@ -223,6 +269,7 @@ impl<'a> Follower<'a> {
 
     async fn on_poll(&mut self, poll: &Poll, stream: Replication) -> Result<Replication, Halt> {
         self.selection = poll.selection.clone();
+        self.on_new_selection().await?;
         if poll.started_at > self.altered_at {
             self.reconcile().await?;
             self.flush().await?;
@@ -255,6 +302,13 @@ impl<'a> Follower<'a> {
         if let Some(inventory) = &mut self.outbox.inventory {
             inventory.check_readers(plan).await?;
         }
+        self.snapshot = None;
+        // The server gives up a silent connection after `wal_sender_timeout`, but a proxy may not
+        // pass that on.
+        if self.reads_count == stream.reads_count() && !source.is_slot_active().await? {
+            return Err(stream.last_error().await.or_next(COMPARE_AGAIN));
+        }
+        self.reads_count = stream.reads_count();
         let durable = self.outbox.durable_lsn;
         let is_idle = self.has_reached(0) && self.outbox.is_idle();
         let shared = if is_idle { self.seen } else { durable };
@@ -323,6 +377,7 @@ impl<'a> Follower<'a> {
                     described: None,
                 });
                 self.outbox.committed = time;
+                self.hold_until_committed().await?;
             }
             (Message::Commit { lsn }, Some(current)) => {
                 if current.shared < u64::MAX {
@@ -332,6 +387,7 @@ impl<'a> Follower<'a> {
                 self.seen = lsn;
             }
             (Message::Change(change), Some(current)) => {
+                assert!(self.held_since.is_none(), "the commit must be complete");
                 let (lsn, xid, changes) = (current.lsn, current.xid, current.count);
                 current.count += 1;
                 let described = current.described.take();

@@ -24,11 +24,14 @@ mod changes;
 mod check;
 mod comparisons;
 mod entry;
+mod filter;
 mod follow;
+mod leftovers;
 mod obstacles;
 mod operations;
 mod outbox;
 mod reconcile;
+mod recovery;
 mod restriction;
 mod rows;
 mod scan;
@@ -39,7 +42,9 @@ mod source;
 mod start;
 mod table;
 mod tally;
+mod visibility;
 mod watch;
+mod widening;
 mod window;
 
 use std::cell::Cell;
@@ -49,21 +54,22 @@ use std::time::Duration;
 
 use consortium_application::records::Who;
 use consortium_client::Client;
-use consortium_crypto::Digest;
 use consortium_tables::split_owner;
 use futures_util::future::LocalBoxFuture;
 use tokio::sync::Notify;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 pub use self::check::{Checked, check};
 use self::outbox::Backlog;
 pub use self::restriction::Restriction;
-use self::selection::Earlier;
 use self::source::Source;
 use self::watch::Poll;
 use super::compare::Ledger;
 use super::halt::persist;
 use super::{Address, Halt, Report};
+
+/// How long `--end` waits for the ledger, which it needs only for its notes.
+const END_LEDGER_WITHIN: Duration = Duration::from_secs(5);
 
 /// Selects the tables to share.
 #[derive(Clone, Debug)]
@@ -108,6 +114,8 @@ pub struct Plan<'a> {
     pub compare_every: Duration,
     /// Whether to start with a new slot and compare all rows (`--again`).
     pub is_again: Cell<bool>,
+    /// The code with which the operator confirms that hidden data is shared (`--widen`).
+    pub widening_code: Option<String>,
     /// Receives progress and warnings.
     pub report: &'a dyn Report,
 }
@@ -123,8 +131,8 @@ struct Exchange {
     is_started: Cell<bool>,
     /// Whether the chosen tables have been accepted. After that, none of them can end the process.
     is_choice_accepted: Cell<bool>,
-    /// Whether `--again` was given, and its restrictions have not replaced the stored ones yet.
-    overrides_bindings: Cell<bool>,
+    /// Whether the operator has confirmed a wider selection, which is not on the ledger yet.
+    is_widening: Cell<bool>,
     /// Whether the slot serves an unfinished copy, which can start again without it.
     is_slot_disposable: Cell<bool>,
     backlog: Cell<Backlog>,
@@ -134,17 +142,6 @@ struct Exchange {
     sweep_at: Cell<Option<Instant>>,
     /// The number of rows that background comparisons have repaired.
     repaired_rows: Cell<u64>,
-}
-
-impl Exchange {
-    /// Returns what the first selection of a connection starts from.
-    fn earlier(&self) -> Earlier<'static> {
-        if self.overrides_bindings.get() {
-            Earlier::Overridden
-        } else {
-            Earlier::Stored
-        }
-    }
 }
 
 impl Plan<'_> {
@@ -167,7 +164,6 @@ pub fn run<'a>(plan: &'a Plan<'a>) -> LocalBoxFuture<'a, Halt> {
     // Boxing compiles the loop in this crate, which is optimised more than the command line.
     Box::pin(async move {
         let exchange = Exchange::default();
-        exchange.overrides_bindings.set(plan.is_again.get());
         persist(plan.report, async || round(plan, &exchange).await).await
     })
 }
@@ -175,16 +171,19 @@ pub fn run<'a>(plan: &'a Plan<'a>) -> LocalBoxFuture<'a, Halt> {
 /// Drops the slot and the publications that `share` created. Returns whether any of them existed.
 pub async fn end(
     address: &Address,
-    chain: &Digest,
+    ledger: &Ledger,
     owner: &str,
     report: &dyn Report,
 ) -> Result<bool, Halt> {
-    let source = Source::open(address, chain, owner).await?;
+    let source = Source::open(address, ledger.rules.chain(), owner).await?;
     source.claim().await?;
-    for advice in source.other_slots().await? {
-        report.note(&advice);
+    let existed = source.drop_slot().await? | source.drop_publications().await?;
+    let audiences = timeout(END_LEDGER_WITHIN, leftovers::audiences(ledger, owner)).await;
+    let audiences = audiences.ok().and_then(Result::ok);
+    for note in leftovers::notes(&source, owner, audiences.as_deref()).await? {
+        report.note(&note);
     }
-    Ok(source.drop_slot().await? | source.drop_publications().await?)
+    Ok(existed)
 }
 
 /// Shares the tables for as long as the database is available.
@@ -194,13 +193,22 @@ pub async fn end(
 /// ledger.
 async fn round(plan: &Plan<'_>, exchange: &Exchange) -> Result<Infallible, Halt> {
     let source = Source::of(plan).await?;
+    source.check_proxy().await?;
     source.claim().await?;
     for advice in source.check_server().await? {
         plan.report.note(&advice);
     }
     exchange.is_started.set(false);
+    // If the server takes no further session, the next round looks for the primary again.
+    let (lose, mut lost) = tokio::sync::mpsc::channel(1);
+    let share = async || {
+        let session = source.another().await;
+        let session = session.inspect_err(|halt| _ = lose.try_send(halt.clone()))?;
+        start::share(plan, session, exchange).await
+    };
     let halt = tokio::select! {
-        halt = persist(plan.report, async || start::share(plan, exchange).await) => halt,
+        halt = persist(plan.report, share) => halt,
+        Some(halt) = lost.recv() => halt,
         watched = watch::watch(plan, &source, exchange) => match watched {
             Ok(kept_bytes) => watch::give_up(&source, kept_bytes).await,
             Err(halt) => halt,

@@ -25,6 +25,7 @@ use super::super::compare::{Listing, State};
 use super::Plan;
 use super::audience::Inventory;
 use super::operations::{bytes_of, judge, make_space, plain_transaction};
+use super::recovery::changed_lsn;
 use super::rows::Limits;
 use super::sizes::{Sizes, limits};
 use super::window::{Window, Work};
@@ -104,6 +105,8 @@ pub(super) struct Outbox<'a> {
     window: Window,
     /// The WAL position in the last durable operation.
     pub(super) durable_lsn: u64,
+    /// See [`changed_lsn`].
+    changed_lsn: u64,
     durable_rows: u64,
     /// The height of the last durable operation.
     pub(super) height: u64,
@@ -146,6 +149,7 @@ impl<'a> Outbox<'a> {
             limits: limits(plan),
             sizes: Sizes::of(plan),
             inventory,
+            changed_lsn: changed_lsn(&position),
             durable_rows: position.totals.rows,
             position,
             committed: backlog.get().since.unwrap_or_else(SystemTime::now),
@@ -502,6 +506,8 @@ impl<'a> Outbox<'a> {
         while self.under_way.len() >= most || self.window.is_full() {
             self.settle().await?;
         }
+        self.position.idle_since = self.draft.is_empty().then_some(self.changed_lsn);
+        self.changed_lsn = changed_lsn(&self.position);
         self.position.step += 1;
         self.sent_at = Instant::now();
         let (before, changes) = (self.written.take(), mem::take(&mut self.draft));

@@ -46,6 +46,29 @@ impl Overview {
 }
 
 impl Follower<'_> {
+    /// Opens a transaction on the ledger if the selection has other rows or columns of a table than
+    /// the ledger has. It lasts until the tables have been compared, so that no copy is a mixture
+    /// of both. This must be called before any row is judged by a new selection.
+    pub(super) async fn on_new_selection(&mut self) -> Result<(), Halt> {
+        let selection = self.selection.clone();
+        let names = assign_names(&selection.tables, &self.entries);
+        for (name, table) in names.iter().zip(&selection.tables) {
+            let is_affected = |it: &&Entry| {
+                table.flaw.is_none()
+                    && !self.blocked.contains_key(name)
+                    && !it.is_selected_like(table)
+            };
+            if let Some(mut entry) = self.entries.get(name).filter(is_affected).cloned() {
+                self.outbox.position.copying = true;
+                self.comparisons.cancel(name);
+                entry.mark_selection(table);
+                entry.schema.copied = None;
+                self.store(name, entry).await?;
+            }
+        }
+        Ok(())
+    }
+
     pub(super) async fn reconcile(&mut self) -> Result<(), Halt> {
         let selection = self.selection.clone();
         let names = assign_names(&selection.tables, &self.entries);
@@ -111,7 +134,8 @@ impl Follower<'_> {
             self.overview.updates_compared_at = Some(Instant::now());
         }
         if let Some(name) = self.next_background_table(!is_due(Purpose::Required)) {
-            let found = tables().find(|(other, _)| **other == name);
+            // A table with a flaw stays live for one more poll, but may have lost its restriction.
+            let found = tables().find(|(other, it)| **other == name && it.flaw.is_none());
             due.extend(found.map(|(name, table)| (name, table, Purpose::Background)));
         }
         self.relations.values_mut().for_each(Relation::retry);
@@ -161,6 +185,8 @@ impl Follower<'_> {
         self.plan.report.note(&plain(&note));
         entry.schema.copied = None;
         entry.schema.ended = Some(reason);
+        // A change of the selection may be unfinished, so the table must return in one transaction.
+        entry.origin.selection.iter_mut().for_each(String::clear);
         self.store(name, entry).await
     }
 
@@ -297,6 +323,7 @@ impl Follower<'_> {
         if self.overview.announced != names {
             self.flush().await?;
             self.outbox.drain().await?;
+            self.exchange.is_widening.set(false);
             let list = names.as_deref().filter(|it| !it.is_empty());
             let list = list.unwrap_or("no tables");
             report.note(&format!("{} shares: {list}", self.plan.owner));

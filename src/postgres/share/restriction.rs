@@ -11,22 +11,24 @@
 //! Invariants:
 //! - A binding refers to columns by number, so another column cannot take a name's place.
 //! - A stored binding is only ever replaced, also after a failure, because it is what reveals that
-//!   a later start has omitted an option. Only `--again` and `--end` remove one.
-//! - The only SQL that does not come from this program is the operator's `--where`, as the server
-//!   has parsed and printed it.
+//!   a later start has omitted an option. Only `--widen` and `--end` remove one.
 
 use std::collections::BTreeMap;
 
 use rand::TryRng;
 use rand::rngs::SysRng;
 use serde::{Deserialize, Serialize};
-use tokio_postgres::Client;
-use tokio_postgres::types::Type;
 
 use super::super::Halt;
 use super::super::connect::quoted;
-use super::catalog::{Definition, TypeId};
+use super::catalog::Definition;
+use super::entry::short_hash;
+use super::filter::Filter;
+use super::source::Source;
 use super::table::{Flaw, published};
+
+/// The number of a table's names that its binding remembers.
+const NAMES_MAX: usize = 8;
 
 /// The arguments that limit the rows and columns of an audience.
 #[derive(Clone, Debug, Default)]
@@ -42,11 +44,8 @@ pub struct Restriction {
 /// The arguments that apply to one table.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Arguments {
-    conditions: Vec<String>,
+    pub(super) conditions: Vec<String>,
     columns: Vec<String>,
-    /// Whether `columns` were given for this table alone, which overrides a list for all tables.
-    #[serde(default)]
-    has_own_columns: bool,
 }
 
 /// The restriction of one table.
@@ -55,31 +54,21 @@ pub(super) struct Binding {
     /// A random number, which represents the binding in the marks on the ledger. A hash would let
     /// readers test guesses of the condition.
     id: u64,
-    arguments: Arguments,
+    pub(super) arguments: Arguments,
     pub(super) filter: Option<Filter>,
     /// The numbers of the shared columns, or `None` for all of them.
     pub(super) numbers: Option<Vec<i16>>,
-}
-
-/// A condition that depends on nothing but the row.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Filter {
-    /// The condition, which does not depend on the search path or on other settings.
-    sql: String,
-    /// The number of each column that `sql` uses, with the name by which it does.
-    pub(super) inputs: Vec<(i16, String)>,
+    /// The schemas and names that the table has had, newest first, by which a table that replaces
+    /// it is recognised.
+    #[serde(default)]
+    pub(super) names: Vec<(String, String)>,
+    /// Whether a bound column no longer has the name that it has in the arguments.
+    #[serde(default)]
+    is_renamed: bool,
 }
 
 /// The bindings of an audience, by the OID of their table.
 pub(super) type Bindings = BTreeMap<u32, Binding>;
-
-/// The type of a column.
-pub(super) struct ColumnType {
-    pub(super) id: TypeId,
-    pub(super) name: String,
-    /// A `COLLATE` clause, or nothing.
-    pub(super) collation: String,
-}
 
 impl Restriction {
     /// Returns the arguments for one table. `selectors` are the entries of `tables` that name it.
@@ -104,8 +93,7 @@ impl Restriction {
             all.filter(|it| applies(it.0)).map(|it| it.1).collect()
         };
         let mut lists = select(&self.columns, true);
-        let has_own_columns = !lists.is_empty();
-        if !has_own_columns {
+        if lists.is_empty() {
             lists = select(&self.columns, false);
         }
         let names = lists.iter().flat_map(|list| list.split(','));
@@ -114,97 +102,137 @@ impl Restriction {
                 .map(|it| select(&self.conditions, it))
                 .concat(),
             columns: names.map(|name| name.trim().to_owned()).collect(),
-            has_own_columns,
         }
     }
 }
 
 impl Arguments {
-    /// Describes the option that `new` appears to have lost. A changed option is taken as intended.
-    fn omitted_in(&self, new: &Self) -> Option<&'static str> {
-        let is_wider = || new.columns.iter().any(|it| !self.columns.contains(it));
-        if !self.conditions.is_empty() && new.conditions.is_empty() {
-            Some("--where")
-        } else if new.conditions.len() < self.conditions.len() {
-            Some("one more --where")
-        } else if !self.columns.is_empty() && new.columns.is_empty() {
-            Some("--columns")
-        } else if self.has_own_columns && !new.has_own_columns && is_wider() {
-            Some("its own --columns")
-        } else {
-            None
+    /// Describes the selected rows.
+    pub(super) fn rows(&self) -> String {
+        match &self.conditions[..] {
+            [] => "all rows".into(),
+            conditions => format!("the rows where ({})", conditions.join(") AND (")),
         }
     }
 }
 
 impl Binding {
     /// Returns the binding for `arguments`, or `None` if they restrict nothing. `stored` is the
-    /// table's binding so far.
+    /// table's binding so far. A fatal error says how to correct the arguments.
     pub(super) async fn of(
-        client: &Client,
+        source: &Source,
         definition: &Definition,
         arguments: Arguments,
         stored: Option<&Self>,
-    ) -> Result<Result<Option<Self>, Flaw>, Halt> {
-        if let Some(stored) = stored {
-            if stored.arguments == arguments {
-                return Ok(Ok(Some(stored.clone())));
-            }
-            if let Some(option) = stored.arguments.omitted_in(&arguments) {
-                return Ok(Err(flaw(format!(
-                    "it was shared with {option} before, which is missing now. Shared data cannot \
-                     be taken back, so add --again if you mean to share more"
-                ))));
-            }
-        }
+    ) -> Result<Option<Self>, Halt> {
         if arguments == Arguments::default() {
-            return Ok(Ok(None));
+            return Ok(None);
         }
-        let mut binding = Self {
-            id: SysRng.try_next_u64().map_err(Halt::passing)?,
-            arguments,
-            filter: None,
-            numbers: None,
-        };
         // An option that has not changed keeps its columns, whatever their names are now.
         let Arguments {
             conditions,
             columns,
-            ..
-        } = &binding.arguments;
+        } = &arguments;
         let same_list = stored.filter(|it| it.arguments.columns == *columns);
         let same_filter = stored.filter(|it| it.arguments.conditions == *conditions);
-        binding.numbers = same_list.and_then(|it| it.numbers.clone());
-        binding.filter = same_filter.and_then(|it| it.filter.clone());
-        for name in columns.iter().filter(|_| same_list.is_none()) {
-            let unquoted = name.strip_prefix('"').and_then(|it| it.strip_suffix('"'));
-            let wanted = unquoted.map_or(name.to_ascii_lowercase(), |it| it.replace("\"\"", "\""));
-            let Some(column) = published(definition, None).find(|it| it.name == wanted) else {
-                return Ok(Err(flaw(format!(
-                    "correct --columns, because the table has no column {name:?} that can be \
-                     shared. Write names as you would in psql, and TABLE: in front of a list that \
-                     applies to one table"
-                ))));
-            };
-            binding.numbers.get_or_insert_default().push(column.number);
+        let same_filter = same_filter.filter(|it| it.flaw(definition).is_none());
+        let numbers = match same_list {
+            Some(stored) => stored.numbers.clone(),
+            None => numbers(definition, columns)?,
+        };
+        let mut filter = None;
+        if !conditions.is_empty() {
+            let bound = same_filter.and_then(|it| it.filter.as_ref());
+            let parsed = Filter::of(source, definition, conditions, bound).await;
+            filter = Some(parsed.map_err(about_where)?);
         }
-        if same_filter.is_none() && !conditions.is_empty() {
-            client.batch_execute("BEGIN").await?;
-            let parsed = Filter::parse(client, definition, conditions).await;
-            client.batch_execute("ROLLBACK").await?;
-            match parsed {
-                Ok(filter) => binding.filter = Some(filter),
-                Err(Halt::Stop(why, _)) => {
-                    return Ok(Err(flaw(format!(
-                        "correct --where ({why}). It can use columns that are not generated, \
-                         constants, and immutable functions and operators. Write TABLE: in front \
-                         of a condition that applies to one table"
-                    ))));
-                }
-                Err(passing @ Halt::Passing(_)) => return Err(passing),
-            }
+        let mut binding = Self {
+            id: match same_list.and(same_filter) {
+                Some(stored) => stored.id,
+                None => SysRng.try_next_u64().map_err(Halt::passing)?,
+            },
+            arguments,
+            filter,
+            numbers,
+            names: stored.map_or_else(Vec::new, |it| it.names.clone()),
+            is_renamed: false,
+        };
+        binding.record_names(definition);
+        Ok(Some(binding))
+    }
+
+    pub(super) fn record_names(&mut self, definition: &Definition) {
+        if !self.names.contains(&definition.full_name()) {
+            self.names.insert(0, definition.full_name());
+            self.names.truncate(NAMES_MAX);
         }
-        Ok(Ok(Some(binding)))
+        let listed = self.arguments.columns.iter().map(|it| identifier(it));
+        let listed = self.numbers.iter().flatten().copied().zip(listed);
+        let mut bound = listed.chain(self.inputs().iter().cloned());
+        self.is_renamed =
+            bound.any(|(number, name)| definition.column(number).is_none_or(|it| it.name != name));
+    }
+
+    /// Returns whether `arguments` select the same in a table that replaces this binding's table,
+    /// provided that its columns have the same names.
+    pub(super) fn carries_over(&self, arguments: &Arguments) -> bool {
+        self.arguments == *arguments && !self.is_renamed
+    }
+
+    /// Describes what `new` may select in addition to this binding.
+    pub(super) async fn additions(
+        &self,
+        source: &Source,
+        definition: &Definition,
+        new: Option<&Self>,
+    ) -> Result<Vec<String>, Halt> {
+        let listed = new.and_then(|it| it.numbers.as_deref());
+        let mut additions = added_columns(definition, self.numbers.as_deref(), listed);
+        if !self.covers_rows(source, definition, new).await? {
+            additions.push(format!(
+                "{} (it was shared with --where before, which selected {})",
+                new.map(|it| it.arguments.clone())
+                    .unwrap_or_default()
+                    .rows(),
+                self.arguments.rows()
+            ));
+        }
+        Ok(additions)
+    }
+
+    /// Returns whether this binding is certain to select every row that `new` selects.
+    async fn covers_rows(
+        &self,
+        source: &Source,
+        definition: &Definition,
+        new: Option<&Self>,
+    ) -> Result<bool, Halt> {
+        let (
+            Some(old),
+            Some(Self {
+                filter: Some(new),
+                arguments,
+                ..
+            }),
+        ) = (&self.filter, new)
+        else {
+            return Ok(self.filter.is_none());
+        };
+        let conditions = &self.arguments.conditions;
+        if arguments.conditions == *conditions {
+            return Ok(self.flaw(definition).is_none());
+        }
+        match Filter::of(source, definition, conditions, Some(old)).await {
+            Ok(old) => new.implies(&old, &source.client, definition.oid).await,
+            Err(Halt::Stop(..)) => Ok(false),
+            Err(passing @ Halt::Passing(_)) => Err(passing),
+        }
+    }
+
+    /// Returns a digest that changes with the arguments, and with what the condition means.
+    pub(super) fn meaning(&self) -> String {
+        let filter = self.filter.as_ref().map(Filter::meaning);
+        short_hash(&format!("{} {}", self.id, filter.unwrap_or_default()))
     }
 
     fn inputs(&self) -> &[(i16, String)] {
@@ -216,7 +244,7 @@ impl Binding {
         let is_gone = |number: i16| definition.columns.iter().all(|it| it.number != number);
         let (_, name) = self.inputs().iter().find(|it| is_gone(it.0))?;
         Some(flaw(format!(
-            "the column {} of --where was dropped. Change --where, or add --again to use the \
+            "the column {} of --where was dropped. Change --where, or restart share to use the \
              column that has this name now",
             quoted(name)
         )))
@@ -231,107 +259,60 @@ impl Binding {
     }
 }
 
-fn flaw(next: String) -> Flaw {
+/// Returns the name that `text` stands for in SQL.
+fn identifier(text: &str) -> String {
+    let unquoted = text.strip_prefix('"').and_then(|it| it.strip_suffix('"'));
+    unquoted.map_or(text.to_ascii_lowercase(), |it| it.replace("\"\"", "\""))
+}
+
+/// Returns the numbers of the columns in `--columns`, or `None` if it lists none.
+fn numbers(definition: &Definition, names: &[String]) -> Result<Option<Vec<i16>>, Halt> {
+    let number = |name: &String| {
+        let wanted = identifier(name);
+        let column = published(definition, None).find(|it| it.name == wanted);
+        column.map(|it| it.number).ok_or_else(|| {
+            Halt::stop(
+                format!("correct --columns, because the table has no column {name:?} to share"),
+                "Write names as you would in psql, and TABLE: in front of a list that applies to \
+                 one table",
+            )
+        })
+    };
+    (!names.is_empty())
+        .then(|| names.iter().map(number).collect())
+        .transpose()
+}
+
+fn about_where(halt: Halt) -> Halt {
+    match halt {
+        Halt::Stop(why, _) => Halt::stop(
+            format!("correct --where ({why})"),
+            "It can use columns that are not generated, constants, and immutable functions and \
+             operators. Write TABLE: in front of a condition that applies to one table",
+        ),
+        passing @ Halt::Passing(_) => passing,
+    }
+}
+
+/// Describes the columns that the list `new` has and `old` lacks. `None` stands for all columns.
+fn added_columns(definition: &Definition, old: Option<&[i16]>, new: Option<&[i16]>) -> Vec<String> {
+    let Some(old) = old else {
+        return Vec::new();
+    };
+    let added = published(definition, new).filter(|it| !old.contains(&it.number));
+    let later = "all future columns (it was shared with --columns before)";
+    let added = added.map(|it| format!("the column {}", quoted(&it.name)));
+    added.chain(new.is_none().then(|| later.into())).collect()
+}
+
+pub(super) fn flaw(next: String) -> Flaw {
     let what = "its selection of rows or columns cannot be applied".into();
     Flaw { what, next }
 }
 
-impl Filter {
-    /// Lets the server parse `conditions` with the role's own settings, as `psql` would. They
-    /// become a constraint of an empty temporary table, which the caller's rollback removes.
-    async fn parse(
-        client: &Client,
-        definition: &Definition,
-        conditions: &[String],
-    ) -> Result<Self, Halt> {
-        let types = column_types(client, definition.oid).await?;
-        let columns = published(definition, None).filter(|it| types.contains_key(&it.number));
-        let columns: Vec<_> = columns.collect();
-        let declarations = columns.iter().map(|it| {
-            let kind = &types[&it.number];
-            format!("{} {} {}", quoted(&it.name), kind.name, kind.collation)
-        });
-        let declarations = declarations.collect::<Vec<_>>().join(", ");
-        let table = format!("pg_temp.{}", quoted(&definition.name));
-        let create = format!(
-            "CREATE TABLE {table} ({declarations}); SET LOCAL search_path TO DEFAULT; \
-             SET LOCAL timezone TO DEFAULT; SET LOCAL datestyle TO DEFAULT; \
-             SET LOCAL lc_monetary TO DEFAULT"
-        );
-        client.batch_execute(&create).await?;
-        // The line break ends a comment. These requests cannot contain a second statement.
-        let all = format!("({}\n)", conditions.join("\n) AND ("));
-        let check = format!("ALTER TABLE {table} ADD CHECK ({all})");
-        client.execute_typed(&check, &[]).await?;
-        // Unlike a constraint, an index insists on immutable functions.
-        let index = format!("CREATE INDEX ON {table} ((true)) WHERE {all}");
-        client.execute_typed(&index, &[]).await?;
-        let restore = "SET LOCAL search_path = pg_catalog, pg_temp; SET LOCAL timezone = 'UTC'; \
-            SET LOCAL datestyle = 'ISO, YMD'; SET LOCAL lc_monetary = 'C'";
-        client.batch_execute(restore).await?;
-        let ask = "SELECT pg_get_expr(conbin, conrelid), coalesce(conkey, '{}') \
-            FROM pg_constraint WHERE conrelid = $1::regclass";
-        let row = client.query_typed_one(ask, &[(&table, Type::TEXT)]).await?;
-        let input = |place: i16| {
-            let column = columns.get(usize::try_from(place - 1).ok()?)?;
-            Some((column.number, column.name.clone()))
-        };
-        let inputs: Option<_> = row.get::<_, Vec<i16>>(1).into_iter().map(input).collect();
-        let other = || Halt::stop("it refers to the whole row or to a system column", "");
-        Ok(Self {
-            sql: row.get(0),
-            inputs: inputs.ok_or_else(other)?,
-        })
-    }
-
-    /// Returns the condition as an expression that is never null, given an expression for each
-    /// input.
-    pub(super) fn applied_to(&self, values: impl IntoIterator<Item = String>) -> String {
-        let named = values.into_iter().zip(&self.inputs);
-        let named = named.map(|(value, (_, name))| format!("{value} AS {}", quoted(name)));
-        let named = named.collect::<Vec<_>>().join(", ");
-        format!(
-            "(SELECT ({}) IS TRUE FROM (SELECT {named}) inputs)",
-            self.sql
-        )
-    }
-
-    /// Returns the condition for a query on the table. Returns `None` if an input was dropped.
-    pub(super) fn for_table(&self, definition: &Definition) -> Option<String> {
-        let name = |(number, _): &(i16, String)| {
-            let column = definition.columns.iter().find(|it| it.number == *number);
-            column.map(|it| quoted(&it.name))
-        };
-        let names: Option<Vec<String>> = self.inputs.iter().map(name).collect();
-        Some(self.applied_to(names?))
-    }
-}
-
-/// Returns the current type of each column of the table `oid`, by the column's number.
-pub(super) async fn column_types(
-    client: &Client,
-    oid: u32,
-) -> Result<BTreeMap<i16, ColumnType>, Halt> {
-    let ask = "SELECT attnum, atttypid, atttypmod, format_type(atttypid, atttypmod), \
-            CASE attcollation WHEN 0 THEN '' ELSE 'COLLATE ' || attcollation::regcollation END \
-        FROM pg_attribute WHERE attrelid = $1 AND attnum > 0 AND NOT attisdropped";
-    let read = |row: &tokio_postgres::Row| {
-        let kind = ColumnType {
-            id: TypeId {
-                type_oid: row.get(1),
-                modifier: row.get(2),
-            },
-            name: row.get(3),
-            collation: row.get(4),
-        };
-        (row.get(0), kind)
-    };
-    let rows = client.query_typed(ask, &[(&oid, Type::OID)]).await?;
-    Ok(rows.iter().map(read).collect())
-}
-
 #[cfg(test)]
 mod tests {
+    use super::super::catalog::Attribute;
     use super::*;
 
     fn owned(texts: &[&str]) -> Vec<String> {
@@ -339,30 +320,26 @@ mod tests {
     }
 
     #[test]
-    fn an_omitted_option_is_noticed_but_a_changed_one_is_accepted() {
-        let tables = owned(&["t"]);
-        let arguments = |conditions: &[&str], columns: &[&str]| {
-            let restriction = Restriction {
-                conditions: owned(conditions),
-                columns: owned(columns),
-                is_stored: false,
-            };
-            restriction.arguments(&tables, &[&tables[0]])
+    fn a_list_adds_the_columns_whose_numbers_were_not_in_the_earlier_one() {
+        let column = |(number, name): (i16, &str)| Attribute {
+            number,
+            name: name.into(),
+            ..Attribute::default()
         };
-        let (conditions, columns) = (["a", "t: b"], ["id,x,y", "t: id,x"]);
-        let stored = arguments(&conditions, &columns);
-        for (conditions, columns, want) in [
-            (&conditions[..], &columns[..], None),
-            (&["a", "c"], &["t: id,y"], None),
-            (&["a", "b", "c"], &["id"], None),
-            (&[], &columns, Some("--where")),
-            (&["a"], &columns, Some("one more --where")),
-            (&["t: b"], &columns, Some("one more --where")),
-            (&conditions, &[], Some("--columns")),
-            (&conditions, &["id,x,y"], Some("its own --columns")),
+        let definition = Definition {
+            columns: [(1, "id"), (2, "price"), (4, "cost")].map(column).into(),
+            ..Definition::default()
+        };
+        let (old, cost) = (Some(&[1, 2, 3][..]), "the column \"cost\"");
+        let later = "all future columns (it was shared with --columns before)";
+        for (old, new, want) in [
+            (None, None, &[][..]),
+            (None, Some(&[1][..]), &[]),
+            (old, Some(&[2, 1]), &[]),
+            (old, Some(&[1, 4]), &[cost]),
+            (old, None, &[cost, later]),
         ] {
-            let new = arguments(conditions, columns);
-            assert_eq!(stored.omitted_in(&new), want, "{new:?}");
+            assert_eq!(added_columns(&definition, old, new), want);
         }
     }
 
@@ -382,7 +359,6 @@ mod tests {
             let want = Arguments {
                 conditions: owned(conditions),
                 columns: owned(&columns),
-                has_own_columns: columns[1] == "z",
             };
             assert_eq!(restriction.arguments(&tables, selectors), want);
         }

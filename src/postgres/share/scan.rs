@@ -315,8 +315,7 @@ impl Scanner {
 
     /// Returns the audience's or the publication's row filter as SQL.
     async fn filter(&self) -> Result<String, Interrupted> {
-        let binding = self.table.binding.as_ref();
-        if let Some(filter) = binding.and_then(|it| it.filter.as_ref()) {
+        if let Some(filter) = self.table.condition() {
             let sql = filter.for_table(&self.table.definition);
             return sql.ok_or(Interrupted::Outdated);
         }
@@ -399,23 +398,29 @@ impl Scanner {
             // PostgreSQL 13 cannot scan a range of pages, so list every possible item. A row takes
             // at least 28 bytes of its page.
             format!(
-                "ctid = ANY (ARRAY(SELECT format('(%s,%s)', page, item)::tid \
+                "ctid = ANY (ARRAY(SELECT pg_catalog.format('(%s,%s)', page, item)::tid \
                  FROM generate_series({page}, {end} - 1) page, \
                  generate_series(1, current_setting('block_size')::int / 28) item))"
             )
         };
+        let mut select = format!(
+            "SELECT ctid, xmin, {columns} FROM {only} {name} \
+             WHERE tableoid = {oid}::oid AND ctid > '({page},{item})' AND {range} AND ({filter}) \
+             ORDER BY 1 LIMIT {}",
+            cursor.rows_max,
+        );
+        if let Some(condition) = self.table.condition() {
+            select = condition.running(&select);
+        }
         format!(
             "SET LOCAL statement_timeout = {}; \
              LOCK TABLE {only} {name} IN ACCESS SHARE MODE NOWAIT; \
              SELECT CASE {literal}::regclass::oid WHEN {}::oid \
                  THEN pg_relation_size({oid}::oid) / current_setting('block_size')::int END, \
                  pg_current_wal_insert_lsn(); \
-             SELECT ctid, xmin, {columns} FROM {only} {name} \
-             WHERE tableoid = {oid}::oid AND ctid > '({page},{item})' AND {range} AND ({filter}) \
-             ORDER BY 1 LIMIT {}",
+             {select}",
             cursor.timeout.as_millis(),
             from.oid,
-            cursor.rows_max,
         )
     }
 
@@ -440,7 +445,12 @@ impl Scanner {
             }
             if errors == ERRORS_MAX {
                 return Err(match Halt::from(error) {
-                    Halt::Stop(error, _) => Interrupted::Blocked(Obstacle::Unreadable { error }),
+                    Halt::Stop(mut error, _) => {
+                        if self.table.condition().is_some() {
+                            error.insert_str(0, "when it is read with --where, ");
+                        }
+                        Interrupted::Blocked(Obstacle::Unreadable { error })
+                    }
                     passing @ Halt::Passing(_) => passing.into(),
                 });
             }
@@ -454,6 +464,11 @@ impl Scanner {
     }
 
     async fn check_definition(&self) -> Result<(), Interrupted> {
+        if let Some(filter) = self.table.condition()
+            && !filter.is_current(&self.common.source).await?
+        {
+            return Err(Interrupted::Outdated);
+        }
         let definition = &self.table.definition;
         let now = self.common.source.definition(definition.oid).await?;
         if now.is_some_and(|now| definition.is_stored_like(&now)) {

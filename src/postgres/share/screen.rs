@@ -15,7 +15,9 @@ use tokio_postgres::types::{ToSql, Type};
 use super::super::Halt;
 use super::super::pgoutput::{Attribute, Cell, Change, Message, Tuple};
 use super::super::replication::Replication;
-use super::restriction::{Binding, column_types};
+use super::filter::{Filter, column_types};
+use super::restriction::Binding;
+use super::source::Source;
 
 /// The limit on the memory for remembered results, and what each one takes besides its values.
 const RESULTS_BYTES_MAX: usize = 4 << 20;
@@ -31,8 +33,9 @@ pub(super) struct Screen {
     shared: Vec<usize>,
     /// The places of the filter's inputs.
     inputs: Vec<usize>,
+    filter: Option<Filter>,
     /// Evaluates the filter, given a number of rows and an array for each input.
-    query: Option<String>,
+    query: String,
     results: RefCell<Results>,
 }
 
@@ -40,6 +43,8 @@ pub(super) struct Screen {
 struct Results {
     by_inputs: HashMap<Inputs, bool>,
     bytes: usize,
+    /// The stream's [`Replication::reads_count`] at the last evaluation.
+    reads_count: u64,
 }
 
 /// Whether a row belongs to the audience.
@@ -49,7 +54,7 @@ pub(super) enum Ruling {
     Excluded,
     /// The filter uses a long value that the stream has omitted.
     LacksValue,
-    /// The server reports an error for the row.
+    /// The server reports an error for the row, or the filter has changed its meaning.
     Failed,
 }
 
@@ -69,13 +74,17 @@ impl Screen {
             oid,
             shared: shared.collect(),
             inputs: Vec::new(),
-            query: None,
+            filter: binding.filter.clone(),
+            query: String::new(),
             results: RefCell::default(),
         };
         let Some(filter) = &binding.filter else {
             return Ok(Some(screen));
         };
         let types = column_types(client, oid).await?;
+        if !filter.is_parsed_for(&types) {
+            return Ok(None);
+        }
         let (mut arrays, mut names, mut values) = (String::new(), String::new(), Vec::new());
         for (parameter, (number, _)) in (2..).zip(&filter.inputs) {
             let place = numbers.iter().position(|it| it == number);
@@ -87,18 +96,15 @@ impl Screen {
                 return Ok(None);
             }
             screen.inputs.push(place);
-            arrays += &format!(", unnest(${parameter})");
+            arrays += &format!(", pg_catalog.unnest(${parameter})");
             names += &format!(", v{parameter}");
-            values.push(format!(
-                "(u.v{parameter}::{}) {}",
-                kind.name, kind.collation
-            ));
+            values.push(kind.reading(&format!("u.v{parameter}")));
         }
-        screen.query = Some(format!(
-            "SELECT array_agg({} ORDER BY u.n) \
-             FROM ROWS FROM (generate_series(1, $1){arrays}) u(n{names})",
+        screen.query = format!(
+            "SELECT pg_catalog.array_agg({} ORDER BY u.n) \
+             FROM ROWS FROM (pg_catalog.generate_series(1, $1){arrays}) u(n{names})",
             filter.applied_to(values)
-        ));
+        );
         Ok(Some(screen))
     }
 
@@ -108,7 +114,7 @@ impl Screen {
         shared.cloned().collect()
     }
 
-    /// Forgets all results, because the operator can replace even an immutable function.
+    /// Forgets all results, because a function that is declared immutable can still read a table.
     pub(super) fn forget(&self) {
         self.results.take();
     }
@@ -116,16 +122,20 @@ impl Screen {
     /// Evaluates the filter for `row`, which `stream` has just delivered.
     pub(super) async fn judge(
         &self,
-        client: &Client,
+        source: &Source,
         row: &Tuple<'_>,
         stream: &Replication,
     ) -> Result<Ruling, Halt> {
-        let Some(query) = &self.query else {
+        let Some(filter) = &self.filter else {
             return Ok(Ruling::Included);
         };
         let Some(inputs) = self.inputs_of(row) else {
             return Ok(Ruling::LacksValue);
         };
+        // A row that has arrived since the last evaluation may follow a migration of a function.
+        if filter.has_dependencies() && self.results.borrow().reads_count != stream.reads_count() {
+            self.forget();
+        }
         let known = || self.results.borrow().by_inputs.get(&inputs).copied();
         let mut result = known();
         if result.is_none() {
@@ -135,9 +145,10 @@ impl Screen {
             let mut batch = self.upcoming(stream);
             batch.insert(inputs.clone());
             // An error for a later row must not affect this one.
-            if !self.evaluate(client, query, Vec::from_iter(batch)).await? {
-                self.evaluate(client, query, vec![inputs.clone()]).await?;
+            if !self.evaluate(source, filter, Vec::from_iter(batch)).await? {
+                self.evaluate(source, filter, vec![inputs.clone()]).await?;
             }
+            self.results.borrow_mut().reads_count = stream.reads_count();
             result = known();
         }
         Ok(match result {
@@ -174,11 +185,11 @@ impl Screen {
         all
     }
 
-    /// Stores the result for each of `batch`. Returns false if the server rejects the query.
+    /// Stores the result for each of `batch`. Returns false if there are no valid results.
     async fn evaluate(
         &self,
-        client: &Client,
-        query: &str,
+        source: &Source,
+        filter: &Filter,
         batch: Vec<Inputs>,
     ) -> Result<bool, Halt> {
         let column = |at: usize| Vec::from_iter(batch.iter().map(|row| row[at].as_deref()));
@@ -186,7 +197,13 @@ impl Screen {
         let count = batch.len() as i64;
         let mut parameters: Vec<(&(dyn ToSql + Sync), Type)> = vec![(&count, Type::INT8)];
         parameters.extend(arrays.iter().map(|array| (array as _, Type::TEXT_ARRAY)));
-        let row = client.query_typed_one(query, &parameters).await;
+        let (client, begin) = (&source.client, format!("BEGIN; {}", filter.settings()));
+        client.batch_execute(&begin).await?;
+        let row = client.query_typed_one(&self.query, &parameters).await;
+        client.batch_execute("ROLLBACK").await?;
+        if filter.has_dependencies() && !filter.is_current(source).await? {
+            return Ok(false);
+        }
         let found: Vec<bool> = match row.map_err(Halt::from) {
             Ok(row) => row.get(0),
             Err(Halt::Stop(..)) => return Ok(false),

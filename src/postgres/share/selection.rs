@@ -16,8 +16,9 @@ use tokio_postgres::types::Type;
 
 use super::super::Halt;
 use super::Choice;
-use super::catalog::Definition;
-use super::restriction::{Arguments, Binding, Bindings};
+use super::catalog::{Attribute, Definition};
+use super::entry::Origin;
+use super::restriction::{Arguments, Binding, Bindings, flaw};
 use super::source::{COMPARE_AGAIN, Source};
 use super::table::{Flaw, MONEY_SCALE, SourceColumn, Table, published};
 
@@ -35,9 +36,22 @@ pub(super) struct Selection {
     main: Option<Publication>,
     inserts: Option<Publication>,
     /// The restrictions of an audience, including those of tables that are not selected at present.
-    bindings: Bindings,
+    pub(super) bindings: Bindings,
+    /// The bindings from which these were derived.
+    earlier: Bindings,
+    /// What the bindings select in addition to the earlier ones. See [`Earlier::Proposed`].
+    pub(super) additions: Vec<String>,
     /// Why the arguments that restrict a table could not be bound to it, by the table's OID.
-    unbound: BTreeMap<u32, Flaw>,
+    unbound: BTreeMap<u32, Unbound>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Unbound {
+    flaw: Flaw,
+    /// Whether these arguments were valid until a migration.
+    was_valid: bool,
+    /// The columns and the dependencies before the last attempt, unless that was the first.
+    tried_with: Option<(Vec<Attribute>, Option<String>)>,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -72,8 +86,9 @@ struct Entry {
 pub(super) enum Earlier<'a> {
     /// The bindings that are stored in the publication.
     Stored,
-    /// Nothing, because of `--again`. A table that gets no new binding still keeps its stored one.
-    Overridden,
+    /// These bindings, which the arguments may widen. Nothing may be shared until the operator has
+    /// confirmed the additions. With the other variants, a table that would be widened has a flaw.
+    Proposed(&'a Bindings),
     /// The bindings of the last selection.
     Selection(&'a Selection),
 }
@@ -82,7 +97,7 @@ impl<'a> Earlier<'a> {
     fn selection(self) -> Option<&'a Selection> {
         match self {
             Self::Selection(selection) => Some(selection),
-            Self::Stored | Self::Overridden => None,
+            Self::Stored | Self::Proposed(_) => None,
         }
     }
 }
@@ -135,18 +150,25 @@ impl Selection {
             Choice::Own { restriction, .. } => restriction.as_ref(),
             Choice::Publication(_) => None,
         };
-        let known = earlier.selection().map(|it| &it.bindings);
-        let known = known.or(selection.main.as_ref().map(|it| &it.bindings));
-        selection.bindings = known.cloned().unwrap_or_default();
+        let known = match earlier {
+            Earlier::Stored => selection.main.as_ref().map(|it| &it.bindings),
+            Earlier::Proposed(bindings) => Some(bindings),
+            Earlier::Selection(last) => Some(&last.bindings),
+        };
+        selection.earlier = known.cloned().unwrap_or_default();
+        selection.bindings = selection.earlier.clone();
         if selection.bindings.len() > TABLES_EVER_MAX {
             selection.bindings.retain(|oid, _| oids.contains(oid));
         }
         for definition in definitions {
-            if let Some(restriction) = restriction.filter(|it| !it.is_stored) {
+            if let Some(restriction) = restriction {
                 let selectors = names.iter().zip(&named);
                 let selectors = selectors.filter(|(_, oid)| **oid == Some(definition.oid));
                 let selectors: Vec<&String> = selectors.map(|(name, _)| name).collect();
-                let arguments = restriction.arguments(names, &selectors);
+                let arguments = match selection.bindings.get(&definition.oid) {
+                    Some(stored) if restriction.is_stored => stored.arguments.clone(),
+                    Some(_) | None => restriction.arguments(names, &selectors),
+                };
                 selection
                     .bind(source, &definition, arguments, earlier)
                     .await?;
@@ -154,10 +176,10 @@ impl Selection {
             let columns = published(&definition, selection.column_list(definition.oid));
             let columns = columns.map(|it| SourceColumn::new(it, &types, selection.money_scale));
             let columns = columns.collect();
-            let unbound = selection.unbound.get(&definition.oid).cloned();
+            let unbound = selection.unbound.get(&definition.oid);
             let binding = restriction.and(selection.bindings.get(&definition.oid));
             let mut table = Table::new(definition, columns, binding.cloned(), source.version);
-            table.flaw = unbound.or(table.flaw);
+            table.flaw = unbound.map(|it| it.flaw.clone()).or(table.flaw);
             selection.complete(&mut table, choice);
             selection.tables.push(table);
         }
@@ -181,36 +203,117 @@ impl Selection {
     ) -> Result<(), Halt> {
         let oid = definition.oid;
         // Each failure adds a line to the server's log, so try again only after a migration.
-        let failure = earlier.selection().and_then(|previous| {
-            let flaw = previous.unbound.get(&oid)?;
-            (previous.table(oid)?.definition.columns == definition.columns).then(|| flaw.clone())
-        });
-        let is_overridden = matches!(earlier, Earlier::Overridden);
-        let stored = self.bindings.get(&oid).filter(|_| !is_overridden);
-        let bound = match failure {
-            Some(flaw) => Err(flaw),
-            None => Binding::of(&source.client, definition, arguments, stored).await?,
-        };
-        match bound {
-            Ok(Some(binding)) => _ = self.bindings.insert(oid, binding),
-            Ok(None) => _ = self.bindings.remove(&oid),
-            Err(flaw) => _ = self.unbound.insert(oid, flaw),
+        let mut tried_with = None;
+        if let Some(last) = earlier.selection()
+            && let Some(unbound) = last.unbound.get(&oid)
+        {
+            let (conditions, columns) = (arguments.conditions.join(" "), &definition.columns);
+            let dependencies = source
+                .catalog
+                .dependencies(&source.client, &conditions, columns);
+            tried_with = Some((columns.clone(), dependencies.await?));
+            if unbound.tried_with == tried_with {
+                self.unbound.insert(oid, unbound.clone());
+                return Ok(());
+            }
         }
+        let may_widen = matches!(earlier, Earlier::Proposed(_));
+        let why = match self
+            .try_bind(source, definition, &arguments, may_widen)
+            .await
+        {
+            Err(Halt::Stop(what, next)) => flaw(format!("{what}. {next}")),
+            outcome => return outcome,
+        };
+        (self.bindings.entry(oid)).and_modify(|it| it.record_names(definition));
+        let same = self
+            .bindings
+            .get(&oid)
+            .filter(|it| it.arguments == arguments);
+        let unbound = Unbound {
+            flaw: same.and_then(|it| it.flaw(definition)).unwrap_or(why),
+            was_valid: same.is_some(),
+            tried_with,
+        };
+        self.unbound.insert(oid, unbound);
         Ok(())
     }
 
-    /// Returns whether the publication has stored the current bindings.
-    pub(super) fn has_stored_bindings(&self) -> bool {
-        (self.main.as_ref()).is_some_and(|main| main.bindings == self.bindings)
+    async fn try_bind(
+        &mut self,
+        source: &Source,
+        definition: &Definition,
+        arguments: &Arguments,
+        may_widen: bool,
+    ) -> Result<(), Halt> {
+        let (oid, name) = (definition.oid, definition.full_name());
+        let stored = self.bindings.get(&oid);
+        let new = Binding::of(source, definition, arguments.clone(), stored).await?;
+        let mut additions = Vec::new();
+        if let Some(stored) = stored {
+            additions = stored.additions(source, definition, new.as_ref()).await?;
+        }
+        let mut replaced = self
+            .bindings
+            .iter()
+            .filter(|(other, it)| **other != oid && it.names.contains(&name));
+        if replaced.any(|(_, it)| !it.carries_over(arguments)) {
+            let columns = published(
+                definition,
+                new.as_ref().and_then(|it| it.numbers.as_deref()),
+            );
+            additions.push(format!(
+                "{}, with the columns {} (it replaces a table that had other options, or in which \
+                 their names referred to other columns)",
+                arguments.rows(),
+                Vec::from_iter(columns.map(|it| &it.name[..])).join(", ")
+            ));
+        }
+        if !additions.is_empty() && !may_widen {
+            return Err(Halt::stop(
+                format!("its readers would also get {}", additions.join(", and ")),
+                "Restart share, and correct --where and --columns or confirm this",
+            ));
+        }
+        let target = &definition.root().name;
+        (self.additions).extend(additions.iter().map(|it| format!("{target}: {it}")));
+        self.bindings.remove(&oid);
+        for other in self.bindings.values_mut() {
+            other.names.retain(|it| *it != name);
+        }
+        self.bindings.extend(new.map(|it| (oid, it)));
+        Ok(())
+    }
+
+    /// Returns whether the arguments have been checked against an earlier binding of this table.
+    pub(super) fn was_bound(&self, origin: &Origin) -> bool {
+        let name = (origin.schema.clone(), origin.name.clone());
+        let is_same =
+            |it: &Table| it.definition.full_name() == name || it.definition.oid == origin.oid;
+        // The bindings of earlier releases have no names.
+        let table = self.tables.iter().find(|it| is_same(it));
+        self.earlier
+            .contains_key(&table.map_or(origin.oid, |it| it.definition.oid))
+            || self.earlier.values().any(|it| it.names.contains(&name))
+    }
+
+    /// Stores the bindings in our publication, if that exists and has other ones.
+    pub(super) async fn store_bindings(&self, source: &Source) -> Result<(), Halt> {
+        let statement = source.storing(&self.bindings);
+        if (self.main.as_ref()).is_some_and(|it| source.storing(&it.bindings) != statement) {
+            source.client.batch_execute(&statement).await?;
+        }
+        Ok(())
     }
 
     pub(super) fn table(&self, oid: u32) -> Option<&Table> {
         self.tables.iter().find(|it| it.definition.oid == oid)
     }
 
-    /// Returns whether the flaw of `table` is that `--where` or `--columns` does not fit it.
+    /// Returns whether the flaw of `table` is that a new `--where` or `--columns` does not fit it.
     pub(super) fn is_unbound(&self, table: &Table) -> bool {
-        self.unbound.contains_key(&table.definition.oid)
+        let unbound = self.unbound.get(&table.definition.oid);
+        unbound.is_some_and(|it| !it.was_valid)
     }
 
     /// Resolves table names to OIDs, and reads whatever else depends on the role's own settings.
@@ -287,8 +390,8 @@ impl Selection {
     /// whether anything changed.
     pub(super) async fn publish(&self, source: &Source, is_started: bool) -> Result<bool, Halt> {
         let mut statements = Vec::new();
-        if is_started && self.main.is_some() && !self.has_stored_bindings() {
-            statements.push(source.storing(&self.bindings));
+        if is_started {
+            self.store_bindings(source).await?;
         }
         for (name, publication, streams_updates) in [
             (source.slot.clone(), &self.main, true),

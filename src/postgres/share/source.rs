@@ -2,20 +2,22 @@
 //!
 //! Invariants:
 //! - No statement waits longer than [`SETTINGS`] allows for a lock, or at all for a standby.
-//! - The stream is resumed only from the slot that produced the position on the ledger.
+//! - The stream is resumed only from the slot that produced the position on the ledger, or from a
+//!   standby's copy of that slot.
 
 use std::time::Duration;
 
 use consortium_crypto::Digest;
 use postgres_protocol::escape::escape_literal;
 use tokio::time::sleep;
-use tokio_postgres::Client;
 use tokio_postgres::types::{PgLsn, Type};
 
-use super::super::connect::{alone, application, session};
+use super::super::connect::{Access, Session, alone, application, in_time, session};
+use super::super::replication::Replication;
 use super::super::{Address, Halt};
 use super::catalog::{Catalog, Definition};
 use super::entry::short_hash;
+use super::recovery::{Descent, Slot, branches};
 use super::restriction::Bindings;
 use super::{Choice, Plan};
 
@@ -26,7 +28,7 @@ const SETTINGS: &str = "SET lock_timeout = '20ms'; SET synchronous_commit = loca
     SET default_transaction_read_only = off; SET plan_cache_mode = force_generic_plan";
 /// PostgreSQL 13 is the first version that reports whether a slot has lost WAL.
 const VERSION_LEAST: i32 = 13;
-/// The interval for checking whether the slot's reader has exited, or a commit has become visible.
+/// The interval for checking whether the slot's reader has exited.
 const AGAIN: Duration = Duration::from_millis(20);
 const ALL_CHANGES: &str = "insert, update, delete, truncate";
 const BOUND: &str = "ALTER SYSTEM SET max_slot_wal_keep_size = '10GB';";
@@ -35,7 +37,7 @@ pub(super) const COMPARE_AGAIN: &str = "add --again to compare the tables with t
 
 /// An SQL session with the source database.
 pub(super) struct Source {
-    pub(super) client: Client,
+    pub(super) client: Session,
     pub(super) catalog: Catalog,
     /// The server's major version.
     pub(super) version: i32,
@@ -44,6 +46,12 @@ pub(super) struct Source {
     pub(super) identity: String,
     /// The name of the replication slot, and of our main publication.
     pub(super) slot: String,
+    /// The server's system identifier, its timeline and the database's OID.
+    system: i64,
+    timeline: u32,
+    database: u32,
+    chain: Digest,
+    owner: String,
 }
 
 impl Source {
@@ -52,12 +60,13 @@ impl Source {
     }
 
     pub(super) async fn open(address: &Address, chain: &Digest, owner: &str) -> Result<Self, Halt> {
-        let client = session(address).await?;
-        let who = "SELECT system_identifier || left(pg_walfile_name(pg_current_wal_lsn()), 8), \
-                oid::text, current_setting('server_version_num')::int4 / 10000 \
+        let client = session(address, Access::Write).await?;
+        let who = "SELECT system_identifier, oid, \
+                ('x' || left(pg_walfile_name(pg_current_wal_lsn()), 8))::bit(32)::int4::oid, \
+                current_setting('server_version_num')::int4 / 10000 \
             FROM pg_control_system(), pg_database WHERE datname = current_database()";
         let row = client.query_typed_one(who, &[]).await?;
-        let (system, database, version): (&str, &str, i32) = (row.get(0), row.get(1), row.get(2));
+        let version: i32 = row.get(3);
         if version < VERSION_LEAST {
             return Err(Halt::stop(
                 "the server is too old",
@@ -66,13 +75,83 @@ impl Source {
         }
         let catalog = Catalog::prepare(&client).await?;
         client.batch_execute(SETTINGS).await?;
-        let hash = short_hash(&format!("{chain} {database} {owner}"));
-        Ok(Self {
-            identity: short_hash(&format!("{system} {database}")),
-            slot: format!("consortium_{hash}"),
+        let mut source = Self {
             client,
             catalog,
             version,
+            identity: String::new(),
+            slot: String::new(),
+            system: row.get(0),
+            database: row.get(1),
+            timeline: row.get(2),
+            chain: *chain,
+            owner: owner.into(),
+        };
+        source.identity = source.identity_on(source.timeline);
+        source.slot = source.slot_of(owner);
+        Ok(source)
+    }
+
+    /// Opens another session with the same server.
+    pub(super) async fn another(&self) -> Result<Self, Halt> {
+        let other = Self::open(&self.client.address, &self.chain, &self.owner).await?;
+        if other.identity != self.identity {
+            return Err(Halt::passing(
+                "the database's address leads to another server now",
+            ));
+        }
+        Ok(other)
+    }
+
+    fn identity_on(&self, timeline: u32) -> String {
+        short_hash(&format!("{}{timeline:08X} {}", self.system, self.database))
+    }
+
+    /// Returns the name of the slot that `owner` has in this database.
+    pub(super) fn slot_of(&self, owner: &str) -> String {
+        let hash = short_hash(&format!("{} {} {owner}", self.chain, self.database));
+        format!("consortium_{hash}")
+    }
+
+    /// Returns how this database relates to the one that had `identity`.
+    pub(super) async fn descent(&self, identity: &str) -> Result<Descent, Halt> {
+        if identity == self.identity {
+            let end = self
+                .client
+                .query_typed_one("SELECT pg_current_wal_lsn()", &[]);
+            let end_lsn = end.await?.get::<_, PgLsn>(0).into();
+            return Ok(Descent::Same { end_lsn });
+        }
+        // A server need not have a history file, so it is read only if it can contain the answer.
+        let Some(earlier) = (1..self.timeline).find(|it| self.identity_on(*it) == identity) else {
+            return Ok(Descent::Unrelated);
+        };
+        let address = &self.client.address;
+        let mut connection = Replication::open(address).await?;
+        let history = match in_time(address, connection.history(self.timeline)).await {
+            Err(Halt::Stop(..)) => String::new(),
+            history => history?,
+        };
+        let branch = branches(&history).find(|(timeline, _)| *timeline == earlier);
+        Ok(
+            branch.map_or(Descent::Unrelated, |(_, at_lsn)| Descent::Branched {
+                at_lsn,
+            }),
+        )
+    }
+
+    /// Fails if a connection pooler stands in the way of replication.
+    pub(super) async fn check_proxy(&self) -> Result<(), Halt> {
+        if !self.client.is_proxied {
+            return Ok(());
+        }
+        let address = &self.client.address;
+        let identified = async { Replication::open(address).await?.identify().await };
+        in_time(address, identified).await.map_err(|halt| {
+            halt.or_next(
+                "share cannot replicate through the connection pooler at this address. Connect \
+                 directly to the PostgreSQL server",
+            )
         })
     }
 
@@ -111,43 +190,32 @@ impl Source {
              background comparison finds its updates and deletions"
                 .into()
         });
-        Ok(unbounded
-            .into_iter()
-            .chain(uncounted)
-            .chain(self.other_slots().await?)
-            .collect())
+        Ok(unbounded.into_iter().chain(uncounted).collect())
     }
 
-    /// Returns a warning for each inactive slot that was created for another ledger or member.
-    pub(super) async fn other_slots(&self) -> Result<Vec<String>, Halt> {
-        let ask = "SELECT slot_name::text FROM pg_replication_slots WHERE NOT active \
-            AND database = current_database() AND slot_name ~ '^consortium_' AND slot_name <> $1";
-        let rows = self
-            .client
-            .query_typed(ask, &[(&self.slot, Type::TEXT)])
-            .await?;
-        let advice = |slot: &str| {
-            format!(
-                "an inactive slot of another ledger or member, or of another audience, is also \
-                 retaining WAL. If you no longer need it, run: SELECT \
-                 pg_drop_replication_slot('{slot}'); DROP PUBLICATION IF EXISTS {slot}, \
-                 {slot}_inserts;"
-            )
-        };
-        Ok(rows.iter().map(|row| advice(row.get(0))).collect())
-    }
-
-    /// Returns whether the slot and `publications` exist, and the WAL still reaches `lsn`.
-    pub(super) async fn can_stream(&self, lsn: u64, publications: &[String]) -> Result<bool, Halt> {
-        let ask = "SELECT $2 <@ ARRAY(SELECT pubname::text FROM pg_publication) AND EXISTS ( \
-            SELECT FROM pg_replication_slots WHERE slot_name = $1 AND plugin = 'pgoutput' \
-                AND wal_status <> 'lost' AND pg_current_wal_lsn() >= $3)";
+    /// Returns the state of the slot, whose stream reads `publications`.
+    pub(super) async fn slot_state(&self, publications: &[String]) -> Result<Slot, Halt> {
+        // The columns that are read through JSON exist only in newer versions.
+        let ask = "SELECT (newer ->> 'synced')::bool IS TRUE \
+            FROM pg_replication_slots s, to_jsonb(s) newer \
+            WHERE slot_name = $1 AND plugin = 'pgoutput' AND wal_status <> 'lost' \
+                AND NOT temporary AND newer ->> 'invalidation_reason' IS NULL \
+                AND $2 <@ ARRAY(SELECT pubname::text FROM pg_publication)";
         let parameters = [
             (&self.slot as _, Type::TEXT),
             (&publications as _, Type::TEXT_ARRAY),
-            (&PgLsn::from(lsn) as _, Type::PG_LSN),
         ];
-        Ok(self.client.query_typed_one(ask, &parameters).await?.get(0))
+        Ok(match self.client.query_typed_opt(ask, &parameters).await? {
+            None => Slot::Unusable,
+            Some(row) if row.get(0) => Slot::Synchronized,
+            Some(_) => Slot::Local,
+        })
+    }
+
+    pub(super) async fn is_slot_active(&self) -> Result<bool, Halt> {
+        let ask = "SELECT FROM pg_replication_slots WHERE slot_name = $1 AND active";
+        let named = [(&self.slot as _, Type::TEXT)];
+        Ok(self.client.execute_typed(ask, &named).await? > 0)
     }
 
     /// Returns the WAL position below which the slot delivers no transaction.
@@ -196,23 +264,6 @@ impl Source {
         Ok(xid as u32)
     }
 
-    /// Waits until queries can see the transaction `xid`, and returns false if they cannot after
-    /// `attempts`. The stream can deliver a transaction a moment earlier, or much earlier if the
-    /// transaction is waiting for a synchronous standby.
-    pub(super) async fn becomes_visible(&self, xid: u32, attempts: u32) -> Result<bool, Halt> {
-        let ask = "SELECT pg_visible_in_snapshot( \
-                (xmax + ($1 - xmax)::bit(32)::int4)::text::xid8, s) \
-            FROM pg_current_snapshot() s, CAST(pg_snapshot_xmax(s)::text AS int8) xmax";
-        let xid = [(&i64::from(xid) as _, Type::INT8)];
-        for _ in 0..attempts {
-            if self.client.query_typed_one(ask, &xid).await?.get(0) {
-                return Ok(true);
-            }
-            sleep(AGAIN).await;
-        }
-        Ok(false)
-    }
-
     pub(super) async fn definition(&self, oid: u32) -> Result<Option<Definition>, Halt> {
         Ok(self.catalog.definitions(&self.client, &[oid]).await?.pop())
     }
@@ -225,14 +276,19 @@ impl Source {
         format!("{}_inserts", self.slot)
     }
 
-    /// Creates those of our publications that do not exist, without tables.
-    pub(super) async fn create_publications(&self) -> Result<(), Halt> {
+    /// Creates those of our publications that do not exist, without tables. A new main publication
+    /// gets `bindings`.
+    pub(super) async fn create_publications(&self, bindings: &Bindings) -> Result<(), Halt> {
         for (name, publish) in [
             (self.slot.clone(), ALL_CHANGES),
             (self.inserts_publication(), "insert, truncate"),
         ] {
             if !self.has_publication(&name).await? {
-                self.client.batch_execute(&creating(&name, publish)).await?;
+                let mut create = creating(&name, publish);
+                if name == self.slot && !bindings.is_empty() {
+                    create += &format!("; {}", self.storing(bindings));
+                }
+                self.client.batch_execute(&create).await?;
             }
         }
         Ok(())

@@ -1,7 +1,7 @@
 //! Decides whether the stream can continue from the position on the ledger, and starts it.
 //!
-//! The first run and `--again` create a new slot. They set `copying` in the position until every
-//! table has been compared, so other members see the result as one transaction.
+//! The first run, `--again` and most failovers create a new slot. They set `copying` in the
+//! position until every table has been compared, so readers see the result as one transaction.
 
 use std::convert::Infallible;
 use std::rc::Rc;
@@ -16,13 +16,18 @@ use super::audience::Inventory;
 use super::entry::{Entries, Entry, assign_names};
 use super::follow::Follower;
 use super::outbox::Outbox;
-use super::selection::Selection;
-use super::source::{COMPARE_AGAIN, Source};
-use super::{Exchange, Plan};
+use super::recovery::{Descent, Recovery, changed_lsn, decide};
+use super::restriction::Bindings;
+use super::selection::{Earlier, Selection};
+use super::source::Source;
+use super::{Exchange, Plan, leftovers, widening};
 
 /// Shares the tables until the ledger or one of our connections fails.
-pub(super) async fn share(plan: &Plan<'_>, exchange: &Exchange) -> Result<Infallible, Halt> {
-    let source = Source::of(plan).await?;
+pub(super) async fn share(
+    plan: &Plan<'_>,
+    source: Source,
+    exchange: &Exchange,
+) -> Result<Infallible, Halt> {
     let (mut inventory, stored);
     if plan.is_for_audience() {
         inventory = Some(Inventory::read(plan).await?);
@@ -33,38 +38,58 @@ pub(super) async fn share(plan: &Plan<'_>, exchange: &Exchange) -> Result<Infall
     let (position, written) = stored.unzip();
     let schemas = Place::Schema("").key(&plan.owner);
     let mut position = position.unwrap_or_default();
-    let selection = Selection::read(&source, &plan.choice, exchange.earlier()).await?;
-    if !exchange.is_choice_accepted.get() {
-        let listed = match &inventory {
-            Some(inventory) => inventory.list(&schemas),
-            None => plan.ledger.list(schemas.clone(), State::Since(0)),
-        };
-        check_choice(&selection, &entries(listed, &source).await?)?;
-        exchange.is_choice_accepted.set(true);
-    }
     let is_own = plan.choice.publication().is_none();
-    if !is_own && !plan.is_again.get() && !source.bindings().await?.is_empty() {
-        return Err(Halt::stop(
-            "this audience was shared with --where or --columns before, which --publication does \
-             not apply",
-            "shared data cannot be taken back, so check the publication's own filters and column \
-             lists, and then add --again",
-        ));
-    }
     position.inserts &= is_own;
-    let is_new = plan.is_again.get() || !continues(plan, &source, &position).await?;
-    if is_new {
-        position.source.clone_from(&source.identity);
-        position.lsn = 0;
-        position.unfinished = None;
-        position.copying = true;
-        position.inserts = is_own;
+    let descent = source.descent(&position.source).await?;
+    let recovery = if plan.is_again.get() {
+        Recovery::Compare
+    } else {
+        let publications = publications(plan, &source, &position);
+        decide(&position, descent, source.slot_state(&publications).await?)?
+    };
+    let is_failover = matches!(descent, Descent::Branched { .. }) && !plan.is_again.get();
+    // A standby has the same OIDs and column numbers as its primary had.
+    let identity = if is_failover {
+        position.source.clone()
+    } else {
+        source.identity.clone()
+    };
+    let listed = match &inventory {
+        Some(inventory) => inventory.list(&schemas),
+        None => plan.ledger.list(schemas.clone(), State::Since(0)),
+    };
+    let shared = entries(listed, &identity).await?;
+    let selection = select(plan, &source, exchange, &shared, &position, descent).await?;
+    let is_new = recovery == Recovery::Compare;
+    if is_failover {
+        plan.report.note(if is_new {
+            "the database has failed over without its replication slot, so all tables will be \
+             compared"
+        } else {
+            "the database has failed over, and the stream continues from its copy of the slot"
+        });
+    }
+    position.source.clone_from(&source.identity);
+    position.postgres = Some(source.version.unsigned_abs());
+    position.idle_since = Some(if plan.is_again.get() {
+        0
+    } else {
+        changed_lsn(&position)
+    });
+    match recovery {
+        Recovery::Stream { lsn } => position.lsn = lsn,
+        Recovery::Compare => {
+            position.lsn = 0;
+            position.unfinished = None;
+            position.copying = true;
+            position.inserts = is_own;
+        }
     }
     let is_copying = position.copying;
     let mut outbox = Outbox::claim(plan, position, written, inventory, &exchange.backlog).await?;
     exchange.is_slot_disposable.set(is_copying);
     if is_own {
-        source.create_publications().await?;
+        source.create_publications(&selection.bindings).await?;
     } else if source.publication_of(&plan.choice) != source.slot {
         source.drop_publications().await?;
     }
@@ -72,7 +97,7 @@ pub(super) async fn share(plan: &Plan<'_>, exchange: &Exchange) -> Result<Infall
         source.drop_slot().await?;
         plan.report
             .note("the copy will start when the server's open transactions have finished");
-        let mut connection = Replication::open(&plan.address).await?;
+        let mut connection = Replication::open(&source.client.address).await?;
         outbox.position.lsn = connection.make_slot(&source.slot).await?;
         outbox.send().await?;
         outbox.drain().await?;
@@ -81,7 +106,13 @@ pub(super) async fn share(plan: &Plan<'_>, exchange: &Exchange) -> Result<Infall
     if outbox.position.is_open() {
         outbox.delete_unfinished_row().await?;
     }
-    let mut entries = entries(outbox.list(schemas).await?, &source).await?;
+    let mut entries = entries(outbox.list(schemas).await?, &identity).await?;
+    for (name, entry) in &mut entries {
+        if is_failover && entry.origin.source == identity {
+            entry.origin.source.clone_from(&source.identity);
+            outbox.set_schema(name, &entry.stored()).await?;
+        }
+    }
     // Bind the tables of earlier releases now, so that the changes that are waiting in the slot are
     // shared as the transactions that they were.
     let names = assign_names(&selection.tables, &entries);
@@ -103,11 +134,12 @@ pub(super) async fn share(plan: &Plan<'_>, exchange: &Exchange) -> Result<Infall
     Err(halt)
 }
 
-/// Reads the member's tables from a listing of their schemas.
-pub(super) async fn entries(mut listed: Listing, source: &Source) -> Result<Entries, Halt> {
+/// Reads the member's tables from a listing of their schemas. They stay bound to their source
+/// tables if these are in the database `identity`.
+pub(super) async fn entries(mut listed: Listing, identity: &str) -> Result<Entries, Halt> {
     let mut entries = Entries::new();
     while let Some((name, json)) = listed.next().await? {
-        let entry = Schema::read(&json).map(|schema| Entry::new(schema, &source.identity));
+        let entry = Schema::read(&json).map(|schema| Entry::new(schema, identity));
         entries.extend(entry.ok().map(|entry| (name, entry)));
     }
     Ok(entries)
@@ -120,26 +152,59 @@ pub(super) fn publications(plan: &Plan<'_>, source: &Source, position: &Position
     [main].into_iter().chain(inserts).collect()
 }
 
-/// Returns whether the slot can continue from `position`. If not, and the position is that of a
-/// finished copy, this fails, because the operator should know that changes were lost.
-async fn continues(plan: &Plan<'_>, source: &Source, position: &Position) -> Result<bool, Halt> {
-    if !position.source.is_empty() && position.source != source.identity {
-        let what = "this member's tables were shared from another database, or from this one \
-            before a restore";
-        let next =
-            format!("a member can share only one database. To switch to this one, {COMPARE_AGAIN}");
-        return Err(Halt::stop(what, next));
+/// Reads the chosen tables. Fails if they cannot be shared, or if they add hidden data to `shared`
+/// without the operator's confirmation.
+async fn select(
+    plan: &Plan<'_>,
+    source: &Source,
+    exchange: &Exchange,
+    shared: &Entries,
+    position: &Position,
+    descent: Descent,
+) -> Result<Selection, Halt> {
+    // A dump contains the bindings, but does not preserve the numbers in them.
+    let is_foreign = descent == Descent::Unrelated && !position.source.is_empty();
+    let bindings = if is_foreign {
+        Bindings::new()
+    } else {
+        source.bindings().await?
+    };
+    let is_first = !exchange.is_choice_accepted.get();
+    let earlier = if is_first || is_foreign {
+        Earlier::Proposed(&bindings)
+    } else {
+        Earlier::Stored
+    };
+    let selection = Selection::read(source, &plan.choice, earlier).await?;
+    let mut additions = widening::of_own_tables(&selection, shared, plan.choice.publication());
+    if is_first {
+        check_choice(&selection, shared)?;
+        let audiences = leftovers::audiences(&plan.ledger, &plan.owner).await?;
+        additions.extend(widening::of_new_tables(plan, &selection, shared, &audiences).await?);
+        for note in leftovers::notes(source, &plan.owner, Some(&audiences)).await? {
+            plan.report.note(&note);
+        }
     }
-    let publications = publications(plan, source, position);
-    let can_stream = position.lsn > 0 && source.can_stream(position.lsn, &publications).await?;
-    if can_stream || position.lsn == 0 || position.copying {
-        return Ok(can_stream);
+    if !exchange.is_widening.get() {
+        let readers = Vec::from_iter(plan.readers.iter().map(ToString::to_string)).join(", ");
+        let readers = if readers.is_empty() {
+            "all members"
+        } else {
+            &readers
+        };
+        widening::confirm(
+            &additions,
+            readers,
+            position.run,
+            plan.widening_code.as_deref(),
+        )?;
+        exchange.is_widening.set(!additions.is_empty());
     }
-    Err(Halt::stop(
-        "the changes since the last shared transaction are no longer available: the slot or the \
-         publication was dropped, the slot exceeded its WAL limit, or the database was restored",
-        COMPARE_AGAIN,
-    ))
+    if plan.choice.publication().is_none() {
+        selection.store_bindings(source).await?;
+    }
+    exchange.is_choice_accepted.set(true);
+    Ok(selection)
 }
 
 /// Fails if the command line names something that cannot be shared. A table that has been shared

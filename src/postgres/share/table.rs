@@ -11,6 +11,7 @@ use consortium_tables::is_portable;
 
 use super::super::connect::quoted;
 use super::catalog::{Attribute, Definition, Index, Part, TypeDefinition, Types};
+use super::filter::Filter;
 use super::restriction::Binding;
 
 /// The number of decimal places that `money` has in our sessions, which use the locale `C`.
@@ -111,8 +112,7 @@ impl Table {
             binding.as_ref().and_then(|it| it.numbers.as_deref()),
             version,
         );
-        let flaw = binding.as_ref().and_then(|it| it.flaw(&table.definition));
-        table.flaw = table.find_flaw().or(flaw);
+        table.flaw = table.find_flaw();
         table.binding = binding;
         table
     }
@@ -140,6 +140,34 @@ impl Table {
     /// Returns the quoted, schema-qualified name.
     pub(super) fn target(&self) -> &str {
         &self.definition.root().name
+    }
+
+    /// Returns the table's `--where`.
+    pub(super) fn condition(&self) -> Option<&Filter> {
+        self.binding.as_ref()?.filter.as_ref()
+    }
+
+    pub(super) fn is_filtered(&self) -> bool {
+        self.filter.is_some() || self.condition().is_some()
+    }
+
+    pub(super) fn hides_columns(&self) -> bool {
+        self.columns.len() < published(&self.definition, None).count()
+    }
+
+    /// Describes all that is shared of the table.
+    pub(super) fn describe(&self) -> String {
+        let rows = match &self.binding {
+            Some(binding) => binding.arguments.rows(),
+            None if self.is_filtered() => "the publication's rows".into(),
+            None => "all rows".into(),
+        };
+        let names: Vec<&str> = self.columns.iter().map(|it| &it.name[..]).collect();
+        format!(
+            "{}: {rows}, with the columns {}",
+            self.target(),
+            names.join(", ")
+        )
     }
 
     pub(super) fn key_numbers(&self) -> &[i16] {

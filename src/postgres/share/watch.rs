@@ -59,16 +59,13 @@ pub(super) async fn watch(
         }
         let started_at = Instant::now();
         let is_started = exchange.is_started.get();
-        let earlier = last
-            .as_deref()
-            .map_or(exchange.earlier(), Earlier::Selection);
+        // The start has stored the bindings that the operator confirmed.
+        last.take_if(|_| is_started && previous.is_none());
+        let earlier = last.as_deref().map_or(Earlier::Stored, Earlier::Selection);
         let mut selection = Selection::read(source, &plan.choice, earlier).await?;
         if plan.choice.publication().is_none() && selection.publish(source, is_started).await? {
             selection =
                 Selection::read(source, &plan.choice, Earlier::Selection(&selection)).await?;
-        }
-        if is_started && selection.has_stored_bindings() {
-            exchange.overrides_bindings.set(false);
         }
         let selection = Rc::new(selection);
         last = Some(selection.clone());

@@ -1,0 +1,99 @@
+//! `share` and `apply` leave the other clients of PgBouncer alone.
+
+use std::fs;
+use std::os::unix::fs::MetadataExt;
+use std::os::unix::process::CommandExt;
+use std::process::{Child, Command, Stdio};
+
+use super::postgres::Server;
+use super::{assert_says, pair};
+
+/// What a client of the pooler would inherit, and what either command would create.
+const TRACES: &str = "SELECT (SELECT count(*) FROM pg_settings
+        WHERE source = 'session' AND name NOT IN ('application_name', 'client_encoding')),
+    (SELECT count(*) FROM pg_locks WHERE locktype = 'advisory'),
+    (SELECT count(*) FROM pg_prepared_statements), (SELECT count(*) FROM pg_publication),
+    to_regnamespace('consortium')";
+
+/// A PgBouncer with a socket next to its server's. It offers the database `bob` under the name of
+/// each pool mode.
+struct Pooler(Child);
+
+impl Pooler {
+    fn start(server: &Server) -> Option<Self> {
+        let (socket, file) = (
+            server.socket().display(),
+            server.socket().join("pooler.ini"),
+        );
+        let pools = ["session", "transaction", "statement"].map(|mode| {
+            format!("{mode} = host={socket} dbname=bob user=postgres pool_mode={mode}\n")
+        });
+        let settings = format!(
+            "[databases]\n{}[pgbouncer]\nunix_socket_dir = {socket}\nauth_type = any\n",
+            pools.concat()
+        );
+        fs::write(&file, settings).expect("written");
+        let owner = server.socket().metadata().expect("a directory");
+        let child = ["/usr/sbin/pgbouncer", "pgbouncer"]
+            .iter()
+            .find_map(|program| {
+                let mut command = Command::new(program);
+                command.uid(owner.uid()).gid(owner.gid());
+                command.arg(&file).stderr(Stdio::null()).spawn().ok()
+            });
+        if child.is_none() {
+            consortium_testing::skip("PgBouncer is not installed");
+        }
+        child.map(Self)
+    }
+}
+
+impl Drop for Pooler {
+    fn drop(&mut self) {
+        self.0.kill().ok(); // It has already exited if it could not start.
+        self.0.wait().expect("the process exits");
+    }
+}
+
+#[test]
+fn a_pool_that_shares_sessions_is_refused_untouched_and_apply_works_in_session_mode() {
+    let Some(mut rig) = pair() else { return };
+    let Some(_pooler) = Pooler::start(&rig.bob) else {
+        return;
+    };
+    for mode in ["transaction", "statement"] {
+        let url = rig.bob.url(mode) + "&port=6432";
+        rig.until("the pooler", |rig| rig.bob.try_sql(&url, "").is_ok());
+        for command in [
+            &["apply"][..],
+            &["apply", "--check"],
+            &["share", "--all-tables"],
+            &["share", "--end"],
+        ] {
+            rig.start("pooled", &[command, &[&url, "--dir=bob"]].concat());
+            assert_says(
+                &rig.stopped("pooled"),
+                "pooler in transaction or statement mode",
+            );
+        }
+        assert_eq!(rig.bob.sql(&url, TRACES), "0|0|0|0|");
+    }
+    rig.alter("CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (1)");
+    rig.share(&["--tables=t"]);
+    let url = rig.bob.url("session") + "&port=6432";
+    rig.start("apply", &["apply", &url, "--dir=bob"]);
+    rig.equal("t");
+
+    // PgBouncer passes replication connections through since version 1.23.
+    let replication = format!("{url}&replication=database");
+    rig.start("pooled", &["share", &url, "--all-tables", "--dir=bob"]);
+    if rig.bob.try_sql(&replication, "IDENTIFY_SYSTEM").is_ok() {
+        rig.hear("pooled", "bob shares");
+    } else {
+        assert_says(
+            &rig.stopped("pooled"),
+            "cannot replicate through the connection pooler",
+        );
+        assert_eq!(rig.local("SELECT count(*) FROM pg_publication"), "0");
+    }
+}
