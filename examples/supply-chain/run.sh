@@ -44,8 +44,8 @@ consortium space create _private/maker/prices/ --writers maker,buyer --readers m
 
 step "The maker and the buyer agree on a price that the others cannot read"
 price='{"cents_each": 300, "discount_percent": 20}'
-id=$(consortium propose --as maker --with buyer --for 7days put _private/maker/prices/gears "$price")
-consortium accept "$id" --as buyer
+id=$(consortium agreement propose --as maker --with buyer --for 7days put _private/maker/prices/gears "$price")
+consortium agreement accept "$id" --as buyer
 test "$(consortium get _private/maker/prices/gears --as buyer)" = "$price"
 rejected "reader" consortium get _private/maker/prices/gears --as carrier
 
@@ -54,8 +54,8 @@ order='{"buyer": "buyer", "seller": "maker", "item": "gears"}'
 rejected "both parties sign an order" consortium submit --as buyer put orders/17 "$order"
 
 step "The buyer proposes the order, and the maker accepts it"
-id=$(consortium propose --as buyer --with maker --for 7days put orders/17 "$order")
-consortium accept "$id" --as maker
+id=$(consortium agreement propose --as buyer --with maker --for 7days put orders/17 "$order")
+consortium agreement accept "$id" --as maker
 consortium history orders/17
 
 step "The carrier ships the goods, and the buyer confirms their receipt"

@@ -165,7 +165,8 @@ fn for_log(error: &LogError) -> NextStep {
 fn for_tables(error: &TableError) -> NextStep {
     match error {
         TableError::Engine { .. } | TableError::Poisoned { .. } => for_full_disk(),
-        TableError::NoEngine { .. } | TableError::OtherEngine { .. } => {
+        TableError::NoEngine { .. } => "correct 'tables' in member.toml".into(),
+        TableError::OtherEngine { .. } => {
             "set 'tables' in member.toml to the storage engine that created this data".into()
         }
         TableError::Newer { .. } => NEWER_PROGRAM.into(),

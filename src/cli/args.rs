@@ -2,7 +2,7 @@
 //!
 //! The other commands declare their options in their own modules. Doc comments on fields and
 //! variants are the text of `--help`. Every option may come before or after the positional
-//! arguments and has an environment variable named `CONSORTIUM_*`.
+//! arguments and has an environment variable (see `variables`).
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -17,6 +17,7 @@ use super::engines::{EngineArgs, EnginesArgs};
 use super::failure::Failure;
 use super::founding::{ClientPolicy, FoundingArgs};
 use super::member::MemberCommand;
+use super::member::ballots::BallotCommand;
 use super::member::clients::ClientCommand;
 use super::member::rejoin::RejoinArgs;
 use super::overlay::OverlayCommand;
@@ -38,7 +39,7 @@ To try it, run `consortium dev --dir ledger`, and then in a second terminal:
   consortium --dir ledger get greeting
 
 `consortium COMMAND --help` shows the options of a command and an example.
-Every option can also be set in an environment variable named CONSORTIUM_<OPTION>.
+Every option can also be set in the environment variable that its help names.
 Exit codes: 0 success, 1 rejected or not found, 2 usage error, 3 timeout, 4 verification failed.";
 
 /// The parsed command line.
@@ -208,9 +209,15 @@ pub(crate) enum Command {
     /// Run one member until it receives SIGINT or SIGTERM.
     #[command(after_help = "Example:  consortium start --dir ledger/member-2")]
     Start(StartArgs),
-    /// List, add and remove members, and vote on changes.
+    /// List, add and remove members, and propose other changes.
     #[command(subcommand, after_help = MEMBER_HELP)]
     Member(MemberCommand),
+    /// List the changes that members have proposed, and vote on them.
+    #[command(
+        subcommand,
+        after_help = "Example:  consortium ballot approve ID --dir ledger/alice"
+    )]
+    Ballot(BallotCommand),
     /// Give names to a member's client keys.
     #[command(
         subcommand,
@@ -337,7 +344,7 @@ If --dir is a member's directory, that member signs. In a `dev` directory, its m
 
 Examples that add and remove a member:
   consortium member join --dir delta --api http://127.0.0.1:7200
-  consortium member approve ID --dir ledger
+  consortium ballot approve ID --dir ledger
   consortium member remove delta --dir ledger";
 
 #[cfg(feature = "lab")]
@@ -519,7 +526,7 @@ pub(crate) struct ConfigArgs {
 pub(crate) enum ConfigAction {
     /// Print every setting, from the member.toml in --dir or its default.
     Print,
-    /// Check the member's settings and keys, and whether this machine meets its timeouts.
+    /// Check that the member can start, and that this machine meets its timeouts.
     Check,
 }
 
@@ -577,7 +584,8 @@ pub(crate) fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Cli
     let matches = command.try_get_matches_from_mut(spread_urls(arguments));
     let matches = matches.map_err(explain_missing_feature)?;
     let cli = Cli::from_arg_matches(&matches).map_err(|error| error.format(&mut command))?;
-    let notes = super::ignored_options::notes(&matches);
+    let mut notes = super::ignored_options::notes(&matches);
+    notes.extend(super::variables::notes(&command, &matches));
     Ok(Cli { notes, ..cli })
 }
 
@@ -613,25 +621,7 @@ fn explain_missing_feature(error: clap::Error) -> clap::Error {
 
 /// Returns the complete grammar, including environment variables and the layout of `--help`.
 pub(crate) fn command() -> clap::Command {
-    super::help::arrange(with_variables(Cli::command()))
-}
-
-fn with_variables(command: clap::Command) -> clap::Command {
-    let command = command.mut_args(|arg| match arg.get_long() {
-        Some(long) => {
-            let name = match arg.get_env() {
-                Some(own) => own.to_string_lossy().into_owned(),
-                None => format!("CONSORTIUM_{}", long.to_uppercase().replace('-', "_")),
-            };
-            // Ignore an empty environment variable, because Docker Compose passes an unset variable
-            // as an empty one.
-            let is_empty = std::env::var_os(&name).is_some_and(|given| given.is_empty());
-            let named = |arg: clap::Arg| arg.env(clap::builder::Str::from(name));
-            if is_empty { arg.env(None) } else { named(arg) }.hide_env_values(true)
-        }
-        None => arg,
-    });
-    command.mut_subcommands(with_variables)
+    super::help::arrange(super::variables::attach(Cli::command(), ""))
 }
 
 /// Rewrites `--api A B C` to `--api A --api B --api C`. Only values that start with `http://` or

@@ -10,7 +10,7 @@ use clap::Command;
 const GLOBAL_OPTIONS: &str = "Global options";
 
 /// The headings of the top-level help, with the commands under each.
-const GROUPS: [(&str, &[&str]); 11] = [
+const GROUPS: [(&str, &[&str]); 10] = [
     (
         "Getting started",
         &["dev", "submit", "get", "tail", "status"],
@@ -21,11 +21,7 @@ const GROUPS: [(&str, &[&str]); 11] = [
     ),
     (
         "Controlling who may write",
-        &["space", "rules", "client", "forget", "usage"],
-    ),
-    (
-        "Agreeing on a transaction",
-        &["propose", "accept", "reject", "agreement"],
+        &["space", "rules", "agreement", "client", "forget", "quota"],
     ),
     ("Keeping values confidential", &["reading-key", "disclose"]),
     ("Sharing PostgreSQL tables", &["share", "apply", "row"]),
@@ -43,7 +39,7 @@ const GROUPS: [(&str, &[&str]); 11] = [
     ),
     (
         "Managing the membership",
-        &["member", "faults", "tags", "event", "keyring"],
+        &["member", "ballot", "faults", "tags", "event", "keyring"],
     ),
     (
         "Backup and recovery",
@@ -102,7 +98,7 @@ mod tests {
     fn help_lists_every_command_once_and_starts_with_dev() {
         let help = command().render_help().to_string();
         assert!(help.contains("\n\nGetting started:\n  dev  "), "{help}");
-        for subcommand in command().get_subcommands() {
+        for subcommand in command().get_subcommands().filter(|it| !it.is_hide_set()) {
             let start = format!("  {}  ", subcommand.get_name());
             let lines: Vec<_> = help.lines().filter(|it| it.starts_with(&start)).collect();
             assert!(

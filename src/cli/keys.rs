@@ -1,4 +1,4 @@
-//! The `key`, `init` and `config` commands, which prepare a member's files before it runs.
+//! The `key` and `init` commands, which prepare a member's files before it runs.
 //!
 //! Each founder creates its keys on its own machine and shares only a public file, which `init`
 //! combines with the others. Existing keys and genesis files are never overwritten, and no secret
@@ -12,9 +12,8 @@ use consortium_admin::{LedgerOptions, ports};
 use consortium_util::fs::create_file;
 use serde::Serialize;
 
-use super::access::ExposureReport;
 use super::address::reachable;
-use super::args::{Common, ConfigAction, ConfigArgs, InitArgs, KeyAction, KeyArgs, Tables};
+use super::args::{Common, InitArgs, KeyAction, KeyArgs, Tables};
 use super::documents::{self, Document};
 use super::failure::Failure;
 use super::output::{Output, pairs, say};
@@ -23,13 +22,9 @@ use crate::blocks::{Clients, Founder, GENESIS_VERSION, Genesis, Parameters};
 use crate::committee::{Height, MemberId};
 use crate::crypto::{Digest, PublicKey};
 use crate::membership::register::Register;
-use crate::node::access::Exposure;
-use crate::node::config::Settings;
-use crate::node::folder_access::{self, Purpose};
-use crate::node::member_dir::{self, CheckedTiming, MemberInfo, read_text};
-use crate::node::selftest::{Samples, Verdict};
+use crate::node::member_dir::{self, read_text};
 use crate::node::shell_quoting::word;
-use crate::node::{self, Config, keys};
+use crate::node::{Config, keys};
 
 pub(crate) fn key(common: &Common, args: &KeyArgs) -> Result<(), Failure> {
     let next = match args.action {
@@ -345,102 +340,6 @@ pub(crate) fn write_new(path: &Path, bytes: &[u8]) -> Result<(), Failure> {
             "choose a different --out, or delete the file if no ledger uses it",
         )
     })
-}
-
-pub(crate) fn config(common: &Common, args: &ConfigArgs) -> Result<(), Failure> {
-    let output = Output::new(common);
-    match args.action {
-        ConfigAction::Print => {
-            let settings = common.dir.as_deref().map(Settings::load).transpose()?;
-            let settings = settings.unwrap_or_default();
-            let json = serde_json::to_value(&settings).expect("settings should serialize to JSON");
-            output.document(&json, |_| settings.explained())
-        }
-        ConfigAction::Check => {
-            let what = "'config check' needs the member's directory";
-            let dir = common.need_dir(what, "add --dir MEMBER_DIR")?;
-            output.document(&Checked::of(dir)?, Checked::table)
-        }
-    }
-}
-
-/// The output of `config check`.
-#[derive(Serialize)]
-struct Checked {
-    #[serde(flatten)]
-    info: MemberInfo,
-    timing: CheckedTiming,
-    exposure: ExposureReport,
-}
-
-impl Checked {
-    /// Checks the files of the member in `dir`, and whether this machine can meet its timeouts.
-    fn of(dir: &Path) -> Result<Self, Failure> {
-        member_dir::check_dir(dir)?;
-        let info = member_dir::identify(dir)?;
-        keys::check_held(dir)?;
-        let overlay = tools::specimen(&info.config.neighbours.overlay)?;
-        node::overlay::prepare(dir, &info.config, &*overlay)?;
-        folder_access::check_keys(dir)?;
-        folder_access::check_data(dir, &info.config, Purpose::Run)?;
-        let exposure = Exposure::check(dir, &Settings::load(dir)?)?;
-        let exposure =
-            ExposureReport::new(exposure, info.genesis.parameters.clients == Clients::Open);
-        let timing = CheckedTiming::measure(dir, &info)?;
-        Ok(Self {
-            info,
-            timing,
-            exposure,
-        })
-    }
-
-    fn table(&self) -> String {
-        let Self {
-            info,
-            timing,
-            exposure,
-        } = self;
-        let verdict = match timing.verdict {
-            Verdict::Calm => "calm",
-            Verdict::Tight => "tight",
-            Verdict::Deadly => "deadly",
-        };
-        let timeout = format!(
-            "{} ({verdict}); the minimum is {}, and {} is recommended",
-            timing.progress_timeout_least_ms, timing.works_ms, timing.calm_ms
-        );
-        let samples = |it: &Samples| {
-            format!(
-                "fastest {} µs, p99 {} µs, {} samples",
-                it.fastest_us, it.p99_us, it.count
-            )
-        };
-        let measured = &timing.measured;
-        let sync = format!(
-            "{}, in {}",
-            samples(&measured.sync),
-            measured.place.display()
-        );
-        let round_trip = format!(
-            "{}, with {}",
-            samples(&measured.round_trip),
-            measured.with()
-        );
-        let mut rows = vec![
-            ("member", info.member.to_string()),
-            ("name", info.name.clone()),
-            ("chain", info.chain.to_string()),
-            ("p2p", info.p2p.clone()),
-            ("api", info.api.clone()),
-        ];
-        rows.extend(exposure.rows());
-        rows.extend([
-            ("progress_timeout_least_ms", timeout),
-            ("sync", sync),
-            ("round trip", round_trip),
-        ]);
-        pairs(&rows)
-    }
 }
 
 #[cfg(test)]

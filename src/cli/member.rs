@@ -6,6 +6,7 @@
 
 mod application_ballot;
 pub(super) mod arguments;
+pub(super) mod ballots;
 pub(super) mod clients;
 mod gone;
 pub(super) mod lookup;
@@ -87,18 +88,12 @@ pub(crate) enum MemberCommand {
     /// Report that this member has caught up and can join the committee.
     #[command(after_help = "Example:  consortium member caught-up --dir delta")]
     CaughtUp,
-    /// Vote for a ballot.
-    #[command(after_help = "Example:  consortium member approve ID --dir ledger")]
-    Approve {
-        /// The ballot's id or its first digits, or the member that it is about.
-        id: String,
-    },
-    /// Vote against a ballot.
-    #[command(after_help = "Example:  consortium member reject ID --dir ledger/member-0")]
-    Reject {
-        /// The ballot's id or its first digits, or the member that it is about.
-        id: String,
-    },
+    /// The earlier name of `ballot approve`.
+    #[command(hide = true)]
+    Approve(ballots::VoteArgs),
+    /// The earlier name of `ballot reject`.
+    #[command(hide = true)]
+    Reject(ballots::VoteArgs),
     /// Propose to exclude a member.
     #[command(after_help = "Example:  consortium member remove bob --dir ledger")]
     Remove {
@@ -288,7 +283,8 @@ pub(crate) async fn run(common: &Common, command: &MemberCommand) -> Result<(), 
             return identity(common, targets, heir, address).await;
         }
         MemberCommand::Convict { evidence } => return convict(common, targets, evidence).await,
-        MemberCommand::Approve { id } => return approve(common, targets, id).await,
+        MemberCommand::Approve(args) => return ballots::approve(common, targets, args).await,
+        MemberCommand::Reject(args) => return ballots::reject(common, targets, args).await,
         MemberCommand::Remove { id, gone: true } => {
             return gone::remove(common, targets, member(id).await?).await;
         }
@@ -316,7 +312,6 @@ pub(crate) async fn run(common: &Common, command: &MemberCommand) -> Result<(), 
             Operation::Join(request)
         }
         MemberCommand::CaughtUp => caught_up(targets).await?,
-        MemberCommand::Reject { id } => Operation::Reject(lookup::ballot(targets, id).await?.id),
         MemberCommand::Remove { id, .. } => Operation::Move(Motion::Exclude(member(id).await?)),
         MemberCommand::Replace { old, new, invited } => match invited.name.clone() {
             Some(name) => {
@@ -346,7 +341,7 @@ pub(crate) async fn run(common: &Common, command: &MemberCommand) -> Result<(), 
         }
     };
     // In a `dev` ledger, a vote is cast for each member in turn. Other operations use one member.
-    let folders = if matches!(operation, Operation::Move(_) | Operation::Reject(_)) {
+    let folders = if matches!(operation, Operation::Move(_)) {
         folders(common)?
     } else {
         vec![own_folder(common)?]
@@ -379,18 +374,6 @@ async fn invite(common: &Common, targets: &Targets, invitation: Invitation) -> R
     super::upgrade::require_format(targets, 3, "an invitation with --name").await?;
     let result = submit_as(targets, &folders(common)?, &operation, &bytes, outcome).await?;
     Output::new(common).document(&result, OperationResult::table)
-}
-
-/// Votes for a ballot (a proposal that members vote on). Ballots on application operations are
-/// handled separately, because the deciding vote also executes the operation. That vote returns the
-/// application's result instead of the ballot's state.
-async fn approve(common: &Common, targets: &Targets, id: &str) -> Result<(), Failure> {
-    let ballot = lookup::ballot(targets, id).await?;
-    if ballot.kind == "application" {
-        return application_ballot::approve(common, targets, ballot.id).await;
-    }
-    let approval = Operation::Approve(ballot.id);
-    submit_operation(common, targets, &folders(common)?, &approval).await
 }
 
 /// Implements `key rotate`. It requests a new view (epoch), in which every committee member gets a

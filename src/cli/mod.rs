@@ -19,6 +19,7 @@ mod args;
 mod bench;
 mod checkpoint;
 mod confidential;
+mod config;
 mod connections;
 mod dev;
 mod documents;
@@ -60,6 +61,7 @@ mod target;
 mod terminal;
 mod tools;
 mod upgrade;
+mod variables;
 mod verify;
 mod views;
 
@@ -121,13 +123,14 @@ fn run(cli: &Cli) -> Result<ExitCode, Failure> {
         Command::Key(args) => keys::key(common, args),
         Command::Init(args) => keys::init(common, args),
         Command::Start(args) => start::run(common, args),
-        Command::Config(args) => keys::config(common, args),
+        Command::Config(args) => config::run(common, args),
         Command::Token(command) => access::token(common, command),
         Command::Certificate(command) => access::certificate(common, command),
         Command::Archive(args) => archive::run(common, args),
         Command::Restore(args) => restore::run(common, args),
         Command::Rejoin(args) => member::rejoin::run(common, args),
         Command::Member(command) => on_runtime(member::run(common, command)),
+        Command::Ballot(command) => on_runtime(member::ballots::run(common, command)),
         Command::Client(command) => on_runtime(member::clients::run(common, command)),
         Command::Upgrade(command) => on_runtime(upgrade::run(common, command)),
         Command::Checkpoint(command) => checkpoint::run(common, command),

@@ -36,7 +36,7 @@ pub(super) async fn rejection(client: &Client, operation: &[u8], outcome: &Outco
     if code_name(outcome.code) == Some(kv::Code::Full.name()) {
         return Failure::refused(
             what,
-            next!["see who uses the room with ", on_ledger("usage")],
+            next!["see who uses the room with ", on_ledger("quota")],
         );
     }
     // In a program with its own application, the same codes mean something else.

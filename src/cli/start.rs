@@ -55,8 +55,7 @@ const PAUSE: Duration = Duration::from_millis(20);
 pub(crate) fn run(common: &Common, args: &StartArgs) -> Result<(), Failure> {
     let next = "add --dir, as in `consortium start --dir ledger/member-0`";
     let dir = common.need_dir("'start' needs the member's directory", next)?;
-    member_dir::check_dir(dir)?;
-    super::logging::init(&load(common, dir)?.config.log_level)?;
+    prepare(common, dir)?;
     let runtime = super::runtime()?;
     let parent = args.until_input_ends.then(input_end);
     // If `dev` or `bench` started this process, that parent updates `cluster.json` itself.
@@ -86,6 +85,21 @@ pub(crate) fn run(common: &Common, args: &StartArgs) -> Result<(), Failure> {
     }
     ended?;
     Ok(())
+}
+
+/// Checks the directory and the settings of the member in `dir`, and sets up its log output.
+pub(super) fn prepare(common: &Common, dir: &Path) -> Result<Options, Failure> {
+    member_dir::check_dir(dir)?;
+    let options = load(common, dir)?;
+    super::logging::init(&options.config.log_level)?;
+    let engine = &options.config.tables;
+    if std::env::var("CONSORTIUM_TABLES").is_ok_and(|it| !it.is_empty() && it != *engine) {
+        say(
+            "note: CONSORTIUM_TABLES is ignored, because it names no storage engine. The variable \
+             for `share --tables` is CONSORTIUM_SHARE_TABLES",
+        );
+    }
+    Ok(options)
 }
 
 /// Loads the settings of the member in `dir`, with `--genesis` applied.
@@ -249,6 +263,31 @@ async fn open(options: &mut Options) -> Result<TcpListener, Failure> {
     let p2p = p2p.into_std();
     options.p2p = Some(p2p.map_err(|error| Failure::refused(error, "start the member again"))?);
     Ok(http)
+}
+
+/// Checks that [`open`] could bind both addresses. A running member may be holding them itself.
+pub(super) async fn check_ports(options: &Options) -> Result<(), Failure> {
+    let config = &options.config;
+    let data = options.dir.join(&config.data);
+    let may_be_ours = || config.listen_api != config.listen_p2p && Store::is_owned(&data);
+    // Keep the first address bound, because the second may conflict with it.
+    let mut listeners = Vec::new();
+    for (address, setting) in [(config.listen_api, "listen_api"), (config.listen_p2p, P2P)] {
+        match TcpListener::bind(address).await.map_err(|it| it.kind()) {
+            Ok(listener) => listeners.push(listener),
+            Err(io::ErrorKind::AddrInUse) if may_be_ours() => {}
+            // A service can have this capability although its operator's shell does not.
+            Err(io::ErrorKind::PermissionDenied) => say(format!(
+                "warning: the member needs CAP_NET_BIND_SERVICE to listen on {address} ({setting})"
+            )),
+            Err(kind) => match bind(address, setting, Instant::now() + RELEASE_WAIT_MAX).await {
+                // A member that is just starting binds its ports before it locks its data.
+                Err(_) if kind == io::ErrorKind::AddrInUse && may_be_ours() => {}
+                bound => listeners.push(bound?),
+            },
+        }
+    }
+    Ok(())
 }
 
 async fn bind(

@@ -37,32 +37,32 @@ fn the_grammar_is_sound() {
 }
 
 #[test]
-fn every_option_has_a_variable_and_every_command_an_example() {
-    let mut whole = command();
-    whole.build();
-    for command in whole
-        .get_subcommands()
-        .filter(|command| command.get_name() != "help")
-    {
+fn every_command_has_an_example() {
+    for command in command().get_subcommands().filter(|it| !it.is_hide_set()) {
         let name = command.get_name();
         assert!(command.get_after_help().is_some(), "{name} has no example");
-        for arg in command.get_arguments() {
-            let Some(long) = arg
-                .get_long()
-                .filter(|long| !["help", "version"].contains(long))
-            else {
-                continue;
-            };
-            let variable = arg
-                .get_env()
-                .map(|name| name.to_string_lossy().into_owned());
-            let want = match (long, name.rsplit(' ').next()) {
-                ("archive", Some("verify" | "restore")) => "CONSORTIUM_ARCHIVE".to_owned(),
-                ("archive", _) => "CONSORTIUM_READ_ARCHIVE".to_owned(),
-                _ => format!("CONSORTIUM_{}", long.to_uppercase().replace('-', "_")),
-            };
-            assert_eq!(variable, Some(want), "{name} --{long}");
-        }
+    }
+}
+
+#[test]
+fn earlier_names_of_commands_are_accepted_but_not_listed() {
+    let id = "ab".repeat(32);
+    for (parent, name, rest) in [
+        (None, "propose", "--with bob --for 1h put a b"),
+        (None, "accept", &id),
+        (None, "reject", &id),
+        (None, "usage", "remove mallory"),
+        (Some("client"), "strike", "billing"),
+        (Some("member"), "approve", "dave"),
+        (Some("member"), "reject", "dave"),
+    ] {
+        let parent = parent.map_or(String::new(), |it| format!("{it} "));
+        parsed(&format!("{parent}{name} {rest}"));
+        let help = parse(words(&format!("{parent}--help"))).expect_err("the help");
+        assert!(
+            !help.to_string().contains(&format!("\n  {name} ")),
+            "{help}"
+        );
     }
 }
 

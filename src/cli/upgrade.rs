@@ -127,7 +127,7 @@ async fn warn_of_quotas(targets: &Targets, report: &Report) {
             .into_iter()
             .for_each(say),
         Err(_) => say(
-            "warning: no member reported its usage, so check `consortium usage` yourself"
+            "warning: no member reported its usage, so check `consortium quota` yourself"
                 .to_owned(),
         ),
     }

@@ -7,7 +7,7 @@
 //! A module imports only from modules that come before it in this order:
 //!
 //! 1. Helpers: `clock`, `timers`, `wakeup`, `outbound`, `signals`, `shell_quoting`, `links`,
-//!    `unverified_vote`.
+//!    `unverified_vote`, `engine_name`.
 //! 2. Files: `config`, `keys`, `identity`, `predecessor_state`, `store`.
 //! 3. Errors and setup: `error`, `progress`, `open_files`, `selftest`, `init`, `upgrade_files`.
 //! 4. What threads share: `messages`, `removal`, `peers`, `status`, `held_states`, `spawner`.
@@ -26,6 +26,7 @@ pub mod access;
 mod clock;
 mod compat;
 pub mod config;
+mod engine_name;
 mod error;
 #[doc(hidden)]
 pub mod folder_access;
@@ -80,6 +81,7 @@ mod wakeup;
 
 pub use self::compat::*;
 pub use self::config::{Config, Neighbours, Observer, Resources, Timing};
+pub use self::engine_name::is_engine_name;
 pub use self::error::{GenesisFile, NodeError, ReplayError, RootError, Unusable};
 pub use self::handle::Handle;
 #[doc(hidden)]
@@ -93,7 +95,7 @@ pub use self::progress::Progress;
 pub use self::signals::outlive_hangups;
 #[cfg(any(test, feature = "lab"))]
 pub use self::single_member::order_alone;
-pub use self::start::Node;
+pub use self::start::{Node, check_member};
 pub use self::status::Tip;
 pub use self::store::proofs::Certified;
 

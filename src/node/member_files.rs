@@ -12,15 +12,18 @@ use consortium_application::{Plugin, Registry, newest_rules};
 use consortium_blocks::{Genesis, saved_text};
 use consortium_committee::{MemberId, View};
 use consortium_crypto::{SecretKey, Verifier};
-use consortium_replica::Options as ReplicaOptions;
-use consortium_storage::Store;
+use consortium_replica::newcomer_overlay::NewcomerOverlay;
+use consortium_replica::{Options as ReplicaOptions, Record, log_records};
+use consortium_storage::{Follower, Store, StoreError, StoreId, TableError, engines};
 
 use super::config::Config;
 use super::error::{GenesisFile, NodeError, Unusable};
 use super::folder_access::{self, Purpose};
 use super::identity::{MemberIdentity, client_key};
-use super::keys;
 use super::keys::seat_keys::SeatKeys;
+use super::keys::{self, KeyError};
+use super::open_files::make_room;
+use super::overlay;
 use super::predecessor_state::PredecessorState;
 use super::progress::Progress;
 use super::recovery::{self, Opening, Recovered};
@@ -68,6 +71,154 @@ pub fn read_genesis(dir: &Path, config: &Config) -> Result<Genesis, GenesisFile>
     Genesis::from_json(&text).map_err(|source| GenesisFile::Wrong { path, source })
 }
 
+/// The result of every check that needs no lock and changes no file. `start` and `config check`
+/// share it, so that they reject the same directories.
+pub(crate) struct Validated {
+    genesis: Genesis,
+    carried: Option<PredecessorState>,
+    view: View,
+    plugin: &'static Plugin,
+    identity: SecretKey,
+    client: Option<SecretKey>,
+    me: MemberId,
+    /// The id that the data directory must have.
+    store: StoreId,
+    has_voted: bool,
+}
+
+impl Validated {
+    pub(crate) fn read(options: &Options) -> Result<Self, NodeError> {
+        let dir = &options.dir;
+        let genesis = read_genesis(dir, &options.config)?;
+        let plugin = Registry::standard()?.get(genesis.parameters.application_name())?;
+        let document = dir.join(&options.config.genesis);
+        let carried = PredecessorState::load(&genesis, &document, plugin.make)?;
+        let identity = keys::identity(dir)?;
+        let signs = options.config.signs_operations;
+        let client = signs.then(|| client_key(dir, &identity)).transpose()?;
+        let held = keys::read_held(dir)?;
+        let me = MemberId::of(&identity.public());
+        let view = genesis.view();
+        let view = view.expect("a validated genesis file must define the first view");
+        let is_founder = view.seat_of(&me).is_some();
+        if is_founder == options.config.observer {
+            let (dir, chain, member) = (dir.clone(), genesis.chain(), me);
+            return Err(if is_founder {
+                Unusable::Seated { dir, member }
+            } else {
+                Unusable::Stranger { dir, member, chain }
+            }
+            .into());
+        }
+        // Check permissions first, because unreadable data would look like lost data.
+        folder_access::check_data(dir, &options.config, Purpose::Run)?;
+        let data = dir.join(&options.config.data);
+        let has_voted = held.iter().any(|key| key.is_bound);
+        if has_voted && is_empty_dir(&data.join("log")) {
+            return Err(Unusable::Wiped { dir: data }.into());
+        }
+        let store = match held.first() {
+            Some(key) => key.store,
+            // The consensus key normally tells us the data directory's id. A member that has left
+            // the committee has no such key, so read the id from the directory itself.
+            None => Store::read_id(&data).map_err(|_| KeyError::Missing {
+                path: dir.join(keys::CONSENSUS_FILE),
+            })?,
+        };
+        let valid = Self {
+            genesis,
+            carried,
+            view,
+            plugin,
+            identity,
+            client,
+            me,
+            store,
+            has_voted,
+        };
+        match Store::read_id(&data) {
+            Err(StoreError::Missing { .. }) => {}
+            found => drop(valid.check_store(&data, found?)?),
+        }
+        valid.check_chain(&data)?;
+        valid.check_settings(options)?;
+        Ok(valid)
+    }
+
+    /// Checks that the directory `data`, whose id is `found`, suits our keys and this program.
+    fn check_store(&self, data: &Path, found: StoreId) -> Result<Fence, NodeError> {
+        if found != self.store {
+            let (dir, expected) = (data.into(), self.store);
+            return Err(Unusable::OtherStore {
+                dir,
+                found,
+                expected,
+            }
+            .into());
+        }
+        let supported = newest_rules(&*(self.plugin.make)());
+        Fence::open(data, self.genesis.rules(), supported)
+    }
+
+    /// Checks that the first block in the log belongs to the chain of the genesis file.
+    fn check_chain(&self, data: &Path) -> Result<(), Unusable> {
+        let mut chain = None;
+        let read = Follower::read_only(&data.join("log"), self.store).advance(&mut |record| {
+            if let Ok(Record::Block(block)) = log_records::decode(record.kind, record.payload) {
+                chain = Some(block.header.chain);
+            }
+            chain.is_none()
+        });
+        read.ok(); // Only recovery knows whether the member still needs an unreadable file.
+        let (dir, expected) = (data.into(), self.genesis.chain());
+        match chain.filter(|found| *found != expected) {
+            Some(found) => Err(Unusable::OtherChain {
+                dir,
+                found,
+                expected,
+            }),
+            None => Ok(()),
+        }
+    }
+
+    /// Checks the settings that depend on this build, the ledger or the process's limits.
+    fn check_settings(&self, options: &Options) -> Result<(), NodeError> {
+        let config = &options.config;
+        if !engines().contains(&config.tables.as_str()) {
+            let (asked, known) = (config.tables.clone(), engines().join(", "));
+            return Err(TableError::NoEngine { asked, known }.into());
+        }
+        let replica = unseeded_replica(&self.genesis, &self.identity, config);
+        if let Some(made) = NewcomerOverlay::new(&replica).map_err(NodeError::Plug)? {
+            overlay::prepare(&options.dir, config, made.overlay())?;
+        }
+        let founders = self.genesis.founders.len();
+        // Reserve descriptors for observers if possible, but start without them otherwise.
+        make_room(founders + config.neighbours.observers.len()).or_else(|_| make_room(founders))
+    }
+}
+
+/// Returns whether `folder` is empty or missing.
+pub(crate) fn is_empty_dir(folder: &Path) -> bool {
+    !fs::read_dir(folder).is_ok_and(|mut entries| entries.next().is_some())
+}
+
+/// Returns the replica's options with a fixed seed, which is enough to check its plug-ins.
+fn unseeded_replica(genesis: &Genesis, identity: &SecretKey, config: &Config) -> ReplicaOptions {
+    ReplicaOptions {
+        me: MemberId::of(&identity.public()),
+        genesis: genesis.clone(),
+        verifier: Verifier::ed25519(),
+        identity: identity.clone(),
+        overlay: config.neighbours.overlay.clone(),
+        seed: [0; 32],
+        first_counter: 0,
+        pace: config.timing.pace(),
+        resend: config.timing.resend(),
+        makes_keys: true,
+    }
+}
+
 /// The checked files from which a member starts.
 pub(crate) struct MemberFiles {
     pub(crate) genesis: Genesis,
@@ -88,69 +239,27 @@ pub(crate) struct MemberFiles {
 
 impl MemberFiles {
     pub(crate) fn open(options: &Options) -> Result<Self, NodeError> {
-        let dir = &options.dir;
-        let genesis = read_genesis(dir, &options.config)?;
-        let plugin = Registry::standard()?.get(genesis.parameters.application_name())?;
-        let document = dir.join(&options.config.genesis);
-        let carried = PredecessorState::load(&genesis, &document, plugin.make)?;
-        let identity = keys::identity(dir)?;
-        let signs = options.config.signs_operations;
-        let client = signs.then(|| client_key(dir, &identity)).transpose()?;
-        let held = keys::held(dir)?;
-        let me = MemberId::of(&identity.public());
-        let view = genesis.view();
-        let view = view.expect("a validated genesis file must define the first view");
-        let is_founder = view.seat_of(&me).is_some();
-        if is_founder == options.config.observer {
-            let (dir, chain, member) = (dir.clone(), genesis.chain(), me);
-            return Err(if is_founder {
-                Unusable::Seated { dir, member }
-            } else {
-                Unusable::Stranger { dir, member, chain }
-            }
-            .into());
-        }
-        // Check permissions first, because unreadable data would look like lost data.
-        folder_access::check_data(dir, &options.config, Purpose::Run)?;
+        let valid = Validated::read(options)?;
+        let (dir, data) = (&options.dir, options.dir.join(&options.config.data));
         if let Err(error) = folder_access::check_keys(dir) {
             tracing::warn!(
                 "this member will not be able to create a key for the next view: {error}"
             );
         }
-        let data = dir.join(&options.config.data);
-        let has_voted = held.iter().flatten().any(|key| key.is_bound);
-        if has_voted && !data.join("log").is_dir() {
-            return Err(Unusable::Wiped { dir: data }.into());
-        }
-        let expected = match held.iter().flatten().next() {
-            Some(key) => key.store,
-            // The consensus key normally tells us the data directory's id. A member that has left
-            // the committee has no such key, so read the id from the directory itself.
-            None => Store::read_id(&data).or_else(|_| keys::consensus(dir).map(|key| key.store))?,
-        };
-        let store = Store::open(&data, expected)?;
-        if store.id() != expected {
-            let found = store.id();
-            return Err(Unusable::OtherStore {
-                dir: data,
-                found,
-                expected,
-            }
-            .into());
-        }
-        let supported = newest_rules(&*(plugin.make)());
+        let store = Store::open(&data, valid.store)?;
         Ok(Self {
-            fence: Fence::open(&data, genesis.rules(), supported)?,
-            genesis,
-            carried,
-            view,
-            plugin,
-            identity,
-            client,
-            me,
-            keys: SeatKeys::open(dir, me, store.id())?,
+            // Another process may have changed the directory before we locked it.
+            fence: valid.check_store(&data, store.id())?,
+            genesis: valid.genesis,
+            carried: valid.carried,
+            view: valid.view,
+            plugin: valid.plugin,
+            identity: valid.identity,
+            client: valid.client,
+            me: valid.me,
+            keys: SeatKeys::open(dir, valid.me, store.id())?,
             store,
-            has_voted,
+            has_voted: valid.has_voted,
         })
     }
 
@@ -163,16 +272,9 @@ impl MemberFiles {
         first_counter: u64,
     ) -> ReplicaOptions {
         ReplicaOptions {
-            me: self.me,
-            genesis: self.genesis.clone(),
-            verifier: Verifier::ed25519(),
-            identity: self.identity.clone(),
-            overlay: config.neighbours.overlay.clone(),
             seed,
             first_counter,
-            pace: config.timing.pace(),
-            resend: config.timing.resend(),
-            makes_keys: true,
+            ..unseeded_replica(&self.genesis, &self.identity, config)
         }
     }
 

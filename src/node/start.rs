@@ -9,9 +9,7 @@
 
 mod threads;
 
-use std::fs;
 use std::net::SocketAddr;
-use std::path::Path;
 use std::sync::mpsc::Receiver;
 use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
@@ -27,10 +25,12 @@ use consortium_replica::{Consortium, PrefetchedBlocks, Restored};
 use consortium_storage::Store;
 
 use super::clock::Clock;
+use super::config::Settings;
 use super::error::{NodeError, RootError, UNFIT};
 use super::handle::Handle;
 use super::http::peer_warnings;
-use super::member_files::{MemberFiles, Options};
+use super::member_dir::{DirError, MemberInfo, identify_with};
+use super::member_files::{MemberFiles, Options, Validated, is_empty_dir};
 use super::messages::ToReplica;
 use super::overlay::prepare;
 use super::progress::Progress;
@@ -43,7 +43,7 @@ use super::store::proofs::Certified;
 use super::store::view_chain::{self, Opened};
 use super::sync::state_sync::{self, Setup};
 use super::wakeup::WakingSender;
-use super::{keys, open_files, selftest};
+use super::{keys, selftest};
 
 /// How long shutdown waits for the overlay to announce that this member is leaving.
 const FAREWELL_MAX: Duration = Duration::from_secs(2);
@@ -81,10 +81,6 @@ impl Node {
         progress: &Progress,
     ) -> Result<Self, NodeError> {
         let mut files = MemberFiles::open(&options)?;
-        let founders = files.genesis.founders.len();
-        let observers = options.config.neighbours.observers.len();
-        // Reserve descriptors for observers if possible, but start without them otherwise.
-        open_files::make_room(founders + observers).or_else(|_| open_files::make_room(founders))?;
         selftest::try_timing(&options.dir, &options.config, &files.genesis, &files.me)?;
         progress.ensure_running()?;
         let prefetched = catch_up(&files, &options, progress)?;
@@ -147,6 +143,19 @@ impl Node {
             None => Ok(()),
         }
     }
+}
+
+/// Runs the validation with which [`Node::start`] begins, and identifies the member. It changes no
+/// file, so the member may be running.
+///
+/// # Errors
+///
+/// Fails if the member could not start with its settings, keys, genesis file and data directory.
+pub fn check_member(options: &Options) -> Result<MemberInfo, DirError> {
+    Validated::read(options)?;
+    let mut settings = Settings::load_beside_config(&options.dir)?;
+    settings.config = options.config.clone();
+    identify_with(&options.dir, settings)
 }
 
 /// Fails if the ledger chooses its committees at random and this build lacks the threshold
@@ -240,11 +249,6 @@ fn replica_options(
     let rng_seed = keys::entropy().map_err(NodeError::no_entropy)?;
     let first_counter = (clock.now().0 / 1_000) << 20;
     Ok(files.replica(&options.config, rng_seed, first_counter))
-}
-
-/// Returns whether `folder` is empty or missing.
-fn is_empty_dir(folder: &Path) -> bool {
-    !fs::read_dir(folder).is_ok_and(|mut entries| entries.next().is_some())
 }
 
 /// Creates the replica and the shared status from the recovered state.

@@ -70,7 +70,7 @@ pub(crate) struct Fence {
 }
 
 impl Fence {
-    /// Reads the fence of the locked directory `data`, whose ledger was founded with the rules
+    /// Reads the fence of the directory `data`, whose ledger was founded with the rules
     /// `founded`. Fails if this program, which supports `supported`, must not use the directory.
     pub(crate) fn open(
         data: &Path,

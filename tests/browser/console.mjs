@@ -444,7 +444,7 @@ test("a ballot shows what is decided, who has voted, and for whom it waits", asy
   assert.match(text, /not proved.*Approved by\s+bob\s+Not voted yet\s+alice, carol, dave/s);
   assert.match(
     text,
-    new RegExp(`member approve [0-9a-f]{64}.*Audit trail.*${TIME}\\s+bob`, "s"),
+    new RegExp(`ballot approve [0-9a-f]{64}.*Audit trail.*${TIME}\\s+bob`, "s"),
   );
   assert.match(text, /<img src=x/);
   await browser.picture("console-ballots");

@@ -109,7 +109,9 @@ fn members_are_named_in_commands_ballots_and_the_log() {
         .map(|it| &it["kind"]);
     assert_eq!(kinds.collect::<Vec<_>>(), ["ballot", "agreement"]);
 
-    done("member approve dave --dir ledger/bob");
+    let open = json("ballot list --dir ledger/alice");
+    assert_eq!(open["ballots"][0]["id"], *ballot);
+    done("ballot approve dave --dir ledger/bob");
     done(&format!(
         "member approve {} --dir ledger/carol",
         &ballot[..12]

@@ -14,6 +14,7 @@ mod checkpoints;
 mod cli;
 mod client;
 mod confidential;
+mod configuration;
 mod credentials;
 mod docs;
 mod engines;

@@ -56,7 +56,7 @@ export function agreementFacts(it) {
     acceptance ? show.time(acceptance.time) : soft("–"),
   ]);
   const command = (/** @type {string} */ verb) =>
-    el("div", {}, el("code", {}, `consortium ${verb} ${it.id}`));
+    el("div", {}, el("code", {}, `consortium agreement ${verb} ${it.id}`));
   return [
     facts({
       State: [

@@ -33,7 +33,7 @@ function ballotCard(ballot, needed, self) {
   const isWaiting = ballot.waiting_for.some((/** @type {any} */ it) => it.id === self);
   const votes = { max: String(needed), value: String(approvals.length), "aria-hidden": "true" };
   const command = (/** @type {string} */ verb) =>
-    el("div", {}, el("code", {}, `consortium member ${verb} `, words(id)));
+    el("div", {}, el("code", {}, `consortium ballot ${verb} `, words(id)));
   return facts({
     Proposal: el("strong", {}, description(ballot.description)),
     Votes: [

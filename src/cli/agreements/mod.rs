@@ -1,4 +1,4 @@
-//! The commands `propose`, `accept`, `reject` and `agreement`. See `docs/use/agreements.md`.
+//! The `agreement` commands. See `docs/use/agreements.md`.
 //!
 //! `accept` signs the transaction that it has read from a proof and shown, so a member cannot make
 //! a party accept anything else. An id is never abbreviated, because a proposer could search for
@@ -37,22 +37,22 @@ const PROPOSE_HELP: &str = "\
 OPERATION is put KEY VALUE, del KEY, cas KEY OLD NEW, cas --absent KEY NEW, or a 'transact' in JSON.
 The command prints the agreement's id.
 
-Example:  consortium propose --with bob --for 7days put orders/17 '10 chairs' --as alice";
+Example:  consortium agreement propose --with bob --for 7days put orders/17 chairs --as alice";
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum AgreementCommand {
-    /// Propose a transaction that executes only when all named parties accept it.
-    #[command(after_help = PROPOSE_HELP)]
-    Propose(ProposeArgs),
-    /// Accept an agreement. The last acceptance executes its transaction.
-    #[command(after_help = "Example:  consortium accept ID --as bob")]
-    Accept(AnswerArgs),
-    /// Reject an open agreement, or withdraw your own proposal.
-    #[command(after_help = "Example:  consortium reject ID --as bob")]
-    Reject(AnswerArgs),
-    /// List open agreements, or show one with its parties' answers.
+    /// Propose, accept, reject or show a transaction that needs several parties' consent.
     #[command(subcommand, after_help = "Example:  consortium agreement list bob")]
-    Agreement(ReadCommand),
+    Agreement(Action),
+    /// The earlier name of `agreement propose`.
+    #[command(hide = true, after_help = PROPOSE_HELP)]
+    Propose(ProposeArgs),
+    /// The earlier name of `agreement accept`.
+    #[command(hide = true)]
+    Accept(AnswerArgs),
+    /// The earlier name of `agreement reject`.
+    #[command(hide = true)]
+    Reject(AnswerArgs),
 }
 
 #[derive(Debug, Args)]
@@ -90,7 +90,16 @@ pub(crate) struct AnswerArgs {
 }
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum ReadCommand {
+pub(crate) enum Action {
+    /// Propose a transaction that executes only when all named parties accept it.
+    #[command(after_help = PROPOSE_HELP)]
+    Propose(ProposeArgs),
+    /// Accept an agreement. The last acceptance executes its transaction.
+    #[command(after_help = "Example:  consortium agreement accept ID --as bob")]
+    Accept(AnswerArgs),
+    /// Reject an open agreement, or withdraw your own proposal.
+    #[command(after_help = "Example:  consortium agreement reject ID --as bob")]
+    Reject(AnswerArgs),
     /// List the open agreements that a member or client has proposed or is a party to.
     #[command(after_help = "Example:  consortium agreement list bob")]
     List {
@@ -128,9 +137,13 @@ fn lifetime(text: &str) -> Result<u32, String> {
 
 pub(crate) async fn run(common: &Common, command: &AgreementCommand) -> Result<(), Failure> {
     match command {
-        AgreementCommand::Propose(args) => propose(common, args).await,
-        AgreementCommand::Accept(args) => accept(common, args).await,
-        AgreementCommand::Reject(args) => {
+        AgreementCommand::Agreement(Action::Propose(args)) | AgreementCommand::Propose(args) => {
+            propose(common, args).await
+        }
+        AgreementCommand::Agreement(Action::Accept(args)) | AgreementCommand::Accept(args) => {
+            accept(common, args).await
+        }
+        AgreementCommand::Agreement(Action::Reject(args)) | AgreementCommand::Reject(args) => {
             let reader = Reader::find(common, false).await?;
             let client = client_of(common, &reader, &args.signing).await?;
             let submitted = client.reject(args.agreement).await?;
@@ -139,8 +152,8 @@ pub(crate) async fn run(common: &Common, command: &AgreementCommand) -> Result<(
             let document = json!({"id": args.agreement, "height": submitted.height});
             Output::new(common).document(&document, |_| "the agreement is rejected".to_owned())
         }
-        AgreementCommand::Agreement(ReadCommand::List { who }) => list(common, who).await,
-        AgreementCommand::Agreement(ReadCommand::Show {
+        AgreementCommand::Agreement(Action::List { who }) => list(common, who).await,
+        AgreementCommand::Agreement(Action::Show {
             agreement,
             proof,
             signing,
@@ -186,7 +199,7 @@ async fn propose(common: &Common, args: &ProposeArgs) -> Result<(), Failure> {
     let id = result_of(&client, &operation, &submitted).await?;
     let document = json!({"id": id, "height": submitted.height});
     Output::new(common).document(&document, |_| id.clone())?;
-    let command = next![on_ledger(format!("accept {id}"))].with_options(common);
+    let command = next![on_ledger(format!("agreement accept {id}"))].with_options(common);
     say(format!(
         "note: nothing is written until {} with {command}",
         match &names[..] {
@@ -369,7 +382,7 @@ async fn result_of(
         ],
         Ok(Operation::Accept(id, _)) if result.code != Code::Agreement as u16 => next![
             "the agreement is still open. Accept it again once the cause is fixed, or end it with ",
-            on_ledger(format!("reject {id}")),
+            on_ledger(format!("agreement reject {id}")),
             " and ask for a new proposal",
         ],
         Ok(Operation::Accept(id, _) | Operation::Reject(id)) => {

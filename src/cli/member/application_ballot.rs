@@ -81,7 +81,7 @@ async fn vote(
     Output::new(common).document(&result, OperationResult::table)?;
     if result.result == "open" {
         say(format!(
-            "next: the other members vote with `consortium member approve {id} --dir MEMBER_DIR`"
+            "next: the other members vote with `consortium ballot approve {id} --dir MEMBER_DIR`"
         ));
     }
     Ok(())

@@ -37,9 +37,10 @@ pub(crate) enum ClientCommand {
         #[arg(long = "as", value_name = "MEMBER")]
         member: Option<String>,
     },
-    /// Remove a client's name. Its key loses the rights that came with the name.
-    #[command(after_help = "Example:  consortium client strike billing --dir ledger/alice")]
-    Strike {
+    /// Revoke a client's name. Its key loses the rights that came with the name.
+    #[command(after_help = "Example:  consortium client revoke billing --dir ledger/alice")]
+    #[command(alias = "strike")]
+    Revoke {
         /// The client's name.
         name: String,
         /// The member to act as, if --dir is a `dev` ledger.
@@ -62,7 +63,7 @@ pub(crate) enum ClientCommand {
     },
 }
 
-/// The output of `client add` and `client strike`.
+/// The output of `client add` and `client revoke`.
 #[derive(Serialize)]
 struct Changed {
     operation: &'static str,
@@ -111,7 +112,7 @@ pub(crate) async fn run(common: &Common, command: &ClientCommand) -> Result<(), 
                 ));
             }
         }
-        ClientCommand::Strike { name, member } => {
+        ClientCommand::Revoke { name, member } => {
             check_name(name)?;
             let member = Member::find(common, &targets, member.clone()).await?;
             let act = Act::StrikeClient(name.clone());
@@ -177,7 +178,7 @@ fn refused(name: &str, code: u16) -> Failure {
         let next = match refusal {
             ClientRefusal::NameTaken => next![
                 "choose another name, or first remove the existing client with ",
-                on_member("client strike NAME"),
+                on_member("client revoke NAME"),
             ],
             ClientRefusal::NoConsent => ask_for_consent(name),
             ClientRefusal::NoClient | _ => list(),
@@ -190,7 +191,7 @@ fn refused(name: &str, code: u16) -> Failure {
     let next = if refusal == Refusal::Full {
         next![
             format!("a member can have {CLIENTS_PER_MEMBER_MAX} clients, so remove one with "),
-            on_member("client strike NAME"),
+            on_member("client revoke NAME"),
             ". If it has removed hundreds recently, wait until their transactions expire",
         ]
     } else if refusal == Refusal::KeyUsed {

@@ -80,12 +80,12 @@ pub(super) async fn run(
     let answers = [
         (
             "ballot",
-            "vote with `consortium member approve ID` or `consortium member reject ID`",
+            "vote with `consortium ballot approve ID` or `consortium ballot reject ID`",
         ),
         ("upgrade", "consent with `consortium upgrade consent`"),
         (
             "agreement",
-            "answer with `consortium accept ID` or `consortium reject ID`",
+            "answer with `consortium agreement accept ID` or `consortium agreement reject ID`",
         ),
     ];
     for (kind, answer) in answers {

@@ -120,33 +120,40 @@ fn shown(found: &Membership, described: &Ballots) -> String {
     });
     let mut text = table(&heads, &rows.collect::<Vec<_>>());
     if !described.ballots.is_empty() {
-        let heads = [
-            "ballot",
-            "opened",
-            "by",
-            "approvals",
-            "rejected_by",
-            "waiting_for",
-            "what",
-        ];
-        let rows = described.ballots.iter().map(|ballot| {
-            let block = || format!("block {}", ballot.opened);
-            vec![
-                ballot.id.to_string(),
-                ballot.opened_time.clone().unwrap_or_else(block),
-                names(ballot.proposer.as_slice()),
-                format!("{} of {}", ballot.approvals.len(), described.votes_needed),
-                names(&ballot.rejections),
-                names(&ballot.waiting_for),
-                ballot.description.clone(),
-            ]
-        });
-        text = format!("{text}\n\n{}", table(&heads, &rows.collect::<Vec<_>>()));
+        text = format!("{text}\n\n{}", open_ballots(described));
     }
     if !described.history.is_empty() {
         text = format!("{text}\n\n{}", history(&described.history));
     }
     text
+}
+
+pub(super) fn open_ballots(described: &Ballots) -> String {
+    if described.ballots.is_empty() {
+        return "there are no open ballots".into();
+    }
+    let heads = [
+        "ballot",
+        "opened",
+        "by",
+        "approvals",
+        "rejected_by",
+        "waiting_for",
+        "what",
+    ];
+    let rows = described.ballots.iter().map(|ballot| {
+        let block = || format!("block {}", ballot.opened);
+        vec![
+            ballot.id.to_string(),
+            ballot.opened_time.clone().unwrap_or_else(block),
+            names(ballot.proposer.as_slice()),
+            format!("{} of {}", ballot.approvals.len(), described.votes_needed),
+            names(&ballot.rejections),
+            names(&ballot.waiting_for),
+            ballot.description.clone(),
+        ]
+    });
+    table(&heads, &rows.collect::<Vec<_>>())
 }
 
 fn history(entries: &[AuditEntry]) -> String {

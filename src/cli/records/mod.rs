@@ -1,10 +1,10 @@
 //! The commands of the `records` application and their options. See `docs/use/records.md`.
 
+mod quota;
 pub(super) mod read;
 pub(super) mod show;
 mod space;
 mod space_rules;
-mod usage;
 
 use std::path::PathBuf;
 
@@ -83,10 +83,10 @@ pub(crate) enum RecordsCommand {
     #[command(after_help = "Example:  consortium forget people/17 --as alice")]
     Forget(ForgetArgs),
     /// Show each member's use of the shared resources, or vote on shares and removals.
-    #[command(after_help = usage::HELP)]
-    Usage {
+    #[command(alias = "usage", after_help = quota::HELP)]
+    Quota {
         #[command(subcommand)]
-        command: Option<usage::UsageCommand>,
+        command: Option<quota::QuotaCommand>,
     },
 }
 
@@ -151,7 +151,7 @@ pub(super) fn key_of(text: &str, is_hex: bool) -> Result<Bytes, Failure> {
 pub(crate) async fn run(common: &Common, command: &RecordsCommand) -> Result<(), Failure> {
     match command {
         RecordsCommand::Forget(args) => forgettable::forget(common, args).await,
-        RecordsCommand::Usage { command } => usage::run(common, command.as_ref()).await,
+        RecordsCommand::Quota { command } => quota::run(common, command.as_ref()).await,
         RecordsCommand::Space(command) => space::run(common, command).await,
         RecordsCommand::List {
             prefix,

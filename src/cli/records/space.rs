@@ -22,7 +22,7 @@ use super::super::rules::file;
 use super::super::rules::warnings::Access;
 use super::super::signing::{self, Signing};
 use super::read::Reader;
-use super::{Reading, key_of, show, space_rules, usage};
+use super::{Reading, key_of, quota, show, space_rules};
 use crate::api::Wait;
 use crate::application::records::{
     Code, Keep, Mode, Moment, NewSpace, Operation, Query, Range, Rules, Space, SpaceChange, Who,
@@ -297,7 +297,7 @@ pub(super) async fn run(common: &Common, command: &SpaceCommand) -> Result<(), F
             };
             decide(common, prefix.clone(), remove(prefix), signing, *vote).await?;
             if *entries {
-                usage::note_finish();
+                quota::note_finish();
             }
             Ok(())
         }
@@ -509,7 +509,7 @@ async fn execute(
         return Err(failure);
     }
     if is_claim {
-        usage::finish(&reader.targets, client).await?;
+        quota::finish(&reader.targets, client).await?;
     }
     let query = Query::Spaces(Range::of(prefix.clone()));
     let after = reader.first(query).await?.answer.spaces;

@@ -30,7 +30,7 @@ pub(super) fn warnings(usage: &Usage, members: &BTreeSet<Arc<str>>) -> Vec<Strin
             if used >= division.share(account) && free <= held_back {
                 warnings.push(format!(
                     "warning: on format 3, {whose} would have no room for {}. Free some first, or \
-                     vote for a share above {used} right after the switch, with `consortium usage \
+                     vote for a share above {used} right after the switch, with `consortium quota \
                      share {argument} --{} AMOUNT`",
                     resource.name(),
                     resource.name().replace('_', "-")

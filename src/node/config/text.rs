@@ -7,6 +7,7 @@ use consortium_bootstrap::Pin;
 use toml::{Table, Value};
 
 use super::{Config, ConfigError, Settings, VARIABLE_PREFIX};
+use crate::engine_name::is_engine_name;
 
 /// Explanations for the keys whose names are not self-explanatory.
 const MEANINGS: [(&str, &str); 11] = [
@@ -102,6 +103,8 @@ pub(super) fn merged(
         let is_list = value.is_table() || value.is_array();
         // Treat an empty variable as unset, because Docker Compose passes unset variables that way.
         let given = variable(&name).filter(|given| !given.is_empty() && !is_list);
+        // Earlier releases documented the same variable for `share --tables`.
+        let given = given.filter(|given| key != "tables" || is_engine_name(given));
         if let Some(given) = given {
             let wanted = if value.is_bool() {
                 "not true or false"

@@ -233,7 +233,7 @@ impl Files {
     }
 
     /// Records that the key's versions below version `floor` are erased, and deletes up to
-    /// [`ERASED_AT_ONCE`] of their files. `names` contains the names of the key's files. Returns
+    /// `ERASED_AT_ONCE` of their files. `names` contains the names of the key's files. Returns
     /// whether no file of those versions is left.
     pub fn raise(&self, place: &Place, floor: u64, names: &[Name]) -> io::Result<bool> {
         let is_higher = floor > Name::floor(names);

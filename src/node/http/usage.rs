@@ -124,9 +124,9 @@ fn warnings(report: &ResourceUsage) -> Vec<String> {
     };
     let resource = &report.resource;
     let remedy = if resource == Resource::Transactions.name() {
-        "sign with an earlier expiry, or vote for a larger share with `consortium usage share`"
+        "sign with an earlier expiry, or vote for a larger share with `consortium quota share`"
     } else {
-        "free some, or vote with `consortium usage share` or `consortium usage remove`"
+        "free some, or vote with `consortium quota share` or `consortium quota remove-data`"
     };
     let mut warnings = Vec::new();
     let largest = report

@@ -311,15 +311,21 @@ fn is_erased(path: &Path) -> Result<bool, KeyError> {
 ///
 /// Fails for the same reasons as [`identity`], except that a key may be missing.
 pub fn check_held(dir: &Path) -> Result<(), KeyError> {
+    read_held(dir).map(drop)
+}
+
+/// Returns the current and the next consensus key, if they exist, without changing any file.
+pub(crate) fn read_held(dir: &Path) -> Result<Vec<Consensus>, KeyError> {
+    let mut held = Vec::new();
     for name in [CONSENSUS_FILE, NEXT_FILE] {
         let path = dir.join(name);
         match is_erased(&path) {
             Err(KeyError::Missing { .. }) | Ok(true) => {}
             Err(other) => return Err(other),
-            Ok(false) => drop(read_consensus(path)?),
+            Ok(false) => held.push(read_consensus(path)?),
         }
     }
-    Ok(())
+    Ok(held)
 }
 
 fn read_consensus(path: PathBuf) -> Result<Consensus, KeyError> {

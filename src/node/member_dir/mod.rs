@@ -223,7 +223,11 @@ pub struct MemberInfo {
 
 /// Identifies the member in `dir` from its files.
 pub fn identify(dir: &Path) -> Result<MemberInfo, DirError> {
-    let settings = Settings::load(dir)?;
+    identify_with(dir, Settings::load(dir)?)
+}
+
+/// Like [`identify`], with settings that are already loaded.
+pub(crate) fn identify_with(dir: &Path, settings: Settings) -> Result<MemberInfo, DirError> {
     let is_plain = settings.api_certificate.as_os_str().is_empty();
     let (scheme, config) = (if is_plain { "http" } else { "https" }, settings.config);
     let member = keys::member(dir)?;

@@ -46,7 +46,8 @@ fn bad_input_is_rejected_with_its_cause() {
     run(&place, "certificate create --replace");
     assert_eq!(fs::metadata(&key).expect("a key").mode() & 0o777, 0o640);
     fails(&place, "config check", 1, "but it requires no credentials");
-    let protected = read(&place, "member.toml");
+    // `config check` also tries the address, so from here on it must be one of this machine.
+    let protected = read(&place, "member.toml").replace("192.0.2.1:7200", "0.0.0.0:0");
     write(
         &place,
         "member.toml",

@@ -1,4 +1,4 @@
-//! The `usage` commands, which show how the members use the shared resources, and put changes of
+//! The `quota` commands, which show how the members use the shared resources, and put changes of
 //! shares and removals of an account's data to a vote. See `docs/operate/quotas.md`.
 
 use std::collections::BTreeMap;
@@ -22,17 +22,17 @@ use crate::membership::register::ShareChange;
 
 pub(super) const HELP: &str = "\
 Examples:
-  consortium usage
-  consortium usage share alice --stored-bytes 20GiB
-  consortium usage remove mallory";
+  consortium quota
+  consortium quota share alice --stored-bytes 20GiB
+  consortium quota remove-data mallory";
 
 /// The units of sizes, with the power of two that each stands for, largest first.
 const UNITS: [(&str, u32); 4] = [("TiB", 40), ("GiB", 30), ("MiB", 20), ("KiB", 10)];
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum UsageCommand {
+pub(crate) enum QuotaCommand {
     /// Put a change of an account's shares to a vote of the members.
-    #[command(after_help = "Example:  consortium usage share alice --stored-bytes 20GiB")]
+    #[command(after_help = "Example:  consortium quota share alice --stored-bytes 20GiB")]
     Share {
         #[command(flatten)]
         account: Account,
@@ -52,15 +52,16 @@ pub(crate) enum UsageCommand {
         signing: Signing,
     },
     /// Put the removal of all spaces and entries of an account to a vote of the members.
-    #[command(after_help = "Example:  consortium usage remove mallory")]
-    Remove {
+    #[command(after_help = "Example:  consortium quota remove-data mallory")]
+    #[command(alias = "remove")]
+    RemoveData {
         #[command(flatten)]
         account: Account,
         #[command(flatten)]
         signing: Signing,
     },
     /// Submit empty transactions until all removals have ended, because they advance with blocks.
-    #[command(after_help = "Example:  consortium usage finish")]
+    #[command(after_help = "Example:  consortium quota finish")]
     Finish {
         #[command(flatten)]
         signing: Signing,
@@ -99,7 +100,7 @@ fn share(text: &str) -> Result<Share, &'static str> {
     amount.map(|it| Share(Some(it))).ok_or(wrong)
 }
 
-pub(super) async fn run(common: &Common, command: Option<&UsageCommand>) -> Result<(), Failure> {
+pub(super) async fn run(common: &Common, command: Option<&QuotaCommand>) -> Result<(), Failure> {
     let targets = Targets::find(common)?;
     let usage = read(&targets).await?;
     match command {
@@ -108,7 +109,7 @@ pub(super) async fn run(common: &Common, command: Option<&UsageCommand>) -> Resu
             notes(&usage);
             Ok(())
         }
-        Some(UsageCommand::Share {
+        Some(QuotaCommand::Share {
             account,
             key_bytes,
             stored_bytes,
@@ -128,14 +129,14 @@ pub(super) async fn run(common: &Common, command: Option<&UsageCommand>) -> Resu
             let change = ShareChange::new(account.known_in(&usage)?, shares);
             move_shares(&signing.of_member(common)?, change).await
         }
-        Some(UsageCommand::Remove { account, signing }) => {
+        Some(QuotaCommand::RemoveData { account, signing }) => {
             let operation = Operation::RemoveAccount(account.known_in(&usage)?).to_bytes();
             let operation = operation.map_err(|why| Failure::usage(why, "check the name"))?;
             move_application(&signing.of_member(common)?, operation.into()).await?;
             note_finish();
             Ok(())
         }
-        Some(UsageCommand::Finish { signing }) => {
+        Some(QuotaCommand::Finish { signing }) => {
             let options = Options {
                 limit: targets.limit,
                 ..Options::default()
@@ -162,7 +163,7 @@ impl Account {
         match &self.name {
             Some(name) if !accounts.any(|it| it.member == self.name) => Err(Failure::refused(
                 format!("no member is named {name:?}, and no former member of that name has data"),
-                next!["list the accounts with ", on_ledger("usage")],
+                next!["list the accounts with ", on_ledger("quota")],
             )),
             Some(name) if !self.unnamed => Ok(name.clone()),
             Some(_) | None => Ok(UNNAMED.into()),
@@ -195,7 +196,7 @@ pub(super) async fn finish(targets: &Targets, client: &Client) -> Result<Usage, 
 pub(super) fn note_finish() {
     say(
         "note: once the ballot has passed, the removal advances with each block. On a \
-         quiet ledger, complete it with `consortium usage finish`",
+         quiet ledger, complete it with `consortium quota finish`",
     );
 }
 
@@ -241,7 +242,7 @@ fn notes(usage: &Usage) {
     if usage.removals > 0 {
         say(format!(
             "note: removals in progress: {}. \
- `consortium usage finish` completes them",
+ `consortium quota finish` completes them",
             usage.removals
         ));
     }

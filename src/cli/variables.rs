@@ -1,0 +1,206 @@
+//! Gives every option an environment variable.
+//!
+//! One environment often serves several commands and a member's settings, so a variable must have
+//! one meaning. Most options use `CONSORTIUM_OPTION`. If an option's name means different things in
+//! different commands, its variable is `CONSORTIUM_COMMAND_OPTION`. Earlier releases used the short
+//! name for those too, so it remains a fallback, unless its value is meant for another option.
+
+use std::ffi::OsString;
+
+use clap::parser::ValueSource;
+use clap::{Arg, ArgMatches, Command};
+
+use crate::node::config::VARIABLE_PREFIX;
+
+/// Returns whether the variable of `command --option` includes the command's name.
+fn is_ambiguous(command: &str, option: &str) -> bool {
+    match option {
+        "again" | "check" | "clients" | "for" | "format" | "from" | "history" | "rate"
+        | "schema" | "tables" => true,
+        // In these commands it is the member's own name, like the setting.
+        "name" => !matches!(command, "key" | "member join"),
+        _ => false,
+    }
+}
+
+/// Returns whether the short variable's `value` can be meant for `command --option`. This looks
+/// only at the kind of value, so that a mistyped duration, for example, is still an error.
+fn can_be_meant(command: &str, option: &str, value: &str) -> bool {
+    let unsigned = value.trim_start_matches([' ', '+', '-']);
+    let is_numeric = unsigned.starts_with(|c: char| c.is_ascii_digit());
+    match (command, option) {
+        // Ignoring the readers would share the tables with every member.
+        ("share", "for") | ("list" | "diff", "from") => true,
+        ("tail", "format") | ("init", "clients") => !is_numeric,
+        (_, "for" | "format" | "from" | "clients") => is_numeric,
+        (_, "schema") => value.contains('=') == (command == "apply"),
+        (_, "tables") => consortium_node::is_engine_name(value) != (command == "share"),
+        _ => true,
+    }
+}
+
+fn variable(words: &str) -> String {
+    let name = words.to_uppercase().replace([' ', '-'], "_");
+    format!("{VARIABLE_PREFIX}{name}")
+}
+
+/// Returns a variable's value. An empty variable counts as not set, because Docker Compose passes
+/// an unset variable as an empty one.
+fn value(name: &str) -> Option<OsString> {
+    std::env::var_os(name).filter(|value| !value.is_empty())
+}
+
+/// Returns the documented form of the command `name` within `parent`, such as `token add`.
+fn full_name(parent: &str, name: &str) -> String {
+    match (parent, name) {
+        ("", "propose") => "agreement propose".into(),
+        ("", _) => name.into(),
+        _ => format!("{parent} {name}"),
+    }
+}
+
+/// Returns the name of the variable from which `command --option` takes its value.
+fn choose(command: &str, option: &str, value: impl Fn(&str) -> Option<OsString>) -> String {
+    let short = variable(option);
+    if !is_ambiguous(command, option) {
+        return short;
+    }
+    let own = variable(&format!("{command} {option}"));
+    let fallback = value(&short).filter(|it| can_be_meant(command, option, &it.to_string_lossy()));
+    if fallback.is_some() && value(&own).is_none() {
+        short
+    } else {
+        own
+    }
+}
+
+/// Adds the variables to `command` and its subcommands. `name` is empty for the whole program.
+pub(super) fn attach(command: Command, name: &str) -> Command {
+    let command = command.mut_args(|arg| {
+        let chosen = match (arg.get_env(), arg.get_long()) {
+            (Some(declared), _) => declared.to_string_lossy().into_owned(),
+            (None, Some(option)) => choose(name, option, value),
+            (None, None) => return arg,
+        };
+        if std::env::var_os(&chosen).is_some_and(|value| value.is_empty()) {
+            arg.env(None)
+        } else {
+            arg.env(chosen).hide_env_values(true)
+        }
+    });
+    command.mut_subcommands(|inner| {
+        let name = full_name(name, inner.get_name());
+        attach(inner, &name)
+    })
+}
+
+/// Returns a note for each ambiguous variable that the parsed command has used or ignored.
+pub(super) fn notes(mut command: &Command, mut matches: &ArgMatches) -> Vec<String> {
+    let mut name = String::new();
+    while let Some((inner, values)) = matches.subcommand()
+        && let Some(found) = command.find_subcommand(inner)
+    {
+        (name, command, matches) = (full_name(&name, inner), found, values);
+    }
+    let note = |arg: &Arg| {
+        let option = arg.get_long().filter(|it| is_ambiguous(&name, it))?;
+        let (short, own) = (variable(option), variable(&format!("{name} {option}")));
+        let source = matches.value_source(arg.get_id().as_str());
+        let is_overridden = source == Some(ValueSource::CommandLine) || value(&own).is_some();
+        let effect = if source == Some(ValueSource::EnvVariable) {
+            "is used, but other commands give it another meaning"
+        } else {
+            "is ignored, because its value is meant for another command"
+        };
+        (value(&short).is_some() && !is_overridden)
+            .then(|| format!("note: {short} {effect}. The variable for --{option} is {own}"))
+    };
+    command.get_arguments().filter_map(note).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::{BTreeMap, BTreeSet};
+
+    use super::*;
+    use crate::cli::args::command;
+    use crate::node::config::Settings;
+
+    /// The options that mean the same in all commands and settings, although their help differs.
+    const SAME_MEANING: &str = "address application archive as at certified checkpoint-blocks \
+        committee-engine everyone-below evidence follow founder genesis group-engine hex id key \
+        members name observers one-in out overlay pin prefix proof rotation-blocks seconds seed \
+        vote wait";
+
+    /// Adds the help text of every option in `command` to the meanings of its variable.
+    fn collect(command: &Command, meanings: &mut BTreeMap<String, BTreeSet<String>>) {
+        for arg in command.get_arguments().filter(|it| !it.is_positional()) {
+            let name = arg.get_env().expect("every option has a variable");
+            let texts = meanings.entry(name.to_string_lossy().into()).or_default();
+            texts.insert(arg.get_help().unwrap_or_default().to_string());
+        }
+        for inner in command.get_subcommands() {
+            collect(inner, meanings);
+        }
+    }
+
+    #[test]
+    fn unrelated_options_and_settings_never_share_a_variable() {
+        let settings = serde_json::to_value(Settings::default()).expect("JSON");
+        let settings = settings.as_object().expect("an object").keys();
+        let others = settings
+            .map(String::as_str)
+            .chain(["home", "token", "keys_of_group"]);
+        let others = others.map(|name| (variable(name), [format!("the setting {name}")].into()));
+        let mut meanings = others.collect();
+        collect(&command(), &mut meanings);
+        let related: Vec<String> = SAME_MEANING.split(' ').map(variable).collect();
+        meanings.retain(|name, texts| texts.len() > 1 && !related.contains(name));
+        assert!(
+            meanings.is_empty(),
+            "add these options to `is_ambiguous` or to `SAME_MEANING`: {meanings:#?}"
+        );
+    }
+
+    #[test]
+    fn the_short_variable_is_a_fallback_for_the_options_that_it_can_be_meant_for() {
+        for (command, option, given, is_used) in [
+            ("share", "tables", "invoice", true),
+            ("share", "tables", "sled", false),
+            ("dev", "tables", "invoice", false),
+            ("dev", "tables", "sled", true),
+            ("share", "for", "bob", true),
+            ("share", "for", "3m", true),
+            ("token add", "for", "bob", false),
+            ("token add", "for", "90days", true),
+            ("token add", "for", "90dyas", true),
+            ("share", "schema", "sales", true),
+            ("share", "schema", "bob=theirs", false),
+            ("apply", "schema", "sales", false),
+            ("apply", "schema", "bob=theirs", true),
+            ("init", "format", "2", true),
+            ("init", "format", "cloudevents", false),
+            ("tail", "format", "2", false),
+            ("tail", "format", "cloudevents", true),
+            ("list", "from", "orders/17", true),
+            ("tail", "from", "orders/17", false),
+            ("tail", "from", "17", true),
+            ("init", "clients", "membres", true),
+            ("init", "clients", "8", false),
+            ("bench", "clients", "members", false),
+            ("bench", "clients", "8", true),
+            ("status", "check", "true", true),
+        ] {
+            let (short, own) = (variable(option), variable(&format!("{command} {option}")));
+            let chosen = choose(command, option, |name| {
+                (name == short).then(|| given.into())
+            });
+            assert_eq!(
+                &chosen,
+                if is_used { &short } else { &own },
+                "{own}: {given}"
+            );
+            assert_eq!(choose(command, option, |_| Some(given.into())), own);
+        }
+    }
+}
