@@ -5,7 +5,7 @@
 // therefore withholds it unless the token may read everything. The client then accepts the answer
 // on which f + 1 members agree, because at least one of them is correct.
 
-import { bytes, hex, startsWith, unhex } from "./bytes.js";
+import { hex } from "./bytes.js";
 import { LedgerError, need, ProofError } from "./errors.js";
 import { backoffMs, pause } from "./members.js";
 
@@ -15,9 +15,6 @@ import { backoffMs, pause } from "./members.js";
  * @typedef {(ask: Ask) => Promise<{answer: T, height: number}>} Question Returns a member's answer,
  *   and the height of the state that it comes from.
  */
-
-/** A ledger has at most 16,384 spaces, and a page of 1,000 may end early if they are large. */
-const SPACE_PAGES_MAX = 256;
 
 /**
  * Returns what `needed` members at height `floor` or above say, and their lowest height.
@@ -59,28 +56,3 @@ export const isAbsent = (key) => (ask) =>
       return { answer: true, height: error.height };
     },
   );
-
-/**
- * Asks for the forgettable spaces that contain any of `keys`, which all start with `shared`. Other
- * spaces are ignored, because members list different ones for tokens of different scopes.
- * @param {Uint8Array} shared @param {Uint8Array[]} keys
- * @returns {Question<{prefix: Uint8Array, mode: string}[]>}
- */
-export const forgettableSpaces = (shared, keys) => async (ask) => {
-  const path = `v1/spaces?encoding=hex&limit=1000&prefix=${hex(shared)}`;
-  let page = (await ask(path)).json;
-  const { height } = page;
-  const answer = [];
-  for (let pages = 1; ; pages++) {
-    for (const { prefix: written, encoding, mode, forgettable } of page.spaces) {
-      const prefix = decode(written, encoding);
-      if (forgettable && keys.some((key) => startsWith(key, prefix))) answer.push({ prefix, mode });
-    }
-    need(pages <= SPACE_PAGES_MAX && answer.length <= keys.length, "there are too many spaces");
-    if (page.next === null) return { answer, height };
-    page = (await ask(`${path}&from=${hex(decode(page.next, page.next_encoding))}`)).json;
-  }
-};
-
-/** @param {string} written @param {string} encoding */
-const decode = (written, encoding) => (encoding === "hex" ? unhex(written) : bytes(written));

@@ -4,7 +4,7 @@
 // however often; no read is of an older state than one that this client has seen.
 
 import { AccessError, chainOf, isWithheld } from "./access.js";
-import { agreed, forgettableSpaces, isAbsent } from "./agreement.js";
+import { agreed, isAbsent } from "./agreement.js";
 import { checkCall, checkNoSurplus, checkOptions } from "./arguments.js";
 import {
   bytes,
@@ -14,7 +14,6 @@ import {
   part,
   Reader,
   same,
-  startsWith,
   text,
   timeOf,
   uint,
@@ -23,16 +22,17 @@ import {
 import { followChanges } from "./changes.js";
 import { isBare } from "./credentials.js";
 import { isEnvelope } from "./disclosure.js";
-import { LedgerError, need } from "./errors.js";
+import { LedgerError, need, printable } from "./errors.js";
 import { follow } from "./events.js";
 import { feed } from "./feed.js";
 import { deriveSalt, fetchValue, handOver } from "./forgettable.js";
 import * as format3 from "./format3.js";
 import { readNewest } from "./freshness.js";
 import { statement } from "./genesis.js";
+import { Guard } from "./guard.js";
 import { hash } from "./hashes.js";
 import { randomBytes } from "./key.js";
-import { Keyring } from "./keyring.js";
+import { Keyring, remember } from "./keyring.js";
 import { backoffMs, isRefusal, Members, pause } from "./members.js";
 import { Opener } from "./opening.js";
 import * as operations from "./operations.js";
@@ -42,7 +42,6 @@ import { Agreements } from "./proposals.js";
 import { momentOf, pathOf, rangeOf, writeQuery } from "./queries.js";
 import { Confidential, createConfidential } from "./readers.js";
 import { EventVerifier } from "./receipts.js";
-import { keepOutPrivateValues } from "./reservation.js";
 import { BusinessRules } from "./rules.js";
 import { Sealer } from "./sealing.js";
 import { faultsOf } from "./views.js";
@@ -77,7 +76,8 @@ export class Client {
   #sealer;
 
   /** Take `connect`. @param {Members} members @param {Verifier} verifier @param {Key} [key] */
-  constructor(members, verifier, key, pins = new Map()) {
+  constructor(members, verifier, key, pins = new Map(), allowNearMiss = false) {
+    const [settings, warned] = [{ allowNearMiss, creations: new Map() }, new Map()];
     this.#members = members;
     this.#key = key;
     this.#seen = { height: 0, seats: verifier.genesis.founders.length };
@@ -94,7 +94,14 @@ export class Client {
       agreed: (question) => this.#agreed(question),
       newestBlock: async () => (await this.get("\0")).certified,
       events: (following) => this.#events(following),
-      forgettable: (keys) => this.#forgettable(keys),
+      guard: () => new Guard(ledger, this.#keyring, settings),
+      warn: (warning) => {
+        if (warned.has(warning)) return;
+        remember(warned, warning, true);
+        (globalThis.process?.emitWarning ?? console.warn)(printable(warning), "SigningWarning");
+      },
+      present: () => this.#present(),
+      isScoped: () => this.#isScoped,
       reached: (height) => this.#saw({ certified: { ...this.#seen, height } }),
       lookUp: (id) => this.#lookUp(id),
       submit: (operation, once) => this.submit(operation, once),
@@ -105,7 +112,7 @@ export class Client {
     this.#opener = new Opener(ledger, this.#keyring);
     this.#sealer = new Sealer(ledger, this.#keyring, this.#opener);
     this.rules = new BusinessRules(ledger, this.#sealer, this.#opener);
-    this.agreements = new Agreements(ledger, this.#sealer, this.#opener);
+    this.agreements = new Agreements(ledger, this.#sealer, this.#opener, this.#keyring);
     this.confidential = new Confidential(ledger, this.#keyring, this.#opener);
   }
 
@@ -121,9 +128,10 @@ export class Client {
    * @param {Access["headers"]} [options.headers] Sent to every member.
    * @param {Access["fetch"]} [options.fetch] Replaces the global `fetch`.
    * @param {import("./pins.js").PinStore} [options.pins] Remembers confidential spaces.
+   * @param {boolean} [options.allowNearMiss] Permits keys that nearly match a protected space.
    */
   static async connect(options, ...surplus) {
-    const known = ["members", "genesis", "chain", "key", "timeoutMs"];
+    const known = ["members", "genesis", "chain", "key", "timeoutMs", "allowNearMiss"];
     checkCall("connect(", [...known, "credentials", "headers", "fetch", "pins"], options, surplus);
     const { members: addresses, genesis, chain, key, pins, timeoutMs = 30000 } = options ?? {};
     if (key && typeof key.sign !== "function") {
@@ -133,14 +141,16 @@ export class Client {
     }
     if (!(timeoutMs > 0)) throw new RangeError("timeoutMs must be a positive number");
     const members = new Members(addresses, timeoutMs, options);
-    if (genesis !== undefined) return new Client(members, new Verifier(genesis, chain), key, pins);
+    const create = (verifier) =>
+      new Client(members, verifier, key, pins, options.allowNearMiss === true);
+    if (genesis !== undefined) return create(new Verifier(genesis, chain));
     if (!/^[0-9a-f]{64}$/.test(chain ?? "")) {
       throw new TypeError("pass the content of genesis.json as genesis, or the chain id as chain");
     }
     const verifier = await members.any(async (ask) => {
       return new Verifier((await ask("v1/genesis")).text, chain);
     });
-    return new Client(members, verifier, key, pins);
+    return create(verifier);
   }
 
   /**
@@ -228,8 +238,7 @@ export class Client {
     // Before the digest is in the ledger, where it would stand for nothing.
     operations.checkForgettable(key, value);
     const signer = this.#ownKey();
-    await this.#present();
-    const [space] = await this.#forgettable([bytes(key)]);
+    const [space] = await this.#connection.guard().inspect([{ key: bytes(key), value: bytes("") }]);
     if (!space) {
       throw new LedgerError("no_space", "this key is not in a forgettable space", "Use put.");
     }
@@ -292,9 +301,9 @@ export class Client {
       throw Object.assign(new LedgerError("too_large", message, help), { status: 413 });
     }
     const sequence = await sequenceOf(unhex(key.public), once.id);
-    await keepOutPrivateValues(this.#connection, operation);
-    const height = await this.#present();
-    await this.#keepOutPlainValues(operation);
+    const guard = this.#connection.guard();
+    await guard.check(operation);
+    const height = await guard.height();
     return this.#sign(key, operation, height, sequence);
   }
 
@@ -325,12 +334,8 @@ export class Client {
   async send(signed, ...surplus) {
     checkNoSurplus("send(signed)", surplus);
     const { operation } = readSigned(signed);
-    await keepOutPrivateValues(this.#connection, operation);
-    if (format3.keysToLookUp(operation).length > 0) {
-      // A forgettable space may have been created since these bytes were signed.
-      await this.#present();
-      await this.#keepOutPlainValues(operation);
-    }
+    // A space may have been created since these bytes were signed.
+    await this.#connection.guard().check(operation);
     return this.#send(signed);
   }
 
@@ -651,48 +656,6 @@ export class Client {
     this.#isScoped = operations.hasKeys(application);
     if (this.#isScoped) this.#reached(height, 2);
     return Math.max(height, this.#seen.height);
-  }
-
-  /**
-   * Returns the forgettable spaces that contain any of `keys`. Call `#present` first, because a
-   * proof from before a space was created is valid too. The result is never cached, because a space
-   * can be removed and created again with other rules.
-   * @param {Uint8Array[]} keys
-   */
-  async #forgettable(keys) {
-    if (this.verifier.genesis.application !== "records" || keys.length === 0) return [];
-    let shared = keys[0];
-    for (const key of keys) while (!startsWith(key, shared)) shared = shared.subarray(0, -1);
-    try {
-      if (!this.#isScoped) return await this.#provedForgettable(shared, keys);
-    } catch (error) {
-      if (!isWithheld(error)) throw error;
-    }
-    return (await this.#agreed(forgettableSpaces(shared, keys))).answer;
-  }
-
-  /** @param {Uint8Array} shared A prefix of all `keys`. @param {Uint8Array[]} keys */
-  async #provedForgettable(shared, keys) {
-    const found = [];
-    for await (const { spaces } of this.spaces(shared, { limit: 1000 })) {
-      const forgettable = spaces.filter((space) => space.forgettable);
-      found.push(
-        ...forgettable.filter(({ prefix }) => keys.some((key) => startsWith(key, prefix))),
-      );
-    }
-    return found;
-  }
-
-  /**
-   * Throws if `operation` has a plain value for a forgettable space. The ledger would reject it
-   * too, but only after storing it in a block.
-   * @param {Uint8Array} operation
-   */
-  async #keepOutPlainValues(operation) {
-    if ((await this.#forgettable(format3.keysToLookUp(operation))).length > 0) {
-      const message = "a forgettable space does not accept plain values; nothing was sent";
-      throw new LedgerError("forgettable", message, "Use putForgettable.");
-    }
   }
 
   /**

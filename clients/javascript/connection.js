@@ -18,7 +18,10 @@
  * @property {<T>(question: Question<T>) => Promise<{answer: T, height: number}>} agreed
  * @property {() => Promise<{sequence: number, height: number, time: string} | null>} newestBlock
  * @property {(following: Following) => AsyncGenerator<Event>} events
- * @property {(keys: Uint8Array[]) => Promise<{prefix: Uint8Array}[]>} forgettable
+ * @property {() => import("./guard.js").Guard} guard Returns the check for one call.
+ * @property {(warning: string) => void} warn Emits a `SigningWarning`, unless it is a repeat.
+ * @property {() => Promise<number>} present Returns the current height.
+ * @property {() => boolean} isScoped Whether the credentials may not read every key.
  * @property {(height: number) => void} reached Makes later reads at least this new.
  * @property {(id?: string) => Promise<ProvedTransaction | undefined>} lookUp
  * @property {(operation: Uint8Array, once?: {id?: string}) => Promise<ProvedTransaction>} submit

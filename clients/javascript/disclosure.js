@@ -41,7 +41,8 @@ export class ConfidentialError extends Error {
   /**
    * @param {"reading_key" | "grant_unreadable" | "grant_mismatch" | "not_envelope" | "other_epoch"
    *   | "envelope_unreadable" | "disclosure" | "plain_value" | "no_space" | "not_reader"
-   *   | "no_grant" | "unknown_name" | "no_reading_key" | "revoked_reader" | "changed"} code
+   *   | "no_grant" | "unknown_name" | "no_reading_key" | "revoked_reader" | "changed"
+   *   | "hidden_name"} code
    * @param {string} message
    */
   constructor(code, message) {

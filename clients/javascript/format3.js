@@ -280,16 +280,6 @@ export function hasPlainPrivateValue(data) {
 }
 
 /**
- * Returns the keys whose values must not be sent if they are in a forgettable space.
- * @param {Uint8Array} data
- */
-export function keysToLookUp(data) {
-  const keys = operations.plainKeys(describeOperation(data)?.operation ?? data);
-  // An envelope is never in such a space, so a confidential write needs no lookup.
-  return hasPlainPrivateValue(data) ? keys : keys.filter((key) => !isPrivate(key));
-}
-
-/**
  * Returns the message of the rule that a result names, if it is a rejection by a rule.
  * @param {string} codeName @param {string} result
  */

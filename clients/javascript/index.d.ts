@@ -53,6 +53,8 @@ interface ConnectBase {
   timeoutMs?: number;
   /** Where the client remembers confidential spaces. By default it does so in memory. */
   pins?: PinStore;
+  /** Permits keys that nearly match a confidential or forgettable space. */
+  allowNearMiss?: boolean;
 }
 
 /** For example a `Map`, or `pinFiles()` from `consortium-client/node`. */

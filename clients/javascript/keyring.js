@@ -12,6 +12,7 @@ import { ConfidentialError, PRIVATE, shown } from "./disclosure.js";
 import { need } from "./errors.js";
 import { transact } from "./operations.js";
 import { difference } from "./pins.js";
+import { PAGE_SPACES, resume } from "./space-search.js";
 import { faultsOf } from "./views.js";
 
 /** @import { ConfidentialSpace, StoredGrant } from "./answers.js" */
@@ -105,12 +106,17 @@ export class Keyring {
     if (again && !again.space.isRemoved) return again;
     const base = memberPrefix(key);
     let [isPublic, isConfirmed] = [isPrefix && key.length <= base.length, true];
-    const query = { prefix: base, from: bytes(""), limit: 1000 };
-    for await (const page of this.#ledger.pages({ name: "spaces", ...query })) {
+    const query = { prefix: base, limit: PAGE_SPACES };
+    /** @type {Uint8Array | null} */
+    let from = bytes("");
+    while (from) {
+      const page = await this.#ledger.page({ name: "spaces", ...query, from });
       const covering = page.spaces.find(({ prefix }) => startsWith(key, prefix));
       if (covering) return this.load(covering.prefix, 0);
       isPublic ||= isPrefix && page.spaces.some(({ prefix }) => startsWith(prefix, key));
+      isPublic ||= isPrefix && page.next instanceof Uint8Array && startsWith(page.next, key);
       isConfirmed &&= this.#isConfirmed(page);
+      from = resume(key, page.next);
     }
     if (isPublic) return null;
     // The entries of a removed space stay readable. An old state would deny the space and so get
@@ -133,9 +139,10 @@ export class Keyring {
       await this.pins.replace(view.space);
       return view;
     }
-    const pin = await this.pins.find(view.space.prefix, key);
+    const pin = await this.pins.load(view.space.prefix);
     // Another call may have pinned a newer state since this one was read.
     if (pin && difference(pin, view.space)) view = await this.#confirmed(key);
+    await this.pins.checkKey(view.space, key);
     await this.pins.check(pin, view.space);
     return view;
   }

@@ -208,20 +208,6 @@ export function digestIn(value) {
   return written.startsWith(MARK) && /^[0-9a-f]{64}$/.test(digits) ? digits : null;
 }
 
-/**
- * The keys for which an operation holds a value that is no salted digest.
- * @param {Uint8Array} data
- * @returns {Uint8Array[]}
- */
-export function plainKeys(data) {
-  const operation = readOperation(data);
-  const pairs = operation?.name === "transact" ? [...operation.if, ...operation.do] : [operation];
-  const isPlain = (/** @type {Uint8Array | undefined} */ value) => value && !digestIn(value);
-  return pairs
-    .filter((it) => it?.key && (isPlain(it.value) || isPlain(it.old)))
-    .map((it) => it.key);
-}
-
 /** @param {Reader} reader */
 function readMode(reader) {
   const mode = MODES[reader.uint(8)];

@@ -15,7 +15,10 @@ import { sha256 } from "./hashes.js";
  * @property {(name: string) => string | null | undefined | Promise<string | null | undefined>} get
  * @property {(name: string, text: string) => unknown} set
  */
-/** @typedef {{id: string, epoch: number, readers: Record<string, string>}} Pin */
+/**
+ * @typedef {{id: string, epoch: number, readers: Record<string, string>, trusted: boolean}} Pin
+ *   A space that the user has created or trusted supersedes overlapping pins.
+ */
 /**
  * @typedef {Pick<ConfidentialSpace, "prefix" | "id" | "epoch"> &
  *   {readers: {name: string, key: string}[]}} Pinned
@@ -43,10 +46,10 @@ export class Pins {
     const written = await this.#store.get(this.#nameOf(prefix));
     if (written === undefined || written === null) return null;
     try {
-      const { id, epoch, readers } = parseExactly(written);
+      const { id, epoch, readers, trusted } = parseExactly(written);
       const keys = [id, ...Object.values(readers)];
       if (Number.isSafeInteger(epoch) && keys.every((it) => /^[0-9a-f]{64}$/.test(it))) {
-        return { id, epoch, readers };
+        return { id, epoch, readers, trusted: trusted === true };
       }
     } catch {
       // Reported below.
@@ -56,16 +59,18 @@ export class Pins {
   }
 
   /**
-   * Returns the pin of a space, or else that of any other space that has contained `key`, so that a
-   * replacement cannot pass for a first contact by having another prefix.
-   * @param {Uint8Array} prefix @param {Uint8Array} key
+   * Throws if another space has contained `key`, whatever its prefix was.
+   * @param {Pinned} space @param {Uint8Array} key
    */
-  async find(prefix, key) {
-    let pin = await this.load(prefix);
-    for (let length = PRIVATE.length; !pin && length <= key.length; length++) {
-      pin = await this.load(key.subarray(0, length));
+  async checkKey({ prefix, id }, key) {
+    const own = await this.load(prefix);
+    if (own && own.id !== id) throw changed(prefix, "has been replaced by another space");
+    for (let length = PRIVATE.length; !own?.trusted && length <= key.length; length++) {
+      const other = key.subarray(0, length);
+      if (length !== prefix.length && (await this.#store.get(this.#nameOf(other)))) {
+        throw changed(prefix, `has replaced the space ${shown(other)}`);
+      }
     }
-    return pin;
   }
 
   /**
@@ -74,9 +79,7 @@ export class Pins {
    */
   async check(pin, space) {
     const what = pin && difference(pin, space);
-    if (what) {
-      throw new ConfidentialError("changed", `the space ${shown(space.prefix)} ${what}. ${ADVICE}`);
-    }
+    if (what) throw changed(space.prefix, what);
     const isComplete = space.readers.every(({ name }) => Object.hasOwn(pin?.readers ?? {}, name));
     if (pin?.epoch !== space.epoch || !isComplete) await this.update(space);
   }
@@ -84,15 +87,16 @@ export class Pins {
   /** Remembers `space`, and keeps the names of its former readers. @param {Pinned} space */
   async update(space) {
     const pin = await this.load(space.prefix);
-    await this.replace(space, pin?.id === space.id ? pin : null);
+    const former = pin?.id === space.id ? pin : null;
+    await this.replace(space, former, former?.trusted ?? false);
   }
 
   /** @param {Pinned} space @param {Pin | null} [former] */
-  async replace({ prefix, id, epoch, readers }, former = null) {
+  async replace({ prefix, id, epoch, readers }, former = null, trusted = true) {
     const current = new Map(readers.map(({ name, key }) => [name, key]));
     const others = Object.entries(former?.readers ?? {}).filter(([name]) => !current.has(name));
     const names = Object.fromEntries([...current, ...others].slice(0, NAMES_MAX));
-    const pin = { id, epoch: Math.max(epoch, former?.epoch ?? 0), readers: names };
+    const pin = { id, epoch: Math.max(epoch, former?.epoch ?? 0), readers: names, trusted };
     await this.#store.set(this.#nameOf(prefix), `${JSON.stringify(pin, null, 2)}\n`);
   }
 
@@ -100,6 +104,11 @@ export class Pins {
   #nameOf(prefix) {
     return `${this.#chain}/${hex(sha256(prefix))}.json`;
   }
+}
+
+/** @param {Uint8Array} prefix @param {string} what */
+function changed(prefix, what) {
+  return new ConfidentialError("changed", `the space ${shown(prefix)} ${what}. ${ADVICE}`);
 }
 
 /** Returns how `space` contradicts `pin`, if it does. @param {Pin} pin @param {Pinned} space */

@@ -14,6 +14,7 @@ import { transact } from "./operations.js";
 /** @import { Agreement } from "./answers.js" */
 /** @import { Data } from "./bytes.js" */
 /** @import { Connection } from "./connection.js" */
+/** @import { Keyring } from "./keyring.js" */
 /** @import { Opener } from "./opening.js" */
 /** @import { Transaction } from "./operations.js" */
 /** @import { Sealer } from "./sealing.js" */
@@ -25,9 +26,14 @@ export class Agreements {
   #ledger;
   #sealer;
   #opener;
+  #keyring;
 
-  /** @param {Connection} ledger @param {Sealer} sealer @param {Opener} opener */
-  constructor(ledger, sealer, opener) {
+  /**
+   * @param {Connection} ledger @param {Sealer} sealer @param {Opener} opener
+   * @param {Keyring} keyring
+   */
+  constructor(ledger, sealer, opener, keyring) {
+    this.#keyring = keyring;
     this.#ledger = ledger;
     this.#sealer = sealer;
     this.#opener = opener;
@@ -55,6 +61,10 @@ export class Agreements {
       throw new LedgerError("not_found", `no agreement has the id ${agreement}`, help);
     }
     if (found.unreadable.length > 0) throw found.unreadable[0].error;
+    for (const { key } of [...found.transaction.if, ...found.transaction.do]) {
+      const view = this.#keyring.cached(key);
+      if (view) await this.#keyring.pins.checkKey(view.space, key);
+    }
     const proved = await this.#ledger.submit(format3.accept(agreement, found.operation), once);
     const [, missing] = /^waiting for (.*)/.exec(text(proved.result) ?? "") ?? [];
     return { ...proved, isExecuted: !missing, waitingFor: missing?.split(",") ?? [] };

@@ -43,7 +43,13 @@ export async function isUnreserved(ledger) {
 export async function keepOutPrivateValues(ledger, operation) {
   const isRecords = ledger.verifier.genesis.application === "records";
   if (!isRecords || !hasPlainPrivateValue(operation)) return;
-  if (mayBeUnreserved(ledger, operation) && (await isUnreserved(ledger))) return;
+  if (mayBeUnreserved(ledger, operation) && (await isUnreserved(ledger))) {
+    ledger.warn(
+      "values under _private/ are not encrypted on this ledger, and every member can read them. " +
+        "Confidential spaces need format 3",
+    );
+    return;
+  }
   const message = "a value under _private/ must be encrypted, so nothing was sent";
   throw new ConfidentialError("plain_value", `${message}: write it with put or transact`);
 }

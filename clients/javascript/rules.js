@@ -109,10 +109,9 @@ export class BusinessRules {
 
   /** Keeps the values of forgettable spaces from the member. @param {Uint8Array} operation */
   async #withStandIns(operation) {
-    // The values under `_private/` are left out anyway, and a lookup would reveal hidden names.
-    const keys = format3.keysToLookUp(operation).filter((key) => !isPrivate(key));
-    const spaces = await this.#ledger.forgettable(keys);
     const steps = format3.readTransaction(operation);
+    const others = [...steps.if, ...steps.do].filter(({ key }) => !isPrivate(key));
+    const spaces = await this.#ledger.guard().inspect(others);
     for (const step of [...steps.if, ...steps.do]) {
       const isForgettable = spaces.some(({ prefix }) => startsWith(step.key, prefix));
       if (isForgettable && step.value && !digestIn(step.value)) {

@@ -126,6 +126,21 @@ export class Sealer {
 
   /** @param {Uint8Array} plain @param {Attempt} attempt */
   async #seal(plain, attempt) {
+    try {
+      return await this.#sealSteps(plain, attempt);
+    } catch (error) {
+      if (!(error instanceof ConfidentialError && error.code === "no_space")) throw error;
+      const [steps, guard] = [/** @type {Steps} */ (stepsOf(plain)), this.#ledger.guard()];
+      for (const { key } of [...steps.if, ...steps.do]) {
+        const what = await guard.nearMiss(key);
+        if (what) throw new ConfidentialError("no_space", what);
+      }
+      throw error;
+    }
+  }
+
+  /** @param {Uint8Array} plain @param {Attempt} attempt */
+  async #sealSteps(plain, attempt) {
     const steps = /** @type {Steps} */ (stepsOf(plain));
     /** @type {any} */
     const sealed = { if: [], do: [] };
@@ -157,12 +172,15 @@ export class Sealer {
     if (!isPrivate(key)) return { key, value };
     const { views, nonce, saved, isBlank } = attempt;
     let view = views.find(({ space }) => startsWith(key, space.prefix));
+    const isSent = !saved && !isBlank;
+    // `current` compares the key with the pins itself.
+    const isCompared = isSent && !view;
     if (!view) {
-      const isSent = !saved && !isBlank;
       view = await (isSent ? this.#keyring.current(key) : this.#keyring.existing(key));
       if (isSent) await this.#keyring.checkNamed(view.space.prefix, view.space.readers);
       views.push(view);
     }
+    if (!isCompared) await this.#keyring.pins.checkKey(view.space, key);
     const { prefix, hidesNames, epoch } = view.space;
     if (isBlank) {
       const name = hidesNames ? key.length - prefix.length : 0;
@@ -190,6 +208,7 @@ export class Sealer {
   /** @param {Uint8Array} key @param {Attempt} attempt */
   async #storedKey(key, attempt) {
     const view = await this.#view(key, attempt);
+    if (view) await this.#keyring.pins.checkKey(view.space, key);
     return view ? this.#keyring.storedKey(view, key) : key;
   }
 

@@ -78,13 +78,8 @@ impl Clients {
         for _ in 0..keys {
             let secret = SecretKey::from_seed(consortium_admin::random()?);
             let (transport, rules) = (transport.clone(), rules.clone());
-            clients.push(Client::new(
-                transport,
-                rules,
-                parameters,
-                secret,
-                options.clone(),
-            ));
+            let client = Client::new(transport, rules, parameters, secret, options.clone());
+            clients.push(client.without_lookups());
         }
         Ok(Self {
             clients,

@@ -26,7 +26,7 @@ use super::reads::TailArgs;
 use super::records::RecordsCommand;
 use super::restore::RestoreArgs;
 use super::rules::RulesCommand;
-use super::signing::Signing;
+use super::signing::{NearMiss, Signing};
 use super::start::StartArgs;
 use super::tables::TablesCommand;
 use super::upgrade::UpgradeCommand;
@@ -390,6 +390,8 @@ pub(crate) struct SubmitArgs {
     /// Only tell whether the write would pass now, without signing or submitting it.
     #[arg(long, conflicts_with = "proof")]
     pub(crate) dry_run: bool,
+    #[command(flatten)]
+    pub(crate) near_miss: NearMiss,
     /// The operation to submit (see below).
     #[arg(value_name = "OPERATION", required = true, num_args = 1.., allow_negative_numbers = true)]
     pub(crate) words: Vec<String>,

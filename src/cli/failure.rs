@@ -172,6 +172,10 @@ impl From<ClientError> for Failure {
                  that you can write to"
                     .into(),
             ),
+            ClientError::Refused { problem } if problem.code == crate::client::NEAR_MISS_CODE => (
+                Exit::Refused,
+                "correct the key, or add --allow-near-miss if you mean it".into(),
+            ),
             ClientError::Refused { problem } => {
                 let next = Self::from(problem).next;
                 (Exit::Refused, next)

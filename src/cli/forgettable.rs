@@ -5,9 +5,6 @@
 //! is written into a block can never be erased. Before signing a write, the command therefore
 //! checks whether the key is in such a space. See `docs/use/forgetting.md`.
 
-use std::sync::Arc;
-use std::time::{Duration, Instant};
-
 use bytes::Bytes;
 use clap::Args;
 
@@ -19,28 +16,14 @@ use super::outcome::Kind;
 use super::output::say;
 use super::records::{key_of, show};
 use super::rejection::judge;
-use super::signing::Signing;
+use super::signing::{NearMiss, Signing};
 use super::submit::table;
 use super::target::Targets;
 use crate::api::{Encoding, Value};
 use crate::application::kv;
-use crate::application::records::wanted::plain_keys;
 use crate::application::records::{Condition, Operation, digest_in};
-use crate::client::confidential::public_part;
-use crate::client::{AskError, Client, ForgettableSpace, Options, needs_salt};
+use crate::client::{AskError, Options};
 use crate::committee::Height;
-
-/// How long `submit -` caches the list of key prefixes with erasable values (forgettable spaces),
-/// as long as input keeps arriving. A lookup for every line would limit the throughput to one line
-/// per round trip.
-const SPACES_AGE: Duration = Duration::from_secs(1);
-/// If the input pauses for this long, the key prefixes with erasable values are looked up again.
-/// The program that writes the input may have been waiting for such a prefix to be created.
-const INPUT_PAUSE: Duration = Duration::from_millis(20);
-/// How long to keep retrying if the cached list of key prefixes with erasable values cannot be
-/// refreshed. Retrying keeps a brief outage from aborting a long input.
-const REFRESH_LIMIT: Duration = Duration::from_secs(10);
-const REFRESH_PAUSE: Duration = Duration::from_millis(200);
 
 #[derive(Debug, Args)]
 pub(crate) struct ForgetArgs {
@@ -52,6 +35,8 @@ pub(crate) struct ForgetArgs {
     hex: bool,
     #[command(flatten)]
     signing: Signing,
+    #[command(flatten)]
+    near_miss: NearMiss,
 }
 
 pub(crate) async fn forget(common: &Common, args: &ForgetArgs) -> Result<(), Failure> {
@@ -62,6 +47,7 @@ pub(crate) async fn forget(common: &Common, args: &ForgetArgs) -> Result<(), Fai
     };
     let secret = args.signing.secret(common)?;
     let client = targets.client_of(secret, options).await?;
+    let client = args.near_miss.apply(client);
     let submitted = client.forget(&key).await?;
     let chance = error_probability::current(&targets).await;
     error_probability::print(common, &submitted, chance, || {
@@ -74,94 +60,6 @@ pub(crate) async fn forget(common: &Common, args: &ForgetArgs) -> Result<(), Fai
          return. Archived copies are erased by the next `consortium archive`",
     );
     Ok(())
-}
-
-/// Fetches the forgettable spaces (key prefixes with erasable values) that may apply to the values
-/// in `operation`.
-pub(super) async fn spaces_of(
-    client: &Client,
-    operation: &[u8],
-) -> Result<Vec<ForgettableSpace>, Failure> {
-    let shared = |one: Bytes, other: Bytes| {
-        one.slice(..one.iter().zip(&other).take_while(|(a, b)| a == b).count())
-    };
-    match plain_keys(operation).into_iter().reduce(shared) {
-        Some(prefix) => Ok(client.forgettable_spaces(public_part(prefix)).await?),
-        None => Ok(Vec::new()),
-    }
-}
-
-/// The cache in which `submit -` keeps the key prefixes with erasable values (forgettable spaces).
-#[derive(Default)]
-pub(super) struct KnownSpaces {
-    cached: Option<Cached>,
-}
-
-struct Cached {
-    spaces: Arc<[ForgettableSpace]>,
-    fetched: Instant,
-    used: Instant,
-}
-
-impl KnownSpaces {
-    /// Returns the key prefixes with erasable values (forgettable spaces) for the next input line,
-    /// and whether that line must be sent alone. A line that creates a space is sent alone. So is a
-    /// line with a condition on an erasable value, because the client must first read the current
-    /// value.
-    pub(super) async fn for_line(
-        &mut self,
-        client: &Client,
-        operation: &[u8],
-    ) -> Result<(Arc<[ForgettableSpace]>, bool), Failure> {
-        if matches!(
-            Operation::from_bytes(operation),
-            Ok(Operation::CreateSpace(..))
-        ) {
-            self.cached = None;
-            return Ok((Arc::default(), true));
-        }
-        if plain_keys(operation).is_empty() {
-            return Ok((Arc::default(), false));
-        }
-        let is_fresh =
-            |it: &Cached| it.fetched.elapsed() < SPACES_AGE && it.used.elapsed() < INPUT_PAUSE;
-        let cached = match self.cached.take() {
-            Some(cached) if is_fresh(&cached) => cached,
-            outdated => Cached::fetch(client, outdated.is_some()).await?,
-        };
-        let Cached { spaces, used, .. } = self.cached.insert(cached);
-        *used = Instant::now();
-        let is_alone = needs_salt(spaces, operation) && expects_value(operation);
-        Ok((Arc::clone(spaces), is_alone))
-    }
-}
-
-impl Cached {
-    /// Fetches the key prefixes with erasable values (forgettable spaces). It never falls back to
-    /// the cached list. That list may lack a new prefix, and values under it would then be written
-    /// to a block, where they can never be erased.
-    async fn fetch(client: &Client, is_refresh: bool) -> Result<Self, Failure> {
-        let start = Instant::now();
-        loop {
-            match client.forgettable_spaces(Bytes::new()).await {
-                Ok(spaces) => {
-                    return Ok(Self {
-                        spaces: spaces.into(),
-                        fetched: Instant::now(),
-                        used: Instant::now(),
-                    });
-                }
-                Err(error)
-                    if is_refresh
-                        && !error.is_access_denied()
-                        && start.elapsed() < REFRESH_LIMIT =>
-                {
-                    tokio::time::sleep(REFRESH_PAUSE).await;
-                }
-                Err(error) => return Err(error.into()),
-            }
-        }
-    }
 }
 
 pub(super) fn expects_value(operation: &[u8]) -> bool {
@@ -202,11 +100,8 @@ pub(super) async fn bytes_of(
         return Ok(held);
     }
     let (members, rules) = (targets.asks(), targets.rules().await?);
-    let spaces = members.forgettable_spaces(Bytes::copy_from_slice(key), height, &rules);
-    let spaces = spaces
-        .await
-        .map_err(|error| targets.request_failed(&error))?;
-    if !spaces.iter().any(|space| key.starts_with(&space.prefix)) {
+    let is_forgettable = members.is_forgettable(key, height, &rules).await;
+    if !is_forgettable.map_err(|error| targets.request_failed(&error))? {
         return Ok(held);
     }
     let shown = show::text(key);

@@ -53,6 +53,7 @@ mod spreadsheet;
 mod start;
 mod status;
 mod submit;
+mod submit_check;
 mod submit_line;
 mod submit_lines;
 mod system_errors;

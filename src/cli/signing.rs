@@ -15,7 +15,7 @@ use super::failure::Failure;
 use super::member::lookup::starts_id;
 use super::output::say;
 use super::target::{QUICK, Targets};
-use crate::client::Keystore;
+use crate::client::{Client, Keystore};
 use crate::committee::MemberId;
 use crate::crypto::SecretKey;
 use crate::node::member_dir;
@@ -87,6 +87,24 @@ impl Signing {
             dir: named.transpose()?.or(common.dir.clone()),
             ..common.clone()
         })
+    }
+}
+
+/// The option that overrides the check for mistyped keys.
+#[derive(Clone, Debug, Default, Args)]
+pub(crate) struct NearMiss {
+    /// Send a key even if it nearly matches a confidential or forgettable space.
+    #[arg(long)]
+    allow_near_miss: bool,
+}
+
+impl NearMiss {
+    pub(crate) fn apply(&self, client: Client) -> Client {
+        if self.allow_near_miss {
+            client.allowing_near_misses()
+        } else {
+            client
+        }
     }
 }
 

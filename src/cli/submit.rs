@@ -11,7 +11,6 @@ use super::args::{Common, SubmitArgs, WaitFor};
 use super::confidential;
 use super::error_probability;
 use super::failure::{Failure, SIZE_LIMIT};
-use super::forgettable;
 use super::outcome::{Kind, describe};
 use super::output::{or_dash, pairs, say};
 use super::records::key_of;
@@ -21,8 +20,9 @@ use super::submit_lines::{self, Sender};
 use super::target::Targets;
 use crate::api::{Submitted, Wait};
 use crate::application::kv::{KEY_BYTES_MAX, Operation};
+use crate::application::records;
 use crate::blocks::Chance;
-use crate::client::{Keystore, Options};
+use crate::client::{Keystore, Options, new_forgettable_space};
 
 impl From<WaitFor> for Wait {
     fn from(wait: WaitFor) -> Self {
@@ -79,12 +79,14 @@ pub(crate) async fn run(common: &Common, args: &SubmitArgs) -> Result<ExitCode, 
     let client = targets
         .client_of(args.signing.secret(common)?, options)
         .await?;
+    let client = args.near_miss.apply(client);
     let chance = error_probability::current(&targets).await;
     let keystore = args.id.as_ref().map(|_| Keystore::from_environment());
     let keystore = keystore.transpose()?;
     let Some(operation) = operation else {
         let sender = Sender {
-            sealing: confidential::Sealing::new(&targets, &client, &args.signing),
+            // Each line is inspected when it is read.
+            sealing: confidential::Sealing::new(&targets, &client.without_lookups(), &args.signing),
             client,
             chance,
             wait: args.wait.into(),
@@ -96,14 +98,18 @@ pub(crate) async fn run(common: &Common, args: &SubmitArgs) -> Result<ExitCode, 
     let sealing = confidential::Sealing::new(&targets, &client, &args.signing);
     if args.dry_run {
         let sealed = sealing.sealed(operation).await?;
-        super::rules::dry_run::run(common, &client, &sealed).await?;
+        super::rules::dry_run::run(common, &client.without_lookups(), &sealed).await?;
         return Ok(ExitCode::SUCCESS);
     }
-    let wait = match args.proof {
-        Some(_) => Wait::Durable,
-        None => args.wait.into(),
+    // The next command must find a new forgettable space, or it would send a plain value there.
+    let creation = records::Operation::from_bytes(&operation).ok();
+    let creation = creation.filter(|it| new_forgettable_space(it).is_some());
+    let wait = if args.proof.is_some() || creation.is_some() {
+        Wait::Durable
+    } else {
+        args.wait.into()
     };
-    let spaces = forgettable::spaces_of(&client, &operation).await?;
+    let spaces = client.inspect(&operation).await?;
     let named = keystore.as_ref().zip(args.id.as_deref());
     let submitted = sealing
         .submit(&spaces, named, operation.clone(), wait)
@@ -120,6 +126,9 @@ pub(crate) async fn run(common: &Common, args: &SubmitArgs) -> Result<ExitCode, 
         table(Kind::of(&operation), &submitted)
     })?;
     judge(&client, &operation, &submitted).await?;
+    if let Some(records::Operation::ClaimSpace(..)) = creation {
+        super::records::quota::finish(&targets, &client).await?;
+    }
     Ok(ExitCode::SUCCESS)
 }
 

@@ -5,25 +5,28 @@
 //! after an invalid line the command waits for the results of the lines already sent, and then
 //! fails.
 
+use std::cell::Cell;
 use std::collections::{HashSet, VecDeque};
 use std::fs::File;
+use std::io::{BufRead, Read};
 use std::os::fd::AsFd;
+use std::pin::pin;
 use std::process::ExitCode;
-use std::sync::Arc;
+use std::time::Instant;
 
 use bytes::Bytes;
 use futures_util::StreamExt;
-use futures_util::stream::FuturesOrdered;
-use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader, Split, Stdin};
+use futures_util::stream::{FuturesOrdered, unfold};
+use tokio::sync::mpsc;
 
 use super::args::Common;
-use super::confidential::{LineOrder, Sealing};
+use super::confidential::Sealing;
 use super::failure::Failure;
-use super::forgettable::KnownSpaces;
 use super::outcome::Kind;
 use super::output::Output;
 use super::rejection::rejection;
 use super::submit::row;
+use super::submit_check::{Checked, LineCheck};
 use super::submit_line::operation_of_line;
 use crate::api::{Outcome, Submitted, Wait};
 use crate::application::{kv, records};
@@ -67,7 +70,7 @@ struct Line {
     operation: Bytes,
     /// The forgettable spaces (key prefixes with erasable values) that may contain this line's
     /// keys.
-    spaces: Arc<[ForgettableSpace]>,
+    spaces: Vec<ForgettableSpace>,
     /// The keys that no other line in flight may name. Lines with ids are separate requests, so a
     /// later one could otherwise overtake one that the ledger has postponed. A line with a
     /// confidential value can be overtaken while it is sealed again.
@@ -95,10 +98,15 @@ pub(super) fn keys_of(operation: &[u8]) -> Vec<Bytes> {
 /// Submits every line of standard input and prints one result per line.
 pub(crate) async fn submit(common: &Common, sender: &Sender) -> Result<ExitCode, Failure> {
     let output = Output::new(common);
-    let mut source = Source::open(&sender.application).await?;
+    let is_busy = &Cell::new(false);
+    let input = (Source::open(&sender.application)?, LineCheck::default());
+    let lines = unfold(input, async |(mut source, mut check)| {
+        let line = next_line(sender, &mut source, &mut check, is_busy).await;
+        Some((line.transpose()?, (source, check)))
+    });
+    let mut lines = pin!(lines.fuse());
     let mut in_flight = FuturesOrdered::new();
     let (mut code, mut failure) = (ExitCode::SUCCESS, None);
-    let (mut known, mut order) = (KnownSpaces::default(), LineOrder::default());
     let mut rejections = Rejections::default();
     // Some lines must be sent alone, for example one that creates a key prefix with erasable
     // values. Such a line waits for all earlier lines, and later lines wait for its result.
@@ -118,6 +126,7 @@ pub(crate) async fn submit(common: &Common, sender: &Sender) -> Result<ExitCode,
         }
         let is_held = is_alone || waiting.is_some() || next.is_some();
         let has_room = !is_held && in_flight.len() < IN_FLIGHT_MAX;
+        is_busy.set(!in_flight.is_empty());
         tokio::select! {
             biased;
             Some(result) = in_flight.next(), if !in_flight.is_empty() => {
@@ -145,29 +154,40 @@ pub(crate) async fn submit(common: &Common, sender: &Sender) -> Result<ExitCode,
                     }
                 }
             }
-            line = source.next(&sender.application), if failure.is_none() && has_room => {
+            line = lines.next(), if failure.is_none() && has_room && !lines.is_done() => {
                 match line {
-                    Ok(Some((number, operation))) => {
-                        let found = known.for_line(&sender.client, &operation).await;
-                        let keys = sender.named.as_ref().map(|_| keys_of(&operation));
-                        let keys = keys.unwrap_or_else(|| private_keys(&operation));
-                        let must_wait = order.must_be_alone(&operation);
-                        let found = found.map(|(spaces, alone)| (spaces, alone || must_wait));
-                        let line = |spaces| Line { number, operation, spaces, keys };
-                        match found {
-                            Ok((spaces, true)) => waiting = Some(line(spaces)),
-                            Ok((spaces, false)) => next = Some(line(spaces)),
-                            Err(error) => failure = Some(at_line(number, error)),
-                        }
-                    }
-                    Ok(None) if in_flight.is_empty() => return Ok(code),
-                    Ok(None) => {}
-                    Err(error) => failure = Some(error),
+                    Some(Ok((line, true))) => waiting = Some(line),
+                    Some(Ok((line, false))) => next = Some(line),
+                    Some(Err(error)) => failure = Some(error),
+                    None => {}
                 }
             }
             else => return failure.map_or(Ok(code), Err),
         }
     }
+}
+
+/// Reads and checks the next line, and also returns whether it must be sent alone.
+async fn next_line(
+    sender: &Sender,
+    source: &mut Source,
+    check: &mut LineCheck,
+    is_busy: &Cell<bool>,
+) -> Result<Option<(Line, bool)>, Failure> {
+    let Some((number, operation)) = source.next(&sender.application).await? else {
+        return Ok(None);
+    };
+    let checked = check.line(&sender.client, &operation, source.read_at(), is_busy.get());
+    let Checked { spaces, is_alone } = checked.await.map_err(|error| at_line(number, error))?;
+    let keys = sender.named.as_ref().map(|_| keys_of(&operation));
+    let keys = keys.unwrap_or_else(|| private_keys(&operation));
+    let line = Line {
+        number,
+        operation,
+        spaces,
+        keys,
+    };
+    Ok(Some((line, is_alone)))
 }
 
 /// A cache of the explanations for recent rejections. Building an explanation can take a query to
@@ -207,25 +227,45 @@ fn at_line(number: u64, failure: Failure) -> Failure {
 enum Source {
     /// A file, which has been parsed completely.
     Whole(VecDeque<(u64, Bytes)>),
-    /// A pipe, with the number of lines read so far.
-    Pipe(Split<BufReader<Stdin>>, u64),
+    Pipe(Pipe),
+}
+
+/// A pipe that a thread reads ahead, so that one lookup of the spaces serves many lines.
+struct Pipe {
+    pieces: mpsc::Receiver<(std::io::Result<Vec<u8>>, Instant)>,
+    /// The number of the last line, and when it was read.
+    number: u64,
+    read_at: Instant,
+}
+
+impl Pipe {
+    fn open() -> Self {
+        let (sender, pieces) = mpsc::channel(IN_FLIGHT_MAX);
+        std::thread::spawn(move || {
+            let mut pieces = std::io::stdin().lock().split(b'\n');
+            pieces.try_for_each(|piece| sender.blocking_send((piece, Instant::now())))
+        });
+        Self {
+            pieces,
+            number: 0,
+            read_at: Instant::now(),
+        }
+    }
 }
 
 impl Source {
-    async fn open(application: &str) -> Result<Self, Failure> {
-        let mut input = BufReader::new(tokio::io::stdin());
+    fn open(application: &str) -> Result<Self, Failure> {
         let given = std::io::stdin()
             .as_fd()
             .try_clone_to_owned()
             .map(File::from);
         let is_file = given.and_then(|file| file.metadata());
         if !is_file.is_ok_and(|about| about.is_file()) {
-            return Ok(Self::Pipe(input.split(b'\n'), 0));
+            return Ok(Self::Pipe(Pipe::open()));
         }
         let mut bytes = Vec::new();
-        input
+        std::io::stdin()
             .read_to_end(&mut bytes)
-            .await
             .map_err(unreadable_input)?;
         Self::whole(&bytes, application)
     }
@@ -246,13 +286,27 @@ impl Source {
         Ok(Self::Whole(lines))
     }
 
-    /// Returns the next operation and its line number. This is cancellation safe.
+    /// Returns when the last line was read, unless all lines were read at the start.
+    fn read_at(&self) -> Option<Instant> {
+        match self {
+            Self::Whole(_) => None,
+            Self::Pipe(pipe) => Some(pipe.read_at),
+        }
+    }
+
+    /// Returns the next operation and its line number.
     async fn next(&mut self, application: &str) -> Result<Option<(u64, Bytes)>, Failure> {
-        let (pieces, number) = match self {
+        let Pipe {
+            pieces,
+            number,
+            read_at,
+        } = match self {
             Self::Whole(lines) => return Ok(lines.pop_front()),
-            Self::Pipe(pieces, number) => (pieces, number),
+            Self::Pipe(pipe) => pipe,
         };
-        while let Some(piece) = pieces.next_segment().await.map_err(unreadable_input)? {
+        while let Some((piece, at)) = pieces.recv().await {
+            let piece = piece.map_err(unreadable_input)?;
+            *read_at = at;
             *number += 1;
             let text = match *number {
                 1 => saved_text(&piece).map_err(|error| error.to_string()),

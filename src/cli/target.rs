@@ -231,7 +231,9 @@ impl Targets {
             None => Parameters::default(),
         };
         let transport = Arc::new(Doors(self.apis()));
-        Ok(Client::new(transport, rules, &parameters, secret, options))
+        let client = Client::new(transport, rules, &parameters, secret, options);
+        client.on_warning(|warning| super::output::say(format!("warning: {warning}")));
+        Ok(client)
     }
 
     /// Fetches the status of the member `target`. Fails if another ledger or another member has

@@ -8,44 +8,20 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use consortium_api::{Encoding, Value};
-use consortium_application::records::{LIMIT_MAX, Mode, Query, Range};
+use consortium_api::Value;
 use consortium_committee::{Height, Sizes};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use serde::Deserialize;
 use tokio::time::{Instant, sleep, timeout};
-use url::form_urlencoded::Serializer;
 
 use super::denial::{Denials, PROOF_WITHHELD};
 use super::error::malformed;
-use super::{Api, AskError, Client, ClientError, ForgettableSpace, Members};
+use super::{Api, AskError, Client, ClientError, Members};
 
 /// For how long, and at what interval, members are asked again if they lag or disagree. They
 /// execute a block at slightly different times.
 const SETTLED_WITHIN: Duration = Duration::from_secs(1);
 const RETRY: Duration = Duration::from_millis(20);
-/// The most forgettable spaces that one member may list, because a faulty one could go on forever.
-const SPACES_MAX: usize = 100_000;
-/// The maximum length of a space's prefix.
-const PREFIX_BYTES_MAX: usize = 1024;
-
-#[derive(Deserialize)]
-struct SpacesPage {
-    height: Height,
-    spaces: Vec<ListedSpace>,
-    next: Option<String>,
-    #[serde(default)]
-    next_encoding: Encoding,
-}
-
-#[derive(Deserialize)]
-struct ListedSpace {
-    prefix: String,
-    encoding: Encoding,
-    mode: Mode,
-    forgettable: bool,
-}
 
 impl Members {
     /// Returns the answers to `question` of enough members that agree, as `is_same` judges.
@@ -109,19 +85,6 @@ impl Members {
         let oldest = agreed.into_iter().min_by_key(|it| it.height);
         Ok(oldest.filter(|it| it.value.is_none()))
     }
-
-    /// Returns the forgettable spaces that overlap `prefix`, as enough members list them.
-    pub(super) async fn agreed_spaces(
-        &self,
-        prefix: &Bytes,
-        faults: usize,
-        known: Height,
-    ) -> Result<Vec<ForgettableSpace>, AskError> {
-        let limit = self.limit;
-        let question = |api: Api| async move { listed_spaces(&api, prefix, known, limit).await };
-        let agreed = self.agreed(faults, question, PartialEq::eq).await?;
-        Ok(agreed.into_iter().next().unwrap_or_default())
-    }
 }
 
 impl Client {
@@ -170,46 +133,6 @@ pub(crate) async fn since<T, F: Future<Output = Result<T, AskError>>>(
         }
         sleep(RETRY).await;
     }
-}
-
-/// Returns the forgettable spaces that one member lists for `prefix`, sorted by their prefixes.
-async fn listed_spaces(
-    api: &Api,
-    prefix: &Bytes,
-    known: Height,
-    limit: Duration,
-) -> Result<Vec<ForgettableSpace>, AskError> {
-    let bytes = |encoding: Encoding, text: &str| {
-        let read = encoding
-            .read(text)
-            .filter(|it| it.len() <= PREFIX_BYTES_MAX);
-        let read = read.map(Bytes::from);
-        read.ok_or_else(|| malformed("a space has an invalid prefix"))
-    };
-    let mut range = Range {
-        limit: LIMIT_MAX,
-        ..Range::of(prefix.clone())
-    };
-    let mut spaces = Vec::new();
-    while spaces.len() <= SPACES_MAX {
-        let (name, parameters) = Query::Spaces(range.clone()).to_parameters();
-        let query = Serializer::new(String::new())
-            .extend_pairs(parameters)
-            .finish();
-        let path = format!("/v1/{name}?{query}");
-        let page = since(known, || api.get(&path, limit), |it: &SpacesPage| it.height).await?;
-        for space in page.spaces.iter().filter(|space| space.forgettable) {
-            spaces.push(ForgettableSpace {
-                prefix: bytes(space.encoding, &space.prefix)?,
-                is_once: space.mode == Mode::Once,
-            });
-        }
-        match &page.next {
-            Some(next) => range.from = bytes(page.next_encoding, next)?,
-            None => return Ok(spaces),
-        }
-    }
-    Err(malformed("the member lists too many spaces"))
 }
 
 #[cfg(test)]

@@ -37,6 +37,7 @@ impl Client {
     /// token may not read a key on which the result depends. Otherwise fails like [`Client::get`].
     pub async fn dry_run(&self, operation: &[u8]) -> Result<DryRun, ClientError> {
         self.refuse_unsealed_by_key(operation)?;
+        self.expire_spaces();
         let operation = self.with_stand_ins(operation).await?;
         let request = &DryRunRequest::new(self.public(), &operation);
         // Ask most members, because a single one may not have executed this client's last write.

@@ -13,32 +13,23 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use consortium_api::{ForgettableValue, Problem, Submitted, Wait};
-use consortium_application::records::{
-    LIMIT_MAX, Mode, Operation, Query, Range, Version, digest_in, stand_in,
-};
-use consortium_application::{Service, kv, offers};
-use consortium_blocks::Genesis;
+use consortium_api::{ForgettableValue, Submitted, Wait};
+use consortium_application::kv;
+use consortium_application::records::{LIMIT_MAX, Operation, Query, Version, digest_in, stand_in};
 use consortium_committee::Height;
 use consortium_util::Backoff;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use hyper::Method;
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{sleep, timeout};
 
 use super::error::{invalid, malformed, timed_out};
-use super::salting::{ForgettableSpace, Salted};
-use super::{Api, AskError, Client, ClientError, Keystore, Members, Rules};
+use super::salting::Salted;
+use super::{Api, AskError, Client, ClientError, Keystore, Members};
 
 /// The maximum number of values that one client uploads at once. Further uploads wait.
 pub(super) const UPLOADS_MAX: usize = 8;
-/// The client looks up which key prefixes have erasable values, and gives up after this many failed
-/// connections. It retries because, after a member restarts, the first attempts may reuse dead
-/// connections to the old process.
-const LOOKUP_BREAKS_MAX: usize = 8;
-/// The pause before the client retries looking up which key prefixes have erasable values.
-const LOOKUP_PAUSE: Duration = Duration::from_millis(100);
 /// The pauses between the attempts to upload a value to one member.
 const UPLOAD_BACKOFF: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_secs(1));
 /// How long the remaining uploads may continue once enough members have the value. Members that
@@ -88,77 +79,6 @@ impl Members {
             Err(error) if error.has_code("forgotten") => Ok(None),
             Err(error) => Err(error),
         }
-    }
-
-    /// Returns the forgettable spaces (key prefixes whose values can be erased) that overlap
-    /// `prefix`. They are read from a state at height `known` or later. The list is empty unless
-    /// the ledger runs the `records` application.
-    #[doc(hidden)]
-    pub async fn forgettable_spaces(
-        &self,
-        prefix: Bytes,
-        known: Height,
-        rules: &Rules,
-    ) -> Result<Vec<ForgettableSpace>, AskError> {
-        let is_other = |genesis: &Genesis| {
-            !offers(
-                genesis.parameters.application_name(),
-                Service::ForgettableValues,
-            )
-        };
-        if rules.genesis().is_some_and(is_other)
-            || known == Height(0) && self.is_empty_ledger(rules).await
-        {
-            return Ok(Vec::new());
-        }
-        let (limit, mut spaces) = (LIMIT_MAX, Vec::new());
-        let query = Query::Spaces(Range {
-            limit,
-            ..Range::of(prefix.clone())
-        });
-        let has_none = |problem: &Problem| ["invalid", "unknown_path"].contains(&&*problem.code);
-        let mut next = match self.query_since(known, query, rules).await {
-            // The members say that the ledger does not support this query. Without a genesis file
-            // we cannot verify anything, so we believe them.
-            Err(AskError::Problem(problem)) if rules.genesis().is_none() && has_none(&problem) => {
-                None
-            }
-            Err(error) if error.is_proof_withheld() => {
-                return self.agreed_spaces(&prefix, rules.faults(), known).await;
-            }
-            first => Some(first?),
-        };
-        while let Some(page) = next {
-            next = self.next_page(&page, rules).await?;
-            let all = page.answer.spaces.into_iter();
-            for space in all.filter(|space| space.rules.is_forgettable) {
-                let (prefix, is_once) = (space.prefix, space.rules.mode == Mode::Once);
-                spaces.push(ForgettableSpace { prefix, is_once });
-            }
-        }
-        Ok(spaces)
-    }
-
-    /// Returns whether the ledger is still empty, according to the members' status. No proof is
-    /// requested, because a member would have to create a block for it.
-    async fn is_empty_ledger(&self, rules: &Rules) -> bool {
-        let statuses = self.ask_all(|api, limit| async move { api.status(limit).await });
-        let heights: Vec<_> = statuses.await.into_iter().flatten().collect();
-        // Require f + 1 responses. Otherwise one lying member could claim that the ledger is empty.
-        // The caller would then assume that no key needs an erasable value, and would write the
-        // plain value into a block, where it stays forever.
-        let needed = self.apis.len().clamp(1, rules.faults() + 1);
-        if heights.len() < needed || heights.iter().any(|status| status.tip.height > Height(0)) {
-            return false;
-        }
-        if let Some(genesis) = rules.genesis() {
-            return genesis.successor_of.is_none();
-        }
-        let asked = self.ask(|api, limit| async move {
-            api.get::<serde_json::Value>("/v1/genesis", limit).await
-        });
-        let asked = asked.await;
-        asked.is_ok_and(|document| document["successor_of"].is_null())
     }
 }
 
@@ -235,41 +155,7 @@ impl Client {
     pub async fn forget(&self, key: &[u8]) -> Result<Submitted, ClientError> {
         let operation = Operation::Forget(Bytes::copy_from_slice(key)).to_bytes();
         let operation = operation.map_err(invalid)?;
-        self.submit(operation.into(), Wait::Durable).await
-    }
-
-    /// Returns the forgettable spaces (key prefixes whose values can be erased) that overlap
-    /// `prefix`.
-    #[doc(hidden)]
-    pub async fn forgettable_spaces(
-        &self,
-        prefix: Bytes,
-    ) -> Result<Vec<ForgettableSpace>, ClientError> {
-        self.shared.refresh_height().await?;
-        let (members, known) = (self.members()?, self.shared.known_height());
-        // A write depends on this lookup. Writes survive a member's restart, so the lookup must be
-        // retried too.
-        let deadline = Instant::now() + self.shared.options.limit;
-        let mut breaks = 0;
-        loop {
-            let spaces = members.forgettable_spaces(prefix.clone(), known, &self.shared.rules);
-            let error = match spaces.await {
-                Ok(spaces) => return Ok(spaces),
-                Err(error) => error,
-            };
-            let may_recover = match &error {
-                AskError::Broken(_) => {
-                    breaks += 1;
-                    breaks < LOOKUP_BREAKS_MAX
-                }
-                AskError::Problem(problem) => problem.passes(),
-                AskError::Silent | AskError::Malformed(_) => false,
-            };
-            if !may_recover || Instant::now() + LOOKUP_PAUSE >= deadline {
-                return Err(self.failed(error));
-            }
-            sleep(LOOKUP_PAUSE).await;
-        }
+        self.write(operation).await
     }
 
     async fn put_salted(
@@ -281,9 +167,10 @@ impl Client {
         let put = |value| kv::Operation::Put { key, value }.to_bytes();
         let plain = put(value).map_err(invalid)?;
         let client = self.for_plain_values(&plain).await?;
-        let spaces = self.forgettable_spaces(Bytes::copy_from_slice(key)).await?;
-        let space = spaces.iter().find(|space| key.starts_with(&space.prefix));
-        let space = space.ok_or_else(|| invalid(NO_SPACE))?;
+        self.expire_spaces();
+        // The empty value counts as plain even if `value` has the form of a salted digest.
+        let spaces = self.inspect(&put(&[]).map_err(invalid)?.into()).await?;
+        let space = spaces.first().ok_or_else(|| invalid(NO_SPACE))?;
         let salted = self.salt(space, named.map(|(_, id)| id), key, value)?;
         let stored = salted.stand_in.clone();
         let operation = put(&stored).map_err(invalid)?;

@@ -59,6 +59,7 @@ pub mod feed;
 mod forgettable;
 #[doc(hidden)]
 pub mod freshness;
+mod guard;
 mod hedge;
 mod invisible;
 mod keystore;
@@ -115,6 +116,8 @@ pub use self::events::EventStream;
 pub use self::forgettable::Forgettable;
 #[doc(hidden)]
 pub use self::freshness::Proved;
+#[doc(hidden)]
+pub use self::guard::{NEAR_MISS_CODE, new_forgettable_space};
 use self::hedge::Hedge;
 #[doc(hidden)]
 pub use self::invisible::is_invisible;
@@ -204,6 +207,7 @@ pub(crate) struct Shared {
     /// The block rate estimate, or `None` if the caller chose a fixed expiry.
     pace: Option<Mutex<BlockPace>>,
     last_probe: confidential::LastProbe,
+    guard: guard::Guard,
 }
 
 /// A client that signs transactions with one key, and verifies results and reads.
@@ -215,6 +219,7 @@ pub struct Client {
     queue: mpsc::Sender<Job>,
     /// Whether `_private/` has just been proved to be an ordinary prefix.
     is_unreserved: bool,
+    policy: guard::Policy,
 }
 
 impl Client {
@@ -255,6 +260,7 @@ impl Client {
             height_at: Mutex::new(None),
             pace,
             last_probe: Default::default(),
+            guard: Default::default(),
         });
         let (queue, jobs) = mpsc::channel(QUEUE_MAX);
         tokio::spawn(Session::new(Arc::clone(&shared), jobs).run());
@@ -262,6 +268,7 @@ impl Client {
             shared,
             queue,
             is_unreserved: false,
+            policy: Default::default(),
         }
     }
 
@@ -274,6 +281,9 @@ impl Client {
     ///
     /// Concurrent submissions are batched. An operation that the application rejects during
     /// execution still returns `Ok`, so check the code in [`Submitted::result`].
+    ///
+    /// An operation that would publish a secret is refused (see `docs/use/safeguards.md`). Unlike
+    /// [`Client::put`], this method can miss a space that another client created in the last second.
     ///
     /// # Errors
     ///
@@ -294,10 +304,11 @@ impl Client {
         wait: Wait,
     ) -> Result<oneshot::Receiver<Result<Box<Submitted>, ClientError>>, ClientError> {
         self.shared.check_length(&operation)?;
-        self.refuse_unsealed(&operation).await?;
+        let check = self.begin_check(&operation).await?;
         let (reply, receiver) = oneshot::channel();
         let job = Job {
             operation,
+            check,
             wait,
             reply,
         };
@@ -324,7 +335,7 @@ impl Client {
     ) -> Result<Submitted, ClientError> {
         let (shared, start) = (&self.shared, Instant::now());
         shared.check_length(&operation)?;
-        self.refuse_unsealed(&operation).await?;
+        self.check(&operation).await?;
         if id.is_empty() || id.len() > ID_BYTES_MAX {
             return Err(ClientError::TooLong {
                 what: "an id",

@@ -155,8 +155,8 @@ impl Keyring {
     /// Fails before anything is signed if one of the values or hidden names does not open.
     pub async fn accept(&self, agreement: &Agreement) -> Result<Submitted, ConfidentialError> {
         let proposer = &agreement.proposer.client;
-        self.open_transaction(&agreement.transaction, proposer)
-            .await?;
+        let opened = self.open_transaction(&agreement.transaction, proposer);
+        self.check_spaces(&opened.await?).await?;
         let submitted = self.client().accept_unopened(agreement).await;
         submitted.map_err(ConfidentialError::Client)
     }

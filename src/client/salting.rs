@@ -76,13 +76,9 @@ impl Client {
 
     /// Returns `operation` with salted digests in place of its forgettable values, which are lost.
     pub(super) async fn with_stand_ins(&self, operation: &[u8]) -> Result<Vec<u8>, ClientError> {
-        let shared = |one: Bytes, other: Bytes| {
-            one.slice(..one.iter().zip(&other).take_while(|(a, b)| a == b).count())
-        };
-        let spaces = match plain_keys(operation).into_iter().reduce(shared) {
-            Some(prefix) => self.forgettable_spaces(prefix).await?,
-            None => Vec::new(),
-        };
+        let spaces = self
+            .inspect_sealed(&Bytes::copy_from_slice(operation))
+            .await?;
         if !needs_salt(&spaces, operation) {
             return Ok(operation.to_vec());
         }

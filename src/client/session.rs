@@ -18,6 +18,7 @@ use rand::{Rng, SeedableRng};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
+use super::guard::{Check, screen};
 use super::keystore::random_bytes;
 use super::result_quorum::TransactionResult;
 use super::{ClientError, QUEUE_MAX, Shared};
@@ -30,6 +31,8 @@ const TRANSACTION_BYTES: usize = 24;
 /// A submission, with the channel for its result.
 pub(crate) struct Job {
     pub(crate) operation: Bytes,
+    /// `None` if the operation needs no further check before it is signed.
+    pub(crate) check: Option<Check>,
     pub(crate) wait: Wait,
     pub(crate) reply: oneshot::Sender<TransactionResult>,
 }
@@ -117,8 +120,12 @@ impl Session {
 }
 
 /// Signs the transactions in `jobs` with one signature, sends them, and passes each job its result.
-async fn sign_and_send(shared: Arc<Shared>, mut jobs: Vec<Job>) {
+async fn sign_and_send(shared: Arc<Shared>, jobs: Vec<Job>) {
     let start = Instant::now();
+    let mut jobs = screen(&shared, jobs).await;
+    if jobs.is_empty() {
+        return;
+    }
     let results = match sign(&shared, &mut jobs).await {
         Ok((group, sequences)) => {
             let wait = jobs.first().map_or(Wait::Durable, |job| job.wait);

@@ -473,6 +473,7 @@ const OPERATION: Bytes = Bytes::from_static(b"operation");
 fn job(wait: Wait, bytes: usize) -> Job {
     Job {
         operation: Bytes::from(vec![1; bytes]),
+        check: None,
         wait,
         reply: oneshot::channel().0,
     }

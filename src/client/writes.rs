@@ -1,16 +1,10 @@
-//! Writes that first check whether their keys are in a forgettable space (a key prefix whose values
-//! must stay erasable).
-//!
-//! Such a space accepts only salted digests. The ledger rejects any other value, but only after
-//! storing it in a block, from which it can never be erased. [`Client::submit`] does not check,
-//! because the check costs a request.
+//! Writes of plain values, which are checked against the ledger's current spaces.
 
 use consortium_api::{Submitted, Wait};
 use consortium_application::kv::Operation;
-use consortium_application::records::wanted::plain_keys;
 
 use super::error::invalid;
-use super::{Client, ClientError, needs_salt};
+use super::{Client, ClientError};
 
 impl Client {
     /// Sets `key` to `value` in a `kv` or `records` ledger, and waits until that is durable.
@@ -42,34 +36,10 @@ impl Client {
         self.write(operation.map_err(invalid)?).await
     }
 
-    /// Submits `operation` unless it has a plain value for a forgettable space.
+    /// Submits `operation` after a check that uses no cached spaces.
     pub(super) async fn write(&self, operation: Vec<u8>) -> Result<Submitted, ClientError> {
         let client = self.for_plain_values(&operation).await?;
-        client.reject_plain_values(&operation).await?;
+        client.expire_spaces();
         client.submit(operation.into(), Wait::Durable).await
-    }
-
-    /// Fails if `operation` would write a value to a forgettable space directly, instead of its
-    /// salted digest. The ledger would reject it too, but only after storing it in a block
-    /// permanently.
-    async fn reject_plain_values(&self, operation: &[u8]) -> Result<(), ClientError> {
-        let keys = plain_keys(operation);
-        let (Some(first), Some(last)) = (keys.iter().min(), keys.iter().max()) else {
-            return Ok(());
-        };
-        // A custom transport has no HTTP addresses, so it cannot look up which keys need erasable
-        // values.
-        if self.shared.transport.doors().is_empty() {
-            return Ok(());
-        }
-        let shared = first.iter().zip(last.iter()).take_while(|(a, b)| a == b);
-        let prefix = first.slice(..shared.count());
-        if needs_salt(&self.forgettable_spaces(prefix).await?, operation) {
-            return Err(invalid(
-                "the transaction has a plain value for a forgettable space, so nothing was sent; \
-                 write the value with put_forgettable",
-            ));
-        }
-        Ok(())
     }
 }

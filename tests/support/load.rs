@@ -178,7 +178,8 @@ impl Shared {
                 &genesis.parameters,
                 SecretKey::from_seed(seed),
                 options,
-            );
+            )
+            .without_lookups();
             for _ in 0..size.under_way {
                 let (run, client, apis) = (Arc::clone(&self), client.clone(), apis.to_vec());
                 let pace = pace.clone();

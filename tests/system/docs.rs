@@ -56,6 +56,7 @@ pages! {
     use_http: "docs/use/http.md",
     use_records: "docs/use/records.md",
     use_rules: "docs/use/rules.md",
+    use_safeguards: "docs/use/safeguards.md",
     use_agreements: "docs/use/agreements.md",
     use_postgres: "docs/use/postgres.md",
     use_postgres_clusters: "docs/use/postgres-clusters.md",

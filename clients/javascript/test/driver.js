@@ -33,10 +33,11 @@ const CALLS = {
     return changes;
   },
   check: ({ file }) => void client.verifier.check(file),
-  async connect({ members, seconds, home, signer }) {
+  async connect({ members, seconds, home, signer, allow_near_miss: allowNearMiss }) {
     const key = await Key.fromText(readFileSync(`${home}/${signer}.key`, "utf8"));
     const timeoutMs = 1000 * seconds;
-    client = await Client.connect({ members, genesis, key, timeoutMs, pins: pinFiles(home) });
+    const pins = pinFiles(home);
+    client = await Client.connect({ members, genesis, key, timeoutMs, pins, allowNearMiss });
   },
   async create_space({ prefix, writers, mode, forgettable, rules, readers, hide_keys: hideKeys }) {
     await client.createSpace(prefix, { writers, mode, forgettable, rules, readers, hideKeys });
@@ -76,6 +77,11 @@ const CALLS = {
   transact: async (call) => void (await client.transact(transaction(call), options(call))),
 };
 
+const warnings = [];
+process.on("warning", ({ name, message }) => {
+  if (name === "SigningWarning") warnings.push(`warning: ${message}\n`);
+});
+
 for await (const line of createInterface({ input: process.stdin })) {
   const call = JSON.parse(line);
   let reply;
@@ -87,5 +93,5 @@ for await (const line of createInterface({ input: process.stdin })) {
     const kind = error instanceof ProofError ? "unproved" : error.proved ? "rejected" : "failed";
     reply = { error: kind, message: error.message };
   }
-  console.log(JSON.stringify(reply));
+  console.log(JSON.stringify({ ...reply, stderr: warnings.splice(0).join("") }));
 }

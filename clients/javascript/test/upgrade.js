@@ -49,7 +49,7 @@ test("_private/ is ordinary until the upgrade, although a member denies that", a
   t.after(() => other.stop());
   let isUpgraded = false;
   other.meddle = async (path, forward) => {
-    const isLookup = path.startsWith("/v1/spaces") && path.includes(hex(bytes(BIDS)));
+    const isLookup = path.startsWith("/v1/spaces") && !path.includes(hex(bytes("_private/")));
     if (!(isUpgraded && (isLookup || path.startsWith("/v1/kv")))) last.set(path, await forward());
     return last.get(path);
   };

@@ -30,6 +30,7 @@ from .errors import (
     ProofError,
     Refused,
     Rejected,
+    SigningWarning,
     StaleWarning,
     Unreachable,
 )
@@ -82,6 +83,7 @@ __all__ = [
     "Rejected",
     "Result",
     "RuleSet",
+    "SigningWarning",
     "Space",
     "SpaceReader",
     "StaleWarning",

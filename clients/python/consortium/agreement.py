@@ -6,11 +6,10 @@ which f + 1 members agree, because at least one of them is correct.
 """
 
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from typing import TypeVar
 
 from .cancellation import sleep
-from .encoding import decode
 from .errors import Unreachable, need
 from .member import Member, read
 from .members import PAUSE, Members
@@ -53,30 +52,5 @@ def is_absent(key: bytes) -> Question[bool]:
         if response.status != 200 and told.get("code") != "absent":
             raise member.refusal(told)
         return response.status != 200, told["height"]
-
-    return ask
-
-
-def forgettable_modes(shared: bytes, keys: Sequence[bytes]) -> Question[dict[bytes, str]]:
-    """Asks for the forgettable spaces that contain any of `keys`, which all start with `shared`.
-
-    Other spaces are ignored, because members list different ones for tokens of different scopes.
-    """
-
-    def ask(member: Member, seconds: float) -> tuple[dict[bytes, str], int]:
-        path = f"/v1/spaces?encoding=hex&limit=1000&prefix={shared.hex()}"
-        deadline, modes = time.monotonic() + seconds, {}
-        page = first = member.ask(path, seconds)
-        while True:
-            for space in page["spaces"]:
-                prefix = decode(space["prefix"], space["encoding"])
-                if space["forgettable"] and any(key.startswith(prefix) for key in keys):
-                    modes[prefix] = space["mode"]
-            if page["next"] is None:
-                return modes, first["height"]
-            if time.monotonic() > deadline:
-                raise Unreachable("the list of spaces is too long or too slow")
-            start = decode(page["next"], page["next_encoding"])
-            page = member.ask(f"{path}&from={start.hex()}", seconds)
 
     return ask

@@ -110,9 +110,10 @@ class AsyncClient:
         timeout: float = 30.0,
         tls: ssl.SSLContext | None = None,
         credentials: Credentials | Iterable[Credentials] | File = (),
+        allow_near_miss: bool = False,
     ) -> None:
         self._client = Client.__new__(Client)
-        self._client._configure(urls, key, timeout, tls, credentials)
+        self._client._configure(urls, key, timeout, tls, credentials, allow_near_miss)
         # Fetching the genesis document would block, so it waits until the first call.
         self._chain = None if isinstance(genesis, Genesis) else genesis
         if isinstance(genesis, Genesis):

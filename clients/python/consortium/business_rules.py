@@ -11,6 +11,7 @@ from .disclosure import PRIVATE
 from .encoding import Text, decode, part, raw, u
 from .errors import need, rule_in
 from .format3 import Step, Transaction
+from .guard import Guard
 from .interface import ClientInterface
 from .listing import Listing
 from .member import Member
@@ -85,9 +86,8 @@ def dry_run(
 ) -> DryRun:
     """Asks one member whether a transaction would succeed now. `signer` is a name or a key."""
     given = Transaction.of(changes, if_value, if_version)
-    # The values under `_private/` are left out anyway, and a lookup would reveal hidden names.
-    keys = [it for it in format3.keys_to_look_up(given.to_bytes()) if not it.startswith(PRIVATE)]
-    prefixes = tuple(self._forgettable_modes(keys))
+    public = tuple(it for it in given.steps if not it.key.startswith(PRIVATE))
+    prefixes = tuple(it.prefix for it in Guard(self).inspect(public))
 
     def hide(step: Step) -> Step:
         is_plain = step.value is not None and not STAND_IN.fullmatch(step.value)

@@ -12,7 +12,7 @@ import ssl
 import threading
 import time
 import weakref
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 from datetime import UTC, datetime
 from statistics import median_low
@@ -20,7 +20,7 @@ from typing import Any, Self, TypeVar, cast
 from urllib.parse import urlencode
 
 from . import business_rules, format3, proposals, readers, sealing
-from .agreement import agreed, forgettable_modes, is_absent
+from .agreement import agreed, is_absent
 from .cancellation import sleep
 from .changes import Changes
 from .credentials import Credentials, File
@@ -30,6 +30,7 @@ from .errors import AccessError, Error, Forgotten, Refused, Rejected, Unreachabl
 from .event_proofs import Event as Event
 from .events import Events
 from .feed import Feed
+from .guard import Guard
 from .keyring import Cache
 from .keys import Key
 from .listing import Listing as Listing
@@ -41,7 +42,6 @@ from .proofs import Genesis, Json, Page, Result, Value, read_group
 from .readers import create_confidential
 from .reads import Read
 from .records import MODES, Difference, Entry, Moment, Query, Space, stand_in
-from .reservation import keep_out_private_values
 
 Proved = TypeVar("Proved", Value, Page[Any])
 
@@ -61,6 +61,7 @@ class Client:
 
     `credentials` are the members' `Credentials`, or the path of a credentials file. If `urls` is
     None, they also list the members. `tls` applies to members without their own CA or certificate.
+    `allow_near_miss` permits keys that nearly match a confidential or forgettable space.
     """
 
     def __init__(
@@ -72,8 +73,9 @@ class Client:
         timeout: float = 30.0,
         tls: ssl.SSLContext | None = None,
         credentials: Credentials | Iterable[Credentials] | File = (),
+        allow_near_miss: bool = False,
     ) -> None:
-        self._configure(urls, key, timeout, tls, credentials)
+        self._configure(urls, key, timeout, tls, credentials, allow_near_miss)
         self.genesis = genesis if isinstance(genesis, Genesis) else self._fetch(genesis)
 
     def _configure(
@@ -83,6 +85,7 @@ class Client:
         timeout: float,
         tls: ssl.SSLContext | None,
         credentials: Credentials | Iterable[Credentials] | File,
+        allow_near_miss: bool,
     ) -> None:
         """The part of the constructor that uses no network, which `AsyncClient` shares."""
         if isinstance(credentials, str | os.PathLike):
@@ -96,6 +99,9 @@ class Client:
         self._seen = 0
         # Whether the members have said that the credentials may not read every key.
         self._is_scoped = False
+        self._allows_near_misses = allow_near_miss
+        # Until when this client expects each forgettable space that it has asked for.
+        self._creations: dict[bytes, float] = {}
         self._caches: dict[str | None, Cache] = {}
         self._lock = threading.RLock()
 
@@ -221,12 +227,11 @@ class Client:
         if len(value) > FORGETTABLE_BYTES_MAX:
             most = f"a forgettable value has at most {FORGETTABLE_BYTES_MAX} bytes"
             raise Refused(413, "too_large", f"{most}, not {len(value)}; nothing was sent")
-        self._present()
-        modes = self._forgettable_modes([key])
-        if not modes:
+        spaces = Guard(self).inspect((format3.Step(key, b""),))
+        if not spaces:
             raise Error(f"{key!r} is in no forgettable space, so write it with put")
         # A repeated call must arrive at the same stand-in if the ledger will not accept a second.
-        is_once = "once" in modes.values()
+        is_once = spaces[0].mode == "once"
         salt_id, salt = "" if is_once else id, secrets.token_bytes(32)
         if salt_id is not None:
             salt = signer.derive_salt(self.genesis.chain, salt_id, key, value)
@@ -268,40 +273,9 @@ class Client:
         found = next((entry for entry in page.items if entry.value == held), None)
         return found.state == "present" if found else page.next is not None
 
-    def _keep_out_plain_values(self, operation: bytes) -> None:
-        """Raises if `operation` has a plain value for a forgettable space.
-
-        The ledger would reject it too, but only after storing it in a block.
-        """
-        for prefix in self._forgettable_modes(format3.keys_to_look_up(operation)):
-            advice = "use put_forgettable; nothing was sent"
-            raise Error(f"the space {prefix!r} is forgettable: {advice}")
-
     def _saved_operation(self, id: str | None) -> bytes:
         """Returns the operation that has been signed with this id, or no bytes."""
         return b"" if id is None else self._own_key().saved_operation(self.genesis.chain, id)
-
-    def _forgettable_modes(self, keys: Sequence[bytes]) -> dict[bytes, str]:
-        """Returns the mode of each forgettable space that contains any of `keys`, by prefix.
-
-        Call `_present` first, because a proof from before a space was created is valid too. The
-        result is never cached, because a space can be removed and created again with other rules.
-        """
-        if not keys or self.genesis.parameters["application"] != "records":
-            return {}
-        shared, last = min(keys), max(keys)
-        while not last.startswith(shared):
-            shared = shared[:-1]
-        if not self._is_scoped:
-            try:
-                spaces = (it for it in self.spaces(shared, limit=1000) if it.forgettable)
-                ours = (it for it in spaces if any(key.startswith(it.prefix) for key in keys))
-                return {it.prefix: it.mode for it in ours}
-            except AccessError as error:
-                if error.code != "proof_withheld":
-                    raise
-        needed = self._members.convincing(self.genesis.seats)
-        return agreed(self._members, needed, self._seen, forgettable_modes(shared, keys))[0]
 
     def _own_key(self) -> Key:
         if self.key is None:
@@ -326,9 +300,9 @@ class Client:
             )
             room = f"the key and value of a put can have {most - PUT_OVERHEAD_BYTES} together"
             raise Refused(413, "too_large", f"{why} ({room}); nothing was sent")
-        keep_out_private_values(self, operation)
-        present = self._present()
-        self._keep_out_plain_values(operation)
+        guard = Guard(self)
+        guard.check(operation)
+        present = guard.height
         return key.sign(self.genesis.chain, operation, present, self._expiry_blocks(), id)
 
     def _expiry_blocks(self) -> int:
@@ -376,11 +350,8 @@ class Client:
         """Sends a transaction from `sign` and verifies its result. Sending it again is safe."""
         [(_, _, operation)] = read_group(signed[40:-64])
         try:
-            keep_out_private_values(self, operation)
-            if format3.keys_to_look_up(operation):
-                # A forgettable space may have been created since these bytes were signed.
-                self._present()
-                self._keep_out_plain_values(operation)
+            # A space may have been created since these bytes were signed.
+            Guard(self).check(operation)
         except (AccessError, Unreachable) as error:
             error.signed = signed
             raise

@@ -1,6 +1,8 @@
 """The exceptions of this package, and what each one says about the state of the ledger."""
 
+import inspect
 import re
+import warnings
 
 from .results import Result
 
@@ -91,6 +93,18 @@ class StaleWarning(UserWarning):
 
 class EpochWarning(UserWarning):
     """A confidential write met a new epoch. A removed reader can open the rejected attempt."""
+
+
+class SigningWarning(UserWarning):
+    """An operation that is about to be signed may not do what it seems to do."""
+
+
+def warn_signer(message: str) -> None:
+    """Issues a `SigningWarning` for the line that has called into this package."""
+    frame, level = inspect.currentframe(), 1
+    while frame and frame.f_globals.get("__package__") == __package__:
+        frame, level = frame.f_back, level + 1
+    warnings.warn(message, SigningWarning, level)
 
 
 def rule_in(code: str, result: bytes) -> str | None:

@@ -16,7 +16,6 @@ from .operations import (
     PUT,
     TRANSACT,
     Operation,
-    plain_keys,
     read_names,
     read_new_space,
     read_operation,
@@ -261,12 +260,3 @@ def has_plain_private_value(data: bytes) -> bool:
         return PRIVATE in data
     values = (it.value for it in transaction.steps if it.key.startswith(PRIVATE))
     return any(value is not None and not is_envelope(value) for value in values)
-
-
-def keys_to_look_up(data: bytes) -> list[bytes]:
-    """Returns the keys whose values must not be sent if they are in a forgettable space."""
-    transaction = transaction_of(describe(data))
-    keys = plain_keys(transaction.to_bytes() if transaction else data)
-    # An envelope is never in such a space, so a confidential write needs no lookup.
-    is_plain = has_plain_private_value(data)
-    return [key for key in keys if is_plain or not key.startswith(PRIVATE)]

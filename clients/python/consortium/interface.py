@@ -5,7 +5,6 @@ read from and write to the ledger. They depend on this protocol instead of on `C
 imports point in one direction. `Client` documents the methods.
 """
 
-from collections.abc import Sequence
 from typing import Any, Protocol
 
 from .answers import Agreement, FoundRules
@@ -25,6 +24,9 @@ class ClientInterface(Protocol):
     key: Key | None
     _members: Members
     _seen: int
+    _is_scoped: bool
+    _allows_near_misses: bool
+    _creations: dict[bytes, float]
     _caches: dict[str | None, Cache]
 
     def page(self, query: Query, state: int | None = None) -> Page[Any]: ...
@@ -32,7 +34,6 @@ class ClientInterface(Protocol):
     def agreement(self, agreement: str) -> Agreement | None: ...
     def _stored_value(self, key: bytes) -> Value: ...
     def _newest_page(self, query: Query) -> tuple[Page[Any], bool]: ...
-    def _forgettable_modes(self, keys: Sequence[bytes]) -> dict[bytes, str]: ...
     def _present(self) -> int: ...
     def _saw(self, height: int) -> int: ...
 

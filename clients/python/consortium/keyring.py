@@ -20,12 +20,13 @@ from .errors import Refused, need
 from .format3 import Readers, Transaction
 from .interface import ClientInterface
 from .member import Member
-from .pins import Pin, Pins
+from .pins import Pin, Pins, changed
 from .records import Query
 from .space_cache import CACHE_MAX as CACHE_MAX
 from .space_cache import Cache as Cache
 from .space_cache import View as View
 from .space_cache import remember as remember
+from .space_search import PAGE_SPACES, resume
 
 if TYPE_CHECKING:
     from .confidential import EpochKeys
@@ -118,7 +119,7 @@ class Keyring:
                 return again
         base = member_prefix(key)
         is_public, is_confirmed = is_prefix and key == base, True
-        query: Query | None = Query("spaces", base, None, 1000)
+        query: Query | None = Query("spaces", base, None, PAGE_SPACES)
         while query:
             page, is_new = self.client._newest_page(query)
             for space in page.items:
@@ -126,7 +127,9 @@ class Keyring:
                     return self.load(space.prefix, 0)
                 is_public |= is_prefix and space.prefix.startswith(key)
             is_confirmed &= is_new
-            query = None if page.next is None else replace(query, start=page.next)
+            is_public |= is_prefix and isinstance(page.next, bytes) and page.next.startswith(key)
+            start = resume(key, page.next)
+            query = replace(query, start=start) if start else None
         if is_public:
             return None
         # The entries of a removed space stay readable. An old state would deny the space and so get
@@ -150,16 +153,21 @@ class Keyring:
     def current(self, key: bytes) -> View:
         """Returns the newest state of the space that contains `key`, for sealing or granting."""
         view, pins = self.confirmed(key), self.pins
-        pin = pins.find(view.space.prefix, key)
+        pin = pins.load(view.space.prefix)
         if pin and pin.difference(Pin.of(view.space)):
             # Another call may have pinned a newer state since this one was read.
             view = self.confirmed(key)
         prefix, now = view.space.prefix, Pin.of(view.space)
         if what := pin and pin.difference(now):
-            advice = f"if you expected that, call trust_space({prefix!r})"
-            raise ConfidentialError("changed", f"the space {prefix!r} {what}: {advice}")
+            raise changed(prefix, what)
+        pins.check_key(view.space, key)
         pins.update(prefix, now)
         return view
+
+    def check_key(self, view: View | None, key: bytes) -> None:
+        """Raises if the client remembers another space for `key`, which may have hidden it."""
+        if view and self.client.key:
+            self.pins.check_key(view.space, key)
 
     def confirmed(self, key: bytes) -> View:
         """Like `current`, but ignores the pin."""

@@ -108,17 +108,6 @@ def keys_of(operation: Operation) -> list[bytes]:
     ]
 
 
-def plain_keys(data: bytes) -> list[bytes]:
-    """Returns the keys for which an operation contains a value that is not a stand-in."""
-    operation = read_operation(data, "records")
-    return [
-        step["key"]
-        for step in (steps_of(operation) if operation else [])
-        for name in ("value", "old", "new")
-        if step.get(name) is not None and not STAND_IN.fullmatch(step[name])
-    ]
-
-
 def to_json(operation: Operation) -> Operation:
     """Writes keys and values as text if all of them are UTF-8, and otherwise as hex."""
 

@@ -30,6 +30,8 @@ class Pin:
     epoch: int
     readers: dict[str, str]
     """The readers' keys by their names."""
+    trusted: bool = False
+    """Whether the user has created or trusted the space, so that it supersedes overlapping pins."""
 
     @classmethod
     def of(cls, space: ConfidentialSpace) -> Self:
@@ -45,31 +47,43 @@ class Pin:
         return next((f"has another key for its reader {name}" for name in names), None)
 
 
+def changed(prefix: bytes, what: str) -> ConfidentialError:
+    advice = f"if you expected that, call trust_space({prefix!r})"
+    return ConfidentialError("changed", f"the space {prefix!r} {what}: {advice}")
+
+
 class Pins:
     """The pins of one ledger, in the directory `folder`."""
 
     def __init__(self, folder: Path) -> None:
         self._folder = folder
 
-    def find(self, prefix: bytes, key: bytes) -> Pin | None:
-        """Returns the pin of a space, or else that of any other space that has contained `key`.
-
-        A replacement can then not pass for a first contact by having another prefix.
-        """
-        others = (key[:length] for length in range(len(PRIVATE), len(key) + 1))
-        return self._load(prefix) or next(filter(None, map(self._load, others)), None)
+    def check_key(self, space: ConfidentialSpace, key: bytes) -> None:
+        """Raises if another space has contained `key`, whatever its prefix was."""
+        own = self.load(space.prefix)
+        if own and own.id != space.id.hex():
+            raise changed(space.prefix, "has been replaced by another space")
+        if own and own.trusted:
+            return
+        for other in (key[:length] for length in range(len(PRIVATE), len(key) + 1)):
+            if other != space.prefix and self._path(other).exists():
+                raise changed(space.prefix, f"has replaced the space {other!r}")
 
     def update(self, prefix: bytes, now: Pin) -> None:
         """Remembers `now`, and keeps the names of the space's former readers."""
-        pin = self._load(prefix)
+        pin = self.load(prefix)
         if pin and pin.id == now.id:
             former = {name: key for name, key in pin.readers.items() if name not in now.readers}
             readers = dict(islice((now.readers | former).items(), NAMES_MAX))
-            now = Pin(now.id, max(now.epoch, pin.epoch), readers)
+            now = Pin(now.id, max(now.epoch, pin.epoch), readers, pin.trusted)
         if now != pin:
-            self.replace(prefix, now)
+            self._save(prefix, now)
 
     def replace(self, prefix: bytes, pin: Pin) -> None:
+        """Remembers a space that the user has created or trusted."""
+        self._save(prefix, Pin(pin.id, pin.epoch, pin.readers, trusted=True))
+
+    def _save(self, prefix: bytes, pin: Pin) -> None:
         with tempfile.NamedTemporaryFile(
             "w", dir=self._folder, suffix=".draft", delete=False
         ) as draft:
@@ -78,12 +92,13 @@ class Pins:
             os.fsync(draft.fileno())
         os.replace(draft.name, self._path(prefix))
 
-    def _load(self, prefix: bytes) -> Pin | None:
+    def load(self, prefix: bytes) -> Pin | None:
         path = self._path(prefix)
         try:
             fields = parse_json(path.read_bytes())
             readers = {name: fixed(key).hex() for name, key in fields["readers"].items()}
-            return Pin(fixed(fields["id"]).hex(), int(fields["epoch"]), readers)
+            trusted = fields.get("trusted") is True
+            return Pin(fixed(fields["id"]).hex(), int(fields["epoch"]), readers, trusted)
         except FileNotFoundError:
             return None
         except (*MALFORMED, ProofError):

@@ -15,6 +15,7 @@ from .answers import Agreement
 from .encoding import Text, part, raw
 from .errors import Refused
 from .interface import ClientInterface
+from .keyring import Keyring
 from .listing import Listing
 from .proofs import Result
 from .readers import names_of
@@ -70,6 +71,9 @@ def accept(self: ClientInterface, agreement: str, *, id: str | None = None) -> A
         raise Refused(404, "not_found", f"no agreement has the id {agreement}: {advice}")
     if found.unreadable:
         raise found.unreadable[0].error
+    keyring = Keyring(self)
+    for step in found.transaction.steps:
+        keyring.check_key(keyring.cached(step.key), step.key)
     operation = format3.ACCEPT + format3.agreement_id(agreement) + part(found.operation)
     return Accepted(**vars(self.submit(operation, id=id)))
 

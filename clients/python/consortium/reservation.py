@@ -10,7 +10,7 @@ import secrets
 
 from . import format3
 from .disclosure import PRIVATE, ConfidentialError
-from .errors import AccessError, Refused, Rejected, Unreachable
+from .errors import AccessError, Refused, Rejected, Unreachable, warn_signer
 from .interface import ClientInterface
 from .keys import Key
 from .operations import CAS, PUT, TRANSACT
@@ -51,3 +51,7 @@ def keep_out_private_values(client: ClientInterface, operation: bytes) -> None:
     if not (may_be_unreserved(client, operation) and is_unreserved(client)):
         message = "a value under _private/ must be encrypted, so nothing was sent"
         raise ConfidentialError("plain_value", f"{message}: write it with put or transact")
+    warn_signer(
+        "values under _private/ are not encrypted on this ledger, and every member can read them. "
+        "Confidential spaces need format 3"
+    )

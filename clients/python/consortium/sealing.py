@@ -23,6 +23,7 @@ from .disclosure import (
 from .encoding import part, u
 from .errors import EpochWarning, Refused, Rejected
 from .format3 import Step, Transaction
+from .guard import Guard
 from .interface import ClientInterface
 from .keyring import View
 from .opening import Opener
@@ -112,6 +113,16 @@ class Sealer(Opener):
         self._views: list[View] = []
 
     def seal(self, plain: bytes) -> bytes:
+        try:
+            return self._seal(plain)
+        except ConfidentialError as error:
+            given, guard = format3.transaction_of(format3.decode(plain)), Guard(self.client)
+            for step in given.steps if given and error.code == "no_space" else ():
+                if what := guard.near_miss(step.key):
+                    raise ConfidentialError("no_space", what) from None
+            raise
+
+    def _seal(self, plain: bytes) -> bytes:
         operation = format3.decode(plain)
         given = format3.transaction_of(operation)
         assert operation
@@ -150,6 +161,7 @@ class Sealer(Opener):
             if not self._saved:
                 self.check_named(view.space.prefix, {it.key: it.name for it in view.space.readers})
             self._views.append(view)
+        self.check_key(view, key)
         epoch = view.space.epoch
         if self._saved:
             before = self._saved.changes[at].value
@@ -164,6 +176,7 @@ class Sealer(Opener):
         view = self._known(key)
         if not view and (view := self.find(key)):
             self._views.append(view)
+        self.check_key(view, key)
         return self.stored_key(view, key)
 
     def _condition(self, at: int, step: Step) -> Step:
@@ -189,6 +202,7 @@ class Blanker(Sealer):
             return Step(key, value)
         if not (view := self._known(key)):
             self._views.append(view := self.existing(key))
+        self.check_key(view, key)
         space = view.space
         name_bytes = len(key) - len(space.prefix) if space.hides_names else 0
         header = u(8, HIDDEN if space.hides_names else VISIBLE) + u(32, space.epoch)

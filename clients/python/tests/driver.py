@@ -2,10 +2,11 @@
 
 import json
 import sys
+import warnings
 from itertools import islice
 from typing import Any
 
-from consortium import Client, Error, Event, Genesis, Key, ProofError, Rejected
+from consortium import Client, Error, Event, Genesis, Key, ProofError, Rejected, SigningWarning
 
 TIME = "%Y-%m-%dT%H:%M:%S.%fZ"
 
@@ -81,10 +82,17 @@ def main(genesis: str) -> None:
             if call["call"] == "connect":
                 key = Key.named(call["signer"], call["home"])
                 client = Client(
-                    call["members"], Genesis.load(genesis), key, timeout=call["seconds"]
+                    call["members"],
+                    Genesis.load(genesis),
+                    key,
+                    timeout=call["seconds"],
+                    allow_near_miss=call["allow_near_miss"],
                 )
             else:
-                reply["ok"] = perform(client, call)
+                with warnings.catch_warnings(record=True) as caught:
+                    warnings.simplefilter("always", SigningWarning)
+                    reply["ok"] = perform(client, call)
+                reply["stderr"] = "".join(f"warning: {it.message}\n" for it in caught)
         except (Error, ValueError) as error:
             kinds: dict[type, str] = {ProofError: "unproved", Rejected: "rejected"}
             kind = next((name for it, name in kinds.items() if isinstance(error, it)), "failed")

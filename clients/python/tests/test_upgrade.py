@@ -47,7 +47,7 @@ class Upgrade(Ledger):
 
         def replay_space(path: str, answer: bytes) -> bytes:
             """Keeps showing a forgettable space after a confidential one has replaced it."""
-            is_lookup = path.startswith("/v1/spaces") and BIDS.encode().hex() in path
+            is_lookup = path.startswith("/v1/spaces") and b"_private/".hex() not in path
             if not (is_upgraded and (is_lookup or path.startswith("/v1/kv"))):
                 last[path] = answer
             return last[path]

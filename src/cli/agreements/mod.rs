@@ -14,23 +14,23 @@ use serde_json::json;
 
 use super::args::Common;
 use super::confidential::Sealing;
+use super::error_probability;
 use super::failure::Failure;
 use super::next_step::{next, on_ledger};
 use super::output::{Output, say};
 use super::reads::proved;
 use super::records::read::Reader;
 use super::rejection::rejection;
-use super::signing::{Signing, note_unknown_signers};
+use super::signing::{NearMiss, Signing, note_unknown_signers};
 use super::submit::operation_in;
 use super::submit_line::operation_of_json;
-use super::{error_probability, forgettable};
 use crate::api::{Submitted, Wait};
 use crate::application::kv;
 use crate::application::records::{
     Agreement, AgreementState, Code, Condition, LIMIT_MAX, Operation, PROPOSAL_SECONDS_MAX,
     Proposal, Query, Transaction, Who,
 };
-use crate::client::{Client, Keystore, Options, Page, needs_salt};
+use crate::client::{Client, Keystore, Options, Page};
 use crate::crypto::Digest;
 
 const PROPOSE_HELP: &str = "\
@@ -75,6 +75,8 @@ pub(crate) struct ProposeArgs {
     absent: bool,
     #[command(flatten)]
     signing: Signing,
+    #[command(flatten)]
+    near_miss: NearMiss,
     /// The operation to agree on (see below).
     #[arg(value_name = "OPERATION", required = true, num_args = 1.., allow_negative_numbers = true)]
     words: Vec<String>,
@@ -183,8 +185,8 @@ async fn propose(common: &Common, args: &ProposeArgs) -> Result<(), Failure> {
     let names = Vec::from_iter(args.with.iter().map(Who::to_string));
     note_unknown_signers(&reader.targets, &names).await;
     let client = client_of(common, &reader, &args.signing).await?;
-    let spaces = forgettable::spaces_of(&client, &operation).await?;
-    if needs_salt(&spaces, &operation) {
+    let client = args.near_miss.apply(client);
+    if !client.inspect(&operation).await?.is_empty() {
         return Err(Failure::refused(
             "an agreement cannot write to a forgettable space, so nothing was sent",
             "write the value with 'submit', and agree on a key that refers to it",
@@ -227,6 +229,8 @@ async fn accept(common: &Common, args: &AnswerArgs) -> Result<(), Failure> {
     }
     let client = client_of(common, &reader, &args.signing).await?;
     let plain = opened(&reader, &client, &args.signing, &agreement).await?;
+    let sealing = Sealing::new(&reader.targets, &client, &args.signing);
+    sealing.check_spaces(&plain.transaction).await?;
     let output = Output::new(common);
     if !output.is_json() {
         output.lines(&show::terms(&plain))?;

@@ -93,6 +93,15 @@ impl Sealing {
         opened.map_err(|error| explain(error, Some(&self.signer)))
     }
 
+    /// Fails if the client remembers another confidential space for one of the keys of `opened`.
+    pub(crate) async fn check_spaces(&self, opened: &Transaction) -> Result<(), Failure> {
+        // Without a keyring, a transaction with confidential keys would not have opened.
+        let Some(Ok(keyring)) = &self.keyring else {
+            return Ok(());
+        };
+        Ok(keyring.check_spaces(opened).await?)
+    }
+
     /// Returns `operation` with its confidential keys and values encrypted.
     pub(crate) async fn sealed(&self, operation: Bytes) -> Result<Bytes, Failure> {
         let Some(keyring) = self.keyring_for(&operation)? else {

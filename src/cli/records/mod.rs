@@ -1,6 +1,6 @@
 //! The commands of the `records` application and their options. See `docs/use/records.md`.
 
-mod quota;
+pub(super) mod quota;
 pub(super) mod read;
 pub(super) mod show;
 mod space;

@@ -178,7 +178,7 @@ async fn read(targets: &Targets) -> Result<Usage, Failure> {
 }
 
 /// Makes the ledger produce blocks until no removal is left, and returns the usage after that.
-pub(super) async fn finish(targets: &Targets, client: &Client) -> Result<Usage, Failure> {
+pub(in crate::cli) async fn finish(targets: &Targets, client: &Client) -> Result<Usage, Failure> {
     let nothing = kv::Operation::Raw { bytes: &[] }.to_bytes();
     let nothing = Bytes::from(nothing.expect("an empty operation must be within the size limits"));
     let since = client.submit(nothing.clone(), Wait::Durable).await?.height;

@@ -292,7 +292,8 @@ async fn client(targets: &Targets, secret: SecretKey) -> Result<Client, Failure>
         limit: targets.limit,
         ..Options::default()
     };
-    targets.client_of(secret, options).await
+    // `share` derives its keys from the tables, and seals them itself.
+    Ok(targets.client_of(secret, options).await?.without_lookups())
 }
 
 impl DatabaseArgs {

@@ -165,7 +165,9 @@ impl Keyring {
     /// Accepts the space at `prefix` as it is now, after [`ConfidentialError::Changed`]. Ask its
     /// owner first whether the change was intended.
     pub async fn trust(&self, prefix: &[u8]) -> Result<(), ConfidentialError> {
-        Ok(self.0.pins.trust(&self.current(prefix).await?.space)?)
+        self.0.pins.trust(&self.current(prefix).await?.space)?;
+        self.expire();
+        Ok(())
     }
 
     /// Returns the key under which the ledger stores `key`.

@@ -7,11 +7,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Included, Unbounded};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
-use consortium_application::records::{ConfidentialSpace, LIMIT_MAX, Query, Range, StoredGrant};
+use consortium_application::records::{
+    ConfidentialSpace, LIMIT_MAX, Next, Query, Range, StoredGrant,
+};
 use consortium_committee::Height;
 use consortium_confidential::{
     Disclosure, Epoch, EpochKeys, Header, Names, Opened, PRIVATE, ReadingSecret, Space,
@@ -19,7 +21,9 @@ use consortium_confidential::{
 use consortium_crypto::{Digest, PublicKey, SecretKey};
 use tokio::time::Instant;
 
+use super::pins::Predecessors;
 use super::{ConfidentialError, is_private};
+use crate::guard::{PAGE_SPACES, resume};
 use crate::{AskError, Members, Page, Rules, lock};
 
 /// How long what was read of a space is used. This bounds how long a writer can miss a new epoch.
@@ -79,6 +83,8 @@ pub(super) struct Seen {
     pub(super) time_us: u64,
     pub(super) is_stale: bool,
     is_of_other_ledger: bool,
+    /// Saves a keyring from reading its pins for every key.
+    pub(super) predecessors: OnceLock<Predecessors>,
 }
 
 /// A space with the reader's grants that have been fetched.
@@ -266,10 +272,20 @@ impl<P: Pages> Opener<P> {
         let Some(end) = memchr::memchr_iter(b'/', key).nth(1) else {
             return Ok(None);
         };
-        let prefixes = self.prefixes(&key[..=end]).await?;
-        match prefixes.iter().find(|prefix| key.starts_with(prefix)) {
-            Some(prefix) => Ok(self.load(prefix, 1).await?.filter(exists)),
-            None => Ok(None),
+        let mut range = Range::of(Bytes::copy_from_slice(&key[..=end]));
+        range.limit = PAGE_SPACES;
+        loop {
+            let answer = self.first(Query::Spaces(range.clone())).await?.answer;
+            let mut prefixes = answer.spaces.iter().map(|space| &space.prefix);
+            if let Some(prefix) = prefixes.find(|it| it.len() > end && key.starts_with(it)) {
+                return Ok(self.load(prefix, 1).await?.filter(exists));
+            }
+            match answer.next {
+                Some(Next::Key(next)) if let Some(from) = resume(key, &next) => {
+                    range.from = Bytes::copy_from_slice(from);
+                }
+                Some(_) | None => return Ok(None),
+            }
         }
     }
 
@@ -308,6 +324,7 @@ impl<P: Pages> Opener<P> {
             height: page.height,
             time_us: page.time_us,
             is_stale: page.stale_for.is_some(),
+            predecessors: OnceLock::new(),
         });
         let mut cache = lock(&self.cache);
         let (prefix, id) = (&seen.space.prefix, seen.space.id);

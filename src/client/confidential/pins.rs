@@ -2,10 +2,11 @@
 //!
 //! A vote can remove a space or give a reader's name to another key, and a faulty member can serve
 //! an old epoch. A client compares each space with its *pin* before it encrypts anything for it.
+//! A replacement can have a longer or shorter prefix, so the pins of all prefixes of a key count.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex};
 use std::{fs, io};
 
 use bytes::Bytes;
@@ -14,19 +15,48 @@ use consortium_crypto::{Digest, PublicKey, sha256};
 use consortium_util::fs::{FileMode, write_then_rename};
 use serde::{Deserialize, Serialize};
 
-use super::ConfidentialError;
+use super::{ConfidentialError, PRIVATE};
 use crate::error::bad_file;
 use crate::keystore::random_bytes;
 use crate::{ClientError, Keystore, lock};
 
 /// The number of names in a pin above which those of former readers are dropped.
 const NAMES_MAX: usize = 256;
+const RECREATED: &str = "it was removed and created again";
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Pin {
     id: Digest,
     epoch: u32,
     readers: BTreeMap<Who, PublicKey>,
+    /// Whether the user has created or trusted the space, so that it supersedes overlapping pins.
+    #[serde(default)]
+    trusted: bool,
+}
+
+/// The remembered spaces that one space may have replaced without the user's consent.
+#[derive(Clone, Debug)]
+pub(super) struct Predecessors {
+    prefix: Bytes,
+    /// The digests of their prefixes, which name the pins' files.
+    digests: Arc<BTreeSet<Digest>>,
+}
+
+impl Predecessors {
+    /// Fails if one of them contained `key`.
+    pub(super) fn check(&self, key: &[u8]) -> Result<(), ConfidentialError> {
+        if self.digests.is_empty() {
+            return Ok(());
+        }
+        let mut prefixes = (PRIVATE.len()..=key.len()).map(|length| &key[..length]);
+        let what = match prefixes.find(|it| self.digests.contains(&sha256(&[it]))) {
+            Some(earlier) if self.prefix == earlier => RECREATED.to_owned(),
+            Some(earlier) => format!("it has replaced the space {}", earlier.escape_ascii()),
+            None => return Ok(()),
+        };
+        let prefix = self.prefix.clone();
+        Err(ConfidentialError::Changed { prefix, what })
+    }
 }
 
 impl Pin {
@@ -36,13 +66,14 @@ impl Pin {
             id: Digest(space.id),
             epoch: space.epoch,
             readers: readers.map(|(key, it)| (it.who.clone(), *key)).collect(),
+            trusted: false,
         }
     }
 
     /// Describes how `now` contradicts this pin, if it does.
     fn contradiction(&self, now: &Self) -> Option<String> {
         if now.id != self.id {
-            return Some("it was removed and created again".to_owned());
+            return Some(RECREATED.to_owned());
         }
         if now.epoch < self.epoch {
             let (seen, shown) = (self.epoch, now.epoch);
@@ -58,6 +89,7 @@ impl Pin {
 
     /// Adds the former readers in `earlier`, so that a name cannot return with another key.
     fn keeping(mut self, earlier: Self) -> Self {
+        self.trusted = earlier.trusted;
         for (who, key) in earlier.readers {
             if self.readers.len() < NAMES_MAX {
                 self.readers.entry(who).or_insert(key);
@@ -107,15 +139,65 @@ impl Pins {
         pin.is_some_and(|pin| pin.id.0 == space.id && pin.epoch > space.epoch)
     }
 
-    /// Replaces the pin of `space` with what it is now.
+    /// Returns the remembered spaces other than `space`, unless the user has trusted that one.
+    pub(super) fn predecessors(
+        &self,
+        space: &ConfidentialSpace,
+    ) -> Result<Predecessors, ClientError> {
+        let own = self.read(&space.prefix)?;
+        let mut digests = BTreeSet::new();
+        if !own
+            .as_ref()
+            .is_some_and(|it| it.id.0 == space.id && it.trusted)
+        {
+            digests = self.digests()?;
+        }
+        if own.is_none_or(|it| it.id.0 == space.id) {
+            digests.remove(&sha256(&[&space.prefix]));
+        }
+        Ok(Predecessors {
+            prefix: space.prefix.clone(),
+            digests: Arc::new(digests),
+        })
+    }
+
+    /// Replaces the pin of `space` with what it is now, and lets it supersede overlapping pins.
     pub(super) fn trust(&self, space: &ConfidentialSpace) -> Result<(), ClientError> {
+        let mut pin = self.updated(space);
+        pin.trusted = true;
+        self.write(&space.prefix, pin)
+    }
+
+    /// Remembers a change that the client has made to `space`.
+    pub(super) fn update(&self, space: &ConfidentialSpace) -> Result<(), ClientError> {
+        self.write(&space.prefix, self.updated(space))
+    }
+
+    fn updated(&self, space: &ConfidentialSpace) -> Pin {
         // A damaged file is replaced too.
         let earlier = self.read(&space.prefix).unwrap_or_default();
-        let now = match earlier.filter(|it| it.id.0 == space.id) {
+        match earlier.filter(|it| it.id.0 == space.id) {
             Some(earlier) => Pin::of(space).keeping(earlier),
             None => Pin::of(space),
+        }
+    }
+
+    fn digests(&self) -> Result<BTreeSet<Digest>, ClientError> {
+        let Some(keystore) = &self.keystore else {
+            let pins = lock(&self.in_memory);
+            return Ok(pins.keys().map(|prefix| sha256(&[prefix])).collect());
         };
-        self.write(&space.prefix, now)
+        let directory = keystore.directory("confidential", &self.chain)?;
+        let files = fs::read_dir(&directory).and_then(Iterator::collect);
+        let files: Vec<_> = files.map_err(|error| bad_file(&directory, error))?;
+        let digest = |file: &fs::DirEntry| {
+            file.file_name()
+                .to_str()?
+                .strip_suffix(".json")?
+                .parse()
+                .ok()
+        };
+        Ok(files.iter().filter_map(digest).collect())
     }
 
     fn path(&self, prefix: &[u8]) -> Result<Option<PathBuf>, ClientError> {
@@ -163,6 +245,7 @@ mod tests {
             id: Digest([id; 32]),
             epoch,
             readers: readers.iter().map(reader).collect(),
+            trusted: false,
         }
     }
 

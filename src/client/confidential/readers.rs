@@ -116,7 +116,8 @@ impl Keyring {
         let operation = Operation::CreateSpaceWith(Box::new(space));
         let submitted = self.execute(&operation).await?;
         if is_applied(&submitted) {
-            self.pin_own(&prefix, keys.space().id).await?;
+            let seen = self.read_own(&prefix, keys.space().id).await?;
+            self.0.pins.trust(&seen.space)?;
         }
         Ok(submitted)
     }
@@ -138,6 +139,7 @@ impl Keyring {
             let reason = format!("the prefix of this confidential space is {whole}");
             return Err(ConfidentialError::Invalid { reason });
         }
+        self.0.pins.predecessors(space)?.check(prefix)?;
         self.0.pins.check(space)?;
         let added = self.resolve(change.add.iter().cloned().collect()).await?;
         let (prefix, id) = (space.prefix.clone(), space.id);
@@ -149,7 +151,8 @@ impl Keyring {
             if !is_applied(&submitted) {
                 return Ok(submitted);
             }
-            seen = self.pin_own(&prefix, id).await?;
+            seen = self.read_own(&prefix, id).await?;
+            self.0.pins.update(&seen.space)?;
             last = Some(submitted);
         }
         let granted = self.grant_all(&seen, &added, change.is_from_now).await?;
@@ -229,14 +232,12 @@ impl Keyring {
         Ok(last)
     }
 
-    /// Reads a space that the keyring has just created or changed, and pins it.
-    async fn pin_own(&self, prefix: &Bytes, id: [u8; 32]) -> Result<Arc<Seen>, ConfidentialError> {
+    /// Reads a space that the keyring has just created or changed.
+    async fn read_own(&self, prefix: &Bytes, id: [u8; 32]) -> Result<Arc<Seen>, ConfidentialError> {
         self.expire();
         let seen = self.0.opener.load(prefix, 1).await?;
         let seen = seen.filter(|it| it.space.id == id && !it.space.is_removed);
-        let seen = seen.ok_or_else(|| <ConfidentialError>::no_space(prefix))?;
-        self.0.pins.trust(&seen.space)?;
-        Ok(seen)
+        seen.ok_or_else(|| ConfidentialError::no_space(prefix))
     }
 
     async fn announced(&self) -> Result<Option<ReadingKey>, ConfidentialError> {

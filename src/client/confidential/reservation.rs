@@ -63,6 +63,12 @@ impl Client {
                 last.insert((began, result)).1.clone()
             }
         };
+        if has_executed == Ok(true) && private_key_with_value(operation).is_some() {
+            self.shared.warn(
+                "values under _private/ are not encrypted on this ledger, and every member can \
+                 read them. Confidential spaces need format 3",
+            );
+        }
         Ok(has_executed?.then(|| Self {
             is_unreserved: true,
             ..self.clone()

@@ -10,13 +10,13 @@ use bytes::Bytes;
 use consortium_api::{Outcome, Signers, Submitted, Wait};
 use consortium_application::kv;
 use consortium_application::map::value_digest;
-use consortium_application::records::wanted::plain_keys;
 use consortium_application::records::{Code, Condition, Operation, Query, Transaction};
 use consortium_confidential::{EpochKeys, Header, Sealed};
 use consortium_crypto::{PublicKey, sha256};
 
 use super::forms::{self, Form};
 use super::opener::{SPACE_AGE, Seen, covering};
+use super::pins::Predecessors;
 use super::{ConfidentialError, Keyring, is_private};
 use crate::keystore::random_bytes;
 use crate::{Keystore, lock};
@@ -32,6 +32,7 @@ const NEVER: Condition = Condition::Version(u64::MAX);
 pub struct Sealer {
     keys: Arc<EpochKeys>,
     signer: PublicKey,
+    predecessors: Predecessors,
 }
 
 impl Sealer {
@@ -42,6 +43,7 @@ impl Sealer {
 
     /// Returns the key under which the ledger stores `key`.
     pub fn stored_key(&self, key: &[u8]) -> Result<Vec<u8>, ConfidentialError> {
+        self.predecessors.check(key)?;
         let stored = self.keys.stored_key(key);
         stored.map_err(ConfidentialError::invalid)
     }
@@ -54,6 +56,7 @@ impl Sealer {
         value: &[u8],
         nonce: &[u8],
     ) -> Result<Sealed, ConfidentialError> {
+        self.predecessors.check(key)?;
         let sealed = self.keys.seal(key, self.signer.as_bytes(), value, nonce);
         sealed.map_err(ConfidentialError::invalid)
     }
@@ -114,11 +117,13 @@ impl Keyring {
         named: Option<(&Keystore, &str)>,
         wait: Wait,
     ) -> Result<Submitted, ConfidentialError> {
-        let client = self.client();
-        let forgettable = if plain_keys(&operation).iter().all(|key| is_private(key)) {
+        let client = self.client().without_lookups();
+        // Sealing finds and checks the spaces of confidential keys.
+        let forgettable = if forms::is_private_write(&operation) {
             Vec::new()
         } else {
-            client.forgettable_spaces(Bytes::new()).await?
+            client.expire_spaces();
+            client.inspect(&operation).await?
         };
         let mut rejected: Option<(Submitted, Vec<u32>)> = None;
         for attempt in 1.. {
@@ -198,6 +203,7 @@ impl Keyring {
         }
         let seen = self.current(key).await?;
         let sealer = self.sealer_of(&seen, seen.space.epoch).await?;
+        sealer.predecessors.check(key)?;
         self.0.pins.check(&seen.space)?;
         self.check_names(&seen).await?;
         let mut sealers = lock(&self.0.sealers);
@@ -210,6 +216,7 @@ impl Keyring {
         Ok(Sealer {
             keys: self.0.opener.keys(seen, epoch).await?,
             signer: self.client().public(),
+            predecessors: self.0.pins.predecessors(&seen.space)?,
         })
     }
 
@@ -256,7 +263,13 @@ impl Keyring {
         match forms::split(operation) {
             // An acceptance repeats what the proposer has sealed.
             Some((Form::Accept(_), _)) | None => Ok(Bytes::copy_from_slice(operation)),
-            Some((form, all)) => forms::join(form, self.seal_all(all, nonce, earlier).await?),
+            Some((form, all)) => match self.seal_all(all, nonce, earlier).await {
+                Err(ConfidentialError::NoSpace { key }) => {
+                    let near_miss = self.client().near_miss(&key).await;
+                    Err(near_miss.map_or(ConfidentialError::NoSpace { key }, Into::into))
+                }
+                sealed => forms::join(form, sealed?),
+            },
         }
     }
 
@@ -308,11 +321,39 @@ impl Keyring {
         Ok(all)
     }
 
+    /// Returns whether `key` has a confidential space, and fails if the client remembers another
+    /// one. The new space might show a name that the old one hid.
+    async fn check_space_of(&self, key: &[u8]) -> Result<bool, ConfidentialError> {
+        let Some(seen) = self.0.opener.find(key).await? else {
+            return Ok(false);
+        };
+        let predecessors = match seen.predecessors.get() {
+            Some(known) => known,
+            None => {
+                let read = self.0.pins.predecessors(&seen.space)?;
+                seen.predecessors.get_or_init(|| read)
+            }
+        };
+        predecessors.check(key).map(|()| true)
+    }
+
+    /// Fails if the client remembers another space for one of the keys of `opened`.
+    #[doc(hidden)]
+    pub async fn check_spaces(&self, opened: &Transaction) -> Result<(), ConfidentialError> {
+        for (key, _) in &opened.conditions {
+            self.check_space_of(key).await?;
+        }
+        for (key, _) in &opened.changes {
+            self.check_space_of(key).await?;
+        }
+        Ok(())
+    }
+
     /// Returns the stored key for a deletion or a condition. A key outside every space must exist,
     /// because it may otherwise be a hidden name with a mistyped prefix.
     async fn key_to_sign(&self, key: &Bytes) -> Result<Bytes, ConfidentialError> {
         let opener = &self.0.opener;
-        if opener.find(key).await?.is_none() {
+        if !self.check_space_of(key).await? {
             let page = opener.first(Query::Get(key.clone(), None)).await?;
             if page.answer.entries.is_empty() {
                 return Err(ConfidentialError::no_space(key));

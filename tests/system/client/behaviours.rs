@@ -15,4 +15,5 @@ mod forgettable;
 mod proofs;
 mod pruning;
 mod reads;
+mod safeguards;
 mod spaces;

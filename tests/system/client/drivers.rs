@@ -4,7 +4,7 @@
 //! `{"ok": VALUE}`, or `{"error": KIND, "message": TEXT}` where the kind is `unproved` (a proof
 //! failed), `rejected` (the transaction executed and changed nothing) or `failed`. The Python and
 //! JavaScript drivers are child processes that read one call per line. Every driver lists its calls
-//! in alphabetical order.
+//! in alphabetical order. The field `stderr` of a reply has the warnings of the call.
 
 mod command_line;
 mod rust;

@@ -31,7 +31,8 @@ pub(super) async fn a_key_that_only_looks_like_a_hidden_name_is_reported(four: &
     let sealed = sealed.expect("bob is a reader");
     let submit = async |operation: &Operation| {
         let bytes = operation.to_bytes().expect("within bounds");
-        let submitted = bob.client().submit(bytes.into(), Wait::Durable).await;
+        let hostile = bob.client().without_lookups();
+        let submitted = hostile.submit(bytes.into(), Wait::Durable).await;
         let result = submitted.expect("it is sent").result.expect("a result");
         assert_eq!(result.code, 0, "{}", result.value);
         result.value

@@ -4,7 +4,7 @@
 //! The field `keyring` (true or false) overrides that choice.
 
 use std::fs;
-use std::sync::Arc;
+use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 use consortium::api::{Chosen, EventFilter, Submitted, Wait};
@@ -29,6 +29,8 @@ use crate::support::Place;
 
 /// How long a proposal stays open, which is the default of the other clients.
 const PROPOSAL_SECONDS: u32 = 7 * 24 * 3600;
+/// The most warnings that one reply contains.
+const WARNINGS_MAX: usize = 64;
 
 pub(crate) struct Rust {
     runtime: tokio::runtime::Runtime,
@@ -56,7 +58,12 @@ impl Driver for Rust {
             return reply(Ok(Value::Null));
         }
         let connection = self.connection.as_ref().expect("connect comes first");
-        reply(self.runtime.block_on(Box::pin(connection.perform(call))))
+        let (sender, warnings) = mpsc::sync_channel(WARNINGS_MAX);
+        let collect = move |warning: &str| drop(sender.try_send(format!("warning: {warning}\n")));
+        connection.client.on_warning(collect);
+        let mut reply = reply(self.runtime.block_on(Box::pin(connection.perform(call))));
+        reply["stderr"] = String::from_iter(warnings.try_iter()).into();
+        reply
     }
 }
 
@@ -81,7 +88,10 @@ impl Connection {
         let secret = keystore.key(text(&call["signer"])).expect("a key");
         let rules = Rules::of(genesis).expect("it makes a view");
         let doors = Arc::new(Doors(apis.clone()));
-        let client = Client::new(doors, rules, &genesis.parameters, secret, options);
+        let mut client = Client::new(doors, rules, &genesis.parameters, secret, options);
+        if call["allow_near_miss"] == true {
+            client = client.allowing_near_misses();
+        }
         Self {
             genesis: genesis.clone(),
             keyring: Keyring::new(&client, Some(keystore.clone())),

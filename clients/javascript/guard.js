@@ -1,0 +1,272 @@
+// @ts-check
+// The check that every operation passes before it is signed or sent.
+//
+// A signed operation stays in its block even if the ledger rejects it, so only the client can keep
+// a secret out of the chain. docs/use/safeguards.md explains the rules, which all clients share.
+//
+// Invariant: no space is cached between calls, because it can be removed and created again.
+
+import { AccessError } from "./access.js";
+import { hex, join, same, startsWith, text } from "./bytes.js";
+import { ConfidentialError, isEnvelope, isPrivate, shown } from "./disclosure.js";
+import { LedgerError } from "./errors.js";
+import { describeOperation, stepsOf } from "./format3.js";
+import { remember } from "./keyring.js";
+import { looksPrivate, matches } from "./near-miss.js";
+import { digestIn, readOperation } from "./operations.js";
+import { keepOutPrivateValues } from "./reservation.js";
+import { firstSegment, Spaces } from "./space-search.js";
+
+/** @import { Connection } from "./connection.js" */
+/** @import { Step, Steps } from "./format3.js" */
+/** @import { Keyring } from "./keyring.js" */
+/** @import { Match } from "./near-miss.js" */
+/** @import { Found } from "./space-search.js" */
+/**
+ * @typedef {object} Settings What all calls of a client share.
+ * @property {boolean} allowNearMiss
+ * @property {Map<string, number>} creations Until when the client expects each forgettable space
+ *   that it has asked for, by its prefix in hex.
+ */
+
+/** The tags of `create_space` without and with `evict`, which have the same fields. */
+const [CREATE_SPACE, CLAIM_SPACE] = [0x11, 0x15];
+/** Evicting the keys under a prefix can take many blocks, and no query shows that. */
+const CREATION_MS = 600000;
+/** What the ledger stores in place of a hidden name. */
+const TAG = /^[0-9a-f]{64}$/;
+
+/** Checks the operation of one call. */
+export class Guard {
+  #ledger;
+  #keyring;
+  #settings;
+  /** @type {Promise<number> | undefined} */
+  #height;
+  /** @type {Spaces | undefined} */
+  #found;
+  /** @type {Map<string, boolean>} */
+  #lists = new Map();
+
+  /** @param {Connection} ledger @param {Keyring} keyring @param {Settings} settings */
+  constructor(ledger, keyring, settings) {
+    this.#ledger = ledger;
+    this.#keyring = keyring;
+    this.#settings = settings;
+  }
+
+  /** Returns the current height. Later reads are at least this new, so they show every space. */
+  height() {
+    return (this.#height ??= this.#ledger.present());
+  }
+
+  /** Throws if the encoded operation would publish a secret. @param {Uint8Array} data */
+  async check(data) {
+    await keepOutPrivateValues(this.#ledger, data);
+    if (this.#ledger.verifier.genesis.application !== "records") return;
+    if (data[0] === CLAIM_SPACE) data = join([Uint8Array.of(CREATE_SPACE), data.subarray(1)]);
+    /** @type {Record<string, any>} */
+    const operation = readOperation(data) ?? describeOperation(data) ?? {};
+    const { name, key, prefix } = operation;
+    const steps = stepsOf(data);
+    if (steps) {
+      // An acceptance repeats keys that its proposal has already published.
+      if ((await this.inspect([...steps.if, ...steps.do], name === "accept")).length > 0) {
+        const message = "a forgettable space does not accept plain values; nothing was sent";
+        throw new LedgerError("forgettable", message, "Use putForgettable.");
+      }
+      if (name === "propose" || name === "accept") await this.#agreement(steps, operation.id);
+    } else if (name === "get") {
+      await this.inspect([{ key, value: null }]);
+    } else if (name === "forget") {
+      await this.#forget(key);
+    } else if (prefix) {
+      const space = isPrivate(prefix) && (await this.#covering(prefix));
+      if (space && !same(space.prefix, prefix)) await this.#privateKey(prefix, space);
+      const { creations } = this.#settings;
+      if (operation.forgettable) remember(creations, hex(prefix), performance.now() + CREATION_MS);
+      if (name === "remove_space") creations.delete(hex(prefix));
+    }
+  }
+
+  /**
+   * Checks the keys, and returns the forgettable spaces for which there are plain values.
+   * @param {Step[]} steps
+   */
+  async inspect(steps, isPublished = false) {
+    if (this.#ledger.verifier.genesis.application !== "records") return [];
+    const forgettable = [];
+    for (const { key, value } of steps) {
+      const isPlain = value && !digestIn(value) && !(isPrivate(key) && isEnvelope(value));
+      const namesKey = !isPrivate(key) || !value;
+      if (!isPlain && !(namesKey && looksPrivate(key))) continue;
+      const space = await this.#covering(key);
+      if (!isPublished) {
+        await this.#refuseNearMiss(key);
+        if (namesKey && isPrivate(key)) await this.#privateKey(key, space);
+      }
+      if (isPlain) this.#expectedSpace(key, space);
+      if (isPlain && space?.forgettable) forgettable.push(space);
+    }
+    return forgettable;
+  }
+
+  /**
+   * Describes the confidential or forgettable space that `key` nearly matches, if any.
+   * @param {Uint8Array} key
+   */
+  async nearMiss(key) {
+    const own = await this.#covering(key);
+    // Any member could create the space `/_private/` to collect mistyped secrets, so a key that
+    // looks private is not excused by having a space.
+    if (own && (isPrivate(key) || !looksPrivate(key))) return null;
+    for await (const found of matches(await this.#spaces(), key)) {
+      const { prefix, forgettable } = found.space;
+      if (forgettable ? own : (await this.#hidesNames(found.space)) === undefined) continue;
+      const kind = forgettable ? "forgettable" : "confidential";
+      const near = `nearly matches the ${kind} space ${shown(prefix)}`;
+      if (!(forgettable && (await this.#isInUse(key, found)))) {
+        const meant = shown(join([prefix, key.subarray(found.typed.length)]));
+        return `the key ${shown(key)} ${near} (did you mean ${meant}?), so nothing was sent`;
+      }
+      const typed = shown(found.typed);
+      this.#ledger.warn(`${typed} ${near}, but values under ${typed} cannot be erased`);
+    }
+    return null;
+  }
+
+  async #spaces() {
+    await this.height();
+    return (this.#found ??= new Spaces(this.#ledger));
+  }
+
+  /** @param {Uint8Array} key */
+  async #covering(key) {
+    return (await this.#spaces()).covering(key);
+  }
+
+  /** @param {Uint8Array} key */
+  async #refuseNearMiss(key) {
+    const what = !this.#settings.allowNearMiss && (await this.nearMiss(key));
+    const help = "Correct the key, or connect with allowNearMiss: true.";
+    if (what) throw new LedgerError("near_miss", what, help);
+  }
+
+  /**
+   * Returns whether the owner of the space could not have taken the prefix as typed. It must not be
+   * able to block that prefix with a look-alike either.
+   * @param {Uint8Array} key @param {Match} found
+   */
+  async #isInUse(key, { space, typed }) {
+    const isForeign = !same(firstSegment(key), firstSegment(space.prefix));
+    const name = text(firstSegment(key))?.replace("/", "") ?? "";
+    return (
+      (await this.#isListed(pathOf("list", typed), "entries")) ||
+      (await this.#isListed(pathOf("spaces", typed), "spaces")) ||
+      (isForeign && this.#isListed("v1/signers", "signers", name))
+    );
+  }
+
+  /**
+   * Returns whether f + 1 members list an item, or one called `name`, at `path`.
+   * @param {string} path @param {string} field @param {string} [name]
+   */
+  async #isListed(path, field, name) {
+    const known = this.#lists.get(`${path} ${name}`);
+    if (known !== undefined) return known;
+    const isWanted = (/** @type {{name?: string}} */ it) => name === undefined || it.name === name;
+    const agreed = this.#ledger.agreed(async (ask) => {
+      const { json } = await ask(path);
+      return { answer: Boolean(json[field].some(isWanted)), height: json.height };
+    });
+    const { answer } = await agreed.catch((error) => {
+      if (error instanceof AccessError) return { answer: false };
+      throw error;
+    });
+    return remember(this.#lists, `${path} ${name}`, answer);
+  }
+
+  /** Returns undefined if the space is not confidential. @param {Found} space */
+  async #hidesNames({ prefix, forgettable }) {
+    if (forgettable || !isPrivate(prefix)) return undefined;
+    const view = this.#keyring.cached(prefix);
+    const isCurrent = view && view.page.certified.height >= (await this.height());
+    return (isCurrent ? view : await this.#keyring.load(prefix, 0))?.space.hidesNames;
+  }
+
+  /**
+   * Throws if a key under `_private/` may end with a hidden name.
+   * @param {Uint8Array} key @param {Found | null} space
+   */
+  async #privateKey(key, space) {
+    if (TAG.test(text(key.subarray(space?.prefix.length ?? -64)) ?? "")) return;
+    const mayBeHidden = space
+      ? await this.#hidesNames(space)
+      : (this.#keyring.cached(key)?.space.hidesNames ?? !this.#ledger.verifier.hasOlderData);
+    const what = `${shown(key)} may contain a hidden name, so nothing was sent`;
+    if (mayBeHidden) throw new ConfidentialError("hidden_name", `${what}: use delete or transact`);
+  }
+
+  /** @param {Uint8Array} key */
+  async #forget(key) {
+    if (!looksPrivate(key)) return;
+    await this.#refuseNearMiss(key);
+    if (isPrivate(key) && !(await this.#covering(key))?.forgettable) {
+      const what = `${shown(key)} is not in a forgettable space, so nothing was sent`;
+      throw new LedgerError("no_space", what, "Confidential values can only be deleted.");
+    }
+  }
+
+  /**
+   * Throws if this client has asked for a forgettable space for `key` that is not there.
+   * @param {Uint8Array} key @param {Found | null} space
+   */
+  #expectedSpace(key, space) {
+    const [{ creations }, digits] = [this.#settings, hex(key)];
+    for (const [prefix, deadline] of creations) {
+      if (performance.now() > deadline || (space && digits.startsWith(prefix))) {
+        creations.delete(prefix);
+      } else if (digits.startsWith(prefix)) {
+        const what = `the forgettable space for ${shown(key)} does not exist yet`;
+        throw new LedgerError("no_space", `${what}, so nothing was sent`, "Check its creation.");
+      }
+    }
+  }
+
+  /**
+   * Warns if an agreement can execute on other terms than its parties see.
+   * @param {Steps} steps @param {string} [id] The agreement that is being accepted.
+   */
+  async #agreement(steps, id) {
+    const ledger = this.#ledger;
+    if ([...steps.if, ...steps.do].some(({ key }) => isPrivate(key))) {
+      ledger.warn(
+        "an agreement can execute even if its confidential space is replaced while it is open, " +
+          "and its values are then unreadable. The owner can replace a space that has never had " +
+          "an entry, and a vote can replace any",
+      );
+    }
+    let proposed;
+    for (const { key, version } of steps.if) {
+      if (!version || isPrivate(key)) continue;
+      let isSafe = Boolean(await this.#covering(key));
+      if ((await this.#spaces()).isScoped) {
+        isSafe = await this.#isListed(pathOf("spaces", key), "spaces");
+      } else if (isSafe && id) {
+        // Creating the space after the proposal has restarted the key's numbers.
+        proposed ??= (await ledger.page({ name: "agreement", id })).agreements?.[0]?.proposer.time;
+        const [entry] = (await ledger.page({ name: "record", key, at: null })).entries;
+        const isOlder = Boolean(entry?.time && proposed && entry.time <= proposed);
+        isSafe = isOlder || (entry?.version ?? 0) > version;
+      }
+      if (isSafe) continue;
+      ledger.warn(
+        `version ${version} of ${shown(key)} may not be the value that the proposer saw, because ` +
+          "version numbers can start again outside a space. Use a condition on the value instead",
+      );
+    }
+  }
+}
+
+/** @param {string} route @param {Uint8Array} prefix */
+const pathOf = (route, prefix) => `v1/${route}?encoding=hex&limit=1&prefix=${hex(prefix)}`;

@@ -1,0 +1,69 @@
+// @ts-check
+// Finds the spaces that a key misses only by letter case, leading slashes, underscores, white space
+// or invisible characters.
+//
+// The sorted list of spaces is searched like a trie. Each step appends one spelling of the key's
+// next letter, and a branch ends when no prefix begins in that way.
+
+import { bytes, same, startsWith } from "./bytes.js";
+import { INVISIBLE } from "./invisible.js";
+
+/** @import { Found, Spaces } from "./space-search.js" */
+/** @typedef {{space: Found, typed: Uint8Array}} Match `typed` is the beginning of the key. */
+
+/** The most pages that are read for the unusual spellings of one key. */
+const PAGES_MAX = 4;
+/** The most consecutive characters of a prefix that a key may lack, which bounds the search. */
+const SKIPPED_MAX = 2;
+const DECODER = new TextDecoder("utf-8", { ignoreBOM: true });
+
+/** Returns the part of `key` before its first byte that is not UTF-8. @param {Uint8Array} key */
+const textOf = (key) => DECODER.decode(key).split("\ufffd", 1)[0];
+
+/** Returns the visible characters after any leading slashes. @param {string} text */
+const visible = (text) => text.replace(INVISIBLE, "").replaceAll(" ", "").replace(/^\/+/, "");
+
+/** Returns whether `key` begins with `_private/` or a near miss of it. @param {Uint8Array} key */
+export const looksPrivate = (key) => /^private\//i.test(visible(textOf(key)).replaceAll("_", ""));
+
+/**
+ * Yields the spaces of any kind that `key` nearly matches.
+ * @param {Spaces} spaces @param {Uint8Array} key @returns {AsyncGenerator<Match>}
+ */
+export async function* matches(spaces, key) {
+  const text = textOf(key);
+  const shown = visible(text);
+  // The usual spellings have no bound on pages, so that no flood of spaces can hide them.
+  const usual = looksPrivate(key) ? shown.replace(/^[^/]*/, "_private") : shown;
+  await spaces.covering(bytes(usual));
+  await spaces.covering(bytes(usual.toLowerCase()));
+
+  const letters = [...shown.replaceAll("_", "")];
+  let pagesLeft = spaces.isScoped ? 0 : PAGES_MAX;
+  // A branch is the beginning of a possible prefix. It stands for `matched` letters, which reach up
+  // to `end` in the key, and ends with the characters `skipped`. The most likely one comes last.
+  const branches = [{ start: "", matched: 0, end: 0, skipped: "" }];
+  for (let branch = branches.pop(); branch; branch = branches.pop()) {
+    const { start, matched, end, skipped } = branch;
+    const prefix = bytes(start);
+    if (!spaces.part(prefix) && pagesLeft-- > 0) await spaces.read(prefix);
+    const space = spaces.known.find((it) => same(it.prefix, prefix));
+    if (space) {
+      // The prefix `p_` must not match every key that begins with `p`.
+      const typed = bytes(text.slice(0, end) + skipped);
+      if (matched > 0 && startsWith(key, typed) && !startsWith(key, prefix)) yield { space, typed };
+    } else if (spaces.continues(prefix)) {
+      const fillers = matched === 0 ? "/ _" : " _";
+      for (const filler of skipped.length < SKIPPED_MAX ? fillers : "") {
+        branches.push({ ...branch, start: start + filler, skipped: skipped + filler });
+      }
+      const letter = letters.at(matched);
+      if (!letter) continue;
+      const next = { matched: matched + 1, end: text.indexOf(letter, end) + letter.length };
+      const others = [letter.toUpperCase(), letter.toLowerCase()].filter((it) => it !== letter);
+      for (const it of [...others, letter]) {
+        branches.push({ ...next, start: start + it, skipped: "" });
+      }
+    }
+  }
+}

@@ -1,0 +1,237 @@
+"""The check that every operation passes before it is signed or sent.
+
+A signed operation stays in its block even if the ledger rejects it, so only the client can keep a
+secret out of the chain. docs/use/safeguards.md explains the rules, which all clients share.
+
+Invariant: no space is cached between calls, because it can be removed and created again.
+"""
+
+import re
+import time
+from functools import cached_property
+
+from . import format3
+from .disclosure import PRIVATE, ConfidentialError, is_envelope
+from .errors import AccessError, Error, Refused, warn_signer
+from .format3 import Step, Transaction
+from .interface import ClientInterface
+from .invisible import printable
+from .keyring import Keyring
+from .member import Member
+from .near_miss import Match, looks_private, matches
+from .operations import CREATE_SPACE, STAND_IN
+from .records import Query
+from .reservation import keep_out_private_values
+from .space_cache import remember
+from .space_search import Found, Spaces
+
+CLAIM_SPACE = b"\x15"
+"""The tag of `create_space` with `evict`, which has the same fields."""
+CREATION_SECONDS = 600
+"""How long a client expects a forgettable space that it has asked for. Evicting the keys under a
+prefix can take many blocks, and no query shows that it is in progress."""
+TAG = re.compile(b"[0-9a-f]{64}")
+"""What the ledger stores in place of a hidden name."""
+
+
+def quoted(key: bytes) -> str:
+    return f"'{printable(key)}'"
+
+
+def is_plain(step: Step) -> bool:
+    if step.value is None or STAND_IN.fullmatch(step.value):
+        return False
+    return not (step.key.startswith(PRIVATE) and is_envelope(step.value))
+
+
+class Guard:
+    """Checks the operation of one call."""
+
+    def __init__(self, client: ClientInterface) -> None:
+        self._client = client
+        self._has_spaces = client.genesis.parameters["application"] == "records"
+        self._lists: dict[tuple[str, str | None], bool] = {}
+
+    @cached_property
+    def height(self) -> int:
+        """The current height. Later reads are at least this new, so they show every space."""
+        return self._client._present()
+
+    @cached_property
+    def _spaces(self) -> Spaces:
+        _ = self.height
+        return Spaces(self._client)
+
+    def check(self, data: bytes) -> None:
+        """Raises if the encoded operation would publish a secret."""
+        keep_out_private_values(self._client, data)
+        if data.startswith(CLAIM_SPACE):
+            data = bytes([CREATE_SPACE]) + data[1:]
+        if not (self._has_spaces and (operation := format3.decode(data))):
+            return
+        [(name, fields)] = operation.items()
+        if transaction := format3.transaction_of(operation):
+            # An acceptance repeats keys that its proposal has already published.
+            for space in self.inspect(transaction.steps, is_published=name == "accept"):
+                advice = "use put_forgettable; nothing was sent"
+                raise Error(f"the space {space.prefix!r} is forgettable: {advice}")
+            if name in ("propose", "accept"):
+                self._agreement(transaction, fields.get("id"))
+        elif name == "get":
+            self.inspect((Step(fields["key"]),))
+        elif name == "forget":
+            self._forget(fields["key"])
+        elif prefix := fields.get("prefix"):
+            space = self._spaces.covering(prefix) if prefix.startswith(PRIVATE) else None
+            if space and space.prefix != prefix:
+                self._private_key(prefix, space)
+            if fields.get("forgettable"):
+                remember(self._client._creations, prefix, time.monotonic() + CREATION_SECONDS)
+            elif name == "remove_space":
+                self._client._creations.pop(prefix, None)
+
+    def inspect(self, steps: tuple[Step, ...], *, is_published: bool = False) -> list[Found]:
+        """Checks the keys, and returns the forgettable spaces for which there are plain values."""
+        forgettable = []
+        for step in steps if self._has_spaces else ():
+            key, is_private = step.key, step.key.startswith(PRIVATE)
+            names_key = not is_private or step.value is None
+            if not (is_plain(step) or (names_key and looks_private(key))):
+                continue
+            space = self._spaces.covering(key)
+            if not is_published:
+                self._refuse_near_miss(key)
+                if names_key and is_private:
+                    self._private_key(key, space)
+            if is_plain(step):
+                self._expected_space(key, space)
+                forgettable += [space] if space and space.forgettable else []
+        return forgettable
+
+    def near_miss(self, key: bytes) -> str | None:
+        """Describes the confidential or forgettable space that `key` nearly matches, if any."""
+        own = self._spaces.covering(key)
+        # Any member could create the space `/_private/` to collect mistyped secrets, so a key that
+        # looks private is not excused by having a space.
+        if own and (key.startswith(PRIVATE) or not looks_private(key)):
+            return None
+        for found in matches(self._spaces, key):
+            space, typed = found.space, quoted(found.typed)
+            if not (space.forgettable and not own) and self._hides_names(space) is None:
+                continue
+            kind = "forgettable" if space.forgettable else "confidential"
+            near = f"nearly matches the {kind} space {quoted(space.prefix)}"
+            if not (space.forgettable and self._is_in_use(key, found)):
+                meant = quoted(space.prefix + key[len(found.typed) :])
+                return f"the key {quoted(key)} {near} (did you mean {meant}?), so nothing was sent"
+            warn_signer(f"{typed} {near}, but values under {typed} cannot be erased")
+        return None
+
+    def _refuse_near_miss(self, key: bytes) -> None:
+        if not self._client._allows_near_misses and (what := self.near_miss(key)):
+            advice = "correct the key, or create the client with allow_near_miss=True"
+            raise Refused(422, "near_miss", f"{what}: {advice}")
+
+    def _is_in_use(self, key: bytes, found: Match) -> bool:
+        """Returns whether the owner of the space could not have taken the prefix as typed.
+
+        It must not be able to block that prefix with a look-alike either.
+        """
+        name = key.partition(b"/")[0]
+        is_foreign = name != found.space.prefix.partition(b"/")[0]
+        return (
+            self._is_listed(path_of("list", found.typed), "entries")
+            or self._is_listed(path_of("spaces", found.typed), "spaces")
+            or (is_foreign and self._is_listed("/v1/signers", "signers", printable(name)))
+        )
+
+    def _is_listed(self, path: str, field: str, name: str | None = None) -> bool:
+        """Returns whether f + 1 members list an item, or one called `name`, at `path`."""
+
+        def ask(member: Member, seconds: float) -> tuple[bool, int]:
+            told = member.ask(path, seconds)
+            return any(name is None or it["name"] == name for it in told[field]), told["height"]
+
+        if (path, name) not in self._lists:
+            try:
+                self._lists[path, name] = self._spaces.agreed(ask)
+            except AccessError:
+                self._lists[path, name] = False
+        return self._lists[path, name]
+
+    def _hides_names(self, space: Found) -> bool | None:
+        """Returns whether `space` hides its names, or None if it is not confidential."""
+        if space.forgettable or not space.prefix.startswith(PRIVATE):
+            return None
+        keyring = Keyring(self._client)
+        view = keyring.cached(space.prefix)
+        if not view or view.height < self.height:
+            view = keyring.load(space.prefix, 0)
+        return view.space.hides_names if view else None
+
+    def _private_key(self, key: bytes, space: Found | None) -> None:
+        """Raises if a key under `_private/` may end with a hidden name."""
+        if TAG.fullmatch(key[len(space.prefix) if space else -64 :]):
+            return
+        if space:
+            may_be_hidden = self._hides_names(space)
+        elif removed := Keyring(self._client).cached(key):
+            may_be_hidden = removed.space.hides_names
+        else:
+            may_be_hidden = not self._client.genesis.has_older_data
+        if may_be_hidden:
+            what = f"{quoted(key)} may contain a hidden name, so nothing was sent"
+            raise ConfidentialError("hidden_name", f"{what}: use delete or transact")
+
+    def _forget(self, key: bytes) -> None:
+        if not looks_private(key):
+            return
+        self._refuse_near_miss(key)
+        space = self._spaces.covering(key)
+        if key.startswith(PRIVATE) and not (space and space.forgettable):
+            what = f"{quoted(key)} is not in a forgettable space, so nothing was sent"
+            raise Refused(422, "no_space", f"{what}: confidential values can only be deleted")
+
+    def _expected_space(self, key: bytes, space: Found | None) -> None:
+        """Raises if this client has asked for a forgettable space for `key` that is not there."""
+        for prefix, deadline in self._client._creations.copy().items():
+            if time.monotonic() > deadline or (space and key.startswith(prefix)):
+                self._client._creations.pop(prefix, None)
+            elif key.startswith(prefix):
+                what = f"the forgettable space for {quoted(key)} does not exist yet"
+                raise Refused(422, "no_space", f"{what}, so nothing was sent: check its creation")
+
+    def _agreement(self, transaction: Transaction, accepted: str | None) -> None:
+        """Warns if an agreement can execute on other terms than its parties see."""
+        if any(it.key.startswith(PRIVATE) for it in transaction.steps):
+            warn_signer(
+                "an agreement can execute even if its confidential space is replaced while it is "
+                "open, and its values are then unreadable. The owner can replace a space that has "
+                "never had an entry, and a vote can replace any"
+            )
+        agreements = None
+        for step in transaction.conditions:
+            if not step.version or step.key.startswith(PRIVATE):
+                continue
+            is_safe = self._spaces.covering(step.key) is not None
+            if self._spaces.is_scoped:
+                is_safe = self._is_listed(path_of("spaces", step.key), "spaces")
+            elif is_safe and accepted:
+                # Creating the space after the proposal has restarted the key's numbers.
+                query = Query("agreement", bytes.fromhex(accepted))
+                agreements = agreements or self._client.page(query).items
+                is_safe = any(
+                    entry.version > step.version or entry.time <= agreement.proposer.time
+                    for entry in self._client.page(Query("record", step.key)).items
+                    for agreement in agreements
+                )
+            if not is_safe:
+                warn_signer(
+                    f"version {step.version} of {quoted(step.key)} may not be the value that the "
+                    "proposer saw, because version numbers can start again outside a space. Use a "
+                    "condition on the value instead"
+                )
+
+
+def path_of(route: str, prefix: bytes) -> str:
+    return f"/v1/{route}?encoding=hex&limit=1&prefix={prefix.hex()}"

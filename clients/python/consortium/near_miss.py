@@ -1,0 +1,80 @@
+"""Finds the spaces that a key nearly matches.
+
+A near miss differs only in letter case, leading slashes, underscores, white space or invisible
+characters. The sorted list of spaces is searched like a trie. Each step appends one spelling of the
+key's next letter, and a branch ends when no prefix begins in that way.
+"""
+
+from collections.abc import Iterator
+from itertools import dropwhile, islice
+from typing import NamedTuple
+
+from .invisible import INVISIBLE
+from .space_search import Found, Spaces
+
+PAGES_MAX = 4
+"""The most pages that are read for the unusual spellings of one key."""
+SKIPPED_MAX = 2
+"""The most consecutive characters of a prefix that a key may lack, which bounds the search."""
+PRIVATE_LETTERS = "private/"
+
+
+class Match(NamedTuple):
+    """A space whose prefix looks like `typed`, which is the beginning of a key."""
+
+    space: Found
+    typed: bytes
+
+
+def text_of(key: bytes) -> str:
+    """Returns the part of `key` before its first byte that is not UTF-8."""
+    try:
+        return key.decode()
+    except UnicodeDecodeError as error:
+        return key[: error.start].decode()
+
+
+def visible(text: str) -> Iterator[tuple[int, str]]:
+    """Yields the visible characters after any leading slashes, with the positions of their ends."""
+    shown = (it for it in enumerate(text, 1) if it[1] != " " and not INVISIBLE.match(it[1]))
+    return dropwhile(lambda it: it[1] == "/", shown)
+
+
+def looks_private(key: bytes) -> bool:
+    """Returns whether `key` begins with `_private/` or with a near miss of it."""
+    letters = (it for _, it in visible(text_of(key)) if it != "_")
+    return "".join(islice(letters, len(PRIVATE_LETTERS))).lower() == PRIVATE_LETTERS
+
+
+def matches(spaces: Spaces, key: bytes) -> Iterator[Match]:
+    """Yields the spaces of any kind that `key` nearly matches."""
+    text = text_of(key)
+    # The usual spellings have no bound on pages, so that no flood of spaces can hide them.
+    usual = "".join(it for _, it in visible(text))
+    if looks_private(key):
+        usual = f"_{PRIVATE_LETTERS}{usual.partition('/')[2]}"
+    spaces.covering(usual.encode())
+    spaces.covering(usual.lower().encode())
+
+    letters = [it for it in visible(text) if it[1] != "_"]
+    pages_left = 0 if spaces.is_scoped else PAGES_MAX
+    # A branch is the beginning of a possible prefix, the number of the key's letters that it stands
+    # for, and the other characters at its end. The most likely branch comes last.
+    branches = [(b"", 0, b"")]
+    while branches:
+        start, matched, skipped = branches.pop()
+        if pages_left and not spaces.part(start):
+            pages_left -= 1
+            spaces.read(start)
+        if space := spaces.known.get(start):
+            # The prefix `p_` must not match every key that begins with `p`.
+            typed = text[: letters[matched - 1][0]].encode() + skipped if matched else None
+            if typed and key.startswith(typed) and not key.startswith(start):
+                yield Match(space, typed)
+        elif spaces.continues(start):
+            if len(skipped) < SKIPPED_MAX:
+                fillers = (b" ", b"_") if matched else (b"/", b" ", b"_")
+                branches += [(start + it, matched, skipped + it) for it in fillers]
+            for _, letter in letters[matched : matched + 1]:
+                others = (it for it in (letter.upper(), letter.lower()) if it != letter)
+                branches += [(start + it.encode(), matched + 1, b"") for it in (*others, letter)]

@@ -1,0 +1,138 @@
+"""Finds the space that contains a key, without reading the whole list of spaces.
+
+One member can create thousands of spaces. The client therefore reads short pages of the sorted
+list, and skips every part that cannot have a prefix of the key.
+
+Invariants:
+- The number of requests for a key is bounded by its length, whatever the number of spaces.
+- A request has at most the key's first segment, or one byte more than the key shares with some
+  space's prefix. It therefore never contains a hidden name.
+"""
+
+import time
+from typing import NamedTuple, TypeVar
+
+from .agreement import Question, agreed
+from .encoding import decode
+from .errors import AccessError, Unreachable
+from .interface import ClientInterface
+from .member import Member
+from .records import Query
+
+T = TypeVar("T")
+
+PAGE_SPACES = 16
+"""The size of a page. It is small because the proof of one space can have several KiB."""
+NARROW_PAGES_MAX = 16
+"""For a narrow token, a member reads past all the spaces that the token may not see, so requests
+name a prefix. After this many, it is cheaper to ask without one."""
+
+
+class Found(NamedTuple):
+    """What a writer needs to know about a space."""
+
+    prefix: bytes
+    mode: str
+    forgettable: bool
+
+
+class Part(NamedTuple):
+    """A part of the list that has been read."""
+
+    prefix: bytes
+    start: bytes
+    until: bytes | None
+
+    def has(self, start: bytes) -> bool:
+        is_below = self.until is None or start < self.until
+        return start.startswith(self.prefix) and self.start <= start and is_below
+
+
+def resume(key: bytes, until: object) -> bytes | None:
+    """Returns where the search for the space of `key` continues after a page that ends there."""
+    if not isinstance(until, bytes) or until > key:
+        return None
+    return next(key[:length] for length in range(len(key) + 1) if key[:length] >= until)
+
+
+class Spaces:
+    """The spaces that one call has read. With a narrow token, only forgettable ones are found."""
+
+    def __init__(self, client: ClientInterface) -> None:
+        self._client = client
+        self._parts: list[Part] = []
+        self.is_scoped = client._is_scoped
+        self.known: dict[bytes, Found] = {}
+
+    def covering(self, key: bytes) -> Found | None:
+        """Returns the space that contains `key`."""
+        if not self._parts and not self.is_scoped:
+            try:
+                self.read(b"")
+            except AccessError as error:
+                if error.code != "proof_withheld":
+                    raise
+                self.is_scoped = True
+        start: bytes | None = key[: key.find(b"/") + 1 or None] if self._is_narrow() else key[:1]
+        while start:
+            if not self.part(start):
+                self.read(start)
+            if found := next((it for it in self.known.values() if key.startswith(it.prefix)), None):
+                return found
+            part = self.part(start)
+            start = resume(key, part and part.until)
+        return None
+
+    def part(self, start: bytes) -> Part | None:
+        return next((it for it in self._parts if it.has(start)), None)
+
+    def continues(self, start: bytes) -> bool:
+        """Returns whether a space that has been read, or the page after it, begins with `start`."""
+        part = self.part(start)
+        return any(it and it.startswith(start) for it in (*self.known, part and part.until))
+
+    def read(self, start: bytes) -> None:
+        """Reads the page that begins at `start`."""
+        prefix = start if self._is_narrow() else b""
+        if self.is_scoped:
+            spaces, until = self.agreed(forgettable_page(prefix, start))
+        else:
+            page = self._client.page(Query("spaces", b"", start, PAGE_SPACES))
+            spaces = [Found(it.prefix, it.mode, it.forgettable) for it in page.items]
+            until = page.next if isinstance(page.next, bytes) else None
+        self.known |= {it.prefix: it for it in spaces}
+        self._parts.append(Part(prefix, start, until))
+
+    def agreed(self, question: Question[T]) -> T:
+        members = self._client._members
+        needed = members.convincing(self._client.genesis.seats)
+        return agreed(members, needed, self._client._seen, question)[0]
+
+    def _is_narrow(self) -> bool:
+        return self.is_scoped and len(self._parts) < NARROW_PAGES_MAX
+
+
+def forgettable_page(prefix: bytes, start: bytes) -> Question[tuple[list[Found], bytes | None]]:
+    """Asks for a page of the forgettable spaces that overlap `prefix`, and the start of the next.
+
+    Other spaces are left out, because members list different ones for tokens of different scopes.
+    """
+
+    def ask(member: Member, seconds: float) -> tuple[tuple[list[Found], bytes | None], int]:
+        path = f"/v1/spaces?encoding=hex&limit=1000&prefix={prefix.hex()}&from="
+        deadline = time.monotonic() + seconds
+        spaces: list[Found] = []
+        page = first = member.ask(path + start.hex(), seconds)
+        while True:
+            for space in (it for it in page["spaces"] if it["forgettable"]):
+                found = Found(decode(space["prefix"], space["encoding"]), space["mode"], True)
+                if len(spaces) == PAGE_SPACES:
+                    return (spaces, found.prefix), first["height"]
+                spaces.append(found)
+            if page["next"] is None:
+                return (spaces, None), first["height"]
+            if time.monotonic() > deadline:
+                raise Unreachable("the list of spaces is too long or too slow")
+            page = member.ask(path + decode(page["next"], page["next_encoding"]).hex(), seconds)
+
+    return ask

@@ -1,0 +1,261 @@
+//! The rules that an operation must satisfy before it is signed. `docs/use/safeguards.md` explains
+//! them to users, and the Python and JavaScript clients have the same ones.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use bytes::Bytes;
+use consortium_api::Problem;
+use consortium_application::kv;
+use consortium_application::records::wanted::plain_keys;
+use consortium_application::records::{Condition, Operation, digest_in};
+use consortium_confidential::{Header, Names};
+use tokio::time::Instant;
+
+use super::near_miss::{Match, NEAR_MISS_CODE, looks_private, matches};
+use super::source::Ledger;
+use super::spaces::{Space, Spaces};
+use super::{Check, quoted};
+use crate::confidential::is_private;
+use crate::{AskError, ForgettableSpace, Shared};
+
+/// How long a client expects a space that it has asked for. Evicting the keys under a prefix can
+/// take many blocks, and no query shows that it is in progress.
+const CREATION_AGE: Duration = Duration::from_secs(600);
+/// The number of expected spaces above which the oldest is no longer expected.
+const CREATIONS_MAX: usize = 256;
+/// The number of hex digits that the ledger stores in place of a hidden name.
+const TAG_DIGITS: usize = 64;
+
+/// The forgettable spaces that this client has asked for, but has not seen yet, newest first.
+#[derive(Default)]
+pub(super) struct Creations(VecDeque<(Bytes, Instant)>);
+
+impl Creations {
+    /// Returns whether `operation` has a plain value for one of the spaces.
+    pub(super) fn concerns(&mut self, operation: &[u8]) -> bool {
+        while self
+            .0
+            .back()
+            .is_some_and(|it| it.1.elapsed() > CREATION_AGE)
+        {
+            self.0.pop_back();
+        }
+        !self.0.is_empty() && plain_keys(operation).iter().any(|it| self.covers(it))
+    }
+
+    fn covers(&self, key: &[u8]) -> bool {
+        self.0.iter().any(|(prefix, _)| key.starts_with(prefix))
+    }
+
+    fn remove(&mut self, key: &[u8]) {
+        self.0.retain(|(prefix, _)| !key.starts_with(prefix));
+    }
+}
+
+/// Returns the prefix of the forgettable space that `operation` creates, in whichever way.
+pub fn new_forgettable_space(operation: &Operation) -> Option<&Bytes> {
+    if let Operation::CreateSpace(prefix, rules) | Operation::ClaimSpace(prefix, rules) = operation
+    {
+        rules.is_forgettable.then_some(prefix)
+    } else if let Operation::CreateSpaceWith(new) = operation {
+        new.rules.is_forgettable.then_some(&new.prefix)
+    } else {
+        None
+    }
+}
+
+/// A key of an operation, with the value that it is set to or compared with.
+type Step<'a> = (&'a [u8], Option<&'a [u8]>);
+
+fn steps<'a>(operation: &'a [u8], decoded: Option<&'a Operation>) -> Vec<Step<'a>> {
+    if let Some(all) = decoded.and_then(Operation::transaction) {
+        let conditions = all.conditions.iter().map(|(key, it)| match it {
+            Condition::Value(value) => (&key[..], Some(&value[..])),
+            Condition::Absent | Condition::Version(_) | _ => (&key[..], None),
+        });
+        let changes = all
+            .changes
+            .iter()
+            .map(|(key, it)| (&key[..], it.as_deref()));
+        return conditions.chain(changes).collect();
+    }
+    match kv::Operation::from_bytes(operation) {
+        Ok(kv::Operation::Put { key, value }) => vec![(key, Some(value))],
+        Ok(kv::Operation::CompareAndSet { key, old, new }) => {
+            let values = old.into_iter().chain([new]);
+            values.map(|value| (key, Some(value))).collect()
+        }
+        Ok(kv::Operation::Get { key } | kv::Operation::Delete { key }) => vec![(key, None)],
+        Ok(kv::Operation::Raw { .. }) | Err(_) => Vec::new(),
+    }
+}
+
+/// Checks one operation.
+pub(super) struct Checker<'a> {
+    pub(super) shared: &'a Shared,
+    pub(super) check: Check,
+    pub(super) spaces: &'a mut Spaces<Ledger>,
+    pub(super) creations: &'a mut Creations,
+}
+
+impl Checker<'_> {
+    /// Fails if `operation` must not be signed, and otherwise returns the forgettable spaces for
+    /// which it has plain values.
+    pub(super) async fn operation(
+        mut self,
+        operation: &[u8],
+    ) -> Result<Vec<ForgettableSpace>, AskError> {
+        let decoded = Operation::from_bytes(operation).ok();
+        // An acceptance repeats keys that its proposal has already published.
+        let is_published = matches!(decoded, Some(Operation::Accept(..)));
+        let mut forgettable = BTreeMap::new();
+        for (key, value) in steps(operation, decoded.as_ref()) {
+            let is_plain = value.is_some_and(|it| self.stays_plain(key, it));
+            let names_key = !is_private(key) || !self.check.will_be_sealed && value.is_none();
+            if !(is_plain || names_key && looks_private(key)) {
+                continue;
+            }
+            let space = self.spaces.covering(key).await?;
+            if !is_published {
+                self.near_miss(key, space.as_ref()).await?;
+                if names_key && is_private(key) {
+                    self.private_key(key, space.as_ref()).await?;
+                }
+            }
+            match space {
+                Some(space) if is_plain => {
+                    self.creations.remove(key);
+                    if space.is_forgettable {
+                        forgettable.insert(space.prefix, space.is_once);
+                    }
+                }
+                None if is_plain && self.creations.covers(key) => return Err(not_created(key)),
+                Some(_) | None => {}
+            }
+        }
+        if let Some(decoded) = &decoded {
+            Box::pin(self.space_operation(decoded)).await?;
+            Box::pin(self.agreement(decoded)).await?;
+        }
+        let space = |(prefix, is_once)| ForgettableSpace { prefix, is_once };
+        Ok(forgettable.into_iter().map(space).collect())
+    }
+
+    fn stays_plain(&self, key: &[u8], value: &[u8]) -> bool {
+        // Before format 3, a forgettable space can lie under `_private/`.
+        let may_be_ordinary =
+            || self.spaces.source.has_older_data() && Header::read(value).is_err();
+        digest_in(value).is_none() && (!is_private(key) || may_be_ordinary())
+    }
+
+    /// Checks the operations that name a key or a prefix outside a transaction.
+    async fn space_operation(&mut self, operation: &Operation) -> Result<(), AskError> {
+        if let Some(prefix) = new_forgettable_space(operation) {
+            let creations = &mut self.creations.0;
+            creations.push_front((prefix.clone(), Instant::now()));
+            creations.truncate(CREATIONS_MAX);
+        } else if let Operation::RemoveSpace(prefix) = operation {
+            self.creations.remove(prefix);
+        }
+        if operation.transaction().is_some() {
+            return Ok(());
+        }
+        let Some(key) = operation.keys().pop().filter(|key| looks_private(key)) else {
+            return Ok(());
+        };
+        let space = self.spaces.covering(&key).await?;
+        if matches!(operation, Operation::Forget(_)) {
+            self.near_miss(&key, space.as_ref()).await?;
+            if is_private(&key) && !space.is_some_and(|it| it.is_forgettable) {
+                let what = format!("{} is not in a forgettable space", quoted(&key));
+                let help = "confidential values cannot be erased, but you can delete the key";
+                return Err(refusal("no_space", &what, help));
+            }
+        } else if space.as_ref().is_some_and(|it| it.prefix != key) {
+            self.private_key(&key, space.as_ref()).await?;
+        }
+        Ok(())
+    }
+
+    /// Fails if a key under `_private/` may end with a hidden name.
+    async fn private_key(&mut self, key: &[u8], space: Option<&Space>) -> Result<(), AskError> {
+        let (may_be_hidden, name) = match space {
+            Some(space) => (
+                self.spaces.source.names(space).await? == Some(Names::Hidden),
+                &key[space.prefix.len()..],
+            ),
+            // The prefix is mistyped, or its space has been removed.
+            None => (
+                !self.spaces.source.has_older_data(),
+                &key[key.len().saturating_sub(TAG_DIGITS)..],
+            ),
+        };
+        let is_digit = |byte: &u8| matches!(byte, b'0'..=b'9' | b'a'..=b'f');
+        if !may_be_hidden || name.len() == TAG_DIGITS && name.iter().all(is_digit) {
+            return Ok(());
+        }
+        let what = format!("{} may contain a hidden name", quoted(key));
+        let help = "name a space by its exact prefix. In a program, pass keys through a Keyring";
+        Err(refusal("hidden_name", &what, help))
+    }
+
+    /// Fails if `key`, which lies in `own`, nearly matches a confidential or forgettable space.
+    async fn near_miss(&mut self, key: &[u8], own: Option<&Space>) -> Result<(), AskError> {
+        // Any member could create the space `/_private/` to collect mistyped secrets, so a key that
+        // looks private is not excused by having a space.
+        let is_at_home = own.is_some() && (is_private(key) || !looks_private(key));
+        if is_at_home || self.check.allows_near_misses {
+            return Ok(());
+        }
+        for found in matches(self.spaces, key).await? {
+            let space = &found.space;
+            let kind = if space.is_forgettable && own.is_none() {
+                "forgettable"
+            } else if self.spaces.source.names(space).await?.is_some() {
+                "confidential"
+            } else {
+                continue;
+            };
+            let near = format!("nearly matches the {kind} space {}", quoted(&space.prefix));
+            let typed = &key[..found.typed_bytes];
+            if space.is_forgettable && self.is_in_use(key, &found).await? {
+                let typed = quoted(typed);
+                let warning = format!("{typed} {near}, but values under {typed} cannot be erased");
+                self.shared.warn(&warning);
+                continue;
+            }
+            let meant = quoted(&found.corrected(key));
+            let what = format!("the key {} {near} (did you mean {meant}?)", quoted(key));
+            let help = "correct the key, or use Client::allowing_near_misses if you mean it";
+            return Err(refusal(NEAR_MISS_CODE, &what, help));
+        }
+        Ok(())
+    }
+
+    /// Returns whether the owner of the space could not have taken the prefix as typed. It
+    /// must not be able to block that prefix with a look-alike either.
+    async fn is_in_use(&mut self, key: &[u8], found: &Match) -> Result<bool, AskError> {
+        let (ledger, typed) = (&mut self.spaces.source, &key[..found.typed_bytes]);
+        let is_slash = |byte: &u8| *byte == b'/';
+        let name = key.split(is_slash).next().unwrap_or_default();
+        let is_foreign = found.space.prefix.split(is_slash).next() != Some(name);
+        Ok(ledger.has_entries(typed).await?
+            || ledger.has_spaces(typed).await?
+            || is_foreign && ledger.is_member(name).await?)
+    }
+}
+
+fn not_created(key: &[u8]) -> AskError {
+    let what = format!(
+        "the forgettable space for {} does not exist yet",
+        quoted(key)
+    );
+    let help = "check that its creation succeeded, and wait until the space is listed";
+    refusal("no_space", &what, help)
+}
+
+fn refusal(code: &'static str, what: &str, help: &'static str) -> AskError {
+    let message = format!("{what}, so nothing was sent");
+    AskError::Problem(Problem::new(422, code, message, help))
+}

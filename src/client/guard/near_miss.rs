@@ -1,0 +1,128 @@
+//! Finds the spaces that a key misses only by letter case, leading slashes, underscores, white
+//! space or invisible characters.
+//!
+//! The sorted list of spaces is searched like a trie. Each step appends one spelling of the key's
+//! next letter, and a branch ends when no prefix begins in that way.
+
+use bytes::Bytes;
+
+use super::spaces::{Source, Space, Spaces};
+use crate::AskError;
+use crate::invisible::is_invisible;
+
+/// The code of the error for a key that nearly matches a confidential or forgettable space.
+pub const NEAR_MISS_CODE: &str = "near_miss";
+/// The most pages that are read for the unusual spellings of one key.
+const PAGES_MAX: usize = 4;
+/// The most consecutive characters of a prefix that a key may lack. Without a bound, a prefix of a
+/// thousand underscores would be searched for every key.
+const SKIPPED_MAX: usize = 2;
+const PRIVATE_LETTERS: &str = "private/";
+
+/// A space whose prefix looks like the first `typed_bytes` bytes of a key.
+pub(super) struct Match {
+    pub(super) space: Space,
+    pub(super) typed_bytes: usize,
+}
+
+impl Match {
+    pub(super) fn corrected(&self, key: &[u8]) -> Bytes {
+        let rest = &key[self.typed_bytes..];
+        [&self.space.prefix, rest].concat().into()
+    }
+}
+
+/// The beginning of a possible prefix, which stands for `matched` letters of the key and ends with
+/// `skipped` other characters.
+#[derive(Default)]
+struct Branch {
+    start: String,
+    matched: usize,
+    skipped: usize,
+}
+
+/// Returns the visible characters of `key` after any leading slashes, with their offsets.
+fn visible(key: &[u8]) -> impl Iterator<Item = (usize, char)> {
+    let text = key.utf8_chunks().next().map_or("", |chunk| chunk.valid());
+    let shown = text.char_indices();
+    let shown = shown.filter(|(_, it)| *it != ' ' && !is_invisible(*it));
+    shown.skip_while(|(_, it)| *it == '/')
+}
+
+fn letters(key: &[u8]) -> impl Iterator<Item = (usize, char)> {
+    visible(key).filter(|(_, it)| *it != '_')
+}
+
+/// Returns whether `key` begins with `_private/` or with a near miss of it.
+pub(super) fn looks_private(key: &[u8]) -> bool {
+    let start = letters(key).take(PRIVATE_LETTERS.len());
+    let start = start.map(|(_, it)| it.to_ascii_lowercase());
+    start.eq(PRIVATE_LETTERS.chars())
+}
+
+/// Returns the spaces of any kind that `key` nearly matches.
+pub(super) async fn matches<S: Source>(
+    spaces: &mut Spaces<S>,
+    key: &[u8],
+) -> Result<Vec<Match>, AskError> {
+    // The usual spellings have no bound on pages, so that no flood of spaces can hide them.
+    let mut usual = String::from_iter(visible(key).map(|(_, it)| it));
+    if let Some((_, rest)) = usual.split_once('/').filter(|_| looks_private(key)) {
+        usual = format!("_{PRIVATE_LETTERS}{rest}");
+    }
+    spaces.covering(usual.as_bytes()).await?;
+    spaces.covering(usual.to_lowercase().as_bytes()).await?;
+
+    let letters = Vec::from_iter(letters(key));
+    let mut pages_left = if spaces.is_scoped() { 0 } else { PAGES_MAX };
+    let (mut branches, mut found) = (vec![Branch::default()], Vec::new());
+    while let Some(branch) = branches.pop() {
+        let start = branch.start.as_bytes();
+        if pages_left > 0 && !spaces.has_read(start) {
+            pages_left -= 1;
+            spaces.read(start).await?;
+        }
+        if let Some(space) = spaces.at(start) {
+            let Some((offset, last)) = letters[..branch.matched].last() else {
+                continue;
+            };
+            // The prefix `p_` must not match every key that begins with `p`.
+            let (end, tail) = (offset + last.len_utf8(), start.len() - branch.skipped);
+            if key[end..].starts_with(&start[tail..]) && !key.starts_with(start) {
+                let (space, typed_bytes) = (space.clone(), end + branch.skipped);
+                found.push(Match { space, typed_bytes });
+            }
+        } else if spaces.continues(start) {
+            branch.grow(letters.get(branch.matched).map(|it| it.1), &mut branches);
+        }
+    }
+    Ok(found)
+}
+
+impl Branch {
+    /// Adds the branches that are one character longer. The most likely one comes last.
+    fn grow(&self, letter: Option<char>, branches: &mut Vec<Self>) {
+        let mut add = |more: &str, matched, skipped| {
+            branches.push(Self {
+                start: [&self.start, more].concat(),
+                matched,
+                skipped,
+            });
+        };
+        if self.skipped < SKIPPED_MAX {
+            let slash = (self.matched == 0).then_some("/");
+            for filler in slash.into_iter().chain([" ", "_"]) {
+                add(filler, self.matched, self.skipped + 1);
+            }
+        }
+        let Some(letter) = letter.map(String::from) else {
+            return;
+        };
+        for other in [letter.to_uppercase(), letter.to_lowercase()] {
+            if other != letter {
+                add(&other, self.matched + 1, 0);
+            }
+        }
+        add(&letter, self.matched + 1, 0);
+    }
+}

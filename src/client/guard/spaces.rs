@@ -1,0 +1,161 @@
+//! Finds the space that contains a key, without reading the whole list of spaces.
+//!
+//! One member can create thousands of spaces. The client therefore reads short pages of the sorted
+//! list, and skips every part that cannot have a prefix of the key. On most ledgers, the first page
+//! is the whole list.
+//!
+//! Invariants:
+//! - The number of requests for a key is bounded by its length, whatever the number of spaces.
+//! - A request has at most the key's first segment, or one byte more than the key shares with some
+//!   space's prefix. It therefore never contains a hidden name.
+
+use std::collections::BTreeMap;
+use std::ops::Bound::{Included, Unbounded};
+
+use bytes::Bytes;
+
+use crate::AskError;
+
+/// The size of a page. It is small because the proof of one space can have several KiB.
+pub(crate) const PAGE_SPACES: u16 = 16;
+/// For a narrow token, a member reads past all the spaces that the token may not see, so requests
+/// name a prefix. After this many, it is cheaper to ask without one.
+const NARROW_PAGES_MAX: usize = 16;
+
+/// What the check needs to know about a space.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Space {
+    pub(super) prefix: Bytes,
+    pub(super) is_forgettable: bool,
+    pub(super) is_once: bool,
+}
+
+/// One page of the list of spaces.
+#[derive(Default, PartialEq, Eq)]
+pub(super) struct Listed {
+    pub(super) spaces: Vec<Space>,
+    pub(super) next: Option<Bytes>,
+}
+
+/// Reads pages of the list of spaces.
+pub(super) trait Source {
+    /// Returns the page that starts at `from`, with a proof.
+    async fn proved(&mut self, from: Bytes) -> Result<Listed, AskError>;
+
+    /// Returns a page of the forgettable spaces that overlap `prefix`, without a proof.
+    async fn agreed(&mut self, prefix: Bytes, from: Bytes) -> Result<Listed, AskError>;
+}
+
+/// A part of the list that has been read.
+struct Part {
+    prefix: Bytes,
+    from: Bytes,
+    until: Option<Bytes>,
+}
+
+/// The spaces that have been read so far.
+pub(super) struct Spaces<S> {
+    pub(super) source: S,
+    known: BTreeMap<Bytes, Space>,
+    parts: Vec<Part>,
+    is_scoped: bool,
+}
+
+impl<S: Source> Spaces<S> {
+    pub(super) fn new(source: S) -> Self {
+        Self {
+            source,
+            known: BTreeMap::new(),
+            parts: Vec::new(),
+            is_scoped: false,
+        }
+    }
+
+    /// Returns whether the members withhold proofs, so that only forgettable spaces are found.
+    pub(super) fn is_scoped(&self) -> bool {
+        self.is_scoped
+    }
+
+    /// Returns the space that contains `key`.
+    pub(super) async fn covering(&mut self, key: &[u8]) -> Result<Option<Space>, AskError> {
+        if self.parts.is_empty() && !self.is_scoped {
+            match self.read(&[]).await {
+                Err(error) if error.is_proof_withheld() => self.is_scoped = true,
+                read => read?,
+            }
+        }
+        let mut next = if self.is_narrow() {
+            key.split_inclusive(|byte| *byte == b'/').next()
+        } else {
+            key.get(..1)
+        };
+        while let Some(start) = next {
+            if !self.has_read(start) {
+                self.read(start).await?;
+            }
+            let mut below = self.known.range::<[u8], _>((Unbounded, Included(key)));
+            if let Some((_, space)) = below.next_back().filter(|it| key.starts_with(it.0)) {
+                return Ok(Some(space.clone()));
+            }
+            let until = self.part(start).and_then(|part| part.until.as_ref());
+            next = until.and_then(|until| resume(key, until));
+        }
+        Ok(None)
+    }
+
+    /// Returns the space with exactly this prefix, if it has been read.
+    pub(super) fn at(&self, prefix: &[u8]) -> Option<&Space> {
+        self.known.get(prefix)
+    }
+
+    /// Returns whether a space that has been read, or the page after it, begins with `start`.
+    pub(super) fn continues(&self, start: &[u8]) -> bool {
+        let mut above = self.known.range::<[u8], _>((Included(start), Unbounded));
+        let until = self.part(start).and_then(|part| part.until.as_ref());
+        let mut next = above.next().map(|it| it.0).into_iter().chain(until);
+        next.any(|prefix| prefix.starts_with(start))
+    }
+
+    pub(super) fn has_read(&self, start: &[u8]) -> bool {
+        self.part(start).is_some()
+    }
+
+    /// Reads the page that begins at `start`.
+    pub(super) async fn read(&mut self, start: &[u8]) -> Result<(), AskError> {
+        let from = Bytes::copy_from_slice(start);
+        let prefix = from.slice(..if self.is_narrow() { from.len() } else { 0 });
+        // The boxes keep the future of a check small, because most checks need no request.
+        let page = if self.is_scoped {
+            Box::pin(self.source.agreed(prefix.clone(), from.clone())).await?
+        } else {
+            Box::pin(self.source.proved(from.clone())).await?
+        };
+        let spaces = page.spaces.into_iter();
+        self.known.extend(spaces.map(|it| (it.prefix.clone(), it)));
+        self.parts.push(Part {
+            prefix,
+            from,
+            until: page.next,
+        });
+        Ok(())
+    }
+
+    fn is_narrow(&self) -> bool {
+        self.is_scoped && self.parts.len() < NARROW_PAGES_MAX
+    }
+
+    fn part(&self, start: &[u8]) -> Option<&Part> {
+        self.parts.iter().find(|part| {
+            start.starts_with(&part.prefix)
+                && part.from <= start
+                && part.until.as_ref().is_none_or(|until| *until > start)
+        })
+    }
+}
+
+/// Returns the shortest prefix of `key` that is not below `next`. The search for the key's space
+/// continues there after a page that ends before `next`.
+pub(crate) fn resume<'a>(key: &'a [u8], next: &[u8]) -> Option<&'a [u8]> {
+    let shared = key.iter().zip(next).take_while(|(a, b)| a == b).count();
+    (next <= key).then(|| &key[..next.len().min(shared + 1)])
+}
