@@ -19,13 +19,16 @@ from datetime import datetime
 from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "clients" / "python"))
-from consortium import Genesis, ProofError, Result
+from consortium import Disclosed, Genesis, ProofError, Result
 from consortium.encoding import parse_json
+from consortium.proof_file import DISCLOSURE
 
 
 def main(genesis_file: str, proof_file: str) -> None:
     try:
-        shown = Genesis.load(genesis_file).check(parse_json(Path(proof_file).read_bytes()))
+        genesis, proof = Genesis.load(genesis_file), parse_json(Path(proof_file).read_bytes())
+        is_disclosure = isinstance(proof, dict) and proof.get("proof") == DISCLOSURE
+        shown = genesis.check_disclosure(proof) if is_disclosure else genesis.check(proof)
     except (ProofError, ValueError) as error:
         print(f"refused: {error}", file=sys.stderr)
         sys.exit(4)
@@ -35,8 +38,12 @@ def main(genesis_file: str, proof_file: str) -> None:
             return value.isoformat(timespec="microseconds").replace("+00:00", "Z")
         return value.hex() if isinstance(shown, Result) else value.decode(errors="replace")
 
-    told = dataclasses.asdict(shown)
-    del told["proof"]
+    def without_proofs(fields: list[tuple[str, object]]) -> dict[str, object]:
+        return {name: value for name, value in fields if name not in ("proof", "file")}
+
+    told = dataclasses.asdict(shown, dict_factory=without_proofs)
+    if isinstance(shown, Disclosed):
+        told["name_claimed"] = shown.is_name_claimed
     print(json.dumps(told, indent=2, default=written))
 
 

@@ -75,7 +75,7 @@ export function answerFormat3(walk, page, now) {
       return null;
     case "confidential": {
       const succeeded = walk.get(bytes("m"));
-      page.succeeded = succeeded && timeOf(new Reader(succeeded).uint(64));
+      page.succeeded = succeeded && timeOf(new Reader(succeeded).wide());
       page.confidential = findConfidential(walk, query.key);
       page.grants = [];
       if (!page.confidential || !query.reader) return null;
@@ -222,7 +222,7 @@ function paid(body, read) {
 
 /** @param {Reader} reader @returns {Stamp} */
 function readStamp(reader) {
-  const [height, time] = [reader.uint(64), timeOf(reader.uint(64))];
+  const [height, time] = [reader.uint(64), timeOf(reader.wide())];
   return { height, time, client: reader.digest(), signer: reader.text(8) || null };
 }
 
@@ -259,7 +259,7 @@ export const readConfidential = (prefix, body) =>
     origin: reader.digest(),
     hidesNames: format3.readHidesNames(reader),
     id: reader.digest(),
-    created: timeOf(reader.uint(64)),
+    created: timeOf(reader.wide()),
     isRemoved: reader.flag(),
     revision: reader.uint(32),
     epoch: reader.uint(32),
@@ -273,7 +273,7 @@ export const readConfidential = (prefix, body) =>
 export const readAgreement = (id, body, now) =>
   paid(body, (reader) => {
     const stamp = () => (reader.flag() ? readStamp(reader) : null);
-    const [proposer, deadline] = [readStamp(reader), timeOf(reader.uint(64))];
+    const [proposer, deadline] = [readStamp(reader), timeOf(reader.wide())];
     const recorded = STATES[reader.uint(8)];
     need(recorded, "an agreement has an unknown state");
     // The ledger may record an expiry some blocks after the deadline.

@@ -9,6 +9,8 @@ import { need, printable } from "./errors.js";
 
 const ENCODER = new TextEncoder();
 const DECODER = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
+/** The end of the year 9999 in microseconds. Members write every later time as this one. */
+const LAST_US = 253402300799999999n;
 const DIGITS = Array.from({ length: 256 }, (_, byte) => byte.toString(16).padStart(2, "0"));
 
 /** The bytes of `data`. @param {Data} data @returns {Uint8Array} */
@@ -98,6 +100,13 @@ export function part(data, bits = 32) {
   return join([uint(bits, all.length), all]);
 }
 
+/** Returns a number if that is exact, and otherwise the bigint. @type {(big: bigint) => any} */
+export const narrow = (big) => (Number.isSafeInteger(Number(big)) ? Number(big) : big);
+
+/** Returns whether `parseExactly` gives `value` for a number beyond 2^53. @param {unknown} value */
+export const isWide = (value) =>
+  typeof value === "string" && /^[1-9]\d{15,19}$/.test(value) && Number(value) >= 2 ** 53;
+
 /** Reads an encoding from the front; whatever is wrong with it is a `ProofError`. */
 export class Reader {
   /** @param {Uint8Array} data */
@@ -116,6 +125,11 @@ export class Reader {
   /** A number that needs all of its 64 bits. */
   big() {
     return littleEndian(this.take(8));
+  }
+
+  /** Reads 64 bits that may exceed 2^53, such as a time. See `narrow`. */
+  wide() {
+    return narrow(this.big());
   }
 
   /** @param {number} bits */
@@ -187,9 +201,13 @@ export function parseExactly(json) {
   }
 }
 
-/** `2026-12-25T18:14:27.000000Z`, as members write times. @param {number} microseconds */
+/**
+ * `2026-12-25T18:14:27.000000Z`, as members write times.
+ * @param {number | bigint | string} microseconds
+ */
 export function timeOf(microseconds) {
-  const fraction = microseconds % 1e6;
-  const second = new Date((microseconds - fraction) / 1000).toISOString().slice(0, 19);
+  const time = BigInt(microseconds) < LAST_US ? BigInt(microseconds) : LAST_US;
+  const fraction = time % 1000000n;
+  const second = new Date(Number(time / 1000n)).toISOString().slice(0, 19);
   return `${second}.${String(fraction).padStart(6, "0")}Z`;
 }

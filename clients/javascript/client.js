@@ -24,6 +24,7 @@ import { isBare } from "./credentials.js";
 import { isEnvelope } from "./disclosure.js";
 import { LedgerError, need, printable } from "./errors.js";
 import { follow } from "./events.js";
+import { throwWithKey } from "./failed-key.js";
 import { feed } from "./feed.js";
 import { deriveSalt, fetchValue, handOver } from "./forgettable.js";
 import * as format3 from "./format3.js";
@@ -196,7 +197,8 @@ export class Client {
    */
   async transact(transaction, once, ...surplus) {
     checkCall("transact(transaction", ["id"], once, surplus);
-    return this.#sealer.submit(operations.transact(transaction), once);
+    const plain = operations.transact(transaction);
+    return this.#sealer.submit(plain, once).catch((it) => throwWithKey(this.#members, plain, it));
   }
 
   /**

@@ -1,13 +1,15 @@
 // What is thrown, beside the `TypeError` and `RangeError` of a wrong argument.
 
+import { INVISIBLE } from "./invisible.js";
+
 /**
- * Returns `text` with line breaks, terminal escapes and bidirectional controls written as `\u{…}`,
+ * Returns `text` with line breaks, terminal escapes and invisible characters written as `\u{…}`,
  * so that text from other people cannot forge or reorder what a terminal shows.
  * @param {unknown} text
  */
 export function printable(text) {
   const escape = (/** @type {string} */ it) => `\\u{${it.codePointAt(0)?.toString(16)}}`;
-  return String(text).replace(/[\p{Cc}\p{Bidi_Control}\p{Zl}\p{Zp}]/gu, escape);
+  return String(text).replace(INVISIBLE, escape);
 }
 
 /** A proof, or a genesis document, is not what it says it is. Whoever gave it is at fault. */
@@ -30,6 +32,8 @@ export class LedgerError extends Error {
   proved;
   /** The message of the business rule that rejected it. @type {string | undefined} */
   rule;
+  /** The key at which a transaction or an agreement failed. @type {Uint8Array | undefined} */
+  key;
   /** The HTTP status, where a member refused. @type {number | undefined} */
   status;
   /** How long that member wants to be left alone. */

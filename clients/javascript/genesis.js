@@ -3,7 +3,7 @@
 // Source: docs/reference/formats.md, "Names" and "Proposals and headers".
 // Holds: every field of a document that is read here is under its digest.
 
-import { bytes, hex, join, parseExactly, part, uint, unhex } from "./bytes.js";
+import { bytes, hex, isWide, join, parseExactly, part, uint, unhex } from "./bytes.js";
 import { need } from "./errors.js";
 import { hash, sha256 } from "./hashes.js";
 
@@ -127,12 +127,13 @@ function fieldsOf(document, given) {
 export function headerDigest(header) {
   const digest = (/** @type {string} */ digits) => unhex(digits, 32);
   const link = (/** @type {Link} */ to) => join([uint(64, to.height), digest(to.digest)]);
+  const time = isWide(header.timestamp_us) ? BigInt(header.timestamp_us) : header.timestamp_us;
   const fields = [
     [uint(8, header.version), digest(header.chain), uint(64, header.height), uint(64, header.view)],
     [digest(header.previous), digest(header.body)],
     [uint(64, header.receipts.size), digest(header.receipts.root)],
     header.state === null ? [[0], digest(ZERO)] : [[1], digest(header.state)],
-    [uint(64, header.timestamp_us), link(header.checkpoint), link(header.reconfiguration)],
+    [uint(64, time), link(header.checkpoint), link(header.reconfiguration)],
   ];
   return hex(hash("header", ...fields.flat()));
 }

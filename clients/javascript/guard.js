@@ -15,6 +15,7 @@ import { remember } from "./keyring.js";
 import { looksPrivate, matches } from "./near-miss.js";
 import { digestIn, readOperation } from "./operations.js";
 import { keepOutPrivateValues } from "./reservation.js";
+import { ruleWarnings } from "./rule-warnings.js";
 import { firstSegment, Spaces } from "./space-search.js";
 
 /** @import { Connection } from "./connection.js" */
@@ -83,6 +84,10 @@ export class Guard {
     } else if (prefix) {
       const space = isPrivate(prefix) && (await this.#covering(prefix));
       if (space && !same(space.prefix, prefix)) await this.#privateKey(prefix, space);
+      if (operation.rules) {
+        await this.height();
+        for (const it of await ruleWarnings(this.#ledger, operation)) this.#ledger.warn(it);
+      }
       const { creations } = this.#settings;
       if (operation.forgettable) remember(creations, hex(prefix), performance.now() + CREATION_MS);
       if (name === "remove_space") creations.delete(hex(prefix));

@@ -258,7 +258,7 @@ export interface Range {
   limit: number;
 }
 
-/** The query that a page answers. */
+/** The query that a page answers. A time or a version above 2^53 is given as a bigint. */
 export type Query =
   | { name: "record"; key: Uint8Array; at: Moment }
   | { name: "history"; key: Uint8Array; from: number | null; limit: number }
@@ -433,6 +433,8 @@ export interface DryRun {
   message: string;
   /** The message of the rule that would reject the transaction. */
   rule: string | null;
+  /** The key at which the transaction would be rejected, if one key is at fault. */
+  key?: Uint8Array;
   height: number;
 }
 
@@ -553,6 +555,8 @@ export interface ReaderChange {
 export interface ProvedDisclosure extends Proved {
   kind: "disclosure";
   key: Uint8Array;
+  /** Whether the name in `key` is hidden from the ledger, and so only the signer's claim. */
+  isNameClaimed?: boolean;
   storedKey: Uint8Array;
   value: Uint8Array;
   /** Who wrote it and when. Its `entry` has the stored key and the envelope. */
@@ -734,6 +738,8 @@ export class LedgerError extends Error {
   proved: ProvedTransaction | undefined;
   /** The message of the business rule that rejected the transaction, if `code` is `rule`. */
   rule: string | undefined;
+  /** The key at which a transaction or an agreement failed, if it could be found out. */
+  key?: Uint8Array;
   /** The HTTP status, if a member rejected the request. */
   status: number | undefined;
   /** How long that member asked the client to wait. */

@@ -180,7 +180,7 @@ export function changeSpace(prefix, change) {
   return join([
     [CHANGE_SPACE],
     keyPart(prefix),
-    optional(owner, part),
+    optional(typeof owner === "string" ? owner.replace(/, +/g, ",") : owner, part),
     writersPart(addWriters ?? []),
     writersPart(removeWriters ?? []),
     optional(mode, modePart),

@@ -5,10 +5,11 @@
 
 import { answerFormat3 } from "./answers.js";
 import { checkNoSurplus } from "./arguments.js";
-import { bytes, hex, parseExactly, Reader, same, timeOf, uint, unhex } from "./bytes.js";
+import { bytes, hex, isWide, parseExactly, Reader, same, timeOf, uint, unhex } from "./bytes.js";
 import { verifyDisclosure } from "./disclosure.js";
 import { isSigned } from "./ed25519.js";
 import { need, ProofError } from "./errors.js";
+import { isGuaranteed } from "./finality.js";
 import { headerDigest, readGenesis, statement } from "./genesis.js";
 import { hash } from "./hashes.js";
 import { codeName, hasKeys } from "./operations.js";
@@ -42,7 +43,8 @@ import { certifiers, foundingView, nextView } from "./views.js";
 /** @typedef {Proved & {kind: "page"} & import("./records.js").Answer} ProvedPage */
 /**
  * @typedef {Proved & {kind: "disclosure", key: Uint8Array, storedKey: Uint8Array, value:
- *   Uint8Array, provenance: import("./answers.js").Provenance}} ProvedDisclosure
+ *   Uint8Array, provenance: import("./answers.js").Provenance, isNameClaimed: boolean}}
+ *   ProvedDisclosure
  */
 
 const [TRANSACTION, STATE] = ["consortium transaction 1", "consortium state 1"];
@@ -56,6 +58,7 @@ const CERTIFICATES_MAX = 32;
 /** Checks the proofs of one ledger. */
 export class Verifier {
   #founding;
+  #groupEngine;
   /**
    * The view that each step made, and the block that it followed.
    * @type {Map<string, {after: string, view: View}>}
@@ -84,7 +87,8 @@ export class Verifier {
       `the genesis document is that of another ledger, with chain id ${this.genesis.chain}`,
     );
     this.#founding = foundingView(this.genesis);
-    const { version, successor_of } = parseExactly(json.replace(/^\uFEFF/, ""));
+    const { version, successor_of, parameters } = parseExactly(json.replace(/^\uFEFF/, ""));
+    this.#groupEngine = parameters?.group_engine ?? "certified";
     /** The format with which the ledger was founded. */
     this.format = Number(version);
     /** Whether the ledger may have data from before format 3, when `_private/` was not reserved. */
@@ -99,12 +103,19 @@ export class Verifier {
   check(proof, ...surplus) {
     checkNoSurplus("check(proof)", surplus);
     return refusing("the proof is malformed", () => {
-      const file = fileOf(proof);
-      const { header, certificate, views = [], ...rest } = JSON.parse(file);
+      const { file, fields } = canonical(proof);
+      const { header, certificate, views = [], ...rest } = fields;
       if (rest.proof === DISCLOSURE)
         return { ...disclosed(rest, this.check(rest.state)), proof: file };
       const certified = this.certified(header, certificate, views);
-      const { application } = this.genesis;
+      const { application, founders } = this.genesis;
+      if (rest.chance) {
+        const members = this.walk(views).members ?? founders.length;
+        need(
+          isGuaranteed(rest.chance, this.#groupEngine, members),
+          "the stated error probability is not the one that the ledger's engine guarantees",
+        );
+      }
       const shown = rest.proof === STATE ? stateIn : transactionIn;
       return { ...shown(rest, header, application), certified, proof: file };
     });
@@ -208,14 +219,17 @@ function refusing(what, read) {
 }
 
 /** The one form that a proof has as a file; a file in another is refused. @param {any} given */
-function fileOf(given) {
+function canonical(given) {
   const isFile = typeof given === "string";
   need(!isFile || given.length <= PROOF_BYTES_MAX, "the proof file is too long");
   const proof = isFile ? parseExactly(given) : given;
   const form = proof.proof === DISCLOSURE ? disclosureForm(proof) : formOf(proof);
-  const file = `${JSON.stringify(form, null, 2)}\n`;
+  const json = `${JSON.stringify(form, null, 2)}\n`;
+  const file = json.replace(/("timestamp_us": )"(\d+)"/, (quoted, field, digits) =>
+    isWide(digits) ? field + digits : quoted,
+  );
   need(!isFile || given === file, "the formatting of the file is not as the ledger writes it");
-  return file;
+  return { file, fields: JSON.parse(json) };
 }
 
 /** @type {(from: any, names: string) => any} */
@@ -224,7 +238,7 @@ const pick = (from, names) => Object.fromEntries(names.split(" ").map((it) => [i
 /** @param {any} proof */
 function disclosureForm(proof) {
   need(proof.state.proof === STATE, "the disclosure contains no proof of a state");
-  const state = formOf({ ...proof.state, chance: undefined });
+  const state = formOf({ ...proof.state, finality: undefined, chance: undefined });
   return { proof: DISCLOSURE, state, ...pick(proof, "opening name_secret name value") };
 }
 
@@ -236,7 +250,7 @@ function disclosureForm(proof) {
 export function disclosureFile(state, { opening, nameSecret, name, value }) {
   const secrets = { opening: hex(opening), name_secret: nameSecret && hex(nameSecret) };
   const content = { name: hex(name), value: hex(value) };
-  return fileOf({ proof: DISCLOSURE, state: JSON.parse(state), ...secrets, ...content });
+  return canonical({ proof: DISCLOSURE, state: parseExactly(state), ...secrets, ...content }).file;
 }
 
 /** @param {any} file @param {ReturnType<Verifier["check"]>} page What its `state` proves. */
@@ -249,13 +263,16 @@ function disclosed(file, page) {
   const place = { storedKey, signer: unhex(client) };
   const key = verifyDisclosure({ opening, nameSecret, name, value }, place, envelope);
   const kind = /** @type {const} */ ("disclosure");
-  return { kind, key, storedKey, value, provenance, certified: page.certified };
+  const isNameClaimed = nameSecret !== null;
+  return { kind, key, isNameClaimed, storedKey, value, provenance, certified: page.certified };
 }
 
 /** The fields of a proof, in the order of its file. @param {any} proof */
 function formOf(proof) {
   need([TRANSACTION, STATE].includes(proof.proof), "the proof is of an unknown kind");
   const { header, certificate } = proof;
+  const hasChance = proof.finality !== undefined || proof.chance !== undefined;
+  need(!hasChance || proof.finality === "probabilistic", "the proof states an unknown finality");
   return {
     proof: proof.proof,
     header: {
@@ -278,8 +295,7 @@ function formOf(proof) {
           group: pick(proof.group, "client bytes signature"),
           outcome: pick(proof.outcome, "code bytes"),
         }),
-    // Nothing signs these, and nothing is given out of them.
-    ...(proof.chance && {
+    ...(hasChance && {
       finality: "probabilistic",
       chance: pick(proof.chance, "error_bits members"),
     }),
@@ -329,10 +345,9 @@ function transactionIn({ receipt: written, path, group, outcome }, header, appli
 function stateIn(proof, { state, height, timestamp_us }, application) {
   need(state !== null && hasKeys(application), "only states of kv and records can be verified");
   const [key, way] = [unhex(proof.key), unhex(proof.map)];
-  if (key.length > 0) {
+  if (key.length > 0 || application === "kv") {
     return { kind: /** @type {const} */ ("value"), key, value: mapValue(state, key, way) };
   }
-  need(application === "records", "only a ledger that runs records supports queries");
   const answer = checkAnswer(state, way, (walk, page) =>
     answerFormat3(walk, page, timeOf(timestamp_us)),
   );

@@ -8,6 +8,7 @@
 import { checkCall, checkNoSurplus } from "./arguments.js";
 import { bytes, text } from "./bytes.js";
 import { LedgerError } from "./errors.js";
+import { throwWithKey } from "./failed-key.js";
 import * as format3 from "./format3.js";
 import { transact } from "./operations.js";
 
@@ -47,8 +48,11 @@ export class Agreements {
   async propose(parties, transaction, options = {}, ...surplus) {
     checkCall("agreements.propose(parties, transaction", ["seconds", "id"], options, surplus);
     const { seconds = SECONDS, id } = options;
-    const operation = format3.propose(parties, seconds, transact(transaction));
-    const proved = await this.#sealer.submit(operation, { id });
+    const plain = transact(transaction);
+    const operation = format3.propose(parties, seconds, plain);
+    const proved = await this.#sealer
+      .submit(operation, { id })
+      .catch((error) => throwWithKey(this.#ledger.members, plain, error));
     return { ...proved, agreement: text(proved.result) ?? "" };
   }
 
@@ -65,7 +69,9 @@ export class Agreements {
       const view = this.#keyring.cached(key);
       if (view) await this.#keyring.pins.checkKey(view.space, key);
     }
-    const proved = await this.#ledger.submit(format3.accept(agreement, found.operation), once);
+    const proved = await this.#ledger
+      .submit(format3.accept(agreement, found.operation), once)
+      .catch((error) => throwWithKey(this.#ledger.members, found.transaction, error));
     const [, missing] = /^waiting for (.*)/.exec(text(proved.result) ?? "") ?? [];
     return { ...proved, isExecuted: !missing, waitingFor: missing?.split(",") ?? [] };
   }

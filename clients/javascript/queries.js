@@ -3,7 +3,7 @@
 // Source: docs/reference/records.md. Holds: one query has one encoding, so two are the same where
 // their bytes are. Elsewhere: the reads that answer it (records.js).
 
-import { bytes, hex, join, part, Reader, timeOf, uint } from "./bytes.js";
+import { bytes, hex, join, narrow, part, Reader, timeOf, uint } from "./bytes.js";
 import { need } from "./errors.js";
 import { digestBytes, READERS_MAX } from "./format3.js";
 import { keyPart } from "./operations.js";
@@ -32,6 +32,7 @@ const NAMES = /** @type {const} */ ([
 ]);
 const FIRST = 0x20;
 const LIMIT_MAX = 1000;
+const BYTES_MAX = { prefix: 1024, from: 1025, member: 64 };
 /** ISO 8601, also with the spaces and short offsets that `psql` and `date --rfc-3339` print. */
 const TIME = new RegExp(
   String.raw`^(\d{4}-\d\d-\d\d)(?:[T ](\d\d:\d\d)(?:(:\d\d)(?:[.,](\d{1,9}))?)?` +
@@ -53,7 +54,8 @@ export function momentOf(when) {
       "a moment must be a height as a number, or a time such as 2026-12-25T18:30:00Z",
     );
   }
-  return { microseconds: 1000 * milliseconds + Number(fraction.padEnd(6, "0").slice(0, 6)) };
+  const microseconds = 1000n * BigInt(milliseconds) + BigInt(fraction.padEnd(6, "0").slice(0, 6));
+  return { microseconds: narrow(microseconds) };
 }
 
 /** @param {Query} query */
@@ -97,7 +99,7 @@ export function readQuery(data) {
   need(name, "the query is of an unknown kind");
   const range = () => ({ prefix: reader.part(), from: reader.part(), limit: reader.uint(16) });
   const moment = () => readMoment(reader);
-  const from = () => (reader.flag() ? reader.uint(64) : null);
+  const from = () => (reader.flag() ? reader.wide() : null);
   const fields = {
     record: () => ({ key: reader.part(), at: moment() }),
     list: () => ({ ...range(), at: moment() }),
@@ -120,6 +122,10 @@ export function readQuery(data) {
   reader.end();
   // Refuses what is out of its bounds.
   writeQuery(query);
+  for (const [field, most] of Object.entries(BYTES_MAX)) {
+    const value = field === "member" ? bytes(query.member ?? "") : query[field];
+    need(!(value?.length > most), `the query's field ${field} is too long`);
+  }
   need(query.name !== "diff" || query.since, "the diff query has no starting moment");
   return query;
 }
@@ -168,5 +174,5 @@ function readMoment(reader) {
   const kind = reader.uint(8);
   need(kind <= 2, "the query has a moment of an unknown kind");
   if (kind === 0) return null;
-  return kind === 1 ? { height: reader.uint(64) } : { microseconds: reader.uint(64) };
+  return kind === 1 ? { height: reader.uint(64) } : { microseconds: reader.wide() };
 }

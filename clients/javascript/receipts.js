@@ -10,7 +10,17 @@
 // member gains nothing by pretending to be old.
 
 import { AccessError, deniedBy } from "./access.js";
-import { bytes, hex, join, Reader, startsWith, timeOf, uint, unhex } from "./bytes.js";
+import {
+  bytes,
+  hex,
+  join,
+  parseExactly,
+  Reader,
+  startsWith,
+  timeOf,
+  uint,
+  unhex,
+} from "./bytes.js";
 import { isBare } from "./credentials.js";
 import { LedgerError, need, ProofError } from "./errors.js";
 import { headerDigest } from "./genesis.js";
@@ -235,7 +245,7 @@ export class EventVerifier {
     need(answer, `${why}: list more members, or upgrade this one`);
     const proved = this.#verifier.transaction(answer.proof, client, claim.clientSequence);
     this.#note(proved.certified);
-    const header = await this.#headerBelow(url, JSON.parse(proved.proof).header, proved.height);
+    const header = await this.#headerBelow(url, parseExactly(proved.proof).header, proved.height);
     const outcome = outcomeDigest(proved.code, proved.result);
     return this.#compare(url, claim, { ...proved, outcome, time: timeOf(header.timestamp_us) });
   }

@@ -137,7 +137,7 @@ function history(walk, { key, from, limit }, found) {
   const body = walk.get(join([ENTRY, key]));
   if (!body) return null;
   const { oldest, forgotten, newest } = readHead(key, body);
-  let next = Math.min(from ?? newest.version, newest.version);
+  let next = Math.min(Number(from ?? newest.version), newest.version);
   const lowest = Math.max(oldest, next - limit + 1);
   if (next === newest.version) {
     found.push(newest);
@@ -166,7 +166,7 @@ function history(walk, { key, from, limit }, found) {
 export function wasThereAt(walk, moments) {
   const row = moments.some((moment) => moment && "height" in moment) && walk.get(SUCCEEDED);
   // Versions before this time are a predecessor's, and so older than every height here.
-  const succeeded = timeOf(row ? new Reader(row).uint(64) : 0);
+  const succeeded = timeOf(row ? new Reader(row).wide() : 0);
   // Times are written so that their text sorts as they do.
   return ({ height, time }, moment) =>
     !moment ||
@@ -218,7 +218,7 @@ export function readHead(key, body) {
 
 /** @param {Uint8Array} key @param {Reader} reader @param {number} forgotten @returns {Version} */
 export function readVersion(key, reader, forgotten) {
-  const [version, height, time] = [reader.uint(64), reader.uint(64), timeOf(reader.uint(64))];
+  const [version, height, time] = [reader.uint(64), reader.uint(64), timeOf(reader.wide())];
   const [client, signer] = [reader.digest(), reader.text(8) || null];
   const value = reader.flag() ? reader.rest : null;
   if (!value) reader.end();

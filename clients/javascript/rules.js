@@ -2,9 +2,9 @@
 // `client.rules`: the business rules of spaces, the rules behind a version, and dry runs.
 
 import { checkCall } from "./arguments.js";
-import { bytes, hex, startsWith, text, unhex } from "./bytes.js";
+import { bytes, hex, startsWith, text } from "./bytes.js";
 import { isPrivate } from "./disclosure.js";
-import { need } from "./errors.js";
+import { choose, suspects, tryOn } from "./failed-key.js";
 import * as format3 from "./format3.js";
 import { codeName, digestIn, standIn, transact } from "./operations.js";
 import { momentOf } from "./queries.js";
@@ -84,27 +84,14 @@ export class BusinessRules {
     checkCall("rules.dryRun(transaction", ["signer"], options, surplus);
     const signer = options.signer ?? this.#ledger.ownKey().public;
     const operation = await this.#sealer.blank(await this.#withStandIns(transact(transaction)));
-    const body = JSON.stringify({ signer, operation: hex(operation) });
-    const init = { method: "POST", headers: { "content-type": "application/json" }, body };
-    return this.#ledger.members.any(async (ask) => {
-      const { height, result } = (await ask("v1/dry-run", init)).json;
-      const { code, value, encoding } = result ?? {};
-      const isSound = [height, code].every(Number.isSafeInteger) && typeof value === "string";
-      need(isSound, "the result of the dry run is malformed");
-      const [name, message] = [
-        codeName("records", code),
-        encoding === "hex" ? text(unhex(value)) : value,
-      ];
-      const rule = format3.ruleIn(name, message ?? "") ?? null;
-      return {
-        wouldPass: code === 0,
-        code,
-        codeName: name,
-        message: message ?? value,
-        rule,
-        height,
-      };
-    });
+    const tried = await this.#ledger.members.any((ask) => tryOn(ask, signer, operation));
+    const { height, code, reason, index } = tried;
+    const [name, message] = [codeName("records", code), text(reason) ?? hex(reason)];
+    const rule = format3.ruleIn(name, message) ?? null;
+    const plain = format3.readTransaction(transact(transaction));
+    const key = choose(plain, suspects(plain, name, reason), [index]);
+    const result = { wouldPass: code === 0, code, codeName: name, message, rule, height };
+    return key ? { ...result, key } : result;
   }
 
   /** Keeps the values of forgettable spaces from the member. @param {Uint8Array} operation */

@@ -11,7 +11,10 @@ import { hash } from "./hashes.js";
 
 /** @import { Genesis, Header, Link } from "./genesis.js" */
 /** @typedef {{id: string, name: string, key: string | null}} Seat */
-/** @typedef {{number: number, chain: string, seats: Seat[], opened: Link}} View */
+/**
+ * @typedef {{number: number, chain: string, seats: Seat[], opened: Link, members?: number}} View
+ *   After view 0, `members` counts the members with and without a seat.
+ */
 /**
  * @typedef {{ballot: {kind: string, view: number, regency: number, height: number, digest: string},
  *   signers: string, signatures: string[]}} Certificate
@@ -113,7 +116,7 @@ export function nextView(view, step) {
     return { id, name: member.name, key: hex(key) };
   });
   const opening = { height: header.height, digest: certificate.ballot.digest };
-  return { number: body.makes, chain, seats, opened: opening };
+  return { number: body.makes, chain, seats, opened: opening, members: body.members.size };
 }
 
 /** @param {Reader} reader @returns {Header} */
@@ -128,7 +131,7 @@ export function readHeader(reader) {
     body: reader.digest(),
     receipts: { size: reader.uint(64), root: reader.digest() },
     state: reader.flag() ? reader.digest() : null,
-    timestamp_us: reader.uint(64),
+    timestamp_us: reader.wide(),
     checkpoint: link(),
     reconfiguration: link(),
   };

@@ -5,7 +5,7 @@ use consortium_committee::Height;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::data::Outcome;
+use super::data::{Encoding, Outcome};
 
 /// A write to try, and who would sign it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -37,6 +37,9 @@ pub struct DryRun {
     pub height: Height,
     /// The result that the write would have. Its code is 0 if the write would pass.
     pub result: Outcome,
+    /// The key at which the write would be rejected. Members of earlier releases omit it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub failed: Option<FailedKey>,
     /// The keys on which the result depends, so that the server can check the caller's scopes.
     #[doc(hidden)]
     #[serde(skip)]
@@ -50,7 +53,33 @@ impl DryRun {
         Self {
             height,
             result,
+            failed: None,
             keys,
+        }
+    }
+}
+
+/// The key of an operation whose check failed in a dry run.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct FailedKey {
+    /// Its first position among the conditions followed by its changes, counted from 0.
+    pub index: usize,
+    /// The key as the operation has it.
+    pub key: String,
+    /// How `key` is written.
+    pub encoding: Encoding,
+}
+
+impl FailedKey {
+    /// Describes the key at the position `index`.
+    #[doc(hidden)]
+    pub fn new(index: usize, key: &[u8]) -> Self {
+        let (key, encoding) = Encoding::write(key);
+        Self {
+            index,
+            key,
+            encoding,
         }
     }
 }

@@ -170,7 +170,7 @@ impl FromStr for Scopes {
     type Err = ScopeError;
     fn from_str(text: &str) -> Result<Self, ScopeError> {
         let mut scopes = Self::default();
-        for item in text.split(',') {
+        for item in text.split(',').map(str::trim_ascii_start) {
             let scope = item.to_owned();
             match (item, item.split_once(':')) {
                 ("monitor", _) => scopes.monitor = true,

@@ -96,6 +96,7 @@ pub(crate) struct CreateArgs {
     /// A name or IP address by which clients reach the member. Repeat it for each one.
     #[arg(long, value_name = "HOST", value_delimiter = ',')]
     #[arg(default_value = "localhost,127.0.0.1,::1")]
+    #[arg(value_parser = crate::cli::lists::item::<String>)]
     host: Vec<String>,
     /// How long the certificate is valid.
     #[arg(long = "for", value_name = "DURATION", value_parser = validity)]

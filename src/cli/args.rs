@@ -69,6 +69,7 @@ pub(crate) struct Cli {
 pub(crate) struct Common {
     /// HTTP addresses of members, separated by spaces or commas.
     #[arg(long, global = true, value_name = "URL", value_delimiter = ',')]
+    #[arg(value_parser = crate::cli::lists::item::<String>)]
     pub(crate) api: Vec<String>,
     /// Additional CA certificates (PEM or DER) to trust for https:// addresses.
     #[arg(long, global = true, value_name = "FILE")]

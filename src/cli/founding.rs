@@ -35,6 +35,7 @@ pub(crate) fn newest_revision(name: &str) -> u32 {
 pub(crate) struct FoundingArgs {
     /// Names of the members and of their directories, separated by commas (implies --members).
     #[arg(long, value_name = "NAME", value_delimiter = ',')]
+    #[arg(value_parser = crate::cli::lists::item::<String>)]
     pub(crate) names: Vec<String>,
     /// Application that the ledger runs [default: records, or kv with --format 1].
     #[arg(long)]

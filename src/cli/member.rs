@@ -81,6 +81,7 @@ pub(crate) enum MemberCommand {
         address: Option<String>,
         /// Descriptive tags, separated by commas.
         #[arg(long, value_delimiter = ',')]
+        #[arg(value_parser = crate::cli::lists::item::<String>)]
         tags: Vec<String>,
         #[command(flatten)]
         root: PinOption,

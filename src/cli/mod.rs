@@ -34,6 +34,7 @@ mod ignored_options;
 mod keys;
 #[cfg(feature = "lab")]
 mod lab;
+mod lists;
 mod logging;
 mod member;
 mod next_step;

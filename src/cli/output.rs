@@ -4,7 +4,9 @@
 //! Table cells and stream rows also have their line breaks escaped. Code that adds free-form lines
 //! to a document must pass untrusted text through `terminal::line` itself.
 
+use std::collections::VecDeque;
 use std::io::{self, IsTerminal, Write};
+use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
@@ -88,7 +90,7 @@ fn printed_value(value: &[u8], is_terminal: bool) -> Vec<u8> {
         ((_, Encoding::Hex), false) => return value.to_vec(),
         ((_, Encoding::Hex), true) => terminal::bytes(value),
         ((text, Encoding::Utf8), false) => text,
-        ((text, Encoding::Utf8), true) => terminal::block(&text),
+        ((text, Encoding::Utf8), true) => terminal::prose(&text),
     };
     if !text.ends_with('\n') {
         text.push('\n');
@@ -108,6 +110,19 @@ fn json<T: Serialize>(value: &T, is_pretty: bool) -> String {
 /// Prints an escaped message on standard error.
 pub(crate) fn say(text: impl std::fmt::Display) {
     print_stderr(&terminal::message(&text.to_string()));
+}
+
+/// Prints a warning, unless it repeats a recent one. A command can find a problem before it has a
+/// client, which then finds the same problem before it signs.
+pub(crate) fn warn(warning: &str) {
+    const RECENT_MAX: usize = 256;
+    static RECENT: Mutex<VecDeque<String>> = Mutex::new(VecDeque::new());
+    let mut recent = RECENT.lock().unwrap_or_else(PoisonError::into_inner);
+    if recent.iter().all(|printed| printed != warning) {
+        recent.push_front(warning.to_owned());
+        recent.truncate(RECENT_MAX);
+        say(format!("warning: {warning}"));
+    }
 }
 
 /// Prints text that is already escaped on standard error.
@@ -159,7 +174,7 @@ pub(crate) fn pairs(pairs: &[(&str, String)]) -> String {
     let width = pairs.iter().map(|(name, _)| name.len()).max().unwrap_or(0);
     let lines: Vec<String> = pairs
         .iter()
-        .map(|(name, value)| terminal::line(format!("{name:<width$}  {value}").trim_end()))
+        .map(|(name, value)| terminal::line(format!("{name:<width$}  {value}").trim_ascii_end()))
         .collect();
     lines.join("\n")
 }

@@ -24,9 +24,24 @@ pub(super) async fn judge(
     submitted: &Submitted,
 ) -> Result<(), Failure> {
     match submitted.result.as_ref().filter(|it| it.code != 0) {
-        Some(outcome) => Err(rejection(client, operation, outcome).await),
+        Some(outcome) => {
+            let failure = rejection(client, operation, outcome).await;
+            Err(at_key(
+                failure,
+                client.failed_key(operation, submitted).await,
+            ))
+        }
         None => Ok(()),
     }
+}
+
+/// Adds the key at which a transaction was rejected to `failure`, if that key is known.
+pub(super) fn at_key(mut failure: Failure, key: Option<Bytes>) -> Failure {
+    if let Some(key) = key {
+        let shown = str::from_utf8(&key).map_or_else(|_| terminal::bytes(&key), terminal::quoted);
+        failure.what += &format!(", at the key {shown}");
+    }
+    failure
 }
 
 /// Explains the unsuccessful `outcome` of an `operation` that `client` submitted.

@@ -192,7 +192,7 @@ pub(crate) fn run(common: &Common, args: &SimulateArgs) -> Result<ExitCode, Fail
 
 /// Parses the value of an option that names faults, a Byzantine behaviour or a bug.
 fn parse<T: FromStr<Err: Display>>(text: Option<&str>) -> Result<Option<T>, Failure> {
-    let parsed = text.map(str::parse).transpose();
+    let parsed = text.map(|it| it.replace(", ", ",").parse()).transpose();
     parsed.map_err(|error| Failure::usage(error, "see `consortium simulate --help`"))
 }
 

@@ -97,8 +97,8 @@ pub(crate) async fn run(common: &Common, args: &SubmitArgs) -> Result<ExitCode, 
     };
     let sealing = confidential::Sealing::new(&targets, &client, &args.signing);
     if args.dry_run {
-        let sealed = sealing.sealed(operation).await?;
-        super::rules::dry_run::run(common, &client.without_lookups(), &sealed).await?;
+        let sealed = sealing.sealed(operation.clone()).await?;
+        super::rules::dry_run::run(common, &client.without_lookups(), &sealed, &operation).await?;
         return Ok(ExitCode::SUCCESS);
     }
     // The next command must find a new forgettable space, or it would send a plain value there.

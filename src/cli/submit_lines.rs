@@ -24,7 +24,7 @@ use super::confidential::Sealing;
 use super::failure::Failure;
 use super::outcome::Kind;
 use super::output::Output;
-use super::rejection::rejection;
+use super::rejection::{at_key, rejection};
 use super::submit::row;
 use super::submit_check::{Checked, LineCheck};
 use super::submit_line::operation_of_line;
@@ -139,9 +139,10 @@ pub(crate) async fn submit(common: &Common, sender: &Sender) -> Result<ExitCode,
                         let answer = WithChance::new(&submitted, sender.chance);
                         let kind = Kind::of(&line.operation);
                         output.line(&answer, |_| row(kind, &submitted, sender.chance))?;
-                        if let Some(outcome) = submitted.result.filter(|it| it.code != 0) {
+                        if let Some(outcome) = submitted.result.clone().filter(|it| it.code != 0) {
                             let rejected = rejections.explain(sender, &line, outcome).await;
-                            code = at_line(line.number, rejected).report(common);
+                            let key = sender.client.failed_key(&line.operation, &submitted).await;
+                            code = at_line(line.number, at_key(rejected, key)).report(common);
                         }
                     }
                     Err(error) => {

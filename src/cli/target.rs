@@ -232,7 +232,7 @@ impl Targets {
         };
         let transport = Arc::new(Doors(self.apis()));
         let client = Client::new(transport, rules, &parameters, secret, options);
-        client.on_warning(|warning| super::output::say(format!("warning: {warning}")));
+        client.on_warning(super::output::warn);
         Ok(client)
     }
 

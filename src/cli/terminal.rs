@@ -14,40 +14,24 @@ use tracing_subscriber::field::RecordFields;
 use tracing_subscriber::fmt::FormatFields;
 use tracing_subscriber::fmt::format::{DefaultFields, Writer};
 
-/// Returns whether a terminal would act on `c`, or hide it, instead of showing it.
-///
-/// The zero-width joiner and non-joiner are allowed, because Persian, Indic scripts and emoji need
-/// them.
-fn is_unsafe(c: char) -> bool {
-    let is_bidirectional = matches!(
-        c,
-        '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}'
-    );
-    let is_line_separator = matches!(c, '\u{2028}' | '\u{2029}');
-    let is_invisible = matches!(
-        c,
-        '\u{ad}'
-            | '\u{180e}'
-            | '\u{200b}'
-            | '\u{2060}'..='\u{2064}'
-            | '\u{206a}'..='\u{206f}'
-            | '\u{feff}'
-            | '\u{fff9}'..='\u{fffb}'
-            | '\u{e0000}'..='\u{e007f}'
-    );
-    c.is_control() || is_bidirectional || is_line_separator || is_invisible
-}
+use crate::client::is_invisible;
+
+/// The invisible characters that ordinary text needs: line breaks, tabs, the joiners and selectors
+/// of Persian, Indic scripts and emoji, and non-breaking and ideographic spaces.
+const TYPOGRAPHY: [char; 9] = [
+    '\n', '\t', '\u{200c}', '\u{200d}', '\u{fe0e}', '\u{fe0f}', '\u{a0}', '\u{202f}', '\u{3000}',
+];
 
 /// Returns whether a terminal shows `text` unchanged and on one line.
 pub(crate) fn is_plain(text: &str) -> bool {
-    !text.contains(is_unsafe)
+    !text.contains(is_invisible)
 }
 
 fn escape(text: &str, allowed: &[char]) -> String {
     let mut escaped = String::with_capacity(text.len());
     for c in text.chars() {
         match c {
-            _ if !is_unsafe(c) || allowed.contains(&c) => escaped.push(c),
+            _ if !is_invisible(c) || allowed.contains(&c) => escaped.push(c),
             '\n' => escaped += "\\n",
             '\r' => escaped += "\\r",
             '\t' => escaped += "\\t",
@@ -71,10 +55,16 @@ pub(crate) fn block(text: &str) -> String {
     escape(text, &['\n', '\t'])
 }
 
+/// Like [`block`], but keeps [`TYPOGRAPHY`]. It is for a value that is printed on its own, and
+/// never for a key, a name or the terms of an agreement.
+pub(crate) fn prose(text: &str) -> String {
+    escape(text, &TYPOGRAPHY)
+}
+
 /// Escapes a message and indents its continuation lines, so that none of them can pass for the
 /// start of another message.
 pub(crate) fn message(text: &str) -> String {
-    block(text.trim_end()).replace('\n', "\n        ")
+    block(text.trim_ascii_end()).replace('\n', "\n        ")
 }
 
 /// Returns `text` as a JSON string, with its quotes.
@@ -152,8 +142,9 @@ mod tests {
             "می\u{200c}خواهم",
             "👩\u{200d}🔧",
         ] {
-            assert_eq!(line(text), text);
+            assert_eq!(prose(text), text);
         }
+        assert_eq!(line("हिन्दी\u{200d} a\u{a0}b"), r"हिन्दी\u200d a\u00a0b");
     }
 
     #[test]

@@ -39,7 +39,12 @@ impl Client {
         self.refuse_unsealed_by_key(operation)?;
         self.expire_spaces();
         let operation = self.with_stand_ins(operation).await?;
-        let request = &DryRunRequest::new(self.public(), &operation);
+        self.dry_run_unchecked(&operation).await
+    }
+
+    /// Tries an operation that contains no secret.
+    pub(super) async fn dry_run_unchecked(&self, operation: &[u8]) -> Result<DryRun, ClientError> {
+        let request = &DryRunRequest::new(self.public(), operation);
         // Ask most members, because a single one may not have executed this client's last write.
         let members = self.members()?;
         let ask = |api: Api, limit| async move { api.dry_run(request, limit).await };

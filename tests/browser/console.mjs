@@ -516,6 +516,14 @@ test("a disclosure that is chosen with the keyboard shows its value, writer and 
     .replace(hex(bytes("price 120")), hex(bytes("price 999")));
   writeFileSync(pathOf("forged.proof"), forged);
   assert.doesNotMatch(await drop(pathOf("forged.proof"), /proves nothing/), /999|Checked/);
+  writeFileSync(pathOf("marked.proof"), `\uFEFF${ledger.read("deal.proof")}`);
+  await drop(pathOf("marked.proof"), /proves nothing: the proof is malformed/);
+
+  const [bids, hiding] = ["_private/alice/claimed/", ["--readers", "alice", "--hide-keys"]];
+  await run("alice", "space", "create", bids, "--writers", "alice", ...hiding);
+  await run("alice", "submit", "put", `${bids}17`, "margin 4");
+  await run("alice", "disclose", `${bids}17`, "--proof", "claimed.proof");
+  await drop(pathOf("claimed.proof"), /only the signer's claim/);
 
   await browser.click("Change");
   assert.doesNotMatch(await drop(pathOf("deal.proof"), /Not checked.*claims that/s), /proves/);

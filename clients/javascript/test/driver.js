@@ -4,6 +4,7 @@ import { readFileSync } from "node:fs";
 import { createInterface } from "node:readline";
 
 import { Client, ConfidentialError, Key, LedgerError, ProofError, text, unhex } from "../index.js";
+import { printable, Verifier } from "../index.js";
 import { pinFiles } from "../node-pins.js";
 
 const EXPECTED_ERRORS = [ConfidentialError, LedgerError, ProofError, RangeError];
@@ -32,7 +33,8 @@ const CALLS = {
     }
     return changes;
   },
-  check: ({ file }) => void client.verifier.check(file),
+  check: ({ file, genesis: other }) =>
+    (other ? new Verifier(other) : client.verifier).check(file).isNameClaimed,
   async connect({ members, seconds, home, signer, allow_near_miss: allowNearMiss }) {
     const key = await Key.fromText(readFileSync(`${home}/${signer}.key`, "utf8"));
     const timeoutMs = 1000 * seconds;
@@ -44,8 +46,8 @@ const CALLS = {
   },
   delete: async (call) => void (await client.delete(call.key, options(call))),
   async dry_run(call) {
-    const { code, message } = await client.rules.dryRun(transaction(call));
-    return { code, message };
+    const { code, message, key } = await client.rules.dryRun(transaction(call));
+    return { code, message, key: text(key) };
   },
   async events({ from, count, prefix }) {
     const [events, signal] = [[], AbortSignal.timeout(60000)];
@@ -65,6 +67,7 @@ const CALLS = {
     const { value: page } = await client.history(key).next();
     return page.entries.map(({ value }) => text(value));
   },
+  printable: ({ value }) => printable(value),
   async propose(call) {
     const result = await client.agreements.propose(call.parties, transaction(call), options(call));
     return result.agreement;
@@ -73,6 +76,8 @@ const CALLS = {
   async put_forgettable(call) {
     await client.putForgettable(call.key, call.value, options(call));
   },
+  set_owner: async ({ prefix, owner }) => void (await client.changeSpace(prefix, { owner })),
+  set_rules: async ({ prefix, rules }) => void (await client.rules.set(prefix, rules)),
   submit: async (call) => void (await client.submit(unhex(call.operation), options(call))),
   transact: async (call) => void (await client.transact(transaction(call), options(call))),
 };

@@ -13,6 +13,7 @@ import { Key, ProofError, Verifier } from "../index.js";
 import * as operations from "../operations.js";
 import { momentOf, readQuery, writeQuery } from "../queries.js";
 import { certifiers, readHeader } from "../views.js";
+import { mentions } from "../rule-mentions.js";
 import { chance, changed } from "./support.js";
 
 const golden = (name) =>
@@ -248,4 +249,13 @@ test("what does not fit is refused, not repaired", () => {
     assert.throws(() => momentOf(when), RangeError);
   assert.deepEqual(momentOf("1970-01-01T01:00:01.000002+01:00"), { microseconds: 1000002 });
   assert.equal(text(bytes("\uFEFFa")), "\uFEFFa");
+});
+
+test("a rule's signer is found whatever follows it", () => {
+  const words = ['"""', "//", "signed(", "get(", "].all(x,", "\\Uffffffff"];
+  const [pieces, draw] = [[..."\"'\\()[],+.r0x\n", ...words], chance(6)];
+  for (let round = 0; round < 3000; round++) {
+    const rest = Array.from({ length: draw(30) }, () => pieces[draw(pieces.length)]).join("");
+    assert.ok(mentions(`signed('bank') ${rest}`).signers.includes("bank"), rest);
+  }
 });

@@ -38,6 +38,7 @@ from .event_proofs import AgreementStep, Event
 from .events import Events
 from .feed import Feed
 from .format3 import Step, Transaction
+from .invisible import printable
 from .keys import Key
 from .opening import ConfidentialEntry
 from .proofs import Disclosed, Genesis, Page, Result, Value
@@ -93,4 +94,5 @@ __all__ = [
     "Unreachable",
     "Unreadable",
     "Value",
+    "printable",
 ]

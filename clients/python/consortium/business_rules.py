@@ -10,6 +10,7 @@ from .answers import FoundRules, Provenance
 from .disclosure import PRIVATE
 from .encoding import Text, decode, part, raw, u
 from .errors import need, rule_in
+from .failed_key import choose, suspects
 from .format3 import Step, Transaction
 from .guard import Guard
 from .interface import ClientInterface
@@ -28,6 +29,8 @@ class DryRun:
     code: int
     value: bytes
     height: int
+    key: bytes | None = None
+    """The key at which the transaction would be rejected, if one key is at fault."""
 
     @property
     def would_pass(self) -> bool:
@@ -103,6 +106,8 @@ def dry_run(
         code, height = told["result"]["code"], told["height"]
         is_typed = type(code) is int and type(height) is int
         need(is_typed and code >= 0, "the result of the dry run is malformed")
-        return DryRun(code, decode(told["result"]["value"], told["result"]["encoding"]), height)
+        reason = decode(told["result"]["value"], told["result"]["encoding"])
+        found, named = suspects(given, code_name(code), reason), told.get("failed", {}).get("index")
+        return DryRun(code, reason, height, choose(given, found, [named]))
 
     return self._members.ask(ask, is_read=True)[0]

@@ -29,6 +29,7 @@ from .encoding import Text, decode, part, raw, u
 from .errors import AccessError, Error, Forgotten, Refused, Rejected, Unreachable, need
 from .event_proofs import Event as Event
 from .events import Events
+from .failed_key import naming_the_key
 from .feed import Feed
 from .guard import Guard
 from .keyring import Cache
@@ -168,7 +169,8 @@ class Client:
         A value of None deletes the key in `changes`, and requires it to be absent in `if_value`.
         """
         transaction = format3.Transaction.of(changes, if_value, if_version)
-        return sealing.submit(self, transaction.to_bytes(), id)
+        with naming_the_key(self._members, transaction):
+            return sealing.submit(self, transaction.to_bytes(), id)
 
     def create_space(
         self,
@@ -211,6 +213,7 @@ class Client:
         id: str | None = None,
     ) -> Result:
         """Changes the given rules of a space. Loosening a rule is rejected with `needs_vote`."""
+        owner = re.sub(", +", ",", owner) if isinstance(owner, str) else owner
         change = (
             some(owner, part) + names(add_writers) + names(remove_writers) + some(mode, mode_of)
         )

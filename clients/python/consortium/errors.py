@@ -4,6 +4,7 @@ import inspect
 import re
 import warnings
 
+from .invisible import printable
 from .results import Result
 
 
@@ -12,7 +13,7 @@ class Error(Exception):
 
     def __str__(self) -> str:
         # Messages quote members and other users, whose text must not control a terminal.
-        return "".join(it if it.isprintable() else ascii(it)[1:-1] for it in super().__str__())
+        return printable(super().__str__())
 
     def __reduce__(self) -> tuple[object, ...]:
         # By default, unpickling calls `__init__(*self.args)`, which does not fit the subclasses.
@@ -61,6 +62,9 @@ class AccessError(Error):
 
 class Rejected(Error):
     """A transaction is recorded in a block, but changed nothing. `code` says why: `denied`, ..."""
+
+    key: bytes | None = None
+    """The key at which a transaction or an agreement failed, if it could be found out."""
 
     def __init__(self, result: Result) -> None:
         has_reason = result.code == 3 or 6 <= result.code < 256

@@ -22,6 +22,7 @@ from .near_miss import Match, looks_private, matches
 from .operations import CREATE_SPACE, STAND_IN
 from .records import Query
 from .reservation import keep_out_private_values
+from .rule_warnings import rule_warnings
 from .space_cache import remember
 from .space_search import Found, Spaces
 
@@ -85,6 +86,10 @@ class Guard:
             space = self._spaces.covering(prefix) if prefix.startswith(PRIVATE) else None
             if space and space.prefix != prefix:
                 self._private_key(prefix, space)
+            if fields.get("rules"):
+                _ = self.height
+                for warning in rule_warnings(self._client, fields):
+                    warn_signer(warning)
             if fields.get("forgettable"):
                 remember(self._client._creations, prefix, time.monotonic() + CREATION_SECONDS)
             elif name == "remove_space":

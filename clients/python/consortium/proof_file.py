@@ -81,14 +81,14 @@ def disclosure_file(state: dict[str, Any], content: Disclosure) -> str:
 def form_of(fields: dict[str, Any]) -> dict[str, object]:
     if fields["proof"] == DISCLOSURE:
         need(fields["state"]["proof"] == STATE, "the disclosure contains no proof of a state")
-        state = {name: it for name, it in fields["state"].items() if name != "chance"}
+        state = {name: it for name, it in fields["state"].items() if name not in CHANCE}
         return {"proof": str, "state": form_of(state), **CONTENT}
     need(fields["proof"] in KINDS, "the proof is of an unknown kind")
     form: dict[str, object] = {"proof": str, "header": HEADER, "certificate": CERTIFICATE}
     if fields.get("views", []) != []:
         form["views"] = [HEX]
     form |= KINDS[fields["proof"]]
-    if "chance" in fields:
+    if fields.keys() & CHANCE.keys():
         form |= CHANCE
     return form
 

@@ -18,6 +18,7 @@ from .crypto import digest, is_signed
 from .disclosure import ConfidentialError, Disclosure
 from .encoding import Reader, Text, fixed, parse_json, part, statement, time_of, u
 from .errors import ProofError, need
+from .finality import is_guaranteed
 from .proof_file import DISCLOSURE, disclosure_file, read_proof
 from .records import NAMES, Next, Query, Reads, Tree
 from .results import CODES as CODES
@@ -82,6 +83,11 @@ class Disclosed:
     file: str = field(repr=False)
     """The content of the disclosure file."""
 
+    @property
+    def is_name_claimed(self) -> bool:
+        """Whether the name in `key` is hidden from the ledger, and so only the signer's claim."""
+        return self.key != self.provenance.entry.key
+
 
 class Header(NamedTuple):
     chain: bytes
@@ -103,6 +109,8 @@ class View(NamedTuple):
     members: list[bytes]
     opened: Link
     step: str
+    member_count: int
+    """The number of all members, with or without a seat."""
 
 
 class Genesis:
@@ -127,7 +135,7 @@ class Genesis:
             header += u(64, document["founded_us"]) + bytes(80)
         except MALFORMED as error:
             raise ProofError(f"the genesis document is malformed: {error!r}") from error
-        self._views = [View(keys, members, (0, digest("header", header)), "")]
+        self._views = [View(keys, members, (0, digest("header", header)), "", len(founders))]
         self._lock = threading.Lock()
 
     @classmethod
@@ -151,10 +159,15 @@ class Genesis:
             proof = read_proof(proof)
             need(proof["proof"] != DISCLOSURE, "this is a disclosure: use check_disclosure")
             header = self.certified(proof)
+            engine, members = self.parameters["group_engine"], self._views[header.view].member_count
+            need(
+                "chance" not in proof or is_guaranteed(proof["chance"], engine, members),
+                "the stated error probability is not the one that the ledger's engine guarantees",
+            )
             if proof["proof"] == "consortium transaction 1":
                 return check_transaction(proof, header)
             key, path = bytes.fromhex(proof["key"]), bytes.fromhex(proof["map"])
-            if not key:
+            if not key and self.parameters["application"] != "kv":
                 return check_page(proof, header, path)
             value = check_path(key, path, header.state)
             return Value(key, value, header.height, time_of(header.time_us), proof)
@@ -360,7 +373,7 @@ def follow(chain: bytes, number: int, ending: View, step: str) -> View:
                 "a consensus key is not signed by its member",
             )
     keys: list[bytes | None] = [fresh[:32] or listed[member][1] for member, fresh in seats]
-    return View(keys, members, (header.height, header.digest), step)
+    return View(keys, members, (header.height, header.digest), step, count)
 
 
 def check_transaction(proof: Json, header: Header) -> Result:

@@ -14,6 +14,7 @@ from . import format3, sealing
 from .answers import Agreement
 from .encoding import Text, part, raw
 from .errors import Refused
+from .failed_key import naming_the_key
 from .interface import ClientInterface
 from .keyring import Keyring
 from .listing import Listing
@@ -60,7 +61,8 @@ def propose(
     """Records a transaction for `parties` to accept. The proposer counts as having accepted."""
     transaction = format3.Transaction.of(changes, if_value, if_version)
     operation = format3.propose(names_of(parties), lifetime // timedelta(seconds=1), transaction)
-    return Proposed(**vars(sealing.submit(self, operation, id)))
+    with naming_the_key(self._members, transaction):
+        return Proposed(**vars(sealing.submit(self, operation, id)))
 
 
 def accept(self: ClientInterface, agreement: str, *, id: str | None = None) -> Accepted:
@@ -75,7 +77,8 @@ def accept(self: ClientInterface, agreement: str, *, id: str | None = None) -> A
     for step in found.transaction.steps:
         keyring.check_key(keyring.cached(step.key), step.key)
     operation = format3.ACCEPT + format3.agreement_id(agreement) + part(found.operation)
-    return Accepted(**vars(self.submit(operation, id=id)))
+    with naming_the_key(self._members, found.transaction):
+        return Accepted(**vars(self.submit(operation, id=id)))
 
 
 def reject(self: ClientInterface, agreement: str, *, id: str | None = None) -> Result:

@@ -12,7 +12,7 @@ from datetime import datetime, timedelta
 from typing import Any, NamedTuple, Self
 
 from .crypto import digest
-from .disclosure import ConfidentialError
+from .disclosure import KEY_BYTES_MAX, ConfidentialError
 from .encoding import EPOCH, Reader, part, time_of, u
 from .errors import ProofError, need
 
@@ -24,6 +24,7 @@ FORMAT_3_NAMES = ("rules", "confidential", "reading-keys", "agreement", "agreeme
 """The queries that answers.py replays."""
 MODES = ("change", "grow", "once")
 LEAF, INNER = 5, 6
+NAME_BYTES_MAX = 64
 
 
 @dataclass(frozen=True)
@@ -137,14 +138,24 @@ class Query:
             query = cls(name, r.take(32 * r.u(8)))
         elif name == "agreements":
             query = cls(name, r.part(), r.part() or None, r.u(16))
-            need(b"/" not in query.key, "the query is invalid")
         elif name == "provenance":
             query = cls(name, r.part(), r.u(64) if r.flag() else None)
         else:
             query = cls(name, r.take(32))
         r.end()
-        need(1 <= query.limit <= 1000 and 1 <= len(query.key) <= 1024, "the query is invalid")
-        return query
+        return query._checked()
+
+    def _checked(self) -> Self:
+        """Returns this query if its fields are within the limits that the ledger applies."""
+        least = 0 if self.name in ("list", "diff", "spaces") else 1
+        most = NAME_BYTES_MAX if self.name == "agreements" else KEY_BYTES_MAX
+        start = self.start if isinstance(self.start, bytes) else b""
+        fits = least <= len(self.key) <= most and len(start) <= KEY_BYTES_MAX + 1
+        need(fits and 1 <= self.limit <= 1000, "the query is invalid")
+        if self.name == "agreements":
+            is_text = self.key.decode(errors="ignore").encode() == self.key
+            need(is_text and b"/" not in self.key, "the query is invalid")
+        return self
 
     @classmethod
     def from_bytes(cls, data: bytes) -> Self:
@@ -163,8 +174,8 @@ class Query:
         since = read_moment(r) if name == "diff" else None
         at = None if name in ("history", "spaces") else read_moment(r)
         r.end()
-        need(1 <= limit <= 1000 and (since is not None) == (name == "diff"), "the query is invalid")
-        return cls(name, key, start, limit, at, since)
+        need((since is not None) == (name == "diff"), "the query is invalid")
+        return cls(name, key, start, limit, at, since)._checked()
 
     def parameters(self) -> dict[str, object]:
         """Returns the URL parameters for `GET /v1/NAME`."""

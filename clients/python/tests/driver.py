@@ -6,7 +6,17 @@ import warnings
 from itertools import islice
 from typing import Any
 
-from consortium import Client, Error, Event, Genesis, Key, ProofError, Rejected, SigningWarning
+from consortium import (
+    Client,
+    Error,
+    Event,
+    Genesis,
+    Key,
+    ProofError,
+    Rejected,
+    SigningWarning,
+    printable,
+)
 
 TIME = "%Y-%m-%dT%H:%M:%S.%fZ"
 
@@ -40,7 +50,11 @@ def perform(client: Client, call: dict[str, Any]) -> object:
                 changes = islice(feed, call["count"])
                 return [vars(it) | {"time": it.time.strftime(TIME)} for it in changes]
         case "check":
-            client.genesis.check(call["file"])
+            other = call.get("genesis")
+            genesis = Genesis(json.loads(other)) if other else client.genesis
+            if "consortium disclosure" in call["file"]:
+                return genesis.check_disclosure(call["file"]).is_name_claimed
+            genesis.check(call["file"])
         case "create_space":
             names = ("prefix", "writers", "mode", "forgettable", "rules", "readers", "hide_keys")
             client.create_space(**{name: call[name] for name in names if name in call})
@@ -48,7 +62,11 @@ def perform(client: Client, call: dict[str, Any]) -> object:
             client.delete(key, id=id)
         case "dry_run":
             tried = client.dry_run(**transaction(call))
-            return {"code": tried.code, "message": tried.value.decode(errors="replace")}
+            return {
+                "code": tried.code,
+                "message": tried.value.decode(errors="replace"),
+                "key": tried.key,
+            }
         case "events":
             with client.events(call["from"], prefix=call["prefix"]) as events:
                 return [shown(event) for event in islice(events, call["count"])]
@@ -60,12 +78,18 @@ def perform(client: Client, call: dict[str, Any]) -> object:
             return client.get_forgettable(key)
         case "history":
             return [entry.value for entry in client.history(key)]
+        case "printable":
+            return printable(value)
         case "propose":
             return client.propose(call["parties"], **transaction(call), id=id).agreement
         case "put":
             client.put(key, value, id=id)
         case "put_forgettable":
             client.put_forgettable(key, value, id=id)
+        case "set_owner":
+            client.change_space(call["prefix"], owner=call["owner"])
+        case "set_rules":
+            client.set_rules(call["prefix"], call["rules"])
         case "submit":
             client.submit(bytes.fromhex(call["operation"]), id=id)
         case "transact":

@@ -2,17 +2,19 @@
 //
 // Holds: strings become text nodes, never markup; the page's policy forbids every other way.
 
+import { INVISIBLE } from "./invisible.js";
+
 /** @typedef {Node | string | false | null | undefined} Child What is not there is left out. */
 /** @typedef {Child | Child[] | Child[][]} Content */
 /** @typedef {"good" | "open" | "bad" | "plain"} Tone */
 
 /**
- * Replaces control characters, other than line feeds and tabs, and bidirectional controls. This is
+ * Replaces control characters, other than line feeds and tabs, and invisible characters. This is
  * the last line of defence for any string from a member that did not go through `words`.
  * @param {unknown} written
  */
 export function inert(written) {
-  return String(written).replace(/(?![\n\t])[\p{Cc}\p{Bidi_Control}]/gu, "\uFFFD");
+  return String(written).replace(INVISIBLE, (it) => ("\n\t".includes(it) ? it : "\uFFFD"));
 }
 
 /** @param {Content[]} content */

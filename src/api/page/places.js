@@ -3,6 +3,7 @@
 // Holds: a subject is any bytes, and reads back the same; nothing of it reaches a server.
 
 import { bytes, hex, join, text, unhex } from "./bytes.js";
+import { INVISIBLE } from "./invisible.js";
 
 /** @typedef {{view: string, subject: Uint8Array, options: URLSearchParams}} Place */
 
@@ -41,7 +42,8 @@ export function meant(typed) {
 /** What the reader would type for `data`. @param {Uint8Array} data */
 export function typed(data) {
   const written = text(data);
-  return written === null || /^\s*hex:|\p{C}/iu.test(written) ? `hex:${hex(data)}` : written;
+  const isVisible = written !== null && written.search(INVISIBLE) < 0;
+  return isVisible && !/^\s*hex:|\p{C}/iu.test(written) ? written : `hex:${hex(data)}`;
 }
 
 /** The whole number that `written` is; none for everything else. @param {string | null} written */

@@ -7,11 +7,11 @@ import { bytes, hex, startsWith, text, timeOf, unhex } from "./bytes.js";
 import { HIDDEN, PRIVATE, readHeader } from "./disclosure.js";
 import { el, link, nodes, soft, tag } from "./dom.js";
 import { describeOperation } from "./format3.js";
+import { INVISIBLE } from "./invisible.js";
 import { to } from "./places.js";
 
 /** @import { Content } from "./dom.js" */
 
-const UNSEEN = /([\p{Cc}\p{Cf}\p{Zl}\p{Zp}\p{Default_Ignorable_Code_Point}])/u;
 /** Characters of a key or value in a row of a table. */
 export const BRIEF = 80;
 /** Each invisible character becomes an element, so a value with more of them is shown in hex. */
@@ -27,7 +27,7 @@ const sign = (word) => el("span", { class: "sign" }, word);
  */
 export function words(written, kept = "") {
   const pieces = String(written)
-    .split(UNSEEN)
+    .split(INVISIBLE)
     .map((piece, i) => {
       if (i % 2 === 0 || kept.includes(piece)) return piece;
       const number = piece.codePointAt(0) ?? 0;
@@ -43,7 +43,7 @@ export function words(written, kept = "") {
  */
 export function data(given, most = Infinity, kept = "") {
   const decoded = text(given);
-  const pieces = (decoded ?? "").slice(0, 2 * most + 1).split(UNSEEN);
+  const pieces = (decoded ?? "").slice(0, 2 * most + 1).split(INVISIBLE);
   const unseen = pieces.filter((piece, i) => i % 2 === 1 && !kept.includes(piece));
   const written = unseen.length > UNSEEN_MAX ? null : decoded;
   const characters = Array.from((written ?? hex(given)).slice(0, 2 * most + 1));
@@ -113,7 +113,7 @@ export const short = (digits) => el("code", { title: digits }, words(digits.slic
  * @param {string | number} when As members write it, or in µs.
  */
 export function time(when) {
-  const written = typeof when === "number" ? timeOf(when) : when;
+  const written = typeof when === "string" && when.includes("T") ? when : timeOf(when);
   const shown = `${written.slice(0, 19).replace("T", " ")} UTC`;
   const datetime = `${written.slice(0, 23).replace("Z", "")}Z`;
   return el("time", { datetime, title: written }, shown);

@@ -21,6 +21,9 @@ import { operationOf, provedFacts } from "./transaction.js";
 /** @typedef {[HTMLElement, ...Content[]]} Statement A sentence, and the details for it. */
 
 const KEY_CHARACTERS = 200;
+const CLAIMED_NAME =
+  " The name of the key is hidden from the ledger, so it is only the signer's claim." +
+  " Another entry may claim the same name, even in a write-once space.";
 
 /**
  * A template for a part of a sentence. Bytes in it are shown as a key.
@@ -186,10 +189,10 @@ export function statementOf(proved, genesis) {
     case "page":
       return ofPage(proved);
     case "disclosure": {
-      const { key, value, provenance } = proved;
+      const { key, value, provenance, isNameClaimed } = proved;
       const version = /** @type {Version} */ (provenance.entry);
       return [
-        say`${wrote(version, key)}, with this confidential value.`,
+        say`${wrote(version, key)}, with this confidential value.${isNameClaimed && CLAIMED_NAME}`,
         show.whole(value, "card"),
         remark("A reader has disclosed this version, and no other encrypted value."),
         ...appliedRules(provenance),

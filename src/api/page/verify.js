@@ -64,11 +64,12 @@ async function check(member, file) {
     const how = el("code", {}, "consortium get KEY --proof FILE");
     return invalid(["it is not a proof or disclosure file. To get one, run ", how]);
   }
-  const content = await read(file);
+  const content = await file.arrayBuffer().catch(() => null);
   if (content === null) return [note("bad", "The file cannot be read.", "Choose it again.")];
   let proved;
   try {
-    proved = member.verifier.check(content);
+    // Keep a byte order mark, because the other verifiers reject a file that has one.
+    proved = member.verifier.check(new TextDecoder("utf-8", { ignoreBOM: true }).decode(content));
   } catch (error) {
     if (!(error instanceof ProofError)) throw error;
     return invalid(words(error.message.slice(0, 300)));

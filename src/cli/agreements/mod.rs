@@ -20,7 +20,7 @@ use super::next_step::{next, on_ledger};
 use super::output::{Output, say};
 use super::reads::proved;
 use super::records::read::Reader;
-use super::rejection::rejection;
+use super::rejection::{at_key, rejection};
 use super::signing::{NearMiss, Signing, note_unknown_signers};
 use super::submit::operation_in;
 use super::submit_line::operation_of_json;
@@ -125,7 +125,7 @@ pub(crate) enum Action {
 
 /// Parses the name of a party.
 pub(super) fn party(text: &str) -> Result<Who, &'static str> {
-    let who = text.parse::<Who>().ok();
+    let who = super::lists::item::<Who>(text).ok();
     let who = who.filter(|who| who.member().is_some() && !text.contains(','));
     who.ok_or("expected MEMBER or MEMBER/CLIENT")
 }
@@ -236,8 +236,10 @@ async fn accept(common: &Common, args: &AnswerArgs) -> Result<(), Failure> {
         output.lines(&show::terms(&plain))?;
     }
     let operation = encode(&Operation::Accept(agreement.id, agreement.transaction))?;
-    let submitted = client.submit(operation.clone(), Wait::Durable).await?;
-    let result = result_of(&client, &operation, &submitted).await?;
+    let submitted = client.submit(operation, Wait::Durable).await?;
+    // A rejection names its key as the terms have shown it.
+    let shown = Operation::Accept(agreement.id, plain.transaction).to_bytes();
+    let result = result_of(&client, &shown.unwrap_or_default(), &submitted).await?;
     let missing = result.strip_prefix("waiting for ");
     let document = json!({
         "id": agreement.id,
@@ -374,6 +376,7 @@ async fn result_of(
         return Ok(submitted.result.iter().map(|it| &*it.value).collect());
     };
     let failure = rejection(client, operation, result).await;
+    let failure = at_key(failure, client.failed_key(operation, submitted).await);
     let show = |id| on_ledger(format!("agreement show {id}"));
     let is_about_signer = result.code == Code::Denied as u16 && !result.value.starts_with("space ");
     let next = match Operation::from_bytes(operation) {

@@ -28,10 +28,11 @@ pub(crate) struct NewReaders {
         value_delimiter = ',',
         conflicts_with_all = ["forgettable", "evict", "grow"]
     )]
+    #[arg(value_parser = crate::cli::lists::item::<Who>)]
     readers: Vec<Who>,
     /// Also hide the part of each key that follows PREFIX.
     #[arg(long, requires = "readers")]
-    hide_keys: bool,
+    pub(crate) hide_keys: bool,
 }
 
 /// The options of `space change` that change the readers.
@@ -44,6 +45,7 @@ pub(crate) struct ReaderChanges {
         value_delimiter = ',',
         conflicts_with = "vote"
     )]
+    #[arg(value_parser = crate::cli::lists::item::<Who>)]
     add_readers: Vec<Who>,
     /// Let the added readers read only what is written from now on.
     #[arg(long, requires = "add_readers")]
@@ -55,6 +57,7 @@ pub(crate) struct ReaderChanges {
         value_delimiter = ',',
         conflicts_with = "vote"
     )]
+    #[arg(value_parser = crate::cli::lists::item::<Who>)]
     remove_readers: Vec<Who>,
     /// Encrypt with a new secret from now on, for example after a reader has replaced its key.
     #[arg(long, conflicts_with = "vote")]

@@ -31,7 +31,7 @@ pub(crate) fn with_names(
     common: &Common,
     arguments: &[OsString],
 ) -> Result<Option<Vec<OsString>>, Failure> {
-    let has_id = |text: &str| text.split([',', '/', '=', '.']).any(is_like_id);
+    let has_id = |text: &str| text.split([',', ' ', '/', '=', '.']).any(is_like_id);
     if !arguments
         .iter()
         .skip(1)
@@ -117,6 +117,7 @@ fn takes_names(arg: &Arg) -> bool {
 /// Replaces the ids at the start of each item in the comma-separated list `text`.
 fn replace_ids(text: &str, names: &Matches) -> Result<String, Failure> {
     let replace = |item: &str| {
+        let item = item.trim_ascii_start();
         let (member, rest) = item.split_at(item.find(MEMBER_ENDS).unwrap_or(item.len()));
         let is_end = |rest: &str| rest.is_empty() || rest.starts_with(MEMBER_ENDS);
         let is_named = |name: &String| item.strip_prefix(name).is_some_and(is_end);

@@ -19,6 +19,7 @@ pub(crate) struct TagsArgs {
     set: Vec<String>,
     /// Tags to delete, separated by commas.
     #[arg(long, value_name = "NAME", value_delimiter = ',')]
+    #[arg(value_parser = crate::cli::lists::item::<String>)]
     delete: Vec<String>,
 }
 

@@ -53,6 +53,7 @@ pub(crate) enum SpaceCommand {
         prefix: String,
         /// Who may write and delete entries, separated by commas.
         #[arg(long, value_name = "WHO", value_delimiter = ',', required = true)]
+        #[arg(value_parser = crate::cli::lists::item::<Who>)]
         writers: Vec<Who>,
         /// Keep values out of the blocks, so that the owner can erase them with `forget`.
         #[arg(long, conflicts_with = "grow")]
@@ -94,9 +95,11 @@ pub(crate) enum SpaceCommand {
         owner: Option<Who>,
         /// Writers to add, separated by commas.
         #[arg(long, value_name = "WHO", value_delimiter = ',')]
+        #[arg(value_parser = crate::cli::lists::item::<Who>)]
         add_writers: Vec<Who>,
         /// Writers to remove, separated by commas.
         #[arg(long, value_name = "WHO", value_delimiter = ',')]
+        #[arg(value_parser = crate::cli::lists::item::<Who>)]
         remove_writers: Vec<Who>,
         /// Allow entries to be changed and deleted again, undoing --once or --grow.
         #[arg(long, conflicts_with_all = ["once", "grow"])]
@@ -165,7 +168,7 @@ impl Terms {
 
 /// Parses an owner. The ledger wants joint owners in sorted order.
 fn owner(text: &str) -> Result<Who, String> {
-    let members: BTreeSet<&str> = text.split(',').collect();
+    let members: BTreeSet<&str> = text.split(',').map(str::trim_ascii).collect();
     let sorted = Vec::from_iter(members).join(",");
     if sorted.contains(',') && (sorted.len() > NAME_BYTES_MAX || sorted.contains('/')) {
         return Err(format!(
@@ -319,7 +322,7 @@ async fn create(
             prefix: &prefix,
             rules: &new.rules,
         };
-        space_rules::warn(&members(common).await?, rules, own).await?;
+        space_rules::warn(&members(common).await?, rules, own, Some(readers.hide_keys)).await?;
         new.rule_set = Some(rules.to_bytes().into());
     }
     if evicts {
@@ -390,7 +393,7 @@ async fn set_rules(
     let spaces = listed.await?.answer.spaces;
     let space = spaces.iter().find(|it| it.prefix == prefix);
     let own = space_rules::access(space.ok_or_else(no_space)?);
-    space_rules::warn(&source, rules, own).await?;
+    space_rules::warn(&source, rules, own, None).await?;
     let current = source.first(Query::Rules(prefix.clone(), None)).await?;
     let operation = Operation::SetRules {
         prefix: prefix.clone(),

@@ -5,13 +5,13 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use bytes::Bytes;
-use consortium_rules::RuleSet;
+use consortium_rules::{Rule, RuleSet};
 
 use super::super::args::Common;
 use super::super::confidential::reading::ReadAs;
 use super::super::failure::Failure;
 use super::super::next_step::{Piece, next, on_ledger};
-use super::super::output::{Output, say};
+use super::super::output::{self, Output, say};
 use super::super::reads::listing::Listing;
 use super::super::reads::source::Source;
 use super::super::rules::warnings::{self, Access};
@@ -20,7 +20,7 @@ use super::{Reading, read, show};
 use crate::application::kv::KEY_BYTES_MAX;
 use crate::application::records::{Answer, Query, Range, RuleVersion, Space};
 use crate::blocks::time;
-use crate::client::{AskError, Page};
+use crate::client::{AskError, Page, is_invisible};
 use crate::node::shell_quoting::word;
 
 /// `space show` prints rules only if it lists at most this many spaces, because each needs a query.
@@ -48,7 +48,7 @@ pub(super) async fn list(common: &Common, range: Range, how: &Reading) -> Result
     }
     listing.finish(source.chance().await)?;
     if let ([space], Some(rules)) = (&spaces[..], sets.first().and_then(RuleVersion::compile)) {
-        warn(&source, &rules, access(space)).await?;
+        warn(&source, &rules, access(space), None).await?;
     }
     Ok(())
 }
@@ -136,9 +136,10 @@ fn as_file(set: &RuleVersion) -> String {
     let file = match set.compile() {
         Some(rules) if rules.rules().is_empty() => "# There are none.".into(),
         Some(rules) if set.joint_owners.is_some() => {
-            "# The owners can weaken them together, without a vote.\n".to_owned() + &rules.to_file()
+            "# The owners can weaken them together, without a vote.\n".to_owned()
+                + &visible_file(&rules)
         }
-        Some(rules) => rules.to_file(),
+        Some(rules) => visible_file(&rules),
         None => "# They cannot be read by this program.".into(),
     };
     format!(
@@ -146,13 +147,43 @@ fn as_file(set: &RuleVersion) -> String {
     )
 }
 
+/// Returns a rule file that shows the invisible characters in `rules`. It uses the escapes of TOML,
+/// so that the file still compiles to exactly the same rules.
+fn visible_file(rules: &RuleSet) -> String {
+    let file = rules.to_file();
+    if terminal::block(&file) == file {
+        return file;
+    }
+    let escape = |character: char| match character {
+        '"' | '\\' | '\n' | '\t' => character.escape_default().to_string(),
+        _ if is_invisible(character) => format!("\\U{:08x}", u32::from(character)),
+        _ => character.to_string(),
+    };
+    let quote = |text: &str| format!("\"{}\"", String::from_iter(text.chars().map(escape)));
+    let line = |rule: &Rule| quote(rule.message()) + " = " + &quote(rule.expression()) + "\n";
+    rules.rules().iter().map(line).collect()
+}
+
 pub(super) fn access(space: &Space) -> Access<'_> {
     let (prefix, rules) = (&space.prefix[..], &space.rules);
     Access { prefix, rules }
 }
 
-/// Prints the warnings about `rules` in the space `own`, which need not exist yet.
-pub(super) async fn warn(source: &Source, rules: &RuleSet, own: Access<'_>) -> Result<(), Failure> {
+/// Prints the warnings about `rules` in the space `own`, which need not exist yet. If it
+/// does not, `hides_names` says whether it will hide the names of its keys.
+pub(super) async fn warn(
+    source: &Source,
+    rules: &RuleSet,
+    own: Access<'_>,
+    hides_names: Option<bool>,
+) -> Result<(), Failure> {
+    if let Source::Members(reader) = source {
+        let members = reader.targets.asks();
+        let found = members.rule_warnings(rules, own.prefix, hides_names, &reader.rules);
+        for warning in found.await {
+            output::warn(&warning);
+        }
+    }
     if own.hides_values() {
         warnings::of_hidden_values(rules);
     }
@@ -185,4 +216,19 @@ pub(super) fn vote_command(prefix: &[u8], file: &Path) -> Piece {
     };
     let file = word(file);
     on_ledger(format!("space change {prefix} --rules {file} --vote"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn printed_rules_show_invisible_characters_and_compile_to_the_same_rules() {
+        let mut rules = RuleSet::default();
+        let expression = "signed('bank\u{200d}')\n|| key == \"\\\\\u{e0041}\"";
+        rules.add("a\u{a0}b", expression).expect("a valid rule");
+        let file = visible_file(&rules);
+        assert!(file.is_ascii(), "{file}");
+        assert_eq!(RuleSet::from_file(&file).expect("a valid file"), rules);
+    }
 }

@@ -4,14 +4,16 @@ use super::super::args::Common;
 use super::super::failure::Failure;
 use super::super::outcome::{Kind, describe};
 use super::super::output::{Output, pairs, say};
-use super::super::rejection::rejection;
-use crate::client::Client;
+use super::super::rejection::{at_key, rejection};
+use crate::client::{Client, failed_key_of};
 
-/// Prints the result that `operation` would have, and fails if that is a rejection.
+/// Prints the result that `operation` would have, and fails if that is a rejection. `plain` is
+/// the same operation before its encryption.
 pub(in crate::cli) async fn run(
     common: &Common,
     client: &Client,
     operation: &[u8],
+    plain: &[u8],
 ) -> Result<(), Failure> {
     let tried = client.dry_run(operation).await?;
     let result = describe(Kind::of(operation), &tried.result);
@@ -22,10 +24,11 @@ pub(in crate::cli) async fn run(
         ])
     })?;
     if tried.result.code != 0 {
-        return Err(Failure {
+        let failure = Failure {
             what: format!("nothing was submitted, and the write would be rejected: {result}"),
             ..rejection(client, operation, &tried.result).await
-        });
+        };
+        return Err(at_key(failure, failed_key_of(plain, &tried)));
     }
     say("note: nothing was submitted. The write would pass now, unless another one comes first");
     Ok(())

@@ -54,6 +54,7 @@ pub(crate) struct TryArgs {
     new: Option<String>,
     /// Who signed the write, separated by commas, such as alice,bank/payments.
     #[arg(long, value_name = "NAMES", value_delimiter = ',')]
+    #[arg(value_parser = crate::cli::lists::item::<String>)]
     signed: Vec<String>,
     /// Another key's value, for get() and after(). It can be repeated.
     #[arg(long, value_name = "KEY=VALUE", value_parser = key_and_value)]
@@ -134,7 +135,7 @@ fn example(args: &TryArgs) -> Result<Example, Failure> {
     example.old = args.old.as_deref().map(file::value).transpose()?;
     example.new = args.new.as_deref().map(file::value).transpose()?;
     example.is_hidden = args.hidden;
-    example.signers = args.signed.iter().map(|it| it.trim().into()).collect();
+    example.signers.clone_from(&args.signed);
     (example.now, example.height) = (args.now.unwrap_or(clock), args.height);
     for (key, value) in &args.state {
         example.state.insert(key.clone(), file::value(value)?);

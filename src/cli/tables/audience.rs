@@ -30,7 +30,8 @@ pub(super) struct AudienceArgs {
 }
 
 fn reader(text: &str) -> Result<Who, &'static str> {
-    let named = text.parse().ok().filter(|who: &Who| who.member().is_some());
+    let named = crate::cli::lists::item(text).ok();
+    let named = named.filter(|who: &Who| who.member().is_some());
     named.ok_or("expected MEMBER or MEMBER/CLIENT")
 }
 

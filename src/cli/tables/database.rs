@@ -52,9 +52,11 @@ pub(crate) struct ShareArgs {
         value_delimiter = ',',
         required_unless_present_any = ["schema", "all_tables", "publication", "end", "check"]
     )]
+    #[arg(value_parser = crate::cli::lists::item::<String>)]
     tables: Vec<String>,
     /// Share all tables of these schemas, including tables that are created later.
     #[arg(long, value_name = "NAMES", value_delimiter = ',')]
+    #[arg(value_parser = crate::cli::lists::item::<String>)]
     schema: Vec<String>,
     /// Share all tables of the database, including tables that are created later.
     #[arg(long)]
@@ -101,6 +103,7 @@ pub(crate) struct ApplyArgs {
     /// Skip the tables of these members, or of MEMBER/AUDIENCE, in addition to those of the member
     /// in --dir.
     #[arg(long, value_name = "MEMBERS", value_delimiter = ',')]
+    #[arg(value_parser = crate::cli::lists::item::<String>)]
     except: Vec<String>,
     /// Keep a member's tables in the schema NAME, instead of a schema with the member's name.
     #[arg(long, value_name = "MEMBER=NAME", value_delimiter = ',', value_parser = schema_choice)]
@@ -122,7 +125,7 @@ pub(crate) struct ApplyArgs {
 }
 
 fn schema_choice(text: &str) -> Result<(String, String), &'static str> {
-    match text.rsplit_once('=') {
+    match text.trim_ascii().rsplit_once('=') {
         Some((member, name)) if !member.is_empty() && !name.is_empty() => {
             Ok((member.into(), name.into()))
         }

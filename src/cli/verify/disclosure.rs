@@ -10,6 +10,9 @@ use crate::blocks::{Genesis, time};
 use crate::client::confidential::{Disclosed, DisclosureFile};
 use crate::client::{ClientError, Proved, Rules};
 
+const CLAIMED_NAME: &str = " The name of the key is hidden from the ledger, so it is only the \
+    signer's claim. Another entry may claim the same name, even in a write-once space.";
+
 /// Fills `report` from the disclosure `text`, which is the content of the file at `path`.
 pub(super) fn check(report: &mut Report, path: &Path, text: &str, genesis: &Genesis) {
     if let Err(error) = fill(report, text, genesis) {
@@ -29,6 +32,7 @@ fn fill(report: &mut Report, text: &str, genesis: &Genesis) -> Result<(), Client
     let rules = Rules::of(genesis)?;
     let Disclosed {
         key,
+        is_name_claimed,
         value,
         version,
         page,
@@ -49,12 +53,14 @@ fn fill(report: &mut Report, text: &str, genesis: &Genesis) -> Result<(), Client
         version: Some(version.number),
     };
     let (sentence, table) = statement::page(&query, &answer, page.header());
+    let caveat = if is_name_claimed { CLAIMED_NAME } else { "" };
     report.statement =
-        Some(sentence + " The value is confidential, and a reader has disclosed it.");
+        Some(sentence + " The value is confidential, and a reader has disclosed it." + caveat);
     let ((key, key_encoding), (value, encoding)) = (Encoding::write(&key), Encoding::write(&value));
     report.proof = Some(ProofReport::Disclosure {
         key,
         key_encoding,
+        name_claimed: is_name_claimed,
         value,
         encoding,
         version: version.number,

@@ -16,9 +16,9 @@ use crate::cli::failure::Failure;
 use crate::cli::operation_words::Explainer;
 use crate::cli::outcome::describe_ordered;
 use crate::cli::records::show;
-use crate::cli::{error_probability, terminal};
+use crate::cli::terminal;
 use crate::client::confidential::DisclosureFile;
-use crate::client::{Shown, check_proof};
+use crate::client::{Shown, check_proof, check_proof_file};
 use crate::committee::Height;
 use crate::crypto::Digest;
 
@@ -63,6 +63,8 @@ pub(crate) enum ProofReport {
     Disclosure {
         key: String,
         key_encoding: Encoding,
+        /// Whether the key's name is hidden, and therefore only its signer's claim.
+        name_claimed: bool,
         value: String,
         encoding: Encoding,
         version: u64,
@@ -93,28 +95,14 @@ pub(super) fn of_proof(path: &Path, genesis: &Genesis) -> Result<Report, Failure
         report.note_predecessor(genesis);
         return Ok(report);
     }
-    let shown = Proof::from_json_with_chance(&text)
-        .map_err(|error| error.to_string())
-        .and_then(|(proof, named)| {
-            let shown = check_proof(&proof, genesis).map_err(|error| error.to_string())?;
-            let stated = error_probability::for_members(genesis, proof.members_count(genesis));
-            if named.is_some() && stated.is_ok_and(|stated| stated != named) {
-                return Err(
-                    "the error probability stated in the proof differs from the one that the \
-                     ledger's consensus engine guarantees"
-                        .into(),
-                );
-            }
-            Ok((proof, shown))
-        });
-    match shown {
+    match check_proof_file(&text, genesis) {
         Ok((proof, shown)) => {
             report.members = Some(proof.members_count(genesis));
             report.fill(&proof, shown, genesis);
             report.note_predecessor(genesis);
         }
-        Err(what) => {
-            let (what, next) = diagnose_proof(&bytes, genesis, what);
+        Err(error) => {
+            let (what, next) = diagnose_proof(&bytes, genesis, error.to_string());
             report.next = Some(next);
             report.faults.push(Found {
                 file: path.display().to_string(),

@@ -28,6 +28,9 @@ pub struct DisclosureFile {
 pub struct Disclosed {
     /// The whole key as the writer gave it.
     pub key: Bytes,
+    /// Whether the ledger stores only a hash of the key's name. The name in `key` is then only the
+    /// signer's claim, and another entry can claim the same name.
+    pub is_name_claimed: bool,
     /// The decrypted value.
     pub value: Bytes,
     /// The version, which says who wrote the value and when. Its own `value` is the envelope.
@@ -119,6 +122,7 @@ impl DisclosureFile {
         let key = self.disclosure.verify(&entry.key, signer, envelope);
         Ok(Disclosed {
             key: key.map_err(unproved)?.into(),
+            is_name_claimed: self.disclosure.name_secret.is_some(),
             value: self.disclosure.value.clone().into(),
             version,
             page,

@@ -137,6 +137,11 @@ impl Checker<'_> {
         if let Some(decoded) = &decoded {
             Box::pin(self.space_operation(decoded)).await?;
             Box::pin(self.agreement(decoded)).await?;
+            Box::pin(
+                self.shared
+                    .warn_of_rules(&self.spaces.source.members, decoded),
+            )
+            .await;
         }
         let space = |(prefix, is_once)| ForgettableSpace { prefix, is_once };
         Ok(forgettable.into_iter().map(space).collect())

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use consortium_api::{DryRun, DryRunRequest, Outcome, Refusal};
+use consortium_api::{DryRun, DryRunRequest, FailedKey, Outcome, Refusal};
 use consortium_application::Block;
 use consortium_blocks::{Signer, Signers};
 use consortium_committee::Height;
@@ -51,7 +51,13 @@ pub(super) fn dry_run(parts: &Parts, request: &DryRunRequest) -> Result<DryRun, 
     let tried = reader.try_write(&block, &signers);
     let tried = tried.ok_or_else(|| invalid(unsupported.into()))?;
     let result = Outcome::new(tried.outcome.code, &tried.outcome.bytes);
-    Ok(DryRun::new(Height(block.height - 1), result, tried.keys))
+    let mut response = DryRun::new(Height(block.height - 1), result, tried.keys);
+    if let Some(key) = tried.failed_key {
+        // The keys begin with those of the conditions and the changes, in their order.
+        let index = response.keys.iter().position(|it| *it == key);
+        response.failed = index.map(|index| FailedKey::new(index, &key));
+    }
+    Ok(response)
 }
 
 /// Returns the signer that the key or name in `text` stands for in the block at `height`.

@@ -17,3 +17,5 @@ mod pruning;
 mod reads;
 mod safeguards;
 mod spaces;
+mod terms;
+mod verdicts;

@@ -6,16 +6,19 @@
 //! | `announce` | | |
 //! | `cas` | `key`, `value`, (`old`, `id`) | |
 //! | `changes` | `from`, `count`, `prefix` | the changes |
-//! | `check` | `file` | |
+//! | `check` | `file`, (`genesis`) | for a disclosure, whether its name is only a claim |
 //! | `create_space` | see [`create_space`] | |
 //! | `delete` | `key`, (`id`) | |
-//! | `dry_run` | a transaction | `code` and `message` |
+//! | `dry_run` | a transaction | `code`, `message` and the `key` that failed |
 //! | `events` | `from`, `count`, `prefix` | the events |
 //! | `forget` | `key` | |
 //! | `get`, `get_forgettable` | `key` | the value |
 //! | `history` | `key` | the values, newest first |
+//! | `printable` (libraries only) | `value` | the escaped text |
 //! | `propose` | `parties`, a transaction, (`id`) | the agreement's id |
 //! | `put`, `put_forgettable` | `key`, `value`, (`id`) | |
+//! | `set_owner` (not Rust) | `prefix`, `owner` | |
+//! | `set_rules` | `prefix`, `rules` | |
 //! | `submit` | `operation` in hex, (`id`) | |
 //! | `transact` | a transaction, (`id`) | |
 //!

@@ -144,8 +144,8 @@ fn rule_file(call: &Value) -> Option<String> {
     Some(Vec::from_iter(lines).join("\n"))
 }
 
-fn show_dry_run(result: &Outcome) -> Value {
-    json!({ "code": result.code, "message": result.value })
+fn show_dry_run(result: &Outcome, key: Option<Value>) -> Value {
+    json!({ "code": result.code, "message": result.value, "key": key })
 }
 
 fn show_event(detailed: &DetailedEvent) -> Value {

@@ -69,15 +69,21 @@ impl<'a> CommandLine<'a> {
             }
             "check" => {
                 let file = self.file("driver.proof", text(&call["file"]));
-                let verified = self.run(&mut self.offline(&["verify", "--proof", file]));
-                verified.map(|_| Value::Null)
+                let genesis = call["genesis"]
+                    .as_str()
+                    .map(|it| self.file("driver.genesis", it));
+                let mut verify = self.offline(&["verify", "--proof", file], genesis);
+                Ok(self.run(&mut verify)?["proof"]["disclosure"]["name_claimed"].take())
             }
             "create_space" => self.create_space(call),
             "delete" => write(&["submit", "del", key]),
             "dry_run" => {
                 let mut tried = self.document(call, &["submit", "--dry-run", &transact()])?;
                 let result = serde_json::from_value(tried["result"].take());
-                Ok(show_dry_run(&result.expect("a result")))
+                let said = self.stderr();
+                let key = said.lines().find_map(|line| line.split_once("at the key "));
+                let key = key.map(|(_, key)| serde_json::from_str(key).expect("a quoted key"));
+                Ok(show_dry_run(&result.expect("a result"), key))
             }
             "events" => {
                 let lines = self.follow(call, &["--from", &call["from"].to_string()])?;
@@ -96,6 +102,17 @@ impl<'a> CommandLine<'a> {
                 Ok(run(&["propose", "--with", &parties, &transact()])?["id"].take())
             }
             "put" | "put_forgettable" => self.submit(call, &["put", key, value]),
+            "set_owner" => write(&[
+                "space",
+                "change",
+                text(&call["prefix"]),
+                "--owner",
+                text(&call["owner"]),
+            ]),
+            "set_rules" => {
+                let file = self.file("driver.rules", &rule_file(call).expect("rules"));
+                write(&["space", "change", text(&call["prefix"]), "--rules", file])
+            }
             "submit" => {
                 let operation = hex::decode(text(&call["operation"])).expect("hex");
                 self.submit(call, &[&json_of(&operation)])
@@ -156,16 +173,21 @@ impl<'a> CommandLine<'a> {
         (0..count).map(next).collect()
     }
 
-    fn offline(&self, words: &[&str]) -> Command {
+    fn offline(&self, words: &[&str], genesis: Option<&str>) -> Command {
         let mut command = self.place.program(words);
-        command.args(["--genesis", "ledger/genesis.json", "-o", "json"]);
+        command.args([
+            "--genesis",
+            genesis.unwrap_or("ledger/genesis.json"),
+            "-o",
+            "json",
+        ]);
         command.env("CONSORTIUM_HOME", text(&self.connection["home"]));
         command.stderr(File::create(self.place.path("driver.stderr")).expect("a file"));
         command
     }
 
     fn command(&self, call: &Value, words: &[&str]) -> Command {
-        let mut command = self.offline(words);
+        let mut command = self.offline(words, None);
         command.args(items(&call["flags"]).map(text));
         command.args(call["id"].as_str().map(|id| format!("--id={id}")));
         command.args(["--api", &list(&self.connection["members"])]);
@@ -215,5 +237,5 @@ fn json_of(operation: &[u8]) -> String {
 }
 
 fn list(field: &Value) -> String {
-    Vec::from_iter(items(field).map(text)).join(",")
+    Vec::from_iter(items(field).map(text)).join(", ")
 }

@@ -11,12 +11,13 @@ use consortium::api::{Chosen, EventFilter, Submitted, Wait};
 use consortium::application::records::{self, NewSpace, Operation, Proposal, Query, Who};
 use consortium::application::{code_name, kv};
 use consortium::blocks::Genesis;
-use consortium::blocks::proof::Proof;
-use consortium::client::confidential::{ConfidentialError, Keyring, Names, PRIVATE};
+use consortium::client::confidential::{
+    ConfidentialError, DisclosureFile, Keyring, Names, PRIVATE,
+};
 use consortium::client::feed::Position;
 use consortium::client::{
     Api, AskError, Client, ClientError, Doors, Forgettable, Keystore, Members, Options, Rules,
-    check_proof,
+    check_proof_file, failed_key_of, printable,
 };
 use consortium_rules::RuleSet;
 use serde_json::Value;
@@ -106,17 +107,20 @@ impl Connection {
         let (key, value) = (&bytes(&call["key"]), &bytes(&call["value"]));
         let write = async |operation: Result<Vec<u8>, _>| {
             let operation = operation.map_err(|why| Failure::new("failed", why))?;
-            outcome(self.write(call, &operation).await?)
+            self.outcome(&operation, self.write(call, &operation).await?)
+                .await
         };
         match text(&call["call"]) {
             "accept" => {
                 let id = text(&call["agreement"]).parse().expect("an id");
                 let agreement = client.agreement(id).await?.answer.agreements.remove(0);
-                outcome(if call["keyring"] == false {
+                let submitted = if call["keyring"] == false {
                     client.accept(&agreement).await?
                 } else {
                     keyring.accept(&agreement).await?
-                })
+                };
+                let operation = encode(&Operation::Accept(id, agreement.transaction))?;
+                self.outcome(&operation, submitted).await
             }
             "announce" => Ok(keyring.announce().await.map(|_| Value::Null)?),
             "cas" => {
@@ -124,21 +128,10 @@ impl Connection {
                 write(kv::Operation::CompareAndSet { key, old, new }.to_bytes()).await
             }
             "changes" => self.changes(call).await,
-            "check" => {
-                let proof = Proof::from_json(text(&call["file"]));
-                let proof = proof.map_err(|error| Failure::new("unproved", error))?;
-                check_proof(&proof, &self.genesis)?;
-                Ok(Value::Null)
-            }
+            "check" => self.check(call),
             "create_space" => outcome(self.create_space(call).await?),
             "delete" => write(kv::Operation::Delete { key }.to_bytes()).await,
-            "dry_run" => {
-                let mut operation = encode(&Operation::Transact(transaction(call)))?;
-                if uses_keyring(call) {
-                    operation = keyring.seal(&operation).await?.into();
-                }
-                Ok(show_dry_run(&client.dry_run(&operation).await?.result))
-            }
+            "dry_run" => self.dry_run(call).await,
             "events" => self.events(call).await,
             "forget" => outcome(client.forget(key).await?),
             "get" if uses_keyring(call) => {
@@ -154,6 +147,7 @@ impl Connection {
                 Ok(show(&value))
             }
             "history" => self.history(call).await,
+            "printable" => Ok(printable(text(&call["value"])).into()),
             "propose" => {
                 let parties = names(&call["parties"])?;
                 let proposal = Proposal::new(parties, PROPOSAL_SECONDS, transaction(call));
@@ -168,10 +162,55 @@ impl Connection {
                 }
                 None => client.put_forgettable(key, value).await?,
             }),
+            "set_rules" => write(Ok(self.set_rules(call).await?)).await,
             "submit" => write(Ok(hex::decode(text(&call["operation"])).expect("hex"))).await,
             "transact" => write(Ok(encode(&Operation::Transact(transaction(call)))?)).await,
             other => panic!("unknown call {other}"),
         }
+    }
+
+    fn check(&self, call: &Value) -> Result<Value, Failure> {
+        let other = call["genesis"]
+            .as_str()
+            .map(|it| Genesis::from_json(it).expect("a document"));
+        let (file, genesis) = (text(&call["file"]), other.as_ref().unwrap_or(&self.genesis));
+        if DisclosureFile::is_named_in(file) {
+            let disclosed = DisclosureFile::from_json(file)?.verify(&Rules::of(genesis)?)?;
+            return Ok(disclosed.is_name_claimed.into());
+        }
+        Ok(check_proof_file(file, genesis).map(|_| Value::Null)?)
+    }
+
+    async fn dry_run(&self, call: &Value) -> Result<Value, Failure> {
+        let plain = encode(&Operation::Transact(transaction(call)))?;
+        let mut operation = plain.clone();
+        if uses_keyring(call) {
+            operation = self.keyring.seal(&plain).await?.into();
+        }
+        let tried = self.client.dry_run(&operation).await?;
+        let key = failed_key_of(&plain, &tried);
+        Ok(show_dry_run(&tried.result, key.as_deref().map(show)))
+    }
+
+    /// Encodes the operation that replaces the current rules.
+    async fn set_rules(&self, call: &Value) -> Result<Vec<u8>, Failure> {
+        let set = RuleSet::from_file(&rule_file(call).expect("rules")).expect("valid rules");
+        let prefix = bytes(&call["prefix"]);
+        let current = self.client.space_rules(prefix.clone(), None).await?;
+        encode(&Operation::SetRules {
+            prefix,
+            replaces: current.answer.rules.map_or(0, |set| set.number),
+            rule_set: set.to_bytes().into(),
+        })
+    }
+
+    /// Like [`outcome`], but adds the key that failed to a rejection.
+    async fn outcome(&self, operation: &[u8], mut submitted: Submitted) -> Result<Value, Failure> {
+        let key = self.client.failed_key(operation, &submitted).await;
+        if let Some((result, key)) = submitted.result.as_mut().zip(key) {
+            result.value += &format!(", at the key {}", show(&key));
+        }
+        outcome(submitted)
     }
 
     /// Submits `operation` with the method that a program would use for it.
