@@ -32,6 +32,7 @@ import { readNewest } from "./freshness.js";
 import { statement } from "./genesis.js";
 import { Guard } from "./guard.js";
 import { hash } from "./hashes.js";
+import { roundExpiry, submitUntilRemembered } from "./ids.js";
 import { randomBytes } from "./key.js";
 import { Keyring, remember } from "./keyring.js";
 import { backoffMs, isRefusal, Members, pause } from "./members.js";
@@ -306,7 +307,7 @@ export class Client {
     const guard = this.#connection.guard();
     await guard.check(operation);
     const height = await guard.height();
-    return this.#sign(key, operation, height, sequence);
+    return this.#sign(key, operation, height, once.id === undefined ? undefined : sequence);
   }
 
   /**
@@ -316,12 +317,14 @@ export class Client {
   async #sign(key, operation, height, sequence) {
     const { chain, expiryBlocksMax } = this.verifier.genesis;
     const client = unhex(key.public);
-    sequence ??= await sequenceOf(client);
     const ahead = Math.min(EXPIRY_BLOCKS, Math.ceil(0.9 * expiryBlocksMax));
+    const expiry =
+      sequence === undefined ? height + ahead : roundExpiry(height + ahead, expiryBlocksMax);
+    sequence ??= await sequenceOf(client);
     const group = join([
       uint(64, 1),
       uint(64, sequence),
-      uint(64, height + ahead),
+      uint(64, expiry),
       part(operation, 64),
     ]);
     const signature = await key.sign(statement("group", chain, [client, hash("group", group)]));
@@ -343,7 +346,7 @@ export class Client {
 
   /** @param {Uint8Array<ArrayBuffer>} signed */
   async #send(signed) {
-    const { client, sequence, operation } = readSigned(signed);
+    const { client, sequence, expiry, operation } = readSigned(signed);
     const headers = { "content-type": "application/octet-stream" };
     /** The number of times that a member accepted the transaction, or may have. */
     let deliveries = 0;
@@ -357,7 +360,8 @@ export class Client {
       });
       return this.#transaction(ask, client, sequence);
     };
-    const proved = await this.#members.any(submit, this.#convincing()).catch((cause) => {
+    const submitted = submitUntilRemembered(this.#members, this.#convincing(), expiry, submit);
+    const proved = await submitted.catch((cause) => {
       if (!(cause instanceof AccessError) || deliveries === 0) throw cause;
       const message = `the write may have executed, but has no proof yet (${cause.message})`;
       const help = "Fix the credentials. Then retry it with the same id, or send the same bytes.";
@@ -713,9 +717,9 @@ function readSigned(signed) {
     throw new TypeError("send takes the bytes that sign returns");
   const reader = new Reader(signed);
   const [client, group] = [reader.digest(), new Reader(reader.part(64))];
-  const [count, sequence] = [group.uint(64), group.big(), group.big()];
+  const [count, sequence, expiry] = [group.uint(64), group.big(), group.big()];
   if (count !== 1) throw new RangeError("send takes one transaction, as sign returns it");
-  return { client, sequence, operation: group.part(64) };
+  return { client, sequence, expiry, operation: group.part(64) };
 }
 
 function behind() {

@@ -10,12 +10,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use consortium_api::Value;
 use consortium_committee::{Height, Sizes};
-use futures_util::StreamExt;
-use futures_util::stream::FuturesUnordered;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 
 use super::denial::{Denials, PROOF_WITHHELD};
 use super::error::malformed;
+use super::gather::{Next, Patience, Plan, Response, gather};
 use super::{Api, AskError, Client, ClientError, Members};
 
 /// For how long, and at what interval, members are asked again if they lag or disagree. They
@@ -35,30 +34,36 @@ impl Members {
         let needed = listed.min(faults.max(Sizes::of(listed.max(1)).f) + 1);
         loop {
             let limit = self.limit.saturating_sub(start.elapsed());
-            let ask = |api: &Api| timeout(limit, question(api.clone()));
-            let mut asks: FuturesUnordered<_> = self.apis.iter().map(ask).collect();
+            let ask = |member: usize, _| question(self.apis[member].clone());
             let (mut answers, mut denials, mut other) = (Vec::new(), Denials::default(), None);
-            while let Some(answer) = asks.next().await {
-                match answer.unwrap_or(Err(AskError::Silent)) {
+            let mut is_agreed = false;
+            let rule = |response: Response<T>| {
+                match response.result {
                     Ok(answer) => {
-                        if answers.iter().filter(|it| is_same(it, &answer)).count() + 1 >= needed {
-                            answers.retain(|it| is_same(it, &answer));
-                            answers.push(answer);
-                            return Ok(answers);
-                        }
+                        let equal = answers.iter().filter(|it| is_same(it, &answer)).count();
+                        is_agreed = equal + 1 >= needed;
+                        answers.retain(|it| !is_agreed || is_same(it, &answer));
                         answers.push(answer);
                     }
                     Err(error) if denials.note(&error) => {}
                     Err(error) => other = Some(error),
                 }
-                if let Some(mut problem) = denials.of_all(listed + 1 - needed) {
-                    let lead = format!("{needed} members must confirm an answer without a proof: ");
-                    problem.message.insert_str(0, &lead);
-                    return Err(AskError::Problem(problem));
+                if is_agreed || denials.count() > listed - needed {
+                    return Next::Done;
                 }
+                Next::AskAll(Patience::Full)
+            };
+            let pending = gather(Plan::all(0..listed, limit), ask, rule).await;
+            if is_agreed {
+                return Ok(answers);
+            }
+            if let Some(mut problem) = denials.of_all(listed + 1 - needed) {
+                let lead = format!("{needed} members must confirm an answer without a proof: ");
+                problem.message.insert_str(0, &lead);
+                return Err(AskError::Problem(problem));
             }
             if answers.len() < needed {
-                return Err(denials.conclude(listed, other));
+                return Err(denials.conclude(listed, other.filter(|_| pending.is_empty())));
             }
             if start.elapsed() > SETTLED_WITHIN {
                 return Err(malformed("it has no proof, and the members disagree"));

@@ -18,13 +18,12 @@ use consortium_application::kv;
 use consortium_application::records::{LIMIT_MAX, Operation, Query, Version, digest_in, stand_in};
 use consortium_committee::Height;
 use consortium_util::Backoff;
-use futures_util::StreamExt;
-use futures_util::stream::FuturesUnordered;
 use hyper::Method;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 use super::error::{invalid, malformed, timed_out};
+use super::gather::{Next, Patience, Plan, Response, gather};
 use super::salting::Salted;
 use super::{Api, AskError, Client, ClientError, Keystore, Members};
 
@@ -204,25 +203,23 @@ impl Client {
         let apis = shared.transport.doors();
         let needed = apis.len().min(shared.rules.faults() + 1);
         let is_enough = watch::Sender::new(false);
-        let mut uploads = FuturesUnordered::new();
-        for api in apis {
-            uploads.push(upload_until_stored(
-                api,
-                salted,
-                limit,
-                is_enough.subscribe(),
-            ));
-        }
-        let (mut holders, mut last) = (0, AskError::Silent);
-        let gathered = async {
-            while holders < needed {
-                match uploads.next().await {
-                    Some(Ok(())) => holders += 1,
-                    Some(Err(error)) => last = error,
-                    None => break,
-                }
-            }
+        let upload = |member: usize, _| {
+            upload_until_stored(&apis[member], salted, limit, is_enough.subscribe())
         };
+        let (mut holders, mut last) = (0, AskError::Silent);
+        let rule = |response: Response<()>| {
+            match response.result {
+                Ok(()) => holders += 1,
+                Err(error) => last = error,
+            }
+            if holders < needed {
+                return Next::AskAll(Patience::Full);
+            }
+            is_enough.send_replace(true);
+            Next::AskAll(Patience::For(GRACE))
+        };
+        // Each upload ends by itself after `limit`, and then reports why it failed.
+        let gathered = gather(Plan::all(0..apis.len(), limit + GRACE), upload, rule);
         // During the upload, a later write may push this version out of the key's history, or the
         // owner may erase the value. Members would then reject the upload forever, so stop trying.
         let unwanted = async {
@@ -235,12 +232,10 @@ impl Client {
             }
         };
         tokio::select! {
-            () = gathered => {}
+            _pending = gathered => {}
             () = unwanted => return Ok(()),
         }
         if holders >= needed {
-            is_enough.send_replace(true);
-            timeout(GRACE, uploads.count()).await.ok();
             return Ok(());
         }
         let last = format!(

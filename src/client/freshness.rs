@@ -15,19 +15,12 @@ use std::time::{Duration, SystemTime};
 use consortium_blocks::proof::Proof;
 use consortium_blocks::{Header, Step};
 use consortium_committee::{Height, Sizes};
-use consortium_util::Backoff;
-use futures_util::stream::FuturesUnordered;
-use futures_util::{StreamExt, TryFutureExt};
-use tokio::time::{Instant, sleep_until};
+use futures_util::TryFutureExt;
 
 use super::AskError;
 use super::denial::Denials;
-use super::hedge::{Hedge, others_until};
-
-/// How long a read keeps waiting after the first answer, if it still needs an answer from a correct
-/// member ([`Need::Required`]). The wait is long enough for correct members to answer under load,
-/// so a faulty member cannot win just by answering first.
-const PATIENCE: Duration = Duration::from_secs(5);
+use super::gather::{Next, Patience, Response, gather};
+use super::hedge::Hedge;
 
 /// An answer whose proof has been verified.
 pub trait Proved {
@@ -186,7 +179,7 @@ where
         return first.await.map_err(|error| vec![error]);
     };
     let mut freshest = Freshest::new(options.hedge.count(), options.faults, known);
-    let Gathered { member, mut errors } = gather(options, &mut freshest, prove).await;
+    let Gathered { member, mut errors } = collect(options, &mut freshest, prove).await;
     let is_confirmed = freshest.answers >= freshest.confirming();
     let could_be_confirmed = freshest.listed >= freshest.confirming();
     let mut denials = Denials::default();
@@ -256,7 +249,7 @@ struct Gathered {
 
 /// Collects answers in `freshest` until there are enough to choose the newest. If a member fails or
 /// does not respond, another member is asked instead.
-async fn gather<T: Proved, F>(
+async fn collect<T: Proved, F>(
     Read { hedge, limit, .. }: Read<'_>,
     freshest: &mut Freshest<T>,
     prove: impl Fn(usize, Duration) -> F,
@@ -264,59 +257,35 @@ async fn gather<T: Proved, F>(
 where
     F: Future<Output = Result<T, AskError>>,
 {
-    let mut unasked = hedge.order();
-    let mut wait = Backoff::new(hedge.wait(), Duration::MAX);
-    let deadline = Instant::now() + limit;
-    let mut hedge_at = Instant::now() + wait.next_delay();
-    let (mut ends_at, mut refusals) = (deadline, 0);
-    let (mut asks, mut pending, mut written_off) = (FuturesUnordered::new(), Vec::new(), 0);
-    let (mut newest_member, mut errors) = (0, Vec::new());
-    while freshest.need() != Need::Nothing {
-        while freshest.answers + asks.len() < freshest.wanted() + written_off
-            && let Some(member) = unasked.pop_front()
-        {
-            let asked = Instant::now();
-            let answer = prove(member, deadline.saturating_duration_since(asked));
-            asks.push(async move { (member, asked, answer.await) });
-            pending.push(member);
-        }
-        let (member, asked, answer) = tokio::select! {
-            biased;
-            next = asks.next() => match next {
-                Some(next) => next,
-                None => break,
-            },
-            () = sleep_until(hedge_at), if !unasked.is_empty() => {
-                written_off = asks.len();
-                hedge_at = Instant::now() + wait.next_delay();
-                continue;
-            }
-            () = sleep_until(ends_at) => {
-                errors.push(AskError::Silent);
-                break;
-            }
-        };
-        pending.retain(|other| *other != member);
-        match answer {
+    let plan = hedge.plan(freshest.wanted(), limit);
+    let (mut newest_member, mut errors, mut rejections) = (0, Vec::new(), 0);
+    let rule = |response: Response<T>| {
+        match response.result {
             Ok(answer) => {
-                hedge.measured(asked.elapsed());
-                ends_at = ends_at.min(Instant::now() + PATIENCE);
+                hedge.measured(response.took);
                 if freshest.add(answer) {
-                    newest_member = member;
+                    newest_member = response.member;
                 }
             }
             Err(error) => {
-                hedge.ask_last(member);
-                refusals += usize::from(error.is_rejection());
+                hedge.ask_last(response.member);
+                rejections += usize::from(error.is_rejection());
                 errors.push(error);
             }
         }
-        if freshest.answers.max(refusals) >= freshest.required() {
-            ends_at = ends_at.min(others_until(Instant::now(), asked.elapsed()));
-        }
-    }
+        let patience = match freshest.need() {
+            Need::Nothing => return Next::Done,
+            Need::Desired => Patience::Brief,
+            Need::Required if rejections >= freshest.required() => Patience::Brief,
+            Need::Required if freshest.answers > 0 => Patience::Long,
+            Need::Required => Patience::Full,
+        };
+        Next::Ask(freshest.wanted() - freshest.answers, patience)
+    };
+    let pending = gather(plan, prove, rule).await;
     if let Some(slowest) = pending.first() {
         hedge.ask_last(*slowest);
+        errors.push(AskError::Silent);
     }
     Gathered {
         member: newest_member,

@@ -1,24 +1,20 @@
 //! Hedged reads, so that one slow or lagging member does not delay or fail a request.
 //!
-//! The approach is from Dean and Barroso, "The Tail at Scale" (2013). A request first goes to the
-//! member that responded last. If that member fails or takes unusually long, the request also goes
-//! to the next one, and the first success wins.
+//! A request first goes to the member that responded last. If that member fails or takes unusually
+//! long, the request also goes to the next one, and the first success wins.
 //!
 //! A rejection such as 404 is not final at once, because the member may only be lagging. All other
 //! members are then asked, and the rejection is returned only if none of them succeeds soon.
 //! A member that denies access is only skipped (see `denial`).
 
-use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
-use consortium_util::Backoff;
-use futures_util::StreamExt;
-use futures_util::stream::FuturesUnordered;
-use tokio::time::{Instant, sleep_until};
+use consortium_committee::Sizes;
 
 use super::AskError;
 use super::denial::Denials;
+use super::gather::{Next, Patience, Plan, Response, SLOW_FACTOR, gather};
 use super::lock;
 
 /// The delay before a second member is asked, until a response time has been measured. The delay
@@ -29,11 +25,6 @@ const FIRST_WAIT: Duration = Duration::from_millis(100);
 const WAIT_MIN: Duration = Duration::from_millis(50);
 /// The maximum delay before a second member is asked.
 const WAIT_MAX: Duration = Duration::from_secs(1);
-/// A request waits at least this long, counted from its start, before it gives up on members that
-/// have not responded.
-const OTHERS_WAIT_MIN: Duration = Duration::from_millis(350);
-/// A member counts as slow if its response time exceeds that of other members by this factor.
-const SLOW_FACTOR: u32 = 4;
 
 /// What the client has learned from earlier requests: which member to ask first, and how long
 /// responses take.
@@ -78,34 +69,32 @@ impl Hedge {
     where
         F: Future<Output = Result<T, AskError>>,
     {
-        let start = Instant::now();
-        let mut round = Round::new(self.order(), self.wait(), start + limit);
-        let mut asks = FuturesUnordered::new();
-        loop {
-            while let Some(member) = round.next(Instant::now()) {
-                let asked = Instant::now();
-                let answer = question(member, round.deadline.saturating_duration_since(asked));
-                asks.push(async move { (member, asked, answer.await) });
-            }
-            tokio::select! {
-                biased;
-                Some((member, asked, answer)) = asks.next(), if !asks.is_empty() => match answer {
-                    Ok(answer) => {
-                        self.answered(member, asked.elapsed());
-                        return Ok((member, answer));
+        let (mut found, mut best_error) = (None, None);
+        let (mut denials, mut rejections) = (Denials::default(), 0);
+        let rule = |response: Response<T>| {
+            match response.result {
+                Ok(answer) => {
+                    self.answered(response.member, response.took);
+                    found = Some((response.member, answer));
+                    return Next::Done;
+                }
+                Err(error) if denials.note(&error) => {}
+                Err(error) => {
+                    rejections += usize::from(error.is_rejection());
+                    if best_error.as_ref().map(weight) < Some(weight(&error)) {
+                        best_error = Some(error);
                     }
-                    Err(error) => round.on_error(error, start, asked.elapsed()),
-                },
-                () = sleep_until(round.next_at), if !round.waiting.is_empty() => {}
-                () = sleep_until(round.ends_at), if !asks.is_empty() => break,
-                else => break,
+                }
             }
-        }
-        Err(round.denials.conclude(self.count, round.best_error))
+            let in_flight = if rejections == 0 { 1 } else { self.count };
+            Next::Ask(in_flight, self.patience_after(rejections))
+        };
+        gather(self.plan(1, limit), question, rule).await;
+        found.ok_or_else(|| denials.conclude(self.count, best_error))
     }
 
-    /// Asks all members concurrently, and returns their responses in member order. Once one member
-    /// has succeeded, waits only briefly for the others (see [`others_until`]).
+    /// Asks all members concurrently, and returns their responses in member order. Once f + 1
+    /// members have succeeded, waits only briefly for the others.
     pub(super) async fn every<T, F>(
         &self,
         limit: Duration,
@@ -127,30 +116,29 @@ impl Hedge {
     where
         F: Future<Output = Result<T, AskError>>,
     {
-        let start = Instant::now();
-        let (deadline, mut ends_at) = (start + limit, start + limit);
-        let ask = |member| {
-            let answer = question(member, limit);
-            async move { (member, answer.await) }
-        };
-        let mut asks: FuturesUnordered<_> = (0..self.count).map(ask).collect();
         let mut answers: Vec<_> = (0..self.count).map(|_| Err(AskError::Silent)).collect();
-        loop {
-            tokio::select! {
-                biased;
-                Some((member, answer)) = asks.next(), if !asks.is_empty() => {
-                    if answer.is_ok() && ends_at == deadline {
-                        self.answered(member, start.elapsed());
-                        ends_at = others_until(start, start.elapsed()).min(deadline);
-                    }
-                    answers[member] = answer;
-                    if answers.iter().flatten().count() >= enough {
-                        return answers;
-                    }
-                }
-                () = sleep_until(ends_at), if !asks.is_empty() => return answers,
-                else => return answers,
+        let mut successes = 0;
+        let rule = |response: Response<T>| {
+            if response.result.is_ok() && successes == 0 {
+                self.answered(response.member, response.took);
             }
+            successes += usize::from(response.result.is_ok());
+            answers[response.member] = response.result;
+            if successes >= enough {
+                return Next::Done;
+            }
+            Next::AskAll(self.patience_after(successes))
+        };
+        gather(Plan::all(0..self.count, limit), question, rule).await;
+        answers
+    }
+
+    /// Returns how long to wait for other members after this many unproved `answers`.
+    fn patience_after(&self, answers: usize) -> Patience {
+        match answers {
+            0 => Patience::Full,
+            few if few <= Sizes::of(self.count).f => Patience::Long,
+            _ => Patience::Brief,
         }
     }
 
@@ -181,92 +169,19 @@ impl Hedge {
         });
     }
 
-    /// Returns the members in the order in which they are asked.
-    pub(super) fn order(&self) -> VecDeque<usize> {
-        let first = self.learned().preferred;
-        let order = (0..self.count).map(|step| (first + step) % self.count);
-        order.collect()
-    }
-
-    /// Returns how long to wait for a member before asking another one too.
-    pub(super) fn wait(&self) -> Duration {
-        match self.learned().mean {
-            None => FIRST_WAIT,
-            Some(mean) => (mean * SLOW_FACTOR).clamp(WAIT_MIN, WAIT_MAX),
+    /// Returns a plan that starts with `in_flight` members, of which the preferred one is first.
+    pub(super) fn plan(&self, in_flight: usize, limit: Duration) -> Plan {
+        let Learned { preferred, mean } = *self.learned();
+        let delay = |mean: Duration| (mean * SLOW_FACTOR).clamp(WAIT_MIN, WAIT_MAX);
+        Plan {
+            in_flight,
+            hedge_delay: mean.map_or(FIRST_WAIT, delay),
+            ..Plan::all((preferred..self.count).chain(0..preferred), limit)
         }
     }
 
     fn learned(&self) -> MutexGuard<'_, Learned> {
         lock(&self.learned)
-    }
-}
-
-/// Returns the deadline for the remaining members once one member has responded. `took` is that
-/// member's response time, and `start` is when the request began.
-pub(super) fn others_until(start: Instant, took: Duration) -> Instant {
-    (start + OTHERS_WAIT_MIN).max(Instant::now() + took * SLOW_FACTOR)
-}
-
-/// The state of one hedged request.
-struct Round {
-    /// The members that have not been asked yet.
-    waiting: VecDeque<usize>,
-    /// The hedging delay: after asking a member, the client waits this long before it also asks
-    /// another.
-    wait: Backoff,
-    /// When the next member is asked.
-    next_at: Instant,
-    deadline: Instant,
-    /// When to give up. This starts as `deadline`, and is brought forward if a member rejects the
-    /// request.
-    ends_at: Instant,
-    /// The most informative error so far.
-    best_error: Option<AskError>,
-    denials: Denials,
-}
-
-impl Round {
-    fn new(waiting: VecDeque<usize>, wait: Duration, deadline: Instant) -> Self {
-        let now = Instant::now();
-        Self {
-            waiting,
-            wait: Backoff::new(wait, deadline.saturating_duration_since(now)),
-            next_at: now,
-            deadline,
-            ends_at: deadline,
-            best_error: None,
-            denials: Denials::default(),
-        }
-    }
-
-    /// Returns the next member to ask, if it is time to ask another one.
-    fn next(&mut self, now: Instant) -> Option<usize> {
-        let is_rejected = self.best_error.as_ref().is_some_and(AskError::is_rejection);
-        if now < self.next_at && !is_rejected {
-            return None;
-        }
-        let member = self.waiting.pop_front()?;
-        self.next_at = now + self.wait.next_delay();
-        Some(member)
-    }
-
-    /// Records a member's error, given its response time (`took`) and the request's start time. The
-    /// next member is then asked at once. After a rejection, all remaining members are asked.
-    fn on_error(&mut self, error: AskError, start: Instant, took: Duration) {
-        self.next_at = Instant::now();
-        if self.denials.note(&error) {
-            return;
-        }
-        if error.is_rejection() && self.ends_at == self.deadline {
-            self.ends_at = others_until(start, took).min(self.deadline);
-        }
-        if self
-            .best_error
-            .as_ref()
-            .is_none_or(|best_error| weight(&error) > weight(best_error))
-        {
-            self.best_error = Some(error);
-        }
     }
 }
 

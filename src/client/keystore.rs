@@ -8,6 +8,8 @@
 //! - Key files have mode 0600 in a directory with mode 0700. Wider permissions are an error.
 //! - All processes that share the directory send the same bytes for one chain, client and id.
 
+mod expiry_index;
+
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, Read, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};
@@ -26,8 +28,8 @@ use super::ClientError;
 
 /// The maximum length of a submission's id, in bytes.
 pub const ID_BYTES_MAX: usize = 128;
-/// The maximum number of idempotency ids that are saved for one chain. At the limit, the ids of
-/// expired transactions are deleted. If no transaction has expired, new ids are rejected.
+/// The number of idempotency ids that are saved for one chain. From about this number on, each new
+/// id replaces an old one whose transaction has expired.
 pub const IDS_MAX: usize = 65_536;
 
 const KEY_HEAD: &str = "consortium client key 1";
@@ -158,7 +160,7 @@ impl Keystore {
     /// # Errors
     ///
     /// [`ClientError::Home`] if the file cannot be written, or if the directory already holds
-    /// [`IDS_MAX`] unexpired transactions.
+    /// several times [`IDS_MAX`] unexpired transactions.
     pub fn keep(
         &self,
         chain: &Digest,
@@ -172,7 +174,9 @@ impl Keystore {
             .parent()
             .expect("the file of a saved transaction id must have a parent directory");
         make_private(folder)?;
-        self.make_room(folder, height)?;
+        let index = self.folder.join("ids-by-expiry").join(chain.to_string());
+        let digest = id_digest(client, &fresh.id);
+        expiry_index::add(&index, folder, &digest, fresh.expiry, height)?;
         let text = serde_json::to_string_pretty(&fresh);
         let text = text.expect("a saved transaction should serialize to JSON") + "\n";
         create_if_absent(&path, text.as_bytes())?;
@@ -192,38 +196,6 @@ impl Keystore {
         let name = id_digest(client, id);
         let ids = self.folder.join("ids").join(chain.to_string());
         ids.join(format!("{name}.json"))
-    }
-
-    fn make_room(&self, folder: &Path, height: Height) -> Result<(), ClientError> {
-        let paths: Vec<PathBuf> = fs::read_dir(folder)
-            .map_err(failed(folder))?
-            .filter_map(|entry| entry.ok().map(|entry| entry.path()))
-            .collect();
-        if paths.len() < IDS_MAX {
-            return Ok(());
-        }
-        let mut freed = false;
-        for path in paths {
-            let kept: Option<Kept> = fs::read_to_string(&path)
-                .ok()
-                .and_then(|text| serde_json::from_str(&text).ok());
-            // Delete the file if its transaction has expired, because the ledger then no longer
-            // detects a retry anyway. Also delete files that cannot be read.
-            if kept.is_none_or(|kept| kept.expiry < height) {
-                fs::remove_file(&path).map_err(failed(&path))?;
-                freed = true;
-            }
-        }
-        if freed {
-            return Ok(());
-        }
-        Err(ClientError::Home {
-            path: folder.into(),
-            reason: format!(
-                "this directory already contains {IDS_MAX} ids that have not expired, which is \
-                 the limit; wait until some expire, or use another CONSORTIUM_HOME"
-            ),
-        })
     }
 }
 

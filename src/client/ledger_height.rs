@@ -1,95 +1,168 @@
 //! Asks the members for the current height, which a transaction's expiry is based on.
 //!
-//! The client asks all members for their status, and takes the lowest height among f + 1 or more
-//! responses, so that a faulty member cannot inflate it. If too few respond in time, it uses the
-//! responses that it has. The same responses show which members are alive, so that the first
+//! A false height in either direction makes the ledger reject the transaction, and a member's
+//! status has no proof. The client therefore takes the median of 2f + 1 heights, which lies between
+//! the heights of two correct members. If it gets fewer heights and they differ, it asks for proofs,
+//! which cost the members more. The statuses also show which members are alive, so that the first
 //! submission does not go to one that hangs.
 
 use std::time::Duration;
 
 use consortium_api::Status;
-use consortium_committee::Height;
-use futures_util::StreamExt;
-use futures_util::stream::FuturesUnordered;
-use tokio::time::{Instant, sleep, sleep_until};
+use consortium_committee::{Height, Sizes};
+use tokio::time::{Instant, sleep};
 
-use super::AskError;
 use super::denial::Denials;
+use super::error::timed_out;
+use super::gather::{Next, Patience, Plan, Response, gather};
 use super::liveness::is_healthy;
 use super::member_api::RATE_LIMITED;
-use super::{ClientError, Shared, views};
+use super::{AskError, CertifiedValue, ClientError, Shared, views};
 
-/// How long to wait for further responses while fewer than f + 1 members have responded.
-const PATIENCE_ALONE: Duration = Duration::from_millis(400);
+/// How long a member may take to prove its height. It cannot do so while the ledger is stalled.
+const PROOF_LIMIT: Duration = Duration::from_secs(2);
+/// The pause before the members are asked again, if too few of them have responded.
+const RETRY_PAUSE: Duration = Duration::from_millis(200);
+/// The key that is read for the certified header in its proof. Any key would do.
+const ANY_KEY: &[u8] = &[0];
 
-/// The responses so far.
+/// The members' responses to one round of status requests.
+#[derive(Default)]
 struct Survey {
-    /// When to stop waiting for the other members.
-    until: Instant,
-    heights: Vec<Height>,
+    listed: usize,
+    faults: usize,
+    /// Each reported height with its member, in ascending order.
+    heights: Vec<(Height, usize)>,
     /// The members that responded and can reach a quorum.
     responsive: Vec<usize>,
     last: Option<ClientError>,
     denials: Denials,
 }
 
+impl Survey {
+    /// Returns the greatest height that f + 1 members have reached, so that it is not inflated.
+    fn reached(&self) -> Option<Height> {
+        let (height, _) = self.heights.iter().nth_back(self.faults)?;
+        Some(*height)
+    }
+
+    /// Returns a height that faulty members can neither have raised nor lowered.
+    fn confirmed(&self) -> Option<Height> {
+        let (not_lowered, _) = self.heights.get(self.faults)?;
+        self.reached().filter(|reached| reached >= not_lowered)
+    }
+
+    /// Returns whether at most f members that accept the client's credentials have not responded.
+    fn may_be_complete(&self) -> bool {
+        self.heights.len() + self.denials.count() + self.faults >= self.listed
+    }
+
+    /// Returns the error of a round in which no member reported a height.
+    fn into_error(self) -> ClientError {
+        if let Some(problem) = self.denials.of_all(self.listed) {
+            return ClientError::Refused { problem };
+        }
+        let reason = match self.last {
+            Some(ClientError::Unreachable { reason }) => reason,
+            Some(error) => return error,
+            None if self.listed == 0 => "no member is listed".into(),
+            None => AskError::Silent.to_string(),
+        };
+        let reason = self.denials.after(&reason);
+        ClientError::Unreachable { reason }
+    }
+}
+
 impl Shared {
-    /// Asks all members concurrently for their height. Returns once f + 1 have responded and the
-    /// member that the client tries first is known to be alive, or when the time runs out.
+    /// Updates the known height from requests that are sent after this call has begun. Concurrent
+    /// calls share these requests.
     pub(super) async fn ask_height(&self) -> Result<(), ClientError> {
-        let (transport, start) = (&self.transport, Instant::now());
-        let count = transport.members_count();
-        let ask = async |member| {
+        let start = Instant::now();
+        let mut surveyed_at = self.surveyed_at.lock().await;
+        if surveyed_at.is_some_and(|at| at > start) {
+            return Ok(());
+        }
+        loop {
+            let round_start = Instant::now();
+            let survey = self.survey(start).await;
+            self.stats.member_order().prefer_among(&survey.responsive);
+            if survey.heights.is_empty() {
+                return Err(survey.into_error());
+            }
+            if let Some(height) = self.choose_height(&survey, start).await {
+                self.note_height(height);
+                *surveyed_at = Some(round_start);
+                return Ok(());
+            }
+            sleep(RETRY_PAUSE.min(self.time_left(start))).await;
+            if self.time_left(start) < RETRY_PAUSE {
+                let reason = format!(
+                    "only {} of {} members reported the ledger's height, so nothing was sent",
+                    survey.heights.len(),
+                    survey.listed
+                );
+                return Err(timed_out(self.options.limit, survey.denials.after(&reason)));
+            }
+        }
+    }
+
+    async fn choose_height(&self, survey: &Survey, start: Instant) -> Option<Height> {
+        let (lowest, _) = *survey.heights.first()?;
+        if survey.listed == 1 {
+            return Some(lowest);
+        }
+        if let Some(height) = survey.confirmed() {
+            return Some(height);
+        }
+        let proved = self.proved_height(survey, start).await;
+        // A client that lists too few members and gets no proof has to rely on their word.
+        let unconfirmed = survey.may_be_complete().then_some(lowest);
+        proved.max(survey.reached()).or(unconfirmed)
+    }
+
+    /// Returns the greatest height that is proved by a member that claims to be ahead.
+    async fn proved_height(&self, survey: &Survey, start: Instant) -> Option<Height> {
+        self.rules.genesis()?;
+        let mut ahead = survey.heights.clone();
+        ahead.retain(|(height, _)| Some(*height) > survey.reached());
+        let limit = self.time_left(start).min(PROOF_LIMIT);
+        let plan = Plan::all(ahead.into_iter().map(|(_, member)| member), limit);
+        let prove = |member, limit| async move {
+            let answer = self.transport.value(member, ANY_KEY, true, limit).await?;
+            CertifiedValue::of(answer.proof, ANY_KEY, |proof| self.rules.check_proof(proof))
+        };
+        let mut greatest = None;
+        let rule = |response: Response<CertifiedValue>| {
+            greatest = greatest.max(response.result.ok().map(|value| value.height));
+            Next::AskAll(Patience::Full)
+        };
+        gather(plan, prove, rule).await;
+        greatest
+    }
+
+    /// Asks all members for their status, until 2f + 1 have responded and the member that the
+    /// client tries first is known to be alive.
+    async fn survey(&self, start: Instant) -> Survey {
+        let listed = self.transport.members_count();
+        let ask = |member, _| async move {
+            let asked = Instant::now();
             let status = self.status_within_rate(member, start).await;
-            self.stats.liveness().note(member, start, &status);
+            self.stats.liveness().note(member, asked, &status);
             let status = status?;
             if self.rules.is_behind(status.order.view) {
                 // Catch up on the committee changes. If the member cannot prove them, carry on with
                 // the committee that we have already verified.
-                let _unproved = views::follow(&self.rules, &**transport, member).await;
+                let _unproved = views::follow(&self.rules, &*self.transport, member).await;
             }
-            Ok::<_, AskError>((member, status))
+            Ok(status)
         };
-        let mut asks: FuturesUnordered<_> = (0..count).map(ask).collect();
         let mut survey = Survey {
-            until: start + self.options.limit,
-            heights: Vec::new(),
-            responsive: Vec::new(),
-            last: None,
-            denials: Denials::default(),
+            listed,
+            ..Survey::default()
         };
-        let enough = self.rules.faults().min(count.saturating_sub(1)) + 1;
-        loop {
-            let first = self.stats.member_order().preferred();
-            if survey.heights.len() >= enough && survey.responsive.contains(&first) {
-                break;
-            }
-            tokio::select! {
-                biased;
-                asked = asks.next() => match asked {
-                    Some(asked) => self.on_status(asked, enough, &mut survey),
-                    None => break,
-                },
-                () = sleep_until(survey.until) => break,
-            }
-        }
-        self.stats.member_order().prefer_among(&survey.responsive);
-        // The lowest of f + 1 heights is no higher than that of a correct member.
-        if let Some(height) = survey.heights.into_iter().min() {
-            self.note_height(height);
-            return Ok(());
-        }
-        if let Some(problem) = survey.denials.of_all(count) {
-            return Err(ClientError::Refused { problem });
-        }
-        let reason = match survey.last {
-            Some(ClientError::Unreachable { reason }) => reason,
-            Some(error) => return Err(error),
-            None if count == 0 => "no member is listed".into(),
-            None => AskError::Silent.to_string(),
-        };
-        let reason = survey.denials.after(&reason);
-        Err(ClientError::Unreachable { reason })
+        let plan = Plan::all(0..listed, self.time_left(start));
+        gather(plan, ask, |response| self.on_status(response, &mut survey)).await;
+        survey
     }
 
     /// Asks `member` for its status. The request has a short timeout of its own, so it is repeated
@@ -100,7 +173,7 @@ impl Shared {
             if let Err(AskError::Problem(problem)) = &status
                 && problem.code == RATE_LIMITED
                 && let Some(pause) = problem.retry_after_ms.map(Duration::from_millis)
-                && pause < self.options.limit.saturating_sub(start.elapsed())
+                && pause < self.time_left(start)
             {
                 sleep(pause).await;
             } else {
@@ -109,45 +182,39 @@ impl Shared {
         }
     }
 
-    fn on_status(
-        &self,
-        asked: Result<(usize, Status), AskError>,
-        enough: usize,
-        survey: &mut Survey,
-    ) {
-        if asked.as_ref().is_err_and(|it| survey.denials.note(it)) {
-            return;
-        }
-        let status = asked.map_err(|error| ClientError::Unreachable {
-            reason: error.to_string(),
-        });
-        let height = status.and_then(|(member, status)| {
-            let height = self.height_of(&status)?;
-            if is_healthy(&status) {
-                survey.responsive.push(member);
+    fn on_status(&self, response: Response<Status>, survey: &mut Survey) -> Next {
+        match response.result {
+            Ok(status) if status.member.chain == *self.rules.chain() => {
+                survey.heights.push((status.tip.height, response.member));
+                survey.heights.sort_unstable();
+                if is_healthy(&status) {
+                    survey.responsive.push(response.member);
+                }
             }
-            Ok(height)
-        });
-        match height {
-            Ok(height) => survey.heights.push(height),
-            Err(error) => survey.last = Some(error),
+            Ok(status) => {
+                survey.last = Some(ClientError::OtherChain {
+                    place: status.member.name,
+                    got: status.member.chain.to_string(),
+                    want: self.rules.chain().to_string(),
+                });
+            }
+            Err(error) if survey.denials.note(&error) => {}
+            Err(error) => {
+                let reason = error.to_string();
+                survey.last = Some(ClientError::Unreachable { reason });
+            }
         }
-        let patience = match survey.heights.len() {
-            0 => return,
-            have if have >= enough => self.stats.liveness().patience(),
-            _ => PATIENCE_ALONE,
-        };
-        survey.until = survey.until.min(Instant::now() + patience);
-    }
-
-    fn height_of(&self, status: &Status) -> Result<Height, ClientError> {
-        if status.member.chain == *self.rules.chain() {
-            return Ok(status.tip.height);
+        // The response may have revealed a larger committee.
+        survey.faults = self.rules.faults().max(Sizes::of(survey.listed).f);
+        let first = self.stats.member_order().preferred();
+        if survey.heights.len() > 2 * survey.faults && survey.responsive.contains(&first) {
+            return Next::Done;
         }
-        Err(ClientError::OtherChain {
-            place: status.member.name.clone(),
-            got: status.member.chain.to_string(),
-            want: self.rules.chain().to_string(),
+        Next::AskAll(match survey.confirmed() {
+            Some(_) => Patience::For(self.stats.liveness().patience()),
+            None if survey.heights.is_empty() => Patience::Full,
+            None if survey.may_be_complete() => Patience::Brief,
+            None => Patience::Long,
         })
     }
 }

@@ -60,8 +60,10 @@ pub mod feed;
 mod forgettable;
 #[doc(hidden)]
 pub mod freshness;
+mod gather;
 mod guard;
 mod hedge;
+mod ids;
 mod invisible;
 mod keystore;
 mod ledger_height;
@@ -99,9 +101,9 @@ use std::time::Duration;
 #[doc(no_inline)]
 pub use bytes::Bytes;
 use consortium_api::{Submitted, Wait};
-use consortium_blocks::{Bounds, Parameters, SignedGroup, Transaction, codec};
+use consortium_blocks::{Bounds, Parameters, SignedGroup, codec};
 use consortium_committee::Height;
-use consortium_crypto::{Digest, PublicKey, SecretKey};
+use consortium_crypto::{PublicKey, SecretKey};
 use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio::time::Instant;
 #[doc(no_inline)]
@@ -161,7 +163,8 @@ pub mod crypto {
 /// The default number of blocks after which a transaction expires.
 ///
 /// Once a client has measured the block rate, it lowers this to the number of blocks produced in
-/// about a minute, but not below 3,000.
+/// about a minute, but not below 3,000. A transaction with an id always gets the full number, and
+/// its expiry is rounded up to a multiple of 1,000.
 pub const EXPIRY_BLOCKS: u64 = 5_000;
 /// The capacity of a client's submission queue. When it is full, further submissions wait for room.
 pub const QUEUE_MAX: usize = 16_384;
@@ -209,6 +212,10 @@ pub(crate) struct Shared {
     options: Options,
     height: AtomicU64,
     height_at: Mutex<Option<Instant>>,
+    /// When the last successful round of requests for the height began. It is locked during a round.
+    surveyed_at: tokio::sync::Mutex<Option<Instant>>,
+    /// The expiry of a transaction with an id is a multiple of this.
+    expiry_step_blocks: u64,
     /// The block rate estimate, or `None` if the caller chose a fixed expiry.
     pace: Option<Mutex<BlockPace>>,
     last_probe: confidential::LastProbe,
@@ -246,6 +253,10 @@ impl Client {
         // lag behind the one that reported the height, and would find the expiry too far ahead.
         let ahead_max = u64::from(parameters.expiry_blocks_max);
         options.expiry_blocks = options.expiry_blocks.min(ahead_max - ahead_max / 10).max(1);
+        let expiry_step_blocks = match pace {
+            Some(_) => ids::expiry_step_blocks(ahead_max),
+            None => 1,
+        };
         // Choose the first member to contact from the client's public key, so that different
         // clients start with different members.
         let [a, b, c, d, e, f, g, h, ..] = *secret.public().as_bytes();
@@ -263,6 +274,8 @@ impl Client {
             options,
             height: AtomicU64::new(0),
             height_at: Mutex::new(None),
+            surveyed_at: Default::default(),
+            expiry_step_blocks,
             pace,
             last_probe: Default::default(),
             guard: Default::default(),
@@ -323,9 +336,9 @@ impl Client {
 
     /// Submits `operation` with the idempotency key `id`.
     ///
-    /// The signed transaction is saved in `keystore`. A repeated call, even from another process
-    /// that uses the same keystore, executes nothing new and returns the same result until the
-    /// transaction expires.
+    /// A repeated call executes nothing new, and returns the same result until the transaction
+    /// expires. After that, it fails if it uses the same `keystore`, where the signed transaction
+    /// is saved, but executes again if it uses another. See `docs/use/write-a-client.md`.
     ///
     /// # Errors
     ///
@@ -341,40 +354,9 @@ impl Client {
         let (shared, start) = (&self.shared, Instant::now());
         shared.check_length(&operation)?;
         self.check(&operation).await?;
-        if id.is_empty() || id.len() > ID_BYTES_MAX {
-            return Err(ClientError::TooLong {
-                what: "an id",
-                bytes: id.len(),
-                most: ID_BYTES_MAX,
-            });
-        }
-        let (chain, client) = (*shared.rules.chain(), self.public());
-        let earlier = keystore.kept(&chain, &client, id)?;
-        let is_repeated = earlier.is_some();
-        let kept = match earlier {
-            Some(kept) => kept,
-            None => {
-                let transaction = shared
-                    .transaction(sequence_of(&client, id), &operation)
-                    .await?;
-                let group =
-                    SignedGroup::sign(&chain, &shared.secret, std::slice::from_ref(&transaction));
-                let fresh = Kept::new(id, &transaction, group);
-                keystore.keep(&chain, &client, fresh, shared.known_height())?
-            }
-        };
-        let digest = Digest::of(consortium_crypto::Domain::Operation, &operation);
-        if kept.operation != digest || kept.group.client != client {
-            return Err(ClientError::Conflict);
-        }
-        let sequences = std::iter::once(kept.sequence);
-        let mut results = shared.send(&kept.group, sequences, wait, start).await;
-        match results.pop().ok_or(ClientError::Closed)? {
-            Err(ClientError::Refused { problem }) if is_repeated && denial::is_denial(&problem) => {
-                Err(route::denied_too_late(start.elapsed(), &problem))
-            }
-            result => Ok(*result?),
-        }
+        shared
+            .send_with_id(keystore, id, operation, wait, start)
+            .await
     }
 }
 
@@ -421,43 +403,46 @@ impl Shared {
         }
     }
 
-    /// Creates a transaction whose expiry is based on the current height.
-    async fn transaction(
-        &self,
-        sequence: u64,
-        operation: &Bytes,
-    ) -> Result<Transaction, ClientError> {
-        self.refresh_height().await?;
-        Ok(Transaction {
-            sequence,
-            expiry: self.known_height().plus(self.expiry_blocks()),
-            operation: operation.clone(),
-        })
+    /// Returns the time that remains for a call that began at `start`.
+    fn time_left(&self, start: Instant) -> Duration {
+        self.options.limit.saturating_sub(start.elapsed())
     }
 
-    /// Sends the signed transactions in `group`, and returns one result for each. The timeout
-    /// counts from `start`.
-    async fn send(
-        &self,
-        group: &SignedGroup,
-        sequences: impl Iterator<Item = u64>,
-        wait: Wait,
-        start: Instant,
-    ) -> Vec<TransactionResult> {
+    /// Prepares `group` for [`Shared::send`]. The timeout counts from `start`.
+    fn submission(&self, group: SignedGroup, wait: Wait, start: Instant) -> Submission {
         // The key, the length and the signature surround the transactions.
         let size_bytes = 32 + 8 + group.bytes.len() + 64;
-        let submission = Submission {
-            group: group.clone(),
-            bytes: Bytes::from(codec::encode_sized(group, size_bytes)),
+        Submission {
+            bytes: Bytes::from(codec::encode_sized(&group, size_bytes)),
+            group,
             bounds: self.bounds,
             wait,
-            limit: self.options.limit.saturating_sub(start.elapsed()),
+            limit: self.time_left(start),
+            id_expiry: None,
+        }
+    }
+
+    /// Sends the signed transactions in `submission`, and returns one result for each.
+    async fn send(
+        &self,
+        submission: &Submission,
+        sequences: impl IntoIterator<Item = u64>,
+    ) -> Vec<TransactionResult> {
+        let (count, sequences) = (self.stats.member_order().len(), sequences.into_iter());
+        let result_quorum = ResultQuorum::new(&self.rules, submission, sequences, count);
+        let results = route(&*self.transport, &self.stats, submission, result_quorum).await;
+        let Some(height) = results.iter().flatten().map(|it| it.height).max() else {
+            return results;
         };
-        let count = self.stats.member_order().len();
-        let result_quorum = ResultQuorum::new(&self.rules, &submission, sequences, count);
-        let results = route(&*self.transport, &self.stats, &submission, result_quorum).await;
-        let heights = results.iter().flatten();
-        if let Some(height) = heights.map(|submitted| submitted.height).max() {
+        if submission.wait == Wait::Ordered {
+            // This height is one member's word, so it can only prompt us to ask the others.
+            if height > self.known_height().plus(self.expiry_blocks() / 4) {
+                *lock(&self.height_at) = None;
+            }
+        } else if submission.id_expiry.is_some() {
+            // The result may be that of a much earlier attempt, so the height is not current.
+            self.height.fetch_max(height.0, Ordering::Relaxed);
+        } else {
             self.note_height(height);
         }
         results

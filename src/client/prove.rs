@@ -5,20 +5,17 @@
 
 use std::time::Duration;
 
-use consortium_api::{Outcome, Submitted, Transaction};
+use consortium_api::{Outcome, Submitted};
 use consortium_application::kv;
 use consortium_application::records::{Code, private_key_with_value};
 use consortium_blocks::Genesis;
 use consortium_blocks::proof::{Proof, Proved};
-use consortium_util::Backoff;
-use futures_util::StreamExt;
-use futures_util::stream::FuturesUnordered;
-use tokio::time::{Instant, sleep_until};
 
 use super::denial::Denials;
-use super::error::{timed_out, unproved};
+use super::error::{malformed, timed_out, unproved};
+use super::gather::{Next, Patience, Plan, Response, gather};
 use super::rules::{Shown, check_proof};
-use super::{Client, ClientError};
+use super::{AskError, Client, ClientError};
 
 /// The initial delay before another member is asked too.
 const HEDGE_DELAY: Duration = Duration::from_millis(100);
@@ -40,50 +37,48 @@ impl Client {
         limit: Duration,
     ) -> Result<Proof, ClientError> {
         let (shared, name) = (&self.shared, (submitted.client, submitted.sequence));
-        let deadline = Instant::now() + limit;
-        let (mut busy, mut last) = (Vec::new(), timed_out(limit, "no response"));
-        let mut next = Instant::now();
-        let mut backoff = Backoff::new(HEDGE_DELAY, limit);
-        let (mut denials, listed) = (Denials::default(), shared.transport.members_count());
-        let mut asks = FuturesUnordered::new();
-        loop {
-            tokio::select! {
-                biased;
-                Some((member, response)) = asks.next(), if !asks.is_empty() => {
-                    // A member that denies access stays in `busy`, so that it is not asked again.
-                    if !matches!(&response, Err(error) if denials.note(error)) {
-                        busy.retain(|other| *other != member);
-                    }
-                    if let Some(mut problem) = denials.of_all(listed) {
-                        let lead = "the transaction was accepted, but its proof was denied: ";
-                        problem.message.insert_str(0, lead);
-                        return Err(ClientError::Refused { problem });
-                    }
-                    match response {
-                        Ok(Transaction { proof: Some(proof), .. }) => {
-                            match check(&proof, genesis, submitted) {
-                                Ok(()) => return Ok(proof),
-                                Err(error) => last = error,
-                            }
-                        }
-                        Ok(_) => last = timed_out(limit, "the response contains no proof"),
-                        Err(error) => last = timed_out(limit, error),
-                    }
-                    shared.stats.member_order().pass_over(member);
-                    next = next.min(Instant::now() + RETRY_PAUSE);
-                }
-                () = sleep_until(deadline) => return Err(last),
-                () = sleep_until(next) => {
-                    let now = Instant::now();
-                    if let Some(member) = shared.stats.member_order().pick(now, &busy) {
-                        let asked = shared.transport.transaction(member, name, deadline - now);
-                        asks.push(async move { (member, asked.await) });
-                        busy.push(member);
-                    }
-                    next = now + backoff.next_delay();
-                }
+        let listed = shared.transport.members_count();
+        let first = shared.stats.member_order().preferred();
+        let plan = Plan {
+            order: (first..listed).chain(0..first).collect(),
+            in_flight: 1,
+            hedge_delay: HEDGE_DELAY,
+            retry_pause: Some(RETRY_PAUSE),
+            limit,
+        };
+        let question = |member, limit| async move {
+            let found = shared.transport.transaction(member, name, limit).await?;
+            let none = || AskError::Broken("the response contains no proof".into());
+            let proof = found.proof.ok_or_else(none)?;
+            match check(&proof, genesis, submitted) {
+                Ok(()) => Ok(proof),
+                Err(ClientError::Unproved { reason }) => Err(AskError::Malformed(reason)),
+                Err(error) => Err(malformed(error)),
             }
+        };
+        let (mut outcome, mut denials) = (Err(timed_out(limit, "no response")), Denials::default());
+        let rule = |response: Response<Proof>| {
+            outcome = match response.result {
+                Ok(proof) => Ok(proof),
+                Err(AskError::Malformed(reason)) => Err(unproved(reason)),
+                Err(error) => {
+                    denials.note(&error);
+                    Err(timed_out(limit, error))
+                }
+            };
+            if outcome.is_ok() {
+                return Next::Done;
+            }
+            shared.stats.member_order().pass_over(response.member);
+            Next::Ask(1, Patience::Full)
+        };
+        gather(plan, question, rule).await;
+        if let Some(mut problem) = denials.of_all(listed) {
+            let lead = "the transaction was accepted, but its proof was denied: ";
+            problem.message.insert_str(0, lead);
+            return Err(ClientError::Refused { problem });
         }
+        outcome
     }
 }
 

@@ -3,15 +3,20 @@
 //!
 //! A single member may lie, so the client accepts:
 //! - a result if a Merkle path links it to a valid certificate, or if f + 1 members report it;
-//! - a rejection if f + 1 members reject the transaction, or if the client knows fewer members and
-//!   all of them reject it;
+//! - a rejection if f + 1 members give the same code, or if the client knows fewer members and all
+//!   of them do;
 //! - a single member's report that the transaction is ordered, in which case the caller gets no
 //!   result.
+//!
+//! A transaction with an id must also have reached f + 1 members, unless a proof shows that the
+//! ledger remembers it until it expires. The module `ids` explains why.
+
+use std::collections::{BTreeMap, BTreeSet};
 
 use consortium_api::{Problem, ProvedAnswers, Settled, Submitted, Wait};
 use consortium_blocks::proof::TransactionProof;
 use consortium_blocks::receipts;
-use consortium_committee::Certificate;
+use consortium_committee::{Certificate, Height};
 use consortium_crypto::Digest;
 
 use super::ClientError;
@@ -50,7 +55,10 @@ pub(crate) struct ResultQuorum<'a> {
 struct Pending {
     sequence: u64,
     reports: Vec<Report>,
-    refused: Vec<usize>,
+    /// Each member's last rejection of the transaction.
+    refused: BTreeMap<usize, Problem>,
+    /// The members that accepted this attempt of a transaction with an id.
+    receivers: BTreeSet<usize>,
     outcome: Option<TransactionResult>,
 }
 
@@ -83,7 +91,8 @@ impl<'a> ResultQuorum<'a> {
         let pending = sequences.map(|sequence| Pending {
             sequence,
             reports: Vec::new(),
-            refused: Vec::new(),
+            refused: BTreeMap::new(),
+            receivers: BTreeSet::new(),
             outcome: None,
         });
         Self {
@@ -123,12 +132,12 @@ impl<'a> ResultQuorum<'a> {
 
     /// Returns whether `member` has rejected every transaction that has no outcome yet.
     pub(crate) fn is_rejected_by(&self, member: usize) -> bool {
-        let is_done = |it: &Pending| it.outcome.is_some() || it.refused.contains(&member);
+        let is_done = |it: &Pending| it.outcome.is_some() || it.refused.contains_key(&member);
         self.pending.iter().all(is_done)
     }
 
-    /// Returns the number of members that must reject a transaction.
-    fn refusals_needed(&self) -> usize {
+    /// Returns the number of members whose word is enough: f + 1, or all if fewer are listed.
+    fn members_needed(&self) -> usize {
         self.faults_and_one().min(self.members_count.max(1))
     }
 
@@ -296,12 +305,12 @@ impl<'a> ResultQuorum<'a> {
         if problem.passes() {
             return Assessment::Deferred(problem.retry_after_ms, problem.message.clone());
         }
-        let need = self.refusals_needed();
+        let need = self.members_needed();
         let pending = &mut self.pending[index];
-        if !pending.refused.contains(&member) {
-            pending.refused.push(member);
-        }
-        if pending.refused.len() >= need && pending.outcome.is_none() {
+        pending.refused.insert(member, problem.clone());
+        let is_alike = |it: &&Problem| it.code == problem.code && it.status == problem.status;
+        let alike = pending.refused.values().filter(is_alike);
+        if alike.count() >= need && pending.outcome.is_none() {
             pending.outcome = Some(Err(if problem.status == 409 {
                 ClientError::Conflict
             } else {
@@ -332,22 +341,21 @@ impl<'a> ResultQuorum<'a> {
         if !self.is_about(index, answer.submitted) {
             return Assessment::Invalid(other_transaction());
         }
-        let (submitted, pending) = (answer.submitted, &mut self.pending[index]);
+        let submitted = answer.submitted;
         if let Some(proof) = answer.proof.filter(|_| self.rules.is_checked()) {
             return match self
                 .rules
                 .check_transaction(proof, self.submission, submitted)
             {
                 Ok(proved) => {
-                    pending.outcome = Some(Ok(Box::new(proved)));
-                    Assessment::Counted
+                    let expiry = self.expiry_in(proof, proved.sequence);
+                    self.accept(index, answer.member, proved, expiry)
                 }
                 Err(error) => Assessment::Invalid(error),
             };
         }
         if self.submission.wait == Wait::Ordered {
-            pending.outcome = Some(Ok(Box::new(ordered(submitted))));
-            return Assessment::Counted;
+            return self.accept(index, answer.member, ordered(submitted), None);
         }
         let certificate = answer.certificate.filter(|_| submitted.result.is_some());
         match certificate {
@@ -369,6 +377,34 @@ impl<'a> ResultQuorum<'a> {
             Some(_) | None => {}
         }
         self.count_report(index, answer, certificate)
+    }
+
+    /// Returns the expiry of the attempt that executed, according to a verified `proof`.
+    fn expiry_in(&self, proof: &TransactionProof, sequence: u64) -> Option<Height> {
+        let transactions = proof.group.transactions(&self.submission.bounds).ok()?;
+        let attempts = transactions.iter().filter(|it| it.sequence == sequence);
+        attempts.map(|it| it.expiry).min()
+    }
+
+    /// Accepts the result that one member gave, unless the ledger could forget the transaction
+    /// while our attempt is still valid and only faulty members may have received that attempt.
+    fn accept(
+        &mut self,
+        index: usize,
+        member: usize,
+        result: Submitted,
+        remembered_until: Option<Height>,
+    ) -> Assessment {
+        let need = self.members_needed();
+        let pending = &mut self.pending[index];
+        if remembered_until < self.submission.id_expiry {
+            pending.receivers.insert(member);
+            if pending.receivers.len() < need {
+                return Assessment::Counted;
+            }
+        }
+        pending.outcome = Some(Ok(Box::new(result)));
+        Assessment::Counted
     }
 
     fn count_report(

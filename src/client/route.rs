@@ -17,6 +17,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use consortium_api::{Problem, Wait};
 use consortium_blocks::{Bounds, SignedGroup};
+use consortium_committee::Height;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use tokio::time::{Instant, sleep_until};
@@ -81,6 +82,8 @@ pub(crate) struct Submission {
     pub(crate) bounds: Bounds,
     pub(crate) wait: Wait,
     pub(crate) limit: Duration,
+    /// The expiry of the only transaction, if it has an id and so may have been signed before.
+    pub(crate) id_expiry: Option<Height>,
 }
 
 /// A request to one member.
@@ -168,7 +171,9 @@ async fn ask(
         client: submission.group.client,
         deadline,
     };
+    // With an id, a response must show that the member has received this very attempt.
     if let Some(sequences) = &request.lookups
+        && submission.id_expiry.is_none()
         && let Some(evidence) = source.recall(sequences).await
     {
         return Ok(evidence);

@@ -129,8 +129,8 @@ async fn sign_and_send(shared: Arc<Shared>, jobs: Vec<Job>) {
     let results = match sign(&shared, &mut jobs).await {
         Ok((group, sequences)) => {
             let wait = jobs.first().map_or(Wait::Durable, |job| job.wait);
-            let sequences = sequences.into_iter();
-            shared.send(&group, sequences, wait, start).await
+            let submission = shared.submission(group, wait, start);
+            shared.send(&submission, sequences).await
         }
         Err(error) => jobs.iter().map(|_| Err(error.clone())).collect(),
     };

@@ -1,6 +1,7 @@
 //! Grouping, escalation, wait levels and ids, over a simulated transport.
 
 mod liars;
+mod once;
 mod slow;
 
 use std::collections::VecDeque;
@@ -15,9 +16,9 @@ use consortium_api::{
 use consortium_blocks::proof::{Proof, TransactionProof};
 use consortium_blocks::receipts::{GroupProof, MemoryNodes, Receipt, ReceiptTree, leaf_hash};
 use consortium_blocks::testing::Builder;
-use consortium_blocks::{Founder, Genesis, Header, ReceiptRoot, Step, ViewChain};
+use consortium_blocks::{Founder, Genesis, Header, ReceiptRoot, Step, Transaction, ViewChain};
 use consortium_committee::{Ballot, Certificate, KeyProof, Kind, MemberId, Regency, Seat, ViewId};
-use consortium_crypto::Domain;
+use consortium_crypto::{Digest, Domain};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout};
 
@@ -67,6 +68,8 @@ struct World {
     suspects: Mutex<Vec<usize>>,
     /// Members that can be asked.
     listed: usize,
+    /// The height that each member reports, and its delay in milliseconds.
+    heights: [(u64, u64); 4],
     /// What another group had executed before.
     earlier: Option<SignedGroup>,
     /// What each transaction gives, and what of it is shown.
@@ -108,6 +111,7 @@ impl World {
             hides: false,
             suspects: Mutex::default(),
             listed: 4,
+            heights: [(7, 0), (7, 0), (7, 0), (1 << 40, 0)],
             earlier: None,
             result: (b"", usize::MAX),
             genesis,
@@ -416,6 +420,7 @@ impl Transport for World {
         if matches!(acts, Acts::Hangs) {
             return Box::pin(std::future::pending());
         }
+        let (height, delay_ms) = self.heights[member];
         let status = Status {
             member: MemberName {
                 id: MemberId::of(&self.identities[member].public()),
@@ -423,8 +428,7 @@ impl Transport for World {
                 chain: self.genesis.chain(),
             },
             tip: Tip {
-                // One of them lies; nobody believes it.
-                height: Height(if member == 3 { 1 << 40 } else { 7 }),
+                height: Height(height),
                 group_height: Height(7),
                 digest: Digest::ZERO,
                 state_digest: Digest::ZERO,
@@ -446,7 +450,12 @@ impl Transport for World {
             note: None,
             version: String::new(),
         };
-        Box::pin(std::future::ready(Ok(status)))
+        Box::pin(async move {
+            if delay_ms > 0 {
+                later(delay_ms).await;
+            }
+            Ok(status)
+        })
     }
 
     fn views(&self, _: usize, from: ViewId) -> Asked<'_, Views> {
@@ -891,6 +900,7 @@ fn a_group_of_which_nothing_executes_is_refusals() {
         bounds: Parameters::default().bounds(),
         wait: Wait::Durable,
         limit: Duration::from_secs(1),
+        id_expiry: None,
     };
     let mut result_quorum =
         super::result_quorum::ResultQuorum::new(&rules, &submission, std::iter::once(4), 1);

@@ -6,14 +6,12 @@
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
-use std::pin::pin;
 use std::time::Duration;
 
 use consortium_api::{DetailedBlock, DetailedEvent, Event};
-use futures_util::{StreamExt, stream};
-use tokio::time::{Instant, sleep, timeout_at};
 
 use super::error::malformed;
+use super::gather::{Next, Patience, Plan, Response, gather};
 use super::{Api, AskError};
 
 /// The pause before a member that lags is asked again.
@@ -62,34 +60,38 @@ pub(super) async fn poll<F: Future<Output = Vote>>(
     patience: Duration,
     vote: impl Fn(usize) -> F,
 ) -> Tally {
-    let (deadline, vote) = (Instant::now() + patience, &vote);
-    let final_vote = |member| async move {
-        let mut last = Vote::Abstains;
-        while Instant::now() < deadline
-            && let Ok(cast) = timeout_at(deadline, vote(member)).await
-        {
-            last = cast;
-            if last != Vote::Lags {
-                break;
-            }
-            sleep(RETRY).await;
-        }
-        last
-    };
+    let (mut tally, mut lagging) = (Tally::default(), BTreeSet::new());
+    if needed == 0 {
+        return tally;
+    }
     // Ask up to `2 * needed + 1` members at once, so that f silent members do not delay the result.
-    let votes = stream::iter(members).map(final_vote);
-    let mut votes = pin!(votes.buffer_unordered(2 * needed + 1));
-    let mut tally = Tally::default();
-    while tally.agree < needed
-        && let Some(vote) = votes.next().await
-    {
-        match vote {
+    let in_flight = 2 * needed + 1;
+    let plan = Plan {
+        in_flight,
+        retry_pause: Some(RETRY),
+        ..Plan::all(members, patience)
+    };
+    let vote = &vote;
+    let question = |member, _| async move {
+        // A failure gives a member that lags another turn.
+        let cast = vote(member).await;
+        (cast != Vote::Lags).then_some(cast).ok_or(AskError::Silent)
+    };
+    let rule = |response: Response<Vote>| {
+        lagging.remove(&response.member);
+        match response.result.unwrap_or(Vote::Lags) {
             Vote::Agrees => tally.agree += 1,
             Vote::Contradicts => tally.contradict += 1,
-            Vote::Lags => tally.lag += 1,
+            Vote::Lags => lagging.extend([response.member]),
             Vote::Abstains => {}
         }
-    }
+        if tally.agree >= needed {
+            return Next::Done;
+        }
+        Next::Ask(in_flight, Patience::Full)
+    };
+    gather(plan, question, rule).await;
+    tally.lag = lagging.len();
     tally
 }
 

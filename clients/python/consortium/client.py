@@ -19,7 +19,7 @@ from statistics import median_low
 from typing import Any, Self, TypeVar, cast
 from urllib.parse import urlencode
 
-from . import business_rules, format3, proposals, readers, sealing
+from . import business_rules, format3, ids, proposals, readers, sealing
 from .agreement import agreed, is_absent
 from .cancellation import sleep
 from .changes import Changes
@@ -277,8 +277,13 @@ class Client:
         return found.state == "present" if found else page.next is not None
 
     def _saved_operation(self, id: str | None) -> bytes:
-        """Returns the operation that has been signed with this id, or no bytes."""
-        return b"" if id is None else self._own_key().saved_operation(self.genesis.chain, id)
+        """Returns the operation of an earlier attempt with this id on any machine, or no bytes."""
+        if id is None:
+            return b""
+        key = self._own_key()
+        return key.saved_operation(self.genesis.chain, id) or ids.executed_operation(
+            self._members, self.genesis, key.public, key._sequence(id)
+        )
 
     def _own_key(self) -> Key:
         if self.key is None:
@@ -294,7 +299,7 @@ class Client:
         return self._send(self.sign(operation, id=id))
 
     def sign(self, operation: bytes, *, id: str | None = None) -> bytes:
-        """Returns a signed transaction for `send`. It expires after at most 5,000 blocks."""
+        """Returns a signed transaction for `send`. It expires after about 5,000 blocks."""
         operation = raw(operation)
         key, most = self._own_key(), self.genesis.parameters["transaction_bytes_max"]
         if len(operation) > most:
@@ -306,11 +311,14 @@ class Client:
         guard = Guard(self)
         guard.check(operation)
         present = guard.height
-        return key.sign(self.genesis.chain, operation, present, self._expiry_blocks(), id)
+        ahead = self._expiry_blocks()
+        if id is not None:
+            ahead = ids.round_expiry(self.genesis, present + ahead) - present
+        return key.sign(self.genesis.chain, operation, present, ahead, id)
 
     def _expiry_blocks(self) -> int:
         most: int = self.genesis.parameters["expiry_blocks_max"]
-        return min(EXPIRY_BLOCKS, max(most * 9 // 10, 1))
+        return min(EXPIRY_BLOCKS, most - most // 10)
 
     def _present(self) -> int:
         """Returns the current height, in a way that faulty members can neither raise nor lower.
@@ -361,7 +369,7 @@ class Client:
         return self._send(signed)
 
     def _send(self, signed: bytes) -> Result:
-        [(sequence, _, operation)] = read_group(signed[40:-64])
+        [(sequence, expiry, operation)] = read_group(signed[40:-64])
         client = signed[:32].hex()
         # The number of times that a member accepted the transaction, or may have.
         deliveries = 0
@@ -377,16 +385,17 @@ class Client:
             except (AccessError, ConnectionRefusedError):
                 deliveries -= 1
                 raise
-            told = member.ask(f"/v1/transactions/{client}/{sequence}?proof=true", seconds)
-            result = self.genesis.check(told["proof"])
-            is_ours = isinstance(result, Result) and result.client == client
-            result = cast(Result, result)
-            need(is_ours and result.sequence == sequence, "the proof is about something else")
+            result = ids.prove(member, seconds, self.genesis, client, sequence)
             need(result.operation == operation, "the proof is for another operation")
             return result
 
         try:
-            [result] = self._members.ask(submit)
+            needed = self._members.convincing(self.genesis.seats)
+            [result] = self._members.ask(submit, rejections=needed)
+            if needed > 1 and ids.remembered_until(result) < expiry:
+                # An earlier attempt executed, so a correct member must have this one ordered too.
+                results = self._members.ask(submit, needed, needed, rejections=needed)
+                result = max(results, key=lambda it: it.height)
         except AccessError as error:
             error.signed = signed
             if not deliveries:

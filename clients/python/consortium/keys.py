@@ -14,6 +14,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Self
 
+from . import expiry_index
 from .crypto import digest
 from .encoding import Reader, parse_json, part, statement, u
 from .errors import Error, Refused
@@ -22,8 +23,8 @@ if TYPE_CHECKING:
     from .confidential import ReadingSecret
 
 HEADS = ("consortium client key 1", "consortium identity key 1")
-IDS_MAX = 65_536
-"""The most ids stored per chain. At this limit, expired ids are deleted or new ones rejected."""
+IDS_MAX = expiry_index.BUCKETS * expiry_index.BUCKET_IDS
+"""From about this many ids per chain, each new id replaces one that has expired."""
 
 
 class Key:
@@ -67,9 +68,9 @@ class Key:
             return self._group(chain, secrets.randbits(64), height + ahead, operation)
         path, what = self._id_path(chain, id), digest("operation", operation).hex()
         if not path.exists():
-            make_room(path.parent, height)
-            name = bytes.fromhex(path.stem)
-            sequence, expiry = int.from_bytes(name[:8], "little"), height + ahead
+            sequence, expiry = self._sequence(id), height + ahead
+            index = home_of(self._home) / "ids-by-expiry" / chain.hex()
+            expiry_index.add(index, path, expiry, height)
             sent = self._group(chain, sequence, expiry, operation)
             group = {"client": self.public, "bytes": sent[40:-64].hex()}
             group["signature"] = sent[-64:].hex()
@@ -92,10 +93,16 @@ class Key:
         group.take(24)
         return group.part(64)
 
-    def _id_path(self, chain: bytes, id: str) -> Path:
+    def _sequence(self, id: str) -> int:
+        return int.from_bytes(self._id_digest(id)[:8], "little")
+
+    def _id_digest(self, id: str) -> bytes:
         if len(id.encode()) > 128:
             raise ValueError("an id can have at most 128 bytes")
-        name = digest("operation", b"id\0" + self._public + id.encode())
+        return digest("operation", b"id\0" + self._public + id.encode())
+
+    def _id_path(self, chain: bytes, id: str) -> Path:
+        name = self._id_digest(id)
         return private(private(home_of(self._home)) / "ids" / chain.hex()) / f"{name.hex()}.json"
 
     def pin_folder(self, chain: bytes) -> Path:
@@ -150,16 +157,3 @@ def place(path: Path, text: str) -> None:
         os.fsync(folder)
     finally:
         os.close(folder)
-
-
-def make_room(folder: Path, height: int) -> None:
-    """Deletes expired ids if the directory is full."""
-    if len(os.listdir(folder)) < IDS_MAX:
-        return
-    for path in folder.glob("*.json"):
-        # Another process may be deleting the same files.
-        with suppress(FileNotFoundError):
-            if parse_json(path.read_bytes())["expiry"] < height:
-                path.unlink()
-    if len(os.listdir(folder)) >= IDS_MAX:
-        raise Error(f"{folder} already has {IDS_MAX} unexpired ids; use another home directory")

@@ -96,7 +96,8 @@ class Members:
         """Asks the members in turn and returns their responses.
 
         Returns as soon as `wanted` members have responded, or after a round in which at least
-        `least` have. Before the timeout, it takes at least `rejections` members to reject it.
+        `least` have. It takes at least `rejections` members to reject the request, except for a
+        read whose time is up.
         `denied` has the members that are known to reject the credentials, and receives new ones.
         """
         until, patience = time.monotonic() + self.timeout, PATIENCE
@@ -123,9 +124,8 @@ class Members:
                 return list(found.values())
             self.check_access(errors, least, rejections)
             is_late = time.monotonic() >= until
-            refused = sum(isinstance(it, Refused) and stays(it) for it in errors.values())
-            if is_late or not 0 < refused < rejections:
-                self.judge(errors, is_late, is_read=is_read)
+            needed = 0 if is_late and is_read else rejections
+            self.judge(errors, is_late, is_read=is_read, rejections=needed)
             self.pause(errors, until)
             patience = min(2 * patience, self.timeout)
 
@@ -150,12 +150,17 @@ class Members:
             raise denial(denied)
 
     def judge(
-        self, errors: dict[Member, Exception], is_late: bool, *, is_read: bool = False
+        self,
+        errors: dict[Member, Exception],
+        is_late: bool,
+        *,
+        is_read: bool = False,
+        rejections: int = 0,
     ) -> None:
         """Raises if f + 1 members reject alike, if all members lie, or if the time is up."""
         refusals = [it for it in errors.values() if isinstance(it, Refused) and stays(it)]
         for code, count in Counter(it.code for it in refusals).items():
-            if count >= self.one_correct:
+            if count >= max(self.one_correct, rejections):
                 raise next(it for it in refusals if it.code == code)
         lies = [it for it in errors.values() if isinstance(it, ProofError)]
         # A write that timed out may still execute, and only `Unreachable` tells the caller so.

@@ -121,10 +121,18 @@ impl Client {
         let probe = Transaction::default().only_if(PRIVATE, Condition::Value(Bytes::new()));
         let probe = Operation::Transact(probe).to_bytes().map_err(invalid)?;
         let sequence = u64::from_le_bytes(random_bytes()?);
-        let transaction = shared.transaction(sequence, &probe.into()).await?;
+        shared.refresh_height().await?;
+        let transaction = consortium_blocks::Transaction {
+            sequence,
+            expiry: shared.known_height().plus(shared.expiry_blocks()),
+            operation: probe.into(),
+        };
         let group = SignedGroup::sign(shared.rules.chain(), &shared.secret, &[transaction]);
         let mut results = shared
-            .send(&group, once(sequence), Wait::Durable, start)
+            .send(
+                &shared.submission(group, Wait::Durable, start),
+                once(sequence),
+            )
             .await;
         let submitted = match results.pop().ok_or(ClientError::Closed)? {
             Err(ClientError::Refused { problem }) if problem.code == "invalid" => return Ok(false),

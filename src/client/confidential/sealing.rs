@@ -133,7 +133,8 @@ impl Keyring {
             let sealed = match named.zip(retried) {
                 Some(((_, id), (keystore, retry))) => {
                     let nonce = [sha256(&[id.as_bytes()]).0, sha256(&[&operation]).0].concat();
-                    let earlier = self.saved(keystore, retry)?;
+                    let earlier = client.shared.earlier_operation(keystore, retry).await?;
+                    let earlier = earlier.and_then(|it| Some(forms::split(&it)?.1));
                     self.seal_like(&operation, &nonce, earlier.as_ref()).await?
                 }
                 None => self.seal(&operation).await?,
@@ -237,20 +238,6 @@ impl Keyring {
             }
         }
         Ok(())
-    }
-
-    /// Returns the conditions and changes that were sealed and saved under `id`.
-    fn saved(
-        &self,
-        keystore: &Keystore,
-        id: &str,
-    ) -> Result<Option<Transaction>, ConfidentialError> {
-        let (client, shared) = (self.client().public(), &self.client().shared);
-        let kept = keystore.kept(shared.rules.chain(), &client, id)?;
-        Ok(kept.and_then(|kept| {
-            let transactions = kept.group.transactions(&shared.bounds).ok()?;
-            Some(forms::split(&transactions.first()?.operation)?.1)
-        }))
     }
 
     /// Seals `operation` with the epochs and versions in `earlier`, or else with the current ones.

@@ -1,7 +1,7 @@
 //! Who is asked when, on a clock that is paused and jumps.
 
 use consortium_api::Problem;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use super::*;
 
@@ -95,6 +95,8 @@ async fn a_question_takes_a_moment_more_whatever_one_member_does() {
             Err(Some(410)),
             350,
         ),
+        // One member cannot decide by rejecting before the others have answered.
+        ([Refuses(1, 410), Answers(900), Silent, Silent], Ok(1), 901),
         ([Refuses(1, 404); 4], Err(Some(404)), 2),
         (
             [Breaks(1), Breaks(1), Refuses(1, 503), Breaks(1)],
@@ -147,13 +149,13 @@ async fn all_are_asked_side_by_side_and_a_silent_one_is_passed_over() {
         (
             [Answers(5), Silent, Answers(200), Breaks(1)],
             [true, false, true, false],
-            350,
+            1_000,
         ),
-        // Where answers take long, others have as much longer.
+        // The others get four times as long as the second answer took, since one may be faulty.
         (
             [Answers(300), Answers(900), Silent, Silent],
             [true, true, false, false],
-            1_500,
+            4_500,
         ),
         ([Silent; 4], [false; 4], 30_000),
     ] {

@@ -9,6 +9,8 @@ use std::thread;
 
 /// Changes a request's path before the member sees it.
 type Ask = dyn Fn(&str) -> String + Send + Sync;
+/// Changes the body of a submission before the member sees it.
+type Submit = dyn Fn(Vec<u8>) -> Vec<u8> + Send + Sync;
 /// Changes one line of a response's body, given the request's path.
 type Tell = dyn Fn(&str, &str) -> String + Send + Sync;
 
@@ -23,17 +25,35 @@ impl Liar {
         ask: impl Fn(&str) -> String + Send + Sync + 'static,
         tell: impl Fn(&str, &str) -> String + Send + Sync + 'static,
     ) -> Self {
+        Self::start(member, ask, |body| body, tell)
+    }
+
+    /// A member that can submit other transactions than it was given.
+    pub(crate) fn submitting(
+        member: &str,
+        submit: impl Fn(Vec<u8>) -> Vec<u8> + Send + Sync + 'static,
+        tell: impl Fn(&str, &str) -> String + Send + Sync + 'static,
+    ) -> Self {
+        Self::start(member, str::to_owned, submit, tell)
+    }
+
+    fn start(
+        member: &str,
+        ask: impl Fn(&str) -> String + Send + Sync + 'static,
+        submit: impl Fn(Vec<u8>) -> Vec<u8> + Send + Sync + 'static,
+        tell: impl Fn(&str, &str) -> String + Send + Sync + 'static,
+    ) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
         let address = listener.local_addr().expect("it is bound");
         let is_over = Arc::new(AtomicBool::new(false));
-        let (ends, lies) = (Arc::clone(&is_over), Arc::new((ask, tell)));
+        let (ends, lies) = (Arc::clone(&is_over), Arc::new((ask, submit, tell)));
         let member = member.to_owned();
         thread::spawn(move || {
             let incoming = listener.incoming().flatten();
             for client in incoming.take_while(|_| !ends.load(Ordering::Relaxed)) {
                 let (member, lies) = (member.clone(), Arc::clone(&lies));
                 // A client may hang up at any time.
-                thread::spawn(move || relay(client, &member, &lies.0, &lies.1).ok());
+                thread::spawn(move || relay(client, &member, &lies.0, &lies.1, &lies.2).ok());
             }
         });
         Self { address, is_over }
@@ -113,7 +133,13 @@ fn read_head(stream: &mut impl BufRead) -> io::Result<Vec<String>> {
     stream.lines().take_while(is_in_head).collect()
 }
 
-fn relay(mut client: TcpStream, member: &str, ask: &Ask, tell: &Tell) -> io::Result<()> {
+fn relay(
+    mut client: TcpStream,
+    member: &str,
+    ask: &Ask,
+    submit: &Submit,
+    tell: &Tell,
+) -> io::Result<()> {
     client.set_nodelay(true)?;
     let mut request = BufReader::new(client.try_clone()?);
     let head = read_head(&mut request)?;
@@ -127,6 +153,9 @@ fn relay(mut client: TcpStream, member: &str, ask: &Ask, tell: &Tell) -> io::Res
     });
     let mut body = vec![0; length.unwrap_or(0)];
     request.read_exact(&mut body)?;
+    if method == "POST" && path.starts_with("/v1/transactions") {
+        body = submit(body);
+    }
 
     let mut response = send(member, method, &ask(path), &body)?;
     let mut head = read_head(&mut response)?;

@@ -1,0 +1,129 @@
+//! Heights, expiries and retries with an id, when one member is faulty.
+
+use std::collections::BTreeSet;
+
+use super::*;
+
+const CORRECT: [Acts; 4] = [Acts::After(5); 4];
+
+fn last_expiry(world: &World) -> u64 {
+    let (_, bytes, _) = world.sent().pop().expect("a transaction was sent");
+    world.transactions(&bytes)[0].expiry.0
+}
+
+/// Submits with the same id each time, but with an empty keystore.
+async fn submit_with_id(client: &Client, wait: Wait) -> Result<Submitted, ClientError> {
+    let folder = tempfile::tempdir().expect("a directory");
+    let keystore = Keystore::at(folder.path().join("home"));
+    client.submit_named(&keystore, "id", OPERATION, wait).await
+}
+
+fn after_attempt(acts: [Acts; 4], expiry: u64) -> Arc<World> {
+    World::rotated(acts, 0, |world| {
+        let secret = SecretKey::from_seed([9; 32]);
+        let attempt = Transaction {
+            sequence: sequence_of(&secret.public(), "id"),
+            expiry: Height(expiry),
+            operation: OPERATION,
+        };
+        let chain = world.genesis.chain();
+        world.earlier = Some(SignedGroup::sign(&chain, &secret, &[attempt]));
+    })
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_false_height_is_ignored_even_if_it_arrives_long_before_the_others() {
+    for liar in 0..4 {
+        for lie in [0, u64::MAX] {
+            let world = World::rotated(CORRECT, 0, |world| {
+                world.heights = [(9_000, 600), (9_001, 900), (9_002, 1_500), (9_003, 1_900)];
+                world.heights[liar] = (lie, 0);
+            });
+            let client = world.client(Options::default());
+            client.submit(OPERATION, Wait::Durable).await.expect("sent");
+            let expiry = last_expiry(&world);
+            assert!((14_000..=14_003).contains(&expiry), "{liar}: {expiry}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn nothing_is_signed_with_the_unproved_height_of_one_member_of_four() {
+    let world = World::new([Acts::Hangs, Acts::Hangs, Acts::Hangs, Acts::After(5)]);
+    let client = world.client(Options::default());
+    let error = client.submit(OPERATION, Wait::Durable).await;
+    let error = error.expect_err("the height is unknown").to_string();
+    assert!(error.contains("only 1 of 4 members"), "{error}");
+    assert_eq!(world.sent(), []);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_height_in_an_ordered_response_does_not_move_later_expiries() {
+    let lie = Acts::Lies(|answers| {
+        if let Settled::Done(submitted) = &mut answers.transactions[0] {
+            submitted.height = Height(1 << 40);
+        }
+    });
+    let world = World::new([lie; 4]);
+    let client = world.client(Options::default());
+    for _ in 0..2 {
+        client.submit(OPERATION, Wait::Ordered).await.expect("sent");
+        assert_eq!(last_expiry(&world), 5_007);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn one_member_cannot_choose_the_reason_for_a_rejection() {
+    for liar in 0..4 {
+        let mut acts = [Acts::Refuses(410, None); 4];
+        acts[liar] = Acts::Refuses(409, None);
+        let client = World::new(acts).client(Options::default());
+        match client.submit(OPERATION, Wait::Durable).await {
+            Err(ClientError::Refused { problem }) => assert_eq!(problem.status, 410),
+            other => panic!("{liar}: {other:?}"),
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_expiry_of_an_id_ignores_the_block_rate_and_a_cached_height() {
+    let world = World::rotated(CORRECT, 0, |world| world.heights = [(1_001, 0); 4]);
+    let client = world.client(Options::default());
+    client.shared.note_height(Height(999));
+    later(60_000).await;
+    client.shared.note_height(Height(1_000));
+    assert_eq!(client.shared.expiry_blocks(), 3_000);
+    submit_with_id(&client, Wait::Durable).await.expect("sent");
+    assert_eq!(last_expiry(&world), 7_000);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_retry_reaches_a_correct_member_unless_it_provably_expires_with_the_first_attempt() {
+    for (first_expiry, wait, expected) in [
+        (5_999, Wait::Ordered, 2),
+        (5_999, Wait::Executed, 2),
+        (5_999, Wait::Durable, 2),
+        (6_000, Wait::Durable, 1),
+    ] {
+        let world = after_attempt(CORRECT, first_expiry);
+        let client = world.client(Options::default());
+        submit_with_id(&client, wait).await.expect("it is repeated");
+        let receivers = BTreeSet::from_iter(world.sent().iter().map(|(member, ..)| *member));
+        assert_eq!(receivers.len(), expected, "{first_expiry}, {wait:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_retry_times_out_if_the_ledger_has_no_room_to_remember_it_for_longer() {
+    let busy = Acts::Refuses(429, None);
+    let world = after_attempt([Acts::After(5), busy, busy, busy], 5_999);
+    let options = Options {
+        limit: Duration::from_secs(1),
+        ..Options::default()
+    };
+    let result = submit_with_id(&world.client(options), Wait::Durable).await;
+    assert!(
+        matches!(result, Err(ClientError::TimedOut { .. })),
+        "{result:?}"
+    );
+}

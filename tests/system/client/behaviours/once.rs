@@ -1,0 +1,216 @@
+//! A write executes exactly once, whatever one member does with it or says about it.
+
+use std::fs::{self, DirBuilder};
+use std::os::unix::fs::DirBuilderExt;
+use std::sync::{Arc, OnceLock};
+
+use consortium::blocks::{Parameters, SignedGroup, Transaction, codec};
+use consortium::client::{Keystore, sequence_of};
+use consortium::committee::Height;
+use consortium::crypto::{Digest, SecretKey};
+use serde_json::{Value, json};
+
+use crate::client::calls::{create_space, put, read, with, write};
+use crate::client::liar::{Liar, fetch, submit_together};
+use crate::client::scene::Scene;
+use crate::client::topic::{Topic, rows};
+
+/// The lifetime of a first attempt that a test lets expire.
+const SHORT_LIFE_BLOCKS: u64 = 12;
+
+#[test]
+fn all_clients_behave_alike() {
+    Topic::new(&[]).check(rows![
+        a_retry_that_a_member_keeps_cannot_execute_later,
+        a_retry_from_another_machine_has_the_same_bytes,
+        a_confidential_retry_from_another_machine_gets_the_first_result,
+        one_false_height_does_not_move_the_expiry,
+        a_new_id_replaces_only_the_oldest_expired_id_of_its_bucket,
+    ]);
+}
+
+#[test]
+fn ledgers_of_earlier_formats_remember_a_retry_too() {
+    for format in ["1", "2"] {
+        Topic::new(&["--format", format, "--application", "kv"])
+            .check(rows![a_retry_that_a_member_keeps_cannot_execute_later]);
+    }
+}
+
+fn height(scene: &Scene<'_>) -> u64 {
+    let status = fetch(&scene.members[0], "/v1/status");
+    status["height"].as_u64().expect("a height")
+}
+
+fn chain(scene: &Scene<'_>) -> Digest {
+    let mut status = fetch(&scene.members[0], "/v1/status");
+    serde_json::from_value(status["chain"].take()).expect("a digest")
+}
+
+fn secret(scene: &Scene<'_>) -> SecretKey {
+    let keystore = Keystore::at(scene.place.path(&scene.home));
+    keystore.key(&scene.signer).expect("the client's key")
+}
+
+fn with_id(call: Value, id: &str) -> Value {
+    with(call, &json!({ "id": id }))
+}
+
+/// Signs the operation of a [`put`] as the client would on another machine.
+fn sign(scene: &Scene<'_>, call: &Value, id: &str, expiry: u64) -> Vec<u8> {
+    let secret = secret(scene);
+    let operation = hex::decode(call["operation"].as_str().expect("an operation"));
+    let transaction = Transaction {
+        sequence: sequence_of(&secret.public(), id),
+        expiry: Height(expiry),
+        operation: operation.expect("hex").into(),
+    };
+    codec::encode(&SignedGroup::sign(&chain(scene), &secret, &[transaction]))
+}
+
+/// Makes `call` with a new client that lists `members`, and returns the bytes that it submits. If
+/// there is a `substitute`, the first member to receive those bytes submits it in their place.
+fn intercept(
+    scene: &mut Scene<'_>,
+    members: &[String],
+    call: &Value,
+    substitute: Option<&[u8]>,
+) -> Vec<u8> {
+    let first = Arc::new(OnceLock::new());
+    let relay = |(number, member): (usize, &String)| {
+        let (first, substitute) = (Arc::clone(&first), substitute.map(<[u8]>::to_vec));
+        let submit = move |body: Vec<u8>| {
+            let (receiver, _) = first.get_or_init(|| (number, body.clone()));
+            let substitute = substitute.clone().filter(|_| *receiver == number);
+            substitute.unwrap_or(body)
+        };
+        // The proof in a submission's response would reveal the substitution, so leave it out.
+        Liar::submitting(member, submit, |path, line| {
+            let mut response: Value = serde_json::from_str(line).unwrap_or_default();
+            match response.as_object_mut() {
+                Some(fields) if path.starts_with("/v1/transactions?") => fields.remove("proof"),
+                Some(_) | None => return line.to_owned(),
+            };
+            response.to_string()
+        })
+    };
+    let relays: Vec<Liar> = members.iter().enumerate().map(relay).collect();
+    scene.connect_within(&Vec::from_iter(relays.iter().map(Liar::url)), 60);
+    scene.ok(call);
+    scene.connect_to_all();
+    first.get().expect("a submission").1.clone()
+}
+
+/// The faulty member holds back the first attempt until it has the retry, so that the client could
+/// not have found the id on the ledger before signing.
+fn a_retry_that_a_member_keeps_cannot_execute_later(scene: &mut Scene<'_>) {
+    let (key, members) = (scene.key("invoice"), scene.members.clone());
+    let (due, paid) = (with_id(put(&key, "due"), &key), put(&key, "paid"));
+    let expiry = height(scene) + SHORT_LIFE_BLOCKS;
+    let first = sign(scene, &due, &key, expiry);
+    let retry = intercept(scene, &members, &due, Some(&first));
+    for number in 0..=SHORT_LIFE_BLOCKS {
+        let payment = sign(scene, &paid, &format!("{key}/{number}"), expiry + 1_000);
+        submit_together(&members[0], &[payment]);
+    }
+    assert!(height(scene) > expiry);
+    let response = submit_together(&members[0], &[retry]).remove(0);
+    let executed_at = response["transactions"][0]["height"].as_u64();
+    assert!(executed_at.is_some_and(|at| at <= expiry), "{response}");
+    scene.settle();
+    assert_eq!(scene.ok(&read("get", &key)), "paid");
+}
+
+fn a_retry_from_another_machine_has_the_same_bytes(scene: &mut Scene<'_>) {
+    let (key, members) = (scene.key("order"), scene.members.clone());
+    let call = with_id(put(&key, "new"), &key);
+    scene.ok(&put(&key, "old"));
+    scene.settle();
+    for machine in ["first", "second"] {
+        scene.move_to_home(machine);
+        let sent = intercept(scene, &members, &call, None);
+        assert_eq!(sent, sign(scene, &call, &key, 6_000));
+    }
+    scene.settle();
+    assert_eq!(scene.ok(&read("history", &key)), json!(["new", "old"]));
+}
+
+/// A confidential condition is sent as a version, which the first attempt has changed.
+fn a_confidential_retry_from_another_machine_gets_the_first_result(scene: &mut Scene<'_>) {
+    let owner = scene.sign_as_client_of("member-0", "owner");
+    let space = format!("_private/member-0/{}", scene.key("prices/"));
+    let settings = json!({ "writers": [owner], "readers": [owner] });
+    scene.ok(&create_space(&space, &settings));
+    scene.settle();
+    let key = format!("{space}1");
+    scene.ok(&write("put", &key, "120"));
+    let change = with(
+        write("cas", &key, "95"),
+        &json!({ "old": "120", "id": key }),
+    );
+    for machine in ["first", "second"] {
+        scene.settle();
+        scene.move_to_home(machine);
+        scene.ok(&change);
+    }
+    assert_eq!(scene.ok(&read("get", &key)), "95");
+}
+
+fn one_false_height_does_not_move_the_expiry(scene: &mut Scene<'_>) {
+    let call = put(&scene.key("height"), "1");
+    scene.ok(&call);
+    // Two members have no median, so the client needs a proof.
+    for (lie, listed) in [(0, 4), (0, 2), (1_u64 << 40, 4), (1 << 40, 2)] {
+        let liar = Liar::new(&scene.members[0], str::to_owned, move |path, line| {
+            if path != "/v1/status" {
+                return line.to_owned();
+            }
+            let status = serde_json::from_str(line).expect("JSON");
+            with(status, &json!({ "height": lie })).to_string()
+        });
+        scene.settle();
+        let members = [&[liar.url()], &scene.members[1..listed]].concat();
+        let sent = intercept(scene, &members, &call, None);
+        let group: SignedGroup = codec::decode(&sent, sent.len()).expect("a signed group");
+        let transactions = group.transactions(&Parameters::default().bounds());
+        let used = transactions.expect("a transaction")[0].expiry.0 - 5_000;
+        let is_true = (1..=height(scene)).contains(&used);
+        assert!(is_true, "height {used} after {lie} from one of {listed}");
+    }
+}
+
+fn a_new_id_replaces_only_the_oldest_expired_id_of_its_bucket(scene: &mut Scene<'_>) {
+    scene.move_to_home("full");
+    let key = scene.key("saved");
+    let call = put(&key, "1");
+    scene.ok(&with_id(call.clone(), &scene.key("sample")));
+    scene.ok(&call);
+    scene.settle();
+    let (home, chain) = (scene.place.path(&scene.home), chain(scene));
+    let ids = home.join(format!("ids/{chain}"));
+    if scene.name == "javascript" {
+        return assert!(!ids.exists(), "this client saves no ids");
+    }
+    let client = secret(scene).public();
+    let sample = Keystore::at(&home).kept(&chain, &client, &scene.key("sample"));
+    let mut sample = sample.expect("it is readable").expect("it is saved");
+    // A bucket is full with 64 ids. Of 70 that have not expired, none may be deleted.
+    for (expiries, deleted) in [(0..64, vec![0]), (9_000..9_070, vec![])] {
+        let id = format!("{key}/{}", expiries.start);
+        let number = sequence_of(&client, &id) % 1_024;
+        let bucket = home.join(format!("ids-by-expiry/{chain}/{number}"));
+        let created = DirBuilder::new().mode(0o700).create(&bucket);
+        created.expect("no other id is in this bucket");
+        let file = |expiry: u64| ids.join(format!("{expiry:064x}.json"));
+        for expiry in expiries.clone() {
+            sample.expiry = Height(expiry);
+            fs::write(file(expiry), json!(sample).to_string()).expect("written");
+            fs::write(bucket.join(format!("{expiry}-{expiry:064x}")), "").expect("written");
+        }
+        scene.ok(&with_id(call.clone(), &id));
+        let (kept, gone): (Vec<_>, Vec<_>) = expiries.partition(|it| file(*it).exists());
+        assert_eq!(gone, deleted);
+        let entries = fs::read_dir(bucket).expect("a directory").count();
+        assert_eq!(entries, kept.len() + 1);
+    }
+}
