@@ -60,7 +60,7 @@ pub use overview::{Overview, PoolOverview};
 pub use pool::Pool;
 pub use replica::{Consortium, Options, Restored};
 
-pub use self::blocks::plugins::PlugError;
+pub use self::blocks::plugins::{PlugError, check_committee_engine};
 pub use self::catchup::prefetched_blocks::{PREFETCHED_BYTES_MAX, PrefetchedBlocks};
 pub use self::catchup::serve;
 pub use self::checkpoints::snapshot;

@@ -13,8 +13,8 @@ use consortium_blocks::{Genesis, saved_text};
 use consortium_committee::{MemberId, View};
 use consortium_crypto::{SecretKey, Verifier};
 use consortium_replica::newcomer_overlay::NewcomerOverlay;
-use consortium_replica::{Options as ReplicaOptions, Record, log_records};
-use consortium_storage::{Follower, Store, StoreError, StoreId, TableError, engines};
+use consortium_replica::{Options as ReplicaOptions, Record, check_committee_engine, log_records};
+use consortium_storage::{Follower, Store, StoreError, StoreId, check_engine};
 
 use super::config::Config;
 use super::error::{GenesisFile, NodeError, Unusable};
@@ -184,10 +184,12 @@ impl Validated {
     /// Checks the settings that depend on this build, the ledger or the process's limits.
     fn check_settings(&self, options: &Options) -> Result<(), NodeError> {
         let config = &options.config;
-        if !engines().contains(&config.tables.as_str()) {
-            let (asked, known) = (config.tables.clone(), engines().join(", "));
-            return Err(TableError::NoEngine { asked, known }.into());
-        }
+        check_engine(
+            &options.dir.join(&config.data).join("tables"),
+            &config.tables,
+        )?;
+        let committee_engine = &self.genesis.parameters.committee_engine;
+        check_committee_engine(committee_engine).map_err(NodeError::Plug)?;
         let replica = unseeded_replica(&self.genesis, &self.identity, config);
         if let Some(made) = NewcomerOverlay::new(&replica).map_err(NodeError::Plug)? {
             overlay::prepare(&options.dir, config, made.overlay())?;

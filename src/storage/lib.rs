@@ -47,8 +47,8 @@ pub use store::{Store, StoreError, StoreId};
 pub use tables::Tapped;
 pub use tables::{
     Batch, Direction, KEY_BYTES_MAX, Range, Row, TableError, TableOptions, Tables, TablesReport,
-    VALUE_BYTES_MAX, damaged_tables, engines, open_tables, remade_tables, remove_tables,
-    verify_tables,
+    VALUE_BYTES_MAX, check_engine, damaged_tables, engines, open_tables, remade_tables,
+    remove_tables, verify_tables,
 };
 #[doc(hidden)]
 pub use tables::{PAGE_FILE, PageFile, PageSlot, TEMPORARY_PAGE_FILE, pages_need_verification};

@@ -81,6 +81,11 @@ fn config_check_accepts_a_running_member_and_rejects_data_that_does_not_fit() {
         |bytes| bytes[25] ^= 1,
         || assert_both_reject(&place, &[], "damaged"),
     );
+    with_changed(
+        &place.path("alice/member.toml"),
+        |settings| set(settings, "tables", "'memory'"),
+        || assert_both_reject(&place, &[], "created by engine 'redb'"),
+    );
     fs::remove_dir_all(place.path("alice/data")).expect("removed");
     assert_both_reject(&place, &[], "must not vote");
     fs::remove_file(place.path("alice/consensus.key")).expect("removed");

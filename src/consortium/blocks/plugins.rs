@@ -48,7 +48,7 @@ impl PlugError {
 }
 
 /// Checks that the engine that the genesis file names for the committee can order blocks.
-pub(crate) fn check_committee_engine(name: &str) -> Result<(), PlugError> {
+pub fn check_committee_engine(name: &str) -> Result<(), PlugError> {
     let choice = EngineChoice::parse(name).map_err(PlugError::new)?;
     if !choice.plugin.roles.orders_committee {
         let reason = format!("engine '{name}' cannot be used as the committee engine");

@@ -66,6 +66,16 @@ pub(super) fn check(
     Ok(names)
 }
 
+/// Fails if an intact marker in `dir` names another engine or a newer version.
+pub(super) fn check_engine(
+    dir: &Path,
+    engine: &'static str,
+    version: u32,
+) -> Result<(), TableError> {
+    let text = fs::read(dir.join(MARKER_FILE)).unwrap_or_default();
+    Marker::parse(&text).map_or(Ok(()), |it| it.admit(dir, engine, version).map(drop))
+}
+
 /// Returns the name of the engine that created `dir`, or `None` if there is no marker.
 pub(super) fn read(dir: &Path) -> Result<Option<String>, TableError> {
     let path = dir.join(MARKER_FILE);

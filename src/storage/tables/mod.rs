@@ -308,13 +308,7 @@ pub fn open_tables(
     engine: &str,
     options: &TableOptions,
 ) -> Result<Box<dyn Tables>, TableError> {
-    let Some((id, version)) = known(engine) else {
-        let known = engines().join(", ");
-        return Err(TableError::NoEngine {
-            asked: engine.into(),
-            known,
-        });
-    };
+    let (id, version) = required(engine)?;
     let names = marker::check(dir, id, version, &options.tables)?;
     guard::install_panic_hook();
     let is_proved = can_skip_verification(dir, id)?;
@@ -329,6 +323,23 @@ pub fn open_tables(
         Ok(store)
     })?;
     Ok(Box::new(Checked::new(dir, store, names)))
+}
+
+/// Checks that [`open_tables`] would accept `engine` for `dir`, without changing any file.
+///
+/// # Errors
+///
+/// Fails if the engine is unknown or did not create the directory, or if the format is too new.
+pub fn check_engine(dir: &Path, engine: &str) -> Result<(), TableError> {
+    let (id, version) = required(engine)?;
+    marker::check_engine(dir, id, version)
+}
+
+fn required(engine: &str) -> Result<(&'static str, u32), TableError> {
+    known(engine).ok_or_else(|| TableError::NoEngine {
+        asked: engine.into(),
+        known: engines().join(", "),
+    })
 }
 
 /// Returns whether the pages of the tables in `dir` should be verified at startup, under the same
