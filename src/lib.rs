@@ -12,7 +12,7 @@
 //! | Submit transactions and read certified values | [`Client`](client::Client) |
 //! | Call one member's HTTP API | [`Api`](client::Api) |
 //! | Store a client's keys | [`Keystore`](client::Keystore) |
-//! | Define what responses are verified against | [`Rules`](client::Rules) |
+//! | Define what responses are verified against | [`TrustRoot`](client::TrustRoot) |
 //! | Load the ledger's root of trust | [`Genesis`](blocks::Genesis) |
 //! | Read and follow a ledger without a key | [`Members`](client::Members) |
 //! | Prove a result to a third party, offline | [`Proof`](blocks::proof::Proof) |
@@ -60,51 +60,27 @@
 //! server code. To work on the ledger itself, start with `ARCHITECTURE.md`.
 
 pub mod cli;
+mod exports;
 
-#[doc(inline)]
-pub use consortium_api as api;
-#[doc(inline)]
-pub use consortium_application as application;
-#[doc(inline)]
-pub use consortium_blocks as blocks;
-#[doc(inline)]
-pub use consortium_client as client;
-#[doc(inline)]
-pub use consortium_client::crypto;
-#[doc(inline)]
-pub use consortium_committee as committee;
-#[doc(inline)]
-pub use consortium_consensus as consensus;
 #[cfg(feature = "lab")]
 use consortium_lab as lab;
-#[doc(inline)]
-pub use consortium_machine as machine;
-#[doc(inline)]
-pub use consortium_membership as membership;
+#[doc(hidden)]
+pub use consortium_machine::mutants;
 #[cfg(feature = "postgres")]
 use consortium_postgres as postgres;
-#[cfg(feature = "lab")]
-#[doc(hidden)]
-pub use consortium_sim as sim;
+// Programs also reach these crates through `consortium-client`, so each has its list in `lib.rs`.
 #[doc(inline)]
-pub use consortium_tables as tables;
-// These modules are internal. They stay public, so that existing programs keep compiling.
-#[doc(hidden)]
 pub use {
-    consortium_bootstrap as bootstrap, consortium_checkpoint as checkpoint, consortium_fsm as fsm,
-    consortium_machine::mutants, consortium_net as net, consortium_replica as consortium,
-    consortium_storage as storage,
+    consortium_api as api, consortium_application as application, consortium_blocks as blocks,
+    consortium_client as client, consortium_client::crypto, consortium_committee as committee,
 };
 
-/// A member as a process, and the tools that verify and archive its data.
-///
-/// [`run`](node::run) runs the member in a directory together with its HTTP API.
-/// [`Node::start`](node::Node::start) starts one without HTTP, and a [`Handle`](node::Handle) gives
-/// access to it.
-pub mod node {
-    #[doc(inline)]
-    pub use {consortium_node::*, consortium_offline::*};
-}
+#[cfg(feature = "lab")]
+#[doc(hidden)]
+pub use self::exports::sim;
+#[doc(hidden)]
+pub use self::exports::{bootstrap, checkpoint, consortium, fsm, net, storage};
+pub use self::exports::{consensus, machine, membership, node, tables};
 
 /// The old name of `mutants`.
 #[deprecated(note = "renamed to `mutants`")]

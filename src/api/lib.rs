@@ -32,25 +32,50 @@ mod startup;
 mod upgrade;
 mod usage;
 
-pub use self::ballots::*;
-pub use self::checkpoints::*;
+pub use self::ballots::{AuditEntry, Ballots, NamedMember, OpenBallot};
+pub use self::checkpoints::{
+    CheckpointEntry, Checkpoints, NextSnapshot, PAGE_SEGMENTS_MAX, Retained, SectionName,
+    SegmentEntry, Snapshot, SnapshotProof,
+};
 #[doc(hidden)]
 pub use self::cloud_event::CloudEvent;
-pub use self::compat::*;
-pub use self::data::*;
-pub use self::detailed::*;
-pub use self::dry_run::*;
-pub use self::health::*;
-pub use self::membership::*;
-pub use self::overlay::*;
+pub use self::compat::{Answers, Block};
+#[cfg(feature = "server")]
+pub use self::compat::{Entrance, Foyer};
+pub use self::data::{
+    About, BlockKind, BlockTransaction, Clocks, Condition, Encoding, Event, ForgettableValue,
+    MemberName, Operation, Order, Outcome, PAGE_TRANSACTIONS_MAX, Page, ProvedAnswers, ReadyCheck,
+    Refused, Reply, Role, SeatEntry, Settled, Status, Submitted, Tip, Transaction, Value,
+    ViewStatus, Wait, reply_statement,
+};
+pub use self::detailed::{
+    Chosen, DetailedBlock, DetailedEvent, DetailedTransaction, EventFilter, Whose,
+};
+pub use self::dry_run::{DryRun, DryRunRequest, FailedKey};
+pub use self::health::{
+    CommitteeHealth, Health, HealthCounters, HealthLevel, LatencyBucket, LatencyHistogram,
+    MemberHealth, MemberState, PendingDecisions,
+};
+pub use self::membership::{
+    BallotEntry, FaultEntry, Faults, HistoryEntry, MemberEntry, Membership, PAGE_VIEWS_MAX,
+    SignerEntry, Signers, ViewEntry, Views,
+};
+pub use self::overlay::{
+    AccusationEntry, KeyEntry, OverlayMember, OverlayStatus, UserEventEntry, UserEventOrder,
+    UserEvents,
+};
 pub use self::problem::{Problem, Refusal};
-pub use self::proofs::*;
-pub use self::records::*;
-pub use self::replication::*;
+pub use self::proofs::{EventProof, Hex, PROOFS_KEYS_MAX, RECEIPTS_MAX, StateProofs};
+pub use self::records::{Records, RecordsQuery};
+pub use self::replication::{Replication, ReplicationProcess};
 #[doc(hidden)]
 pub use self::scopes::{ScopeError, Scopes};
 #[cfg(feature = "server")]
-pub use self::server::*;
-pub use self::startup::*;
-pub use self::upgrade::*;
-pub use self::usage::*;
+pub use self::server::{
+    AllowedHosts, Answer, ChosenEvents, DeferredAnswers, Events, ForgettableHost, Holding, Host,
+    HostSwitch, IDLE, Limits, StartupHost, access, serve, serve_from_start, serve_from_start_with,
+    serve_with,
+};
+pub use self::startup::{BOOTSTRAPPING, Bootstrap, BootstrapStage, Standing, Starting};
+pub use self::upgrade::{UpgradeConsent, UpgradeMember, UpgradeStatus, UpgradeStep};
+pub use self::usage::{AccountUsage, ResourceUsage, Usage};

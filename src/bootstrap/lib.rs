@@ -76,4 +76,5 @@ pub use quota::{
     ASK_BYTES, LEASE, LEASE_TOTAL_MAX, LEASES_MAX, Leases, QUOTA_PEERS_MAX, Quota, QuotaOptions,
 };
 
-pub use self::compat::*;
+#[allow(deprecated)]
+pub use self::compat::shelf;

@@ -6,6 +6,8 @@ use bytes::Bytes;
 use consortium_api::{Answers, Block, Wait};
 
 use crate::{Api, AskError};
+// Unlike a type alias, a re-export also works as a constructor and as a pattern.
+pub use crate::{HttpTransport as Doors, TrustRoot as Rules};
 
 /// The old name of [`crate::Keystore`].
 #[deprecated(note = "renamed to `Keystore`")]

@@ -5,7 +5,7 @@
 //! - [`feed`] follows what has really changed, for programs that keep a copy of the data.
 //! - [`Api`] calls one member's HTTP API, without retries or verification.
 //! - [`Credentials`] and [`CredentialsFile`] hold the token and the certificates for each member.
-//! - [`Rules`] says what responses are verified against, which is normally the genesis file.
+//! - [`TrustRoot`] says what responses are verified against, which is normally the genesis file.
 //! - [`confidential`] encrypts and decrypts the values of confidential spaces.
 //! - [`Keystore`] stores keys, and the transactions that have an idempotency key.
 //!
@@ -22,14 +22,14 @@
 //!
 //! use consortium_client::application::records::Transaction;
 //! use consortium_client::blocks::Genesis;
-//! use consortium_client::{Api, Client, Doors, Keystore, Options, Rules};
+//! use consortium_client::{Api, Client, HttpTransport, Keystore, Options, TrustRoot};
 //!
 //! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
 //! let genesis = Genesis::from_json(&std::fs::read_to_string("genesis.json")?)?;
-//! let members = Arc::new(Doors(vec![Api::new("http://127.0.0.1:7200")?]));
+//! let members = Arc::new(HttpTransport(vec![Api::new("http://127.0.0.1:7200")?]));
 //! let key = Keystore::from_environment()?.key("default")?;
-//! let rules = Rules::of(&genesis)?;
-//! let client = Client::new(members, rules, &genesis.parameters, key, Options::default());
+//! let trust = TrustRoot::of(&genesis)?;
+//! let client = Client::new(members, trust, &genesis.parameters, key, Options::default());
 //!
 //! client.transact(Transaction::default().put("order/17", "paid")).await?;
 //! let order = client.get(b"order/17").await?; // verified against the genesis file
@@ -114,7 +114,9 @@ pub use {
 
 use self::block_pace::BlockPace;
 pub use self::certified::CertifiedValue;
-pub use self::compat::*;
+#[allow(deprecated)]
+pub use self::compat::Home;
+pub use self::compat::{Doors, Rules};
 pub use self::credentials::{Credentials, CredentialsFile};
 pub use self::error::{AskError, ClientError};
 pub use self::events::EventStream;
@@ -140,14 +142,14 @@ pub use self::resend_timer::{TIMEOUT_MS_MAX, TIMEOUT_MS_MIN};
 use self::result_quorum::{ResultQuorum, TransactionResult};
 pub use self::roots::Roots;
 use self::route::{MemberStats, Submission, route};
-pub use self::rules::{Rules, Shown, check_proof};
+pub use self::rules::{Shown, TrustRoot, check_proof};
 #[doc(hidden)]
 pub use self::salting::{ForgettableSpace, needs_salt};
 use self::session::{Job, Session};
 pub use self::tail::Tail;
 #[doc(hidden)]
 pub use self::tail::{OTHER_LEDGER_CODE, other_ledger};
-pub use self::transport::{Asked, Doors, Transport};
+pub use self::transport::{Asked, HttpTransport, Transport};
 pub use self::views::walk_views;
 
 /// Digests, keys and signatures.

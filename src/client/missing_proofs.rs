@@ -14,7 +14,7 @@ use futures_util::future::ready;
 use futures_util::{StreamExt, stream};
 use tokio::time::{Instant, sleep};
 
-use super::rules::Rules;
+use super::rules::TrustRoot;
 use super::{AskError, Transport};
 
 /// The number of concurrent proof requests to one member.
@@ -55,7 +55,7 @@ impl Source<'_> {
     /// member gives no proof for a result, other members have to confirm that result.
     pub(crate) async fn complete(
         &self,
-        rules: &Rules,
+        rules: &TrustRoot,
         answers: ProvedAnswers,
     ) -> AnswersWithProofs {
         let mut unproved = unproved(&answers);

@@ -23,7 +23,7 @@ use super::ClientError;
 use super::error::unproved;
 use super::missing_proofs::AnswersWithProofs;
 use super::route::Submission;
-use super::rules::{Claim, Rules, shown_digest};
+use super::rules::{Claim, TrustRoot, shown_digest};
 
 /// The final outcome of one transaction.
 pub(crate) type TransactionResult = Result<Box<Submitted>, ClientError>;
@@ -41,7 +41,7 @@ pub(crate) enum Assessment {
 
 /// The members' responses so far to one signed group of transactions.
 pub(crate) struct ResultQuorum<'a> {
-    rules: &'a Rules,
+    rules: &'a TrustRoot,
     submission: &'a Submission,
     /// The digest of the signed transactions. Each transaction's receipt on the ledger contains
     /// this digest.
@@ -83,7 +83,7 @@ struct Answer<'b> {
 
 impl<'a> ResultQuorum<'a> {
     pub(crate) fn new(
-        rules: &'a Rules,
+        rules: &'a TrustRoot,
         submission: &'a Submission,
         sequences: impl Iterator<Item = u64>,
         members_count: usize,
@@ -142,7 +142,7 @@ impl<'a> ResultQuorum<'a> {
     }
 
     /// Returns the rules by which responses are verified.
-    pub(crate) fn rules(&self) -> &'a Rules {
+    pub(crate) fn rules(&self) -> &'a TrustRoot {
         self.rules
     }
 

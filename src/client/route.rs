@@ -31,7 +31,7 @@ use super::member_order::MemberOrder;
 use super::missing_proofs::{AnswersWithProofs, RECALLED_MAX, Source};
 use super::resend_timer::ResendTimer;
 use super::result_quorum::{Assessment, ResultQuorum, TransactionResult};
-use super::rules::Rules;
+use super::rules::TrustRoot;
 use super::views::{follow, is_ahead};
 use super::{AskError, Transport};
 
@@ -159,7 +159,7 @@ pub(crate) fn denied_too_late(waited: Duration, denial: &Problem) -> ClientError
 
 async fn ask(
     transport: &dyn Transport,
-    rules: &Rules,
+    rules: &TrustRoot,
     submission: &Submission,
     request: MemberRequest,
     deadline: Instant,

@@ -28,7 +28,7 @@ use super::{ClientError, Page};
 ///
 /// Clones share the verified views.
 #[derive(Clone, Debug)]
-pub struct Rules {
+pub struct TrustRoot {
     chain: Digest,
     trust: Trust,
     genesis: Option<Arc<Genesis>>,
@@ -43,7 +43,7 @@ enum Trust {
     Unchecked(usize),
 }
 
-impl Rules {
+impl TrustRoot {
     /// Creates rules that verify every response against `genesis`.
     ///
     /// # Errors
@@ -106,7 +106,7 @@ impl Rules {
 
     /// Replaces the verified history of committees if the given history ends with a newer
     /// committee. The given history must have been built by extending a result of
-    /// [`Rules::proved`].
+    /// [`TrustRoot::proved`].
     #[doc(hidden)]
     pub fn learn(&self, walked: ViewChain) {
         if let Trust::Proved(views) = &self.trust {
@@ -182,7 +182,7 @@ impl Rules {
     pub fn check_proof(&self, proof: &Proof) -> Result<Shown, ClientError> {
         let none = || {
             unproved(
-                "verifying a proof needs the genesis file; pass it to Rules::of and create the \
+                "verifying a proof needs the genesis file; pass it to TrustRoot::of and create the \
                  client with the result",
             )
         };
@@ -400,9 +400,9 @@ fn shown(proof: &Proof, genesis: &Genesis, checked: &VerifiedCache) -> Result<Sh
             if application.offers(Service::Queries) && proof.key.is_empty() {
                 // A query's result must have been computed at the height of the certified header.
                 // The application's proof check does not compare these heights, but `Page::of`
-                // does. We pass it `Rules::unchecked`, which skips the certificate, because the
+                // does. We pass it `TrustRoot::unchecked`, which skips the certificate, because the
                 // certificate was verified above.
-                let rules = Rules::unchecked(header.chain, 1);
+                let rules = TrustRoot::unchecked(header.chain, 1);
                 Page::of(Proof::State(proof.clone()), &rules)?;
             }
             Ok(Shown::State {

@@ -23,8 +23,8 @@ pub type Asked<'a, T> = Pin<Box<dyn Future<Output = Result<T, AskError>> + Send 
 
 /// The way in which a [`Client`](super::Client) reaches the members, which are numbered from 0.
 ///
-/// [`Doors`] implements it over HTTP. A custom transport needs only the required methods to submit
-/// transactions. The provided methods report that the feature is unsupported.
+/// [`HttpTransport`] implements it over HTTP. A custom transport needs only the required methods to
+/// submit transactions. The provided methods report that the feature is unsupported.
 pub trait Transport: Send + Sync + 'static {
     /// Returns the number of members that can be reached.
     fn members_count(&self) -> usize;
@@ -131,9 +131,9 @@ fn unsupported<'a, T: Send + 'a>(feature: &str) -> Asked<'a, T> {
 
 /// The HTTP [`Transport`], which is a list of the members' APIs.
 #[derive(Clone, Debug)]
-pub struct Doors(pub Vec<Api>);
+pub struct HttpTransport(pub Vec<Api>);
 
-impl Transport for Doors {
+impl Transport for HttpTransport {
     fn members_count(&self) -> usize {
         self.0.len()
     }

@@ -10,7 +10,7 @@ use consortium_crypto::Verifier;
 
 use super::denial::is_denial;
 use super::error::malformed;
-use super::rules::Rules;
+use super::rules::TrustRoot;
 use super::{AskError, Transport};
 
 /// Extends `chain`, the verified history of committees, to the newest one that `member` can prove.
@@ -46,7 +46,7 @@ pub async fn walk_views(
 /// Adds the newer committees (views) that `member` can prove to `rules`. If an error occurs, the
 /// committees verified so far are kept. Never returns [`AskError::Problem`].
 pub(super) async fn follow(
-    rules: &Rules,
+    rules: &TrustRoot,
     transport: &dyn Transport,
     member: usize,
 ) -> Result<(), AskError> {
@@ -68,7 +68,7 @@ pub(super) async fn follow(
 
 /// Returns whether a member's response (`answers`) has a certificate or a reply from a newer
 /// committee than the client has verified.
-pub(super) fn is_ahead(rules: &Rules, answers: &ProvedAnswers) -> bool {
+pub(super) fn is_ahead(rules: &TrustRoot, answers: &ProvedAnswers) -> bool {
     let settled = answers.transactions.iter().filter_map(|one| match one {
         Settled::Done(submitted) => Some(submitted),
         Settled::Refused(_) => None,

@@ -64,7 +64,8 @@ pub use self::blocks::plugins::{PlugError, check_committee_engine};
 pub use self::catchup::prefetched_blocks::{PREFETCHED_BYTES_MAX, PrefetchedBlocks};
 pub use self::catchup::serve;
 pub use self::checkpoints::snapshot;
-pub use self::compat::*;
+#[allow(deprecated)]
+pub use self::compat::{DEFERRED_BYTES_MAX, Deferred, Ears, Losses};
 #[doc(hidden)]
 pub use self::memory_bounds::MemoryUse;
 pub use self::pool::GATHER;

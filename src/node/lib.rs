@@ -79,7 +79,9 @@ mod unverified_vote;
 pub mod upgrade_files;
 mod wakeup;
 
-pub use self::compat::*;
+pub use self::compat::HttpSettings;
+#[allow(deprecated)]
+pub use self::compat::{Carried, CarriedError};
 pub use self::config::{Config, Neighbours, Observer, Resources, Timing};
 pub use self::engine_name::is_engine_name;
 pub use self::error::{GenesisFile, NodeError, ReplayError, RootError, Unusable};

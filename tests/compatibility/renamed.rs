@@ -7,7 +7,7 @@
 use consortium::api::{Foyer, StartupHost};
 use consortium::bootstrap::shelf::{ANSWER_SEGMENTS_BYTES, Shelf, anchor, answer};
 use consortium::bootstrap::snapshot_source::{self, SnapshotSource};
-use consortium::client::{Home, Keystore};
+use consortium::client::{Doors, Home, HttpTransport, Keystore, Rules, TrustRoot};
 use consortium::consortium::{
     Consortium, DEFERRED_BYTES_MAX, Deferred, Ears, FrameChecker, Losses, LostSeats,
     PREFETCHED_BYTES_MAX, PrefetchedBlocks,
@@ -36,4 +36,13 @@ fn names_of_the_first_release_say_the_same_things() {
         snapshot_source::ANSWER_SEGMENTS_BYTES
     );
     assert_eq!(DEFERRED_BYTES_MAX, PREFETCHED_BYTES_MAX);
+}
+
+#[test]
+fn the_clients_old_names_work_as_types_constructors_and_patterns() {
+    let _: fn(Rules) -> TrustRoot = |same| same;
+    let _ = [Rules::of, TrustRoot::of];
+    let transport: HttpTransport = Doors(Vec::new());
+    let Doors(members) = transport;
+    assert!(members.is_empty());
 }

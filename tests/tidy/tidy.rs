@@ -75,8 +75,11 @@ const IMPURE_ALLOWED: &[(&str, &str, &str)] = &[(
     "its hash is fixed and it offers no iteration",
 )];
 
-/// The only file that a program writes. The rules do not apply to it.
-const GENERATED: &str = "tests/compatibility/public_api/f9668fb.rs";
+/// The files that a program writes. The rules do not apply to them.
+const GENERATED: [&str; 2] = [
+    "tests/compatibility/public_api/ecc340d7.rs",
+    "tests/compatibility/public_api/f9668fb.rs",
+];
 
 /// The only file that calls bincode.
 const CODEC: &str = "src/blocks/codec.rs";
@@ -492,7 +495,7 @@ fn read_sources() -> Vec<Source> {
     }
     let rust = files
         .into_iter()
-        .filter(|path| path.ends_with(".rs") && path != GENERATED);
+        .filter(|path| path.ends_with(".rs") && !GENERATED.contains(&path.as_str()));
     let read = |path: String| {
         let text = fs::read_to_string(root().join(&path)).expect("Rust files are readable text");
         Source::new(&path, &text)

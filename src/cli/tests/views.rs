@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use consortium_node::testing::World;
 use tokio::net::TcpListener;
 use tokio::sync::oneshot;
 
@@ -18,7 +19,6 @@ use crate::cli::views::walked;
 use crate::client::{Api, Client, ClientError, Options, Rules, Shown, check_proof};
 use crate::committee::{Height, ViewId};
 use crate::consortium::Record;
-use crate::node::testing::World;
 use crate::node::{self, Node};
 
 const LIMIT: Duration = Duration::from_secs(10);

@@ -5,18 +5,17 @@ package consists of. This program instead reads the release's rustdoc JSON and w
 names every public item, calls every function with its signature, matches every struct and enum
 exhaustively, implements the traits, and requires each type's trait implementations.
 
-CONTRIBUTING.md has the commands.
+Its arguments are the directory with the JSON, and the modules of earlier releases, whose checks it
+does not repeat. CONTRIBUTING.md has the commands.
 """
 
-import json
 import re
 import sys
 from collections.abc import Iterator
-from typing import Any
+from pathlib import Path
 
 from render import Renderer, UnnameableError
-
-Json = dict[str, Any]
+from workspace import Json, Workspace, kind_of
 
 # The types inside these modules may change, so only the existence of their items is checked.
 UNSTABLE = ("consortium::fsm::", "consortium::consortium::", "consortium::sim::")
@@ -27,44 +26,17 @@ IGNORED_TRAITS = {"Freeze", "RefUnwindSafe", "StructuralPartialEq", "Unpin", "Un
 IGNORED_TRAITS |= {"UnwindSafe", "Drop"}
 
 
-def kind_of(item: Json) -> tuple[str, Any]:
-    """Returns the kind of an item, such as `struct`, and the details for that kind."""
-    inner: Json = item["inner"]
-    return next(iter(inner.items()))
-
-
-def walk(index: Json, module: Json, prefix: str) -> Iterator[tuple[str, Json | None]]:
-    """Yields every public path below `module`, with its item unless another crate defines it."""
-    _, details = kind_of(module)
-    for child in details.get("items", details.get("variants", [])):
-        item = index[str(child)]
-        kind, inner = kind_of(item)
-        name = item["name"]
-        if kind == "use":
-            name, item = inner["name"], index.get(str(inner["id"]))
-            if inner["is_glob"]:
-                yield from walk(index, index[str(inner["id"])], prefix)
-                continue
-        yield f"{prefix}::{name}", item
-        if item is not None and kind_of(item)[0] == "module":
-            yield from walk(index, item, f"{prefix}::{name}")
-
-
 class Generator:
-    """Produces one line of Rust for each promise."""
+    """Produces one Rust statement for each promise."""
 
-    def __init__(self, crate: Json) -> None:
-        self.index: Json = crate["index"]
-        root = self.index[str(crate["root"])]
-        self.public = sorted(walk(self.index, root, "consortium"), key=lambda entry: entry[0])
-        self.paths: dict[int, str] = {}
-        for path, item in self.public:
+    def __init__(self, workspace: Workspace) -> None:
+        self.items = workspace.items
+        self.public = workspace.public()
+        self.paths: dict[str, str] = {}
+        for path, item in sorted(self.public, key=lambda entry: entry[0].startswith(UNSTABLE)):
             if item is not None:
                 self.paths.setdefault(item["id"], path)
-        self.types = Renderer(self.paths, crate["paths"])
-
-    def items(self, ids: list[int | None]) -> list[Json]:
-        return [self.index[str(number)] for number in ids if number is not None]
+        self.types = Renderer(self.paths, workspace.definitions)
 
     def lines(self) -> Iterator[str]:
         for path, item in self.public:
@@ -79,7 +51,8 @@ class Generator:
             elif kind == "trait":
                 yield from self.trait(path, inner)
             elif kind in ("struct", "enum"):
-                yield from self.shape(path, item)
+                yield "\n".join(self.shape(path, item))
+                yield from self.constructor(path, item)
                 traits: dict[str, list[str]] = {}
                 for block in self.items(inner["impls"]):
                     yield from self.implementation(path, block["inner"]["impl"], traits)
@@ -124,6 +97,14 @@ class Generator:
         yield from (f"    {arm}" for arm in arms)
         yield "} } }"
 
+    def constructor(self, path: str, item: Json) -> Iterator[str]:
+        """Uses a unit or tuple struct as a value, which a type alias would not allow."""
+        inner = kind_of(item)[1]
+        layout = inner.get("kind", {})
+        is_value = layout == "unit" or None not in layout.get("tuple", [None])
+        if is_value and not inner["generics"]["params"] and "non_exhaustive" not in item["attrs"]:
+            yield f"let _ = {path};"
+
     def arm(self, path: str, item: Json) -> str:
         layout = kind_of(item)[1]["kind"]
         fields: list[Json] = []
@@ -142,7 +123,7 @@ class Generator:
 
     def implementation(self, path: str, block: Json, traits: dict[str, list[str]]) -> Iterator[str]:
         """Checks one `impl`. A trait implementation without generics is added to `traits`."""
-        if block["blanket_impl"] is not None or block["is_negative"]:
+        if block["is_negative"]:
             return
         try:
             self.types.own_type = subject = self.types.type(block["for"])
@@ -176,6 +157,9 @@ class Generator:
             yield from self.call(f"<S as {path}>::{name}", function, implementor)
         if len(methods) < len(members):
             return  # There is no general way to choose associated types that meet their bounds.
+        yield "\n".join(self.implement(path, trait, methods))
+
+    def implement(self, path: str, trait: Json, methods: list[tuple[str, Json]]) -> Iterator[str]:
         self.types.own_type = "Self"
         yield f"{{ struct I<T>(T); impl<T> {path} for I<T> where Self: 'static + "
         yield f"    {self.types.bounds(trait['bounds']) or 'Sized'} {{"
@@ -190,8 +174,11 @@ def main() -> None:
     print("#![allow(warnings, clippy::all, clippy::wildcard_enum_match_arm)]\n")
     print("use std::*;\n\nuse consortium as c;\n")
     print("#[rustfmt::skip]\nfn promises() {")
-    for line in Generator(json.load(sys.stdin)).lines():
-        print(re.sub(r"(?<![\w:])consortium::", "c::", line))
+    earlier = "".join(Path(module).read_text() for module in sys.argv[2:])
+    for statement in Generator(Workspace(Path(sys.argv[1]))).lines():
+        short = re.sub(r"(?<![\w:])consortium::", "c::", statement)
+        if f"\n{short}\n" not in earlier:
+            print(short)
     print("}")
 
 

@@ -31,7 +31,7 @@ class UnnameableError(Exception):
 class Renderer:
     """Renders with absolute paths. `own_type` is the text that stands for `Self`."""
 
-    def __init__(self, public: dict[int, str], definitions: Json) -> None:
+    def __init__(self, public: dict[str, str], definitions: Json) -> None:
         self.public = public
         self.definitions = definitions
         self.own_type = "Self"
