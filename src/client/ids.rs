@@ -10,11 +10,13 @@
 //!   the same bytes anyway, and an earlier attempt that a member kept does not outlive a later one.
 //!   The Python and JavaScript clients must compute the same expiry.
 //! - If the attempt that executed expires before ours, ours must reach f + 1 members (see
-//!   `result_quorum`). One of them is correct and has it ordered, which extends the ledger's memory.
+//!   `result_quorum`). One of them is correct and has it ordered, which extends the expiry.
 //!
 //! It would not be enough to look the id up and sign only if it is unknown, because a faulty member
 //! can hold back the first attempt until it has the second. `docs/use/write-a-client.md` states the
 //! guarantee and its limits.
+
+use std::sync::Arc;
 
 use bytes::Bytes;
 use consortium_api::{Submitted, Wait};
@@ -40,7 +42,7 @@ pub(super) fn expiry_step_blocks(expiry_blocks_max: u64) -> u64 {
 impl Shared {
     /// Sends the transaction that is saved under `id`, after signing and saving it if necessary.
     pub(super) async fn send_with_id(
-        &self,
+        self: &Arc<Self>,
         keystore: &Keystore,
         id: &str,
         operation: Bytes,
@@ -79,9 +81,13 @@ impl Shared {
         }
     }
 
-    async fn sign_with_id(&self, id: &str, operation: Bytes) -> Result<Kept, ClientError> {
+    async fn sign_with_id(
+        self: &Arc<Self>,
+        id: &str,
+        operation: Bytes,
+    ) -> Result<Kept, ClientError> {
         // A cached height could be lower than the one that another machine's attempt has used.
-        self.ask_height().await?;
+        self.ask_current_height().await?;
         let earliest = self.known_height().plus(self.options.expiry_blocks);
         let rounded = earliest.0.checked_next_multiple_of(self.expiry_step_blocks);
         let transaction = Transaction {

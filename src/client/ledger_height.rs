@@ -2,10 +2,11 @@
 //!
 //! A false height in either direction makes the ledger reject the transaction, and a member's
 //! status has no proof. The client therefore takes the median of 2f + 1 heights, which lies between
-//! the heights of two correct members. If it gets fewer heights and they differ, it asks for proofs,
-//! which cost the members more. The statuses also show which members are alive, so that the first
-//! submission does not go to one that hangs.
+//! the heights of two correct members. If it gets fewer heights and they differ, it asks for
+//! proofs, which cost the members more. The statuses also show which members are alive, so that the
+//! first submission does not go to one that hangs.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use consortium_api::Status;
@@ -76,14 +77,24 @@ impl Survey {
 impl Shared {
     /// Updates the known height from requests that are sent after this call has begun. Concurrent
     /// calls share these requests.
-    pub(super) async fn ask_height(&self) -> Result<(), ClientError> {
-        let start = Instant::now();
-        let mut surveyed_at = self.surveyed_at.lock().await;
-        if surveyed_at.is_some_and(|at| at > start) {
-            return Ok(());
-        }
+    pub(super) async fn ask_current_height(self: &Arc<Self>) -> Result<(), ClientError> {
+        let (shared, start) = (Arc::clone(self), Instant::now());
+        // A separate task holds the lock, so that a caller that is not polled cannot block others.
+        let task = tokio::spawn(async move {
+            let mut surveyed_at = shared.surveyed_at.lock().await;
+            if surveyed_at.is_none_or(|at| at <= start) {
+                let now = Instant::now();
+                shared.ask_height(start).await?;
+                *surveyed_at = Some(now);
+            }
+            Ok(())
+        });
+        task.await.unwrap_or(Err(ClientError::Closed))
+    }
+
+    /// Updates the known height. The timeout counts from `start`.
+    pub(super) async fn ask_height(&self, start: Instant) -> Result<(), ClientError> {
         loop {
-            let round_start = Instant::now();
             let survey = self.survey(start).await;
             self.stats.member_order().prefer_among(&survey.responsive);
             if survey.heights.is_empty() {
@@ -91,7 +102,6 @@ impl Shared {
             }
             if let Some(height) = self.choose_height(&survey, start).await {
                 self.note_height(height);
-                *surveyed_at = Some(round_start);
                 return Ok(());
             }
             sleep(RETRY_PAUSE.min(self.time_left(start))).await;

@@ -214,7 +214,7 @@ pub(crate) struct Shared {
     options: Options,
     height: AtomicU64,
     height_at: Mutex<Option<Instant>>,
-    /// When the last successful round of requests for the height began. It is locked during a round.
+    /// When [`Shared::ask_current_height`] last began to ask. It is locked until the answer.
     surveyed_at: tokio::sync::Mutex<Option<Instant>>,
     /// The expiry of a transaction with an id is a multiple of this.
     expiry_step_blocks: u64,
@@ -399,7 +399,7 @@ impl Shared {
     async fn refresh_height(&self) -> Result<(), ClientError> {
         let seen = *lock(&self.height_at);
         if seen.is_none_or(|seen| seen.elapsed() > HEIGHT_AGE) {
-            self.ask_height().await
+            self.ask_height(Instant::now()).await
         } else {
             Ok(())
         }
