@@ -232,7 +232,7 @@ impl Client {
         let (shared, start) = (&self.shared, Instant::now());
         let none = || {
             unproved(
-                "a verified read needs the genesis file; pass it to Rules::of and create the \
+                "a verified read needs the genesis file; pass it to TrustRoot::of and create the \
                  client with the result",
             )
         };

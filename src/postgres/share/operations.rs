@@ -72,7 +72,7 @@ pub(super) fn judge(plan: &Plan<'_>, told: &Submitted) -> Result<(), Halt> {
                 plain(&result.value)
             ),
             format!(
-                "run `consortium space show {}` to see who may write, and `consortium usage` to \
+                "run `consortium space show {}` to see who may write, and `consortium quota` to \
                  see how much room is left",
                 space()
             ),
