@@ -100,8 +100,11 @@ pub(super) async fn bytes_of(
         return Ok(held);
     }
     let (members, rules) = (targets.asks(), targets.rules().await?);
-    let is_forgettable = members.is_forgettable(key, height, &rules).await;
-    if !is_forgettable.map_err(|error| targets.request_failed(&error))? {
+    let spaces = members.forgettable_spaces(Bytes::copy_from_slice(key), height, &rules);
+    let spaces = spaces
+        .await
+        .map_err(|error| targets.request_failed(&error))?;
+    if !spaces.iter().any(|space| key.starts_with(&space.prefix)) {
         return Ok(held);
     }
     let shown = show::text(key);

@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use consortium_api::{Answers, Block, Wait};
 
-use crate::{Api, AskError};
+use crate::{Api, AskError, Client, ClientError, ForgettableSpace};
 // Unlike a type alias, a re-export also works as a constructor and as a pattern.
 pub use crate::{HttpTransport as Doors, TrustRoot as Rules};
 
@@ -27,5 +27,19 @@ impl Api {
         limit: Duration,
     ) -> Result<Answers, AskError> {
         Ok(self.submit_proved(group, wait, limit).await?.into())
+    }
+}
+
+impl Client {
+    /// Returns the forgettable spaces that overlap `prefix`.
+    #[doc(hidden)]
+    pub async fn forgettable_spaces(
+        &self,
+        prefix: Bytes,
+    ) -> Result<Vec<ForgettableSpace>, ClientError> {
+        self.shared.refresh_height().await?;
+        let (members, known) = (self.members()?, self.shared.known_height());
+        let spaces = members.forgettable_spaces(prefix, known, &self.shared.rules);
+        spaces.await.map_err(|error| self.failed(error))
     }
 }

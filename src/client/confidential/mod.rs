@@ -29,6 +29,7 @@ mod reservation;
 #[cfg(feature = "confidential")]
 mod sealing;
 
+use bytes::Bytes;
 use consortium_application::{Service, offers};
 use consortium_blocks::Genesis;
 #[doc(inline)]
@@ -68,4 +69,14 @@ pub fn is_possible(genesis: Option<&Genesis>) -> bool {
             Service::ConfidentialSpaces,
         )
     })
+}
+
+/// Shortens `prefix` to `_private/MEMBER/` or `_private/` if the rest of it may be a hidden name.
+#[doc(hidden)]
+pub fn public_part(prefix: Bytes) -> Bytes {
+    if !is_private(&prefix) {
+        return prefix;
+    }
+    let end = memchr::memchr_iter(b'/', &prefix).nth(1);
+    prefix.slice(..end.map_or(PRIVATE.len(), |end| end + 1))
 }

@@ -17,7 +17,7 @@ use super::{Check, SPACES_AGE};
 use crate::agreement::since;
 use crate::confidential::{is_possible, is_private};
 use crate::error::malformed;
-use crate::{Api, AskError, Members, Rules};
+use crate::{Api, AskError, ForgettableSpace, Members, Rules};
 
 /// A request fails after this many broken connections. After a member restarts, the first attempts
 /// may reuse dead connections to the old process.
@@ -217,20 +217,25 @@ impl Source for Ledger {
 }
 
 impl Members {
-    /// Returns whether `key` is in a forgettable space, in a state at height `known` or later.
+    /// Returns the forgettable spaces that overlap `prefix`, in a state at height `known` or later.
     #[doc(hidden)]
-    pub async fn is_forgettable(
+    pub async fn forgettable_spaces(
         &self,
-        key: &[u8],
+        prefix: Bytes,
         known: Height,
         rules: &Rules,
-    ) -> Result<bool, AskError> {
+    ) -> Result<Vec<ForgettableSpace>, AskError> {
         if !is_possible(rules.genesis()) {
-            return Ok(false);
+            return Ok(Vec::new());
         }
         let mut spaces = Spaces::new(Ledger::new(self.clone(), rules, known));
-        let space = spaces.covering(key).await?;
-        Ok(space.is_some_and(|it| it.is_forgettable))
+        let all = spaces.overlapping(&prefix).await?.into_iter();
+        let forgettable = all.filter(|it| it.is_forgettable);
+        let convert = |it: Space| ForgettableSpace {
+            prefix: it.prefix,
+            is_once: it.is_once,
+        };
+        Ok(forgettable.map(convert).collect())
     }
 
     /// Returns whether the ledger is still empty, according to the members' status. No proof is

@@ -21,6 +21,8 @@ pub(crate) const PAGE_SPACES: u16 = 16;
 /// For a narrow token, a member reads past all the spaces that the token may not see, so requests
 /// name a prefix. After this many, it is cheaper to ask without one.
 const NARROW_PAGES_MAX: usize = 16;
+/// More spaces than a ledger can have. Without proofs, a faulty member could list them forever.
+const SPACES_MAX: usize = 100_000;
 
 /// What the check needs to know about a space.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -103,6 +105,22 @@ impl<S: Source> Spaces<S> {
         Ok(None)
     }
 
+    /// Returns all spaces that overlap `prefix`, which is sent to the members.
+    pub(super) async fn overlapping(&mut self, prefix: &Bytes) -> Result<Vec<Space>, AskError> {
+        if let Some(space) = self.covering(prefix).await? {
+            return Ok(vec![space]);
+        }
+        let (mut next, mut found) = (Some(prefix.clone()), Vec::new());
+        while let Some(from) = next.filter(|it| it.starts_with(prefix) && found.len() < SPACES_MAX)
+        {
+            let page = self.page(prefix.clone(), from).await?;
+            found.extend(page.spaces);
+            next = page.next;
+        }
+        found.retain(|space| space.prefix.starts_with(prefix));
+        Ok(found)
+    }
+
     /// Returns the space with exactly this prefix, if it has been read.
     pub(super) fn at(&self, prefix: &[u8]) -> Option<&Space> {
         self.known.get(prefix)
@@ -124,12 +142,7 @@ impl<S: Source> Spaces<S> {
     pub(super) async fn read(&mut self, start: &[u8]) -> Result<(), AskError> {
         let from = Bytes::copy_from_slice(start);
         let prefix = from.slice(..if self.is_narrow() { from.len() } else { 0 });
-        // The boxes keep the future of a check small, because most checks need no request.
-        let page = if self.is_scoped {
-            Box::pin(self.source.agreed(prefix.clone(), from.clone())).await?
-        } else {
-            Box::pin(self.source.proved(from.clone())).await?
-        };
+        let page = self.page(prefix.clone(), from.clone()).await?;
         let spaces = page.spaces.into_iter();
         self.known.extend(spaces.map(|it| (it.prefix.clone(), it)));
         self.parts.push(Part {
@@ -138,6 +151,15 @@ impl<S: Source> Spaces<S> {
             until: page.next,
         });
         Ok(())
+    }
+
+    async fn page(&mut self, prefix: Bytes, from: Bytes) -> Result<Listed, AskError> {
+        // The boxes keep the future of a check small, because most checks need no request.
+        if self.is_scoped {
+            Box::pin(self.source.agreed(prefix, from)).await
+        } else {
+            Box::pin(self.source.proved(from)).await
+        }
     }
 
     fn is_narrow(&self) -> bool {

@@ -74,6 +74,10 @@ async fn the_search_finds_the_same_space_as_a_scan() {
             assert_eq!(found, scanned, "seed {seed}, key {key:?}");
             assert!(spaces.source.requests.len() - before <= key.len() + 1);
         }
+        all.retain(|it| it.starts_with('a'));
+        all.sort();
+        let listed = spaces.overlapping(&"a".into()).await.unwrap();
+        assert_eq!(Vec::from_iter(listed.into_iter().map(|it| it.prefix)), all);
     }
 }
 
