@@ -1,4 +1,4 @@
-//! Checks that this package enables the same features as the whole workspace. `Cargo.toml` says why.
+//! Checks that this package enables the same features as the workspace. `Cargo.toml` says why.
 
 use std::collections::BTreeSet;
 use std::process::Command;

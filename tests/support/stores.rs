@@ -190,7 +190,7 @@ fn started(mut command: Command, mark: &str, install: &str) -> Option<(Running, 
         let mut text = String::new();
         for line in BufReader::new(reader).lines().map_while(Result::ok) {
             if let Some((_, address)) = line.split_once(&mark) {
-                sender.try_send(Ok(address.trim().to_owned())).ok(); // The receiver may have timed out.
+                sender.try_send(Ok(address.trim().to_owned())).ok();
             }
             text = format!("{text}{line}\n");
         }
