@@ -8,7 +8,6 @@ use consortium as c;
 
 #[rustfmt::skip]
 fn promises() {
-implements!(c::api::About: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::PartialEq, fmt::Debug, marker::Copy, marker::Send, marker::Sync);
 { use c::api::AccountUsage; }
 { fn f(x: &c::api::AccountUsage) { match x {
     c::api::AccountUsage { member: a0, used: a1, share: a2, available: a3, .. } => { let _: &std::option::Option<std::string::String> = a0; let _: &u64 = a1; let _: &u64 = a2; let _: &u64 = a3; }
@@ -36,12 +35,7 @@ implements!(c::api::AuditEntry: clone::Clone, cmp::Eq, cmp::PartialEq, fmt::Debu
 { fn g<'de>(_: &c::api::Ballots, _: &(impl serde::de::Deserialize<'de> + ?Sized)) {} fn f<'de>(x: &c::api::Ballots) { g(x, x) } }
 implements!(c::api::Ballots: clone::Clone, cmp::Eq, cmp::PartialEq, fmt::Debug, marker::Send, marker::Sync, serde::ser::Serialize);
 implements!(c::api::Block: clone::Clone, cmp::Eq, cmp::PartialEq, convert::From<c::api::DetailedBlock>, fmt::Debug, marker::Send, marker::Sync, serde::ser::Serialize);
-implements!(c::api::BlockKind: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::PartialEq, fmt::Debug, marker::Copy, marker::Send, marker::Sync, serde::ser::Serialize);
-implements!(c::api::Bootstrap: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::PartialEq, fmt::Debug, marker::Copy, marker::Send, marker::Sync, serde::ser::Serialize);
-implements!(c::api::BootstrapStage: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::Ord, cmp::PartialEq, cmp::PartialOrd, default::Default, fmt::Debug, marker::Copy, marker::Send, marker::Sync, serde::ser::Serialize);
-implements!(c::api::CheckpointEntry: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::Ord, cmp::PartialEq, cmp::PartialOrd, fmt::Debug, marker::Copy, marker::Send, marker::Sync, serde::ser::Serialize);
 { fn f(a0: &c::api::Chosen, a1: u64) { let _: std::option::Option<std::string::String> = <c::api::Chosen>::misplaced(a0, a1); } }
-implements!(c::api::Clocks: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::PartialEq, fmt::Debug, marker::Copy, marker::Send, marker::Sync, serde::ser::Serialize);
 { use c::api::CloudEvent; }
 { fn f<'a>(x: &c::api::CloudEvent<'a>) { match x {
     c::api::CloudEvent { .. } => {  }
@@ -54,8 +48,7 @@ implements!(c::api::Clocks: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::Par
     c::api::CommitteeHealth { seats: a0, quorum: a1, faults_tolerated: a2, failed: a3, unobserved: a4, failures_survivable: a5, has_quorum: a6, .. } => { let _: &u64 = a0; let _: &u64 = a1; let _: &u64 = a2; let _: &u64 = a3; let _: &u64 = a4; let _: &u64 = a5; let _: &bool = a6; }
 } } }
 { fn g<'de>(_: &c::api::CommitteeHealth, _: &(impl serde::de::Deserialize<'de> + ?Sized)) {} fn f<'de>(x: &c::api::CommitteeHealth) { g(x, x) } }
-implements!(c::api::CommitteeHealth: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::PartialEq, default::Default, fmt::Debug, marker::Copy, marker::Send, marker::Sync, serde::ser::Serialize);
-implements!(c::api::Condition: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::Ord, cmp::PartialEq, cmp::PartialOrd, default::Default, fmt::Debug, marker::Copy, marker::Send, marker::Sync, serde::ser::Serialize);
+implements!(c::api::CommitteeHealth: clone::Clone, cmp::Eq, cmp::PartialEq, default::Default, fmt::Debug, marker::Copy, marker::Send, marker::Sync, serde::ser::Serialize);
 { use c::api::DeferredAnswers; }
 { fn f(x: &c::api::DeferredAnswers) { match x {
     c::api::DeferredAnswers { answers: a0, results: a1 } => { let _: &c::api::ProvedAnswers = a0; let _: &std::collections::BTreeMap<usize, c::api::Answer<'static, c::api::Outcome>> = a1; }
@@ -77,7 +70,6 @@ implements!(c::api::DryRun: clone::Clone, cmp::Eq, cmp::PartialEq, fmt::Debug, m
 { fn f(a0: (impl std::string::ToString), a1: &[u8]) { let _: c::api::DryRunRequest = <c::api::DryRunRequest>::new(a0, a1); } }
 { fn g<'de>(_: &c::api::DryRunRequest, _: &(impl serde::de::Deserialize<'de> + ?Sized)) {} fn f<'de>(x: &c::api::DryRunRequest) { g(x, x) } }
 implements!(c::api::DryRunRequest: clone::Clone, cmp::Eq, cmp::PartialEq, fmt::Debug, marker::Send, marker::Sync, serde::ser::Serialize);
-implements!(c::api::Encoding: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::PartialEq, default::Default, fmt::Debug, marker::Copy, marker::Send, marker::Sync, serde::ser::Serialize);
 { fn f(a0: std::sync::Arc<(dyn c::api::Foyer)>, a1: c::api::AllowedHosts, a2: std::sync::Arc<c::api::access::Gate>) { let _: c::api::Entrance = <c::api::Entrance>::guarded(a0, a1, a2); } }
 { fn f(x: &c::api::EventFilter) { match x {
     c::api::EventFilter { prefix: a0, signer: a1, party: a2, scopes: a3, has_hex_operations: a4, .. } => { let _: &bytes::Bytes = a0; let _: &std::option::Option<c::api::Whose> = a1; let _: &std::option::Option<c::application::records::Who> = a2; let _: &std::option::Option<std::sync::Arc<c::api::Scopes>> = a3; let _: &bool = a4; }
@@ -116,7 +108,7 @@ implements!(c::api::HealthCounters: clone::Clone, cmp::Eq, cmp::PartialEq, defau
 { const fn f(a0: c::api::HealthLevel) { let _ = std::mem::ManuallyDrop::<&'static str>::new(<c::api::HealthLevel>::name(a0)); } }
 { const fn f(a0: c::api::HealthLevel) { let _ = std::mem::ManuallyDrop::<u8>::new(<c::api::HealthLevel>::exit_code(a0)); } }
 { fn g<'de>(_: &c::api::HealthLevel, _: &(impl serde::de::Deserialize<'de> + ?Sized)) {} fn f<'de>(x: &c::api::HealthLevel) { g(x, x) } }
-implements!(c::api::HealthLevel: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::Ord, cmp::PartialEq, cmp::PartialOrd, fmt::Debug, marker::Copy, marker::Send, marker::Sync, serde::ser::Serialize);
+implements!(c::api::HealthLevel: clone::Clone, cmp::Eq, cmp::Ord, cmp::PartialEq, cmp::PartialOrd, fmt::Debug, marker::Copy, marker::Send, marker::Sync, serde::ser::Serialize);
 { use c::api::Hex; }
 { fn f(x: &c::api::Hex) { match x {
     c::api::Hex { 0: a0 } => { let _: &bytes::Bytes = a0; }
@@ -141,14 +133,13 @@ implements!(c::api::Hex: clone::Clone, cmp::Eq, cmp::PartialEq, fmt::Debug, serd
 } } }
 { fn f(a0: u64, a1: u64) { let _: c::api::LatencyBucket = <c::api::LatencyBucket>::new(a0, a1); } }
 { fn g<'de>(_: &c::api::LatencyBucket, _: &(impl serde::de::Deserialize<'de> + ?Sized)) {} fn f<'de>(x: &c::api::LatencyBucket) { g(x, x) } }
-implements!(c::api::LatencyBucket: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::PartialEq, fmt::Debug, marker::Copy, marker::Send, marker::Sync, serde::ser::Serialize);
+implements!(c::api::LatencyBucket: clone::Clone, cmp::Eq, cmp::PartialEq, fmt::Debug, marker::Copy, marker::Send, marker::Sync, serde::ser::Serialize);
 { use c::api::LatencyHistogram; }
 { fn f(x: &c::api::LatencyHistogram) { match x {
     c::api::LatencyHistogram { count: a0, sum_us: a1, buckets: a2, .. } => { let _: &u64 = a0; let _: &u64 = a1; let _: &std::vec::Vec<c::api::LatencyBucket> = a2; }
 } } }
 { fn g<'de>(_: &c::api::LatencyHistogram, _: &(impl serde::de::Deserialize<'de> + ?Sized)) {} fn f<'de>(x: &c::api::LatencyHistogram) { g(x, x) } }
 implements!(c::api::LatencyHistogram: clone::Clone, cmp::Eq, cmp::PartialEq, default::Default, fmt::Debug, marker::Send, marker::Sync, serde::ser::Serialize);
-implements!(c::api::Limits: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::PartialEq, default::Default, fmt::Debug, marker::Copy, marker::Send, marker::Sync);
 { use c::api::MemberHealth; }
 { fn f(x: &c::api::MemberHealth) { match x {
     c::api::MemberHealth { id: a0, name: a1, is_self: a2, seated: a3, leader: a4, state: a5, reachable: a6, unreachable_since: a7, since_is_exact: a8, height: a9, lag: a10, height_is_claimed: a11, version: a12, clock_ahead_ms: a13, .. } => { let _: &c::committee::MemberId = a0; let _: &std::string::String = a1; let _: &bool = a2; let _: &bool = a3; let _: &bool = a4; let _: &c::api::MemberState = a5; let _: &std::option::Option<bool> = a6; let _: &std::option::Option<std::string::String> = a7; let _: &bool = a8; let _: &std::option::Option<c::committee::Height> = a9; let _: &std::option::Option<u64> = a10; let _: &bool = a11; let _: &std::option::Option<std::string::String> = a12; let _: &std::option::Option<i64> = a13; }
@@ -172,7 +163,7 @@ implements!(c::api::MemberHealth: clone::Clone, cmp::Eq, cmp::PartialEq, fmt::De
 { const fn f(a0: c::api::MemberState) { let _ = std::mem::ManuallyDrop::<&'static str>::new(<c::api::MemberState>::name(a0)); } }
 { const fn f(a0: c::api::MemberState) { let _ = std::mem::ManuallyDrop::<bool>::new(<c::api::MemberState>::is_failure(a0)); } }
 { fn g<'de>(_: &c::api::MemberState, _: &(impl serde::de::Deserialize<'de> + ?Sized)) {} fn f<'de>(x: &c::api::MemberState) { g(x, x) } }
-implements!(c::api::MemberState: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::PartialEq, fmt::Debug, marker::Copy, marker::Send, marker::Sync, serde::ser::Serialize);
+implements!(c::api::MemberState: clone::Clone, cmp::Eq, cmp::PartialEq, fmt::Debug, marker::Copy, marker::Send, marker::Sync, serde::ser::Serialize);
 { use c::api::NamedMember; }
 { fn f(x: &c::api::NamedMember) { match x {
     c::api::NamedMember { id: a0, name: a1, .. } => { let _: &c::committee::MemberId = a0; let _: &std::string::String = a1; }
@@ -181,7 +172,6 @@ implements!(c::api::MemberState: clone::Clone, clone::TrivialClone, cmp::Eq, cmp
 { fn f(a0: &c::committee::MemberId, a1: &str, a2: bool) { let _: std::string::String = <c::api::NamedMember>::label(a0, a1, a2); } }
 { fn g<'de>(_: &c::api::NamedMember, _: &(impl serde::de::Deserialize<'de> + ?Sized)) {} fn f<'de>(x: &c::api::NamedMember) { g(x, x) } }
 implements!(c::api::NamedMember: clone::Clone, cmp::Eq, cmp::PartialEq, fmt::Debug, marker::Send, marker::Sync, serde::ser::Serialize);
-implements!(c::api::NextSnapshot: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::PartialEq, default::Default, fmt::Debug, marker::Copy, marker::Send, marker::Sync, serde::ser::Serialize);
 { use c::api::OpenBallot; }
 { fn f(x: &c::api::OpenBallot) { match x {
     c::api::OpenBallot { id: a0, kind: a1, description: a2, member: a3, proposer: a4, opened: a5, opened_time: a6, expires: a7, approvals: a8, rejections: a9, waiting_for: a10, .. } => { let _: &c::crypto::Digest = a0; let _: &std::string::String = a1; let _: &std::string::String = a2; let _: &std::option::Option<c::api::NamedMember> = a3; let _: &std::option::Option<c::api::NamedMember> = a4; let _: &c::committee::Height = a5; let _: &std::option::Option<std::string::String> = a6; let _: &std::option::Option<c::committee::Height> = a7; let _: &std::vec::Vec<c::api::NamedMember> = a8; let _: &std::vec::Vec<c::api::NamedMember> = a9; let _: &std::vec::Vec<c::api::NamedMember> = a10; }
@@ -190,7 +180,6 @@ implements!(c::api::NextSnapshot: clone::Clone, clone::TrivialClone, cmp::Eq, cm
 implements!(c::api::OpenBallot: clone::Clone, cmp::Eq, cmp::PartialEq, fmt::Debug, marker::Send, marker::Sync, serde::ser::Serialize);
 { fn f(a0: c::committee::MemberId, a1: std::string::String) { let _: c::api::OverlayMember = <c::api::OverlayMember>::new(a0, a1); } }
 { fn f(a0: c::committee::MemberId, a1: std::string::String) { let _: c::api::OverlayStatus = <c::api::OverlayStatus>::new(a0, a1); } }
-implements!(c::api::Page: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::PartialEq, fmt::Debug, marker::Copy, marker::Send, marker::Sync);
 { use c::api::PendingDecisions; }
 { fn f(x: &c::api::PendingDecisions) { match x {
     c::api::PendingDecisions { ballots: a0, upgrades: a1, .. } => { let _: &std::vec::Vec<c::crypto::Digest> = a0; let _: &std::vec::Vec<c::application::LedgerRules> = a1; }
@@ -216,15 +205,12 @@ implements!(c::api::Replication: clone::Clone, cmp::Eq, cmp::PartialEq, default:
 } } }
 { fn g<'de>(_: &c::api::ReplicationProcess, _: &(impl serde::de::Deserialize<'de> + ?Sized)) {} fn f<'de>(x: &c::api::ReplicationProcess) { g(x, x) } }
 implements!(c::api::ReplicationProcess: clone::Clone, cmp::Eq, cmp::PartialEq, default::Default, fmt::Debug, marker::Send, marker::Sync, serde::ser::Serialize);
-implements!(c::api::Reply: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::PartialEq, fmt::Debug, marker::Copy, marker::Send, marker::Sync, serde::ser::Serialize);
 { use c::api::ResourceUsage; }
 { fn f(x: &c::api::ResourceUsage) { match x {
     c::api::ResourceUsage { resource: a0, limit: a1, used: a2, common: a3, common_free: a4, accounts: a5, .. } => { let _: &std::string::String = a0; let _: &u64 = a1; let _: &u64 = a2; let _: &u64 = a3; let _: &u64 = a4; let _: &std::vec::Vec<c::api::AccountUsage> = a5; }
 } } }
 { fn g<'de>(_: &c::api::ResourceUsage, _: &(impl serde::de::Deserialize<'de> + ?Sized)) {} fn f<'de>(x: &c::api::ResourceUsage) { g(x, x) } }
 implements!(c::api::ResourceUsage: clone::Clone, cmp::Eq, cmp::PartialEq, default::Default, fmt::Debug, marker::Send, marker::Sync, serde::ser::Serialize);
-implements!(c::api::Retained: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::PartialEq, default::Default, fmt::Debug, marker::Copy, marker::Send, marker::Sync, serde::ser::Serialize);
-implements!(c::api::Role: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::PartialEq, fmt::Debug, marker::Copy, marker::Send, marker::Sync, serde::ser::Serialize);
 { use c::api::ScopeError; }
 { fn f(x: &c::api::ScopeError) { match x {
     c::api::ScopeError::Unknown { scope: a0 } => { let _: &std::string::String = a0; }
@@ -247,15 +233,13 @@ implements!(c::api::ScopeError: clone::Clone, cmp::Eq, cmp::PartialEq, error::Er
 { fn g<'de>(_: &c::api::Scopes, _: &(impl serde::de::Deserialize<'de> + ?Sized)) {} fn f<'de>(x: &c::api::Scopes) { g(x, x) } }
 implements!(c::api::Scopes: clone::Clone, cmp::Eq, cmp::PartialEq, convert::TryFrom<std::string::String>, default::Default, fmt::Debug, fmt::Display, marker::Send, marker::Sync, serde::ser::Serialize, str::FromStr);
 implements!(std::string::String: convert::From<c::api::Scopes>);
-implements!(c::api::SectionName: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::PartialEq, fmt::Debug, marker::Copy, marker::Send, marker::Sync, serde::ser::Serialize);
-implements!(c::api::SegmentEntry: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::PartialEq, fmt::Debug, marker::Copy, marker::Send, marker::Sync, serde::ser::Serialize);
 { use c::api::UpgradeConsent; }
 { fn f(x: &c::api::UpgradeConsent) { match x {
     c::api::UpgradeConsent { member: a0, signature: a1, .. } => { let _: &c::committee::MemberId = a0; let _: &c::crypto::Signature = a1; }
 } } }
 { fn f(a0: c::committee::MemberId, a1: c::crypto::Signature) { let _: c::api::UpgradeConsent = <c::api::UpgradeConsent>::new(a0, a1); } }
 { fn g<'de>(_: &c::api::UpgradeConsent, _: &(impl serde::de::Deserialize<'de> + ?Sized)) {} fn f<'de>(x: &c::api::UpgradeConsent) { g(x, x) } }
-implements!(c::api::UpgradeConsent: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::PartialEq, fmt::Debug, marker::Copy, marker::Send, marker::Sync, serde::ser::Serialize);
+implements!(c::api::UpgradeConsent: clone::Clone, cmp::Eq, cmp::PartialEq, fmt::Debug, marker::Copy, marker::Send, marker::Sync, serde::ser::Serialize);
 { use c::api::UpgradeMember; }
 { fn f(x: &c::api::UpgradeMember) { match x {
     c::api::UpgradeMember { id: a0, name: a1, status: a2, .. } => { let _: &c::committee::MemberId = a0; let _: &std::string::String = a1; let _: &std::string::String = a2; }
@@ -285,7 +269,6 @@ implements!(c::api::UpgradeStep: clone::Clone, cmp::Eq, cmp::PartialEq, fmt::Deb
 implements!(c::api::Usage: clone::Clone, cmp::Eq, cmp::PartialEq, default::Default, fmt::Debug, marker::Send, marker::Sync, serde::ser::Serialize);
 { fn f(a0: u64, a1: c::committee::MemberId, a2: u64) { let _: c::api::UserEventEntry = <c::api::UserEventEntry>::new(a0, a1, a2); } }
 { fn f(a0: std::vec::Vec<c::api::UserEventEntry>, a1: u64) { let _: c::api::UserEvents = <c::api::UserEvents>::new(a0, a1); } }
-implements!(c::api::Wait: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::Ord, cmp::PartialEq, cmp::PartialOrd, default::Default, fmt::Debug, hash::Hash, marker::Copy, marker::Send, marker::Sync, serde::ser::Serialize);
 { use c::api::access; }
 { use c::api::access::CertificateInfo; }
 { fn f(x: &c::api::access::CertificateInfo) { match x {
@@ -350,7 +333,6 @@ implements!(c::api::access::TlsError: error::Error, fmt::Debug, fmt::Display, ma
 { fn f<S: c::application::Application>(a0: &S, a1: c::application::LedgerRules, a2: &[u8]) { let _: std::result::Result<(), c::application::CheckError> = <S as c::application::Application>::check_under(a0, a1, a2); } }
 { fn f<S: c::application::Application>(a0: &mut S) { let _: std::option::Option<&mut (dyn c::application::Paged)> = <S as c::application::Application>::paged(a0); } }
 { fn f<S: c::application::Application>(a0: &S) { let _: std::option::Option<c::crypto::Digest> = <S as c::application::Application>::counters_digest(a0); } }
-{ fn g<'a>(_: &c::application::Block<'a>, _: &(impl std::clone::TrivialClone + ?Sized)) {} fn f<'a>(x: &c::application::Block<'a>) { g(x, x) } }
 { fn f<S: c::application::Handler>(a0: &S, a1: c::application::LedgerRules, a2: &<S as c::application::Handler>::Operation) { let _: std::result::Result<(), c::application::CheckError> = <S as c::application::Handler>::check_under(a0, a1, a2); } }
 { fn f<S: c::application::Handler>(a0: &S) { let _: u32 = <S as c::application::Handler>::revision(a0); } }
 { use c::application::Image; }
@@ -372,7 +354,7 @@ implements!(c::application::Image: fmt::Debug, marker::Send, marker::Sync);
 { const fn f(a0: c::application::LedgerRules, a1: c::application::LedgerRules) { let _ = std::mem::ManuallyDrop::<std::option::Option<c::application::LedgerRules>>::new(<c::application::LedgerRules>::step_towards(a0, a1)); } }
 { const fn f(a0: c::application::LedgerRules) { let _ = std::mem::ManuallyDrop::<bool>::new(<c::application::LedgerRules>::has_quotas(a0)); } }
 { fn g<'de>(_: &c::application::LedgerRules, _: &(impl serde::de::Deserialize<'de> + ?Sized)) {} fn f<'de>(x: &c::application::LedgerRules) { g(x, x) } }
-implements!(c::application::LedgerRules: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::PartialEq, default::Default, fmt::Debug, fmt::Display, marker::Copy, marker::Send, marker::Sync, serde::ser::Serialize);
+implements!(c::application::LedgerRules: clone::Clone, cmp::Eq, cmp::PartialEq, default::Default, fmt::Debug, fmt::Display, marker::Copy, marker::Send, marker::Sync, serde::ser::Serialize);
 { fn f() { let _: c::application::Outcome = <c::application::Outcome>::postponed(); } }
 { fn f(a0: &c::application::Outcome) { let _: bool = <c::application::Outcome>::is_postponed(a0); } }
 { use c::application::PageAddress; }
@@ -437,8 +419,6 @@ implements!(c::application::Usage: clone::Clone, cmp::Eq, cmp::PartialEq, defaul
 { use c::application::code_name; }
 { fn f(a0: u16) { let _: std::option::Option<&'static str> = c::application::code_name(a0); } }
 let _ = c::application::kv::Answer;
-implements!(c::application::kv::Code: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::Ord, cmp::PartialEq, cmp::PartialOrd, convert::TryFrom<u16>, fmt::Debug, marker::Copy, marker::Send, marker::Sync);
-{ fn g<'a>(_: &c::application::kv::Operation<'a>, _: &(impl std::clone::TrivialClone + ?Sized)) {} fn f<'a>(x: &c::application::kv::Operation<'a>) { g(x, x) } }
 { fn f(a0: &c::application::map::Map, a1: &[u8]) { let _: std::option::Option<bytes::Bytes> = <c::application::map::Map>::read(a0, a1); } }
 { fn f(a0: &mut c::application::map::Map, a1: &[c::application::Change]) { let _: () = <c::application::map::Map>::change_all(a0, a1); } }
 { use c::application::newest_rules; }
@@ -465,7 +445,7 @@ implements!(c::application::records::Agreement: clone::Clone, cmp::Eq, cmp::Part
     _ => {}
 } } }
 { const fn f(a0: c::application::records::AgreementState) { let _ = std::mem::ManuallyDrop::<&'static str>::new(<c::application::records::AgreementState>::name(a0)); } }
-implements!(c::application::records::AgreementState: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::PartialEq, fmt::Debug, marker::Copy, marker::Send, marker::Sync);
+implements!(c::application::records::AgreementState: clone::Clone, cmp::Eq, cmp::PartialEq, fmt::Debug, marker::Copy, marker::Send, marker::Sync);
 { use c::application::records::AnnouncedKey; }
 { fn f(x: &c::application::records::AnnouncedKey) { match x {
     c::application::records::AnnouncedKey { stamp: a0, key: a1, .. } => { let _: &c::application::records::Stamp = a0; let _: &_ = a1; }
@@ -492,14 +472,12 @@ implements!(c::application::records::AnnouncedKey: clone::Clone, cmp::Eq, cmp::P
     c::application::records::Code::Agreement {  } => {  }
     _ => {}
 } } }
-implements!(c::application::records::Code: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::Ord, cmp::PartialEq, cmp::PartialOrd, convert::TryFrom<u16>, fmt::Debug, marker::Copy, marker::Send, marker::Sync);
 { use c::application::records::ConfidentialSpace; }
 { fn f(x: &c::application::records::ConfidentialSpace) { match x {
     c::application::records::ConfidentialSpace { prefix: a0, origin: a1, names: a2, id: a3, created_us: a4, is_removed: a5, revision: a6, epoch: a7, check: a8, readers: a9, .. } => { let _: &bytes::Bytes = a0; let _: &[u8; 32] = a1; let _: &c::client::confidential::Names = a2; let _: &[u8; 32] = a3; let _: &u64 = a4; let _: &bool = a5; let _: &u32 = a6; let _: &u32 = a7; let _: &[u8; 32] = a8; let _: &std::collections::BTreeMap<c::crypto::PublicKey, c::application::records::SpaceReader> = a9; }
 } } }
 { fn f(a0: &c::application::records::ConfidentialSpace) { let _: serde_json::Value = <c::application::records::ConfidentialSpace>::to_json(a0); } }
 implements!(c::application::records::ConfidentialSpace: clone::Clone, cmp::Eq, cmp::PartialEq, fmt::Debug, marker::Send, marker::Sync);
-implements!(c::application::records::Effect: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::PartialEq, fmt::Debug, fmt::Display, marker::Copy, marker::Send, marker::Sync, str::FromStr);
 { use c::application::records::GRANTS_MAX; }
 let _: usize = c::application::records::GRANTS_MAX;
 { use c::application::records::Grant; }
@@ -511,11 +489,7 @@ implements!(c::application::records::Grant: clone::Clone, cmp::Eq, cmp::PartialE
 { use c::application::records::Image; }
 { use c::application::records::KEYS_MAX; }
 let _: usize = c::application::records::KEYS_MAX;
-implements!(c::application::records::Keep: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::PartialEq, default::Default, fmt::Debug, marker::Copy, marker::Send, marker::Sync);
-implements!(c::application::records::Mode: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::Ord, cmp::PartialEq, cmp::PartialOrd, default::Default, fmt::Debug, marker::Copy, marker::Send, marker::Sync, serde::ser::Serialize);
-implements!(c::application::records::Moment: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::PartialEq, fmt::Debug, fmt::Display, marker::Copy, marker::Send, marker::Sync, str::FromStr);
 let _ = c::application::records::MomentError;
-implements!(c::application::records::MomentError: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::PartialEq, error::Error, fmt::Debug, fmt::Display, marker::Copy, marker::Send, marker::Sync);
 { use c::application::records::NewConfidential; }
 { fn f(x: &c::application::records::NewConfidential) { match x {
     c::application::records::NewConfidential { origin: a0, names: a1, id: a2, check: a3, readers: a4, grants: a5, .. } => { let _: &[u8; 32] = a0; let _: &c::client::confidential::Names = a1; let _: &[u8; 32] = a2; let _: &[u8; 32] = a3; let _: &std::collections::BTreeMap<c::crypto::PublicKey, c::application::records::Who> = a4; let _: &std::vec::Vec<c::application::records::Grant> = a5; }
@@ -660,29 +634,20 @@ implements!(c::application::records::wanted::Prefixes: default::Default, fmt::De
 { fn f(a0: &str) { let _: bool = c::application::words::is_built_in(a0); } }
 { use c::application::words::readable_json; }
 { fn f(a0: &(dyn c::application::Application), a1: &[u8]) { let _: serde_json::Value = c::application::words::readable_json(a0, a1); } }
-implements!(c::blocks::Bounds: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::PartialEq, fmt::Debug, marker::Copy, marker::Send, marker::Sync);
-implements!(c::blocks::Call: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::Ord, cmp::PartialEq, cmp::PartialOrd, fmt::Debug, marker::Copy, marker::Send, marker::Sync, serde::ser::Serialize);
 { const fn f(a0: u32, a1: usize) { let _ = std::mem::ManuallyDrop::<c::blocks::Chance>::new(<c::blocks::Chance>::new(a0, a1)); } }
-implements!(c::blocks::Chance: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::PartialEq, fmt::Debug, fmt::Display, marker::Copy, marker::Send, marker::Sync, serde::ser::Serialize);
 { fn f(a0: &c::blocks::CheckpointRules) { let _: std::result::Result<(), (&'static str,&'static str,)> = <c::blocks::CheckpointRules>::check(a0); } }
-implements!(c::blocks::CheckpointRules: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::PartialEq, default::Default, fmt::Debug, marker::Copy, marker::Send, marker::Sync, serde::ser::Serialize);
 let _: c::crypto::PublicKey = <c::blocks::Clients>::MEMBERS;
 { fn f() { let _: c::blocks::Clients = <c::blocks::Clients>::members(); } }
 { fn f(a0: &c::blocks::Genesis) { let _: bool = <c::blocks::Genesis>::knows_acts(a0); } }
 { fn f(a0: &c::blocks::Genesis) { let _: c::application::LedgerRules = <c::blocks::Genesis>::rules(a0); } }
 { use c::blocks::LedgerRules; }
-implements!(c::blocks::Link: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::PartialEq, default::Default, fmt::Debug, marker::Copy, marker::Send, marker::Sync, serde::ser::Serialize);
-implements!(c::blocks::NextKey: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::PartialEq, fmt::Debug, marker::Copy, marker::Send, marker::Sync, serde::ser::Serialize);
 { use c::blocks::OUTCOME_BYTES_MAX; }
 let _: usize = c::blocks::OUTCOME_BYTES_MAX;
 { fn f(a0: &c::blocks::Parameters) { let _: std::option::Option<usize> = <c::blocks::Parameters>::members_max(a0); } }
 { fn f(a0: &c::blocks::Parameters) { let _: &str = <c::blocks::Parameters>::application_name(a0); } }
 { fn f(a0: &mut c::blocks::Parameters, a1: u32) { let _: () = <c::blocks::Parameters>::set_application_revision(a0, a1); } }
-implements!(c::blocks::Predecessor: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::PartialEq, fmt::Debug, marker::Copy, marker::Send, marker::Sync, serde::ser::Serialize);
 { fn f(a0: &c::blocks::Body, a1: &c::committee::View, a2: c::committee::Height) { let _: std::result::Result<std::vec::Vec<c::crypto::Check>, c::blocks::ProposalError> = <c::blocks::Proposal>::control_checks(a0, a1, a2); } }
-implements!(c::blocks::ReceiptRoot: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::PartialEq, fmt::Debug, marker::Copy, marker::Send, marker::Sync, serde::ser::Serialize);
 { fn f(a0: &c::blocks::SignedGroup, a1: &c::crypto::Digest, a2: &c::blocks::Bounds) { let _: std::result::Result<(c::blocks::Group,c::crypto::Check,), c::blocks::GroupError> = <c::blocks::SignedGroup>::open(a0, a1, a2); } }
-implements!(c::blocks::ViewRules: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::PartialEq, default::Default, fmt::Debug, marker::Copy, marker::Send, marker::Sync, serde::ser::Serialize);
 { use c::blocks::WithChance; }
 { fn f<T: >(x: &c::blocks::WithChance<T>) { match x {
     c::blocks::WithChance { .. } => {  }
@@ -692,8 +657,6 @@ implements!(c::blocks::ViewRules: clone::Clone, clone::TrivialClone, cmp::Eq, cm
 { fn g<T: >(_: &c::blocks::WithChance<T>, _: &(impl serde::ser::Serialize + ?Sized)) where T: serde::ser::Serialize {} fn f<T: >(x: &c::blocks::WithChance<T>) where T: serde::ser::Serialize { g(x, x) } }
 { use c::blocks::codec::encode_sized; }
 { fn f<T: serde::ser::Serialize>(a0: &T, a1: usize) { let _: std::vec::Vec<u8> = c::blocks::codec::encode_sized::<T>(a0, a1); } }
-implements!(c::blocks::evidence::FaultKind: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::Ord, cmp::PartialEq, cmp::PartialOrd, fmt::Debug, hash::Hash, marker::Copy, marker::Send, marker::Sync, serde::ser::Serialize);
-{ fn g<'a>(_: &c::blocks::evidence::Law<'a>, _: &(impl std::clone::TrivialClone + ?Sized)) {} fn f<'a>(x: &c::blocks::evidence::Law<'a>) { g(x, x) } }
 { use c::blocks::genesis; }
 { use c::blocks::genesis::ADDRESS_BYTES_MAX; }
 { use c::blocks::genesis::Bounds; }
@@ -727,7 +690,6 @@ let _: usize = c::blocks::genesis::HONEYBADGER_MEMBERS_MAX;
 { fn f<'a>(a0: &c::blocks::quota::Division<'a>, a1: &str) { let _: u64 = <c::blocks::quota::Division<'a>>::share(a0, a1); } }
 { fn f<'a>(a0: &c::blocks::quota::Division<'a>) { let _: u64 = <c::blocks::quota::Division<'a>>::common(a0); } }
 { fn f<'b, 'a>(a0: &c::blocks::quota::Division<'a>, a1: (impl std::iter::IntoIterator<Item = (&'b str,u64,)>)) { let _: u64 = <c::blocks::quota::Division<'a>>::free(a0, a1); } }
-{ fn g<'a>(_: &c::blocks::quota::Division<'a>, _: &(impl std::clone::TrivialClone + ?Sized)) {} fn f<'a>(x: &c::blocks::quota::Division<'a>) { g(x, x) } }
 { fn g<'a>(_: &c::blocks::quota::Division<'a>, _: &(impl std::clone::Clone + ?Sized)) {} fn f<'a>(x: &c::blocks::quota::Division<'a>) { g(x, x) } }
 { fn g<'a>(_: &c::blocks::quota::Division<'a>, _: &(impl std::marker::Copy + ?Sized)) {} fn f<'a>(x: &c::blocks::quota::Division<'a>) { g(x, x) } }
 { fn g<'a>(_: &c::blocks::quota::Division<'a>, _: &(impl std::fmt::Debug + ?Sized)) {} fn f<'a>(x: &c::blocks::quota::Division<'a>) { g(x, x) } }
@@ -744,7 +706,7 @@ let _: &'static [c::blocks::quota::Resource] = <c::blocks::quota::Resource>::ALL
 { fn f(a0: c::blocks::quota::Resource, a1: &str, a2: u64) { let _: u64 = <c::blocks::quota::Resource>::held_back(a0, a1, a2); } }
 { const fn f(a0: c::blocks::quota::Resource) { let _ = std::mem::ManuallyDrop::<bool>::new(<c::blocks::quota::Resource>::is_bytes(a0)); } }
 { fn g<'de>(_: &c::blocks::quota::Resource, _: &(impl serde::de::Deserialize<'de> + ?Sized)) {} fn f<'de>(x: &c::blocks::quota::Resource) { g(x, x) } }
-implements!(c::blocks::quota::Resource: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::Ord, cmp::PartialEq, cmp::PartialOrd, fmt::Debug, marker::Copy, marker::Send, marker::Sync, serde::ser::Serialize);
+implements!(c::blocks::quota::Resource: clone::Clone, cmp::Eq, cmp::Ord, cmp::PartialEq, cmp::PartialOrd, fmt::Debug, marker::Copy, marker::Send, marker::Sync, serde::ser::Serialize);
 { use c::blocks::quota::Shares; }
 { fn f(x: &c::blocks::quota::Shares) { match x {
     c::blocks::quota::Shares { .. } => {  }
@@ -758,21 +720,9 @@ let _: &str = c::blocks::quota::UNNAMED;
 { use c::blocks::quota::beyond_share; }
 { fn f(a0: u64, a1: u64, a2: u64) { let _: u64 = c::blocks::quota::beyond_share(a0, a1, a2); } }
 { fn f(a0: &mut c::blocks::receipts::Frontier, a1: c::crypto::Digest, a2: &mut std::vec::Vec<c::crypto::Digest>) { let _: () = <c::blocks::receipts::Frontier>::append_into(a0, a1, a2); } }
-implements!(c::blocks::receipts::GroupProofError: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::PartialEq, error::Error, fmt::Debug, fmt::Display, marker::Copy, marker::Send, marker::Sync);
 { fn f<N: c::blocks::receipts::Nodes>(a0: &mut c::blocks::receipts::ReceiptTree<N>, a1: &[c::crypto::Digest]) { let _: () = <c::blocks::receipts::ReceiptTree<N>>::adopt(a0, a1); } }
-implements!(c::blocks::receipts::Told: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::PartialEq, fmt::Debug, marker::Copy, marker::Send, marker::Sync);
-implements!(c::bootstrap::Pin: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::PartialEq, fmt::Debug, fmt::Display, marker::Copy, marker::Send, marker::Sync, serde::ser::Serialize, str::FromStr);
-implements!(c::bootstrap::QuotaOptions: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::PartialEq, default::Default, fmt::Debug, marker::Copy, marker::Send, marker::Sync);
-implements!(c::bootstrap::Stage: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::Ord, cmp::PartialEq, cmp::PartialOrd, fmt::Debug, marker::Copy, marker::Send, marker::Sync);
-implements!(c::bootstrap::Timer: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::Ord, cmp::PartialEq, cmp::PartialOrd, fmt::Debug, marker::Copy, marker::Send, marker::Sync);
 { fn f(a0: &c::checkpoint::Assembler, a1: &c::committee::MemberId) { let _: bool = <c::checkpoint::Assembler>::may_give(a0, a1); } }
 { fn f(a0: &mut c::checkpoint::Assembler, a1: c::machine::Time, a2: std::collections::BTreeSet<c::committee::MemberId>) { let _: std::vec::Vec<(c::committee::MemberId,c::checkpoint::Want,)> = <c::checkpoint::Assembler>::wants_but(a0, a1, a2); } }
-implements!(c::checkpoint::Leaf: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::PartialEq, fmt::Debug, marker::Copy, marker::Send, marker::Sync, serde::ser::Serialize);
-implements!(c::checkpoint::Lie: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::PartialEq, error::Error, fmt::Debug, fmt::Display, marker::Copy, marker::Send, marker::Sync);
-implements!(c::checkpoint::ManifestError: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::PartialEq, error::Error, fmt::Debug, fmt::Display, marker::Copy, marker::Send, marker::Sync);
-implements!(c::checkpoint::Refused: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::PartialEq, convert::From<c::checkpoint::Lie>, error::Error, fmt::Debug, fmt::Display, marker::Copy, marker::Send, marker::Sync);
-implements!(c::checkpoint::Section: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::Ord, cmp::PartialEq, cmp::PartialOrd, fmt::Debug, marker::Copy, marker::Send, marker::Sync, serde::ser::Serialize);
-implements!(c::checkpoint::Tally: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::PartialEq, default::Default, fmt::Debug, marker::Copy, marker::Send, marker::Sync);
 { use c::client::AgreementEvent; }
 { fn f(x: &c::client::AgreementEvent) { match x {
     c::client::AgreementEvent { id: a0, step: a1, .. } => { let _: &c::crypto::Digest = a0; let _: &c::client::AgreementStep = a1; }
@@ -942,7 +892,7 @@ implements!(c::client::confidential::DisclosureFile: clone::Clone, cmp::Eq, cmp:
     c::client::confidential::Header { names: a0, epoch: a1, .. } => { let _: &c::client::confidential::Names = a0; let _: &u32 = a1; }
 } } }
 { fn f(a0: &[u8]) { let _: std::result::Result<c::client::confidential::Header, _> = <c::client::confidential::Header>::read(a0); } }
-implements!(c::client::confidential::Header: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::PartialEq, fmt::Debug, marker::Copy, marker::Send, marker::Sync);
+implements!(c::client::confidential::Header: clone::Clone, cmp::Eq, cmp::PartialEq, fmt::Debug, marker::Copy, marker::Send, marker::Sync);
 { use c::client::confidential::Keyring; }
 { fn f(x: &c::client::confidential::Keyring) { match x {
     c::client::confidential::Keyring { .. } => {  }
@@ -985,7 +935,7 @@ implements!(c::client::confidential::Keyring: clone::Clone, marker::Send, marker
     _ => {}
 } } }
 { fn f(a0: u8) { let _: std::option::Option<c::client::confidential::Names> = <c::client::confidential::Names>::from_byte(a0); } }
-implements!(c::client::confidential::Names: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::PartialEq, fmt::Debug, marker::Copy, marker::Send, marker::Sync);
+implements!(c::client::confidential::Names: clone::Clone, cmp::Eq, cmp::PartialEq, fmt::Debug, marker::Copy, marker::Send, marker::Sync);
 { use c::client::confidential::Opened; }
 { fn f(x: &c::client::confidential::Opened) { match x {
     c::client::confidential::Opened { key: a0, value: a1, .. } => { let _: &std::vec::Vec<u8> = a0; let _: &std::vec::Vec<u8> = a1; }
@@ -1091,55 +1041,20 @@ implements!(c::client::event_check::Fact: clone::Clone, fmt::Debug);
     c::client::freshness::Need::Desired {  } => {  }
     c::client::freshness::Need::Nothing {  } => {  }
 } } }
-implements!(c::client::freshness::Need: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::PartialEq, fmt::Debug, marker::Copy, marker::Send, marker::Sync);
+implements!(c::client::freshness::Need: clone::Clone, cmp::Eq, cmp::PartialEq, fmt::Debug, marker::Copy, marker::Send, marker::Sync);
 { use c::client::freshness::Proved; }
 { use c::client::needs_salt; }
 { fn f(a0: &[c::client::ForgettableSpace], a1: &[u8]) { let _: bool = c::client::needs_salt(a0, a1); } }
 { use c::client::other_ledger; }
 { fn f() { let _: c::client::AskError = c::client::other_ledger(); } }
 { use c::client::serde_json; }
-implements!(c::committee::AnchorVote: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::PartialEq, fmt::Debug, marker::Copy, marker::Send, marker::Sync, serde::ser::Serialize);
-implements!(c::committee::Ballot: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::Ord, cmp::PartialEq, cmp::PartialOrd, fmt::Debug, marker::Copy, marker::Send, marker::Sync, serde::ser::Serialize);
-implements!(c::committee::Candidate: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::Ord, cmp::PartialEq, cmp::PartialOrd, fmt::Debug, marker::Copy, marker::Send, marker::Sync);
-implements!(c::committee::Chance: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::Ord, cmp::PartialEq, cmp::PartialOrd, fmt::Debug, marker::Copy, marker::Send, marker::Sync);
-implements!(c::committee::CheckpointVote: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::PartialEq, fmt::Debug, marker::Copy, marker::Send, marker::Sync, serde::ser::Serialize);
-implements!(c::committee::Claim: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::PartialEq, fmt::Debug, marker::Copy, marker::Send, marker::Sync, serde::ser::Serialize);
 let _ = c::committee::Height;
-implements!(c::committee::Height: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::Ord, cmp::PartialEq, cmp::PartialOrd, default::Default, fmt::Debug, fmt::Display, hash::Hash, marker::Copy, marker::Send, marker::Sync, serde::ser::Serialize);
-implements!(c::committee::KeyProof: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::PartialEq, fmt::Debug, marker::Copy, marker::Send, marker::Sync, serde::ser::Serialize);
-implements!(c::committee::Kind: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::Ord, cmp::PartialEq, cmp::PartialOrd, fmt::Debug, hash::Hash, marker::Copy, marker::Send, marker::Sync, serde::ser::Serialize);
-implements!(c::committee::Lapse: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::PartialEq, fmt::Debug, marker::Copy, marker::Send, marker::Sync, serde::ser::Serialize);
-implements!(c::committee::Lock: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::PartialEq, fmt::Debug, marker::Copy, marker::Send, marker::Sync, serde::ser::Serialize);
 let _ = c::committee::MemberId;
-implements!(c::committee::MemberId: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::Ord, cmp::PartialEq, cmp::PartialOrd, default::Default, fmt::Debug, fmt::Display, hash::Hash, marker::Copy, marker::Send, marker::Sync, serde::ser::Serialize, str::FromStr);
 let _ = c::committee::Nonce;
-implements!(c::committee::Nonce: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::Ord, cmp::PartialEq, cmp::PartialOrd, fmt::Debug, marker::Copy, marker::Send, marker::Sync, serde::ser::Serialize);
-implements!(c::committee::Opening: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::PartialEq, default::Default, fmt::Debug, marker::Copy, marker::Send, marker::Sync);
-implements!(c::committee::Promised: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::PartialEq, fmt::Debug, fmt::Display, marker::Copy, marker::Send, marker::Sync, serde::ser::Serialize);
-implements!(c::committee::Refused: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::PartialEq, error::Error, fmt::Debug, fmt::Display, marker::Copy, marker::Send, marker::Sync);
 let _ = c::committee::Regency;
-implements!(c::committee::Regency: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::Ord, cmp::PartialEq, cmp::PartialOrd, default::Default, fmt::Debug, fmt::Display, hash::Hash, marker::Copy, marker::Send, marker::Sync, serde::ser::Serialize);
-implements!(c::committee::Risk: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::PartialEq, fmt::Debug, marker::Copy, marker::Send, marker::Sync, serde::ser::Serialize);
-implements!(c::committee::Sample: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::PartialEq, fmt::Debug, marker::Copy, marker::Send, marker::Sync);
 let _ = c::committee::Seat;
-implements!(c::committee::Seat: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::Ord, cmp::PartialEq, cmp::PartialOrd, default::Default, fmt::Debug, fmt::Display, hash::Hash, marker::Copy, marker::Send, marker::Sync, serde::ser::Serialize);
-implements!(c::committee::SeatKey: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::PartialEq, fmt::Debug, marker::Copy, marker::Send, marker::Sync, serde::ser::Serialize);
-implements!(c::committee::Sizes: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::PartialEq, fmt::Debug, marker::Copy, marker::Send, marker::Sync);
-implements!(c::committee::Taken: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::Ord, cmp::PartialEq, cmp::PartialOrd, default::Default, fmt::Debug, marker::Copy, marker::Send, marker::Sync, serde::ser::Serialize);
 let _ = c::committee::ViewId;
-implements!(c::committee::ViewId: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::Ord, cmp::PartialEq, cmp::PartialOrd, default::Default, fmt::Debug, fmt::Display, hash::Hash, marker::Copy, marker::Send, marker::Sync, serde::ser::Serialize);
-implements!(c::committee::Vote: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::PartialEq, fmt::Debug, marker::Copy, marker::Send, marker::Sync, serde::ser::Serialize);
-implements!(c::consensus::EngineFaultKind: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::Ord, cmp::PartialEq, cmp::PartialOrd, fmt::Debug, marker::Copy, marker::Send, marker::Sync);
-implements!(c::consensus::EngineProfile: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::PartialEq, fmt::Debug, marker::Copy, marker::Send, marker::Sync);
 let _ = c::consensus::EngineRegistration;
-implements!(c::consensus::EngineRoles: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::PartialEq, fmt::Debug, marker::Copy, marker::Send, marker::Sync);
-implements!(c::consensus::Finality: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::PartialEq, fmt::Debug, marker::Copy, marker::Send, marker::Sync);
-implements!(c::consensus::Mark: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::PartialEq, fmt::Debug, marker::Copy, marker::Send, marker::Sync);
-implements!(c::consensus::Participant: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::PartialEq, fmt::Debug, marker::Copy, marker::Send, marker::Sync);
-implements!(c::consensus::conformance::Measured: clone::Clone, clone::TrivialClone, cmp::PartialEq, default::Default, fmt::Debug, marker::Copy, marker::Send, marker::Sync);
-implements!(c::consensus::conformance::Trial: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::PartialEq, fmt::Debug, marker::Copy, marker::Send, marker::Sync);
-implements!(c::consensus::snowball::Experiment: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::PartialEq, fmt::Debug, marker::Copy, marker::Send, marker::Sync);
-implements!(c::consensus::snowball::Outcome: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::PartialEq, default::Default, fmt::Debug, marker::Copy, marker::Send, marker::Sync);
 { use c::consortium::MemoryUse; }
 { use c::consortium::gate; }
 { use c::consortium::gate::Say; }
@@ -1176,24 +1091,14 @@ implements!(c::consensus::snowball::Outcome: clone::Clone, clone::TrivialClone, 
 { use c::consortium::snapshot::Segment; }
 let _ = c::crypto::Digest;
 { fn f(a0: c::crypto::Domain, a1: &[&[u8]]) { let _: std::vec::Vec<c::crypto::Digest> = <c::crypto::Digest>::of_many(a0, a1); } }
-implements!(c::crypto::Digest: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::Ord, cmp::PartialEq, cmp::PartialOrd, default::Default, fmt::Debug, fmt::Display, hash::Hash, marker::Copy, marker::Send, marker::Sync, serde::ser::Serialize, str::FromStr);
-implements!(c::crypto::Domain: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::PartialEq, fmt::Debug, marker::Copy, marker::Send, marker::Sync);
 let _ = c::crypto::PublicKey;
 { fn f(a0: &c::crypto::PublicKey) { let _: bool = <c::crypto::PublicKey>::can_be_held(a0); } }
-implements!(c::crypto::PublicKey: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::Ord, cmp::PartialEq, cmp::PartialOrd, fmt::Debug, fmt::Display, hash::Hash, marker::Copy, marker::Send, marker::Sync, serde::ser::Serialize, str::FromStr);
 { fn f(a0: &c::crypto::Digest) { let _: c::crypto::SignBytes = <c::crypto::SignBytes>::of_client(a0); } }
 { fn f(a0: &c::crypto::Digest) { let _: c::crypto::SignBytes = <c::crypto::SignBytes>::of_upgrade(a0); } }
 let _ = c::crypto::Signature;
-implements!(c::crypto::Signature: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::Ord, cmp::PartialEq, cmp::PartialOrd, fmt::Debug, hash::Hash, marker::Copy, marker::Send, marker::Sync, serde::ser::Serialize);
-implements!(c::crypto::Tag: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::Ord, cmp::PartialEq, cmp::PartialOrd, fmt::Debug, hash::Hash, marker::Copy, marker::Send, marker::Sync);
-implements!(c::crypto::Verifier: clone::Clone, clone::TrivialClone, fmt::Debug, marker::Copy, marker::Send, marker::Sync);
-{ fn g<'a>(_: &c::crypto::threshold::Party<'a>, _: &(impl std::clone::TrivialClone + ?Sized)) {} fn f<'a>(x: &c::crypto::threshold::Party<'a>) { g(x, x) } }
-{ fn g<'a>(_: &c::crypto::threshold::Terms<'a>, _: &(impl std::clone::TrivialClone + ?Sized)) {} fn f<'a>(x: &c::crypto::threshold::Terms<'a>) { g(x, x) } }
 { use c::fsm::NormalState; }
 let _ = c::machine::Span;
-implements!(c::machine::Span: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::Ord, cmp::PartialEq, cmp::PartialOrd, default::Default, fmt::Debug, fmt::Display, hash::Hash, marker::Copy, marker::Send, marker::Sync);
 let _ = c::machine::Time;
-implements!(c::machine::Time: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::Ord, cmp::PartialEq, cmp::PartialOrd, default::Default, fmt::Debug, hash::Hash, marker::Copy, marker::Send, marker::Sync, ops::Add<c::machine::Span>, ops::Sub);
 { use c::machine::mutants; }
 { use c::machine::simulation; }
 { use c::machine::simulation::Due; }
@@ -1226,18 +1131,8 @@ implements!(c::machine::Time: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::O
 { fn f<K: std::clone::Clone + std::cmp::Ord, E: >(a0: &c::machine::simulation::Timeline<K, E>, a1: usize) { let _: _ = <c::machine::simulation::Timeline<K, E>>::timers(a0, a1); } }
 { fn f<K: std::clone::Clone + std::cmp::Ord, E: >(a0: &mut c::machine::simulation::Timeline<K, E>) { let _: std::option::Option<(usize,c::machine::simulation::Due<K, E>,)> = <c::machine::simulation::Timeline<K, E>>::pop(a0); } }
 { fn f<K: std::clone::Clone + std::cmp::Ord, E: >(a0: &mut c::machine::simulation::Timeline<K, E>, a1: c::machine::Time) { let _: std::option::Option<(usize,c::machine::simulation::Due<K, E>,)> = <c::machine::simulation::Timeline<K, E>>::pop_until(a0, a1); } }
-implements!(c::membership::Accusation: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::PartialEq, fmt::Debug, marker::Copy, marker::Send, marker::Sync, serde::ser::Serialize);
-implements!(c::membership::Consistency: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::PartialEq, fmt::Debug, fmt::Display, marker::Copy, marker::Send, marker::Sync);
-implements!(c::membership::Liveness: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::Ord, cmp::PartialEq, cmp::PartialOrd, default::Default, fmt::Debug, marker::Copy, marker::Send, marker::Sync);
-implements!(c::membership::MissedError: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::PartialEq, error::Error, fmt::Debug, fmt::Display, marker::Copy, marker::Send, marker::Sync);
 { fn f(a0: c::membership::Offers) { let _: bool = <c::membership::Offers>::is_plain(a0); } }
-implements!(c::membership::Offers: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::PartialEq, default::Default, fmt::Debug, marker::Copy, marker::Send, marker::Sync);
-implements!(c::membership::OverlayFault: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::PartialEq, fmt::Debug, marker::Copy, marker::Send, marker::Sync);
-implements!(c::membership::OverlayFaultKind: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::Ord, cmp::PartialEq, cmp::PartialOrd, fmt::Debug, marker::Copy, marker::Send, marker::Sync);
 let _ = c::membership::OverlayRegistration;
-implements!(c::membership::OverlayStats: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::PartialEq, default::Default, fmt::Debug, marker::Copy, marker::Send, marker::Sync);
-implements!(c::membership::Status: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::Ord, cmp::PartialEq, cmp::PartialOrd, fmt::Debug, marker::Copy, marker::Send, marker::Sync, serde::ser::Serialize);
-implements!(c::membership::UserEventError: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::PartialEq, error::Error, fmt::Debug, fmt::Display, marker::Copy, marker::Send, marker::Sync);
 { use c::membership::basalt; }
 { use c::membership::basalt::make; }
 { fn f(a0: &c::membership::OverlaySetup) { let _: c::membership::plumtree::Plumtree = c::membership::basalt::make(a0); } }
@@ -1249,7 +1144,7 @@ implements!(c::membership::UserEventError: clone::Clone, clone::TrivialClone, cm
 } } }
 { fn f(a0: &c::committee::MemberId, a1: &c::committee::MemberId, a2: u64, a3: &c::membership::plumtree::Post) { let _: c::membership::brahms::limit::Work = <c::membership::brahms::limit::Work>::new(a0, a1, a2, a3); } }
 { fn f(a0: &c::membership::brahms::limit::Work, a1: u32) { let _: u64 = <c::membership::brahms::limit::Work>::solve(a0, a1); } }
-implements!(c::membership::brahms::limit::Work: clone::Clone, clone::TrivialClone, fmt::Debug, marker::Copy, marker::Send, marker::Sync);
+implements!(c::membership::brahms::limit::Work: clone::Clone, fmt::Debug, marker::Copy, marker::Send, marker::Sync);
 { use c::membership::brahms::limit::ticket; }
 { fn f(a0: &c::committee::MemberId, a1: u64, a2: u64, a3: &c::membership::plumtree::Post) { let _: std::option::Option<c::committee::MemberId> = c::membership::brahms::limit::ticket(a0, a1, a2, a3); } }
 { use c::membership::brahms::make; }
@@ -1322,7 +1217,7 @@ implements!(c::membership::directory::Directory: cmp::Eq, cmp::PartialEq, defaul
     c::membership::plumtree::Part::Datagram {  } => {  }
 } } }
 { fn f(a0: &[u8]) { let _: std::option::Option<c::membership::plumtree::Part> = <c::membership::plumtree::Part>::of(a0); } }
-implements!(c::membership::plumtree::Part: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::PartialEq, fmt::Debug, marker::Copy, marker::Send, marker::Sync);
+implements!(c::membership::plumtree::Part: clone::Clone, cmp::Eq, cmp::PartialEq, fmt::Debug, marker::Copy, marker::Send, marker::Sync);
 { use c::membership::plumtree::Plumtree; }
 { fn f(x: &c::membership::plumtree::Plumtree) { match x {
     c::membership::plumtree::Plumtree { .. } => {  }
@@ -1347,7 +1242,6 @@ implements!(c::membership::plumtree::Post: marker::Send, marker::Sync);
 { const fn f(a0: &c::membership::register::Act) { let _ = std::mem::ManuallyDrop::<u8>::new(<c::membership::register::Act>::first_format(a0)); } }
 { use c::membership::register::CONTINUED_KEYS; }
 let _: [&[u8]; 7] = c::membership::register::CONTINUED_KEYS;
-implements!(c::membership::register::Certified: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::PartialEq, fmt::Debug, marker::Copy, marker::Send, marker::Sync, serde::ser::Serialize);
 { use c::membership::register::Charge; }
 { fn f(x: &c::membership::register::Charge) { match x {
     c::membership::register::Charge::Departed { 0: a0 } => { let _: &std::option::Option<u32> = a0; }
@@ -1356,9 +1250,7 @@ implements!(c::membership::register::Certified: clone::Clone, clone::TrivialClon
     c::membership::register::Charge::Retired { 0: a0 } => { let _: &u32 = a0; }
 } } }
 { fn g<'de>(_: &c::membership::register::Charge, _: &(impl serde::de::Deserialize<'de> + ?Sized)) {} fn f<'de>(x: &c::membership::register::Charge) { g(x, x) } }
-implements!(c::membership::register::Charge: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::Ord, cmp::PartialEq, cmp::PartialOrd, fmt::Debug, marker::Copy, serde::ser::Serialize);
-implements!(c::membership::register::ClientRefusal: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::PartialEq, error::Error, fmt::Debug, fmt::Display, marker::Copy, marker::Send, marker::Sync, serde::ser::Serialize);
-implements!(c::membership::register::Consent: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::PartialEq, fmt::Debug, marker::Copy, marker::Send, marker::Sync);
+implements!(c::membership::register::Charge: clone::Clone, cmp::Eq, cmp::Ord, cmp::PartialEq, cmp::PartialOrd, fmt::Debug, marker::Copy, serde::ser::Serialize);
 { use c::membership::register::Course; }
 { fn f(x: &c::membership::register::Course) { match x {
     c::membership::register::Course::Application { 0: a0, 1: a1 } => { let _: &bytes::Bytes = a0; let _: &c::application::Signer = a1; }
@@ -1366,7 +1258,6 @@ implements!(c::membership::register::Consent: clone::Clone, clone::TrivialClone,
     c::membership::register::Course::Register {  } => {  }
 } } }
 implements!(c::membership::register::Course: clone::Clone, cmp::Eq, cmp::PartialEq, fmt::Debug);
-implements!(c::membership::register::Done: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::PartialEq, fmt::Debug, marker::Copy, marker::Send, marker::Sync);
 { use c::membership::register::Draft; }
 { fn f<'a>(x: &c::membership::register::Draft<'a>) { match x {
     c::membership::register::Draft { .. } => {  }
@@ -1386,11 +1277,7 @@ implements!(c::membership::register::Drafted: clone::Clone, fmt::Debug);
 { fn f(a0: c::crypto::PublicKey, a1: std::string::String, a2: std::option::Option<c::committee::MemberId>) { let _: c::membership::register::Invitation = <c::membership::register::Invitation>::new(a0, a1, a2); } }
 { const fn f(a0: &c::membership::register::Invitation) { let _ = std::mem::ManuallyDrop::<c::membership::register::Motion>::new(<c::membership::register::Invitation>::motion(a0)); } }
 implements!(c::membership::register::Invitation: clone::Clone, cmp::Eq, cmp::PartialEq, fmt::Debug, marker::Send, marker::Sync);
-implements!(c::membership::register::Majority: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::PartialEq, fmt::Debug, marker::Copy, marker::Send, marker::Sync);
 let _ = c::membership::register::MalformedError;
-implements!(c::membership::register::MalformedError: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::PartialEq, error::Error, fmt::Debug, fmt::Display, marker::Copy, marker::Send, marker::Sync);
-{ fn g<'a>(_: &c::membership::register::Place<'a>, _: &(impl std::clone::TrivialClone + ?Sized)) {} fn f<'a>(x: &c::membership::register::Place<'a>) { g(x, x) } }
-implements!(c::membership::register::Refusal: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::Ord, cmp::PartialEq, cmp::PartialOrd, error::Error, fmt::Debug, fmt::Display, marker::Copy, marker::Send, marker::Sync, serde::ser::Serialize);
 { fn f(a0: &mut c::membership::register::Register, a1: c::membership::register::Drafted) { let _: () = <c::membership::register::Register>::install(a0, a1); } }
 { fn f(a0: &c::membership::register::Register, a1: &c::crypto::Digest) { let _: std::option::Option<&str> = <c::membership::register::Register>::invited_name(a0, a1); } }
 { fn f(a0: &mut c::membership::register::Register, a1: &[c::blocks::Founder]) { let _: () = <c::membership::register::Register>::recall(a0, a1); } }
@@ -1419,15 +1306,12 @@ implements!(c::membership::register::Refusal: clone::Clone, clone::TrivialClone,
 { fn f(a0: &c::membership::register::Register) { let _: bool = <c::membership::register::Register>::admits_named_clients(a0); } }
 { fn f(a0: &c::membership::register::Register) { let _: std::option::Option<usize> = <c::membership::register::Register>::clients_count(a0); } }
 { fn f(a0: &c::membership::register::Register, a1: &c::crypto::PublicKey) { let _: bool = <c::membership::register::Register>::uses(a0, a1); } }
-implements!(c::membership::register::Say: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::PartialEq, fmt::Debug, marker::Copy, marker::Send, marker::Sync, serde::ser::Serialize);
 { use c::membership::register::ShareChange; }
 { fn f(x: &c::membership::register::ShareChange) { match x {
     c::membership::register::ShareChange { account: a0, shares: a1, .. } => { let _: &std::string::String = a0; let _: &std::collections::BTreeMap<c::blocks::quota::Resource, std::option::Option<u64>> = a1; }
 } } }
 { fn f(a0: std::string::String, a1: std::collections::BTreeMap<c::blocks::quota::Resource, std::option::Option<u64>>) { let _: c::membership::register::ShareChange = <c::membership::register::ShareChange>::new(a0, a1); } }
 implements!(c::membership::register::ShareChange: clone::Clone, cmp::Eq, cmp::PartialEq, fmt::Debug, marker::Send, marker::Sync);
-implements!(c::membership::register::Stage: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::Ord, cmp::PartialEq, cmp::PartialOrd, fmt::Debug, marker::Copy, marker::Send, marker::Sync);
-implements!(c::membership::register::Stake: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::PartialEq, fmt::Debug, marker::Copy, marker::Send, marker::Sync, serde::ser::Serialize);
 { use c::membership::register::VOTED_SHARES_MAX; }
 let _: usize = c::membership::register::VOTED_SHARES_MAX;
 { use c::membership::register::describe; }
@@ -1451,7 +1335,7 @@ implements!(c::membership::register::upgrade::Payload: clone::Clone, cmp::Eq, cm
 { fn f(x: &c::membership::register::upgrade::Upgrade) { match x {
     c::membership::register::upgrade::Upgrade { from: a0, to: a1 } => { let _: &c::application::LedgerRules = a0; let _: &c::application::LedgerRules = a1; }
 } } }
-implements!(c::membership::register::upgrade::Upgrade: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::PartialEq, fmt::Debug, marker::Copy, marker::Send, marker::Sync);
+implements!(c::membership::register::upgrade::Upgrade: clone::Clone, cmp::Eq, cmp::PartialEq, fmt::Debug, marker::Copy, marker::Send, marker::Sync);
 { use c::membership::register::words; }
 { use c::membership::register::words::NameOf; }
 { use c::membership::register::words::entry; }
@@ -1493,7 +1377,7 @@ implements!(c::membership::sampling::Ids: clone::Clone, cmp::Eq, cmp::PartialEq,
 } } }
 let _ = c::membership::sampling::Ranker;
 { fn g<'de>(_: &c::membership::sampling::Ranker, _: &(impl serde::de::Deserialize<'de> + ?Sized)) {} fn f<'de>(x: &c::membership::sampling::Ranker) { g(x, x) } }
-implements!(c::membership::sampling::Ranker: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::PartialEq, fmt::Debug, marker::Copy, marker::Send, marker::Sync, serde::ser::Serialize);
+implements!(c::membership::sampling::Ranker: clone::Clone, cmp::Eq, cmp::PartialEq, fmt::Debug, marker::Copy, marker::Send, marker::Sync, serde::ser::Serialize);
 { use c::membership::swim; }
 { use c::membership::swim::Swim; }
 { fn f(x: &c::membership::swim::Swim) { match x {
@@ -1549,11 +1433,9 @@ implements!(c::membership::swim::Swim: c::membership::Overlay, fmt::Debug, marke
     c::mutants::Mutant::PausedVoter {  } => {  }
     _ => {}
 } } }
-implements!(c::mutants::Mutant: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::PartialEq, fmt::Debug, marker::Copy, marker::Send, marker::Sync, str::FromStr);
 let _ = c::mutants::UnknownMutant;
-implements!(c::mutants::UnknownMutant: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::PartialEq, error::Error, fmt::Debug, fmt::Display, marker::Copy, marker::Send, marker::Sync);
 { use c::mutants::is; }
-{ const fn f(a0: c::mutants::Mutant) { let _ = std::mem::ManuallyDrop::<bool>::new(c::mutants::is(a0)); } }
+{ fn f(a0: c::mutants::Mutant) { let _: bool = c::mutants::is(a0); } }
 { use c::mutants::plant; }
 { fn f(a0: std::option::Option<c::mutants::Mutant>) { let _: () = c::mutants::plant(a0); } }
 { use c::net::DatagramStats; }
@@ -1561,8 +1443,6 @@ implements!(c::mutants::UnknownMutant: clone::Clone, clone::TrivialClone, cmp::E
     c::net::DatagramStats { fates: a0, keys: a1 } => { let _: &std::collections::BTreeMap<_, u64> = a0; let _: &std::vec::Vec<(c::net::keyring::KeyId,u64,u64,)> = a1; }
 } } }
 implements!(c::net::DatagramStats: clone::Clone, cmp::Eq, cmp::PartialEq, fmt::Debug);
-implements!(c::net::Event: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::PartialEq, fmt::Debug, marker::Copy, marker::Send, marker::Sync);
-implements!(c::net::Lane: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::Ord, cmp::PartialEq, cmp::PartialOrd, fmt::Debug, hash::Hash, marker::Copy, marker::Send, marker::Sync);
 { fn f(a0: c::net::OverlayOptions, a1: c::net::Options, a2: (impl std::ops::Fn(c::net::Inbound) -> () + std::marker::Send + std::marker::Sync + 'static), a3: (impl std::ops::Fn(c::net::Event) -> () + std::marker::Send + std::marker::Sync + 'static)) { let _: std::result::Result<c::net::Net, c::net::NetError> = <c::net::Net>::start_on_demand(a0, a1, a2, a3); } }
 { fn f(a0: &c::net::Net, a1: &std::collections::BTreeSet<c::net::PeerId>) { let _: () = <c::net::Net>::set_unneeded(a0, a1); } }
 { fn f(a0: &c::net::Net, a1: &c::net::PeerId) { let _: bool = <c::net::Net>::is_unneeded_by(a0, a1); } }
@@ -1602,8 +1482,7 @@ implements!(c::net::Presence: clone::Clone, cmp::Eq, cmp::PartialEq, fmt::Debug)
     c::net::Reach::Connecting {  } => {  }
     c::net::Reach::Down { since: a0, is_exact: a1 } => { let _: &std::time::SystemTime = a0; let _: &bool = a1; }
 } } }
-implements!(c::net::Reach: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::PartialEq, fmt::Debug, marker::Copy);
-implements!(c::net::Refusal: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::Ord, cmp::PartialEq, cmp::PartialOrd, fmt::Debug, hash::Hash, marker::Copy, marker::Send, marker::Sync);
+implements!(c::net::Reach: clone::Clone, cmp::Eq, cmp::PartialEq, fmt::Debug, marker::Copy);
 { use c::net::Route; }
 { fn f(x: &c::net::Route) { match x {
     c::net::Route::Down {  } => {  }
@@ -1611,8 +1490,7 @@ implements!(c::net::Refusal: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::Or
     c::net::Route::Link {  } => {  }
     c::net::Route::Datagrams {  } => {  }
 } } }
-implements!(c::net::Route: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::PartialEq, fmt::Debug, marker::Copy);
-implements!(c::net::Sent: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::PartialEq, fmt::Debug, marker::Copy, marker::Send, marker::Sync);
+implements!(c::net::Route: clone::Clone, cmp::Eq, cmp::PartialEq, fmt::Debug, marker::Copy);
 { use c::net::keyring; }
 { use c::net::keyring::Key; }
 { fn f(x: &c::net::keyring::Key) { match x {
@@ -1626,7 +1504,7 @@ implements!(c::net::keyring::Key: clone::Clone, cmp::Eq, cmp::PartialEq, default
 { fn f(x: &c::net::keyring::KeyId) { match x {
     c::net::keyring::KeyId { .. } => {  }
 } } }
-implements!(c::net::keyring::KeyId: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::Ord, cmp::PartialEq, cmp::PartialOrd, fmt::Debug, fmt::Display, marker::Copy, marker::Send, marker::Sync, str::FromStr);
+implements!(c::net::keyring::KeyId: clone::Clone, cmp::Eq, cmp::Ord, cmp::PartialEq, cmp::PartialOrd, fmt::Debug, fmt::Display, marker::Copy, marker::Send, marker::Sync, str::FromStr);
 { use c::net::keyring::Keyring; }
 { fn f(x: &c::net::keyring::Keyring) { match x {
     c::net::keyring::Keyring { .. } => {  }
@@ -1647,7 +1525,7 @@ implements!(c::net::keyring::Keyring: clone::Clone, cmp::Eq, cmp::PartialEq, def
     c::net::keyring::KeyringError::Absent { id: a0 } => { let _: &c::net::keyring::KeyId = a0; }
     c::net::keyring::KeyringError::InUse { id: a0 } => { let _: &c::net::keyring::KeyId = a0; }
 } } }
-implements!(c::net::keyring::KeyringError: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::PartialEq, error::Error, fmt::Debug, fmt::Display, marker::Copy, marker::Send, marker::Sync);
+implements!(c::net::keyring::KeyringError: clone::Clone, cmp::Eq, cmp::PartialEq, error::Error, fmt::Debug, fmt::Display, marker::Copy, marker::Send, marker::Sync);
 { use c::node::ArchiveReader; }
 { fn f(x: &c::node::ArchiveReader) { match x {
     c::node::ArchiveReader { .. } => {  }
@@ -1679,7 +1557,7 @@ implements!(c::node::config::Settings: convert::From<c::node::Config>);
 { fn f(x: &c::node::GroupSeen) { match x {
     c::node::GroupSeen { members: a0, finished_rounds: a1 } => { let _: &usize = a0; let _: &u64 = a1; }
 } } }
-implements!(c::node::GroupSeen: clone::Clone, clone::TrivialClone, fmt::Debug, marker::Copy);
+implements!(c::node::GroupSeen: clone::Clone, fmt::Debug, marker::Copy);
 { use c::node::HttpServer; }
 { fn f(x: &c::node::HttpServer) { match x {
     c::node::HttpServer { .. } => {  }
@@ -1687,7 +1565,6 @@ implements!(c::node::GroupSeen: clone::Clone, clone::TrivialClone, fmt::Debug, m
 { fn f(a0: tokio::net::TcpListener, a1: std::sync::Arc<c::api::Entrance>, a2: std::time::Duration) { let _: c::node::HttpServer = <c::node::HttpServer>::spawn(a0, a1, a2); } }
 { async fn f(a0: c::node::HttpServer) { let _: () = <c::node::HttpServer>::stop(a0).await; } }
 implements!(c::node::HttpServer: marker::Send, marker::Sync);
-implements!(c::node::HttpSettings: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::PartialEq, default::Default, fmt::Debug, marker::Copy, marker::Send, marker::Sync, serde::ser::Serialize);
 { fn f(a0: &c::node::Options, a1: std::sync::Arc<c::api::access::Gate>) { let _: std::result::Result<c::node::Launch, c::node::NodeError> = <c::node::Launch>::with_gate(a0, a1); } }
 implements!(c::node::NodeError: convert::From<c::application::RegistryError>, convert::From<c::net::NetError>, convert::From<c::node::GenesisFile>, convert::From<c::node::PredecessorStateError>, convert::From<c::node::ReplayError>, convert::From<c::node::RootError>, convert::From<c::node::Unusable>, convert::From<c::node::config::ConfigError>, convert::From<c::node::keys::KeyError>, convert::From<c::node::store::snapshot_store::SnapshotStoreError>, convert::From<c::storage::LogError>, convert::From<c::storage::PackError>, convert::From<c::storage::SealedError>, convert::From<c::storage::StoreError>, convert::From<c::storage::TableError>, error::Error, fmt::Debug, fmt::Display, marker::Send, marker::Sync);
 { fn f(a0: &c::consortium::Ledger, a1: &(dyn c::application::Application)) { let _: c::node::PredecessorState = <c::node::PredecessorState>::of(a0, a1); } }
@@ -1696,7 +1573,6 @@ implements!(c::node::NodeError: convert::From<c::application::RegistryError>, co
 { fn f(a0: &c::node::PredecessorState, a1: &str, a2: &(dyn c::application::Application)) { let _: c::crypto::Digest = <c::node::PredecessorState>::digest(a0, a1, a2); } }
 { fn f(a0: &c::node::PredecessorState) { let _: std::sync::Arc<std::collections::BTreeMap<c::consortium::ledger::Name, c::committee::Height>> = <c::node::PredecessorState>::names(a0); } }
 { fn f(a0: &c::node::PredecessorState, a1: &mut (dyn c::application::Application)) { let _: std::result::Result<(), c::application::RestoreError> = <c::node::PredecessorState>::fill(a0, a1); } }
-implements!(c::node::Promise: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::Ord, cmp::PartialEq, cmp::PartialOrd, fmt::Debug, marker::Copy, marker::Send, marker::Sync);
 { use c::node::ReadArchiveError; }
 { fn f(x: &c::node::ReadArchiveError) { match x {
     c::node::ReadArchiveError::Unreadable { 0: a0 } => { let _: &c::node::VerifyError = a0; }
@@ -1704,8 +1580,6 @@ implements!(c::node::Promise: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::O
 } } }
 implements!(c::node::ReadArchiveError: convert::From<c::node::VerifyError>, error::Error, fmt::Debug, fmt::Display, marker::Send, marker::Sync);
 implements!(c::node::ReplayError: convert::From<c::node::store::index::IndexError>, error::Error, fmt::Debug, fmt::Display, marker::Send, marker::Sync);
-implements!(c::node::RootError: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::PartialEq, error::Error, fmt::Debug, fmt::Display, marker::Copy, marker::Send, marker::Sync);
-implements!(c::node::Tail: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::PartialEq, fmt::Debug, marker::Copy, marker::Send, marker::Sync, serde::ser::Serialize);
 { fn f(a0: usize) { let _: c::node::Timing = <c::node::Timing>::sharing_a_machine(a0); } }
 implements!(c::node::ReadArchiveError: convert::From<c::node::VerifyError>);
 { use c::node::access; }
@@ -1737,7 +1611,7 @@ implements!(c::node::access::Exposure: clone::Clone, fmt::Debug, marker::Send, m
     c::node::access::tokens::Applied::Yes {  } => {  }
     c::node::access::tokens::Applied::NotYet {  } => {  }
 } } }
-implements!(c::node::access::tokens::Applied: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::PartialEq, fmt::Debug, marker::Copy, marker::Send, marker::Sync);
+implements!(c::node::access::tokens::Applied: clone::Clone, cmp::Eq, cmp::PartialEq, fmt::Debug, marker::Copy, marker::Send, marker::Sync);
 { use c::node::access::tokens::OPERATOR_FILE; }
 let _: &str = c::node::access::tokens::OPERATOR_FILE;
 { use c::node::access::tokens::State; }
@@ -1746,7 +1620,7 @@ let _: &str = c::node::access::tokens::OPERATOR_FILE;
     c::node::access::tokens::State::Expired {  } => {  }
     c::node::access::tokens::State::Revoked {  } => {  }
 } } }
-implements!(c::node::access::tokens::State: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::PartialEq, fmt::Debug, marker::Copy, marker::Send, marker::Sync, serde::ser::Serialize);
+implements!(c::node::access::tokens::State: clone::Clone, cmp::Eq, cmp::PartialEq, fmt::Debug, marker::Copy, marker::Send, marker::Sync, serde::ser::Serialize);
 { use c::node::access::tokens::TOKENS_FILE; }
 let _: &str = c::node::access::tokens::TOKENS_FILE;
 { use c::node::access::tokens::Token; }
@@ -1796,7 +1670,7 @@ let _: [&str; 5] = c::node::folder_access::FOLDERS;
     c::node::folder_access::Purpose::Read {  } => {  }
     c::node::folder_access::Purpose::Run {  } => {  }
 } } }
-implements!(c::node::folder_access::Purpose: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::PartialEq, fmt::Debug, marker::Copy, marker::Send, marker::Sync);
+implements!(c::node::folder_access::Purpose: clone::Clone, cmp::Eq, cmp::PartialEq, fmt::Debug, marker::Copy, marker::Send, marker::Sync);
 { use c::node::folder_access::check_data; }
 { fn f(a0: &std::path::Path, a1: &c::node::Config, a2: c::node::folder_access::Purpose) { let _: std::result::Result<(), c::node::NodeError> = c::node::folder_access::check_data(a0, a1, a2); } }
 { use c::node::folder_access::check_keys; }
@@ -1840,14 +1714,14 @@ implements!(c::node::forgettable::files::Files: clone::Clone, fmt::Debug, marker
 { fn f(a0: &str) { let _: std::option::Option<c::node::forgettable::files::Name> = <c::node::forgettable::files::Name>::parse(a0); } }
 { fn f<'a>(a0: (impl std::iter::IntoIterator<Item = &'a c::node::forgettable::files::Name>)) { let _: u64 = <c::node::forgettable::files::Name>::floor(a0); } }
 { fn f(a0: &c::node::forgettable::files::Name, a1: u64) { let _: bool = <c::node::forgettable::files::Name>::is_below(a0, a1); } }
-implements!(c::node::forgettable::files::Name: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::Ord, cmp::PartialEq, cmp::PartialOrd, fmt::Debug, fmt::Display, marker::Copy, marker::Send, marker::Sync);
+implements!(c::node::forgettable::files::Name: clone::Clone, cmp::Eq, cmp::Ord, cmp::PartialEq, cmp::PartialOrd, fmt::Debug, fmt::Display, marker::Copy, marker::Send, marker::Sync);
 { use c::node::forgettable::files::Place; }
 { fn f(x: &c::node::forgettable::files::Place) { match x {
     c::node::forgettable::files::Place { .. } => {  }
 } } }
 { fn f(a0: &[u8]) { let _: c::node::forgettable::files::Place = <c::node::forgettable::files::Place>::of(a0); } }
 { fn f(a0: &str) { let _: std::option::Option<c::node::forgettable::files::Place> = <c::node::forgettable::files::Place>::parse(a0); } }
-implements!(c::node::forgettable::files::Place: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::Ord, cmp::PartialEq, cmp::PartialOrd, fmt::Debug, fmt::Display, marker::Copy, marker::Send, marker::Sync);
+implements!(c::node::forgettable::files::Place: clone::Clone, cmp::Eq, cmp::Ord, cmp::PartialEq, cmp::PartialOrd, fmt::Debug, fmt::Display, marker::Copy, marker::Send, marker::Sync);
 { use c::node::forgettable::files::Salted; }
 { use c::node::forgettable::successor; }
 { use c::node::forgettable::successor::folder; }
@@ -1857,7 +1731,7 @@ implements!(c::node::forgettable::files::Place: clone::Clone, clone::TrivialClon
 { fn f(x: &c::node::forgettable_successor::Carried) { match x {
     c::node::forgettable_successor::Carried { written: a0, lacking: a1 } => { let _: &u64 = a0; let _: &u64 = a1; }
 } } }
-implements!(c::node::forgettable_successor::Carried: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::PartialEq, default::Default, fmt::Debug, marker::Copy, marker::Send, marker::Sync);
+implements!(c::node::forgettable_successor::Carried: clone::Clone, cmp::Eq, cmp::PartialEq, default::Default, fmt::Debug, marker::Copy, marker::Send, marker::Sync);
 { use c::node::forgettable_successor::Origin; }
 { fn f<'a>(x: &c::node::forgettable_successor::Origin<'a>) { match x {
     c::node::forgettable_successor::Origin::Member { 0: a0 } => { let _: &&'a std::path::Path = a0; }
@@ -1983,8 +1857,6 @@ let _: &str = c::node::replication::FOLDER;
 { fn g<T: std::fmt::Debug>(_: &c::node::replication::StatusFile<T>, _: &(impl std::fmt::Debug + ?Sized)) {} fn f<T: std::fmt::Debug>(x: &c::node::replication::StatusFile<T>) { g(x, x) } }
 { use c::node::replication::read; }
 { fn f<T: serde::de::DeserializeOwned>(a0: &std::path::Path) { let _: std::vec::Vec<c::node::replication::StatusFile<T>> = c::node::replication::read::<T>(a0); } }
-implements!(c::node::selftest::Samples: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::PartialEq, default::Default, fmt::Debug, marker::Copy, marker::Send, marker::Sync, serde::ser::Serialize);
-implements!(c::node::selftest::Verdict: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::PartialEq, fmt::Debug, marker::Copy, marker::Send, marker::Sync, serde::ser::Serialize);
 { use c::node::shell_quoting; }
 { use c::node::shell_quoting::word; }
 { fn f(a0: &std::path::Path) { let _: std::string::String = c::node::shell_quoting::word(a0); } }
@@ -2155,7 +2027,7 @@ let _: &[u8] = c::node::store::state_runs::NAMED;
     c::node::store::table_writer::Boundary { height: a0, receipts: a1 } => { let _: &c::committee::Height = a0; let _: &u64 = a1; }
 } } }
 { fn g<'de>(_: &c::node::store::table_writer::Boundary, _: &(impl serde::de::Deserialize<'de> + ?Sized)) {} fn f<'de>(x: &c::node::store::table_writer::Boundary) { g(x, x) } }
-implements!(c::node::store::table_writer::Boundary: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::Ord, cmp::PartialEq, cmp::PartialOrd, default::Default, fmt::Debug, marker::Copy, marker::Send, marker::Sync, serde::ser::Serialize);
+implements!(c::node::store::table_writer::Boundary: clone::Clone, cmp::Eq, cmp::Ord, cmp::PartialEq, cmp::PartialOrd, default::Default, fmt::Debug, marker::Copy, marker::Send, marker::Sync, serde::ser::Serialize);
 { use c::node::store::table_writer::Files; }
 { fn f(x: &c::node::store::table_writer::Files) { match x {
     c::node::store::table_writer::Files { open: a0, needed: a1, base: a2, settled: a3, pruned: a4, expiry: a5, state_bytes: a6 } => { let _: &std::collections::BTreeMap<c::crypto::Digest, c::storage::Position> = a0; let _: &std::collections::BTreeMap<u64, c::committee::Height> = a1; let _: &c::node::store::table_writer::Boundary = a2; let _: &u64 = a3; let _: &c::node::store::table_writer::Boundary = a4; let _: &std::option::Option<c::committee::Height> = a5; let _: &u64 = a6; }
@@ -2196,7 +2068,7 @@ implements!(c::node::store::table_writer::TableWriter: marker::Send, marker::Syn
     c::node::store::view_chain::Opened { view: a0, at: a1 } => { let _: &c::committee::ViewId = a0; let _: &c::committee::Height = a1; }
 } } }
 { fn f(a0: &c::blocks::Header) { let _: c::node::store::view_chain::Opened = <c::node::store::view_chain::Opened>::of(a0); } }
-implements!(c::node::store::view_chain::Opened: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::PartialEq, fmt::Debug, marker::Copy, marker::Send, marker::Sync);
+implements!(c::node::store::view_chain::Opened: clone::Clone, cmp::Eq, cmp::PartialEq, fmt::Debug, marker::Copy, marker::Send, marker::Sync);
 { use c::node::store::view_chain::steps; }
 { fn f(a0: &c::node::store::index::Index, a1: c::committee::ViewId, a2: c::node::store::view_chain::Opened, a3: (usize,usize,)) { let _: std::result::Result<std::vec::Vec<c::blocks::Step>, _> = c::node::store::view_chain::steps(a0, a1, a2, a3); } }
 { use c::node::upgrade_files; }
@@ -2216,13 +2088,11 @@ let _: &str = c::node::upgrade_files::CONSENT_FILE;
 { use c::sim::scale::Load; }
 { use c::sim::scale::OPERATION_BYTES; }
 { use c::sim::scale::Stalled; }
-implements!(c::storage::Access: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::PartialEq, fmt::Debug, marker::Copy, marker::Send, marker::Sync);
 { use c::storage::DetailedReport; }
 { fn f(x: &c::storage::DetailedReport) { match x {
     c::storage::DetailedReport { report: a0, damage: a1 } => { let _: &c::storage::Report = a0; let _: &std::collections::BTreeMap<c::storage::Position, c::storage::FrameDamage> = a1; }
 } } }
 implements!(c::storage::DetailedReport: fmt::Debug);
-implements!(c::storage::Direction: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::PartialEq, fmt::Debug, marker::Copy, marker::Send, marker::Sync);
 { use c::storage::FrameDamage; }
 { fn f(x: &c::storage::FrameDamage) { match x {
     c::storage::FrameDamage::TrailingBytes {  } => {  }
@@ -2231,11 +2101,9 @@ implements!(c::storage::Direction: clone::Clone, clone::TrivialClone, cmp::Eq, c
     c::storage::FrameDamage::Checksum {  } => {  }
     c::storage::FrameDamage::Padding {  } => {  }
 } } }
-implements!(c::storage::FrameDamage: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::PartialEq, fmt::Debug, marker::Copy);
-implements!(c::storage::GroupOptions: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::PartialEq, default::Default, fmt::Debug, marker::Copy, marker::Send, marker::Sync);
+implements!(c::storage::FrameDamage: clone::Clone, cmp::Eq, cmp::PartialEq, fmt::Debug, marker::Copy);
 { fn f(a0: &c::storage::Objects, a1: &str, a2: (impl std::ops::Fn(&str) -> bool + std::marker::Sync)) { let _: std::result::Result<std::vec::Vec<c::storage::Listed>, c::storage::ObjectsError> = <c::storage::Objects>::list_only(a0, a1, a2); } }
 { fn f(a0: &c::storage::Objects, a1: &str) { let _: std::result::Result<(), c::storage::ObjectsError> = <c::storage::Objects>::erase(a0, a1); } }
-implements!(c::storage::Options: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::PartialEq, default::Default, fmt::Debug, marker::Copy, marker::Send, marker::Sync);
 { use c::storage::PAGE_FILE; }
 let _: &str = c::storage::PAGE_FILE;
 { use c::storage::PageFile; }
@@ -2258,18 +2126,14 @@ implements!(c::storage::PageFile: clone::Clone, fmt::Debug, marker::Send, marker
 { fn f(a0: &c::storage::PageSlot) { let _: std::result::Result<bytes::Bytes, c::storage::TableError> = <c::storage::PageSlot>::read(a0); } }
 { fn f(a0: &c::storage::PageSlot) { let _: [u8; 16] = <c::storage::PageSlot>::address(a0); } }
 implements!(c::storage::PageSlot: fmt::Debug, marker::Send, marker::Sync);
-implements!(c::storage::Position: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::Ord, cmp::PartialEq, cmp::PartialOrd, fmt::Debug, fmt::Display, hash::Hash, marker::Copy, marker::Send, marker::Sync);
-{ fn g<'a>(_: &c::storage::Reading<'a>, _: &(impl std::clone::TrivialClone + ?Sized)) {} fn f<'a>(x: &c::storage::Reading<'a>) { g(x, x) } }
-{ fn g<'a>(_: &c::storage::Record<'a>, _: &(impl std::clone::TrivialClone + ?Sized)) {} fn f<'a>(x: &c::storage::Record<'a>) { g(x, x) } }
 { use c::storage::Requirement; }
 { fn f(x: &c::storage::Requirement) { match x {
     c::storage::Requirement { format: a0, revision: a1 } => { let _: &u8 = a0; let _: &u32 = a1; }
 } } }
-implements!(c::storage::Requirement: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::PartialEq, fmt::Debug, marker::Copy);
+implements!(c::storage::Requirement: clone::Clone, cmp::Eq, cmp::PartialEq, fmt::Debug, marker::Copy);
 { fn f(a0: &std::path::Path) { let _: std::result::Result<std::option::Option<c::storage::Requirement>, c::storage::StoreError> = <c::storage::Store>::requirement(a0); } }
 { fn f(a0: &std::path::Path, a1: c::storage::Requirement) { let _: std::result::Result<(), c::storage::StoreError> = <c::storage::Store>::require(a0, a1); } }
 let _ = c::storage::StoreId;
-implements!(c::storage::StoreId: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::Ord, cmp::PartialEq, cmp::PartialOrd, fmt::Debug, fmt::Display, hash::Hash, marker::Copy, marker::Send, marker::Sync);
 { use c::storage::TEMPORARY_PAGE_FILE; }
 let _: &str = c::storage::TEMPORARY_PAGE_FILE;
 { use c::storage::TemporaryRows; }
@@ -2290,8 +2154,6 @@ implements!(c::storage::TemporaryRows<'_>: fmt::Debug);
 implements!(c::storage::TemporaryTable: fmt::Debug, marker::Send, marker::Sync);
 { use c::storage::pages_need_verification; }
 { fn f(a0: &std::path::Path) { let _: bool = c::storage::pages_need_verification(a0); } }
-implements!(c::storage::simulated::Crash: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::PartialEq, fmt::Debug, marker::Copy, marker::Send, marker::Sync);
-implements!(c::storage::simulated::Faults: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::PartialEq, default::Default, fmt::Debug, marker::Copy, marker::Send, marker::Sync);
 { use c::storage::verify_log_in_detail; }
 { fn f(a0: &std::path::Path, a1: c::storage::StoreId, a2: (impl std::ops::FnMut(c::storage::Record<'_>) -> ())) { let _: std::result::Result<c::storage::DetailedReport, c::storage::LogError> = c::storage::verify_log_in_detail(a0, a1, a2); } }
 { fn f(a0: &str, a1: &str, a2: std::option::Option<&str>) { let _: c::tables::Change = <c::tables::Change>::new(a0, a1, a2); } }
@@ -2333,7 +2195,6 @@ let _: u32 = c::tables::PIECES_MAX;
 { fn f(a0: &str, a1: u64, a2: u32) { let _: std::string::String = <c::tables::Piece>::key(a0, a1, a2); } }
 implements!(c::tables::Piece: clone::Clone, cmp::Eq, cmp::PartialEq, fmt::Debug, marker::Send, marker::Sync);
 { fn f<'a>(a0: &'a str) { let _: std::option::Option<c::tables::Place<'a>> = <c::tables::Place<'a>>::within(a0); } }
-{ fn g<'a>(_: &c::tables::Place<'a>, _: &(impl std::clone::TrivialClone + ?Sized)) {} fn f<'a>(x: &c::tables::Place<'a>) { g(x, x) } }
 { fn f(x: &c::tables::Position) { match x {
     c::tables::Position { source: a0, run: a1, step: a2, lsn: a3, unfinished: a4, copying: a5, inserts: a6, totals: a7, .. } => { let _: &std::string::String = a0; let _: &u32 = a1; let _: &u64 = a2; let _: &u64 = a3; let _: &std::option::Option<c::tables::Unfinished> = a4; let _: &bool = a5; let _: &bool = a6; let _: &c::tables::Totals = a7; }
 } } }
@@ -2351,8 +2212,6 @@ let _: usize = c::tables::ROW_BYTES_MAX;
 { fn f(a0: &c::tables::Schema, a1: &c::tables::Column) { let _: bool = <c::tables::Schema>::is_converting(a0, a1); } }
 { use c::tables::TABLES_EVER_MAX; }
 let _: usize = c::tables::TABLES_EVER_MAX;
-implements!(c::tables::Totals: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::PartialEq, default::Default, fmt::Debug, marker::Copy, marker::Send, marker::Sync, serde::ser::Serialize);
-implements!(c::tables::Unfinished: clone::Clone, clone::TrivialClone, cmp::Eq, cmp::PartialEq, fmt::Debug, marker::Copy, marker::Send, marker::Sync, serde::ser::Serialize);
 { use c::tables::audience_of; }
 { fn f(a0: &[u8]) { let _: std::option::Option<std::string::String> = c::tables::audience_of(a0); } }
 { use c::tables::is_audience_name; }

@@ -23,7 +23,9 @@ UNSTABLE = ("consortium::fsm::", "consortium::consortium::", "consortium::sim::"
 GROWING = "::mutants::Mutant"
 # These automatically derived traits are unstable, or follow from others.
 IGNORED_TRAITS = {"Freeze", "RefUnwindSafe", "StructuralPartialEq", "Unpin", "UnsafeUnpin"}
-IGNORED_TRAITS |= {"UnwindSafe", "Drop"}
+IGNORED_TRAITS |= {"UnwindSafe", "Drop", "TrivialClone"}
+# This function is not constant with the feature `plants`, which the tests enable.
+NOT_ALWAYS_CONSTANT = "::mutants::is"
 
 
 class Generator:
@@ -72,10 +74,11 @@ class Generator:
         call = f"{path}::<{', '.join(own)}>" if own else path
         call += f"({', '.join(f'a{n}' for n in range(len(inputs)))})"
         header = function["header"]
-        start = "async " if header["is_async"] else "const " if header["is_const"] else ""
+        is_const = header["is_const"] and not path.endswith(NOT_ALWAYS_CONSTANT)
+        start = "async " if header["is_async"] else "const " if is_const else ""
         call += ".await" if header["is_async"] else ""
         output = self.types.inferred(function["sig"]["output"])
-        if header["is_const"]:  # A constant function may not drop the result.
+        if is_const:  # A constant function may not drop the result.
             body = f"let _ = std::mem::ManuallyDrop::<{output}>::new({call});"
         else:
             body = f"let _: {output} = {call};"
