@@ -54,7 +54,7 @@ fn an_application_that_wraps_records_keeps_lists_erasure_and_prefix_tokens() {
     assert_eq!(run("get people/1"), "erased-value");
     let is_stored = |dir, value: &str| !holding(&place.path(dir), value.as_bytes()).is_empty();
     assert!(is_stored(DIR, "erased-value"));
-    run("forget people/1");
+    run("forget people/1 --as alice");
     place.until("the erasure", || {
         (!is_stored(DIR, "erased-value")).then_some(())
     });
