@@ -67,7 +67,7 @@ fn generated_conditions_select_what_psql_selects_in_the_copy_and_in_the_stream()
         vec!["--for=bob".into()],
     ]
     .concat();
-    rig.apply(&[]);
+    rig.apply(&["--history"]);
     rig.share(&Vec::from_iter(arguments.iter().map(String::as_str)));
     let select = |from: &str| {
         each(&format!(
@@ -77,8 +77,13 @@ fn generated_conditions_select_what_psql_selects_in_the_copy_and_in_the_stream()
     };
     let (copy, source) = (select("alice_for_bob.@"), select("@ WHERE ?"));
     rig.copies("bob", &copy, &source);
-    rig.alter(&each("UPDATE @ SET id = id + 10;").concat());
+    rig.alter(&each("UPDATE @ SET id = id + 10; UPDATE @ SET id = id + 10;").concat());
     rig.copies("bob", &copy, &source);
+    // Only the stream can have delivered the rows between the two updates.
+    let between = "SELECT name, key::int + 10 FROM consortium.history
+        WHERE key LIKE '1_' AND value IS NOT NULL";
+    let keys = each("SELECT '@', id FROM @ WHERE ?").join(" UNION ALL ");
+    rig.copies("bob", between, &keys);
 
     for (condition, why) in [
         ("--where=at > 'today'", "changes over time"),

@@ -130,7 +130,10 @@ fn wider_options_and_other_readers_need_a_confirmation() {
         "the publication's rows, with the columns id",
     );
     rig.copy_is("alice.deal", "(1)");
-    rig.asks(&[tables], "the publication few restricted it before");
+    rig.asks(
+        &[tables, "--again"],
+        "the publication few restricted it before",
+    );
     assert!(!rig.seen_by("bob").contains("secret"));
     let said = rig.end_sharing(&[]);
     assert_says(&said, "share is not running for alice/bob");

@@ -326,7 +326,7 @@ impl<'a> Follower<'a> {
                  restarts of the stream, list those standbys by name",
             );
         }
-        let may_restart = self.has_reached(0)
+        let may_restart = (self.has_reached(0) || self.held_since.is_some())
             && self
                 .advanced_at
                 .is_none_or(|it| it.elapsed() > ADVANCE_EVERY);
@@ -334,6 +334,11 @@ impl<'a> Follower<'a> {
             stream.confirm(durable).await?;
             self.confirmed = durable;
         } else if durable > self.confirmed && may_restart {
+            // Nothing of a held transaction has been read, and the new stream sends it again.
+            if self.held_since.take().is_some() {
+                self.current = None;
+                plan.report.waits(None);
+            }
             drop(stream);
             source.free_slot().await?;
             source.advance_slot(durable).await?;
