@@ -313,6 +313,10 @@ fn a_failed_start_does_not_let_the_next_one_share_more() {
     stops(&mut rig, &[], "shared with --where before");
     rig.share(&["--publication", "everything", "--for", "bob"]);
     assert_says(&rig.stopped("share"), "which --publication does not apply");
+    rig.asks(
+        &["--tables=secret_first", "--for=bob"],
+        "restricted under the name deal",
+    );
 
     // With --widen, the omission is intended, and later starts are compared with the new options.
     rig.widen(

@@ -15,6 +15,7 @@ use super::super::Halt;
 use super::super::compare::{Ledger, State};
 use super::super::halt::plain;
 use super::Plan;
+use super::catalog::Definition;
 use super::entry::{Entries, Entry, assign_names, possible_names, short_hash};
 use super::selection::Selection;
 use super::table::Table;
@@ -29,34 +30,53 @@ pub(super) fn of_own_tables(
     let mut additions = selection.additions.clone();
     let names = assign_names(&selection.tables, entries);
     for (name, entry) in entries {
-        let is_lost =
-            entry.is_restricted() && (publication.is_some() || !selection.was_bound(&entry.origin));
-        let before = entry.origin.publication.as_deref();
-        let Some(place) = names.iter().position(|it| it == name) else {
-            if is_lost && entry.is_live() {
-                additions.push(format!(
-                    "{name}, if it is selected later (its stored --where and --columns are lost)"
-                ));
+        let origin = &entry.origin;
+        let is_lost = entry.is_restricted() && !selection.was_bound(origin);
+        let left_publication = origin
+            .publication
+            .as_deref()
+            .filter(|it| Some(*it) != publication);
+        let count = additions.len();
+        for (table, its_name) in selection.tables.iter().zip(&names) {
+            // The same rows can return under the name of a partition, or of a partitioned table.
+            let Definition {
+                ancestors, parts, ..
+            } = &table.definition;
+            let overlaps =
+                ancestors.contains(&origin.oid) || parts.iter().any(|it| it.oid == origin.oid);
+            let is_new = !entries.get(its_name).is_some_and(Entry::is_live);
+            let has_its_rows = its_name == name || overlaps && is_new;
+            if !has_its_rows {
+                continue;
             }
-            continue;
-        };
-        let table = &selection.tables[place];
-        let is_shared = |name: &str| entry.schema.columns.iter().any(|it| it.name == name);
-        let has_more_columns = !table.columns.iter().all(|it| is_shared(&it.name));
-        let why = match before.filter(|_| before != publication) {
-            _ if is_lost && publication.is_some() => {
+            let is_shared = |name: &str| entry.schema.columns.iter().any(|it| it.name == name);
+            let has_more_columns = !table.columns.iter().all(|it| is_shared(&it.name));
+            let why = if entry.is_restricted() && publication.is_some() {
                 "it was shared with --where or --columns before, which --publication does not apply"
                     .into()
-            }
-            _ if is_lost => "its stored --where and --columns are lost, and their names may refer \
-                to other columns now"
-                .into(),
-            Some(before) if entry.origin.is_filtered || has_more_columns => {
-                format!("the publication {before} restricted it before")
-            }
-            Some(_) | None => continue,
-        };
-        additions.push(format!("{} ({why})", table.describe()));
+            } else if is_lost {
+                "its stored --where and --columns are lost, and their names may refer to other \
+                 columns now"
+                    .into()
+            } else if entry.is_restricted()
+                && its_name != name
+                && table.definition.oid != origin.oid
+            {
+                format!("its rows were restricted under the name {name}")
+            } else if let Some(left) = left_publication
+                && (origin.is_filtered || has_more_columns)
+            {
+                format!("the publication {left} restricted it before")
+            } else {
+                continue;
+            };
+            additions.push(format!("{} ({why})", table.describe()));
+        }
+        if is_lost && entry.is_live() && additions.len() == count {
+            additions.push(format!(
+                "{name}, if it is selected later (its stored --where and --columns are lost)"
+            ));
+        }
     }
     additions
 }
