@@ -47,7 +47,8 @@ impl LineCheck {
     ) -> Result<Checked, Failure> {
         let is_first = self.expired_at.is_none();
         if self.follows_space_change || read_at >= self.expired_at {
-            if let Some(last) = self.expired_at.filter(|_| is_busy) {
+            let is_recent = |last: &Instant| is_busy && last.elapsed() < LOOKUP_INTERVAL;
+            if let Some(last) = self.expired_at.filter(is_recent) {
                 sleep(LOOKUP_INTERVAL.saturating_sub(last.elapsed())).await;
             }
             self.expired_at = Some(Instant::now());

@@ -8,7 +8,7 @@
 use std::cell::Cell;
 use std::collections::{HashSet, VecDeque};
 use std::fs::File;
-use std::io::{BufRead, Read};
+use std::io::{BufRead, BufReader, Read};
 use std::os::fd::AsFd;
 use std::pin::pin;
 use std::process::ExitCode;
@@ -36,6 +36,9 @@ use crate::client::{Client, ForgettableSpace, Keystore};
 
 /// The maximum number of lines in flight.
 const IN_FLIGHT_MAX: usize = 4_096;
+/// How many reads of a pipe can wait to be parsed, and the size of each, apart from its last line.
+const CHUNKS_MAX: usize = 256;
+const CHUNK_BYTES: usize = 64 << 10;
 
 /// The client and the options that apply to every line.
 pub(crate) struct Sender {
@@ -228,30 +231,53 @@ fn at_line(number: u64, failure: Failure) -> Failure {
 enum Source {
     /// A file, which has been parsed completely.
     Whole(VecDeque<(u64, Bytes)>),
-    Pipe(Pipe),
+    /// A pipe, with the number of lines read so far.
+    Pipe(Pipe, u64),
 }
 
 /// A pipe that a thread reads ahead, so that one lookup of the spaces serves many lines.
 struct Pipe {
-    pieces: mpsc::Receiver<(std::io::Result<Vec<u8>>, Instant)>,
-    /// The number of the last line, and when it was read.
-    number: u64,
+    chunks: mpsc::Receiver<(std::io::Result<Vec<u8>>, Instant)>,
+    /// The rest of the current chunk, and when that was read.
+    lines: VecDeque<Vec<u8>>,
     read_at: Instant,
 }
 
 impl Pipe {
     fn open() -> Self {
-        let (sender, pieces) = mpsc::channel(IN_FLIGHT_MAX);
+        let (sender, chunks) = mpsc::channel(CHUNKS_MAX);
         std::thread::spawn(move || {
-            let mut pieces = std::io::stdin().lock().split(b'\n');
-            pieces.try_for_each(|piece| sender.blocking_send((piece, Instant::now())))
+            let mut input = BufReader::with_capacity(CHUNK_BYTES, std::io::stdin());
+            let mut chunks = std::iter::from_fn(|| whole_lines(&mut input).transpose());
+            chunks.try_for_each(|chunk| sender.blocking_send((chunk, Instant::now())))
         });
         Self {
-            pieces,
-            number: 0,
+            chunks,
+            lines: VecDeque::new(),
             read_at: Instant::now(),
         }
     }
+
+    async fn next(&mut self) -> std::io::Result<Option<Vec<u8>>> {
+        if self.lines.is_empty()
+            && let Some((chunk, read_at)) = self.chunks.recv().await
+        {
+            self.lines = BufRead::split(&chunk?[..], b'\n').collect::<Result<_, _>>()?;
+            self.read_at = read_at;
+        }
+        Ok(self.lines.pop_front())
+    }
+}
+
+/// Waits for a line, and returns it together with the further lines that have already arrived.
+fn whole_lines(input: &mut BufReader<impl Read>) -> std::io::Result<Option<Vec<u8>>> {
+    let mut chunk = Vec::new();
+    input.read_until(b'\n', &mut chunk)?;
+    if let Some(last) = input.buffer().iter().rposition(|byte| *byte == b'\n') {
+        chunk.extend_from_slice(&input.buffer()[..=last]);
+        input.consume(last + 1);
+    }
+    Ok((!chunk.is_empty()).then_some(chunk))
 }
 
 impl Source {
@@ -262,7 +288,7 @@ impl Source {
             .map(File::from);
         let is_file = given.and_then(|file| file.metadata());
         if !is_file.is_ok_and(|about| about.is_file()) {
-            return Ok(Self::Pipe(Pipe::open()));
+            return Ok(Self::Pipe(Pipe::open(), 0));
         }
         let mut bytes = Vec::new();
         std::io::stdin()
@@ -291,23 +317,17 @@ impl Source {
     fn read_at(&self) -> Option<Instant> {
         match self {
             Self::Whole(_) => None,
-            Self::Pipe(pipe) => Some(pipe.read_at),
+            Self::Pipe(pipe, _) => Some(pipe.read_at),
         }
     }
 
     /// Returns the next operation and its line number.
     async fn next(&mut self, application: &str) -> Result<Option<(u64, Bytes)>, Failure> {
-        let Pipe {
-            pieces,
-            number,
-            read_at,
-        } = match self {
+        let (pipe, number) = match self {
             Self::Whole(lines) => return Ok(lines.pop_front()),
-            Self::Pipe(pipe) => pipe,
+            Self::Pipe(pipe, number) => (pipe, number),
         };
-        while let Some((piece, at)) = pieces.recv().await {
-            let piece = piece.map_err(unreadable_input)?;
-            *read_at = at;
+        while let Some(piece) = pipe.next().await.map_err(unreadable_input)? {
             *number += 1;
             let text = match *number {
                 1 => saved_text(&piece).map_err(|error| error.to_string()),

@@ -91,6 +91,20 @@ fn steps<'a>(operation: &'a [u8], decoded: Option<&'a Operation>) -> Vec<Step<'a
     }
 }
 
+/// Returns whether `operation` is a write that earlier checks show to pass, without any warning.
+pub(super) fn is_known_to_pass(operation: &[u8], check: &Check, spaces: &Spaces<Ledger>) -> bool {
+    let decoded = Operation::from_bytes(operation).ok();
+    let passes = |(key, value): Step<'_>| {
+        if looks_private(key) {
+            is_private(key) && check.will_be_sealed && !spaces.source.has_older_data()
+        } else {
+            value.is_none() || spaces.is_public(key)
+        }
+    };
+    matches!(decoded, None | Some(Operation::Transact(_)))
+        && steps(operation, decoded.as_ref()).into_iter().all(passes)
+}
+
 /// Checks one operation.
 pub(super) struct Checker<'a> {
     pub(super) shared: &'a Shared,
@@ -128,6 +142,8 @@ impl Checker<'_> {
                     self.creations.remove(key);
                     if space.is_forgettable {
                         forgettable.insert(space.prefix, space.is_once);
+                    } else {
+                        self.spaces.note_public(&space.prefix);
                     }
                 }
                 None if is_plain && self.creations.covers(key) => return Err(not_created(key)),

@@ -28,7 +28,7 @@ use futures_util::FutureExt;
 use tokio::time::Instant;
 
 pub use self::checks::new_forgettable_space;
-use self::checks::{Checker, Creations};
+use self::checks::{Checker, Creations, is_known_to_pass};
 pub use self::near_miss::NEAR_MISS_CODE;
 use self::source::Ledger;
 use self::spaces::Spaces;
@@ -132,8 +132,11 @@ impl Client {
         operation: &Bytes,
         will_be_sealed: bool,
     ) -> Result<Vec<ForgettableSpace>, ClientError> {
-        let (shared, operation) = (Arc::clone(&self.shared), operation.clone());
         let check = self.conditions(will_be_sealed);
+        if self.shared.passes_at_once(operation, &check) {
+            return Ok(Vec::new());
+        }
+        let (shared, operation) = (Arc::clone(&self.shared), operation.clone());
         let mut checked = Box::pin(async move {
             shared.refresh_height().await?;
             shared.inspect(&operation, check).await
@@ -187,7 +190,10 @@ pub(crate) async fn screen(shared: &Shared, jobs: Vec<Job>) -> Vec<Job> {
     let refreshed = shared.refresh_height().await;
     let mut passed = Vec::with_capacity(jobs.len());
     for job in jobs {
-        let inspected = match (&refreshed, job.check) {
+        let check = job
+            .check
+            .filter(|it| !shared.passes_at_once(&job.operation, it));
+        let inspected = match (&refreshed, check) {
             (Err(error), _) => Err(error.clone()),
             (Ok(()), Some(check)) => Box::pin(shared.inspect(&job.operation, check)).await,
             (Ok(()), None) => Ok(Vec::new()),
@@ -219,16 +225,28 @@ impl Shared {
         }
     }
 
+    /// Returns whether `operation` passes without [`Shared::inspect`], which may have to wait.
+    fn passes_at_once(&self, operation: &[u8], check: &Check) -> bool {
+        if let Ok(mut state) = self.guard.state.try_lock()
+            && let State {
+                spaces: Some(spaces),
+                creations,
+            } = &mut *state
+        {
+            return spaces.source.serves(check)
+                && !creations.concerns(operation)
+                && is_known_to_pass(operation, check, spaces);
+        }
+        // A custom transport has no HTTP addresses, so it cannot look up spaces.
+        self.transport.doors().is_empty() || !is_possible(self.rules.genesis())
+    }
+
     async fn inspect(
         &self,
         operation: &[u8],
         check: Check,
     ) -> Result<Vec<ForgettableSpace>, ClientError> {
-        // A custom transport has no HTTP addresses, so it cannot look up spaces.
         let apis = self.transport.doors();
-        if apis.is_empty() || !is_possible(self.rules.genesis()) {
-            return Ok(Vec::new());
-        }
         let mut state = self.guard.state.lock().await;
         let State { spaces, creations } = &mut *state;
         let new = |members| Spaces::new(Ledger::new(members, &self.rules, self.known_height()));

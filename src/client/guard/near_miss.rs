@@ -76,12 +76,15 @@ pub(super) async fn matches<S: Source>(
     let letters = Vec::from_iter(letters(key));
     let mut pages_left = if spaces.is_scoped() { 0 } else { PAGES_MAX };
     let (mut branches, mut found) = (vec![Branch::default()], Vec::new());
+    // The number of letters on which the result depends, and whether no page was left out.
+    let (mut depth, mut is_complete) = (1, true);
     while let Some(branch) = branches.pop() {
         let start = branch.start.as_bytes();
         if pages_left > 0 && !spaces.has_read(start) {
             pages_left -= 1;
             spaces.read(start).await?;
         }
+        is_complete &= spaces.has_read(start);
         if let Some(space) = spaces.at(start) {
             let Some((offset, last)) = letters[..branch.matched].last() else {
                 continue;
@@ -93,7 +96,20 @@ pub(super) async fn matches<S: Source>(
                 found.push(Match { space, typed_bytes });
             }
         } else if spaces.continues(start) {
+            depth = depth.max(branch.matched + 1);
             branch.grow(letters.get(branch.matched).map(|it| it.1), &mut branches);
+        }
+    }
+    if let Some((offset, last)) = letters.get(depth - 1).filter(|_| found.is_empty()) {
+        let mut prefix = &key[..offset + last.len_utf8()];
+        // For a narrow token, the pages that are read depend on the key's first segment.
+        let slash = memchr::memchr(b'/', key).filter(|it| it >= offset);
+        if let Some(slash) = slash.filter(|_| spaces.is_scoped()) {
+            (prefix, is_complete) = (&key[..=slash], true);
+        }
+        let is_free = is_complete && spaces.has_read(prefix) && !spaces.continues(prefix);
+        if is_free && spaces.covering(prefix).await?.is_none() {
+            spaces.note_public(prefix);
         }
     }
     Ok(found)

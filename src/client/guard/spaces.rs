@@ -9,7 +9,7 @@
 //! - A request has at most the key's first segment, or one byte more than the key shares with some
 //!   space's prefix. It therefore never contains a hidden name.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Included, Unbounded};
 
 use bytes::Bytes;
@@ -23,6 +23,8 @@ pub(crate) const PAGE_SPACES: u16 = 16;
 const NARROW_PAGES_MAX: usize = 16;
 /// More spaces than a ledger can have. Without proofs, a faulty member could list them forever.
 const SPACES_MAX: usize = 100_000;
+/// The most prefixes that are remembered as public. Keys under others are checked one by one.
+const PUBLIC_MAX: usize = 1024;
 
 /// What the check needs to know about a space.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -60,6 +62,7 @@ pub(super) struct Spaces<S> {
     pub(super) source: S,
     known: BTreeMap<Bytes, Space>,
     parts: Vec<Part>,
+    public: BTreeSet<Vec<u8>>,
     is_scoped: bool,
 }
 
@@ -69,6 +72,7 @@ impl<S: Source> Spaces<S> {
             source,
             known: BTreeMap::new(),
             parts: Vec::new(),
+            public: BTreeSet::new(),
             is_scoped: false,
         }
     }
@@ -119,6 +123,19 @@ impl<S: Source> Spaces<S> {
         }
         found.retain(|space| space.prefix.starts_with(prefix));
         Ok(found)
+    }
+
+    /// Records that any key under `prefix` may have a plain value, unless it looks private. A bulk
+    /// load then needs one search for all its keys.
+    pub(super) fn note_public(&mut self, prefix: &[u8]) {
+        if self.public.len() < PUBLIC_MAX {
+            self.public.insert(prefix.to_vec());
+        }
+    }
+
+    pub(super) fn is_public(&self, key: &[u8]) -> bool {
+        let mut below = self.public.range::<[u8], _>((Unbounded, Included(key)));
+        below.next_back().is_some_and(|it| key.starts_with(it))
     }
 
     /// Returns the space with exactly this prefix, if it has been read.

@@ -110,3 +110,26 @@ async fn near_misses_are_found_among_many_spaces_without_sending_the_name() {
         }
     }
 }
+
+#[tokio::test]
+async fn no_key_under_a_public_prefix_is_in_a_space_or_near_one() {
+    let all = ["ab/", "B_", "/ba", "a/b"].map(String::from);
+    let word = |number: usize| [1, 5, 25, 125].map(|it| b"abB/_"[number / it % 5]);
+    for is_scoped in [false, true] {
+        let (mut cached, mut public) = (spaces(all.clone(), is_scoped), 0);
+        for key in (0..625).map(word) {
+            if cached.is_public(&key) {
+                let mut fresh = spaces(all.clone(), is_scoped);
+                assert_eq!(fresh.covering(&key).await.unwrap(), None, "{key:?}");
+                assert!(
+                    matches(&mut fresh, &key).await.unwrap().is_empty(),
+                    "{key:?}"
+                );
+                public += 1;
+            } else if cached.covering(&key).await.unwrap().is_none() {
+                matches(&mut cached, &key).await.unwrap();
+            }
+        }
+        assert!(public > 0);
+    }
+}
