@@ -4,6 +4,7 @@ import json
 import sys
 import warnings
 from itertools import islice
+from threading import Timer
 from typing import Any
 
 from consortium import (
@@ -47,7 +48,11 @@ def perform(client: Client, call: dict[str, Any]) -> object:
             client.cas(key, call.get("old"), value, id=id)
         case "changes":
             with client.changes(call["from"], prefix=call["prefix"]) as feed:
-                changes = islice(feed, call["count"])
+                # A missing change must fail its row instead of blocking the topic.
+                limit = Timer(90, feed.close)
+                limit.start()
+                changes = list(islice(feed, call["count"]))
+                limit.cancel()
                 return [vars(it) | {"time": it.time.strftime(TIME)} for it in changes]
         case "check":
             other = call.get("genesis")

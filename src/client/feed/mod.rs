@@ -236,7 +236,7 @@ impl Feed {
         let (mut height, mut changes) = (self.removals_height, VecDeque::new());
         let may_remove = |it: &Change| it.cause.is_some_and(|cause| cause != Cause::Grant);
         if effects.iter().any(may_remove) || before.is_removing && base.height > height {
-            (after.is_removing, height) = self.removals(base.height).await?;
+            (after.is_removing, height) = removals(&self.members, &self.rules, base.height).await?;
             if before.is_removing && !after.is_removing {
                 let cause = effects
                     .pop_if(|it| it.cause.is_some())
@@ -297,23 +297,25 @@ impl Feed {
             None => change,
         }))
     }
+}
 
-    /// Returns whether a removal is in progress at a height from `floor` on, and that height. No
-    /// proof shows this, so f + 1 members must agree.
-    async fn removals(&self, floor: Height) -> Result<(bool, Height), AskError> {
-        let limit = self.members.limit;
-        let ask = |api: Api| async move {
-            match since(floor, || api.usage(limit), |it: &Usage| it.height).await {
-                // Releases without this route have no removals either.
-                Err(error) if error.has_code("unknown_path") => Ok((false, floor)),
-                usage => usage.map(|it| (it.removals > 0, it.height)),
-            }
-        };
-        let agreed = self
-            .members
-            .agreed(self.rules.faults(), ask, |a, b| a.0 == b.0);
-        agreed.await?.into_iter().min().ok_or(AskError::Silent)
-    }
+/// Returns whether a removal is in progress at a height from `floor` on, and that height. No
+/// proof shows this, so f + 1 members must agree.
+async fn removals(
+    members: &Members,
+    rules: &Rules,
+    floor: Height,
+) -> Result<(bool, Height), AskError> {
+    let limit = members.limit;
+    let ask = |api: Api| async move {
+        match since(floor, || api.usage(limit), |it: &Usage| it.height).await {
+            // Releases without this route have no removals either.
+            Err(error) if error.has_code("unknown_path") => Ok((false, floor)),
+            usage => usage.map(|it| (it.removals > 0, it.height)),
+        }
+    };
+    let agreed = members.agreed(rules.faults(), ask, |a, b| a.0 == b.0);
+    agreed.await?.into_iter().min().ok_or(AskError::Silent)
 }
 
 fn all_events(members: &Members, from: u64, rules: &Rules) -> Tail {

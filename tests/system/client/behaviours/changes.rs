@@ -175,6 +175,8 @@ fn confidential_changes_are_decrypted_or_unreadable(scene: &mut Scene<'_>) {
     let [prefix, key, other, absent] = ["a", "a1", "b", "c"].map(|it| format!("{space}{it}"));
     scene.ok(&transact(&json!([[other, "0"], [key, "1"]])));
     scene.ok(&transact(&json!([[key, null], [absent, null]])));
+    // Only the client that deleted the absent key can know its name.
+    scene.connect_to_all();
     let all = expect(
         scene,
         from,

@@ -197,6 +197,7 @@ fn a_follower_takes_no_altered_event(scene: &mut Scene<'_>) {
     let (real, forged) = ("second".to_owned(), "forged".to_owned());
     liars.push(Liar::replacing(&matching.url(), real, forged));
     // It leaves the event out.
+    let omitting = liars.len();
     liars.push(Liar::new(&member, str::to_owned, |path, line| {
         let is_hidden = path.starts_with("/v1/events") && line.contains("second");
         if is_hidden { "retry: 1" } else { line }.to_owned()
@@ -204,7 +205,8 @@ fn a_follower_takes_no_altered_event(scene: &mut Scene<'_>) {
     let old = without_receipts(&liars[0].url());
     liars.push(old);
     for (number, liar) in liars.iter().enumerate() {
-        scene.connect_only_to(liar.url());
+        // After a gap, some clients reconnect until their timeout, so it is short.
+        scene.connect_within(&[liar.url()], if number == omitting { 5 } else { 60 });
         let reply = scene.call(&events(from, 3, ""));
         assert_eq!(reply["error"], "unproved", "liar {number}: {reply}");
         scene.connect_first_to(liar.url());

@@ -9,7 +9,7 @@ use crate::client::topic::{Topic, rows};
 
 #[test]
 fn all_clients_behave_alike() {
-    let topic = Topic::new(&["--application", "kv"]).prepare(prune);
+    let topic = Topic::new(&["--application", "kv", "--checkpoint-blocks", "16"]).prepare(prune);
     topic.check(rows![
         a_feed_reloads_after_pruned_events,
         one_member_cannot_make_a_feed_skip_changes,
@@ -20,7 +20,6 @@ fn prune(scene: &mut Scene<'_>) {
     let place = scene.place;
     place.until("pruned events", || {
         scene.ok(&put("tick", "tock"));
-        scene.run("checkpoint now");
         let first = |member: &String| fetch(member, "/v1/status")["first_sequence"].as_u64();
         let mut firsts = scene.members.iter().map(first);
         firsts.all(|it| it.expect("a number") > 0).then_some(())
