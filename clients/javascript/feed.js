@@ -51,8 +51,8 @@ class Follower {
     this.#chain = chain.slice(0, 8);
     const found = POSITION.exec(String(from).trim());
     if (!found) throw new RangeError("from must be a sequence number, or the position of a change");
-    const [, sequence, index = "0", mark, origin = this.#chain] = found;
-    if (origin !== this.#chain) {
+    const [, sequence, index = "0", mark, origin] = found;
+    if (origin && origin !== this.#chain) {
       const help = "List the keys again, and follow from that listing.";
       throw new LedgerError("other_ledger", "the position belongs to another ledger", help);
     }
