@@ -7,7 +7,7 @@
 // Invariant: no space is cached between calls, because it can be removed and created again.
 
 import { AccessError } from "./access.js";
-import { hex, join, same, startsWith, text } from "./bytes.js";
+import { hex, join, same, text } from "./bytes.js";
 import { ConfidentialError, isEnvelope, isPrivate, shown } from "./disclosure.js";
 import { LedgerError } from "./errors.js";
 import { describeOperation, stepsOf } from "./format3.js";

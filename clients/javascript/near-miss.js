@@ -41,7 +41,7 @@ export async function* matches(spaces, key) {
   const letters = [...shown.replaceAll("_", "")];
   let pagesLeft = spaces.isScoped ? 0 : PAGES_MAX;
   // A branch is the beginning of a possible prefix. It stands for `matched` letters, which reach up
-  // to `end` in the key, and ends with the characters `skipped`. The most likely one comes last.
+  // to `end` in the key, and ends with the characters `skipped`.
   const branches = [{ start: "", matched: 0, end: 0, skipped: "" }];
   for (let branch = branches.pop(); branch; branch = branches.pop()) {
     const { start, matched, end, skipped } = branch;
@@ -51,19 +51,24 @@ export async function* matches(spaces, key) {
     if (space) {
       // The prefix `p_` must not match every key that begins with `p`.
       const typed = bytes(text.slice(0, end) + skipped);
-      if (matched > 0 && startsWith(key, typed) && !startsWith(key, prefix)) yield { space, typed };
+      if (matched === 0 || !startsWith(key, typed) || startsWith(key, prefix)) continue;
+      // The letters after a match may belong to a hidden name.
+      pagesLeft = 0;
+      yield { space, typed };
     } else if (spaces.continues(prefix)) {
+      const letter = letters.at(matched) ?? "";
+      const next = { matched: matched + 1, end: text.indexOf(letter, end) + letter.length };
+      const others = [letter.toUpperCase(), letter.toLowerCase()].filter((it) => it !== letter);
+      for (const it of letter ? [...others, letter] : []) {
+        branches.push({ ...next, start: start + it, skipped: "" });
+      }
+      // These are tried first, because a prefix can end with one.
       const fillers = matched === 0 ? "/ _" : " _";
       for (const filler of skipped.length < SKIPPED_MAX ? fillers : "") {
         branches.push({ ...branch, start: start + filler, skipped: skipped + filler });
       }
-      const letter = letters.at(matched);
-      if (!letter) continue;
-      const next = { matched: matched + 1, end: text.indexOf(letter, end) + letter.length };
-      const others = [letter.toUpperCase(), letter.toLowerCase()].filter((it) => it !== letter);
-      for (const it of [...others, letter]) {
-        branches.push({ ...next, start: start + it, skipped: "" });
-      }
+      // Few prefixes begin with a filler, so the first letter gets the pages before them.
+      if (!start) branches.reverse();
     }
   }
 }

@@ -303,7 +303,7 @@ impl Client {
     /// execution still returns `Ok`, so check the code in [`Submitted::result`].
     ///
     /// An operation that would publish a secret is refused (see `docs/use/safeguards.md`). Unlike
-    /// [`Client::put`], this method can miss a space that another client created in the last second.
+    /// [`Client::put`], it can miss a space that another client created in the last second.
     ///
     /// # Errors
     ///

@@ -59,7 +59,7 @@ def matches(spaces: Spaces, key: bytes) -> Iterator[Match]:
     letters = [it for it in visible(text) if it[1] != "_"]
     pages_left = 0 if spaces.is_scoped else PAGES_MAX
     # A branch is the beginning of a possible prefix, the number of the key's letters that it stands
-    # for, and the other characters at its end. The most likely branch comes last.
+    # for, and the other characters at its end.
     branches = [(b"", 0, b"")]
     while branches:
         start, matched, skipped = branches.pop()
@@ -70,11 +70,17 @@ def matches(spaces: Spaces, key: bytes) -> Iterator[Match]:
             # The prefix `p_` must not match every key that begins with `p`.
             typed = text[: letters[matched - 1][0]].encode() + skipped if matched else None
             if typed and key.startswith(typed) and not key.startswith(start):
+                # The letters after a match may belong to a hidden name.
+                pages_left = 0
                 yield Match(space, typed)
         elif spaces.continues(start):
-            if len(skipped) < SKIPPED_MAX:
-                fillers = (b" ", b"_") if matched else (b"/", b" ", b"_")
-                branches += [(start + it, matched, skipped + it) for it in fillers]
             for _, letter in letters[matched : matched + 1]:
                 others = (it for it in (letter.upper(), letter.lower()) if it != letter)
                 branches += [(start + it.encode(), matched + 1, b"") for it in (*others, letter)]
+            # These are tried first, because a prefix can end with one.
+            if len(skipped) < SKIPPED_MAX:
+                fillers = (b" ", b"_") if matched else (b"/", b" ", b"_")
+                branches += [(start + it, matched, skipped + it) for it in fillers]
+            if not start:
+                # Few prefixes begin with a filler, so the first letter gets the pages before them.
+                branches.reverse()

@@ -94,10 +94,16 @@ pub(super) async fn matches<S: Source>(
             if key[end..].starts_with(&start[tail..]) && !key.starts_with(start) {
                 let (space, typed_bytes) = (space.clone(), end + branch.skipped);
                 found.push(Match { space, typed_bytes });
+                // The letters after a match may belong to a hidden name.
+                pages_left = 0;
             }
         } else if spaces.continues(start) {
             depth = depth.max(branch.matched + 1);
             branch.grow(letters.get(branch.matched).map(|it| it.1), &mut branches);
+            if start.is_empty() {
+                // Few prefixes begin with a filler, so the first letter gets the pages before them.
+                branches.reverse();
+            }
         }
     }
     if let Some((offset, last)) = letters.get(depth - 1).filter(|_| found.is_empty()) {
@@ -116,7 +122,8 @@ pub(super) async fn matches<S: Source>(
 }
 
 impl Branch {
-    /// Adds the branches that are one character longer. The most likely one comes last.
+    /// Adds the branches that are one character longer. Fillers are added last and so are tried
+    /// first, because a prefix can end with one.
     fn grow(&self, letter: Option<char>, branches: &mut Vec<Self>) {
         let mut add = |more: &str, matched, skipped| {
             branches.push(Self {
@@ -125,20 +132,19 @@ impl Branch {
                 skipped,
             });
         };
+        if let Some(letter) = letter.map(String::from) {
+            for other in [letter.to_uppercase(), letter.to_lowercase()] {
+                if other != letter {
+                    add(&other, self.matched + 1, 0);
+                }
+            }
+            add(&letter, self.matched + 1, 0);
+        }
         if self.skipped < SKIPPED_MAX {
             let slash = (self.matched == 0).then_some("/");
             for filler in slash.into_iter().chain([" ", "_"]) {
                 add(filler, self.matched, self.skipped + 1);
             }
         }
-        let Some(letter) = letter.map(String::from) else {
-            return;
-        };
-        for other in [letter.to_uppercase(), letter.to_lowercase()] {
-            if other != letter {
-                add(&other, self.matched + 1, 0);
-            }
-        }
-        add(&letter, self.matched + 1, 0);
     }
 }

@@ -1,3 +1,5 @@
+//! Compares the searches for spaces and near misses with what a scan of all spaces would find.
+
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
