@@ -8,11 +8,11 @@
 
 import { AccessError } from "./access.js";
 import { hex, join, same, text } from "./bytes.js";
-import { ConfidentialError, isEnvelope, isPrivate, shown } from "./disclosure.js";
+import { ConfidentialError, isEnvelope, isPrivate, PRIVATE, shown } from "./disclosure.js";
 import { LedgerError } from "./errors.js";
 import { describeOperation, stepsOf } from "./format3.js";
 import { remember } from "./keyring.js";
-import { looksPrivate, matches } from "./near-miss.js";
+import { asPrivate, looksPrivate, matches, search } from "./near-miss.js";
 import { digestIn, readOperation } from "./operations.js";
 import { keepOutPrivateValues } from "./reservation.js";
 import { ruleWarnings } from "./rule-warnings.js";
@@ -82,8 +82,7 @@ export class Guard {
     } else if (name === "forget") {
       await this.#forget(key);
     } else if (prefix) {
-      const space = isPrivate(prefix) && (await this.#covering(prefix));
-      if (space && !same(space.prefix, prefix)) await this.#privateKey(prefix, space);
+      if (looksPrivate(prefix)) await this.#privatePrefix(prefix, name === "create_space");
       if (operation.rules) {
         await this.height();
         for (const it of await ruleWarnings(this.#ledger, operation)) this.#ledger.warn(it);
@@ -122,22 +121,24 @@ export class Guard {
    */
   async nearMiss(key) {
     const own = await this.#covering(key);
-    // Any member could create the space `/_private/` to collect mistyped secrets, so a key that
-    // looks private is not excused by having a space.
-    if (own && (isPrivate(key) || !looksPrivate(key))) return null;
-    for await (const found of matches(await this.#spaces(), key)) {
+    // Any member could create the space `/_private/` to collect mistyped secrets. Other keys
+    // that have a space get at most a warning, which is not worth further requests.
+    const [spaces, isAtHome] = [await this.#spaces(), own && !looksPrivate(key)];
+    if (own && (isPrivate(key) || (isAtHome && own.forgettable))) return null;
+    for await (const found of isAtHome ? search(spaces, key, 0) : matches(spaces, key)) {
       const { prefix, forgettable } = found.space;
-      if (forgettable ? own : (await this.#hidesNames(found.space)) === undefined) continue;
+      if (!forgettable && (await this.#hidesNames(found.space)) === undefined) continue;
       const kind = forgettable ? "forgettable" : "confidential";
       const near = `nearly matches the ${kind} space ${shown(prefix)}`;
-      if (!(forgettable && (await this.#isInUse(key, found)))) {
-        const meant = shown(join([prefix, key.subarray(found.typed.length)]));
-        return `the key ${shown(key)} ${near} (did you mean ${meant}?), so nothing was sent`;
+      if (!(forgettable && (own || (await this.#isInUse(key, found))))) {
+        return mistyped(key, near, join([prefix, key.subarray(found.typed.length)]));
       }
       const typed = shown(found.typed);
       this.#ledger.warn(`${typed} ${near}, but values under ${typed} cannot be erased`);
     }
-    return null;
+    // The rest of the key may be mistyped too, and a narrow token sees no confidential space.
+    const meant = (spaces.isScoped || spaces.continues(PRIVATE)) && asPrivate(key);
+    return meant ? mistyped(key, "nearly matches '_private/'", meant) : null;
   }
 
   async #spaces() {
@@ -212,6 +213,14 @@ export class Guard {
     if (mayBeHidden) throw new ConfidentialError("hidden_name", `${what}: use delete or transact`);
   }
 
+  /** @param {Uint8Array} prefix @param {boolean} isNew */
+  async #privatePrefix(prefix, isNew) {
+    const space = await this.#covering(prefix);
+    if (space && same(space.prefix, prefix)) return;
+    if (!isNew) await this.#refuseNearMiss(prefix);
+    if (space) await this.#privateKey(prefix, space);
+  }
+
   /** @param {Uint8Array} key */
   async #forget(key) {
     if (!looksPrivate(key)) return;
@@ -233,7 +242,8 @@ export class Guard {
         creations.delete(prefix);
       } else if (digits.startsWith(prefix)) {
         const what = `the forgettable space for ${shown(key)} does not exist yet`;
-        throw new LedgerError("no_space", `${what}, so nothing was sent`, "Check its creation.");
+        const help = "If its creation failed, write with a new client.";
+        throw new LedgerError("no_space", `${what}, so nothing was sent`, help);
       }
     }
   }
@@ -260,7 +270,8 @@ export class Guard {
       } else if (isSafe && id) {
         // Creating the space after the proposal has restarted the key's numbers.
         proposed ??= (await ledger.page({ name: "agreement", id })).agreements?.[0]?.proposer.time;
-        const [entry] = (await ledger.page({ name: "record", key, at: null })).entries;
+        const { entries } = await ledger.page({ name: "record", key, at: null });
+        const [entry] = /** @type {{time?: string, version?: number}[]} */ (entries);
         const isOlder = Boolean(entry?.time && proposed && entry.time <= proposed);
         isSafe = isOlder || (entry?.version ?? 0) > version;
       }
@@ -275,3 +286,7 @@ export class Guard {
 
 /** @param {string} route @param {Uint8Array} prefix */
 const pathOf = (route, prefix) => `v1/${route}?encoding=hex&limit=1&prefix=${hex(prefix)}`;
+
+/** @param {Uint8Array} key @param {string} near @param {Uint8Array} meant */
+const mistyped = (key, near, meant) =>
+  `the key ${shown(key)} ${near} (did you mean ${shown(meant)}?), so nothing was sent`;

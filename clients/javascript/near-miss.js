@@ -5,14 +5,14 @@
 // The sorted list of spaces is searched like a trie. Each step appends one spelling of the key's
 // next letter, and a branch ends when no prefix begins in that way.
 
-import { bytes, same, startsWith } from "./bytes.js";
+import { bytes, join, same, startsWith } from "./bytes.js";
 import { INVISIBLE } from "./invisible.js";
 
 /** @import { Found, Spaces } from "./space-search.js" */
 /** @typedef {{space: Found, typed: Uint8Array}} Match `typed` is the beginning of the key. */
 
 /** The most pages that are read for the unusual spellings of one key. */
-const PAGES_MAX = 4;
+const PAGES_MAX = 8;
 /** The most consecutive characters of a prefix that a key may lack, which bounds the search. */
 const SKIPPED_MAX = 2;
 const DECODER = new TextDecoder("utf-8", { ignoreBOM: true });
@@ -27,19 +27,36 @@ const visible = (text) => text.replace(INVISIBLE, "").replaceAll(" ", "").replac
 export const looksPrivate = (key) => /^private\//i.test(visible(textOf(key)).replaceAll("_", ""));
 
 /**
+ * Returns `key` under `_private/` if it has a misspelling of that with an underscore.
+ * @param {Uint8Array} key
+ */
+export function asPrivate(key) {
+  const [typed] = (looksPrivate(key) && /^[^p]*p[^/]*/i.exec(textOf(key))) || [""];
+  if (typed === "_private" || !typed.includes("_")) return null;
+  return join([bytes("_private"), key.subarray(bytes(typed).length)]);
+}
+
+/**
  * Yields the spaces of any kind that `key` nearly matches.
  * @param {Spaces} spaces @param {Uint8Array} key @returns {AsyncGenerator<Match>}
  */
 export async function* matches(spaces, key) {
-  const text = textOf(key);
-  const shown = visible(text);
+  const shown = visible(textOf(key));
   // The usual spellings have no bound on pages, so that no flood of spaces can hide them.
   const usual = looksPrivate(key) ? shown.replace(/^[^/]*/, "_private") : shown;
   await spaces.covering(bytes(usual));
   await spaces.covering(bytes(usual.toLowerCase()));
+  yield* search(spaces, key, spaces.isScoped ? 0 : PAGES_MAX);
+}
 
-  const letters = [...shown.replaceAll("_", "")];
-  let pagesLeft = spaces.isScoped ? 0 : PAGES_MAX;
+/**
+ * Like `matches`, among the spaces that have been read and on `pagesLeft` further pages.
+ * @param {Spaces} spaces @param {Uint8Array} key @param {number} pagesLeft
+ * @returns {AsyncGenerator<Match>}
+ */
+export async function* search(spaces, key, pagesLeft) {
+  const text = textOf(key);
+  const letters = [...visible(text).replaceAll("_", "")];
   // A branch is the beginning of a possible prefix. It stands for `matched` letters, which reach up
   // to `end` in the key, and ends with the characters `skipped`.
   const branches = [{ start: "", matched: 0, end: 0, skipped: "" }];

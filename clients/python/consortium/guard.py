@@ -18,7 +18,7 @@ from .interface import ClientInterface
 from .invisible import printable
 from .keyring import Keyring
 from .member import Member
-from .near_miss import Match, looks_private, matches
+from .near_miss import Match, as_private, looks_private, matches, search
 from .operations import CREATE_SPACE, STAND_IN
 from .records import Query
 from .reservation import keep_out_private_values
@@ -37,6 +37,10 @@ TAG = re.compile(b"[0-9a-f]{64}")
 
 def quoted(key: bytes) -> str:
     return f"'{printable(key)}'"
+
+
+def mistyped(key: bytes, near: str, meant: bytes) -> str:
+    return f"the key {quoted(key)} {near} (did you mean {quoted(meant)}?), so nothing was sent"
 
 
 def is_plain(step: Step) -> bool:
@@ -83,9 +87,8 @@ class Guard:
         elif name == "forget":
             self._forget(fields["key"])
         elif prefix := fields.get("prefix"):
-            space = self._spaces.covering(prefix) if prefix.startswith(PRIVATE) else None
-            if space and space.prefix != prefix:
-                self._private_key(prefix, space)
+            if looks_private(prefix):
+                self._private_prefix(prefix, is_new=name == "create_space")
             if fields.get("rules"):
                 _ = self.height
                 for warning in rule_warnings(self._client, fields):
@@ -116,20 +119,24 @@ class Guard:
     def near_miss(self, key: bytes) -> str | None:
         """Describes the confidential or forgettable space that `key` nearly matches, if any."""
         own = self._spaces.covering(key)
-        # Any member could create the space `/_private/` to collect mistyped secrets, so a key that
-        # looks private is not excused by having a space.
-        if own and (key.startswith(PRIVATE) or not looks_private(key)):
+        # Any member could create the space `/_private/` to collect mistyped secrets. Other keys
+        # that have a space get at most a warning, which is not worth further requests.
+        is_at_home = own and not looks_private(key)
+        if own and (key.startswith(PRIVATE) or (is_at_home and own.forgettable)):
             return None
-        for found in matches(self._spaces, key):
+        for found in search(self._spaces, key, 0) if is_at_home else matches(self._spaces, key):
             space, typed = found.space, quoted(found.typed)
-            if not (space.forgettable and not own) and self._hides_names(space) is None:
+            if not space.forgettable and self._hides_names(space) is None:
                 continue
             kind = "forgettable" if space.forgettable else "confidential"
             near = f"nearly matches the {kind} space {quoted(space.prefix)}"
-            if not (space.forgettable and self._is_in_use(key, found)):
-                meant = quoted(space.prefix + key[len(found.typed) :])
-                return f"the key {quoted(key)} {near} (did you mean {meant}?), so nothing was sent"
+            if not (space.forgettable and (own or self._is_in_use(key, found))):
+                return mistyped(key, near, space.prefix + key[len(found.typed) :])
             warn_signer(f"{typed} {near}, but values under {typed} cannot be erased")
+        # The rest of the key may be mistyped too, and a narrow token sees no confidential space.
+        meant = as_private(key)
+        if meant and (self._spaces.is_scoped or self._spaces.continues(PRIVATE)):
+            return mistyped(key, "nearly matches '_private/'", meant)
         return None
 
     def _refuse_near_miss(self, key: bytes) -> None:
@@ -188,6 +195,15 @@ class Guard:
             what = f"{quoted(key)} may contain a hidden name, so nothing was sent"
             raise ConfidentialError("hidden_name", f"{what}: use delete or transact")
 
+    def _private_prefix(self, prefix: bytes, *, is_new: bool) -> None:
+        space = self._spaces.covering(prefix)
+        if space and space.prefix == prefix:
+            return
+        if not is_new:
+            self._refuse_near_miss(prefix)
+        if space:
+            self._private_key(prefix, space)
+
     def _forget(self, key: bytes) -> None:
         if not looks_private(key):
             return
@@ -204,7 +220,8 @@ class Guard:
                 self._client._creations.pop(prefix, None)
             elif key.startswith(prefix):
                 what = f"the forgettable space for {quoted(key)} does not exist yet"
-                raise Refused(422, "no_space", f"{what}, so nothing was sent: check its creation")
+                advice = "if its creation failed, write with a new client"
+                raise Refused(422, "no_space", f"{what}, so nothing was sent: {advice}")
 
     def _agreement(self, transaction: Transaction, accepted: str | None) -> None:
         """Warns if an agreement can execute on other terms than its parties see."""

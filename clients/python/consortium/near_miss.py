@@ -12,7 +12,7 @@ from typing import NamedTuple
 from .invisible import INVISIBLE
 from .space_search import Found, Spaces
 
-PAGES_MAX = 4
+PAGES_MAX = 8
 """The most pages that are read for the unusual spellings of one key."""
 SKIPPED_MAX = 2
 """The most consecutive characters of a prefix that a key may lack, which bounds the search."""
@@ -46,6 +46,15 @@ def looks_private(key: bytes) -> bool:
     return "".join(islice(letters, len(PRIVATE_LETTERS))).lower() == PRIVATE_LETTERS
 
 
+def as_private(key: bytes) -> bytes | None:
+    """Returns `key` under `_private/` if it has a misspelling of that with an underscore."""
+    if not looks_private(key) or key.startswith(b"_private/"):
+        return None
+    text = text_of(key)
+    typed = text[: next(end for end, it in visible(text) if it == "/")].encode()
+    return b"_private/" + key[len(typed) :] if b"_" in typed else None
+
+
 def matches(spaces: Spaces, key: bytes) -> Iterator[Match]:
     """Yields the spaces of any kind that `key` nearly matches."""
     text = text_of(key)
@@ -55,9 +64,13 @@ def matches(spaces: Spaces, key: bytes) -> Iterator[Match]:
         usual = f"_{PRIVATE_LETTERS}{usual.partition('/')[2]}"
     spaces.covering(usual.encode())
     spaces.covering(usual.lower().encode())
+    return search(spaces, key, 0 if spaces.is_scoped else PAGES_MAX)
 
+
+def search(spaces: Spaces, key: bytes, pages_left: int) -> Iterator[Match]:
+    """Like `matches`, among the spaces that have been read and on `pages_left` further pages."""
+    text = text_of(key)
     letters = [it for it in visible(text) if it[1] != "_"]
-    pages_left = 0 if spaces.is_scoped else PAGES_MAX
     # A branch is the beginning of a possible prefix, the number of the key's letters that it stands
     # for, and the other characters at its end.
     branches = [(b"", 0, b"")]

@@ -9,10 +9,10 @@ use consortium_api::Problem;
 use consortium_application::kv;
 use consortium_application::records::wanted::plain_keys;
 use consortium_application::records::{Condition, Operation, digest_in};
-use consortium_confidential::{Header, Names};
+use consortium_confidential::{Header, Names, PRIVATE};
 use tokio::time::Instant;
 
-use super::near_miss::{Match, NEAR_MISS_CODE, looks_private, matches};
+use super::near_miss::{Match, NEAR_MISS_CODE, as_private, looks_private, matches, search};
 use super::source::Ledger;
 use super::spaces::{Space, Spaces};
 use super::{Check, quoted};
@@ -193,8 +193,19 @@ impl Checker<'_> {
                 let help = "confidential values cannot be erased, but you can delete the key";
                 return Err(refusal("no_space", &what, help));
             }
-        } else if space.as_ref().is_some_and(|it| it.prefix != key) {
-            self.private_key(&key, space.as_ref()).await?;
+        } else if space.as_ref().is_none_or(|it| it.prefix != key) {
+            let is_new = matches!(
+                operation,
+                Operation::CreateSpace(..)
+                    | Operation::CreateSpaceWith(_)
+                    | Operation::ClaimSpace(..)
+            );
+            if !is_new {
+                self.near_miss(&key, space.as_ref()).await?;
+            }
+            if space.is_some() {
+                self.private_key(&key, space.as_ref()).await?;
+            }
         }
         Ok(())
     }
@@ -223,15 +234,19 @@ impl Checker<'_> {
 
     /// Fails if `key`, which lies in `own`, nearly matches a confidential or forgettable space.
     async fn near_miss(&mut self, key: &[u8], own: Option<&Space>) -> Result<(), AskError> {
-        // Any member could create the space `/_private/` to collect mistyped secrets, so a key that
-        // looks private is not excused by having a space.
-        let is_at_home = own.is_some() && (is_private(key) || !looks_private(key));
-        if is_at_home || self.check.allows_near_misses {
+        if self.check.allows_near_misses || own.is_some() && is_private(key) {
             return Ok(());
         }
-        for found in matches(self.spaces, key).await? {
+        // Any member could create the space `/_private/` to collect mistyped secrets. Other keys
+        // that have a space get at most a warning, which is not worth further requests.
+        let all = match own.filter(|_| !looks_private(key)) {
+            Some(own) if own.is_forgettable => return Ok(()),
+            Some(_) => search(self.spaces, key, 0).await?,
+            None => matches(self.spaces, key).await?,
+        };
+        for found in all {
             let space = &found.space;
-            let kind = if space.is_forgettable && own.is_none() {
+            let kind = if space.is_forgettable {
                 "forgettable"
             } else if self.spaces.source.names(space).await?.is_some() {
                 "confidential"
@@ -240,16 +255,19 @@ impl Checker<'_> {
             };
             let near = format!("nearly matches the {kind} space {}", quoted(&space.prefix));
             let typed = &key[..found.typed_bytes];
-            if space.is_forgettable && self.is_in_use(key, &found).await? {
+            if space.is_forgettable && (own.is_some() || self.is_in_use(key, &found).await?) {
                 let typed = quoted(typed);
                 let warning = format!("{typed} {near}, but values under {typed} cannot be erased");
                 self.shared.warn(&warning);
                 continue;
             }
-            let meant = quoted(&found.corrected(key));
-            let what = format!("the key {} {near} (did you mean {meant}?)", quoted(key));
-            let help = "correct the key, or use Client::allowing_near_misses if you mean it";
-            return Err(refusal(NEAR_MISS_CODE, &what, help));
+            return Err(mistyped(key, &near, &found.corrected(key)));
+        }
+        // The rest of the key may be mistyped too, and a narrow token sees no confidential space.
+        if (self.spaces.is_scoped() || self.spaces.continues(PRIVATE.as_bytes()))
+            && let Some(meant) = as_private(key)
+        {
+            return Err(mistyped(key, "nearly matches '_private/'", &meant));
         }
         Ok(())
     }
@@ -267,12 +285,22 @@ impl Checker<'_> {
     }
 }
 
+fn mistyped(key: &[u8], near: &str, meant: &[u8]) -> AskError {
+    let what = format!(
+        "the key {} {near} (did you mean {}?)",
+        quoted(key),
+        quoted(meant)
+    );
+    let help = "correct the key, or use Client::allowing_near_misses if you mean it";
+    refusal(NEAR_MISS_CODE, &what, help)
+}
+
 fn not_created(key: &[u8]) -> AskError {
     let what = format!(
         "the forgettable space for {} does not exist yet",
         quoted(key)
     );
-    let help = "check that its creation succeeded, and wait until the space is listed";
+    let help = "wait until the space is listed. If its creation failed, write with a new client";
     refusal("no_space", &what, help)
 }
 

@@ -13,7 +13,7 @@ use crate::invisible::is_invisible;
 /// The code of the error for a key that nearly matches a confidential or forgettable space.
 pub const NEAR_MISS_CODE: &str = "near_miss";
 /// The most pages that are read for the unusual spellings of one key.
-const PAGES_MAX: usize = 4;
+const PAGES_MAX: usize = 8;
 /// The most consecutive characters of a prefix that a key may lack. Without a bound, a prefix of a
 /// thousand underscores would be searched for every key.
 const SKIPPED_MAX: usize = 2;
@@ -60,6 +60,13 @@ pub(super) fn looks_private(key: &[u8]) -> bool {
     start.eq(PRIVATE_LETTERS.chars())
 }
 
+/// Returns `key` with the prefix `_private/` if it has a misspelling of that with an underscore.
+pub(super) fn as_private(key: &[u8]) -> Option<Vec<u8>> {
+    let (slash, _) = letters(key).nth(PRIVATE_LETTERS.len() - 1)?;
+    let meant = [&b"_private"[..], &key[slash..]].concat();
+    (looks_private(key) && key[..slash].contains(&b'_') && meant != key).then_some(meant)
+}
+
 /// Returns the spaces of any kind that `key` nearly matches.
 pub(super) async fn matches<S: Source>(
     spaces: &mut Spaces<S>,
@@ -72,9 +79,17 @@ pub(super) async fn matches<S: Source>(
     }
     spaces.covering(usual.as_bytes()).await?;
     spaces.covering(usual.to_lowercase().as_bytes()).await?;
+    let pages = if spaces.is_scoped() { 0 } else { PAGES_MAX };
+    search(spaces, key, pages).await
+}
 
+/// Like [`matches()`], among the spaces that have been read and on `pages_left` further pages.
+pub(super) async fn search<S: Source>(
+    spaces: &mut Spaces<S>,
+    key: &[u8],
+    mut pages_left: usize,
+) -> Result<Vec<Match>, AskError> {
     let letters = Vec::from_iter(letters(key));
-    let mut pages_left = if spaces.is_scoped() { 0 } else { PAGES_MAX };
     let (mut branches, mut found) = (vec![Branch::default()], Vec::new());
     // The number of letters on which the result depends, and whether no page was left out.
     let (mut depth, mut is_complete) = (1, true);

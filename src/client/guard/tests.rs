@@ -107,7 +107,7 @@ async fn near_misses_are_found_among_many_spaces_without_sending_the_name() {
             let found = Vec::from_iter(found.iter().map(|it| it.corrected(key.as_bytes())));
             assert_eq!(found, Vec::from_iter(meant), "{key:?} among {count}");
             let requests = spaces.source.requests;
-            assert!(requests.len() <= 8, "{requests:?}");
+            assert!(requests.len() <= 12, "{requests:?}");
             assert!(!requests.concat().contains(&b'~'), "{requests:?}");
         }
     }

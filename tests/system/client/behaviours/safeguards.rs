@@ -5,7 +5,7 @@ use std::io::{BufRead, BufReader, Write};
 use std::process::Stdio;
 use std::sync::{Arc, Mutex};
 
-use consortium::application::kv;
+use consortium::application::{kv, records};
 use serde_json::{Value, json};
 
 use crate::client::calls::{
@@ -149,6 +149,7 @@ fn a_near_miss_is_refused_with_the_key_that_was_meant(scene: &mut Scene<'_>) {
             ("/people/", "people/"),
             ("\u{feff} peo\u{200d}ple /", "people/"),
             ("/_private/alice/Bids/", BIDS),
+            ("/_private/alice/other/", "_private/alice/other/"),
             ("Private/alice/bids/", BIDS),
             ("_private/Alice/Bids/", BIDS),
         ] {
@@ -156,12 +157,14 @@ fn a_near_miss_is_refused_with_the_key_that_was_meant(scene: &mut Scene<'_>) {
             refused(scene, &call, &format!("did you mean '{meant}{SECRET}'?"));
         }
         let key = format!("_Private/alice/Bids/{SECRET}");
+        let removal = records::Operation::RemoveSpace(key.clone().into()).to_bytes();
         for call in [
             with(put(&key, "1"), &json!({ "id": scene.key("near") })),
             write("cas", &key, "1"),
             write("dry_run", &key, "1"),
             read("delete", &key),
             read("forget", &key),
+            json!({ "call": "submit", "operation": hex::encode(removal.expect("in bounds")) }),
             with(write("transact", "a", "1"), &json!({ "if": [[key, 1]] })),
             propose("mallory", &json!([[key, "1"]])),
         ] {
@@ -183,7 +186,7 @@ fn an_option_allows_a_near_miss(scene: &mut Scene<'_>) {
 
 fn a_look_alike_space_does_not_block_a_prefix_that_is_in_use(scene: &mut Scene<'_>) {
     scene.sign_as_client_of("alice", "owner");
-    warns(scene, &write("put", "stock/1", "1"), None);
+    warns(scene, &write("put", "stock/1", "1"), Some("'Stock/'"));
     warns(scene, &write("put", "orders/1", "1"), Some("'Orders/'"));
     warns(scene, &write("put", "alice/1", "1"), Some("'Alice/'"));
     // The next client must find the member's prefix empty too.
