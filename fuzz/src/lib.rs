@@ -123,6 +123,15 @@ mod tests {
     }
 
     #[test]
+    fn nested_tables_in_a_rule_file_need_memory_in_proportion_to_their_number() {
+        for lines in [1, 10, 100] {
+            let header = |line| format!("[[a{line}{}]]\n", ".".repeat(75));
+            let file: String = (0..lines).map(header).collect();
+            assert!(!is_accepted(&RULES, file.as_bytes()));
+        }
+    }
+
+    #[test]
     #[should_panic(expected = "at its peak")]
     fn a_parser_that_trusts_a_length_field_exceeds_its_budget() {
         let trusting = Target {

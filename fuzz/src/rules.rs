@@ -14,7 +14,20 @@ pub const RULES: Target = Target {
     body,
 };
 
+/// The `toml` crate allocates a B-tree node of about 1.1 KiB for each table, which is the budget of
+/// five input bytes. Only the command line reads TOML, and it limits the number of tables.
+const BYTES_PER_TABLE: u64 = 5;
+
 fn body(input: &[u8]) -> Run {
+    let mut run = compile_and_check(input);
+    // In a dotted key, each dot opens a table.
+    let source = input.iter().take_while(|byte| **byte != 0xff);
+    let tables = source.filter(|byte| matches!(byte, b'.' | b'{')).count();
+    run.allowance.generated_bytes += BYTES_PER_TABLE * tables as u64;
+    run
+}
+
+fn compile_and_check(input: &[u8]) -> Run {
     let mut parts = input.splitn(3, |byte| *byte == 0xff);
     let source = parts.next().unwrap_or_default();
     let text = String::from_utf8_lossy(source);

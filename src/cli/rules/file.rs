@@ -10,9 +10,13 @@ use crate::blocks::{lookalike, saved_text};
 /// The most characters that an error shows on each side of its position.
 const CONTEXT_CHARACTERS: usize = 45;
 
+/// The most dots and opening braces in a TOML file. Each can open a table, for which the parser
+/// needs about 1 KiB, so a partner's file of a few megabytes could otherwise exhaust the memory.
+const TABLES_MAX: usize = 250_000;
+
 /// Compiles a rule file, which may have no rules.
 pub(in crate::cli) fn rules(path: &Path) -> Result<RuleSet, Failure> {
-    let text = text(path)?;
+    let text = toml_text(path)?;
     RuleSet::from_file(&text).map_err(|error| invalid(path, &text, &error))
 }
 
@@ -30,7 +34,7 @@ pub(in crate::cli) fn some_rules(path: &Path) -> Result<RuleSet, Failure> {
 
 /// Reads a file of cases.
 pub(super) fn cases(path: &Path) -> Result<Vec<Case>, Failure> {
-    let text = text(path)?;
+    let text = toml_text(path)?;
     read_cases(&text).map_err(|error| invalid(path, &text, &error))
 }
 
@@ -43,6 +47,18 @@ pub(super) fn value(argument: &str) -> Result<String, Failure> {
     } else {
         Ok(argument.to_owned())
     }
+}
+
+fn toml_text(path: &Path) -> Result<String, Failure> {
+    let text = text(path)?;
+    if text.matches(['.', '{']).count() > TABLES_MAX {
+        let name = path.display();
+        return Err(Failure::usage(
+            format!("{name} is too large: it has more than {TABLES_MAX} dots and opening braces"),
+            "check that it is the right file. If it holds test cases, divide them between files",
+        ));
+    }
+    Ok(text)
 }
 
 fn text(path: &Path) -> Result<String, Failure> {
@@ -85,6 +101,14 @@ mod tests {
         for bytes in [wide, windows.into_bytes(), FILE.replace('\n', "\r").into()] {
             assert_eq!(read(&bytes).expect("valid rules"), expected);
         }
+    }
+
+    #[test]
+    fn a_file_that_could_open_too_many_tables_is_not_parsed() {
+        let with_dots = |dots| format!("a = 'true' # {}", ".".repeat(dots));
+        read(with_dots(TABLES_MAX).as_bytes()).expect("it is within the limit");
+        let failure = read(with_dots(TABLES_MAX + 1).as_bytes()).expect_err("too many dots");
+        assert!(failure.what.contains("is too large"), "{}", failure.what);
     }
 
     #[test]
