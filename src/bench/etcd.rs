@@ -283,8 +283,6 @@ fn dying_with_parent(program: &Path) -> Command {
 
 #[cfg(test)]
 mod tests {
-    use std::io::{self, Write};
-
     use super::super::load::drive;
     use super::*;
 
@@ -292,8 +290,7 @@ mod tests {
     async fn a_cluster_takes_records_and_is_gone_afterwards() {
         let program = Path::new("etcd");
         if version(program).is_err() {
-            // The test harness would capture `eprintln!`.
-            return writeln!(io::stderr(), "skipped: etcd is not installed").expect("written");
+            return consortium_testing::skip("etcd is not installed");
         }
         let load = Load::for_tests();
         let started = Etcd::start(program, load);

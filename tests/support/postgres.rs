@@ -4,13 +4,12 @@
 //! the tests run as root, it runs as the user `postgres`. By default, its programs are those of
 //! Debian's newest version. Set `TEST_POSTGRES` to use another directory of programs.
 
-use std::fs::{self, DirBuilder, File};
+use std::fs::{self, File};
 use std::io::Write;
-use std::os::unix::fs::{DirBuilderExt, MetadataExt, chown};
+use std::os::unix::fs::{MetadataExt, chown};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::sync::OnceLock;
 
 pub(crate) use consortium_testing::LIMIT;
 use consortium_testing::{skip, try_until};
@@ -80,32 +79,31 @@ impl Server {
         Some(server)
     }
 
-    /// Creates the data directory. `initdb` takes longer than many tests, so only the first server
-    /// of a process runs it, and the others get the same files.
+    /// Creates the data directory. `initdb` takes longer than many tests, so its result is kept
+    /// next to the test program, and later servers of the same version get a copy.
     fn create_cluster(&self) {
-        static FILES: OnceLock<Vec<(PathBuf, Option<Vec<u8>>)>> = OnceLock::new();
-        let files = FILES.get_or_init(|| {
-            let args = ["-D", "data", "-U", "postgres", "-E", "UTF8", "--no-locale"];
-            let mut initdb = self.as_server("initdb");
-            run(initdb.args(args).arg("-N")).expect("initdb");
-            let (mut files, mut unread) = (Vec::new(), vec![PathBuf::from("data")]);
-            while let Some(name) = unread.pop() {
-                let path = self.socket().join(&name);
-                let entries = fs::read_dir(&path).into_iter().flatten().flatten();
-                unread.extend(entries.map(|entry| name.join(entry.file_name())));
-                files.push((name, fs::read(path).ok()));
-            }
-            files
-        });
-        for (name, contents) in files {
-            let path = self.socket().join(name);
-            let created = match contents {
-                Some(contents) => fs::write(&path, contents),
-                None => DirBuilder::new().recursive(true).mode(0o700).create(&path),
-            };
-            created.expect("the data directory can be written");
-            self.give(&path);
+        let installed = fs::metadata(self.programs.join("initdb")).expect("initdb exists");
+        let program = std::env::current_exe().expect("this program has a path");
+        let cache = program.parent().expect("a directory");
+        let template = cache.join(format!(
+            "initdb-{}-{}.tar",
+            installed.ino(),
+            installed.mtime()
+        ));
+        let tar = |mode: &str, archive: &Path| {
+            let mut tar = Command::new("tar");
+            tar.current_dir(self.socket()).arg(mode).arg(archive);
+            run(tar.arg("data")).expect("tar succeeds");
+        };
+        if template.exists() {
+            return tar("-xpf", &template);
         }
+        let args = ["-D", "data", "-U", "postgres", "-E", "UTF8", "--no-locale"];
+        run(self.as_server("initdb").args(args).arg("-N")).expect("initdb succeeds");
+        // Other tests run at the same time, and must not see a partial file.
+        let partial = tempfile::NamedTempFile::new_in(cache).expect("a temporary file");
+        tar("-cf", partial.path());
+        partial.persist(template).expect("the file can be renamed");
     }
 
     /// Returns the directory of the server's socket.
