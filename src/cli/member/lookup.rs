@@ -152,7 +152,7 @@ fn choose_ballot<'a>(text: &str, list: &'a Membership) -> Result<&'a BallotEntry
         [one] => Ok(one),
         [] => Err(Failure::refused(
             format!("no open ballot has the id {text} or is about a member with that name or id"),
-            next!["list the open ballots with ", on_ledger("member list")],
+            next!["list the open ballots with ", on_ledger("ballot list")],
         )),
         ref several => Err(Failure::usage(
             format!("{} open ballots fit '{text}'", several.len()),
