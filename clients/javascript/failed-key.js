@@ -49,10 +49,29 @@ export async function throwWithKey(members, given, error) {
 }
 
 /**
+ * Returns the result of a dry run on which f + 1 members agree.
+ * @param {import("./connection.js").Connection} ledger
+ * @param {string} signer @param {Uint8Array} operation
+ */
+export async function tryOnEnough(ledger, signer, operation) {
+  // The failed key is not part of the verdict, because members of earlier releases omit it.
+  /** @type {{code: number, reason: Uint8Array, index: unknown}[]} */
+  const responses = [];
+  const { answer, height } = await ledger.agreed(async (ask) => {
+    const tried = await tryOn(ask, signer, operation);
+    responses.push(tried);
+    return { answer: { code: tried.code, reason: tried.reason }, height: tried.height };
+  });
+  const alike = responses.filter((it) => it.code === answer.code && same(it.reason, answer.reason));
+  const { index } = alike[0];
+  return { ...answer, height, index: alike.every((it) => it.index === index) ? index : undefined };
+}
+
+/**
  * Sends a dry run to one member.
  * @param {import("./members.js").Ask} ask @param {string} signer @param {Uint8Array} operation
  */
-export async function tryOn(ask, signer, operation) {
+async function tryOn(ask, signer, operation) {
   const body = JSON.stringify({ signer, operation: hex(operation) });
   const init = { method: "POST", headers: { "content-type": "application/json" }, body };
   const { height, result, failed } = (await ask("v1/dry-run", init)).json;

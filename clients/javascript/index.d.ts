@@ -424,7 +424,7 @@ export interface Provenance extends FoundRules {
   signers: string[];
 }
 
-/** One member's opinion, which has no proof. */
+/** The verdict of f + 1 members, or of all if fewer are listed. It has no proof. */
 export interface DryRun {
   wouldPass: boolean;
   code: number;

@@ -12,7 +12,7 @@ import { need, ProofError } from "./errors.js";
 import { isGuaranteed } from "./finality.js";
 import { headerDigest, readGenesis, statement } from "./genesis.js";
 import { hash } from "./hashes.js";
-import { codeName, hasKeys } from "./operations.js";
+import { codeName } from "./operations.js";
 import { writeQuery } from "./queries.js";
 import { checkAnswer } from "./records.js";
 import { logRoot, mapValue } from "./trees.js";
@@ -343,7 +343,7 @@ function transactionIn({ receipt: written, path, group, outcome }, header, appli
 
 /** @param {any} proof @param {import("./genesis.js").Header} header @param {string} application */
 function stateIn(proof, { state, height, timestamp_us }, application) {
-  need(state !== null && hasKeys(application), "only states of kv and records can be verified");
+  need(state !== null, "the header has no state root");
   const [key, way] = [unhex(proof.key), unhex(proof.map)];
   if (key.length > 0 || application === "kv") {
     return { kind: /** @type {const} */ ("value"), key, value: mapValue(state, key, way) };

@@ -4,7 +4,7 @@
 import { checkCall } from "./arguments.js";
 import { bytes, hex, startsWith, text } from "./bytes.js";
 import { isPrivate } from "./disclosure.js";
-import { choose, suspects, tryOn } from "./failed-key.js";
+import { choose, suspects, tryOnEnough } from "./failed-key.js";
 import * as format3 from "./format3.js";
 import { codeName, digestIn, standIn, transact } from "./operations.js";
 import { momentOf } from "./queries.js";
@@ -76,7 +76,7 @@ export class BusinessRules {
   }
 
   /**
-   * Asks one member whether a transaction would succeed now. The answer has no proof.
+   * Asks whether a transaction would succeed now. There is no proof, so f + 1 members must agree.
    * @param {Transaction} transaction @param {{signer?: string}} [options]
    * @param {unknown[]} surplus
    */
@@ -84,8 +84,7 @@ export class BusinessRules {
     checkCall("rules.dryRun(transaction", ["signer"], options, surplus);
     const signer = options.signer ?? this.#ledger.ownKey().public;
     const operation = await this.#sealer.blank(await this.#withStandIns(transact(transaction)));
-    const tried = await this.#ledger.members.any((ask) => tryOn(ask, signer, operation));
-    const { height, code, reason, index } = tried;
+    const { height, code, reason, index } = await tryOnEnough(this.#ledger, signer, operation);
     const [name, message] = [codeName("records", code), text(reason) ?? hex(reason)];
     const rule = format3.ruleIn(name, message) ?? null;
     const plain = format3.readTransaction(transact(transaction));

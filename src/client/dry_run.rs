@@ -2,9 +2,11 @@
 
 use std::time::Duration;
 
-use consortium_api::{DryRun, DryRunRequest};
+use consortium_api::{DryRun, DryRunRequest, Problem};
 use hyper::Method;
 
+use super::agreement::since;
+use super::denial::is_denial;
 use super::member_api::parse;
 use super::{Api, AskError, Client, ClientError};
 
@@ -27,9 +29,10 @@ impl Client {
     /// Returns the result that an encoded `put`, `del`, `cas` or `transact` of `records` would have
     /// if this client submitted it now. Nothing is signed or stored.
     ///
-    /// The result is one member's advice, without a proof, and another write can change it at any
-    /// time. Forgettable values are replaced with salted digests, as they would be in a write. An
-    /// operation on a confidential space must first be sealed with a `Keyring`.
+    /// The result has no proof, so f + 1 members must give it, or all if the client knows fewer.
+    /// Another write can change it at any time. Forgettable values are replaced with salted
+    /// digests, as they would be in a write. An operation on a confidential space must first be
+    /// sealed with a `Keyring`.
     ///
     /// # Errors
     ///
@@ -45,15 +48,34 @@ impl Client {
     /// Tries an operation that contains no secret.
     pub(super) async fn dry_run_unchecked(&self, operation: &[u8]) -> Result<DryRun, ClientError> {
         let request = &DryRunRequest::new(self.public(), operation);
-        // Ask most members, because a single one may not have executed this client's last write.
-        let members = self.members()?;
-        let ask = |api: Api, limit| async move { api.dry_run(request, limit).await };
-        let answers = members.ask_most(ask).await;
-        if let Some(newest) = members.newest(answers.iter().flatten(), |it| it.height) {
-            return Ok(newest.clone());
-        }
-        let errors = answers.into_iter().filter_map(Result::err);
-        let error = errors.min_by_key(|error| !error.is_rejection());
-        Err(self.failed(error.unwrap_or(AskError::Silent)))
+        let (members, shared) = (self.members()?, &self.shared);
+        let (known, limit) = (shared.known_height(), shared.options.limit);
+        let ask = |api: Api| async move {
+            match since(known, || api.dry_run(request, limit), |it| it.height).await {
+                Err(AskError::Problem(it)) if !it.passes() && !is_denial(&it) => Ok(Err(it)),
+                answer => answer.map(Ok),
+            }
+        };
+        let agreed = members.agreed(shared.rules.faults(), ask, is_same_verdict);
+        let verdicts = agreed.await.map_err(|error| self.failed(error))?;
+        let answers: Result<Vec<_>, _> = verdicts.into_iter().collect();
+        let answers = answers.map_err(|problem| self.failed(AskError::Problem(problem)))?;
+        let common = answers.into_iter().reduce(|mut common, other| {
+            common.height = common.height.min(other.height);
+            if common.failed != other.failed {
+                common.failed = None;
+            }
+            common
+        });
+        common.ok_or_else(|| self.failed(AskError::Silent))
+    }
+}
+
+/// The failed key is not part of the verdict, because members of earlier releases omit it.
+fn is_same_verdict(a: &Result<DryRun, Problem>, b: &Result<DryRun, Problem>) -> bool {
+    match (a, b) {
+        (Ok(a), Ok(b)) => a.result == b.result,
+        (Err(a), Err(b)) => a.code == b.code,
+        (Ok(_), Err(_)) | (Err(_), Ok(_)) => false,
     }
 }

@@ -11,7 +11,7 @@
 //! A transaction with an id must also have reached f + 1 members, unless a proof shows that the
 //! ledger remembers it until it expires. The module `ids` explains why.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use consortium_api::{Problem, ProvedAnswers, Settled, Submitted, Wait};
 use consortium_blocks::proof::TransactionProof;
@@ -57,8 +57,8 @@ struct Pending {
     reports: Vec<Report>,
     /// Each member's last rejection of the transaction.
     refused: BTreeMap<usize, Problem>,
-    /// The members that accepted this attempt of a transaction with an id.
-    receivers: BTreeSet<usize>,
+    /// The members that accepted this attempt of a transaction with an id, and their results.
+    receivers: BTreeMap<usize, Submitted>,
     outcome: Option<TransactionResult>,
 }
 
@@ -92,7 +92,7 @@ impl<'a> ResultQuorum<'a> {
             sequence,
             reports: Vec::new(),
             refused: BTreeMap::new(),
-            receivers: BTreeSet::new(),
+            receivers: BTreeMap::new(),
             outcome: None,
         });
         Self {
@@ -112,8 +112,19 @@ impl<'a> ResultQuorum<'a> {
         let are_few = self.members_count < self.excluded_count + self.faults_and_one();
         match self.submission.wait {
             Wait::Executed if are_few => Wait::Durable,
+            Wait::Ordered if self.needs_proof_of_order() => Wait::Durable,
             Wait::Ordered | Wait::Executed | Wait::Durable => self.submission.wait,
         }
+    }
+
+    /// Returns whether the caller waits for a transaction with an id to be ordered, but f failures
+    /// would leave too few members to confirm that. One member's proof can replace their reports.
+    fn needs_proof_of_order(&self) -> bool {
+        let needed = self.members_needed();
+        self.submission.wait == Wait::Ordered
+            && self.submission.id_expiry.is_some()
+            && needed > 1
+            && self.members_count < self.excluded_count + self.rules.faults() + needed
     }
 
     /// Returns the number of members to ask at the start.
@@ -177,10 +188,14 @@ impl<'a> ResultQuorum<'a> {
     /// Returns the outcome of each transaction, in the order in which they were signed. Undecided
     /// transactions get the error `fallback_error`.
     pub(crate) fn into_results(self, fallback_error: &ClientError) -> Vec<TransactionResult> {
-        let outcomes = self.pending.into_iter().map(|pending| pending.outcome);
-        outcomes
-            .map(|outcome| outcome.unwrap_or_else(|| Err(fallback_error.clone())))
-            .collect()
+        // The form of a result must not depend on the number of listed members.
+        let is_stripped = self.needs_proof_of_order();
+        let result = |pending: Pending| match pending.outcome {
+            Some(Ok(submitted)) if is_stripped => Ok(Box::new(ordered(&submitted))),
+            Some(outcome) => outcome,
+            None => Err(fallback_error.clone()),
+        };
+        self.pending.into_iter().map(result).collect()
     }
 
     /// Verifies and counts the response of the member with the index `member`.
@@ -397,13 +412,16 @@ impl<'a> ResultQuorum<'a> {
     ) -> Assessment {
         let need = self.members_needed();
         let pending = &mut self.pending[index];
-        if remembered_until < self.submission.id_expiry {
-            pending.receivers.insert(member);
-            if pending.receivers.len() < need {
-                return Assessment::Counted;
-            }
+        if remembered_until >= self.submission.id_expiry {
+            pending.outcome = Some(Ok(Box::new(result)));
+            return Assessment::Counted;
         }
-        pending.outcome = Some(Ok(Box::new(result)));
+        pending.receivers.insert(member, result);
+        if pending.receivers.len() >= need {
+            // A faulty member can prove an earlier use of the id, which the ledger has forgotten.
+            let newest = pending.receivers.values().max_by_key(|it| it.height);
+            pending.outcome = newest.map(|it| Ok(Box::new(it.clone())));
+        }
         Assessment::Counted
     }
 

@@ -13,7 +13,7 @@ use consortium_application::{Registry, Service};
 use consortium_blocks::OUTCOME_BYTES_MAX;
 use consortium_blocks::proof::{Proof, ProofError, Proved, StateProof, TransactionProof};
 use consortium_blocks::receipts::{Receipt, outcome_digest, verify_inclusion};
-use consortium_blocks::{Genesis, ViewChain, codec};
+use consortium_blocks::{Genesis, Header, Step, ViewChain, codec};
 use consortium_committee::{Certificate, Height, Kind, MemberId, Sizes, ViewId};
 use consortium_crypto::{Digest, Domain, Verifier};
 
@@ -386,6 +386,7 @@ fn shown(proof: &Proof, genesis: &Genesis, checked: &VerifiedCache) -> Result<Sh
         Proof::Transaction(proof) => {
             let verifier = Verifier::ed25519();
             let proved = proof.verify(genesis, &verifier).map_err(unproved)?;
+            check_view_start(&proof.header, &proof.views, genesis)?;
             Ok(Shown::Transaction(proved.into_inner()))
         }
         Proof::State(proof) => {
@@ -422,9 +423,21 @@ fn certified_root(
     checked: &VerifiedCache,
 ) -> Result<Digest, ClientError> {
     let name = codec::encode(&(&proof.header, &proof.certificate, &proof.views));
-    let verify = || proof.verify(genesis, &Verifier::ed25519()).map(drop);
-    let verified = checked.once(Digest::of(Domain::Audit, &name), verify);
-    verified.map_err(unproved)?;
+    checked.once(Digest::of(Domain::Audit, &name), || {
+        let verifier = Verifier::ed25519();
+        proof.verify(genesis, &verifier).map_err(unproved)?;
+        check_view_start(&proof.header, &proof.views, genesis)
+    })?;
     let root = proof.header.state;
     root.ok_or_else(|| unproved(ProofError::NoState))
+}
+
+/// Checks that `header` is above the block that opened its view, because a committee has no
+/// authority over earlier blocks.
+fn check_view_start(header: &Header, steps: &[Step], genesis: &Genesis) -> Result<(), ClientError> {
+    let opening = steps.last().map(|step| step.header.height);
+    if header.height <= opening.unwrap_or_else(|| genesis.header().height) {
+        return Err(unproved("the block is from before the start of its view"));
+    }
+    Ok(())
 }

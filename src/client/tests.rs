@@ -70,6 +70,8 @@ struct World {
     listed: usize,
     /// The height that each member reports, and its delay in milliseconds.
     heights: [(u64, u64); 4],
+    /// The position of the only block in its view.
+    block: u64,
     /// What another group had executed before.
     earlier: Option<SignedGroup>,
     /// What each transaction gives, and what of it is shown.
@@ -112,6 +114,7 @@ impl World {
             suspects: Mutex::default(),
             listed: 4,
             heights: [(7, 0), (7, 0), (7, 0), (1 << 40, 0)],
+            block: 8,
             earlier: None,
             result: (b"", usize::MAX),
             genesis,
@@ -215,7 +218,7 @@ impl World {
     }
 
     fn height(&self) -> Height {
-        self.views.view.opening().height.plus(8)
+        self.views.view.opening().height.plus(self.block)
     }
 
     /// The log behind the block that has `receipts`, and the headers that lead there.

@@ -6,6 +6,7 @@ from dataclasses import dataclass, replace
 from typing import Any
 
 from . import format3
+from .agreement import agreed
 from .answers import FoundRules, Provenance
 from .disclosure import PRIVATE
 from .encoding import Text, decode, part, raw, u
@@ -24,7 +25,7 @@ from .sealing import Blanker
 
 @dataclass(frozen=True)
 class DryRun:
-    """One member's opinion of a transaction, which has no proof."""
+    """The verdict of f + 1 members, or of all if fewer are listed. It has no proof."""
 
     code: int
     value: bytes
@@ -87,7 +88,7 @@ def dry_run(
     if_version: Mapping[Any, int] | None = None,
     signer: str | None = None,
 ) -> DryRun:
-    """Asks one member whether a transaction would succeed now. `signer` is a name or a key."""
+    """Asks the members whether a transaction would succeed now. `signer` is a name or a key."""
     given = Transaction.of(changes, if_value, if_version)
     public = tuple(it for it in given.steps if not it.key.startswith(PRIVATE))
     prefixes = tuple(it.prefix for it in Guard(self).inspect(public))
@@ -101,13 +102,19 @@ def dry_run(
     operation = Blanker(self).seal(hidden.to_bytes()).hex()
     body = json.dumps({"signer": signer or self._own_key().public, "operation": operation}).encode()
 
-    def ask(member: Member, seconds: float) -> DryRun:
+    # The failed key is not part of the verdict, because members of earlier releases omit it.
+    keys: dict[tuple[int, bytes], set[bytes | None]] = {}
+
+    def ask(member: Member, seconds: float) -> tuple[tuple[int, bytes], int]:
         told = member.ask("/v1/dry-run", seconds, "POST", body, "application/json")
         code, height = told["result"]["code"], told["height"]
         is_typed = type(code) is int and type(height) is int
         need(is_typed and code >= 0, "the result of the dry run is malformed")
         reason = decode(told["result"]["value"], told["result"]["encoding"])
         found, named = suspects(given, code_name(code), reason), told.get("failed", {}).get("index")
-        return DryRun(code, reason, height, choose(given, found, [named]))
+        keys.setdefault((code, reason), set()).add(choose(given, found, [named]))
+        return (code, reason), height
 
-    return self._members.ask(ask, is_read=True)[0]
+    needed = self._members.convincing(self.genesis.seats)
+    verdict, height = agreed(self._members, needed, self._seen, ask)
+    return DryRun(*verdict, height, keys[verdict].pop() if len(keys[verdict]) == 1 else None)

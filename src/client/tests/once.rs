@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::*;
+use crate::missing_proofs::AnswersWithProofs;
 
 const CORRECT: [Acts; 4] = [Acts::After(5); 4];
 
@@ -126,4 +127,44 @@ async fn a_retry_times_out_if_the_ledger_has_no_room_to_remember_it_for_longer()
         matches!(result, Err(ClientError::TimedOut { .. })),
         "{result:?}"
     );
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_proof_of_a_forgotten_use_of_an_id_does_not_replace_the_newest_result() {
+    let (mut old, new) = (after_attempt(CORRECT, 3), after_attempt(CORRECT, 5_999));
+    Arc::get_mut(&mut old).expect("it is not shared").block = 2;
+    let client = new.client(Options::default());
+    let (shared, sequence) = (&client.shared, sequence_of(&client.public(), "id"));
+    let retry = after_attempt(CORRECT, 6_000).earlier.clone();
+    let mut submission = shared.submission(retry.expect("signed"), Wait::Durable, Instant::now());
+    submission.id_expiry = Some(Height(6_000));
+    for worlds in [[&old, &new], [&new, &old]] {
+        let mut quorum = ResultQuorum::new(&shared.rules, &submission, [sequence].into_iter(), 4);
+        for (member, world) in worlds.into_iter().enumerate() {
+            let (_, proof) = world.transaction_of(member, sequence).expect("it executed");
+            let answers = world.answers(member, &submission.bytes, Wait::Durable);
+            let singles = [(0, proof)].into();
+            quorum.on_response(member, AnswersWithProofs { answers, singles });
+        }
+        let result = quorum.into_results(&ClientError::Closed).remove(0);
+        assert_eq!(result.expect("two members have it").height, new.height());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn one_of_two_members_can_confirm_the_order_of_a_first_attempt_but_not_of_a_later_one() {
+    for (silent, is_retry) in [(0, false), (1, false), (0, true), (1, true)] {
+        let mut acts = CORRECT;
+        acts[silent] = Acts::Silent;
+        let earlier = after_attempt(acts, 5_999).earlier.clone();
+        let world = World::rotated(acts, 0, |world| {
+            world.listed = 2;
+            world.earlier = earlier.filter(|_| is_retry);
+        });
+        match submit_with_id(&world.client(Options::default()), Wait::Ordered).await {
+            Ok(submitted) if !is_retry => assert_eq!(submitted.persistence, Wait::Ordered),
+            Err(ClientError::TimedOut { .. }) if is_retry => {}
+            other => panic!("{silent}, {is_retry}: {other:?}"),
+        }
+    }
 }

@@ -2,6 +2,7 @@
 
 use std::fs::{self, DirBuilder};
 use std::os::unix::fs::DirBuilderExt;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use consortium::blocks::{Parameters, SignedGroup, Transaction, codec};
@@ -25,6 +26,8 @@ fn all_clients_behave_alike() {
         a_retry_from_another_machine_has_the_same_bytes,
         a_confidential_retry_from_another_machine_gets_the_first_result,
         one_false_height_does_not_move_the_expiry,
+        one_member_cannot_decide_a_dry_run,
+        one_member_cannot_fail_a_write_by_rejecting_it,
         a_new_id_replaces_only_the_oldest_expired_id_of_its_bucket,
     ]);
 }
@@ -176,6 +179,62 @@ fn one_false_height_does_not_move_the_expiry(scene: &mut Scene<'_>) {
         let used = transactions.expect("a transaction")[0].expiry.0 - 5_000;
         let is_true = (1..=height(scene)).contains(&used);
         assert!(is_true, "height {used} after {lie} from one of {listed}");
+    }
+}
+
+fn one_member_cannot_decide_a_dry_run(scene: &mut Scene<'_>) {
+    let key = scene.key("tried");
+    let passing = write("dry_run", &key, "1");
+    let failing = json!({ "call": "dry_run", "if": [[key, "0"]], "do": [[key, "1"]] });
+    for (call, would_pass) in [(passing, true), (failing, false)] {
+        scene.connect_to_all();
+        let expected = scene.ok(&call);
+        assert_eq!(expected["code"] == 0, would_pass);
+        let liar = Liar::new(&scene.members[0], str::to_owned, move |path, line| {
+            if path != "/v1/dry-run" {
+                return line.to_owned();
+            }
+            let mut response: Value = serde_json::from_str(line).expect("JSON");
+            response["result"]["code"] = u8::from(would_pass).into();
+            response["height"] = (1_u64 << 40).into();
+            response.to_string()
+        });
+        for listed in [3, 4] {
+            let members = [&[liar.url()], &scene.members[1..listed]].concat();
+            scene.connect_within(&members, 60);
+            assert_eq!(scene.ok(&call), expected, "{listed} members");
+        }
+        // A client that lists a single member has nobody else to ask.
+        scene.connect_only_to(liar.url());
+        assert_eq!(scene.ok(&call)["code"], u8::from(would_pass));
+    }
+}
+
+/// The member that is asked first gets a damaged signature, so it rejects the write every time.
+fn one_member_cannot_fail_a_write_by_rejecting_it(scene: &mut Scene<'_>) {
+    for listed in [2, 4] {
+        let first = Arc::new(OnceLock::new());
+        let is_resent = Arc::new(AtomicBool::new(false));
+        let relay = |(number, member): (usize, &String)| {
+            let (first, is_resent) = (Arc::clone(&first), Arc::clone(&is_resent));
+            let submit = move |body: Vec<u8>| {
+                let mut group: SignedGroup = codec::decode(&body, body.len()).expect("a group");
+                if *first.get_or_init(|| number) == number {
+                    group.signature.0[0] ^= 1;
+                } else {
+                    is_resent.store(true, Ordering::Relaxed);
+                }
+                codec::encode(&group)
+            };
+            Liar::submitting(member, submit, |_, line| line.to_owned())
+        };
+        let relays = Vec::from_iter(scene.members[..listed].iter().enumerate().map(relay));
+        scene.connect_within(&Vec::from_iter(relays.iter().map(Liar::url)), 60);
+        let key = scene.key(&format!("rejected/{listed}"));
+        scene.ok(&put(&key, "1"));
+        assert!(is_resent.load(Ordering::Relaxed));
+        scene.settle();
+        assert_eq!(scene.ok(&read("history", &key)), json!(["1"]));
     }
 }
 

@@ -35,6 +35,8 @@ fn all_clients_behave_alike() {
             a_changed_query_gets_the_same_verdict,
             only_the_error_probability_of_the_engine_is_accepted,
             a_block_can_have_any_time,
+            a_proof_must_be_above_the_start_of_its_view,
+            a_proof_of_a_custom_application_needs_its_code_only_in_rust,
             a_hidden_name_is_only_a_claim,
         ]);
 }
@@ -319,6 +321,37 @@ fn a_block_can_have_any_time(scene: &mut Scene<'_>) {
             assert!(!accepts(scene, &changed, Some(&genesis)), "{other}");
         }
     }
+}
+
+fn a_proof_must_be_above_the_start_of_its_view(scene: &mut Scene<'_>) {
+    let genesis = full_genesis();
+    let mut chain = Builder::new(&genesis);
+    for _ in 0..2 {
+        let Proof::State(mut proof) = empty_state(&chain, &chain.keys, 1) else {
+            panic!("a proof of a state");
+        };
+        let start = chain.view.opening().height;
+        for height in [start, start.next()] {
+            proof.header.height = height;
+            proof.certificate = certify_by(&chain.view, &chain.keys, &proof.header);
+            let file = Proof::State(proof.clone()).to_json();
+            let is_accepted = accepts(scene, &file, Some(&genesis));
+            assert_eq!(is_accepted, height > start, "{file}");
+        }
+        chain.step_with(|_| {});
+    }
+}
+
+/// Rust leaves the path to the application. The other clients assume the standard map.
+fn a_proof_of_a_custom_application_needs_its_code_only_in_rust(scene: &mut Scene<'_>) {
+    let mut genesis = full_genesis();
+    genesis.parameters.application = "custom".into();
+    let chain = Builder::new(&genesis);
+    let file = empty_state(&chain, &chain.keys, 1).to_json();
+    let needs_code = scene.name == "rust" || scene.is_command_line();
+    assert_eq!(accepts(scene, &file, Some(&genesis)), !needs_code);
+    let other_key = file.replace(r#""key": "61""#, r#""key": "62""#);
+    assert!(!accepts(scene, &other_key, Some(&genesis)));
 }
 
 fn a_hidden_name_is_only_a_claim(scene: &mut Scene<'_>) {
