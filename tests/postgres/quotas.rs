@@ -36,7 +36,7 @@ fn share_splits_a_costly_operation_and_continues_after_it_was_out_of_room() {
     rig.alter("INSERT INTO t VALUES (100, 'waits for room')");
     let said = rig.stopped("share");
     assert_says(&said, "alice has used its share of stored_bytes");
-    assert_says(&said, "consortium usage");
+    assert_says(&said, "consortium quota");
     vote(&rig, "alice", "default");
     rig.share(&["--tables", "t"]);
     rig.equal("t");

@@ -285,17 +285,16 @@ fn a_large_transaction_is_seen_whole_even_if_share_is_killed_in_the_middle() {
     rig.share(&["--tables", "t"]);
     rig.apply(&[]);
     rig.equal("t");
-    // The commit waits for a standby, so `share` cannot see the new column and waits half way.
-    let standbys = "ALTER SYSTEM SET synchronous_standby_names";
-    rig.alter(&format!("{standbys} = 'absent'; SELECT pg_reload_conf()"));
-    rig.holds("current_setting('synchronous_standby_names') = 'absent'");
+    // The stream stops half way, because the server needs a locked catalog to print the new column.
     let mut writer = Session::open(
         &rig,
         "alice",
         "BEGIN; INSERT INTO t SELECT id, repeat('x', 100) FROM generate_series(1, 3000) id;
-        ALTER TABLE t ADD note text; INSERT INTO t SELECT generate_series(3001, 3100)",
+        ALTER TABLE t ADD dictionary regdictionary;
+        INSERT INTO t SELECT generate_series(3001, 3100), '', 'simple'",
     );
-    writer.send("COMMIT");
+    let mut holder = Session::open(&rig, "alice", "BEGIN; LOCK pg_ts_dict");
+    writer.run("COMMIT");
     rig.arrives("EXISTS (SELECT FROM consortium.parts)");
     assert_eq!(rig.bob.sql("bob", "SELECT count(*) FROM alice.t"), "0");
     // Nor does who comes now see the half that the state has.
@@ -308,8 +307,7 @@ fn a_large_transaction_is_seen_whole_even_if_share_is_killed_in_the_middle() {
     );
 
     rig.kill("share");
-    rig.alter(&format!("{standbys} = ''; SELECT pg_reload_conf()"));
-    writer.run("");
+    holder.run("COMMIT");
     rig.share(&["--tables", "t"]);
     rig.equal("t");
     let whole = "(SELECT count(*) FROM alice.t) = 3100";
