@@ -23,7 +23,7 @@ const INVOICES: &str = "
 
 impl Rig {
     /// Starts `share` at alice's under the name `name`.
-    fn share_as(&mut self, name: &str, more: &[&str]) {
+    pub(crate) fn share_as(&mut self, name: &str, more: &[&str]) {
         let url = self.alice.url("alice");
         self.start(name, &[&["share", &url, "--dir", "alice"], more].concat());
     }
@@ -141,7 +141,12 @@ fn each_audience_gets_only_its_own_rows_and_columns() {
         "--where",
         "customer = 'carol'",
     ];
-    rig.share_as("carol's share", &for_carol);
+    rig.copies("bob", "SELECT id FROM alice_for_bob.invoice", "SELECT 1");
+    rig.widen_as(
+        "carol's share",
+        &for_carol,
+        "alice/bob gets only some columns",
+    );
     let both_follow = |rig: &mut Rig, customer: &str, note: &str| {
         let bobs = format!("SELECT id, amount, {note} FROM invoice WHERE {customer} = 'bob'");
         rig.copies("bob", "TABLE alice_for_bob.invoice", &bobs);
@@ -378,8 +383,9 @@ fn an_audience_that_cannot_be_read_is_paused_alone_and_readers_can_change() {
         [&tables[..], &filters, &["--columns", "log: line"]].concat()
     };
     rig.share(&shop("bob"));
-    rig.share_as("second share", &["--tables", "north", "--for", "bob"]);
     rig.hear("share", "alice/shop shares: item, log");
+    let partition = ["--tables", "north", "--for", "bob"];
+    rig.widen_as("second share", &partition, "alice/shop gets only some rows");
     // This `apply` starts late, so it has to find the audience and load it.
     rig.apply(&[]);
     let follows = |rig: &mut Rig, reader: &str| {

@@ -18,16 +18,24 @@ const COPY: &str = "alice_for_bob.deal";
 impl Rig {
     /// Starts `share`, which must stop and list `addition`. Returns the option that confirms it.
     pub(crate) fn asks(&mut self, arguments: &[&str], addition: &str) -> String {
-        self.share(arguments);
-        let said = self.stopped("share");
+        self.asks_as("share", arguments, addition)
+    }
+
+    fn asks_as(&mut self, name: &str, arguments: &[&str], addition: &str) -> String {
+        self.share_as(name, arguments);
+        let said = self.stopped(name);
         assert_says(&said, addition);
         let (_, code) = said.rsplit_once("--widen").expect("a code");
         format!("--widen={}", code.trim())
     }
 
     pub(crate) fn widen(&mut self, arguments: &[&str], addition: &str) {
-        let option = self.asks(arguments, addition);
-        self.share(&[arguments, &[&option]].concat());
+        self.widen_as("share", arguments, addition);
+    }
+
+    pub(crate) fn widen_as(&mut self, name: &str, arguments: &[&str], addition: &str) {
+        let option = self.asks_as(name, arguments, addition);
+        self.share_as(name, &[arguments, &[&option]].concat());
     }
 
     /// Runs `share --end` once the server has noticed that `share` is gone, and returns its notes.
@@ -138,4 +146,100 @@ fn wider_options_and_other_readers_need_a_confirmation() {
     let said = rig.end_sharing(&[]);
     assert_says(&said, "share is not running for alice/bob");
     assert!(!said.contains("pg_drop_replication_slot"), "{said}");
+}
+
+#[test]
+fn sharing_that_has_ended_is_confirmed_again_but_a_restart_is_not() {
+    let Some(mut rig) = pair() else { return };
+    rig.alter(DEALS);
+    rig.apply(&[]);
+    rig.share(&["--tables=deal"]);
+    rig.equal("deal");
+    rig.share(&FOR_BOB);
+    rig.copy_is(COPY, "(1,10)");
+    rig.alter("UPDATE deal SET price = '11'");
+    rig.share(&["--tables=deal"]);
+    rig.equal("deal");
+
+    rig.end_sharing(&[]);
+    rig.alter("CREATE PUBLICATION whole FOR TABLE deal");
+    for choice in ["--tables=deal", "--publication=whole"] {
+        rig.asks(&[choice, "--again"], "alice/bob gets only some rows");
+    }
+}
+
+#[test]
+fn each_restriction_of_another_audience_follows_a_renamed_table() {
+    let Some(mut rig) = pair() else { return };
+    rig.alter(DEALS);
+    rig.apply(&[]);
+    rig.share(&FOR_BOB);
+    rig.copy_is(COPY, "(1,10)");
+    let is_protected = |rig: &mut Rig, tables: &str| {
+        let [_, bob, rows, _] = FOR_BOB;
+        rig.asks(&[tables], "alice/bob gets only some rows");
+        rig.asks(
+            &[tables, bob, "--audience=other", rows],
+            "alice/bob gets only some columns",
+        );
+    };
+    rig.alter(
+        "BEGIN; ALTER TABLE deal RENAME TO former; CREATE TABLE deal (LIKE former INCLUDING ALL);
+        INSERT INTO deal VALUES (3, '30', 'secret', 'bob', ''); COMMIT",
+    );
+    rig.copy_is(COPY, "(3,30)");
+    is_protected(&mut rig, "--tables=deal");
+    is_protected(&mut rig, "--tables=former");
+
+    // Without the publication, only the ledger remembers the table.
+    rig.end_sharing(&["--for=bob"]);
+    rig.alter("CREATE SCHEMA eu; ALTER TABLE deal RENAME TO sale; ALTER TABLE sale SET SCHEMA eu");
+    is_protected(&mut rig, "--tables=eu.sale");
+    assert!(!rig.seen_by("bob").contains("secret"));
+}
+
+#[test]
+fn a_condition_keeps_its_time_zone() {
+    let Some(mut rig) = pair() else { return };
+    let set_zone = |rig: &Rig, zone: &str| {
+        rig.alter(&format!("ALTER DATABASE alice SET timezone = '{zone}'"));
+    };
+    set_zone(&rig, "UTC");
+    rig.alter(
+        "CREATE TABLE deal (id int PRIMARY KEY, at timestamptz, note text);
+        INSERT INTO deal VALUES (1, '2030-01-01 12:00Z', ''), (9, '2030-01-02 02:00Z', 'secret')",
+    );
+    let same = ["--tables=deal", "--for=bob", "--where=at < '2030-01-02'"];
+    let ids = "(SELECT id FROM alice_for_bob.deal)";
+    rig.apply(&[]);
+    rig.share(&same);
+    rig.copy_is(ids, "(1)");
+
+    // Release ecc340d7 stored only the printed condition and its inputs.
+    rig.kill("share");
+    let downgrade = rig.alter(
+        "SELECT format('COMMENT ON PUBLICATION %I IS %L', pubname, jsonb_build_object(key,
+            (value - 'names' - 'is_renamed') #- '{filter,settings}' #- '{filter,alias}'))
+        FROM pg_publication, jsonb_each(obj_description(oid, 'pg_publication')::jsonb)",
+    );
+    rig.alter(&downgrade);
+    set_zone(&rig, "America/New_York");
+    rig.asks(&same, "its constants have other values");
+    set_zone(&rig, "UTC");
+    rig.alter("UPDATE deal SET id = 2 WHERE id = 1");
+    rig.share(&same);
+    rig.copy_is(ids, "(2)");
+
+    set_zone(&rig, "America/New_York");
+    rig.asks(&[&same[..], &["--where=id > 0"]].concat(), "AND (id > 0)");
+    rig.alter("UPDATE deal SET id = 3 WHERE id = 2");
+    rig.share(&[&same[..], &["--again"]].concat());
+    rig.copy_is(ids, "(3)");
+    rig.alter(
+        "BEGIN; CREATE TABLE new (LIKE deal INCLUDING ALL); INSERT INTO new TABLE deal;
+        UPDATE new SET id = 4 WHERE id = 3;
+        DROP TABLE deal; ALTER TABLE new RENAME TO deal; COMMIT",
+    );
+    rig.copy_is(ids, "(4)");
+    assert!(!rig.seen_by("bob").contains("secret"));
 }

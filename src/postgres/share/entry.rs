@@ -124,6 +124,11 @@ impl Entry {
         self.origin.selection.is_some() || !self.origin.streamed.is_empty()
     }
 
+    /// Returns whether some columns are not shared, also if an earlier release wrote the entry.
+    pub(super) fn hides_columns(&self) -> bool {
+        self.origin.hides_columns || self.origin.streamed.len() > self.origin.numbers.len()
+    }
+
     /// Returns whether the rows on the ledger were selected as those of `table` are.
     pub(super) fn is_selected_like(&self, table: &Table) -> bool {
         self.origin.selection == table.binding.as_ref().map(Binding::meaning)

@@ -8,6 +8,8 @@
 //! Invariants:
 //! - A condition becomes part of a query only after the server has accepted it as one immutable
 //!   expression.
+//! - A condition keeps the settings with which it was first read, so that another time zone or
+//!   search path cannot select further rows.
 //! - A result is used only if [`Filter::is_current`] holds afterwards, so that all rows of a copy
 //!   are selected by the same functions and types.
 
@@ -35,6 +37,12 @@ const SETTINGS: [(&str, &str); 7] = [
     ("bytea_output", "hex"),
 ];
 
+/// The settings that release ecc340d7 took from the role. It ignored variables such as `PGTZ`.
+const EARLIER_SETTINGS: [&str; 4] = ["search_path", "timezone", "datestyle", "lc_monetary"];
+
+/// The names and values of settings, in the order in which they are applied.
+type Settings = Vec<(String, String)>;
+
 /// A condition that depends on nothing but the row.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Filter {
@@ -45,6 +53,9 @@ pub(super) struct Filter {
     /// The name by which the condition can refer to the table.
     #[serde(default)]
     alias: Option<String>,
+    /// The role's settings when the condition was first read. Earlier releases did not store them.
+    #[serde(default)]
+    settings: Settings,
     #[serde(skip)]
     parsed: Parsed,
 }
@@ -54,7 +65,7 @@ pub(super) struct Filter {
 struct Parsed {
     /// The operator's conditions, joined with `AND`.
     text: String,
-    /// A statement that adopts the role's settings until the transaction ends.
+    /// A statement that adopts the filter's settings until the transaction ends.
     settings: String,
     /// The definition of each input.
     columns: Vec<Attribute>,
@@ -94,12 +105,14 @@ impl ColumnType {
 
 impl Filter {
     /// Returns the filter for `conditions`. If they have been `bound` before, their names keep
-    /// referring to the same columns. A fatal error says why they are not valid.
+    /// referring to the same columns. `replaced` is their filter for a table that this
+    /// one replaces. A fatal error says why they are not valid.
     pub(super) async fn of(
         source: &Source,
         definition: &Definition,
         conditions: &[String],
         bound: Option<&Self>,
+        replaced: Option<&Self>,
     ) -> Result<Self, Halt> {
         if let Some(bound) = bound.filter(|it| !it.parsed.text.is_empty())
             && bound.columns(definition).eq(&bound.parsed.columns)
@@ -115,6 +128,19 @@ impl Filter {
         filter.alias.get_or_insert_with(|| definition.name.clone());
         // The line break ends a comment.
         filter.parsed.text = format!("({}\n)", conditions.join("\n) AND ("));
+        let defaults = role_defaults(source, &filter.parsed.text).await?;
+        let earlier = bound.or(replaced);
+        filter.settings = match earlier {
+            Some(earlier) if !earlier.settings.is_empty() => earlier.settings.clone(),
+            Some(_) => {
+                let is_used = |(name, _): &(String, String)| EARLIER_SETTINGS.contains(&&name[..]);
+                let ours = SETTINGS.map(|(name, value)| (name.into(), value.into()));
+                let mut settings = BTreeMap::from(ours);
+                settings.extend(defaults.into_iter().filter(is_used));
+                settings.into_iter().collect()
+            }
+            None => psql_settings(source, &defaults),
+        };
         source.client.batch_execute("BEGIN").await?;
         let parsed = filter.parse(source, definition.oid, conditions).await;
         source.client.batch_execute("ROLLBACK").await?;
@@ -148,7 +174,7 @@ impl Filter {
         let (table, text) = (format!("pg_temp.{}", self.alias()), &self.parsed.text);
         let create = format!("CREATE TABLE {table} ({declarations})");
         client.batch_execute(&create).await?;
-        self.parsed.settings = role_settings(source, text).await?;
+        self.parsed.settings = setting(self.settings.iter().map(|it| (&it.0[..], &it.1[..])));
         client.batch_execute(&self.parsed.settings).await?;
         // These requests cannot contain a second statement.
         let check = format!("ALTER TABLE {table} ADD CHECK ({text})");
@@ -170,6 +196,13 @@ impl Filter {
         self.sql = row.get(0);
         self.parsed.types = self.input_types(&types);
         Ok(())
+    }
+
+    /// Returns whether `new`, which has the same text, may have been read with other settings. If
+    /// an earlier release stored this filter, only the printed constants can show that.
+    pub(super) fn is_reinterpreted_by(&self, new: &Self) -> bool {
+        let [before, after] = [self, new].map(|it| it.sql.split('\'').skip(1).step_by(2));
+        self.settings.is_empty() && !before.eq(after)
     }
 
     fn input_types(&self, types: &BTreeMap<i16, ColumnType>) -> String {
@@ -277,6 +310,13 @@ impl Filter {
         client: &Client,
         oid: u32,
     ) -> Result<bool, Halt> {
+        // One query reads both conditions, so it cannot give each its own settings. The number of
+        // digits only affects how values are printed.
+        let [ours, theirs] = [self, other]
+            .map(|it| Vec::from_iter(it.settings.iter().filter(|it| it.0 != "extra_float_digits")));
+        if ours != theirs {
+            return Ok(false);
+        }
         let columns = column_types(client, oid).await?.into_iter();
         let columns =
             columns.map(|(number, it)| format!("NULL::{} {} AS c{number}", it.name, it.collation));
@@ -312,7 +352,8 @@ fn invalid(why: &str) -> Halt {
 fn setting<'a>(settings: impl IntoIterator<Item = (&'a str, &'a str)>) -> String {
     let call = |(name, value)| {
         format!(
-            "pg_catalog.set_config('{name}', {}, true)",
+            "pg_catalog.set_config({}, {}, true)",
+            escape_literal(name),
             escape_literal(value)
         )
     };
@@ -323,25 +364,36 @@ fn setting<'a>(settings: impl IntoIterator<Item = (&'a str, &'a str)>) -> String
     )
 }
 
-/// Returns the statement that adopts the settings with which `psql` would read `condition`.
-async fn role_settings(source: &Source, condition: &str) -> Result<String, Halt> {
+/// Returns the role's settings by name. Fails if we cannot read `condition` with them.
+async fn role_defaults(source: &Source, condition: &str) -> Result<BTreeMap<String, String>, Halt> {
     let ask = "SELECT lower(name), reset_val FROM pg_settings WHERE reset_val IS NOT NULL";
     let rows = source.client.query_typed(ask, &[]).await?;
-    let defaults: BTreeMap<&str, &str> = rows.iter().map(|it| (it.get(0), it.get(1))).collect();
+    let defaults: BTreeMap<String, String> = rows.iter().map(|it| (it.get(0), it.get(1))).collect();
     // These two would also change how the server reads the rest of our queries.
     for (name, affected) in [("standard_conforming_strings", '\\'), ("array_nulls", '{')] {
-        if defaults.get(name) == Some(&"off") && condition.contains(affected) {
+        if defaults.get(name).is_some_and(|it| it == "off") && condition.contains(affected) {
             return Err(invalid(&format!(
                 "it contains {affected} although {name} is off"
             )));
         }
     }
+    Ok(defaults)
+}
+
+/// Returns the settings with which `psql` would read a condition, sorted by name.
+fn psql_settings(source: &Source, defaults: &BTreeMap<String, String>) -> Settings {
     // A variable such as PGDATESTYLE=DMY changes only a part of the default.
-    let values = SETTINGS.into_iter().flat_map(|(name, _)| {
-        let values = [defaults.get(name).copied(), source.client.address.get(name)];
-        values.into_iter().flatten().map(move |value| (name, value))
+    let values = BTreeMap::from(SETTINGS).into_keys().flat_map(|name| {
+        let values = [
+            defaults.get(name).map(String::as_str),
+            source.client.address.get(name),
+        ];
+        values
+            .into_iter()
+            .flatten()
+            .map(move |value| (name.into(), value.into()))
     });
-    Ok(setting(values))
+    values.collect()
 }
 
 /// Returns a word such as `today` if the server has replaced it by the current time, which it does

@@ -118,12 +118,14 @@ impl Arguments {
 
 impl Binding {
     /// Returns the binding for `arguments`, or `None` if they restrict nothing. `stored` is the
-    /// table's binding so far. A fatal error says how to correct the arguments.
+    /// table's binding so far, and `replaced` is that of a table which had its name. A fatal error
+    /// says how to correct the arguments.
     pub(super) async fn of(
         source: &Source,
         definition: &Definition,
         arguments: Arguments,
         stored: Option<&Self>,
+        replaced: Option<&Self>,
     ) -> Result<Option<Self>, Halt> {
         if arguments == Arguments::default() {
             return Ok(None);
@@ -143,7 +145,9 @@ impl Binding {
         let mut filter = None;
         if !conditions.is_empty() {
             let bound = same_filter.and_then(|it| it.filter.as_ref());
-            let parsed = Filter::of(source, definition, conditions, bound).await;
+            let replaced = replaced.filter(|it| it.arguments.conditions == *conditions);
+            let replaced = replaced.and_then(|it| it.filter.as_ref());
+            let parsed = Filter::of(source, definition, conditions, bound, replaced).await;
             filter = Some(parsed.map_err(about_where)?);
         }
         let mut binding = Self {
@@ -173,10 +177,17 @@ impl Binding {
             bound.any(|(number, name)| definition.column(number).is_none_or(|it| it.name != name));
     }
 
-    /// Returns whether `arguments` select the same in a table that replaces this binding's table,
+    /// Returns whether `new` selects the same in a table that replaces this binding's table,
     /// provided that its columns have the same names.
-    pub(super) fn carries_over(&self, arguments: &Arguments) -> bool {
-        self.arguments == *arguments && !self.is_renamed
+    pub(super) fn carries_over(&self, new: &Self) -> bool {
+        self.arguments == new.arguments && !self.is_renamed && !self.is_reinterpreted_by(new)
+    }
+
+    /// Returns whether `new` has the same conditions, but their constants have other values.
+    fn is_reinterpreted_by(&self, new: &Self) -> bool {
+        let filters = self.filter.as_ref().zip(new.filter.as_ref());
+        self.arguments.conditions == new.arguments.conditions
+            && filters.is_some_and(|(old, new)| old.is_reinterpreted_by(new))
     }
 
     /// Describes what `new` may select in addition to this binding.
@@ -188,7 +199,13 @@ impl Binding {
     ) -> Result<Vec<String>, Halt> {
         let listed = new.and_then(|it| it.numbers.as_deref());
         let mut additions = added_columns(definition, self.numbers.as_deref(), listed);
-        if !self.covers_rows(source, definition, new).await? {
+        if new.is_some_and(|it| self.is_reinterpreted_by(it)) {
+            additions.push(format!(
+                "{} (its constants have other values than before, for example because the time \
+                 zone has changed)",
+                self.arguments.rows()
+            ));
+        } else if !self.covers_rows(source, definition, new).await? {
             additions.push(format!(
                 "{} (it was shared with --where before, which selected {})",
                 new.map(|it| it.arguments.clone())
@@ -222,7 +239,8 @@ impl Binding {
         if arguments.conditions == *conditions {
             return Ok(self.flaw(definition).is_none());
         }
-        match Filter::of(source, definition, conditions, Some(old)).await {
+        match Filter::of(source, definition, conditions, Some(old), None).await {
+            Ok(parsed) if old.is_reinterpreted_by(&parsed) => Ok(false),
             Ok(old) => new.implies(&old, &source.client, definition.oid).await,
             Err(Halt::Stop(..)) => Ok(false),
             Err(passing @ Halt::Passing(_)) => Err(passing),

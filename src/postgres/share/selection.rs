@@ -248,16 +248,17 @@ impl Selection {
     ) -> Result<(), Halt> {
         let (oid, name) = (definition.oid, definition.full_name());
         let stored = self.bindings.get(&oid);
-        let new = Binding::of(source, definition, arguments.clone(), stored).await?;
+        let others = self.bindings.iter().filter(|(other, _)| **other != oid);
+        let mut replaced = others
+            .map(|(_, it)| it)
+            .filter(|it| it.names.contains(&name));
+        let predecessor = replaced.clone().next();
+        let new = Binding::of(source, definition, arguments.clone(), stored, predecessor).await?;
         let mut additions = Vec::new();
         if let Some(stored) = stored {
             additions = stored.additions(source, definition, new.as_ref()).await?;
         }
-        let mut replaced = self
-            .bindings
-            .iter()
-            .filter(|(other, it)| **other != oid && it.names.contains(&name));
-        if replaced.any(|(_, it)| !it.carries_over(arguments)) {
+        if replaced.any(|it| !new.as_ref().is_some_and(|new| it.carries_over(new))) {
             let columns = published(
                 definition,
                 new.as_ref().and_then(|it| it.numbers.as_deref()),

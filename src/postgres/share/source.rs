@@ -107,6 +107,11 @@ impl Source {
         short_hash(&format!("{}{timeline:08X} {}", self.system, self.database))
     }
 
+    /// Returns whether `identity` is that of this database, on this timeline or an earlier one.
+    pub(super) fn has_had_identity(&self, identity: &str) -> bool {
+        (1..=self.timeline).any(|it| self.identity_on(it) == identity)
+    }
+
     /// Returns the name of the slot that `owner` has in this database.
     pub(super) fn slot_of(&self, owner: &str) -> String {
         let hash = short_hash(&format!("{} {} {owner}", self.chain, self.database));
@@ -212,6 +217,14 @@ impl Source {
         })
     }
 
+    /// Returns whether anything exists that `--end` would drop.
+    pub(super) async fn has_slot_or_publication(&self) -> Result<bool, Halt> {
+        let ask = "SELECT FROM pg_replication_slots WHERE slot_name = $1 \
+            UNION ALL SELECT FROM pg_publication WHERE pubname = $1";
+        let named = [(&self.slot as _, Type::TEXT)];
+        Ok(self.client.execute_typed(ask, &named).await? > 0)
+    }
+
     pub(super) async fn is_slot_active(&self) -> Result<bool, Halt> {
         let ask = "SELECT FROM pg_replication_slots WHERE slot_name = $1 AND active";
         let named = [(&self.slot as _, Type::TEXT)];
@@ -296,9 +309,15 @@ impl Source {
 
     /// Returns the restrictions that are stored in our main publication.
     pub(super) async fn bindings(&self) -> Result<Bindings, Halt> {
+        self.bindings_of(&self.owner).await
+    }
+
+    /// Returns the restrictions that are stored in the main publication of `owner`.
+    pub(super) async fn bindings_of(&self, owner: &str) -> Result<Bindings, Halt> {
         let ask = "SELECT coalesce(obj_description(oid, 'pg_publication'), '') \
             FROM pg_publication WHERE pubname = $1";
-        let named = [(&self.slot as _, Type::TEXT)];
+        let name = self.slot_of(owner);
+        let named = [(&name as _, Type::TEXT)];
         let row = self.client.query_typed_opt(ask, &named).await?;
         let stored = row.and_then(|row| serde_json::from_str(row.get(0)).ok());
         Ok(stored.unwrap_or_default())

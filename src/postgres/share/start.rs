@@ -180,7 +180,8 @@ async fn select(
     if is_first {
         check_choice(&selection, shared)?;
         let audiences = leftovers::audiences(&plan.ledger, &plan.owner).await?;
-        additions.extend(widening::of_new_tables(plan, &selection, shared, &audiences).await?);
+        additions
+            .extend(widening::of_new_tables(plan, source, &selection, shared, &audiences).await?);
         for note in leftovers::notes(source, &plan.owner, Some(&audiences)).await? {
             plan.report.note(&note);
         }

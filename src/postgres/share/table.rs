@@ -155,6 +155,13 @@ impl Table {
         self.columns.len() < published(&self.definition, None).count()
     }
 
+    /// Returns whether the table `oid` is this one, one of its partitions, or a table of which it
+    /// is a partition.
+    pub(super) fn overlaps(&self, oid: u32) -> bool {
+        let definition = &self.definition;
+        definition.ancestors.contains(&oid) || definition.parts.iter().any(|it| it.oid == oid)
+    }
+
     /// Describes all that is shared of the table.
     pub(super) fn describe(&self) -> String {
         let rows = match &self.binding {

@@ -15,9 +15,10 @@ use super::super::Halt;
 use super::super::compare::{Ledger, State};
 use super::super::halt::plain;
 use super::Plan;
-use super::catalog::Definition;
 use super::entry::{Entries, Entry, assign_names, possible_names, short_hash};
+use super::restriction::Bindings;
 use super::selection::Selection;
+use super::source::Source;
 use super::table::Table;
 
 /// Lists what `selection` adds to the tables `entries` of the same readers. `publication` is the
@@ -39,11 +40,7 @@ pub(super) fn of_own_tables(
         let count = additions.len();
         for (table, its_name) in selection.tables.iter().zip(&names) {
             // The same rows can return under the name of a partition, or of a partitioned table.
-            let Definition {
-                ancestors, parts, ..
-            } = &table.definition;
-            let overlaps =
-                ancestors.contains(&origin.oid) || parts.iter().any(|it| it.oid == origin.oid);
+            let overlaps = table.overlaps(origin.oid);
             let is_new = !entries.get(its_name).is_some_and(Entry::is_live);
             let has_its_rows = its_name == name || overlaps && is_new;
             if !has_its_rows {
@@ -85,108 +82,144 @@ pub(super) fn of_own_tables(
 /// with a protection which is missing here.
 pub(super) async fn of_new_tables(
     plan: &Plan<'_>,
+    source: &Source,
     selection: &Selection,
     entries: &Entries,
     audiences: &[String],
 ) -> Result<Vec<String>, Halt> {
-    let keyring = Keyring::new(&plan.client, None);
+    // `--end` leaves the entries live, although their readers have received nothing since.
+    let is_continued = source.has_slot_or_publication().await?;
+    let mut tables = Vec::new();
+    let names = assign_names(&selection.tables, entries);
+    for (table, name) in selection.tables.iter().zip(names) {
+        let is_shared = is_continued && entries.get(&name).is_some_and(Entry::is_live);
+        let has_every_protection =
+            plan.is_for_audience() && table.is_filtered() && table.hides_columns();
+        if !is_shared && !has_every_protection && table.flaw.is_none() {
+            tables.push(table);
+        }
+    }
     let ledger = Ledger {
-        keyring: Some(keyring),
+        keyring: Some(Keyring::new(&plan.client, None)),
         ..plan.ledger.clone()
     };
     let mut additions = Vec::new();
-    let names = assign_names(&selection.tables, entries);
-    for (table, name) in selection.tables.iter().zip(names) {
-        let ours = Protection::of(plan, table);
-        if entries.get(&name).is_some_and(Entry::is_live)
-            || table.flaw.is_some()
-            || ours == Protection::Rows
-        {
-            continue;
-        }
-        for audience in audiences.iter().filter(|it| **it != plan.owner) {
-            let why = match protection_in(&ledger, audience, table).await? {
-                None => format!("this key cannot read how {audience} restricts it"),
-                Some(theirs) if theirs > ours => format!("{audience} gets {}", theirs.describe()),
-                Some(_) => continue,
-            };
-            additions.push(format!("{} ({why})", table.describe()));
+    for audience in audiences.iter().filter(|it| **it != plan.owner) {
+        if tables.is_empty() {
             break;
         }
+        let theirs = entries_of(&ledger, source, audience).await?;
+        let bindings = source.bindings_of(audience).await?;
+        tables.retain(|table| {
+            let why = match &theirs {
+                None => format!("this key cannot read how {audience} restricts it"),
+                Some(theirs) => {
+                    let theirs = Protection::in_audience(theirs, &bindings, table);
+                    let Some(missing) = theirs.missing_from(Protection::of(plan, table)) else {
+                        return true;
+                    };
+                    format!("{audience} gets {missing}")
+                }
+            };
+            additions.push(format!("{} ({why})", table.describe()));
+            false
+        });
     }
     Ok(additions)
 }
 
-/// The strongest way in which a table is protected. Audiences are meant to differ in their
-/// conditions and lists, so only the absence of these suggests a mistake.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Protection {
-    Nothing,
-    Encryption,
-    Columns,
-    Rows,
+/// The ways in which a table is protected, none of which replaces another. Audiences are meant to
+/// differ in their conditions and lists, so only the absence of these suggests a mistake.
+#[derive(Clone, Copy, Default)]
+struct Protection {
+    is_encrypted: bool,
+    is_filtered: bool,
+    hides_columns: bool,
 }
 
 impl Protection {
     fn of(plan: &Plan<'_>, table: &Table) -> Self {
-        if plan.is_for_audience() {
-            Self::of_audience(table.is_filtered(), table.hides_columns())
+        Self {
+            is_encrypted: plan.is_for_audience(),
+            is_filtered: table.is_filtered(),
+            hides_columns: table.hides_columns(),
+        }
+    }
+
+    /// Returns how the audience with these `entries` and `bindings` protects the rows of `table`,
+    /// under any name.
+    fn in_audience(entries: &Entries, bindings: &Bindings, table: &Table) -> Self {
+        let (mut found, definition) = (Self::default(), &table.definition);
+        let names = Vec::from_iter(possible_names(definition));
+        for (name, entry) in entries {
+            let origin = &entry.origin;
+            let has_its_name = origin.schema == definition.schema
+                && (origin.name == definition.name || names.contains(name));
+            if has_its_name || table.overlaps(origin.oid) {
+                found.is_encrypted = true;
+                // Earlier releases did not record whether a restriction has a condition.
+                found.is_filtered |=
+                    origin.is_filtered || entry.is_restricted() && origin.selection.is_none();
+                found.hides_columns |= entry.hides_columns();
+            }
+        }
+        // Only its binding remembers a table after another one has taken over its entry.
+        for (_, binding) in bindings.iter().filter(|(oid, _)| table.overlaps(**oid)) {
+            let listed = binding.numbers.as_ref();
+            found.is_encrypted = true;
+            found.is_filtered |= binding.filter.is_some();
+            found.hides_columns |= listed.is_some_and(|it| it.len() < table.columns.len());
+        }
+        found
+    }
+
+    /// Describes a protection that `other` lacks.
+    fn missing_from(self, other: Self) -> Option<&'static str> {
+        if self.is_filtered && !other.is_filtered {
+            Some("only some rows")
+        } else if self.hides_columns && !other.hides_columns {
+            Some("only some columns")
         } else {
-            Self::Nothing
-        }
-    }
-
-    fn of_audience(is_filtered: bool, hides_columns: bool) -> Self {
-        match (is_filtered, hides_columns) {
-            (true, _) => Self::Rows,
-            (false, true) => Self::Columns,
-            (false, false) => Self::Encryption,
-        }
-    }
-
-    fn describe(self) -> &'static str {
-        match self {
-            Self::Nothing => "all of it",
-            Self::Encryption => "it encrypted",
-            Self::Columns => "only some columns",
-            Self::Rows => "only some rows",
+            (self.is_encrypted && !other.is_encrypted).then_some("it encrypted")
         }
     }
 }
 
-/// Returns how `audience` protects `table`, or `None` if our key cannot read that audience.
-async fn protection_in(
+/// Returns the tables of `audience`, or `None` if our key cannot read all of its space. The whole
+/// space is read because its keys are hidden, and a renamed table's earlier name is unknown.
+async fn entries_of(
     ledger: &Ledger,
+    source: &Source,
     audience: &str,
-    table: &Table,
-) -> Result<Option<Protection>, Halt> {
-    let keyring = ledger.keyring()?;
-    let space = keyring.space(space_of(audience).as_bytes()).await?;
-    // `share` uses no other kind of space, and a query in one would reveal the table's name.
+) -> Result<Option<Entries>, Halt> {
+    let (keyring, prefix) = (ledger.keyring()?, space_of(audience));
+    let mut entries = Entries::new();
+    let space = keyring.space(prefix.as_bytes()).await?;
+    // `share` uses no other kind of space.
     let Some(space) = space.filter(|it| !it.is_removed && it.names == Names::Hidden) else {
-        return Ok(Some(Protection::Nothing));
+        return Ok(Some(entries));
     };
     if !space.readers.contains_key(&keyring.client().public()) {
         return Ok(None);
     }
-    for name in possible_names(&table.definition) {
-        let json = ledger
-            .get(Place::Schema(&name).key(audience), State::Since(0))
-            .await?;
-        let schema = json.and_then(|json| Schema::read(&json).ok());
-        let entry = schema.map(|schema| Entry::new(schema, ""));
-        if let Some(entry) = entry.filter(|it| it.origin.schema == table.definition.schema) {
-            let origin = &entry.origin;
-            // Earlier releases did not record the kind of a restriction.
-            let is_filtered =
-                origin.is_filtered || entry.is_restricted() && origin.selection.is_none();
-            return Ok(Some(Protection::of_audience(
-                is_filtered,
-                origin.hides_columns,
-            )));
+    let schemas = Place::Schema("").key(audience);
+    let mut stored = ledger.stored(&prefix, State::Since(0));
+    while let Some((stored_key, version)) = stored.next().await? {
+        let Ok((key, json)) = ledger.open(&stored_key, &version).await? else {
+            return Ok(None);
+        };
+        if let Some(name) = key.strip_prefix(&schemas)
+            && let Ok(schema) = Schema::read(&json)
+        {
+            // The OID is still valid if the audience was last shared before a failover.
+            let origin = schema.origin.as_ref();
+            let identity = origin.and_then(|it| it["source"].as_str());
+            let identity = identity.filter(|it| source.has_had_identity(it));
+            let identity = identity.unwrap_or(&source.identity).to_owned();
+            entries.insert(name.into(), Entry::new(schema, &identity));
         }
     }
-    Ok(Some(Protection::Nothing))
+    Ok(Some(entries))
 }
 
 /// Fails unless there are no `additions` for `readers`, or `given` is their code. `run` is that of
