@@ -77,7 +77,7 @@ pub(crate) fn run(plan: &Plan, words: &Words) -> Result<Value, Lacking> {
     write(&members, words, 0, &(0..count).collect::<Vec<u64>>());
     let filled = started.elapsed().as_secs_f64();
     eprintln!("{} MiB in {filled:.1} s", words.mib);
-    let (genesis, doors) = (members.genesis(), members.doors());
+    let (genesis, doors) = (members.genesis(), members.apis());
     let load = Load::start("checkpoints", &genesis, &doors, plan.size);
     load.wait_for(plan.enough());
     std::thread::park_timeout(REST); // Let the disk activity from filling the state finish.
@@ -129,7 +129,7 @@ fn come_back(members: &mut Members, load: &Load, words: &Words) -> Value {
         .map(|number| members.at(number).api.clone())
         .collect();
     let own = members.at(lost).dir.display().to_string();
-    members.told(&["rejoin", "--dir", &own, "--api", &doors.join(",")]);
+    members.json(&["rejoin", "--dir", &own, "--api", &doors.join(",")]);
     let sent = |members: &Members| -> Vec<f64> {
         let name = "consortium_sent_bytes_total";
         let to = |number: usize| members.metric_of(number, name, &[&id, "bulk"]);
@@ -253,7 +253,7 @@ fn cut(
         std::thread::park_timeout(length);
         let asked = Instant::now();
         calm.push((begun, asked));
-        members.told(&["checkpoint", "now", "--dir", &own, "--timeout", "600"]);
+        members.json(&["checkpoint", "now", "--dir", &own, "--timeout", "600"]);
         cut.push((asked, Instant::now()));
         length = asked.elapsed();
         std::thread::park_timeout(REST); // Let pruning finish before the next baseline.
@@ -324,7 +324,7 @@ pub(crate) fn amend(members: &Members, change: impl FnOnce(&mut Value)) {
 fn write(members: &Members, words: &Words, round: u64, numbers: &[u64]) {
     let text = fs::read_to_string(members.genesis()).expect("a genesis file");
     let genesis = Genesis::from_json(&text).expect("a genesis file");
-    let doors = members.doors();
+    let doors = members.apis();
     let apis: Vec<Api> = doors
         .iter()
         .map(|door| Api::new(door).expect("an address"))
@@ -428,7 +428,7 @@ pub(crate) fn du(dir: &Path) -> u64 {
 
 /// Prints the member's log lines about its bootstrap.
 fn talk(dir: &Path) {
-    let text = fs::read_to_string(dir.join("talk")).unwrap_or_default();
+    let text = fs::read_to_string(dir.join("output.log")).unwrap_or_default();
     let words = [
         "bootstrap",
         "checkpoint",

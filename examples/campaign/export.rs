@@ -48,7 +48,7 @@ pub(crate) fn run(plan: &Plan, arguments: &Arguments) -> Value {
     let (dir, genesis) = (ledger.members.folder(0), ledger.members.genesis());
     let [archive, dir, genesis] =
         [folder.path(), &dir, &genesis].map(|path| path.to_str().expect("a path in UTF-8"));
-    let door = &ledger.members.doors()[0];
+    let door = &ledger.members.apis()[0];
     // The history must be longer than a pipe holds. See `measure`.
     ledger.write((0..LONG_VERSIONS).map(|_| put("long", 20_000)));
     let (mut written, mut facts) = (0, Map::new());
@@ -56,7 +56,7 @@ pub(crate) fn run(plan: &Plan, arguments: &Arguments) -> Value {
     for &count in &arguments.transactions {
         ledger.write((written..count).map(|number| put(&key(number % KEYS), 16)));
         written = count;
-        let archived = ledger.members.told(&["archive", archive, "--dir", dir]);
+        let archived = ledger.members.json(&["archive", archive, "--dir", dir]);
         let mut figures = json!({ "blocks": archived["height"] });
         for (source, from) in [
             ("member", ["--api", door]),

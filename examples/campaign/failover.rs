@@ -112,7 +112,7 @@ impl Probe {
         let runtime = runtime.expect("a runtime");
         let text = std::fs::read_to_string(run.members.genesis()).expect("a genesis file");
         let genesis = Genesis::from_json(&text).expect("a genesis file");
-        let doors = run.members.doors();
+        let doors = run.members.apis();
         let doors: Vec<Api> = doors.iter().flat_map(|door| Api::new(door)).collect();
         let client = runtime.block_on(async {
             Client::new(
@@ -143,7 +143,7 @@ impl Probe {
         });
         let seen = self.runtime.spawn(watch(events, put.value.clone()));
         let killed = Instant::now();
-        run.members.strike(leader);
+        run.members.kill_without_waiting(leader);
         let operation = Operation::Put {
             key: put.key.as_bytes(),
             value: put.value.as_bytes(),

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use serde_json::{Value, json};
 
-use super::members::talk;
+use super::members::log_tail;
 use super::{Lacking, Plan, report, temporary_dir, tool};
 
 /// The size of the file system, which has little more room than the log and the local database
@@ -38,7 +38,7 @@ pub(crate) fn run(plan: &Plan, words: &Words) -> Result<Value, Lacking> {
         run.load.wait_for(plan.enough());
         disk.fill();
         let ended = run.members.ended_in_time(victim);
-        let said = talk(&run.members.at(victim).dir);
+        let said = log_tail(&run.members.at(victim).dir);
         match ended {
             Some(status) if !status.success() => ends.push(status.to_string()),
             Some(status) => wrong.push(format!("cycle {cycle}: unexpected {status}: {said}")),

@@ -163,7 +163,7 @@ impl Writers {
         let _inside = runtime.enter();
         let text = std::fs::read_to_string(members.genesis()).expect("a genesis file");
         let genesis = Genesis::from_json(&text).expect("a genesis file");
-        let doors = members.doors().into_iter();
+        let doors = members.apis().into_iter();
         let doors = doors.map(|door| Api::new(&door).expect("an address"));
         let doors = Arc::new(Doors(doors.collect()));
         let clients = (1..=CLIENTS).map(|number| {

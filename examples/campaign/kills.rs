@@ -95,7 +95,7 @@ fn kill_all(run: &mut Run, _: &mut ChaCha8Rng, _: usize) {
     let numbers = 0..run.members.count();
     numbers
         .clone()
-        .for_each(|number| run.members.strike(number));
+        .for_each(|number| run.members.kill_without_waiting(number));
     for number in numbers {
         run.members.ended(number);
     }
@@ -105,7 +105,7 @@ fn kill_all(run: &mut Run, _: &mut ChaCha8Rng, _: usize) {
 fn kill_while_it_starts(run: &mut Run, dice: &mut ChaCha8Rng, _: usize) {
     let number = any(run, dice);
     run.members.kill(number);
-    let talk = run.members.start_heard(number, "debug");
+    let talk = run.members.start_with_log(number, "debug");
     let lines = BufReader::new(talk).lines();
     lines
         .take(dice.random_range(1..=START_LINES))
@@ -118,12 +118,12 @@ fn pause_one(run: &mut Run, dice: &mut ChaCha8Rng, more: usize) {
     let number = any(run, dice);
     run.members.pause(number);
     run.load.wait_for(more);
-    run.members.go_on(number);
+    run.members.resume(number);
 }
 
 fn pause_the_leader(run: &mut Run, _: &mut ChaCha8Rng, more: usize) {
     let leader = run.members.leader();
     run.members.pause(leader);
     run.load.wait_for(more);
-    run.members.go_on(leader);
+    run.members.resume(leader);
 }

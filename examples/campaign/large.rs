@@ -117,11 +117,11 @@ impl Ledger {
 
     /// Runs the program with the arguments `words` against the first few members, and returns its
     /// output.
-    fn told(&self, words: &[&str]) -> Value {
-        let doors = self.members.doors()[..DOORS.min(self.last())].join(",");
+    fn json(&self, words: &[&str]) -> Value {
+        let doors = self.members.apis()[..DOORS.min(self.last())].join(",");
         let limit = LIMIT.as_secs().to_string();
         let common = ["--api", &doors, "--timeout", &limit];
-        self.members.told(&[words, &common].concat())
+        self.members.json(&[words, &common].concat())
     }
 
     fn start(&mut self) {
@@ -135,7 +135,7 @@ impl Ledger {
     fn put_until(&mut self, what: &str, is_done: impl Fn(&Self) -> bool) {
         until(what, || {
             let (number, start) = (self.put_seconds.len().to_string(), Instant::now());
-            self.told(&["submit", "put", &format!("key-{number}"), &number]);
+            self.json(&["submit", "put", &format!("key-{number}"), &number]);
             self.put_seconds.push(start.elapsed().as_secs_f64());
             is_done(self).then_some(())
         });
@@ -174,7 +174,7 @@ impl Ledger {
         self.members.kill(last);
         let dir = self.members.folder(last);
         fs::remove_dir_all(dir.join("data")).expect("the data directory exists");
-        self.told(&["rejoin", "--dir", &dir.display().to_string()]);
+        self.json(&["rejoin", "--dir", &dir.display().to_string()]);
         let height = self.status(0).tip.height;
         self.members.start(last);
         until("the wiped member to catch up", || {
@@ -189,7 +189,7 @@ impl Ledger {
             if ledger.status(0).order.view <= lost_in {
                 return false; // In that view, its seat belongs to the lost key.
             }
-            let list = ledger.told(&["member", "list"]);
+            let list = ledger.json(&["member", "list"]);
             let mut members = list["members"].as_array().expect("a list").iter();
             members.any(|member| member["id"] == id && member["seated"] == true)
         });
@@ -212,12 +212,13 @@ impl Ledger {
         for number in 0..self.put_seconds.len() {
             let key = format!("key-{number}");
             let asked = ["--api", &wiped.api, "--genesis", &genesis, "--certified"];
-            let got = self.members.told(&[&["get", &key][..], &asked].concat());
+            let got = self.members.json(&[&["get", &key][..], &asked].concat());
             if got["value"].as_str() != Some(&number.to_string()) {
                 violations.push(format!("{key} is {}", got["value"]));
             }
         }
-        let talk = fs::read_to_string(wiped.dir.join("talk")).expect("the member's log output");
+        let talk =
+            fs::read_to_string(wiped.dir.join("output.log")).expect("the member's log output");
         if !talk.contains("fetched the checkpoint") {
             violations.push("the wiped member fetched no checkpoint".into());
         }

@@ -57,7 +57,9 @@ pub(crate) fn run(plan: &Plan, arguments: &Arguments) -> Value {
         founders: plan.members,
     };
     let newcomers = plan.members..arguments.most;
-    newcomers.clone().for_each(|at| ledger.members.furnish(at));
+    newcomers
+        .clone()
+        .for_each(|at| ledger.members.add_member(at));
     (0..arguments.most).for_each(|at| ledger.configure(at, &arguments.overlay));
     (0..plan.members).for_each(|at| ledger.members.start(at));
     for at in 0..plan.members {
@@ -124,7 +126,7 @@ impl Ledger {
         let dir = self.members.folder(signer).display().to_string();
         let api = &self.members.at(server).api;
         let common = ["--dir", &dir, "--api", api, "--timeout", "600"];
-        self.members.told(&[arguments, &common].concat())
+        self.members.json(&[arguments, &common].concat())
     }
 
     fn status(&self, number: usize) -> Status {
@@ -138,7 +140,7 @@ impl Ledger {
     /// Has the founders invite a newcomer. Invited members have no vote until they join.
     fn invite(&self, number: usize) {
         let dir = self.members.folder(number).display().to_string();
-        let keys = self.members.told(&["key", "show", "--dir", &dir]);
+        let keys = self.members.json(&["key", "show", "--dir", &dir]);
         let invite = [
             "member",
             "invite",

@@ -277,7 +277,7 @@ impl Plan {
         let stopped = (0..self.members).filter(|number| !members.is_running(*number));
         let stopped: Vec<usize> = stopped.collect();
         stopped.into_iter().for_each(|number| members.start(number));
-        let load = Load::start(name, &members.genesis(), &members.doors(), self.size);
+        let load = Load::start(name, &members.genesis(), &members.apis(), self.size);
         Run {
             folder,
             members,

@@ -39,7 +39,7 @@ pub(crate) fn run(plan: &Plan, words: &Words) -> Result<Value, Lacking> {
     };
     let mut run = founder.start("neighbours", |members, _| {
         members.program.clone_from(&plan.program);
-        (0..plan.members).for_each(|number| members.run_by(number, Some(&words.old)));
+        (0..plan.members).for_each(|number| members.set_program(number, Some(&words.old)));
     });
     let mut killed = Vec::new();
     for round in 0..words.rounds {
@@ -48,7 +48,7 @@ pub(crate) fn run(plan: &Plan, words: &Words) -> Result<Value, Lacking> {
         for number in 0..plan.members {
             let is_old = old.contains(&number);
             run.members
-                .run_by(number, is_old.then_some(words.old.as_path()));
+                .set_program(number, is_old.then_some(words.old.as_path()));
             let ended = run.members.end_one(number);
             assert_eq!(ended, Some(0), "member {number} exits cleanly");
             if is_old {

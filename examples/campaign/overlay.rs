@@ -192,7 +192,7 @@ impl Dev {
     /// Returns the sum of a metric with this label over all running processes.
     fn sum(&self, metric: &str, label: &str) -> u64 {
         let of = |process: &Process| -> u64 {
-            let text = self.runtime.block_on(process.door().metrics(LIMIT));
+            let text = self.runtime.block_on(process.api().metrics(LIMIT));
             let text = text.expect("a running process responds");
             let is_meant = |line: &&str| line.starts_with(metric) && line.contains(label);
             let value = |line: &str| line.rsplit(' ').next()?.parse::<u64>().ok();
@@ -214,11 +214,7 @@ impl Dev {
         let start = Instant::now();
         loop {
             let tip = |process: &Process| {
-                let tip = self
-                    .runtime
-                    .block_on(process.door().status(LIMIT))
-                    .ok()?
-                    .tip;
+                let tip = self.runtime.block_on(process.api().status(LIMIT)).ok()?.tip;
                 Some((tip.height.0, tip.digest))
             };
             let tips: Vec<_> = self.living.iter().map(tip).collect();
@@ -249,7 +245,7 @@ impl Process {
         })
     }
 
-    fn door(&self) -> Api {
+    fn api(&self) -> Api {
         Api::new(&self.api).expect("an address")
     }
 }

@@ -43,7 +43,7 @@ pub(crate) fn run(plan: &Plan, words: &Words) -> Result<Value, Lacking> {
         run.load.wait_for(plan.enough());
         disk.cut()?;
         for number in 0..hit {
-            run.members.strike(number);
+            run.members.kill_without_waiting(number);
         }
         for number in 0..hit {
             run.members.ended(number);

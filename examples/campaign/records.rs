@@ -147,7 +147,7 @@ impl Ledger {
         let runtime = Runtime::new().expect("a runtime");
         let text = std::fs::read_to_string(members.genesis()).expect("a genesis file");
         let genesis = Genesis::from_json(&text).expect("a genesis file");
-        let doors = members.doors().into_iter();
+        let doors = members.apis().into_iter();
         let doors = doors.map(|door| Api::new(&door).expect("an address"));
         let doors = Arc::new(Doors(doors.collect()));
         let client = |secret| {
@@ -184,7 +184,7 @@ impl Ledger {
     /// Returns the median latency of sequential requests for `path` under `/v1`, without and with a
     /// proof.
     fn time(&self, path: impl Fn(u64) -> String) -> Value {
-        let (door, http) = (&self.members.doors()[0], reqwest::Client::new());
+        let (door, http) = (&self.members.apis()[0], reqwest::Client::new());
         let [plain, certified] = [false, true].map(|is_certified| {
             let once = |read| {
                 let address = format!("{door}/v1/{}&certified={is_certified}", path(read));

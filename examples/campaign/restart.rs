@@ -170,7 +170,7 @@ fn prune(members: &mut Members) {
     door.put(16);
     let dir = members.at(0).dir.clone();
     let own = dir.display().to_string();
-    members.told(&["checkpoint", "now", "--dir", &own]);
+    members.json(&["checkpoint", "now", "--dir", &own]);
     let first = first_log_file(&dir);
     let is_long = fs::read_dir(dir.join("data/log")).is_ok_and(|files| files.count() > 2);
     until("a checkpoint", || {

@@ -66,7 +66,7 @@ pub(crate) fn run(plan: &Plan, words: &Words) -> Result<Value, Lacking> {
     members.start_all();
     members.leader();
     let (ends, begun) = (AtomicBool::new(false), Instant::now());
-    let (genesis, doors) = (members.genesis(), members.doors());
+    let (genesis, doors) = (members.genesis(), members.apis());
     let mut series = Vec::new();
     std::thread::scope(|scope| {
         let load = scope.spawn(|| load(&genesis, &doors, words, &ends));

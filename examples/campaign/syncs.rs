@@ -10,7 +10,7 @@
 use clap::Args;
 use serde_json::{Value, json};
 
-use super::members::talk;
+use super::members::log_tail;
 use super::{Lacking, Plan, report, tool};
 use crate::judge::Verdict;
 
@@ -74,7 +74,7 @@ fn one(plan: &Plan, words: &Words, sync: usize) -> (Value, Verdict) {
     let victim = plan.members - 1;
     let mut run = plan.start("syncs", |members, _| members.start_under(victim, &tracer));
     let ended = run.members.ended_in_time(victim);
-    let said = talk(&run.members.at(victim).dir);
+    let said = log_tail(&run.members.at(victim).dir);
     run.members.start(victim);
     run.load.wait_for(plan.enough());
     let mut verdict = run.finish();

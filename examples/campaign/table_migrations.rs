@@ -163,7 +163,7 @@ pub(crate) fn campaign(plan: &Plan, arguments: &Arguments) -> Result<Value, Lack
         "seconds until the copies had followed": catching_up,
         "seconds for share --check": comparing,
         "longest wait for share in seconds": longest_wait,
-        "pauses of apply": rig.said("apply").matches("are paused").count(),
+        "pauses of apply": rig.log("apply").matches("are paused").count(),
     });
     Ok(json!({ "campaign": "table-migrations", "facts": facts, "violations": violations }))
 }

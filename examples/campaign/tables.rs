@@ -299,7 +299,7 @@ fn copied(rig: &mut Rig, rows: u64) -> Value {
     assert!(dump.wait().expect("it ends").success());
     let theirs = start.elapsed().as_secs_f64();
     rig.apply(&[]);
-    rig.hear("apply", "applies the shared tables");
+    rig.wait_for_log("apply", "applies the shared tables");
     let (before, start) = (processor_seconds(rig, &["apply"]), Instant::now());
     rig.share(&["--tables", "ours"]);
     wait(

@@ -38,7 +38,7 @@ pub(crate) fn run(plan: &Plan, Arguments { old }: &Arguments) -> Result<Value, L
     let mut run = founder.start("upgrade", |members, _| {
         members.program.clone_from(&plan.program);
         for number in 0..plan.members {
-            members.run_by(number, Some(old));
+            members.set_program(number, Some(old));
             keep_all_blocks(&members.folder(number));
         }
     });
@@ -47,7 +47,7 @@ pub(crate) fn run(plan: &Plan, Arguments { old }: &Arguments) -> Result<Value, L
     for number in 0..plan.members {
         eprintln!("member {number} gets the new release and consents");
         assert_eq!(run.members.end_one(number), Some(0));
-        run.members.run_by(number, None);
+        run.members.set_program(number, None);
         back(&mut run, plan, number);
         status = of_member(&run, number, &["upgrade", "consent", "--format", "3"]);
         let is_last = number + 1 == plan.members;
@@ -79,16 +79,16 @@ fn keep_all_blocks(dir: &Path) {
 fn of_member(run: &Run, number: usize, command: &[&str]) -> Value {
     let dir = run.members.folder(number).display().to_string();
     let options = ["--dir", &dir, "--timeout", "120"];
-    run.members.told(&[command, &options].concat())
+    run.members.json(&[command, &options].concat())
 }
 
 /// Stops a member that has consented, and asserts that the old program refuses its data.
 fn assert_excluded(run: &mut Run, old: &Path, number: usize) {
     assert_eq!(run.members.end_one(number), Some(0));
-    run.members.run_by(number, Some(old));
+    run.members.set_program(number, Some(old));
     run.members.start(number);
     assert_eq!(run.members.ended(number), Some(1));
-    run.members.run_by(number, None);
+    run.members.set_program(number, None);
 }
 
 /// Asserts that the old program can read and verify the newest events of a member.

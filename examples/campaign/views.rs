@@ -55,7 +55,9 @@ pub(crate) fn run(plan: &Plan, words: &Words) -> Result<Value, Lacking> {
     };
     let newcomers = plan.members..words.most;
     let run = plan.start("views", |members, _| {
-        newcomers.clone().for_each(|number| members.furnish(number));
+        newcomers
+            .clone()
+            .for_each(|number| members.add_member(number));
     });
     let mut town = Town {
         run,
@@ -104,7 +106,7 @@ impl Town {
     }
 
     /// Returns the API addresses of the current members that are running.
-    fn doors(&self) -> String {
+    fn apis(&self) -> String {
         let running = self.run.members.running().into_iter();
         let doors = running.filter(|number| self.listed.contains(number));
         let doors = doors.map(|number| self.run.members.at(number).api.clone());
@@ -112,10 +114,10 @@ impl Town {
     }
 
     /// Runs the program with the arguments `words` in a member's directory, and returns its output.
-    fn told(&self, words: &[&str], number: usize) -> Value {
-        let (members, doors) = (&self.run.members, self.doors());
+    fn json(&self, words: &[&str], number: usize) -> Value {
+        let (members, doors) = (&self.run.members, self.apis());
         let dir = members.at(number).dir.display().to_string();
-        members.told(&[words, &["--dir", &dir, "--api", &doors]].concat())
+        members.json(&[words, &["--dir", &dir, "--api", &doors]].concat())
     }
 
     /// Returns the membership list from the member with the highest block, because a restarted
@@ -128,13 +130,13 @@ impl Town {
         });
         let (_, number) = heights.max().expect("some member responds");
         let door = members.at(number).api.clone();
-        members.told(&["member", "list", "--api", &door])
+        members.json(&["member", "list", "--api", &door])
     }
 
     /// Returns the ID of the member with this index.
     fn id(&self, number: usize) -> String {
         let dir = self.run.members.at(number).dir.display().to_string();
-        let founder = self.run.members.told(&["key", "show", "--dir", &dir]);
+        let founder = self.run.members.json(&["key", "show", "--dir", &dir]);
         let identity = founder["identity"].as_str().expect("a key").to_owned();
         let list = self.list();
         let mut members = list["members"].as_array().expect("a list").iter();
@@ -154,7 +156,7 @@ impl Town {
     /// Casts a vote with each member in turn, until the ballot has passed.
     fn vote(&self, words: &[&str], except: usize) {
         for number in self.listed.iter().filter(|number| **number != except) {
-            if self.told(words, *number)["result"] == "done" {
+            if self.json(words, *number)["result"] == "done" {
                 return;
             }
         }
@@ -170,7 +172,7 @@ impl Town {
 
     fn join(&mut self, number: usize) {
         let genesis = self.run.members.genesis().display().to_string();
-        let told = self.told(&["member", "join", "--genesis", &genesis], number);
+        let told = self.json(&["member", "join", "--genesis", &genesis], number);
         let ballot = told["ballot"].as_str().expect("a ballot").to_owned();
         self.vote(&["member", "approve", &ballot], number);
         self.run.members.start(number);
@@ -185,7 +187,7 @@ impl Town {
         self.run.members.kill(number);
         let data = self.run.members.at(number).dir.join("data");
         fs::remove_dir_all(data).expect("the data directory exists");
-        self.told(&["rejoin"], number);
+        self.json(&["rejoin"], number);
         self.until_seated(&id, false);
         self.run.members.start(number);
         self.until_seated(&id, true);
@@ -222,7 +224,7 @@ impl Town {
     /// Checks the history, the view chain and the directories of the remaining members, and returns
     /// the report.
     fn judge(self, start: Instant) -> Value {
-        let doors = self.doors();
+        let doors = self.apis();
         let Self {
             run, listed, facts, ..
         } = self;
@@ -238,7 +240,7 @@ impl Town {
         let mut violations: Vec<String> = found.iter().map(ToString::to_string).collect();
         let genesis = members.genesis().display().to_string();
         let views = ["verify", "--views", "--genesis", &genesis, "--api", &doors];
-        let walked = members.told(&views);
+        let walked = members.json(&views);
         let heights = listed.iter().filter_map(|number| members.status(*number));
         let height = heights.map(|status| status.tip.height.0).max();
         violations.extend(folders(&mut members, &listed));

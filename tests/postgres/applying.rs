@@ -15,11 +15,11 @@ fn a_copy_is_read_only_and_one_that_was_changed_is_found_named_and_filled_again(
         INSERT INTO t SELECT id, 'first' FROM generate_series(1, 2500) id",
     );
     rig.share(&["--tables", "t", "--progress", "json"]);
-    rig.hear("share", "alice shares");
+    rig.wait_for_log("share", "alice shares");
     rig.apply(&["--progress", "json"]);
     rig.equal("t");
-    assert_says(&rig.said("share"), r#""progress":"copy""#);
-    assert_says(&rig.said("apply"), r#""progress":"fill""#);
+    assert_says(&rig.log("share"), r#""progress":"copy""#);
+    assert_says(&rig.log("apply"), r#""progress":"fill""#);
     for change in [
         "DELETE FROM alice.t",
         "TRUNCATE alice.t",
@@ -76,7 +76,7 @@ fn history_reads_a_table_as_it_was_and_knows_where_it_has_a_gap() {
         "DELETE FROM t WHERE id = 2",
         "UPDATE t SET a = 'late' WHERE id = 3",
     ] {
-        rig.hear("share", "alice shares");
+        rig.wait_for_log("share", "alice shares");
         rig.alice.sql("alice", change);
         rig.equal("t");
         heights.push(
@@ -269,7 +269,7 @@ fn an_older_state_replaces_the_copies_only_on_request_and_if_it_is_current() {
     rig.bob.sql("bob", move_ahead);
     // Turning the history on needs a fill, as pruned events do.
     rig.apply(&["--history"]);
-    rig.hear("apply", refusal);
+    rig.wait_for_log("apply", refusal);
     assert_eq!(rig.bob.sql("bob", is_ahead), "t");
     rig.apply(&["--again"]);
     rig.arrives(&format!("NOT ({is_ahead})"));
@@ -284,7 +284,7 @@ fn an_older_state_replaces_the_copies_only_on_request_and_if_it_is_current() {
     });
     rig.bob.sql("bob", move_ahead);
     rig.apply(&["--again"]);
-    rig.hear("apply", refusal);
+    rig.wait_for_log("apply", refusal);
     assert_eq!(rig.bob.sql("bob", is_ahead), "t");
 }
 

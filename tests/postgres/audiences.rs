@@ -130,7 +130,7 @@ fn each_audience_gets_only_its_own_rows_and_columns() {
     }
     // `share` waits until `apply` has announced the reader's key.
     rig.share(&for_bob(&["--where", "customer = 'bob'"]));
-    rig.hear("share", "bob has not announced a reading key");
+    rig.wait_for_log("share", "bob has not announced a reading key");
     rig.apply(&["--history"]);
     rig.apply_for_carol();
     let for_carol = [
@@ -233,7 +233,7 @@ fn each_audience_gets_only_its_own_rows_and_columns() {
     // Neither argument keeps the owner from changing her table.
     rig.alter("ALTER TABLE invoice DROP client, DROP amount; UPDATE invoice SET id = id + 10");
     rig.copy_becomes("alice/bob.invoice", "no longer shared");
-    rig.hear("share", "the column \"client\" of --where was dropped");
+    rig.wait_for_log("share", "the column \"client\" of --where was dropped");
 
     let seen = rig.seen_by("bob");
     assert!(seen.contains("secret-five") && seen.contains("invoice/5"));
@@ -343,7 +343,7 @@ fn a_failed_start_does_not_let_the_next_one_share_more() {
     // Only the owner learns which partition has stopped the table.
     rig.alter("CREATE UNLOGGED TABLE secret_second PARTITION OF deal DEFAULT");
     rig.copy_becomes("alice/bob.deal", "no longer shared");
-    rig.hear("share", "secret_second are not written to the WAL");
+    rig.wait_for_log("share", "secret_second are not written to the WAL");
     let seen = rig.seen_by("bob");
     assert!(seen.contains("its owner must fix") && !seen.contains("secret_"));
     assert!(!seen.contains("secret-outside"));
@@ -383,7 +383,7 @@ fn an_audience_that_cannot_be_read_is_paused_alone_and_readers_can_change() {
         [&tables[..], &filters, &["--columns", "log: line"]].concat()
     };
     rig.share(&shop("bob"));
-    rig.hear("share", "alice/shop shares: item, log");
+    rig.wait_for_log("share", "alice/shop shares: item, log");
     let partition = ["--tables", "north", "--for", "bob"];
     rig.widen_as("second share", &partition, "alice/shop gets only some rows");
     // This `apply` starts late, so it has to find the audience and load it.
@@ -404,7 +404,7 @@ fn an_audience_that_cannot_be_read_is_paused_alone_and_readers_can_change() {
 
     // A row for which the filter fails stops its table until it is corrected.
     rig.alter("UPDATE item SET price = 0 WHERE id = 400");
-    rig.hear("share", "division by zero");
+    rig.wait_for_log("share", "division by zero");
     rig.alter("DELETE FROM item WHERE id > 20");
     follows(&mut rig, "bob");
 
@@ -416,7 +416,7 @@ fn an_audience_that_cannot_be_read_is_paused_alone_and_readers_can_change() {
     assert_eq!(rig.check().1, Some(1));
     rig.restart("share");
     follows(&mut rig, "bob");
-    rig.hear("apply", "the tables of alice/shop have resumed");
+    rig.wait_for_log("apply", "the tables of alice/shop have resumed");
 
     // A reader that is added without the past gets the current rows, but no earlier ones.
     let change = ["space", "change", prefix, "--dir", "alice", "--as", "alice"];

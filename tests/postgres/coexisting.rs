@@ -18,7 +18,7 @@ fn locks_and_open_transactions_delay_only_the_comparison_of_their_own_table() {
         CREATE SCHEMA later; CREATE TABLE later.written (id int PRIMARY KEY)",
     );
     rig.share(&["--schema", "public"]);
-    rig.hear("share", "alice shares");
+    rig.wait_for_log("share", "alice shares");
     rig.kill("share");
     let _elsewhere = Session::open(&rig, "postgres", "BEGIN; CREATE TABLE batch ()");
     // The stream will omit this row, because its table is not published yet.
@@ -54,7 +54,7 @@ fn an_absent_ledger_delays_no_migration_no_update_and_no_shutdown() {
     let Some(mut rig) = rig(&[]) else { return };
     rig.alter("CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (0)");
     rig.share(&["--tables", "t"]);
-    rig.hear("share", "alice shares");
+    rig.wait_for_log("share", "alice shares");
     let absent = ["carol", "dave"].map(|member| (member, rig.kill(member)));
     // More transactions than `share` keeps in flight, so that it stops reading the stream.
     let insert = |id| format!("INSERT INTO t VALUES ({id});");
@@ -81,7 +81,7 @@ fn share_is_no_synchronous_standby_and_a_failed_first_run_leaves_nothing() {
     let lock = "BEGIN; LOCK t IN SHARE UPDATE EXCLUSIVE MODE";
     let mut holder = Session::open(&rig, "alice", lock);
     rig.share(&["--tables", "t"]);
-    rig.hear("share", "public.t is waiting to be published");
+    rig.wait_for_log("share", "public.t is waiting to be published");
     let name = rig.alter("SELECT max(pubname) FROM pg_publication");
     rig.alter(&format!("DROP PUBLICATION {name}"));
     assert_says(&rig.stopped("share"), "was dropped");
@@ -92,7 +92,7 @@ fn share_is_no_synchronous_standby_and_a_failed_first_run_leaves_nothing() {
     rig.shares("t");
 
     rig.alter("ALTER SYSTEM SET synchronous_standby_names = '*'; SELECT pg_reload_conf()");
-    rig.hear("share", "does not act as a synchronous standby");
+    rig.wait_for_log("share", "does not act as a synchronous standby");
     let before = rig.alter("SELECT pg_current_wal_lsn()");
     rig.alter("SET synchronous_commit = local; INSERT INTO t VALUES ('local')");
     rig.shares("t");
@@ -104,7 +104,7 @@ fn share_is_no_synchronous_standby_and_a_failed_first_run_leaves_nothing() {
     rig.holds(&format!(
         "(SELECT confirmed_flush_lsn > '{before}' FROM pg_replication_slots)"
     ));
-    rig.hear("share", "is waiting for a synchronous standby");
+    rig.wait_for_log("share", "is waiting for a synchronous standby");
     rig.holds("EXISTS (SELECT FROM pg_stat_activity WHERE wait_event = 'SyncRep')");
     assert_eq!(rig.stored("table/t/").len(), 2);
     rig.alter("ALTER SYSTEM RESET synchronous_standby_names; SELECT pg_reload_conf()");
@@ -124,7 +124,7 @@ fn tables_are_copied_and_checked_while_their_rows_keep_changing() {
         CREATE TABLE busy.log AS SELECT 'equal' AS line FROM generate_series(1, 300)",
     );
     rig.share(&["--tables", "other"]);
-    rig.hear("share", "alice shares");
+    rig.wait_for_log("share", "alice shares");
     let mut load = Session::open(&rig, "alice", "SET application_name = load");
     load.send(
         "DO $$ BEGIN FOR i IN 1..1000000 LOOP
@@ -135,12 +135,12 @@ fn tables_are_copied_and_checked_while_their_rows_keep_changing() {
         END LOOP; END $$",
     );
     rig.share(&["--tables", "other", "--schema", "busy"]);
-    rig.hear("share", "alice shares: doc, log, other");
+    rig.wait_for_log("share", "alice shares: doc, log, other");
     let (checked, code) = rig.check_source();
     assert_eq!(code, Some(0), "{checked}");
     rig.alter("INSERT INTO other VALUES (1)");
     load.run("");
     rig.shares_as("doc", "TABLE busy.doc");
     rig.shares_as("log", "TABLE busy.log");
-    assert!(!rig.said("share").contains("repaired"));
+    assert!(!rig.log("share").contains("repaired"));
 }

@@ -106,7 +106,7 @@ fn every_way_to_be_let_in_carries_the_stream_and_a_wrong_server_is_refused() {
             "share",
             &["share", address, "--tables", "t", "--dir", "alice"],
         );
-        rig.hear("share", "alice shares");
+        rig.wait_for_log("share", "alice shares");
         rig.alice
             .sql("alice", &format!("INSERT INTO t VALUES ('{number}')"));
         rig.equal("t");

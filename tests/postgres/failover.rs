@@ -82,7 +82,7 @@ fn a_switchover_needs_nobody_but_a_failover_that_lost_shared_rows_does() {
     rig.alter("ALTER TABLE t RENAME price TO list; ALTER TABLE t RENAME cost TO price");
     rig.holds("EXISTS (SELECT FROM pg_replication_slots WHERE slot_name = 'second' AND active)");
     rig.alice.stop("INT");
-    rig.hear("share", "is a standby");
+    rig.wait_for_log("share", "is a standby");
     standby.sql(
         "alice",
         "SELECT pg_promote(); INSERT INTO t VALUES (2, 20, 777)",
@@ -94,7 +94,7 @@ fn a_switchover_needs_nobody_but_a_failover_that_lost_shared_rows_does() {
     } else {
         "without its replication slot"
     };
-    assert_says(&rig.said("share"), how);
+    assert_says(&rig.log("share"), how);
 
     // This standby is promoted before it has the third row, as a restored backup would be.
     let behind = standby_of(&rig.alice, "third");
@@ -159,7 +159,7 @@ fn cancelled_queries_and_silent_connections_pass_and_a_slow_statement_is_left_al
         "SELECT pg_cancel_backend(pid) FROM pg_stat_activity
         WHERE application_name = 'consortium'",
     );
-    rig.hear("share", "canceling statement");
+    rig.wait_for_log("share", "canceling statement");
     copy_has(&mut rig, "alice.t", "(1)(2)");
 
     silence.send_replace(());

@@ -134,7 +134,7 @@ fn a_condition_follows_its_types_labels_and_functions_in_one_transaction() {
     assert_eq!(rig.local(kinds), "1", "a copy was a mixture");
 
     rig.alter("ALTER TYPE stage RENAME VALUE 'sent' TO 'posted'");
-    rig.hear("share", "correct --where");
+    rig.wait_for_log("share", "correct --where");
     rig.copy_becomes("alice/bob.deal", "no longer shared");
     rig.alter("ALTER TYPE stage ADD VALUE 'sent'; UPDATE deal SET status = 'sent' WHERE id = 1");
     rig.copies("bob", copy, &source);

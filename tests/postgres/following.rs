@@ -83,11 +83,7 @@ fn migrations_reach_the_copy_and_a_newcomer_with_history() {
         }
     }
     assert_eq!(rig.check().1, Some(0));
-    assert!(
-        !rig.said("apply").contains("paused"),
-        "{}",
-        rig.said("apply")
-    );
+    assert!(!rig.log("apply").contains("paused"), "{}", rig.log("apply"));
     let dropped = "SELECT key, value FROM consortium.dropped_values WHERE name = 't3'";
     assert_eq!(rig.local(dropped), "1|t");
 
@@ -148,7 +144,7 @@ fn views_on_a_copy_survive_with_their_privileges_and_other_obstacles_are_named()
     rig.local("GRANT analyst TO copier");
     rig.copy_is("outer_view", "(10.00,one)(20.00,2)");
     assert_eq!(rig.local(properties), before);
-    rig.hear("apply", "stays in the copy as \"c (dropped 4)\"");
+    rig.wait_for_log("apply", "stays in the copy as \"c (dropped 4)\"");
     assert_eq!(rig.local("SELECT c FROM inner_view WHERE id = 1"), "t");
 
     rig.local(
@@ -175,7 +171,7 @@ fn a_table_that_is_no_longer_shared_keeps_its_rows_unless_asked_and_can_return()
     rig.equal("t");
     rig.alter("ALTER PUBLICATION chosen DROP TABLE t");
     rig.copy_becomes("alice.t", "no longer shared");
-    rig.hear("apply", "alice.t is no longer shared");
+    rig.wait_for_log("apply", "alice.t is no longer shared");
     rig.equal("t");
     let (checked, code) = rig.check();
     assert_eq!(
@@ -212,7 +208,7 @@ fn large_rows_and_tables_without_a_key_arrive_by_stream_and_by_reload() {
     );
     for arguments in [&["--history"][..], &["--history", "--again"]] {
         rig.apply(arguments);
-        rig.hear("apply", "applies the shared tables");
+        rig.wait_for_log("apply", "applies the shared tables");
         rig.equal("scan");
         rig.equal("log");
         assert_eq!(rig.check().1, Some(0));

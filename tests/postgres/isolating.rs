@@ -28,7 +28,7 @@ fn alice_continues(rig: &mut Rig, id: usize) {
 }
 
 fn metrics(rig: &Rig) -> String {
-    let said = rig.said("apply");
+    let said = rig.log("apply");
     let after = said.split("metrics at http://").nth(1).expect("an address");
     let address = after.split('/').next().expect("an address");
     let mut stream = TcpStream::connect(address).expect("it listens");
@@ -83,7 +83,7 @@ fn a_bad_row_pauses_only_its_owner_until_it_is_corrected() {
     let corrected = put("table/t/1", json!({"id": "1", "price": "0.01"}));
     rig.writes("carol", &[corrected, delete("table/t/\0")]);
     rig.copy_is("carol.t", "(1,,0.01,)(2,,,)");
-    rig.hear("apply", "the tables of carol have resumed");
+    rig.wait_for_log("apply", "the tables of carol have resumed");
     rig.copy_is("consortium.backlog", "");
     assert_eq!(rig.check().1, Some(0));
     // The history has every version, and no invalid one makes `as_of` fail or depend on the time.
@@ -267,7 +267,7 @@ fn a_members_schema_hides_no_local_table_and_can_be_given_another_name() {
     rig.local("CREATE ROLE alice");
     rig.apply(&["--history", "--schema", "carol=from_carol"]);
     rig.copy_is("from_carol.t", "(1)");
-    rig.hear("apply", "the tables of alice can hide local tables");
+    rig.wait_for_log("apply", "the tables of alice can hide local tables");
     rig.apply(&["--history", "--schema", "alice=from_carol"]);
     assert_says(&rig.stopped("apply"), "reserved or in use");
     // An existing schema is renamed, and earlier choices are remembered.

@@ -96,11 +96,11 @@ fn every_migration_arrives_and_only_one_that_changes_values_starts_a_comparison(
     };
     rig.alter(&(script("live", |_| CREATE) + &script("late", |_| CREATE)));
     rig.share(&["--schema", "public"]);
-    rig.hear("share", "alice shares");
+    rig.wait_for_log("share", "alice shares");
     rig.kill("share");
     rig.alter(&script("late", |n| MIGRATIONS[n].0));
     rig.share(&["--schema", "public"]);
-    rig.hear("share", "alice shares");
+    rig.wait_for_log("share", "alice shares");
     rig.alter(&script("live", |n| MIGRATIONS[n].0));
     for prefix in ["late", "live"] {
         for (n, (migration, may_compare)) in MIGRATIONS.into_iter().enumerate().rev() {
@@ -145,7 +145,7 @@ fn changes_that_bypass_the_stream_are_shared() {
             WITH (publish_via_partition_root)",
     );
     rig.share(&["--publication", "chosen"]);
-    rig.hear("share", "alice shares");
+    rig.wait_for_log("share", "alice shares");
     rig.alter(
         "BEGIN; ALTER TABLE parted DETACH PARTITION low; UPDATE low SET id = 3 WHERE id = 1;
         ALTER TABLE parted ATTACH PARTITION low FOR VALUES FROM (0) TO (10);
@@ -180,7 +180,7 @@ fn changes_that_bypass_the_stream_are_shared() {
         ));
         rig.share(&["--publication", "chosen"]);
         rig.shares("muted");
-        assert_says(&rig.said("share"), "slot is ahead of the ledger");
+        assert_says(&rig.log("share"), "slot is ahead of the ledger");
     }
 }
 
@@ -195,7 +195,7 @@ fn changes_that_leave_no_trace_in_the_catalog_or_overtake_a_writer_are_shared() 
         CREATE TABLE plain (id int PRIMARY KEY); CREATE TYPE size AS ENUM ('s')",
     );
     rig.share(&["--schema", "public", "--compare-every", "0"]);
-    rig.hear("share", "alice shares");
+    rig.wait_for_log("share", "alice shares");
     rig.alter("INSERT INTO hourly VALUES (1)");
     rig.shares("hourly");
     assert_eq!(rig.comparisons("hourly"), 1, "the partition is known");
@@ -229,7 +229,7 @@ fn check_and_the_background_comparison_find_differences_of_unknown_cause() {
     let Some(mut rig) = rig(&[]) else { return };
     rig.alter(&(CREATE.replace('@', "t") + "CREATE TABLE log AS VALUES (1), (1)"));
     rig.share(&["--tables", "t,log", "--compare-every", "0"]);
-    rig.hear("share", "alice shares");
+    rig.wait_for_log("share", "alice shares");
     assert_eq!(rig.check_source().1, Some(0));
     let key = |key: &str| format!("_tables/alice/table/{key}");
     let damage = json!({"transact": {"do": [
@@ -252,7 +252,7 @@ fn check_and_the_background_comparison_find_differences_of_unknown_cause() {
     assert_eq!(checked[0]["differences_count"], 1);
 
     rig.share(&["--tables", "t,log", "--compare-every", "1ms"]);
-    rig.hear("share", "repaired 3 rows of t");
+    rig.wait_for_log("share", "repaired 3 rows of t");
     rig.shares("t");
     rig.shares("log");
     assert_eq!(rig.comparisons("t"), 1, "readers are not told to wait");
@@ -278,7 +278,7 @@ fn ordinary_schemas_are_shared_unchanged_and_tables_come_and_go() {
     rig.status_says("select them too: us.child");
     rig.status_says("public.scratch is not shared");
     assert_says(
-        &rig.said("share"),
+        &rig.log("share"),
         r#"REPLICA IDENTITY USING INDEX "coded_code_key""#,
     );
     let row = rig.done(&["row", "alice.eu.orders", "1", "--dir", "bob"]);
@@ -299,7 +299,7 @@ fn ordinary_schemas_are_shared_unchanged_and_tables_come_and_go() {
     assert_eq!(rig.ends("us.orders"), "it was dropped");
 
     rig.share(&choice);
-    rig.hear("share", "alice shares");
+    rig.wait_for_log("share", "alice shares");
     rig.alter("CREATE TABLE us.orders (id int PRIMARY KEY); INSERT INTO us.orders VALUES (2)");
     rig.shares("us.orders");
     rig.share(&["--all-tables"]);
@@ -315,7 +315,7 @@ fn a_large_row_is_split_without_doubling_bytea_and_its_pieces_go_with_it() {
         INSERT INTO t VALUES (1, 'copied', decode(repeat('00ff', 100000), 'hex'))",
     );
     rig.share(&["--tables", "t"]);
-    rig.hear("share", "alice shares");
+    rig.wait_for_log("share", "alice shares");
     assert_eq!(rig.stored("piece/").len(), 2);
     // The stream omits the unchanged long value, so it is read from the pieces.
     rig.alter("UPDATE t SET state = 'moved', id = 2");

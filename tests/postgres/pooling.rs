@@ -88,7 +88,7 @@ fn a_pool_that_shares_sessions_is_refused_untouched_and_apply_works_in_session_m
     let replication = format!("{url}&replication=database");
     rig.start("pooled", &["share", &url, "--all-tables", "--dir=bob"]);
     if rig.bob.try_sql(&replication, "IDENTIFY_SYSTEM").is_ok() {
-        rig.hear("pooled", "bob shares");
+        rig.wait_for_log("pooled", "bob shares");
     } else {
         assert_says(
             &rig.stopped("pooled"),

@@ -14,7 +14,7 @@ fn share_splits_a_costly_operation_and_continues_after_it_was_out_of_room() {
     rig.equal("t");
     // These deletions are short enough for one operation, which would move 4 MB into the history.
     rig.alter("DELETE FROM t WHERE id > 1");
-    rig.hear("share", "they will be sent in smaller parts");
+    rig.wait_for_log("share", "they will be sent in smaller parts");
     rig.equal("t");
 
     // Bob's share now takes all the common room, and alice has none of her own.

@@ -198,7 +198,7 @@ fn each_kind_of_change_arrives_and_a_row_is_proved_until_it_goes() {
     );
     rig.share(&["--tables", "doc,part"]);
     rig.apply(&[]);
-    rig.hear("share", "alice shares: doc, part");
+    rig.wait_for_log("share", "alice shares: doc, part");
     for (table, change) in [
         (
             "doc",
@@ -232,7 +232,7 @@ fn each_kind_of_change_arrives_and_a_row_is_proved_until_it_goes() {
         rig.alice.sql("alice", change);
         rig.equal(table);
     }
-    assert_says(&rig.said("share"), "ALTER TABLE doc REPLICA IDENTITY FULL");
+    assert_says(&rig.log("share"), "ALTER TABLE doc REPLICA IDENTITY FULL");
     assert_eq!(rig.check().1, Some(0));
 
     let row = |key| ["row", "alice.doc", key, "--proof", "p", "--dir", "bob"];
@@ -300,7 +300,7 @@ fn a_large_transaction_is_seen_whole_even_if_share_is_killed_in_the_middle() {
     // Nor does who comes now see the half that the state has.
     rig.bob.sql("postgres", "CREATE DATABASE late");
     rig.start("late", &["apply", &rig.bob.url("late"), "--dir", "carol"]);
-    rig.hear("late", "applies the shared tables");
+    rig.wait_for_log("late", "applies the shared tables");
     assert_eq!(
         rig.bob.sql("late", "SELECT to_regclass('alice.t') IS NULL"),
         "t"
@@ -390,7 +390,7 @@ fn share_says_what_to_run_harms_no_write_and_leaves_nothing() {
     rig.apply(&[]);
     rig.equal("t");
     let advice = "ALTER TABLE public.t REPLICA IDENTITY DEFAULT;";
-    assert_says(&rig.said("share"), advice);
+    assert_says(&rig.log("share"), advice);
     rig.alice.sql("alice", advice);
     let is_moved = "EXISTS (SELECT FROM pg_publication_tables WHERE pubname !~ 'inserts')";
     rig.holds(is_moved);
@@ -409,7 +409,7 @@ fn share_says_what_to_run_harms_no_write_and_leaves_nothing() {
         run(&mut rig.command(&status))
             .is_ok_and(|said| said.contains("share alice: behind by 0 rows"))
     });
-    let said = rig.said("share");
+    let said = rig.log("share");
     let url = said
         .lines()
         .find_map(|line| line.strip_prefix("metrics at "));

@@ -49,7 +49,7 @@ fn copies_and_positions_of_the_first_release_continue() {
 
     // A dump does not contain the replication slot.
     rig.share(&["--tables", "item", "--again"]);
-    rig.hear("share", "alice shares");
+    rig.wait_for_log("share", "alice shares");
     rig.alter("ALTER TABLE item RENAME name TO title; DELETE FROM item WHERE id = 2");
     rig.equal("item");
     rig.copy_is(
@@ -58,5 +58,5 @@ fn copies_and_positions_of_the_first_release_continue() {
     );
     rig.copy_is("consortium.gaps", "");
     rig.done(&check);
-    assert!(!rig.said("apply").contains("paused"));
+    assert!(!rig.log("apply").contains("paused"));
 }

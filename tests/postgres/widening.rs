@@ -72,7 +72,7 @@ fn recovery_keeps_the_selection_or_stops() {
         "BEGIN; CREATE TABLE new (LIKE deal INCLUDING ALL); INSERT INTO new TABLE deal;
         DROP TABLE deal; ALTER TABLE new RENAME TO deal; COMMIT",
     );
-    rig.hear("share", "it replaces a table");
+    rig.wait_for_log("share", "it replaces a table");
     rig.asks(&again, "it replaces a table");
 
     let dump = run(rig.alice.tool("pg_dump").arg("alice")).expect("a dump");

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use super::history::{History, check};
-use super::members::{Members, talk};
+use super::members::{Members, log_tail};
 
 /// The result of a run.
 #[derive(Clone, Debug, serde::Serialize)]
@@ -27,15 +27,15 @@ pub(crate) fn judge(members: &mut Members, history: &History) -> Verdict {
     let mut violations: Vec<String> = found.iter().map(ToString::to_string).collect();
     for (number, ended) in members.end().into_iter().enumerate() {
         if ended != Some(0) {
-            let talk = talk(&members.at(number).dir);
-            violations.push(format!("member {number} exited with {ended:?}: {talk}"));
+            let log = log_tail(&members.at(number).dir);
+            violations.push(format!("member {number} exited with {ended:?}: {log}"));
         }
     }
     let mut digests = BTreeSet::new();
     for number in numbers {
         match members.verify(number) {
             Ok(digest) => drop(digests.insert(digest)),
-            Err(said) => violations.push(format!("directory of member {number}: {said}")),
+            Err(text) => violations.push(format!("directory of member {number}: {text}")),
         }
     }
     if digests.len() > 1 {

@@ -85,7 +85,7 @@ impl Members {
     }
 
     /// Creates the directory of a new member, which must have the next free number.
-    pub(crate) fn furnish(&mut self, number: usize) {
+    pub(crate) fn add_member(&mut self, number: usize) {
         assert_eq!(number, self.count(), "numbers follow each other");
         let mut made = command(&self.program);
         made.args(["key", "generate", "--dir"])
@@ -96,7 +96,7 @@ impl Members {
     }
 
     /// Runs a command that must succeed, and returns its JSON output.
-    pub(crate) fn told(&self, args: &[&str]) -> Value {
+    pub(crate) fn json(&self, args: &[&str]) -> Value {
         let mut request = command(&self.program);
         request.args(args).args(["-o", "json"]);
         serde_json::from_str(&done(&mut request)).expect("JSON")
@@ -138,7 +138,7 @@ impl Members {
     }
 
     /// Returns the API addresses of all members.
-    pub(crate) fn doors(&self) -> Vec<String> {
+    pub(crate) fn apis(&self) -> Vec<String> {
         self.all.iter().map(|member| member.api.clone()).collect()
     }
 
@@ -164,7 +164,7 @@ impl Members {
     }
 
     /// Sets the program for a member's next start. `None` selects [`Members::program`].
-    pub(crate) fn run_by(&mut self, number: usize, program: Option<&Path>) {
+    pub(crate) fn set_program(&mut self, number: usize, program: Option<&Path>) {
         self.all[number].program = program.map(Path::to_owned);
     }
 
@@ -191,22 +191,26 @@ impl Members {
                 tracer
             }
         };
-        let talk = File::options()
+        let log = File::options()
             .create(true)
             .append(true)
-            .open(member.dir.join("talk"));
+            .open(member.dir.join("output.log"));
         started
             .args(["start", "--until-input-ends", "--dir"])
             .arg(&member.dir)
             .envs(settings)
             .stdin(Stdio::piped())
             .stdout(Stdio::null())
-            .stderr(talk.expect("a file"));
+            .stderr(log.expect("a file"));
         member.child = Some(started.spawn().expect("the process starts"));
     }
 
     /// Starts a member, and returns its log output as a stream.
-    pub(crate) fn start_heard(&mut self, number: usize, level: &str) -> std::process::ChildStderr {
+    pub(crate) fn start_with_log(
+        &mut self,
+        number: usize,
+        level: &str,
+    ) -> std::process::ChildStderr {
         let settings = self.settings();
         let member = &mut self.all[number];
         assert!(member.child.is_none(), "member {number} runs");
@@ -220,9 +224,9 @@ impl Members {
             .stdout(Stdio::null())
             .stderr(Stdio::piped());
         let mut child = started.spawn().expect("the process starts");
-        let talk = child.stderr.take().expect("piped");
+        let log = child.stderr.take().expect("piped");
         member.child = Some(child);
-        talk
+        log
     }
 
     /// Returns the environment variables that override a member's settings.
@@ -273,12 +277,12 @@ impl Members {
 
     /// Kills a member with SIGKILL, and waits until it has exited.
     pub(crate) fn kill(&mut self, number: usize) {
-        self.strike(number);
+        self.kill_without_waiting(number);
         self.ended(number);
     }
 
     /// Kills a member without waiting. Call [`Members::ended`] afterwards.
-    pub(crate) fn strike(&mut self, number: usize) {
+    pub(crate) fn kill_without_waiting(&mut self, number: usize) {
         let child = self.all[number].child.as_mut().expect("the process runs");
         child.kill().expect("the process can be killed");
     }
@@ -315,7 +319,7 @@ impl Members {
         self.signal(number, "STOP");
     }
 
-    pub(crate) fn go_on(&self, number: usize) {
+    pub(crate) fn resume(&self, number: usize) {
         self.signal(number, "CONT");
     }
 
@@ -532,8 +536,8 @@ fn executed(event: &Event) -> Executed {
 }
 
 /// Returns the last lines of a member's log, for the message of a failure.
-pub(crate) fn talk(dir: &Path) -> String {
-    let text = fs::read_to_string(dir.join("talk")).unwrap_or_default();
+pub(crate) fn log_tail(dir: &Path) -> String {
+    let text = fs::read_to_string(dir.join("output.log")).unwrap_or_default();
     let lines: Vec<&str> = text.lines().rev().take(20).collect();
     lines.into_iter().rev().collect::<Vec<_>>().join("\n")
 }

@@ -164,17 +164,17 @@ impl Place {
 
     /// Starts the member in `dir` with more arguments, without waiting until it responds.
     pub(crate) fn launch(&self, dir: &str, more: &[&str]) -> Running {
-        let talk = File::create(self.talk(dir));
+        let log = File::create(self.log_file(dir));
         let started = self
             .program(&[&["start", "--dir", dir], more].concat())
-            .stderr(talk.expect("a file"))
+            .stderr(log.expect("a file"))
             .stdout(Stdio::null())
             .spawn();
         Running(started.expect("the process starts"))
     }
 
     /// Returns the file with the log output of the member in `dir`.
-    pub(crate) fn talk(&self, dir: &str) -> PathBuf {
+    pub(crate) fn log_file(&self, dir: &str) -> PathBuf {
         self.path(&format!("{}.log", dir.replace('/', "-")))
     }
 }

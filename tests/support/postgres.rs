@@ -66,7 +66,7 @@ impl Server {
             programs,
             folder,
         };
-        server.give(server.socket());
+        server.set_owner(server.socket());
         server.create_cluster();
         let socket = server.socket().display();
         server.add("postgresql.conf", &format!(
@@ -128,10 +128,10 @@ impl Server {
         let path = self.socket().join("data").join(file);
         fs::write(&path, text).expect("written");
         fs::set_permissions(&path, fs::Permissions::from_mode(0o600)).expect("we own it");
-        self.give(&path);
+        self.set_owner(&path);
     }
 
-    fn give(&self, path: &Path) {
+    fn set_owner(&self, path: &Path) {
         let (user, group) = self.account.unzip();
         chown(path, user, group).expect("the owner can be changed");
     }

@@ -40,16 +40,16 @@ impl Ledger {
     }
 
     /// Returns the API addresses of the running members, separated by commas.
-    pub(crate) fn doors(&self) -> String {
-        let doors: Vec<String> = self
+    pub(crate) fn apis(&self) -> String {
+        let apis: Vec<String> = self
             .running
             .iter()
-            .map(|(name, _)| self.door(name))
+            .map(|(name, _)| self.api(name))
             .collect();
-        doors.join(",")
+        apis.join(",")
     }
 
-    pub(crate) fn door(&self, name: &str) -> String {
+    pub(crate) fn api(&self, name: &str) -> String {
         let config = self.place.json(&["config", "print", "--dir", name]);
         format!(
             "http://{}",
@@ -58,15 +58,15 @@ impl Ledger {
     }
 
     pub(crate) fn done(&self, args: &[&str]) -> Value {
-        self.place.json(&[args, &["--api", &self.doors()]].concat())
+        self.place.json(&[args, &["--api", &self.apis()]].concat())
     }
 
     pub(crate) fn write(&mut self, count: u32) {
-        let doors = self.doors();
+        let apis = self.apis();
         for _ in 0..count {
             let key = format!("k{}", self.written);
             self.place
-                .done(&["submit", "--api", &doors, "put", &key, "value"]);
+                .done(&["submit", "--api", &apis, "put", &key, "value"]);
             self.written += 1;
         }
     }
@@ -104,8 +104,8 @@ impl Ledger {
     pub(crate) fn vote(&self, verb: &str, id: &str) {
         // The first member usually opened the ballot and has already voted, so start at the end.
         for (name, _) in self.running.iter().rev() {
-            let told = self.done(&["member", verb, id, "--dir", name]);
-            if told["result"] == "done" {
+            let response = self.done(&["member", verb, id, "--dir", name]);
+            if response["result"] == "done" {
                 return;
             }
         }

@@ -92,12 +92,8 @@ impl Rig {
     /// Starts a command in the background, and first kills any earlier process with this name.
     pub(crate) fn start(&mut self, name: &str, args: &[&str]) {
         self.kill(name);
-        let talk = File::create(self.path(&format!("{name}.log"))).expect("a file");
-        let started = self
-            .command(args)
-            .stdout(Stdio::null())
-            .stderr(talk)
-            .spawn();
+        let log = File::create(self.path(&format!("{name}.log"))).expect("a file");
+        let started = self.command(args).stdout(Stdio::null()).stderr(log).spawn();
         let args = args.iter().map(ToString::to_string).collect();
         self.running
             .insert(name.into(), (started.expect("the process starts"), args));
@@ -162,13 +158,13 @@ impl Rig {
         self.running[name].0.id()
     }
 
-    pub(crate) fn said(&self, name: &str) -> String {
+    pub(crate) fn log(&self, name: &str) -> String {
         fs::read_to_string(self.path(&format!("{name}.log"))).unwrap_or_default()
     }
 
     /// Waits until the log of the process contains `what`.
-    pub(crate) fn hear(&mut self, name: &str, what: &str) {
-        self.until(what, |rig| rig.said(name).contains(what));
+    pub(crate) fn wait_for_log(&mut self, name: &str, what: &str) {
+        self.until(what, |rig| rig.log(name).contains(what));
     }
 
     /// Waits until the process exits with code 1, and returns its log.
@@ -181,7 +177,7 @@ impl Rig {
             Some(1),
             "{name}"
         );
-        self.said(name)
+        self.log(name)
     }
 
     /// Calls `poll` until it returns true. Fails if a background process exits in the meantime.
@@ -191,7 +187,7 @@ impl Rig {
                 return Some(());
             }
             let name = self.ended()?;
-            panic!("{name} has exited: {}", self.said(&name));
+            panic!("{name} has exited: {}", self.log(&name));
         });
     }
 
@@ -221,9 +217,9 @@ impl Rig {
         let mut report = None;
         self.until("a check that its member answers", |rig| {
             let output = rig.command(&args).output().expect("the process runs");
-            let said = String::from_utf8_lossy(&output.stderr);
+            let text = String::from_utf8_lossy(&output.stderr);
             let found = serde_json::from_slice(&output.stdout).ok();
-            assert!(found.is_some() || said.contains("try again"), "{said}");
+            assert!(found.is_some() || text.contains("try again"), "{text}");
             report = found.map(|found| (found, output.status.code()));
             report.is_some()
         });
@@ -239,8 +235,8 @@ impl Drop for Rig {
             .iter()
             .filter(|_| std::thread::panicking())
         {
-            let said = self.said(name);
-            let last: Vec<&str> = said.lines().rev().take(20).collect();
+            let text = self.log(name);
+            let last: Vec<&str> = text.lines().rev().take(20).collect();
             eprintln!(
                 "{name}:\n{}",
                 Vec::from_iter(last.into_iter().rev()).join("\n")

@@ -60,7 +60,7 @@ fn set(place: &Place, line: &str) {
 }
 
 fn log(place: &Place) -> String {
-    fs::read_to_string(place.talk(DIR)).expect("a log")
+    fs::read_to_string(place.log_file(DIR)).expect("a log")
 }
 
 /// Waits until the member has logged a line that contains all of `parts`.

@@ -40,7 +40,7 @@ impl Run {
         let mut members = Members::make(program, &folder.path().join("ledger"), MEMBERS, 8);
         furnish(&members);
         members.start_all();
-        let load = Load::start("run", &members.genesis(), &members.doors(), SIZE);
+        let load = Load::start("run", &members.genesis(), &members.apis(), SIZE);
         load.wait_for(ENOUGH);
         Self {
             members,
@@ -98,7 +98,7 @@ fn a_paused_leader_is_replaced_and_catches_up() {
     let leader = run.members.leader();
     run.members.pause(leader);
     run.goes_on();
-    run.members.go_on(leader);
+    run.members.resume(leader);
     run.goes_on();
     run.finish();
 }
@@ -109,7 +109,7 @@ fn a_paused_follower_catches_up() {
     let follower = (run.members.leader() + 2) % MEMBERS;
     run.members.pause(follower);
     run.goes_on();
-    run.members.go_on(follower);
+    run.members.resume(follower);
     run.goes_on();
     run.finish();
 }
@@ -134,7 +134,7 @@ fn a_member_killed_while_it_starts_starts_again() {
     // A start logs about five lines. Each later one reports a commit of the local database, for
     // which a busy member waits ten seconds.
     for lines in 1..=6 {
-        let talk = run.members.start_heard(killed, "debug");
+        let talk = run.members.start_with_log(killed, "debug");
         let heard = BufReader::new(talk).lines().take(lines);
         assert_eq!(heard.flatten().count(), lines, "it ended by itself");
         run.members.kill(killed);

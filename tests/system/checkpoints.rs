@@ -438,7 +438,7 @@ fn a_member_that_bootstraps_says_how_far_it_is_and_ends_when_told() {
         let running = place.launch(member, &[]);
         door_of_a_start(&place, member);
         assert_eq!(running.end(name), Some(0));
-        let talk = fs::read_to_string(place.talk(member)).expect("its talk");
+        let talk = fs::read_to_string(place.log_file(member)).expect("its talk");
         assert!(!talk.contains("is still busy"), "{talk}");
         assert!(talk.contains("stopped while starting up"), "{talk}");
     }

@@ -113,7 +113,7 @@ fn kills_lose_nothing(flags: &str) {
             all.is_ready(number).then_some(())
         });
     }
-    (0..MEMBERS).for_each(|number| members.strike(number));
+    (0..MEMBERS).for_each(|number| members.kill_without_waiting(number));
     for number in 0..MEMBERS {
         members.ended(number);
         members.start(number);
@@ -128,7 +128,7 @@ fn loaded(place: &Place, flags: &str) -> (Members, Load) {
     let flags: Vec<_> = flags.split(' ').map(String::from).collect();
     let mut members = Members::make_with(program, &place.path("ledger"), MEMBERS, 8, &flags);
     members.start_all();
-    let load = Load::start("run", &members.genesis(), &members.doors(), SIZE);
+    let load = Load::start("run", &members.genesis(), &members.apis(), SIZE);
     load.wait_for(ENOUGH);
     (members, load)
 }

@@ -243,7 +243,7 @@ fn programs_put_read_and_forget_and_mend_what_was_left_half_done() {
     create(place, "deeds/", &["--once"]);
     let genesis = fs::read_to_string(place.path("ledger/genesis.json")).expect("a document");
     let genesis = Genesis::from_json(&genesis).expect("a document");
-    let doors: Vec<String> = ledger.doors().split(',').map(str::to_owned).collect();
+    let doors: Vec<String> = ledger.apis().split(',').map(str::to_owned).collect();
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
     let _inside = runtime.enter();
     let client = Client::new(

@@ -113,7 +113,7 @@ async fn members_on_swim_know_each_other_and_order_with_one_on_full_gossip() {
     knows(alice, "bob", "it is back", |bob| bob.state == "alive").await;
     carol.kill();
     knows(alice, "carol", "it is dead", |carol| carol.state == "dead").await;
-    let said = fs::read_to_string(place.talk("l/alice")).expect("is there");
+    let said = fs::read_to_string(place.log_file("l/alice")).expect("is there");
     assert!(said.contains("overlay swim; members alive="), "{said}");
 }
 

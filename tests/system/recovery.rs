@@ -122,7 +122,7 @@ fn a_copy_that_runs_beside_its_member_is_warned_of_and_keeps_nobody_from_voting(
     running.push(place.start("delta"));
     running.push(place.launch("a copy", &[]));
     let places = place.until("it says where it listens", || {
-        let talk = fs::read_to_string(place.talk("a copy")).expect("its log");
+        let talk = fs::read_to_string(place.log_file("a copy")).expect("its log");
         let line = talk.lines().find(|line| line.contains("members at "));
         line.map(str::to_owned)
     });

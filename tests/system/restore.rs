@@ -43,7 +43,7 @@ fn a_view_whose_keys_are_gone_is_dead_and_one_that_is_out_of_reach_has_stalled()
             "--dir",
             name,
             "--api",
-            &ledger.doors(),
+            &ledger.apis(),
             "--timeout",
             "1",
         ];
@@ -230,7 +230,7 @@ fn a_successor_goes_on_with_the_state_of_a_ledger_that_lost_two_of_four() {
     // What was used before executes nothing here.
     let again = ledger
         .place
-        .run(&[&put[..], &["--api", &ledger.doors()]].concat());
+        .run(&[&put[..], &["--api", &ledger.apis()]].concat());
     assert_eq!(code(&again), 1, "{}", err(&again));
     ledger.write(20);
     ledger.settle();
@@ -251,7 +251,7 @@ fn a_successor_goes_on_with_the_state_of_a_ledger_that_lost_two_of_four() {
     ledger.settle();
     ledger.write(2);
     ledger.settle();
-    let door = ledger.door("new-0");
+    let door = ledger.api("new-0");
     let last = std::mem::take(&mut ledger.running);
     for (name, member) in last {
         if name != "new-0" {

@@ -143,7 +143,7 @@ fn a_hangup_ends_no_member() {
         place.done(&["submit", "--dir", MEMBERS[0], "put", "key", "value"]);
     }
     place.until("it says why it goes on", || {
-        let said = fs::read_to_string(place.talk(MEMBERS[0])).expect("its talk");
+        let said = fs::read_to_string(place.log_file(MEMBERS[0])).expect("its talk");
         said.contains("restart the member to reload its settings")
             .then_some(())
     });
@@ -168,7 +168,7 @@ fn a_changed_byte_in_the_tables_is_named_once_and_costs_no_event() {
     let member = place.start(MEMBERS[0]);
     let events = place.done(&["tail", "--from", "0", "-o", "json", "--dir", MEMBERS[0]]);
     assert_eq!(events.lines().count(), WRITES + 1);
-    let said = fs::read_to_string(place.talk(MEMBERS[0])).expect("its talk");
+    let said = fs::read_to_string(place.log_file(MEMBERS[0])).expect("its talk");
     assert_eq!(
         said.matches("local database is damaged").count(),
         1,

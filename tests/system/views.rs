@@ -162,7 +162,7 @@ fn a_ledger_rotates_grows_shrinks_and_takes_a_wiped_member_back() {
     );
     gone.kill();
     // Its note advises this, which must replace the key that it has erased.
-    let member = ledger.door("ledger/member-0");
+    let member = ledger.api("ledger/member-0");
     let join = ["member", "join", "--dir", "delta", "--api", &member];
     ledger.place.done(&join);
     assert_ne!(secret(&ledger.place.path(&key("delta"))), joined);
@@ -204,7 +204,7 @@ fn a_member_whose_data_is_damaged_comes_back_with_one_command() {
     let name = "ledger/member-3";
     ledger.write(3);
     let others: Vec<String> = (0..3)
-        .map(|number| ledger.door(&format!("ledger/member-{number}")))
+        .map(|number| ledger.api(&format!("ledger/member-{number}")))
         .collect();
     let others = others.join(",");
     let words = [
@@ -234,7 +234,7 @@ fn a_member_whose_data_is_damaged_comes_back_with_one_command() {
     assert_ne!(code(&ledger.place.run(&closed)), 0, "no member answers");
     assert!(path("disk/log").is_dir(), "and nothing is moved");
 
-    let talk = File::create(ledger.place.talk(name)).expect("a file");
+    let talk = File::create(ledger.place.log_file(name)).expect("a file");
     let mut command = ledger.place.program(&words);
     let started = command.stdout(Stdio::null()).stderr(talk).spawn();
     let running = Running(started.expect("it starts"));
@@ -242,7 +242,7 @@ fn a_member_whose_data_is_damaged_comes_back_with_one_command() {
     let old = fs::read_to_string(path("disk.replaced-1/STORE")).expect("it stands beside");
     assert_eq!(old, "damaged");
     assert!(path("disk.replaced-1/log").is_dir() && path("disk/log").is_dir());
-    let talk = fs::read_to_string(ledger.place.talk(name)).expect("its talk");
+    let talk = fs::read_to_string(ledger.place.log_file(name)).expect("its talk");
     assert!(talk.contains("disk.replaced-1. Delete it"), "{talk}");
     ledger.running.push((name.into(), running));
     ledger.write_until("its seat with the fresh key", |members| {
@@ -329,12 +329,12 @@ fn a_pin_settles_which_chain_a_newcomer_follows() {
     // Nobody shows the block of a pin that is none: what was held is given up, nothing is taken.
     let running = start_fetching(&ledger, name, &["--pin", &other]);
     ledger.place.until("what is held is forgotten", || {
-        let talk = fs::read_to_string(ledger.place.talk(name)).ok()?;
+        let talk = fs::read_to_string(ledger.place.log_file(name)).ok()?;
         let is_told = talk.contains("because it does not match the pin");
         (is_told && steps(&ledger, name) < held).then_some(())
     });
     ledger.place.until("members that are not believed", || {
-        let talk = fs::read_to_string(ledger.place.talk(name)).ok()?;
+        let talk = fs::read_to_string(ledger.place.log_file(name)).ok()?;
         talk.contains("a block that contradicts the pin")
             .then_some(())
     });

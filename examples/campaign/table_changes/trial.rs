@@ -57,7 +57,7 @@ impl<'a> Trial<'a> {
         rig.share(&["--schema", "public", "--compare-every", "0s"]);
         self.site.start_apply("bob");
         verdict::wait_for(self.site, "the start of share", |site| {
-            site.rig.said("share").contains("alice shares")
+            site.rig.log("share").contains("alice shares")
         })?;
         for _ in 0..steps {
             self.step()?;
@@ -114,7 +114,7 @@ impl<'a> Trial<'a> {
         self.record.add("kills", format!("-- kill {name}"));
         self.stopped.insert(name, self.site.rig.kill(name));
         // The next start overwrites the log.
-        let said = self.site.rig.said(name);
+        let said = self.site.rig.log(name);
         let lines = said.lines().map(|line| format!("--   {line}"));
         self.record.transcript.extend(lines);
         if self.generator.rng.random() {

@@ -227,7 +227,7 @@ pub(super) fn wait_for(
 
 pub(super) fn check_running(site: &mut Site) -> Result<(), Failure> {
     site.rig.ended().map_or(Ok(()), |name| {
-        let said = site.rig.said(&name);
+        let said = site.rig.log(&name);
         Err(Failure::Stop(format!("{name} has ended:\n{said}")))
     })
 }

@@ -27,7 +27,7 @@ fn an_application_that_wraps_records_keeps_lists_erasure_and_prefix_tokens() {
         "init --names alice --application checklist --dir ledger",
     );
     let mut start = checklist(place, &format!("start --dir {DIR}"));
-    let log = fs::File::create(place.talk(DIR)).expect("a log file");
+    let log = fs::File::create(place.log_file(DIR)).expect("a log file");
     let _member = Running(
         start
             .stdout(Stdio::null())

@@ -121,7 +121,7 @@ fn the_advice_for_a_lost_key_or_lost_data_brings_the_member_back() {
         let [rejoin] = &commands[..] else {
             panic!("one command: {commands:?}");
         };
-        let log = fs::File::create(place.talk(&dir)).expect("a file");
+        let log = fs::File::create(place.log_file(&dir)).expect("a file");
         let started = shell(&place, rejoin)
             .stdout(Stdio::null())
             .stderr(log)
