@@ -11,6 +11,7 @@ import { followChanges } from "../changes.js";
 import { readHeader } from "../disclosure.js";
 import * as format3 from "../format3.js";
 import { statement } from "../genesis.js";
+import { Guard } from "../guard.js";
 import { hash } from "../hashes.js";
 import { ConfidentialError, Key, ProofError } from "../index.js";
 import * as operations from "../operations.js";
@@ -328,7 +329,7 @@ test("no call sends a plain value under _private/", async () => {
   );
 });
 
-test("an envelope that does not open names its signer, and is never accepted", async () => {
+test("an envelope that does not open names its signer, and is never accepted", async (t) => {
   const space = "_private/alice/bids/";
   await maker.createSpace(space, { writers: ["alice", "bob"], readers: [BANK], hideKeys: true });
   const first = await maker.put(`${space}maker`, "120");
@@ -370,6 +371,9 @@ test("an envelope that does not open names its signer, and is never accepted", a
   const [sealed, sealedLong] = [await stored(digits), await stored(long)];
   const absent = (key) => ({ key, value: null });
   const propose = (steps) => bank.submit(format3.propose([MAKER], 600, operations.transact(steps)));
+  // Our client refuses to send a plain name, but a dishonest proposer's client would not.
+  await assert.rejects(propose({ do: [absent(plain)] }), { code: "hidden_name" });
+  const unchecked = t.mock.method(Guard.prototype, "check", async () => {});
   const proposals = [
     await propose({ if: [absent(plain)], do: [sealed] }),
     await propose({ if: [absent(plain + "1".repeat(64))], do: [sealed] }),
@@ -377,6 +381,7 @@ test("an envelope that does not open names its signer, and is never accepted", a
     await propose({ do: [sealed, absent(digits)] }),
     await propose({ if: [absent(digits)], do: [sealed] }),
   ];
+  unchecked.mock.restore();
   // With its names in place of the tags, this one is larger than an agreement may be.
   const large = await propose({ if: Array(80).fill(absent(sealedLong.key)), do: [sealed] });
   await sync(large, maker);

@@ -418,7 +418,11 @@ class Format3(Ledger):
             Transaction((), (*sealed.changes, Step(digits))),
             Transaction((Step(digits),), sealed.changes),
         ]
-        proposals = [bob.submit(format3.propose(["alice"], 600, it)) for it in misleading]
+        # Our client refuses to send a plain name, but a dishonest proposer's client would not.
+        with self.failing("hidden_name"):
+            bob.submit(format3.propose(["alice"], 600, misleading[0]))
+        with patch("consortium.guard.Guard._private_key"):
+            proposals = [bob.submit(format3.propose(["alice"], 600, it)) for it in misleading]
         # With its names in place of the tags, this one is larger than an agreement may be.
         long = {f"{space}{it:0900}": "" for it in range(40)}
         bob.transact(long)

@@ -18,7 +18,11 @@ fn the_documented_rules_pass_the_documented_cases() {
     let (rules, cases) = documented();
     assert_eq!(
         Vec::from_iter(rules.rules().iter().map(Rule::message)),
-        INVOICES.map(|it| it.0)
+        [
+            &INVOICES.map(|it| it.0)[..],
+            &["an invoice has no other fields"]
+        ]
+        .concat()
     );
     assert_eq!(
         Vec::from_iter(cases.iter().map(|case| case.run(&rules))),
