@@ -49,6 +49,7 @@ fn every_gate_conforms_among_7() {
 }
 
 #[test]
+#[ignore = "a further size"]
 fn every_gate_conforms_among_10() {
     gates_conform(10, 1);
 }

@@ -32,7 +32,7 @@ fn worlds_with_checkpoints_and_faults_order_and_settle() {
 #[test]
 fn wiped_members_fetch_a_snapshot_beside_liars() {
     let mut fetched = 0;
-    for seed in [3, 5, 15, 29, 33] {
+    for &seed in consortium_testing::tiered(&[5, 15][..], &[3, 5, 15, 29, 33]) {
         let options = Options {
             membership: Some(12),
             rotation_blocks: 40,
