@@ -282,7 +282,7 @@ fn fetch(members: &mut Members, words: &Words, begun: Instant) -> u32 {
     while checkpoint(&dir).is_none() {
         assert!(
             begun.elapsed() < LIMIT,
-            "no checkpoint was fetched, see {}/talk",
+            "no checkpoint was fetched, see {}/output.log",
             dir.display()
         );
         if kills < words.kills && is_fetching(&dir.join("data")) {
