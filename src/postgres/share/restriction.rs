@@ -73,16 +73,17 @@ pub(super) type Bindings = BTreeMap<u32, Binding>;
 impl Restriction {
     /// Returns the arguments for one table. `selectors` are the entries of `tables` that name it.
     pub(super) fn arguments(&self, tables: &[String], selectors: &[&String]) -> Arguments {
+        // This runs for every table in every poll, so it must not try each table on each argument.
+        let tables: BTreeMap<&str, &String> = tables.iter().map(|it| (it.as_str(), it)).collect();
         let split = |argument: &String| {
-            let mut named = tables.iter().filter_map(|table| {
-                let rest = argument
-                    .trim_start()
-                    .strip_prefix(table)?
-                    .strip_prefix(':')?;
+            let argument = argument.trim();
+            // A quoted name can contain colons, and the longest name is the one that is meant.
+            let named = argument.rmatch_indices(':').find_map(|(colon, _)| {
+                let (table, rest) = (*tables.get(&argument[..colon])?, &argument[colon + 1..]);
                 // `invoice::text` is a cast.
                 (!rest.starts_with(':')).then(|| (Some(table), rest.trim().to_owned()))
             });
-            named.next().unwrap_or((None, argument.trim().to_owned()))
+            named.unwrap_or_else(|| (None, argument.to_owned()))
         };
         let select = |arguments: &[String], is_named: bool| -> Vec<String> {
             let applies = |table: Option<&String>| match table {
