@@ -45,6 +45,7 @@ fn generated_conditions_select_what_psql_selects_in_the_copy_and_in_the_stream()
     let rng = &mut ChaCha8Rng::seed_from_u64(1);
     let mut pick = |all: &[&'static str]| *all.choose(rng).expect("a choice");
     let mut conditions = Vec::from(CONDITIONS.map(str::to_owned));
+    conditions.push("fee IS NULL".into());
     for _ in 0..tiered(6, 200) {
         let operator = pick(&["AND", "OR", "AND NOT", "=", "IS DISTINCT FROM"]);
         conditions.push(format!(

@@ -95,10 +95,11 @@ impl ColumnType {
         if !self.is_money {
             return format!("({text}::{name}) {collation}");
         }
-        // The digits count the smallest unit of the role's currency.
+        // The digits count the smallest unit of the role's currency. Unlike `concat`, `textcat`
+        // returns null for a null amount.
         format!(
-            "pg_catalog.concat(pg_catalog.translate({text}, '$,.', ''), 'e-', \
-             pg_catalog.scale(0::pg_catalog.money::numeric))::numeric::{name}"
+            "pg_catalog.textcat(pg_catalog.translate({text}, '$,.', ''), pg_catalog.concat('e-', \
+             pg_catalog.scale(0::pg_catalog.money::numeric)))::numeric::{name}"
         )
     }
 }
