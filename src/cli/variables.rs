@@ -1,4 +1,4 @@
-//! Gives every option an environment variable.
+//! Assigns an environment variable to every option.
 //!
 //! One environment often serves several commands and a member's settings, so a variable must have
 //! one meaning. Most options use `CONSORTIUM_OPTION`. If an option's name means different things in

@@ -65,7 +65,7 @@ pub(super) struct Response<T> {
     pub(super) result: Result<T, AskError>,
 }
 
-/// What the caller needs after a response.
+/// The caller's decision on how to continue after a response.
 pub(super) enum Next {
     /// The responses so far are enough.
     Done,

@@ -1,6 +1,6 @@
 //! Verifies a whole proof file, including the error probability that it states.
 //!
-//! Nobody signs the fields `finality` and `chance`, so they are computed again from the genesis
+//! The fields `finality` and `chance` are not signed, so they are recomputed from the genesis
 //! file and the view chain. Otherwise a file could claim more certainty than its ledger gives.
 
 use consortium_blocks::proof::Proof;

@@ -8,7 +8,7 @@ use std::process::{Child, Command, Stdio};
 use super::postgres::Server;
 use super::{assert_says, pair};
 
-/// What a client of the pooler would inherit, and what either command would create.
+/// Selects the session state and the objects that `share` or `apply` could leave behind.
 const TRACES: &str = "SELECT (SELECT count(*) FROM pg_settings
         WHERE source = 'session' AND name NOT IN ('application_name', 'client_encoding')),
     (SELECT count(*) FROM pg_locks WHERE locktype = 'advisory'),

@@ -14,7 +14,7 @@ use crate::{AgreementEvent, AgreementStep};
 /// The length of the tag that the ledger stores in place of a hidden name.
 const TAG_DIGITS: usize = 64;
 
-/// What a follower is interested in.
+/// The filter that selects the changes for a follower.
 pub(super) struct Interest {
     pub(super) prefix: Bytes,
     pub(super) reader: Option<PublicKey>,

@@ -8,7 +8,7 @@
 //! - After [`Client::expire_spaces`], operations are checked only against spaces that were read
 //!   later. Concurrent operations share those requests.
 //! - Queued operations are checked by the session's task, so that they keep their order.
-//! - Only spawned tasks wait for the lock, so a future that is not being polled blocks nobody.
+//! - Only spawned tasks wait for the lock, so a future that is not polled blocks no other write.
 
 mod agreements;
 mod checks;

@@ -26,7 +26,7 @@ const SPACES_MAX: usize = 100_000;
 /// The most prefixes that are remembered as public. Keys under others are checked one by one.
 const PUBLIC_MAX: usize = 1024;
 
-/// What the check needs to know about a space.
+/// The properties of a space that the check uses.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Space {
     pub(super) prefix: Bytes,

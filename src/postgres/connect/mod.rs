@@ -44,7 +44,7 @@ pub(super) const SETTINGS: &str = "\
 /// How long a dropped connection may wait for outstanding responses, which may never arrive.
 const CLOSE_WITHIN: Duration = Duration::from_secs(1);
 
-/// What a session needs from its server.
+/// The kind of access that a session needs from its server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Access {
     /// A single check, which can also run on a standby.

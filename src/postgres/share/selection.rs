@@ -39,7 +39,7 @@ pub(super) struct Selection {
     pub(super) bindings: Bindings,
     /// The bindings from which these were derived.
     earlier: Bindings,
-    /// What the bindings select in addition to the earlier ones. See [`Earlier::Proposed`].
+    /// The rows and columns that the earlier bindings did not select. See [`Earlier::Proposed`].
     pub(super) additions: Vec<String>,
     /// Why the arguments that restrict a table could not be bound to it, by the table's OID.
     unbound: BTreeMap<u32, Unbound>,

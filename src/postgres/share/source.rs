@@ -145,7 +145,7 @@ impl Source {
         )
     }
 
-    /// Fails if a connection pooler stands in the way of replication.
+    /// Fails if a connection pooler prevents replication.
     pub(super) async fn check_proxy(&self) -> Result<(), Halt> {
         if !self.client.is_proxied {
             return Ok(());

@@ -120,7 +120,7 @@ pub(crate) enum LaterWrites {
     Rejected,
 }
 
-/// What the rule checks of one block share.
+/// The state that all rule checks in one block share.
 #[derive(Default)]
 pub(crate) struct BlockChecks {
     /// The prefixes whose rules have changed in this block.

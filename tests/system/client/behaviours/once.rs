@@ -204,7 +204,7 @@ fn one_member_cannot_decide_a_dry_run(scene: &mut Scene<'_>) {
             scene.connect_within(&members, 60);
             assert_eq!(scene.ok(&call), expected, "{listed} members");
         }
-        // A client that lists a single member has nobody else to ask.
+        // A client that lists a single member cannot compare its response with another.
         scene.connect_only_to(liar.url());
         assert_eq!(scene.ok(&call)["code"], u8::from(would_pass));
     }

@@ -67,7 +67,7 @@ fn create_spaces(scene: &mut Scene<'_>) {
     scene.settle();
 }
 
-/// `submit -` notices a new space in the next line, whoever creates it and in whichever way.
+/// `submit -` notices a new space before its next line, regardless of how it was created.
 fn stream_to_new_spaces(scene: &mut Scene<'_>) {
     let mut command = scene
         .place

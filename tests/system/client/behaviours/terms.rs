@@ -1,4 +1,4 @@
-//! What a client shows about terms, rules and rejections means what it seems to mean.
+//! Checks that clients show terms, rules and rejections without misleading their users.
 
 use consortium::client::is_invisible;
 use serde_json::{Value, json};
