@@ -1,6 +1,25 @@
 // The types of `consortium-client/node`, which works only in Node.js.
 
-import type { Credentials, Fetch, PinStore } from "./index.js";
+import type { Client, Credentials, Fetch, Key, PinStore } from "./index.js";
+
+export interface KeyAccessOptions {
+  /** The https:// addresses of one or more members. */
+  members: string | string[];
+  /** The content of `genesis.json`. */
+  genesis: string | Uint8Array;
+  /** A key that has scopes from `consortium client add --may`. */
+  key: Key;
+  /** Whether to find the other members. The default is true. */
+  discover?: boolean;
+  /** Replaces the global `fetch` for members with `api_proxy_certificate = "ca"`. */
+  fetch?: Fetch;
+  timeoutMs?: number;
+  pins?: PinStore;
+  allowNearMiss?: boolean;
+}
+
+/** Returns a client that authenticates with its key, and needs no token or certificate. */
+export function connect(options: KeyAccessOptions): Promise<Client>;
 
 /** The contents of PEM files. */
 export interface TlsOptions {
@@ -17,6 +36,9 @@ export function tlsFetch(options: TlsOptions): Fetch;
 
 /** Stores pins in the command line's files, in `home`, `CONSORTIUM_HOME` or `~/.consortium`. */
 export function pinFiles(home?: string): PinStore;
+
+/** Reads a key file, and decrypts it with `CONSORTIUM_KEY_COMMAND` if it is protected. */
+export function loadKey(path: string): Promise<Key>;
 
 /** Reads a credentials file, by default the one that `CONSORTIUM_CREDENTIALS` names. */
 export function loadCredentials(path?: string): Credentials[];

@@ -214,6 +214,24 @@ test("a client certificate replaces a token", async () => {
   await assert.rejects((await presenting("foreign")).get("any"), AccessError);
 });
 
+test("files are read as PowerShell saves them, and again after a renewal", async () => {
+  const save = (name, content) => write(name, Buffer.from(`\uFEFF${content}\r\n`, "utf16le"));
+  const present = (name) => save("saved.pem", ledger.read(`${name}.crt`) + ledger.read(`${name}.key`));
+  const load = (fields) => {
+    const members = [{ url: ledger.apis[0], ca: "saved.ca", ...fields }];
+    save("saved.json", JSON.stringify({ members }));
+    return connect(loadCredentials(join(ledger.folder, "saved.json")));
+  };
+  save("saved.ca", ledger.certificates[0]);
+  save("saved.token", tokens.full[0]);
+  await (await load({ token_file: "saved.token" })).put("saved", "1");
+  present("foreign");
+  const client = await load({ certificate: "saved.pem", key: "saved.pem" });
+  await assert.rejects(client.get("saved"), AccessError);
+  present("erp");
+  assert.equal(text((await client.get("saved")).value), "1");
+});
+
 test("a rejected token fails every call", async () => {
   await checkEveryPathFails(credentials(SECRET), "unauthenticated", /token/);
 });

@@ -5,7 +5,7 @@ import { createInterface } from "node:readline";
 
 import { Client, ConfidentialError, Key, LedgerError, ProofError, text, unhex } from "../index.js";
 import { printable, Verifier } from "../index.js";
-import { pinFiles } from "../node-pins.js";
+import { connect, pinFiles } from "../node-tls.js";
 
 const EXPECTED_ERRORS = [ConfidentialError, LedgerError, ProofError, RangeError];
 const genesis = readFileSync(process.argv[2]);
@@ -39,7 +39,8 @@ const CALLS = {
     const key = await Key.fromText(readFileSync(`${home}/${signer}.key`, "utf8"));
     const timeoutMs = 1000 * seconds;
     const pins = pinFiles(home);
-    client = await Client.connect({ members, genesis, key, timeoutMs, pins, allowNearMiss });
+    const open = members[0].startsWith("https:") ? connect : Client.connect;
+    client = await open({ members, genesis, key, timeoutMs, pins, allowNearMiss });
   },
   async create_space({ prefix, writers, mode, forgettable, rules, readers, hide_keys: hideKeys }) {
     await client.createSpace(prefix, { writers, mode, forgettable, rules, readers, hideKeys });

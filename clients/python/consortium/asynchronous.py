@@ -124,6 +124,23 @@ class AsyncClient:
         # Counts the calls of `close`, which also ends the calls that wait for a slot.
         self._closings = 0
 
+    @classmethod
+    async def connect(
+        cls,
+        urls: str | Iterable[str],
+        genesis: Genesis,
+        key: Key,
+        *,
+        timeout: float = 30.0,
+        discover: bool = True,
+        tls: ssl.SSLContext | None = None,
+        allow_near_miss: bool = False,
+    ) -> Self:
+        """Like `Client.connect`."""
+        client = cls(urls, genesis, key, timeout=timeout, tls=tls, allow_near_miss=allow_near_miss)
+        await client._run(lambda: client._client._discover(genesis, key, tls, discover))
+        return client
+
     @property
     def key(self) -> Key | None:
         return self._client.key

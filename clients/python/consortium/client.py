@@ -43,6 +43,8 @@ from .proofs import Genesis, Json, Page, Result, Value, read_group
 from .readers import create_confidential
 from .reads import Read
 from .records import MODES, Difference, Entry, Moment, Query, Space, stand_in
+from .slots import discover_members
+from .survey import Surveyor
 
 Proved = TypeVar("Proved", Value, Page[Any])
 
@@ -78,6 +80,35 @@ class Client:
     ) -> None:
         self._configure(urls, key, timeout, tls, credentials, allow_near_miss)
         self.genesis = genesis if isinstance(genesis, Genesis) else self._fetch(genesis)
+
+    @classmethod
+    def connect(
+        cls,
+        urls: str | Iterable[str],
+        genesis: Genesis,
+        key: Key,
+        *,
+        timeout: float = 30.0,
+        discover: bool = True,
+        tls: ssl.SSLContext | None = None,
+        allow_near_miss: bool = False,
+    ) -> Self:
+        """Returns a client that authenticates with `key`, and needs no token or certificate.
+
+        It finds the other members through one of `urls`, unless `discover` is False. `tls` applies
+        only to members with `api_proxy_certificate = "ca"`.
+        """
+        client = cls(urls, genesis, key, timeout=timeout, tls=tls, allow_near_miss=allow_near_miss)
+        client._discover(genesis, key, tls, discover)
+        return client
+
+    def _discover(
+        self, genesis: Genesis, key: Key, tls: ssl.SSLContext | None, discover: bool
+    ) -> None:
+        if not (isinstance(genesis, Genesis) and isinstance(key, Key)):
+            raise TypeError("connect needs Genesis.load(FILE) and a Key")
+        surveyor = Surveyor([it.url for it in self._members.order], genesis, key, tls, discover)
+        self._members.order = discover_members(surveyor, self._members.timeout)
 
     def _configure(
         self,

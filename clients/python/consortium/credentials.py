@@ -8,14 +8,13 @@ members under one host name. No message in this module quotes a secret or an add
 import ipaddress
 import os
 import re
-import ssl
 from pathlib import Path
 from typing import NamedTuple, Self
 from urllib.parse import urlsplit
 
 from .encoding import parse_json
-
-File = str | os.PathLike[str]
+from .keyfiles import File as File
+from .keyfiles import RenewedContext, read_text
 
 DEFAULT_PORTS = {"http": 80, "https": 443}
 FILE_FIELDS = ("token_file", "ca", "certificate", "key")
@@ -64,7 +63,8 @@ class Credentials:
 
     `token` is a secret from `consortium token add`, and `token_file` is a file that contains one.
     `ca` is a PEM file of the certificates to trust for this member, in place of the system's.
-    `certificate` and `key` are the PEM files of a client certificate. Files are read at once.
+    `certificate` and `key` are the PEM files of a client certificate. Files are read at once,
+    and the PEM files are read again when they change.
     """
 
     def __init__(
@@ -82,7 +82,7 @@ class Credentials:
         if token is not None and token_file is not None:
             raise ValueError(f"give either token or token_file for {self.url}, not both")
         if token_file is not None:
-            token = Path(token_file).read_text("utf-8-sig", "replace").strip()
+            token = read_text(token_file)
         if token is not None and not re.fullmatch("[!-~]+", token):
             source = token_file or f"the token for {self.url}"
             raise ValueError(f"{source} must consist of the secret from `consortium token add`")
@@ -95,7 +95,7 @@ class Credentials:
         if (ca or certificate) and self._address.scheme != "https":
             raise ValueError(f"ca and certificate need an https:// address, not {self.url}")
         self._token, self._has_ca = token, ca is not None
-        self._tls = context_of(ca, certificate, key) if ca or certificate else None
+        self._tls = RenewedContext.of(ca, certificate, key) if ca or certificate else None
 
     def __repr__(self) -> str:
         return f"<Credentials for {self.url}>"
@@ -107,7 +107,7 @@ class Credentials:
             raise ValueError("name a credentials file, or set CONSORTIUM_CREDENTIALS")
         file = Path(path)
         try:
-            entries = entries_of(file.read_text("utf-8-sig", "replace"))
+            entries = entries_of(read_text(file))
             for entry in entries:
                 entry |= {it: str(file.parent / entry[it]) for it in FILE_FIELDS if it in entry}
             return [cls(**entry) for entry in entries]
@@ -134,24 +134,3 @@ def entries_of(text: str) -> list[dict[str, str]]:
             if not isinstance(value, str):
                 raise ValueError(f"the field {name} of entry {number} must be a string")
     return entries
-
-
-def context_of(ca: File | None, certificate: File | None, key: File | None) -> ssl.SSLContext:
-    """Returns a context for TLS 1.2 and 1.3. Unlike those of `ssl`, its errors name the file."""
-    for file in (ca, certificate, key):
-        if file is not None:
-            Path(file).open("rb").close()
-    try:
-        context = ssl.create_default_context(cafile=ca and os.fspath(ca))
-    except ssl.SSLError:
-        raise ValueError(f"{ca} contains no certificate in PEM format") from None
-    try:
-        if certificate:
-            # Without a password, OpenSSL would prompt on the terminal for an encrypted key.
-            context.load_cert_chain(certificate, key, password="")
-    except ssl.SSLError as error:
-        if error.reason in ("KEY_VALUES_MISMATCH", "NO_CERTIFICATE_ASSIGNED"):
-            raise ValueError(f"{key} is not the key of the certificate {certificate}") from None
-        what = "a certificate and its unencrypted key in PEM format"
-        raise ValueError(f"{certificate} and {key} must be {what}") from None
-    return context

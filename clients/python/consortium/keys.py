@@ -18,11 +18,13 @@ from . import expiry_index
 from .crypto import digest
 from .encoding import Reader, parse_json, part, statement, u
 from .errors import Error, Refused
+from .keyfiles import COMMAND_VARIABLE, decode, run_key_command
 
 if TYPE_CHECKING:
     from .confidential import ReadingSecret
 
 HEADS = ("consortium client key 1", "consortium identity key 1")
+FILE_BYTES_MAX = 17 << 10
 IDS_MAX = expiry_index.BUCKETS * expiry_index.BUCKET_IDS
 """From about this many ids per chain, each new id replaces one that has expired."""
 
@@ -46,16 +48,35 @@ class Key:
             raise ValueError("a key name has 1 to 64 letters, digits or - _ . @ and no leading dot")
         path = private(home_of(home)) / f"{name}.key"
         if not path.exists():
-            place(path, f"{HEADS[0]}\nsecret {secrets.token_hex(32)}\n")
+            digits = secrets.token_hex(32)
+            text = f"{HEADS[0]}\nsecret {digits}\n"
+            if os.environ.get(COMMAND_VARIABLE):
+                encrypted = run_key_command("encrypt", digits.encode()).hex()
+                public = cls(bytes.fromhex(digits)).public
+                text = f"{HEADS[0]}\npublic {public}\nprotected {encrypted}\n"
+                # Only store a file that can be decrypted again.
+                cls._parse(text, path, home)
+            place(path, text)
         return cls.load(path, home)
 
     @classmethod
     def load(cls, path: str | os.PathLike[str], home: str | os.PathLike[str] | None = None) -> Self:
-        """Loads a client's key file, or a member's `identity.key`."""
-        with open(path, encoding="ascii", errors="replace") as file:
+        """Loads a client's key file, or a member's `identity.key`, which may be protected."""
+        with open(path, "rb") as file:
             if os.fstat(file.fileno()).st_mode & 0o177:
                 raise Error(f"the permissions of {path} are too open; run: chmod 600 {path}")
-            found = re.match("(.*)\nsecret ([0-9a-f]{64})$", file.read(256), re.MULTILINE)
+            return cls._parse(decode(file.read(FILE_BYTES_MAX)), Path(path), home)
+
+    @classmethod
+    def _parse(cls, text: str, path: Path, home: str | os.PathLike[str] | None) -> Self:
+        found = re.match("(.*)\npublic (.*)\nprotected ((?:[0-9a-f]{2})+)$", text)
+        if found and found[1] in HEADS:
+            digits = run_key_command("decrypt", bytes.fromhex(found[3]))
+            with suppress(ValueError):
+                if (key := cls(bytes.fromhex(digits.decode()), home)).public == found[2]:
+                    return key
+            raise Error(f"{COMMAND_VARIABLE} did not decrypt {path} to its original value")
+        found = re.match("(.*)\nsecret ([0-9a-f]{64})$", text, re.MULTILINE)
         if not found or found[1] not in HEADS:
             raise Error(f"{path} is not a key file")
         return cls(bytes.fromhex(found[2]), home)

@@ -2,7 +2,7 @@
 
 Any single member may be faulty, so a rejection counts only when f + 1 members agree on it. A member
 that rejects the credentials is left out for the rest of the call, and the call fails as soon as too
-few members are left. The client contacts only the addresses that it was given.
+few members are left.
 """
 
 import random
@@ -67,7 +67,10 @@ class Members:
         self.timeout = timeout
         if not self.order:
             raise ValueError("give the address of at least one member")
-        self.one_correct = faults(len(self.order)) + 1
+
+    @property
+    def one_correct(self) -> int:
+        return faults(len(self.order)) + 1
 
     def faults(self, seats: int) -> int:
         """Returns f. The known `seats` may be those of an earlier, smaller committee."""

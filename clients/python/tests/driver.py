@@ -110,7 +110,8 @@ def main(genesis: str) -> None:
         try:
             if call["call"] == "connect":
                 key = Key.named(call["signer"], call["home"])
-                client = Client(
+                connect = Client.connect if call["members"][0].startswith("https:") else Client
+                client = connect(
                     call["members"],
                     Genesis.load(genesis),
                     key,

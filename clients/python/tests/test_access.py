@@ -148,6 +148,24 @@ class Access(Guarded):
         with self.assertRaisesRegex(AccessError, "certificate"):
             self.connect(presenting("foreign", "foreign")).get("any")
 
+    def test_files_are_read_as_powershell_saves_them_and_again_after_a_renewal(self) -> None:
+        def save(name: str, text: str) -> Path:
+            (self.folder / name).write_text(text + "\n", "utf-16", newline="\r\n")
+            return self.folder / name
+
+        def present(name: str) -> Path:
+            parts = [(self.folder / f"{name}.{it}").read_text() for it in ("crt", "key")]
+            return save("saved.pem", "".join(parts))
+
+        url, ca = self.urls[0], save("saved.ca", self.ca(0).read_text())
+        token = save("saved.token", self.tokens["full"][0])
+        self.connect([Credentials(url, ca=ca, token_file=token)]).put("saved", "1")
+        own = present("foreign")
+        client = self.connect([Credentials(url, ca=ca, certificate=own, key=own)])
+        self.assertRaises(AccessError, client.get, "saved")
+        present("erp")
+        self.assertEqual(client.get("saved").value, b"1")
+
     def test_a_rejected_token_fails_every_call(self) -> None:
         self.check_every_path_fails(self.credentials(SECRET), "unauthenticated", "token")
 
