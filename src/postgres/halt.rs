@@ -22,6 +22,17 @@ use super::lag::Report;
 const PASSING: [&str; 10] = [
     "08", "25006", "40", "53", "55006", "55P03", "57014", "57P01", "57P02", "57P03",
 ];
+/// PgBouncer has one SQLSTATE for all its errors, so only their text tells a wrong setting from a
+/// server that has gone. These words mean the former.
+const POOLER_CODE: &str = "08P01";
+const POOLER_REFUSALS: [&str; 6] = [
+    "authentication failed",
+    "login rejected",
+    "no such",
+    "not allowed",
+    "SSL required",
+    "unsupported",
+];
 /// The advice for fatal errors, by SQLSTATE prefix. The first match is used.
 const NEXT: [(&str, &str); 4] = [
     (
@@ -71,7 +82,9 @@ impl Halt {
     /// Classifies a server error by its SQLSTATE `code`.
     pub(super) fn of_server(code: &str, message: &str) -> Self {
         let what = format!("the database reports: {}", plain(message));
-        if PASSING.iter().any(|start| code.starts_with(start)) && code != "08P01" {
+        let is_refusal =
+            code == POOLER_CODE && POOLER_REFUSALS.iter().any(|it| message.contains(it));
+        if PASSING.iter().any(|start| code.starts_with(start)) && !is_refusal {
             return Self::Passing(what);
         }
         let next = NEXT.iter().find(|(start, _)| code.starts_with(start));
@@ -167,8 +180,9 @@ impl From<ConfidentialError> for Halt {
                 "{what}. The reader announces one by starting apply, or with `consortium \
                  reading-key announce`"
             )),
-            ConfidentialError::NoGrant { .. } | ConfidentialError::RevokedReader { .. } => {
-                Self::Passing(what)
+            ConfidentialError::NoGrant { .. } => Self::Passing(what),
+            ConfidentialError::RevokedReader { .. } => {
+                Self::passing(format!("{what}. Run `consortium space repair`"))
             }
             ConfidentialError::UnknownName { .. } => Self::stop(
                 what,
@@ -181,7 +195,8 @@ impl From<ConfidentialError> for Halt {
             _ => Self::stop(
                 what,
                 "run `consortium space readers PREFIX` to see who can read the space, and choose \
-                 one of their keys with --dir or --key",
+                 one of their keys with --dir or --key. If the key was replaced, start this \
+                 command again with the new one",
             ),
         }
     }
@@ -203,5 +218,24 @@ pub(super) async fn persist(
             backoff.reset();
         }
         sleep(backoff.next_delay()).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pooler_without_a_server_is_waited_for_but_a_wrong_login_is_not() {
+        for (message, is_passing) in [
+            ("server conn crashed?", true),
+            ("server login has been failing, try again later", true),
+            ("query_wait_timeout", true),
+            ("SASL authentication failed", false),
+            ("no such database: erp", false),
+        ] {
+            let halt = Halt::of_server(POOLER_CODE, message);
+            assert_eq!(matches!(halt, Halt::Passing(_)), is_passing, "{message}");
+        }
     }
 }

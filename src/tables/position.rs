@@ -37,6 +37,11 @@ pub struct Position {
     #[doc(hidden)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub idle_since: Option<u64>,
+    /// Identifies the last transaction that the source has streamed: a hash of the publications,
+    /// the WAL position and a hash of the commit. It has no meaning for readers.
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub witness: Option<[u64; 3]>,
     /// The major version of the source's PostgreSQL server.
     #[doc(hidden)]
     #[serde(default, skip_serializing_if = "Option::is_none")]

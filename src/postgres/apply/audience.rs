@@ -351,6 +351,7 @@ impl Writer<'_> {
                         return Ok(Err(Fault::new(why, next)));
                     }
                 };
+                self.source(owner).hear(version.time_us);
                 version.value = Some(value);
                 let name = key.strip_prefix(&prefix).unwrap_or_default();
                 part.add_version(owner, name, Some(&version));

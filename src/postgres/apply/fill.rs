@@ -63,7 +63,12 @@ pub(super) async fn fill(plan: &Plan<'_>, writer: &mut Writer<'_>) -> Result<(),
                 match Place::of(&entry.key) {
                     Some((_, Place::Schema(table))) => _ = tables.insert(table.into()),
                     Some((_, Place::Row(..))) => done += 1,
-                    Some((_, Place::Position)) | None => {}
+                    Some((_, Place::Position)) => {
+                        if let Some(version) = &entry.version {
+                            writer.source(owner).hear(version.time_us);
+                        }
+                    }
+                    None => {}
                 }
                 Filled::add(&mut filled, owner, &entry, writer).await?;
             }

@@ -147,7 +147,7 @@ async fn follow(
                 {
                     first.get_or_insert_with(Instant::now);
                 }
-                writer.next = step.last() + 1;
+                writer.advance_to(step.last() + 1);
                 let waited = first.map(|first| first.elapsed() > GATHER_MOST);
                 waited.unwrap_or(writer.saved_at.elapsed() > IDLE_EVERY)
             }

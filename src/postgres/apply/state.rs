@@ -39,6 +39,8 @@ pub(super) struct Source {
     pub(super) position: Position,
     /// The height of the ledger block that contains the last applied transaction.
     pub(super) height: u64,
+    /// The ledger's time of the member's last write.
+    heard_at_us: Option<u64>,
     /// The last complete transaction, if it has not been applied yet.
     pub(super) received: Option<Received>,
     /// The member's transaction whose last part has not arrived yet.
@@ -100,6 +102,11 @@ fn yes() -> bool {
 }
 
 impl Source {
+    /// Records that the member wrote to its tables or its position at this time.
+    pub(super) fn hear(&mut self, time_us: u64) {
+        self.heard_at_us = self.heard_at_us.max(Some(time_us));
+    }
+
     /// Returns the end of the last complete transaction.
     pub(super) fn newest(&self) -> Received {
         self.received.clone().unwrap_or_else(|| Received {
@@ -164,8 +171,11 @@ impl Source {
 
     /// Saves everything that has changed.
     pub(super) async fn save(&mut self, client: &Client, owner: &str) -> Result<(), Halt> {
-        let save = "INSERT INTO consortium.sources VALUES ($1, $2, $3, $4, $5) ON CONFLICT (owner)
-            DO UPDATE SET (state, schema_name, height, paused) = ($2, $3, $4, $5)";
+        let save = "INSERT INTO consortium.sources
+            VALUES ($1, $2, $3, $4, $5, to_timestamp($6)) ON CONFLICT (owner)
+            DO UPDATE SET (state, schema_name, height, paused, heard_at)
+                = ($2, $3, $4, $5, to_timestamp($6))";
+        let heard_at = self.heard_at_us.map(|time_us| time_us as f64 / 1e6);
         let state = serde_json::to_string(self).expect("a source must serialise to JSON");
         let height = self.height.cast_signed();
         let paused = self.pause().map(Fault::to_string);
@@ -175,6 +185,7 @@ impl Source {
             (&self.namespace as _, Type::TEXT),
             (&height as _, Type::INT8),
             (&paused as _, Type::TEXT),
+            (&heard_at as _, Type::FLOAT8),
         ];
         client.execute_typed(save, &values).await?;
         for name in mem::take(&mut self.unsaved) {
@@ -236,6 +247,11 @@ pub(super) async fn set_up(client: &Client) -> Result<(), Halt> {
     }
     if !has_table(client, "copies").await? {
         client.batch_execute(include_str!("setup-2.sql")).await?;
+    }
+    let ask = "SELECT FROM pg_attribute \
+        WHERE attrelid = 'consortium.sources'::regclass AND attname = 'heard_at'";
+    if client.execute_typed(ask, &[]).await? == 0 {
+        client.batch_execute(include_str!("setup-3.sql")).await?;
     }
     Ok(())
 }

@@ -7,7 +7,7 @@
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::convert::Infallible;
-use std::time::{Duration, SystemTime};
+use std::time::{Duration, Instant, SystemTime};
 
 use consortium_application::records::{Query, Range, TABLES};
 use consortium_tables::{Place, Position, Totals, split_owner};
@@ -15,7 +15,7 @@ use tokio::time::sleep;
 
 use super::super::Halt;
 use super::super::compare::State;
-use super::super::lag::{LOOK_EVERY, Lag, age};
+use super::super::lag::{LOOK_EVERY, Lag, Milestones, age};
 use super::Plan;
 use super::state::Source;
 
@@ -25,6 +25,9 @@ pub(super) struct Applied {
     totals: BTreeMap<String, Totals>,
     /// Every change that is still waiting to be applied was shared after this time.
     since: Option<SystemTime>,
+    /// The sequence number of the first event that has not been processed.
+    pub(super) next: u64,
+    milestones: Milestones,
 }
 
 impl Applied {
@@ -38,8 +41,11 @@ impl Applied {
         self.since = SystemTime::UNIX_EPOCH.checked_add(Duration::from_micros(time_us));
     }
 
-    fn behind(&mut self, shared: &[(String, Position)]) -> Lag {
-        let mut lag = Lag::default();
+    fn behind(&mut self, shared: &[(String, Position)], end: u64) -> Lag {
+        let mut lag = Lag {
+            unread: self.milestones.lag(self.next, end, Instant::now()),
+            ..Lag::default()
+        };
         for (owner, Position { totals, .. }) in shared {
             let here = self.totals.get(owner).copied().unwrap_or_default();
             lag.rows = (lag.rows).saturating_add(totals.rows.saturating_sub(here.rows));
@@ -58,10 +64,10 @@ pub(super) async fn watch(plan: &Plan<'_>, applied: &RefCell<Applied>) -> Infall
     loop {
         sleep(LOOK_EVERY).await;
         // Ignore errors, because the applying task already reports an unavailable ledger.
-        if let Ok(mut shared) = positions(plan, 0).await {
+        if let Ok((mut shared, end)) = positions_and_end(plan, 0).await {
             let owners = Vec::from_iter(applied.borrow().totals.keys().cloned());
             shared.extend(audience_positions(plan, &owners, 0).await);
-            plan.report.lag(applied.borrow_mut().behind(&shared));
+            plan.report.lag(applied.borrow_mut().behind(&shared, end));
         }
     }
 }
@@ -92,9 +98,20 @@ pub(super) async fn positions(
     plan: &Plan<'_>,
     height: u64,
 ) -> Result<Vec<(String, Position)>, Halt> {
+    Ok(positions_and_end(plan, height).await?.0)
+}
+
+/// Also returns the certified number of events on the ledger.
+async fn positions_and_end(
+    plan: &Plan<'_>,
+    height: u64,
+) -> Result<(Vec<(String, Position)>, u64), Halt> {
+    let mut end = 0;
     let (mut next, mut found) = (Some(Query::Spaces(Range::of(TABLES))), Vec::new());
     while let Some(query) = next {
-        let answer = plan.ledger.page(&query, State::Since(height)).await?.answer;
+        let page = plan.ledger.page(&query, State::Since(height)).await?;
+        end = page.sequence;
+        let answer = page.answer;
         next = query.after(&answer);
         for space in answer.spaces {
             let prefix = String::from_utf8_lossy(&space.prefix);
@@ -108,5 +125,5 @@ pub(super) async fn positions(
             }
         }
     }
-    Ok(found)
+    Ok((found, end))
 }

@@ -129,6 +129,12 @@ impl<'a> Writer<'a> {
         Ok(())
     }
 
+    /// Records that the events before `next` have been processed.
+    pub(super) fn advance_to(&mut self, next: u64) {
+        self.next = next;
+        self.applied.borrow_mut().next = next;
+    }
+
     /// Returns whether the current position has been committed.
     pub(super) fn is_saved(&self) -> bool {
         self.saved == Some(self.next)
@@ -169,6 +175,7 @@ impl<'a> Writer<'a> {
         let stamp = Stamp::of(event);
         self.applied.borrow_mut().works_on(stamp.time_us);
         for (owner, part) in parts {
+            self.source(&owner).hear(stamp.time_us);
             let was_open =
                 self.source(&owner).waiting.is_some() || self.incomplete.contains_key(&owner);
             if part.position.as_ref().map_or(was_open, |it| it.is_open()) {
@@ -430,8 +437,9 @@ impl<'a> Writer<'a> {
         Ok(())
     }
 
-    fn report(&self) {
+    fn report(&mut self) {
         self.applied.borrow_mut().note(&self.sources);
+        self.advance_to(self.next);
         let mut applying = Applying::default();
         for (owner, source) in self.followed() {
             if let Some(fault) = source.pause() {

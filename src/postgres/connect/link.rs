@@ -11,6 +11,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll};
 
 use bytes::BytesMut;
+use consortium_keyfiles::obstacles;
 use postgres_protocol::message::frontend;
 use rustls::pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
@@ -99,7 +100,10 @@ impl Link {
         let stream = match connector.connect(name, socket).await {
             Ok(stream) => stream,
             Err(why) if why.kind() == io::ErrorKind::InvalidData => {
-                return Ok(Err(why.to_string()));
+                let cause = why.get_ref().and_then(|it| it.downcast_ref());
+                return Ok(Err(
+                    cause.map_or_else(|| why.to_string(), obstacles::describe)
+                ));
             }
             Err(why) => return Err(why.into()),
         };

@@ -8,12 +8,13 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::sync::Arc;
 
+use consortium_keyfiles::{pem, trust};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
 use rustls::crypto::{self, WebPkiSupportedAlgorithms, ring};
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
+use rustls::sign::SingleCertAndKey;
 use rustls::version::{TLS12, TLS13};
 use rustls::{
     CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
@@ -91,17 +92,16 @@ pub(super) fn config(address: &Address) -> Result<ClientConfig, Halt> {
             "give it the permissions 0600, or 0640 if root owns it",
         ));
     }
-    let key = PrivateKeyDer::from_pem_file(&path).map_err(|why| unusable(&path, why))?;
-    let config = builder.with_client_auth_cert(certificates(&chain)?, key);
-    config.map_err(|why| unusable(&path, why))
+    let key = std::fs::read(&path).map_err(|why| unusable(&path, why))?;
+    let identity = pem::certified_key(certificates(&chain)?, &key);
+    let identity = SingleCertAndKey::from(identity.map_err(|why| unusable(&path, why))?);
+    Ok(builder.with_client_cert_resolver(Arc::new(identity)))
 }
 
 /// Returns the trusted root certificates, or `None` if any server is accepted.
 fn vouching(address: &Address) -> Result<Option<Vec<CertificateDer<'static>>>, Halt> {
     match address.file("sslrootcert", ".postgresql/root.crt") {
-        Some(path) if path == Path::new("system") => {
-            Ok(Some(rustls_native_certs::load_native_certs().certs))
-        }
+        Some(path) if path == Path::new("system") => Ok(Some(trust::system_roots())),
         Some(path) => certificates(&path).map(Some),
         None if address.tls < Tls::VerifyCa => Ok(None),
         None => Err(Halt::stop(
@@ -112,13 +112,8 @@ fn vouching(address: &Address) -> Result<Option<Vec<CertificateDer<'static>>>, H
 }
 
 fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, Halt> {
-    let found = CertificateDer::pem_file_iter(path).and_then(Iterator::collect::<Result<_, _>>);
-    let found: Vec<_> = found.map_err(|why| unusable(path, why))?;
-    if found.is_empty() {
-        Err(unusable(path, "the file contains no certificate"))
-    } else {
-        Ok(found)
-    }
+    let file = std::fs::read(path).map_err(|why| unusable(path, why))?;
+    pem::certificates(&file).map_err(|why| unusable(path, why))
 }
 
 /// Parses a certificate of any X.509 version. `rustls` itself reads only version 3, but the recipe
@@ -183,14 +178,17 @@ impl ServerCertVerifier for Trust {
         let Some(vouching) = &self.vouching else {
             return Ok(ServerCertVerified::assertion());
         };
-        let parsed = ParsedCertificate::try_from(own)?;
         // A certificate is trusted if it is itself in the root certificate file.
         if vouching.iter().any(|known| known == own) {
             check_validity(&read(own)?, now)?;
+        } else if self.roots.is_empty() {
+            let reason = "sslrootcert has no valid self-signed certificate. As with psql, an \
+                          intermediate CA is not enough, so add its root CA to the file";
+            return Err(Error::General(reason.into()));
         } else {
             let algorithms = self.algorithms.all;
             verify_server_cert_signed_by_trust_anchor(
-                &parsed,
+                &ParsedCertificate::try_from(own)?,
                 &self.roots,
                 &[chain, &self.intermediates].concat(),
                 now,
@@ -198,7 +196,7 @@ impl ServerCertVerifier for Trust {
             )?;
         }
         if self.checks_name {
-            verify_server_name(&parsed, name)?;
+            verify_server_name(&ParsedCertificate::try_from(own)?, name)?;
         }
         Ok(ServerCertVerified::assertion())
     }

@@ -76,6 +76,7 @@ struct Checker<'a> {
     scanners: Arc<Scanners>,
     findings: mpsc::Receiver<Finding>,
     scanned_rows: u64,
+    awaits_share: bool,
 }
 
 /// Returns whether a check is running in this database. `share` then writes its position promptly.
@@ -88,6 +89,11 @@ pub(super) async fn is_running(source: &Source) -> Result<bool, Halt> {
 /// Compares the chosen tables with the ledger. If `plan` chooses none, compares those that the
 /// ledger lists as shared.
 pub async fn check(plan: &Plan<'_>) -> Result<Vec<Checked>, Halt> {
+    compare_all(plan, true).await
+}
+
+/// Like [`check`]. Unless `awaits_share` is set, changes on their way count as differences.
+pub(super) async fn compare_all(plan: &Plan<'_>, awaits_share: bool) -> Result<Vec<Checked>, Halt> {
     let source = Source::of(plan).await?;
     let schemas = Place::Schema("").key(&plan.owner);
     let entries = entries(plan.ledger.list(schemas, State::Since(0)), &source.identity).await?;
@@ -102,6 +108,7 @@ pub async fn check(plan: &Plan<'_>) -> Result<Vec<Checked>, Halt> {
         scanners,
         findings,
         scanned_rows: 0,
+        awaits_share,
     };
     let rows = selection
         .tables
@@ -246,7 +253,11 @@ impl Checker<'_> {
         if suspects.by_key.is_empty() && suspects.unlisted.is_empty() {
             return Ok(());
         }
-        let height = self.wait_for_share(end).await?;
+        let height = if self.awaits_share {
+            self.wait_for_share(end).await?
+        } else {
+            before.height.0
+        };
         if height > before.height.0 {
             self.discard_written(&mut suspects, &shape, &before, height)
                 .await?;

@@ -369,7 +369,15 @@ fn setting<'a>(settings: impl IntoIterator<Item = (&'a str, &'a str)>) -> String
 async fn role_defaults(source: &Source, condition: &str) -> Result<BTreeMap<String, String>, Halt> {
     let ask = "SELECT lower(name), reset_val FROM pg_settings WHERE reset_val IS NOT NULL";
     let rows = source.client.query_typed(ask, &[]).await?;
-    let defaults: BTreeMap<String, String> = rows.iter().map(|it| (it.get(0), it.get(1))).collect();
+    let mut defaults: BTreeMap<String, String> =
+        rows.iter().map(|it| (it.get(0), it.get(1))).collect();
+    let role = source
+        .client
+        .query_typed_one("SELECT current_user::text", &[])
+        .await?;
+    if let Some(path) = defaults.get_mut("search_path") {
+        *path = with_role(path, role.get(0));
+    }
     // These two would also change how the server reads the rest of our queries.
     for (name, affected) in [("standard_conforming_strings", '\\'), ("array_nulls", '{')] {
         if defaults.get(name).is_some_and(|it| it == "off") && condition.contains(affected) {
@@ -379,6 +387,20 @@ async fn role_defaults(source: &Source, condition: &str) -> Result<BTreeMap<Stri
         }
     }
     Ok(defaults)
+}
+
+/// Replaces `$user` in a search path, so that the path means the same if another role uses it.
+fn with_role(path: &str, role: &str) -> String {
+    let mut is_quoted = false;
+    let names = path.split(|letter| {
+        is_quoted ^= letter == '"';
+        letter == ',' && !is_quoted
+    });
+    let names = names.map(|name| {
+        let is_role = name.trim() == "\"$user\"" || name.trim().eq_ignore_ascii_case("$user");
+        if is_role { quoted(role) } else { name.into() }
+    });
+    Vec::from_iter(names).join(",")
 }
 
 /// Returns the settings with which `psql` would read a condition, sorted by name.

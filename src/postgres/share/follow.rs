@@ -35,23 +35,21 @@ use super::scan::Finding;
 use super::selection::Selection;
 use super::source::{COMPARE_AGAIN, Source};
 use super::start::publications;
-use super::visibility::Snapshot;
+use super::visibility::{COMMIT_PAUSE_MAX, Snapshot, WAITING};
 use super::watch::Poll;
-use super::{Exchange, Plan};
+use super::{Exchange, Plan, witness};
 
 /// While no shared table changes, the position on the ledger must still advance, or the slot would
 /// retain the WAL of all other tables. It is written once the stream is this many bytes ahead of it
-/// and no operation has been sent for this long.
+/// and no operation has been sent for this long. The last entry is a heartbeat for the readers.
 const IDLE_POSITIONS: [(u64, Duration); 3] = [
     (16 << 20, Duration::from_secs(1)),
     (64 << 10, Duration::from_secs(10)),
-    (1, Duration::from_secs(600)),
+    (0, Duration::from_secs(600)),
 ];
 /// How often the slot is advanced if we cannot confirm positions in the stream. The stream has to
 /// be restarted each time.
 const ADVANCE_EVERY: Duration = Duration::from_secs(30);
-/// The longest pause between two checks of whether a commit is complete.
-const COMMIT_PAUSE_MAX: Duration = Duration::from_millis(100);
 /// The first version of PostgreSQL whose standbys can keep copies of logical slots.
 const FAILOVER_VERSION: i32 = 17;
 
@@ -91,9 +89,11 @@ pub(super) struct Follower<'a> {
     current: Option<Current>,
     /// All transactions below this WAL position have been read.
     seen: u64,
+    /// The position in the last keepalive. `seen` follows it as far as the standbys have got.
+    streamed: u64,
     confirmed: u64,
     advanced_at: Option<Instant>,
-    snapshot: Option<Snapshot>,
+    snapshot: Snapshot,
     /// Since when the stream has been waiting for the current transaction's commit to complete.
     held_since: Option<Instant>,
     /// The stream's [`Replication::reads_count`] at the last tick.
@@ -125,7 +125,8 @@ impl<'a> Follower<'a> {
             current: None,
             confirmed: 0,
             advanced_at: None,
-            snapshot: None,
+            snapshot: Snapshot::take(source).await?,
+            streamed: 0,
             held_since: None,
             reads_count: 0,
         })
@@ -144,6 +145,7 @@ impl<'a> Follower<'a> {
         let mut ticks = interval(LOOK_EVERY);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut poll: Option<Rc<Poll>> = None;
+        let mut found_at = Instant::now();
         let mut finding: Option<Finding> = None;
         loop {
             if let Some(poll) = poll.take_if(|it| self.has_reached(it.watermark)) {
@@ -157,6 +159,8 @@ impl<'a> Follower<'a> {
             }
             // Most commits complete within milliseconds, so the pause starts short and doubles.
             let pause = self.held_since.map(|it| it.elapsed().min(COMMIT_PAUSE_MAX));
+            let awaits_standby = self.streamed > self.seen && (poll.is_some() || finding.is_some());
+            let standby_pause = found_at.elapsed().min(COMMIT_PAUSE_MAX);
             tokio::select! {
                 biased;
                 settled = self.outbox.settle() => settled?,
@@ -166,12 +170,13 @@ impl<'a> Follower<'a> {
                     stream.acknowledge(self.seen, true).await?;
                 }
                 found = self.comparisons.next_finding(), if finding.is_none() => {
-                    finding = found;
+                    (finding, found_at) = (found, Instant::now());
                     stream.acknowledge(self.seen, true).await?;
                 }
                 () = sleep(pause.unwrap_or_default()), if pause.is_some() => {
                     self.hold_until_committed().await?;
                 }
+                () = sleep(standby_pause), if awaits_standby => self.renew_snapshot().await?,
                 bytes = stream.next(), if pause.is_none() => {
                     let bytes = bytes.map_err(|halt| halt.or_next(COMPARE_AGAIN))?;
                     let message =
@@ -184,19 +189,30 @@ impl<'a> Follower<'a> {
         }
     }
 
+    async fn renew_snapshot(&mut self) -> Result<(), Halt> {
+        self.snapshot = Snapshot::take(self.source).await?;
+        self.follow_standbys();
+        Ok(())
+    }
+
+    fn follow_standbys(&mut self) {
+        self.seen = self
+            .seen
+            .max(self.streamed.min(self.snapshot.replicated_lsn));
+    }
+
     /// Holds or releases the stream, depending on whether the current commit is complete.
     async fn hold_until_committed(&mut self) -> Result<(), Halt> {
-        let xid = self.current.as_ref().expect("a transaction has begun").xid;
-        let includes = |snapshot: &Snapshot| snapshot.includes(xid);
-        if !self.snapshot.as_ref().is_some_and(includes) {
-            self.snapshot = Some(Snapshot::take(&self.source.client).await?);
+        let &Current { xid, lsn, .. } = self.current.as_ref().expect("a transaction has begun");
+        let includes = |it: &Snapshot| it.includes(xid) && it.replicated_lsn > lsn;
+        if !includes(&self.snapshot) {
+            self.renew_snapshot().await?;
         }
-        let is_complete = self.snapshot.as_ref().is_some_and(includes);
+        let is_complete = includes(&self.snapshot);
         let since = self.held_since.unwrap_or_else(Instant::now);
         self.held_since = (!is_complete).then_some(since);
         if since.elapsed() > LOOK_EVERY {
-            let why = "a commit in the database is waiting for a synchronous standby";
-            self.plan.report.waits((!is_complete).then_some(why));
+            self.plan.report.waits((!is_complete).then_some(WAITING));
         }
         Ok(())
     }
@@ -225,12 +241,15 @@ impl<'a> Follower<'a> {
             );
             // If the rest of a transaction was skipped, only the comparison can complete it.
             let position = &mut self.outbox.position;
+            position.witness = None;
             position.copying |= position.unfinished.take().is_some();
             self.compare_all().await?;
             self.seen = self.confirmed;
             self.outbox.position.lsn = self.seen;
             self.outbox.send().await?;
         }
+        self.streamed = self.seen;
+        witness::on_start(&mut self.outbox.position, &publications, self.seen);
         Ok(stream)
     }
 
@@ -268,7 +287,10 @@ impl<'a> Follower<'a> {
     }
 
     async fn on_poll(&mut self, poll: &Poll, stream: Replication) -> Result<Replication, Halt> {
-        self.selection = poll.selection.clone();
+        let (arrivals, polled) = (&self.exchange.arrivals, poll.selection.clone());
+        self.selection = arrivals
+            .screen(self.plan, self.source, polled, &self.entries)
+            .await?;
         self.on_new_selection().await?;
         if poll.started_at > self.altered_at {
             self.reconcile().await?;
@@ -302,7 +324,7 @@ impl<'a> Follower<'a> {
         if let Some(inventory) = &mut self.outbox.inventory {
             inventory.check_readers(plan).await?;
         }
-        self.snapshot = None;
+        self.renew_snapshot().await?;
         // The server gives up a silent connection after `wal_sender_timeout`, but a proxy may not
         // pass that on.
         if self.reads_count == stream.reads_count() && !source.is_slot_active().await? {
@@ -315,7 +337,7 @@ impl<'a> Follower<'a> {
         self.exchange.shared_lsn.set(shared);
         let silence = self.outbox.sent_at.elapsed();
         let is_due = |(bytes, time): &(u64, Duration)| shared >= durable + bytes && silence > *time;
-        if IDLE_POSITIONS.iter().any(is_due) {
+        if is_idle && IDLE_POSITIONS.iter().any(is_due) {
             self.write_position().await?;
         }
         let is_listed = source.is_listed_as_standby(&plan.address).await?;
@@ -357,7 +379,10 @@ impl<'a> Follower<'a> {
     ) -> Result<bool, Halt> {
         match (message, &mut self.current) {
             (Message::Keepalive { lsn, wants_answer }, current) => {
-                self.seen = self.seen.max(if current.is_none() { lsn } else { 0 });
+                if current.is_none() {
+                    self.streamed = lsn;
+                    self.follow_standbys();
+                }
                 return Ok(wants_answer);
             }
             (Message::Begin { lsn, time, xid }, None) => {
@@ -381,6 +406,9 @@ impl<'a> Follower<'a> {
                     shared: if lsn < due { u64::MAX } else { changes },
                     described: None,
                 });
+                if lsn == due {
+                    witness::on_begin(&mut self.outbox.position, lsn, xid, time);
+                }
                 self.outbox.committed = time;
                 self.hold_until_committed().await?;
             }

@@ -18,6 +18,7 @@
 //! With `--for`, the tables go to an *audience*. `restriction` and `screen` then select its rows
 //! and columns, and `audience` encrypts them. Each audience has its own process, slot and position.
 
+mod arrivals;
 mod audience;
 mod catalog;
 mod changes;
@@ -46,8 +47,9 @@ mod visibility;
 mod watch;
 mod widening;
 mod window;
+mod witness;
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::convert::Infallible;
 use std::rc::Rc;
 use std::time::Duration;
@@ -66,6 +68,7 @@ use self::source::Source;
 use self::watch::Poll;
 use super::compare::Ledger;
 use super::halt::persist;
+use super::lag::Milestones;
 use super::{Address, Halt, Report};
 
 /// How long `--end` waits for the ledger, which it needs only for its notes.
@@ -135,9 +138,11 @@ struct Exchange {
     is_widening: Cell<bool>,
     /// Whether the slot serves an unfinished copy, which can start again without it.
     is_slot_disposable: Cell<bool>,
+    arrivals: arrivals::Arrivals,
     backlog: Cell<Backlog>,
     /// Every change below this WAL position is durable on the ledger.
     shared_lsn: Cell<u64>,
+    milestones: RefCell<Milestones>,
     /// When the next background comparison starts.
     sweep_at: Cell<Option<Instant>>,
     /// The number of rows that background comparisons have repaired.

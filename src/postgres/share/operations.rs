@@ -73,7 +73,8 @@ pub(super) fn judge(plan: &Plan<'_>, told: &Submitted) -> Result<(), Halt> {
             ),
             format!(
                 "run `consortium space show {}` to see who may write, and `consortium quota` to \
-                 see how much room is left",
+                 see how much room is left. If the key was replaced, start this command again \
+                 with the new one",
                 space()
             ),
         )),

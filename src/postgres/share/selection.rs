@@ -23,7 +23,7 @@ use super::source::{COMPARE_AGAIN, Source};
 use super::table::{Flaw, MONEY_SCALE, SourceColumn, Table, published};
 
 /// The chosen tables at one moment.
-#[derive(Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Selection {
     pub(super) tables: Vec<Table>,
     /// The entries of `--tables` that match no table.
@@ -54,7 +54,7 @@ struct Unbound {
     tried_with: Option<(Vec<Attribute>, Option<String>)>,
 }
 
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 struct Publication {
     /// The transaction that last altered the publication's options.
     version: String,
@@ -71,7 +71,7 @@ struct Publication {
     bindings: Bindings,
 }
 
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 struct Entry {
     /// A table gets a new entry when it is added again, or when its filter or columns change.
     oid: u32,

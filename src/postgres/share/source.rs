@@ -46,6 +46,8 @@ pub(super) struct Source {
     pub(super) identity: String,
     /// The name of the replication slot, and of our main publication.
     pub(super) slot: String,
+    /// Whether the role's commits wait for synchronous standbys, and it can see their positions.
+    pub(super) watches_standbys: bool,
     /// The server's system identifier, its timeline and the database's OID.
     system: i64,
     timeline: u32,
@@ -63,7 +65,9 @@ impl Source {
         let client = session(address, Access::Write).await?;
         let who = "SELECT system_identifier, oid, \
                 ('x' || left(pg_walfile_name(pg_current_wal_lsn()), 8))::bit(32)::int4::oid, \
-                current_setting('server_version_num')::int4 / 10000 \
+                current_setting('server_version_num')::int4 / 10000, \
+                current_setting('synchronous_commit') NOT IN ('off', 'local') \
+                    AND pg_has_role('pg_read_all_stats', 'USAGE') \
             FROM pg_control_system(), pg_database WHERE datname = current_database()";
         let row = client.query_typed_one(who, &[]).await?;
         let version: i32 = row.get(3);
@@ -81,6 +85,7 @@ impl Source {
             version,
             identity: String::new(),
             slot: String::new(),
+            watches_standbys: row.get(4),
             system: row.get(0),
             database: row.get(1),
             timeline: row.get(2),
@@ -169,7 +174,9 @@ impl Source {
     pub(super) async fn check_server(&self) -> Result<Vec<String>, Halt> {
         let ask = "SELECT current_setting('wal_level') = 'logical', \
             current_setting('max_slot_wal_keep_size') = '-1', \
-            current_setting('track_counts')::bool";
+            current_setting('track_counts')::bool, \
+            current_setting('synchronous_standby_names') <> '' \
+                AND NOT pg_has_role('pg_read_all_stats', 'USAGE')";
         let row = self.client.query_typed_one(ask, &[]).await?;
         let is_unbounded: bool = row.get(1);
         if !row.get::<_, bool>(0) {
@@ -195,7 +202,16 @@ impl Source {
              background comparison finds its updates and deletions"
                 .into()
         });
-        Ok(unbounded.into_iter().chain(uncounted).collect())
+        let blind = row.get::<_, bool>(3).then(|| {
+            "share cannot see how far the synchronous standbys are, so it may share a commit whose \
+             wait for them was cancelled. To prevent that, grant pg_read_all_stats to its role"
+                .into()
+        });
+        Ok(unbounded
+            .into_iter()
+            .chain(uncounted)
+            .chain(blind)
+            .collect())
     }
 
     /// Returns the state of the slot, whose stream reads `publications`.

@@ -16,11 +16,11 @@ use super::audience::Inventory;
 use super::entry::{Entries, Entry, assign_names};
 use super::follow::Follower;
 use super::outbox::Outbox;
-use super::recovery::{Descent, Recovery, changed_lsn, decide};
+use super::recovery::{Descent, Recovery, Refusal, changed_lsn, decide};
 use super::restriction::Bindings;
 use super::selection::{Earlier, Selection};
-use super::source::Source;
-use super::{Exchange, Plan, leftovers, widening};
+use super::source::{COMPARE_AGAIN, Source};
+use super::{Exchange, Plan, leftovers, visibility, widening, witness};
 
 /// Shares the tables until the ledger or one of our connections fails.
 pub(super) async fn share(
@@ -44,8 +44,7 @@ pub(super) async fn share(
     let recovery = if plan.is_again.get() {
         Recovery::Compare
     } else {
-        let publications = publications(plan, &source, &position);
-        decide(&position, descent, source.slot_state(&publications).await?)?
+        recovery(plan, &source, &position, descent).await?
     };
     let is_failover = matches!(descent, Descent::Branched { .. }) && !plan.is_again.get();
     // A standby has the same OIDs and column numbers as its primary had.
@@ -69,6 +68,7 @@ pub(super) async fn share(
             "the database has failed over, and the stream continues from its copy of the slot"
         });
     }
+    position.witness.take_if(|_| is_failover || is_new);
     position.source.clone_from(&source.identity);
     position.postgres = Some(source.version.unsigned_abs());
     position.idle_since = Some(if plan.is_again.get() {
@@ -99,6 +99,7 @@ pub(super) async fn share(
             .note("the copy will start when the server's open transactions have finished");
         let mut connection = Replication::open(&source.client.address).await?;
         outbox.position.lsn = connection.make_slot(&source.slot).await?;
+        visibility::await_standbys(&source, outbox.position.lsn, plan.report).await?;
         outbox.send().await?;
         outbox.drain().await?;
     }
@@ -124,7 +125,10 @@ pub(super) async fn share(
             entry.bind(table, &source.identity);
         }
     }
-    let selection = Rc::new(selection);
+    let selection = exchange
+        .arrivals
+        .screen(plan, &source, Rc::new(selection), &entries);
+    let selection = selection.await?;
     let mut follower = Follower::new(plan, &source, exchange, outbox, entries, selection).await?;
     let Err(halt) = follower.follow().await;
     if let Halt::Stop(..) = halt {
@@ -132,6 +136,23 @@ pub(super) async fn share(
         let _shared_later = follower.outbox.drain().await;
     }
     Err(halt)
+}
+
+async fn recovery(
+    plan: &Plan<'_>,
+    source: &Source,
+    position: &Position,
+    descent: Descent,
+) -> Result<Recovery, Halt> {
+    let publications = publications(plan, source, position);
+    let recovery = decide(position, descent, source.slot_state(&publications).await?)?;
+    if let (Descent::Same { .. }, Recovery::Stream { .. }) = (descent, recovery) {
+        let is_intact = witness::is_intact(source, position, &publications).await;
+        if !is_intact.map_err(|halt| halt.or_next(COMPARE_AGAIN))? {
+            return Err(Refusal::LostChanges.into());
+        }
+    }
+    Ok(recovery)
 }
 
 /// Reads the member's tables from a listing of their schemas. They stay bound to their source
@@ -176,12 +197,17 @@ async fn select(
         Earlier::Stored
     };
     let selection = Selection::read(source, &plan.choice, earlier).await?;
-    let mut additions = widening::of_own_tables(&selection, shared, plan.choice.publication());
+    let mut unchanged = Vec::new();
+    if is_foreign {
+        unchanged = widening::unchanged_tables(plan, &selection, shared).await?;
+    }
+    let mut additions =
+        widening::of_own_tables(&selection, shared, plan.choice.publication(), &unchanged);
     if is_first {
         check_choice(&selection, shared)?;
         let audiences = leftovers::audiences(&plan.ledger, &plan.owner).await?;
-        additions
-            .extend(widening::of_new_tables(plan, source, &selection, shared, &audiences).await?);
+        let new = widening::of_new_tables(plan, source, &selection, shared, &audiences).await?;
+        additions.extend(new.into_values());
         for note in leftovers::notes(source, &plan.owner, Some(&audiences)).await? {
             plan.report.note(&note);
         }
@@ -203,6 +229,9 @@ async fn select(
     }
     if plan.choice.publication().is_none() {
         selection.store_bindings(source).await?;
+    }
+    if is_first {
+        exchange.arrivals.on_start(&selection);
     }
     exchange.is_choice_accepted.set(true);
     Ok(selection)

@@ -5,6 +5,7 @@
 //! stops publishing the updates of a table that has lost its key.
 
 use std::rc::Rc;
+use std::time::Duration;
 
 use tokio::time::{Instant, timeout};
 use tokio_postgres::types::{PgLsn, Type};
@@ -15,15 +16,16 @@ use super::check::is_running;
 use super::outbox::Backlog;
 use super::selection::{Earlier, Selection};
 use super::source::{COMPARE_AGAIN, Source};
-use super::{Exchange, Plan};
+use super::{Exchange, Plan, arrivals};
 
 /// Selects the end of the WAL, the slot's confirmed position and the number of bytes that it
-/// retains. The last value says whether the publication `$2` is older than everything that the slot
-/// can still decode, because PostgreSQL fails on changes that precede a publication.
+/// retains. The next value says whether the publication `$2` is older than everything that the slot
+/// can still decode, because PostgreSQL fails on changes that precede a publication. The last is
+/// how much more WAL the server would retain.
 const SLOT: &str = "SELECT pg_current_wal_lsn(), confirmed_flush_lsn, \
         coalesce(pg_current_wal_lsn() - restart_lsn, 0)::int8, \
         EXISTS (SELECT FROM pg_publication p \
-            WHERE pubname = $2 AND age(p.xmin) > age(catalog_xmin)) \
+            WHERE pubname = $2 AND age(p.xmin) > age(catalog_xmin)), safe_wal_size \
     FROM pg_replication_slots WHERE slot_name = $1";
 
 /// The chosen tables at one moment, as a message to `follow`.
@@ -52,7 +54,10 @@ pub(super) async fn watch(
         let names = [(&source.slot as _, Type::TEXT), (&inserts as _, Type::TEXT)];
         let slot = source.client.query_typed_opt(SLOT, &names).await?;
         let kept = slot.as_ref().map_or(0, |slot| slot.get::<_, i64>(2));
-        let kept = kept.try_into().unwrap_or(0);
+        let kept: u64 = kept.try_into().unwrap_or(0);
+        let spare = slot.as_ref().and_then(|it| it.get::<_, Option<i64>>(4));
+        let limit = spare.map_or(u64::MAX, |spare| kept.saturating_add_signed(spare));
+        plan.report.slot(kept, limit.min(plan.kept_bytes_max));
         report_lag(plan, exchange, slot.as_ref());
         if kept > plan.kept_bytes_max && !plan.is_again.get() {
             return Ok(kept);
@@ -62,11 +67,13 @@ pub(super) async fn watch(
         // The start has stored the bindings that the operator confirmed.
         last.take_if(|_| is_started && previous.is_none());
         let earlier = last.as_deref().map_or(Earlier::Stored, Earlier::Selection);
+        let newest_oid = arrivals::newest_oid(source).await?;
         let mut selection = Selection::read(source, &plan.choice, earlier).await?;
         if plan.choice.publication().is_none() && selection.publish(source, is_started).await? {
             selection =
                 Selection::read(source, &plan.choice, Earlier::Selection(&selection)).await?;
         }
+        exchange.arrivals.on_poll(&selection, newest_oid);
         let selection = Rc::new(selection);
         last = Some(selection.clone());
         if is_started {
@@ -94,12 +101,19 @@ fn report_lag(plan: &Plan<'_>, exchange: &Exchange, slot: Option<&tokio_postgres
         let lsn = slot.and_then(|slot| slot.get::<_, Option<PgLsn>>(place));
         lsn.map(u64::from)
     };
-    let shared = lsn(1).map(|confirmed| confirmed.max(exchange.shared_lsn.get()));
+    // Without a slot, the lag is unknown.
+    let Some((end, confirmed)) = lsn(0).zip(lsn(1)) else {
+        return;
+    };
+    let shared = confirmed.max(exchange.shared_lsn.get());
     let Backlog { rows, since, .. } = exchange.backlog.get();
+    let unread = (exchange.milestones.borrow_mut()).lag(shared, end, Instant::now().into_std());
+    let seconds = since.map_or(0.0, age).max(unread.as_secs_f64());
     plan.report.lag(Lag {
         rows,
-        bytes: (lsn(0).zip(shared)).map_or(0, |(end, shared)| end.saturating_sub(shared)),
-        seconds: since.map_or(0.0, age),
+        bytes: end.saturating_sub(shared),
+        seconds,
+        unread: Duration::from_secs_f64(seconds),
     });
 }
 

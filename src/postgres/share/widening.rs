@@ -7,6 +7,8 @@
 //! `restriction` compares the arguments with the stored bindings. This file adds what only the
 //! ledger remembers: restrictions whose bindings are lost, and those of the member's audiences.
 
+use std::collections::BTreeMap;
+
 use consortium_client::confidential::Keyring;
 use consortium_confidential::Names;
 use consortium_tables::{Place, Schema, space_of};
@@ -15,6 +17,7 @@ use super::super::Halt;
 use super::super::compare::{Ledger, State};
 use super::super::halt::plain;
 use super::Plan;
+use super::check::compare_all;
 use super::entry::{Entries, Entry, assign_names, possible_names, short_hash};
 use super::restriction::Bindings;
 use super::selection::Selection;
@@ -22,17 +25,19 @@ use super::source::Source;
 use super::table::Table;
 
 /// Lists what `selection` adds to the tables `entries` of the same readers. `publication` is the
-/// value of `--publication`.
+/// value of `--publication`, and `unchanged` is the result of [`unchanged_tables`].
 pub(super) fn of_own_tables(
     selection: &Selection,
     entries: &Entries,
     publication: Option<&str>,
+    unchanged: &[String],
 ) -> Vec<String> {
     let mut additions = selection.additions.clone();
     let names = assign_names(&selection.tables, entries);
     for (name, entry) in entries {
         let origin = &entry.origin;
-        let is_lost = entry.is_restricted() && !selection.was_bound(origin);
+        let is_lost =
+            entry.is_restricted() && !selection.was_bound(origin) && !unchanged.contains(name);
         let left_publication = origin
             .publication
             .as_deref()
@@ -78,15 +83,49 @@ pub(super) fn of_own_tables(
     additions
 }
 
+/// Returns the tables that an earlier release has restricted, and of which `selection` has exactly
+/// the columns and rows that are on the ledger. That release had no `--widen`, and its procedure
+/// for a dump and restore keeps working for these tables.
+pub(super) async fn unchanged_tables(
+    plan: &Plan<'_>,
+    selection: &Selection,
+    entries: &Entries,
+) -> Result<Vec<String>, Halt> {
+    let mut found = Vec::new();
+    let names = assign_names(&selection.tables, entries);
+    for (table, name) in selection.tables.iter().zip(names) {
+        // The entry does not say whether there was a condition, so assume that there was.
+        let is_candidate = |it: &Entry| {
+            it.is_restricted()
+                && it.origin.selection.is_none()
+                && table.is_filtered()
+                && it.hides_columns() == table.hides_columns()
+        };
+        if entries.get(&name).is_some_and(is_candidate) {
+            found.push(name);
+        }
+    }
+    if !found.is_empty() {
+        let mut equal = compare_all(plan, false).await?;
+        equal.retain(|it| it.rows > 0 && it.differences_count == 0);
+        found.retain(|name| {
+            equal
+                .iter()
+                .any(|it| it.table == format!("{}.{name}", plan.owner))
+        });
+    }
+    Ok(found)
+}
+
 /// Lists the tables that are new to these readers, and that one of the member's `audiences` gets
-/// with a protection which is missing here.
+/// with a protection which is missing here. The keys are their OIDs.
 pub(super) async fn of_new_tables(
     plan: &Plan<'_>,
     source: &Source,
     selection: &Selection,
     entries: &Entries,
     audiences: &[String],
-) -> Result<Vec<String>, Halt> {
+) -> Result<BTreeMap<u32, String>, Halt> {
     // `--end` leaves the entries live, although their readers have received nothing since.
     let is_continued = source.has_slot_or_publication().await?;
     let mut tables = Vec::new();
@@ -103,7 +142,7 @@ pub(super) async fn of_new_tables(
         keyring: Some(Keyring::new(&plan.client, None)),
         ..plan.ledger.clone()
     };
-    let mut additions = Vec::new();
+    let mut additions = BTreeMap::new();
     for audience in audiences.iter().filter(|it| **it != plan.owner) {
         if tables.is_empty() {
             break;
@@ -121,7 +160,10 @@ pub(super) async fn of_new_tables(
                     format!("{audience} gets {missing}")
                 }
             };
-            additions.push(format!("{} ({why})", table.describe()));
+            additions.insert(
+                table.definition.oid,
+                format!("{} ({why})", table.describe()),
+            );
             false
         });
     }
