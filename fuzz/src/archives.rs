@@ -17,14 +17,19 @@ use crate::budget::{Budget, Cost};
 use crate::fixture::{self, GENESIS};
 use crate::{Run, Target, input};
 
-// These two modules are private to `consortium-offline`, so their source files are included
+// These modules are private to `consortium-offline`, so their source files are included
 // directly. This works because they depend only on public types.
 #[path = "../../src/offline/archive/extent.rs"]
 #[allow(dead_code, reason = "only the parser is fuzzed")]
 mod extent;
+#[path = "../../src/offline/archive/manifest.rs"]
+#[allow(dead_code, reason = "only the parser is fuzzed")]
+mod manifest;
 #[path = "../../src/offline/archive/proof.rs"]
 #[allow(dead_code, reason = "only the parser is fuzzed")]
 mod proof;
+#[path = "../../src/node/predecessor_state/file.rs"]
+mod state_file;
 
 /// The fuzz target that parses archived blocks and their certificates.
 pub const ARCHIVES: Target = Target {
@@ -51,6 +56,10 @@ const TAIL: u8 = 2;
 /// The input lists block bodies and batches. The target builds a range of blocks with valid headers
 /// from them.
 const BLOCKS: u8 = 3;
+/// The input is the manifest of a checkpoint. The target appends the trailing digest.
+const MANIFEST: u8 = 4;
+/// The input is the state file that `restore` makes from an archive.
+const STATE: u8 = 16;
 
 /// In a [`BLOCKS`] input, each item is tagged as an encoded block body (`BODY`) or as a batch of
 /// transactions that gets a block of its own (`BATCH`).
@@ -61,7 +70,9 @@ fn body(input: &[u8]) -> Run {
     match input {
         [EXTENT, content @ ..] => Run::accepted_if(check_extent(&seal(content.to_vec()))),
         [PROOF, content @ ..] => Run::accepted_if(check_proof(&seal(content.to_vec()))),
+        [MANIFEST, content @ ..] => Run::accepted_if(check_manifest(&seal(content.to_vec()))),
         [TAIL, tail @ ..] => Run::accepted_if(check_tail(&Bytes::copy_from_slice(tail))),
+        [STATE, file @ ..] => Run::accepted_if(check_state(file).is_ok()),
         [BLOCKS, items @ ..] => {
             let extent = build_extent(items);
             let mut run = Run::accepted_if(check_extent(&extent));
@@ -106,6 +117,14 @@ fn check_proof(bytes: &Bytes) -> bool {
     let (view, header) = (GENESIS.view().expect("a valid document"), GENESIS.header());
     let _ = proof.covers(&header, header.digest());
     let _ = proof.certificate.checks(&view);
+    true
+}
+
+fn check_manifest(bytes: &Bytes) -> bool {
+    let Ok(snapshot) = manifest::decode(bytes) else {
+        return false;
+    };
+    assert_eq!(manifest::decode(&manifest::encode(&snapshot)), Ok(snapshot));
     true
 }
 
@@ -156,12 +175,25 @@ fn build_extent(items: &[u8]) -> Bytes {
     writer.finish()
 }
 
+/// Checks that a state file that can be read is written back unchanged.
+fn check_state(file: &[u8]) -> std::io::Result<()> {
+    let (names, entries) = state_file::read(file, file.len() as u64)?;
+    let mut written = std::io::Cursor::new(Vec::new());
+    state_file::write(&mut written, &names, entries)?;
+    assert_eq!(written.into_inner(), file);
+    Ok(())
+}
+
 fn seeds() -> Vec<Vec<u8>> {
-    let mut seeds = Vec::new();
-    for (name, bytes) in vectors(include_str!("../../tests/golden/archive.txt")) {
+    let (one, entry) = (&1u64.to_le_bytes(), b"\x01\0\0\0k\x01\0\0\0v");
+    let state: [&[u8]; 6] = [&[STATE], b"consortium state 1\n", one, &[7; 48], one, entry];
+    let mut seeds = vec![state.concat()];
+    let objects = vectors(include_str!("../../tests/golden/archive.txt"));
+    for (name, bytes) in objects.chain(vectors(include_str!("../../tests/golden/manifest.txt"))) {
         let content = &bytes[..bytes.len() - CLOSING_BYTES as usize];
         seeds.push(match name {
             "extent" => [&[EXTENT], content].concat(),
+            "manifest" => [&[MANIFEST], content].concat(),
             "proof" => [&[PROOF], content].concat(),
             _ => [&[TAIL], &bytes[..]].concat(),
         });

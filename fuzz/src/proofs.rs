@@ -2,11 +2,13 @@
 //!
 //! The first byte selects the kind of proof, and the rest is the proof. The target verifies the
 //! proof against a fixed test ledger. If verification succeeds but the proved statement is false
-//! for that ledger, the fuzzer has forged a proof and the target panics.
+//! for that ledger, the fuzzer has forged a proof and the target panics. Signed statements
+//! and TLS certificates come from the same untrusted members, so they are fuzzed here too.
 
 use std::sync::LazyLock;
 
 use bytes::Bytes;
+use consortium::api::statements::{ApiAddress, Statement, Unverified, host_of};
 use consortium::application::kv::Kv;
 use consortium::application::records::{self, Moment, Query, Range, Records};
 use consortium::application::{Application, Block};
@@ -15,7 +17,8 @@ use consortium::blocks::receipts::{
     MemoryNodes, ReceiptTree, leaf_hash, verify_consistency, verify_inclusion, verify_several,
 };
 use consortium::blocks::{Genesis, Step, ViewChain};
-use consortium::crypto::{Digest, Verifier};
+use consortium::crypto::{Digest, SecretKey, Verifier};
+use consortium_keyfiles::{obstacles, pem};
 
 use crate::budget::{Budget, Cost};
 use crate::fixture::{KEYS, put};
@@ -48,6 +51,8 @@ const STEP: u8 = 1;
 const VALUE: u8 = 2;
 const QUERY: u8 = 3;
 const RECEIPTS: u8 = 4;
+const STATEMENT: u8 = 5;
+const CERTIFICATE: u8 = 6;
 
 const FILES: [&str; 3] = [
     include_str!("../../tests/golden/transaction.proof.json"),
@@ -126,6 +131,8 @@ fn body(input: &[u8]) -> Run {
         [VALUE, key, proof @ ..] => check_value(*key, proof),
         [QUERY, proof @ ..] => check_query(proof),
         [RECEIPTS, index, size, path @ ..] => check_receipts(*index, *size, path),
+        [STATEMENT, text @ ..] => check_statement(&String::from_utf8_lossy(text)),
+        [CERTIFICATE, file @ ..] => check_certificate(file),
         _ => false,
     })
 }
@@ -150,6 +157,34 @@ fn check_file(text: &[u8]) -> bool {
         return false;
     };
     assert!(TRUTH.shown.contains(&shown), "forged: {shown:?}");
+    true
+}
+
+fn signed_address() -> (SecretKey, String) {
+    let (key, url) = (
+        SecretKey::from_seed([1; 32]),
+        Some("https://[::1]:7200/a".into()),
+    );
+    let text = ApiAddress { url, serial: 1 }.sign(&key, &Digest::ZERO);
+    (key, text)
+}
+
+fn check_statement(text: &str) -> bool {
+    assert!(host_of(text).is_none() || text.is_ascii());
+    let (key, truth) = signed_address();
+    let parsed = Unverified::<ApiAddress>::parse(text, &Digest::ZERO);
+    let is_valid = parsed.is_ok_and(|it| it.issuer == key.public() && it.verify().is_ok());
+    assert_eq!(is_valid, text == truth, "a forged statement");
+    is_valid
+}
+
+/// Returns whether `file` has certificates. The other readers only must not panic.
+fn check_certificate(file: &[u8]) -> bool {
+    let Ok(chain) = pem::certificates(file) else {
+        return false;
+    };
+    obstacles::check_server(&chain).ok();
+    pem::certified_key(chain, file).ok();
     true
 }
 
@@ -217,6 +252,16 @@ fn seeds() -> Vec<Vec<u8>> {
     for file in FILES {
         add(&[FILE], file.as_bytes());
     }
+    add(&[STATEMENT], signed_address().1.as_bytes());
+    let both = concat!(
+        include_str!("../../tests/system/credentials/server.pem"),
+        include_str!("../../tests/system/credentials/test.key")
+    );
+    add(&[CERTIFICATE], both.as_bytes());
+    add(
+        &[CERTIFICATE],
+        &pem::certificates(both.as_bytes()).expect("PEM")[0],
+    );
     add(&[STEP], &TRUTH.steps[0].to_bytes());
     for key in [0, ENTRIES, ENTRIES + 1, ENTRIES + 2] {
         let proof = TRUTH.kv.prove(&[key], &TRUTH.kv_root);

@@ -70,9 +70,13 @@ fn copy(
     names: impl Fn(&Place) -> io::Result<Vec<Name>>,
     read: impl Fn(&Place, u64, Digest) -> io::Result<Option<Salted>>,
 ) -> io::Result<Carried> {
-    let filled = legacy.carried.fill(&mut *application);
-    filled.map_err(io::Error::other)?;
-    let state = application.reader();
+    let state = if let Some(state) = legacy.carried.reader() {
+        state
+    } else {
+        let filled = legacy.carried.fill(&mut *application);
+        filled.map_err(io::Error::other)?;
+        application.reader()
+    };
     let (prefixes, mut from) = (Prefixes::of(&*state), Vec::new());
     let mut carried = Carried::default();
     loop {

@@ -11,9 +11,11 @@ mod verify;
 
 pub use self::archive::{ArchiveError, Archiver, Round, Tail};
 #[doc(hidden)]
+pub use self::archive::{Contents, MissingBlocks};
+#[doc(hidden)]
 pub use self::verify::{
-    ArchiveReader, ArchivedTransaction, CertifiedState, GroupSeen, ReadArchiveError, archive_group,
-    process_on, verify_group,
+    ArchiveReader, ArchivedTransaction, CertifiedState, GroupSeen, ReadArchiveError, archive_gaps,
+    archive_group, newest_legacy, process_on, verify_group,
 };
 pub use self::verify::{
     FAULTS_MAX, Fault, Legacy, SnapshotFault, SnapshotVerdict, SnapshotsVerdict, Verdict,

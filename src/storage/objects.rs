@@ -19,6 +19,7 @@ mod clouds;
 mod credentials;
 mod environment;
 mod profile;
+mod proxy;
 mod refusal;
 mod signing;
 mod transport;
@@ -264,18 +265,11 @@ impl Objects {
         is_wanted: impl Fn(&str) -> bool + Sync,
     ) -> Result<Vec<Listed>, ObjectsError> {
         let prefix = self.key(folder)?;
-        let whole = self.prefix.as_ref();
-        let found = self.act("list", folder, async {
+        // A listing takes one request for every thousand objects, each with its own time limit.
+        let found = self.act_within(Duration::MAX, "list", folder, async {
             let listed = self.store.list(Some(&prefix));
             listed
-                .map_ok(|meta| {
-                    let name = meta.location.as_ref();
-                    let name = name.strip_prefix(whole).unwrap_or(name);
-                    Listed {
-                        name: name.trim_start_matches('/').to_owned(),
-                        bytes: meta.size,
-                    }
-                })
+                .map_ok(|meta| self.listed(&meta))
                 .try_filter(|listed| std::future::ready(is_wanted(&listed.name)))
                 .try_collect::<Vec<Listed>>()
                 .await
@@ -286,6 +280,32 @@ impl Objects {
         };
         found.sort_unstable();
         Ok(found)
+    }
+
+    /// Like [`Objects::list`], but does not descend into the folders within `folder`.
+    #[doc(hidden)]
+    pub fn list_level(&self, folder: &str) -> Result<Vec<Listed>, ObjectsError> {
+        let prefix = self.key(folder)?;
+        let found = match self.act(
+            "list",
+            folder,
+            self.store.list_with_delimiter(Some(&prefix)),
+        ) {
+            Err(ObjectsError::Missing { .. }) => Vec::new(),
+            other => other?.objects,
+        };
+        let mut found: Vec<Listed> = found.iter().map(|meta| self.listed(meta)).collect();
+        found.sort_unstable();
+        Ok(found)
+    }
+
+    fn listed(&self, meta: &ObjectMeta) -> Listed {
+        let name: &str = meta.location.as_ref();
+        let name = name.strip_prefix(self.prefix.as_ref()).unwrap_or(name);
+        Listed {
+            name: name.trim_start_matches('/').to_owned(),
+            bytes: meta.size,
+        }
     }
 
     /// Reads the object `name`, which must not be larger than `most` bytes.
@@ -342,6 +362,16 @@ impl Objects {
         self.act("create", name, self.put(&key, &bytes, PutMode::Create))
     }
 
+    /// Deletes the object `name` if it exists.
+    #[doc(hidden)]
+    pub fn remove(&self, name: &str) -> Result<(), ObjectsError> {
+        let key = self.key(name)?;
+        match self.act("remove", name, self.store.delete(&key)) {
+            Err(ObjectsError::Missing { .. }) => Ok(()),
+            other => other,
+        }
+    }
+
     /// Deletes the object `name` if it exists. In a local directory, its contents are also
     /// overwritten with zeros.
     ///
@@ -356,10 +386,7 @@ impl Objects {
         // Delete the file's name first, and then overwrite its contents through a handle that was
         // opened earlier. In the opposite order, a reader could find an object full of zeros.
         let file = path.as_ref().and_then(open);
-        match self.act("remove", name, self.store.delete(&key)) {
-            Ok(()) | Err(ObjectsError::Missing { .. }) => {}
-            Err(error) => return Err(error),
-        }
+        self.remove(name)?;
         // Check that the object is really gone, because a server that does not support deletion may
         // respond with "not found".
         if self.act("look at", name, self.version(&key))?.is_some() {
@@ -516,6 +543,16 @@ impl Objects {
         name: &str,
         doing: impl Future<Output = Result<T, Error>>,
     ) -> Result<T, ObjectsError> {
+        self.act_within(OPERATION_TIMEOUT, act, name, doing)
+    }
+
+    fn act_within<T>(
+        &self,
+        limit: Duration,
+        act: &'static str,
+        name: &str,
+        doing: impl Future<Output = Result<T, Error>>,
+    ) -> Result<T, ObjectsError> {
         #[cfg(any(test, feature = "testing"))]
         self.before.iter().for_each(|before| before(act, name));
         let failed = |what: String| ObjectsError::Failed {
@@ -523,10 +560,7 @@ impl Objects {
             name: name.into(),
             what,
         };
-        match self
-            .runtime
-            .block_on(async { timeout(OPERATION_TIMEOUT, doing).await })
-        {
+        match self.runtime.block_on(async { timeout(limit, doing).await }) {
             Ok(Ok(done)) => Ok(done),
             Ok(Err(Error::NotFound { .. })) => Err(ObjectsError::Missing { name: name.into() }),
             Ok(Err(error)) => Err(match Refusal::of(&error) {
@@ -541,10 +575,7 @@ impl Objects {
                     next,
                 },
             }),
-            Err(_) => Err(failed(format!(
-                "timeout after {} s",
-                OPERATION_TIMEOUT.as_secs()
-            ))),
+            Err(_) => Err(failed(format!("timeout after {} s", limit.as_secs()))),
         }
     }
 }

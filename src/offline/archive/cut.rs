@@ -5,7 +5,8 @@
 //! reads their bytes again when an extent is encoded.
 //!
 //! Invariants:
-//! - Extent boundaries depend only on the chain, so all members produce the same extents.
+//! - Extent boundaries depend only on the chain, so all members produce the same extents. After a
+//!   gap, they also follow the boundaries that the archive already has.
 //! - An extent is returned only when a certificate covers it.
 
 use std::collections::{BTreeSet, HashMap, VecDeque};
@@ -22,6 +23,7 @@ use super::ArchiveError;
 use super::extent::{
     self, CLOSING_BYTES, EXTENT_BLOCKS_MAX, EXTENT_BYTES, OPENING_BYTES, Opening, Writer,
 };
+use super::names::Listing;
 use super::proof::Proof;
 
 /// The size limits of an extent (an archived range of blocks). An extent also ends at the last
@@ -71,14 +73,13 @@ struct Planned {
     digest: Digest,
     encoded_header: Vec<u8>,
     encoded_body: Vec<u8>,
-    batches: Vec<(Digest, Source)>,
+    batches: Vec<Digest>,
 }
 
 /// Consecutive blocks of one view that will be archived together as one object (an extent).
 pub(super) struct Stretch {
-    previous: Digest,
     blocks: Vec<Planned>,
-    named: BTreeSet<Digest>,
+    named: HashMap<Digest, Source>,
     bytes: u64,
 }
 
@@ -86,8 +87,16 @@ pub(super) struct Stretch {
 pub(super) struct Cutter {
     chain: Digest,
     cut: Cut,
-    /// The height and digest of the block up to which the archive is complete.
-    archived: Link,
+    /// The height after which the archive's next extent starts.
+    archived: Height,
+    /// The last block of the archive's newest extent, which the log must agree with.
+    newest: Option<Link>,
+    /// The first height of each run of blocks that the archive lacks.
+    wanted: BTreeSet<Height>,
+    /// The heights at which an extent must end although it is not full.
+    stops: BTreeSet<Height>,
+    /// Whether some blocks before the last one are not in the log.
+    is_pruned: bool,
     /// The last block that was processed or skipped as already archived. It is initially genesis.
     last: Link,
     /// The range of blocks that is still being filled.
@@ -100,11 +109,10 @@ pub(super) struct Cutter {
 }
 
 impl Stretch {
-    fn behind(previous: Digest) -> Self {
+    fn new() -> Self {
         Self {
-            previous,
             blocks: Vec::new(),
-            named: BTreeSet::new(),
+            named: HashMap::new(),
             bytes: OPENING_BYTES + CLOSING_BYTES,
         }
     }
@@ -141,30 +149,39 @@ impl Stretch {
         self.bytes
     }
 
-    /// Encodes the blocks up to height `last` as one archive object (an extent). Fails if a batch
-    /// cannot be read from the log.
+    /// Encodes the blocks from `first` to `last` as one archive object (an extent). Fails if a
+    /// batch cannot be read from the log.
     pub(super) fn encode(
         &self,
-        chain: Digest,
+        first: Height,
         last: Height,
         log: &LogReader,
     ) -> Result<Bytes, ArchiveError> {
-        let blocks = self.blocks.iter();
-        let blocks = blocks.take_while(|block| block.header.height <= last);
-        let (first, _) = self.ends().expect("a block range must not be empty");
+        let index = |height: Height| (height.0 - self.heights().0.0) as usize;
+        let blocks = &self.blocks[index(first)..=index(last)];
+        let Header {
+            chain,
+            view,
+            previous,
+            ..
+        } = blocks[0].header;
         let opening = Opening {
             chain,
-            view: first.header.view,
-            first: first.header.height,
+            view,
+            first,
             last,
-            previous: self.previous,
+            previous,
         };
-        let mut writer = Writer::new(&opening, self.bytes);
+        let (mut writer, mut seen) = (Writer::new(&opening, self.bytes), BTreeSet::new());
         for block in blocks {
-            let (header, body) = (&block.encoded_header, &block.encoded_body);
-            writer.block(header, body, block.batches.len());
-            for (digest, source) in &block.batches {
-                let bytes = match source {
+            let fresh: Vec<&Digest> = block
+                .batches
+                .iter()
+                .filter(|it| seen.insert(**it))
+                .collect();
+            writer.block(&block.encoded_header, &block.encoded_body, fresh.len());
+            for digest in fresh {
+                let bytes = match &self.named[digest] {
                     Source::Inline(bytes) => bytes.clone(),
                     Source::Logged(position, _) => log.read(*position)?.1.into(),
                 };
@@ -180,19 +197,33 @@ impl Stretch {
 }
 
 impl Cutter {
-    /// Creates a cutter for the chain that starts with `genesis`. `archived` is the last block that
-    /// the archive already contains, or the genesis block if the archive is empty.
-    pub(super) fn new(genesis: &Header, cut: Cut, archived: Link) -> Self {
+    /// Creates a cutter for the chain that starts with `genesis`, and the archive with `listing`.
+    pub(super) fn new(genesis: &Header, cut: Cut, listing: &Listing, newest: Option<Link>) -> Self {
         let digest = genesis.digest();
+        let mut stops: BTreeSet<Height> = listing.gaps.iter().map(|(_, base)| *base).collect();
+        stops.extend(
+            listing
+                .ranges()
+                .flat_map(|(first, last)| [first.minus(1), last]),
+        );
+        let starts = stops.iter().map(|stop| stop.next());
+        let wanted = starts.filter(|it| !listing.has_block(*it)).collect();
+        if !listing.is_resumed() {
+            stops.clear();
+        }
         Self {
             chain: genesis.chain,
             cut,
-            archived,
+            archived: listing.head(),
+            newest,
+            wanted,
+            stops,
+            is_pruned: false,
             last: Link {
                 height: Height(0),
                 digest,
             },
-            growing: Stretch::behind(digest),
+            growing: Stretch::new(),
             waiting: VecDeque::new(),
             batches: HashMap::new(),
             certificate: None,
@@ -207,14 +238,8 @@ impl Cutter {
     /// Records that a range of blocks has been archived, and forgets its batches so that memory use
     /// does not grow with the log.
     pub(super) fn archived(&mut self, stretch: &Stretch) {
-        let (_, height) = stretch.heights();
-        if height > self.archived.height {
-            self.archived = Link {
-                height,
-                digest: stretch.digest(),
-            };
-        }
-        for batch in &stretch.named {
+        self.archived = self.archived.max(stretch.heights().1);
+        for batch in stretch.named.keys() {
             self.batches.remove(batch);
         }
     }
@@ -224,7 +249,7 @@ impl Cutter {
     pub(super) fn lacking(&self, block: &Block) -> Vec<Digest> {
         let (height, growing) = (block.header.height, &self.growing);
         let is_passed = growing.is_asleep() || height != self.last.height.next();
-        if height <= self.last.height || is_passed && height <= self.archived.height {
+        if height <= self.last.height || is_passed && !self.can_start_at(height) {
             return Vec::new();
         }
         let named = block.body.batches().filter_map(|batch| match batch {
@@ -232,8 +257,12 @@ impl Cutter {
             BatchRef::Inline(_) => None,
         });
         named
-            .filter(|batch| !growing.named.contains(batch) && !self.batches.contains_key(batch))
+            .filter(|batch| !growing.named.contains_key(batch) && !self.batches.contains_key(batch))
             .collect()
+    }
+
+    fn can_start_at(&self, height: Height) -> bool {
+        height == self.archived.next() || self.wanted.contains(&height)
     }
 
     /// Processes the next log record, and returns the extents (ranges of blocks) that are now
@@ -275,10 +304,7 @@ impl Cutter {
             return Ok(());
         }
         let is_next = height == last.next();
-        let Link {
-            height: end,
-            digest: archived,
-        } = self.archived;
+        let end = self.archived;
         if !is_next && height > end.next() {
             return Err(ArchiveError::Gap {
                 first: end.next(),
@@ -288,15 +314,28 @@ impl Cutter {
         if is_next && block.header.previous != before {
             return Err(ArchiveError::Unlinked { height });
         }
-        let is_behind_archived = height == end.next() && block.header.previous != archived;
-        if is_behind_archived || height == end && digest != archived {
-            return Err(ArchiveError::Differs { height: end });
+        if let Some(newest) = self.newest
+            && (height == newest.height && digest != newest.digest
+                || height == newest.height.next() && block.header.previous != newest.digest)
+        {
+            return Err(ArchiveError::Differs {
+                height: newest.height,
+            });
         }
-        if !is_next || self.growing.is_asleep() {
-            // The log starts here, or continues after a gap. Skip the blocks that are already
-            // archived.
-            self.growing = Stretch::behind(block.header.previous);
-            if height <= end {
+        self.is_pruned |= !is_next;
+        // The oldest blocks of a pruned log can refer to batches in files that have been deleted.
+        let is_partial = self.is_pruned && !self.lacking(&block).is_empty();
+        if is_partial && height > end {
+            return Err(ArchiveError::Gap {
+                first: end.next(),
+                last: height,
+            });
+        }
+        if !is_next || is_partial || self.growing.is_asleep() {
+            // The log starts here, or continues after a gap. Skip blocks until an extent can start.
+            self.waiting.clear();
+            self.growing = Stretch::new();
+            if is_partial || !self.can_start_at(height) {
                 self.growing.fall_asleep();
             }
         }
@@ -312,10 +351,12 @@ impl Cutter {
 
     fn grow(&mut self, block: Block, digest: Digest) -> Result<(), ArchiveError> {
         let Block { header, body } = block;
-        let mut batches = Vec::new();
+        let (mut batches, mut lengths) = (Vec::new(), Vec::new());
+        let is_stop = self.stops.contains(&header.height);
         for batch in body.batches() {
             let named = batch.digest();
-            if !self.growing.named.insert(named) {
+            batches.push(named);
+            if self.growing.named.contains_key(&named) {
                 continue;
             }
             let source = match batch {
@@ -326,11 +367,12 @@ impl Cutter {
                     found.ok_or(ArchiveError::Batch { height, digest })?
                 }
             };
-            batches.push((named, source));
+            lengths.push(source.bytes());
+            self.growing.named.insert(named, source);
         }
         let encoded_header = codec::encode(&header);
         let encoded_body = codec::encode(&extent::named(&body));
-        let lengths = batches.iter().map(|(_, source)| source.bytes());
+        let lengths = lengths.into_iter();
         self.growing.bytes +=
             extent::block_bytes(encoded_header.len(), encoded_body.len(), lengths);
         self.growing.blocks.push(Planned {
@@ -341,9 +383,8 @@ impl Cutter {
             batches,
         });
         let (blocks, bytes) = (self.growing.blocks.len(), self.growing.bytes);
-        if self.cut.ends(&body, blocks, bytes) {
-            let next = Stretch::behind(digest);
-            let full = std::mem::replace(&mut self.growing, next);
+        if is_stop || self.cut.ends(&body, blocks, bytes) {
+            let full = std::mem::replace(&mut self.growing, Stretch::new());
             self.waiting.push_back(full);
         }
         Ok(())
@@ -379,7 +420,7 @@ impl Cutter {
         while let Some(front) = self.waiting.front() {
             let (_, last) = front.heights();
             let view = front.blocks[0].header.view;
-            if last <= self.archived.height && view < ballot.view {
+            if last <= self.archived && view < ballot.view {
                 self.waiting.pop_front();
                 continue;
             }

@@ -2,29 +2,38 @@
 //!
 //! An archive consists of *extents* (runs of blocks), a *proof* for each extent, and a *tail* with
 //! the certified blocks after the last full extent. Extents have the same bytes whichever member
-//! writes them, so several members can share one archive. `docs/reference/formats.md` specifies the
-//! format, and `verify` checks an archive.
+//! writes them, so several members can share one archive. It also holds some checkpoints, from
+//! which a reader can start, and at which it continues after a gap. `docs/reference/formats.md`
+//! specifies the format, and `verify` checks an archive.
 //!
 //! Invariants:
 //! - Only certified blocks are archived.
 //! - The member's directory is only read, so the member may be running.
 
+mod checkpoint;
 mod cut;
 mod extent;
 pub(super) mod forgettable;
+mod manifest;
 mod names;
 mod proof;
+mod schedule;
+mod tails;
+mod thinning;
+mod upload;
 mod writer;
 
 use consortium_committee::{Height, ViewId};
 use consortium_crypto::Digest;
 use consortium_storage::{LogError, ObjectsError, StoreError};
 
+pub(super) use self::checkpoint::{ReadError, Segments, read_checkpoint, read_steps};
 pub(super) use self::cut::Cut;
 pub(super) use self::extent::{Extent, ExtentError, extent_bytes_max};
-pub(super) use self::names::{Kind, Listing, folder, name, tail};
+pub(super) use self::names::{Kind, Listing, folder, manifest_name, name, tail};
 pub(super) use self::proof::{PROOF_BYTES_MAX, Proof, decode_tail, tail_opening};
-pub use self::writer::{Archiver, Round, Tail};
+pub(super) use self::tails::read_tails;
+pub use self::writer::{Archiver, Contents, MissingBlocks, Round, Tail};
 
 use consortium_node::GenesisFile;
 use consortium_node::config::ConfigError;
@@ -63,7 +72,8 @@ pub enum ArchiveError {
         /// The chain id in the block.
         chain: Digest,
     },
-    /// Neither the archive nor the member's log contains these heights.
+    /// Neither the archive nor the member's log contains these heights, and the member has no
+    /// checkpoint from which the archive could continue.
     #[error("heights {first} to {last} are neither in the archive nor in this member's log")]
     Gap {
         /// The first missing height.
@@ -120,6 +130,21 @@ pub enum ArchiveError {
         /// How it differs.
         what: String,
     },
+}
+
+impl From<ReadError> for ArchiveError {
+    fn from(error: ReadError) -> Self {
+        Self::Objects(match error {
+            ReadError::Store(error) => error,
+            ReadError::Invalid { object, what } => ObjectsError::Refused {
+                act: "use",
+                name: object,
+                what,
+                next: "check the archive with `consortium verify --genesis FILE --archive URL`"
+                    .into(),
+            },
+        })
+    }
 }
 
 impl ArchiveError {

@@ -3,14 +3,21 @@
 //! Heights are zero-padded, so names sort in height order, and each object has exactly one valid
 //! name.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use consortium_committee::Height;
+use consortium_committee::{Height, ViewId};
 use consortium_crypto::Digest;
 use consortium_node::forgettable::files::{Name, Place};
-use consortium_storage::Listed;
+use consortium_storage::{Listed, Objects, ObjectsError};
 
+use super::extent::EXTENT_BLOCKS_MAX;
 use super::forgettable;
+
+const CHECKPOINTS: &str = "checkpoints";
+const GAPS: &str = "gaps";
+const TAILS: &str = "tails";
+pub(super) const SEGMENTS: &str = "segments";
+pub(super) const VIEWS: &str = "views";
 
 /// The kind of an object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,6 +46,15 @@ pub(crate) struct Listing {
     pub(crate) extents: BTreeMap<(Height, Height), Known>,
     /// The size of the tail object, which holds the newest blocks, if there is one.
     pub(crate) tail: Option<u64>,
+    /// The names of the pieces that continue the tail object, including obsolete ones.
+    pub(crate) tails: Vec<String>,
+    /// The heights of the complete checkpoints.
+    pub(crate) checkpoints: BTreeSet<Height>,
+    /// The heights of all manifests, including those that are being uploaded or deleted.
+    pub(crate) manifests: BTreeSet<Height>,
+    /// For each recorded gap, the archive's last height before it, and the height after which the
+    /// archive was resumed. They are equal if only the start of an extent had been pruned.
+    pub(crate) gaps: BTreeSet<(Height, Height)>,
     /// The forgettable values, and the markers that record which versions are erased.
     pub(crate) forgettable: Vec<(Place, Name)>,
     /// The names of objects that we do not recognise. Empty objects are left out.
@@ -64,7 +80,91 @@ pub(crate) fn tail(chain: &Digest) -> String {
     format!("{chain}/tail")
 }
 
+/// Returns the name of the piece that follows the first `count` blocks of the tail.
+pub(super) fn piece_name(chain: &Digest, count: u64) -> String {
+    format!("{chain}/{TAILS}/{count:04}")
+}
+
+pub(crate) fn manifest_name(chain: &Digest, height: Height) -> String {
+    format!("{chain}/{CHECKPOINTS}/{:020}.manifest", height.0)
+}
+
+pub(super) fn complete_name(chain: &Digest, height: Height) -> String {
+    format!("{chain}/{CHECKPOINTS}/{:020}.complete", height.0)
+}
+
+/// Returns the name of a segment. The extra level keeps the directories of a local archive small.
+pub(crate) fn segment_name(chain: &Digest, digest: &Digest) -> String {
+    format!("{chain}/{SEGMENTS}/{:02x}/{digest}", digest.0[0])
+}
+
+pub(crate) fn step_name(chain: &Digest, view: ViewId) -> String {
+    format!("{chain}/{VIEWS}/{:020}.step", view.0)
+}
+
+pub(super) fn gap_name(chain: &Digest, end: Height, base: Height) -> String {
+    format!("{chain}/{GAPS}/{:020}-{:020}.gap", end.0, base.0)
+}
+
 impl Listing {
+    /// Lists the blocks and checkpoints, but not the many segments and forgettable values.
+    pub(crate) fn read(objects: &Objects, chain: &Digest) -> Result<Self, ObjectsError> {
+        // A gap is written after its checkpoint and before its extents, so list in reverse order.
+        let mut listed = objects.list_level(&folder(chain))?;
+        for inner in [TAILS, GAPS, CHECKPOINTS] {
+            listed.extend(objects.list(&format!("{chain}/{inner}"))?);
+        }
+        Ok(Self::of(chain, &listed))
+    }
+
+    pub(super) fn of_checkpoints(objects: &Objects, chain: &Digest) -> Result<Self, ObjectsError> {
+        Ok(Self::of(
+            chain,
+            &objects.list(&format!("{chain}/{CHECKPOINTS}"))?,
+        ))
+    }
+
+    pub(super) fn update_checkpoints(
+        &mut self,
+        objects: &Objects,
+        chain: &Digest,
+    ) -> Result<(), ObjectsError> {
+        let new = Self::of_checkpoints(objects, chain)?;
+        (self.checkpoints, self.manifests) = (new.checkpoints, new.manifests);
+        Ok(())
+    }
+
+    /// Returns whether another writer has recorded a gap since this listing was made.
+    pub(super) fn lacks_a_gap(
+        &self,
+        objects: &Objects,
+        chain: &Digest,
+    ) -> Result<bool, ObjectsError> {
+        Ok(Self::of(chain, &objects.list(&format!("{chain}/{GAPS}"))?).gaps != self.gaps)
+    }
+
+    /// Records an object of one of the inner folders, or returns `None` if the name is not valid.
+    fn add_inner(&mut self, chain: &Digest, name: &str) -> Option<()> {
+        let stem = name.rsplit('/').next()?.split('.').next()?;
+        if let Ok(digest) = <[u8; 32] as hex::FromHex>::from_hex(stem) {
+            return (name == segment_name(chain, &Digest(digest))).then_some(());
+        }
+        let (first, last) = stem.split_once('-').unwrap_or((stem, stem));
+        let (first, last) = (parse_height(first)?, parse_height(last)?);
+        if name == piece_name(chain, first.0) {
+            self.tails.push(name.into());
+        } else if name == manifest_name(chain, first) {
+            self.manifests.insert(first);
+        } else if name == complete_name(chain, first) {
+            self.checkpoints.insert(first);
+        } else if name == gap_name(chain, first, last) && first <= last {
+            self.gaps.insert((first, last));
+        } else if name != step_name(chain, ViewId(first.0)) {
+            return None;
+        }
+        Some(())
+    }
+
     /// Classifies the listed `objects`.
     pub(crate) fn of(chain: &Digest, objects: &[Listed]) -> Self {
         let mut listing = Self::default();
@@ -79,7 +179,7 @@ impl Listing {
             }
             let Some((kind, first, last)) = parse(chain, &object.name) else {
                 // Cloud consoles create empty objects to represent directories.
-                if object.bytes > 0 {
+                if listing.add_inner(chain, &object.name).is_none() && object.bytes > 0 {
                     listing.foreign.push(object.name.clone());
                 }
                 continue;
@@ -97,23 +197,67 @@ impl Listing {
         listing
     }
 
-    /// Returns the total size of the objects that contain blocks.
-    pub(crate) fn bytes(&self) -> u64 {
-        let extents = self.extents.values().filter_map(|known| known.extent);
-        extents.sum::<u64>() + self.tail.unwrap_or_default()
+    /// Returns the first and last height of each extent, in order.
+    pub(super) fn ranges(&self) -> impl Iterator<Item = (Height, Height)> {
+        self.extents
+            .iter()
+            .filter_map(|(range, it)| it.extent.map(|_| *range))
     }
 
-    /// Finds the last archived range of blocks that is connected to block 1 without a gap. Returns
-    /// the first and last height of that range.
+    /// Returns the first and last height of the newest extent.
     pub(crate) fn end(&self) -> Option<(Height, Height)> {
-        let (mut next, mut end) = (Height(1), None);
-        for ((first, last), known) in &self.extents {
-            if *first == next && known.extent.is_some() {
-                (next, end) = (last.next(), Some((*first, *last)));
+        self.ranges().max_by_key(|(_, last)| *last)
+    }
+
+    /// Returns the height after which the next extent starts.
+    pub(super) fn head(&self) -> Height {
+        let ends = self.ranges().chain(self.gaps.iter().copied());
+        ends.map(|(_, last)| last).max().unwrap_or_default()
+    }
+
+    /// Returns whether the block at `height` is in an extent that has a proof.
+    pub(super) fn has_block(&self, height: Height) -> bool {
+        let lowest = Height(height.0.saturating_sub(EXTENT_BLOCKS_MAX as u64));
+        let nearby = self
+            .extents
+            .range((lowest, lowest)..=(height, Height(u64::MAX)));
+        nearby
+            .rev()
+            .any(|(_, it)| it.last >= height && it.has_proof && it.extent.is_some())
+    }
+
+    /// Returns whether a gap was ever recorded. Extents can then end at any block, and can overlap.
+    pub(crate) fn is_resumed(&self) -> bool {
+        !self.gaps.is_empty()
+    }
+
+    /// Returns whether writers have recorded that they skipped all blocks from `first` to `last`.
+    pub(crate) fn is_gap(&self, first: Height, last: Height) -> bool {
+        let mut next = first;
+        for (end, base) in &self.gaps {
+            if *end < next {
+                next = next.max(base.next());
             }
         }
-        end
+        next > last
     }
+
+    /// Returns the first and last height of each run of blocks that was skipped or lost.
+    pub(crate) fn missing(&self) -> Vec<(Height, Height)> {
+        let (mut next, mut missing, head) = (Height(1), Vec::new(), self.head());
+        for (first, last) in self.ranges().chain([(head.next(), head)]) {
+            if first > next {
+                missing.push((next, first.minus(1)));
+            }
+            next = next.max(last.next());
+        }
+        missing
+    }
+}
+
+/// Parses a height that is small enough for arithmetic.
+fn parse_height(digits: &str) -> Option<Height> {
+    digits.parse::<i64>().ok()?.try_into().ok().map(Height)
 }
 
 fn parse(chain: &Digest, of: &str) -> Option<(Kind, Height, Height)> {
@@ -125,7 +269,7 @@ fn parse(chain: &Digest, of: &str) -> Option<(Kind, Height, Height)> {
         _ => return None,
     };
     let (first, last) = numbers.split_once('-')?;
-    let (first, last) = (Height(first.parse().ok()?), Height(last.parse().ok()?));
+    let (first, last) = (parse_height(first)?, parse_height(last)?);
     let is_ours = name(chain, kind, first, last) == of && first.0 > 0 && first <= last;
     is_ours.then_some((kind, first, last))
 }

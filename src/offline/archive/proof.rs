@@ -135,16 +135,22 @@ pub(crate) fn tail_opening(bytes: &Bytes) -> Option<Opening> {
     read_opening(reader.rest()).ok().map(|(opening, _)| opening)
 }
 
+/// Splits the tail object into its encoded extent and its encoded proof.
+pub(super) fn split_tail(bytes: &Bytes) -> Result<(Bytes, Bytes), &'static str> {
+    let mut reader = after_head(bytes, TAIL_HEAD)?;
+    let length = usize::try_from(reader.u64()?).unwrap_or(usize::MAX);
+    let extent = bytes.slice_ref(reader.take(length)?);
+    Ok((extent, bytes.slice_ref(reader.rest())))
+}
+
 /// Decodes the tail object into the newest blocks and their proof.
 pub(crate) fn decode_tail(bytes: &Bytes) -> Result<(Extent, Proof), ExtentError> {
     let wrong = |what: &str| ExtentError {
         height: None,
         what: what.into(),
     };
-    let mut reader = after_head(bytes, TAIL_HEAD).map_err(wrong)?;
-    let length = usize::try_from(reader.u64().map_err(wrong)?).unwrap_or(usize::MAX);
-    let extent = Extent::decode(&bytes.slice_ref(reader.take(length).map_err(wrong)?))?;
-    let proof = Proof::decode(&bytes.slice_ref(reader.rest()));
+    let (extent, proof) = split_tail(bytes).map_err(wrong)?;
+    let (extent, proof) = (Extent::decode(&extent)?, Proof::decode(&proof));
     let proof = proof.map_err(|what| ExtentError {
         height: Some(extent.opening.last),
         what: format!("its certificate: {what}"),

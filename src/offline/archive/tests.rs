@@ -317,7 +317,8 @@ fn names_sort_as_heights_do_and_only_ours_are_ours() {
     }
     let listing = Listing::of(&chain, &names);
     assert_eq!(listing.foreign, others);
-    assert_eq!(listing.end(), Some((Height(10), Height(11))));
+    assert_eq!(listing.end(), Some((Height(13), Height(14))));
+    assert_eq!(listing.missing(), [(Height(12), Height(12))]);
     assert_eq!(listing.tail, Some(3));
 }
 
@@ -576,4 +577,61 @@ fn an_archive_of_another_history_is_refused_and_left_alone() {
         format!("the archive has a different block at height {height} than this member")
     );
     assert_eq!(objects(&look), before);
+}
+
+#[test]
+fn a_recorded_manifest_stays_readable_and_every_changed_byte_is_detected() {
+    let recorded = include_str!("../../../tests/golden/manifest.txt").trim_end();
+    let bytes = hex::decode(recorded.trim_start_matches("manifest ")).expect("hex");
+    let snapshot = manifest::decode(&bytes.clone().into()).expect("a manifest");
+    assert_eq!(manifest::encode(&snapshot), bytes);
+    for at in 0..bytes.len() {
+        let mut changed = bytes.clone();
+        changed[at] ^= 1;
+        assert!(manifest::decode(&changed.into()).is_err(), "{at}");
+    }
+    let without_a_segment = seal(bytes[..bytes.len() - 32 - 40].to_vec());
+    let error = manifest::decode(&without_a_segment).expect_err("another root");
+    assert!(error.contains("not the ones"), "{error}");
+}
+
+#[test]
+fn a_log_that_starts_within_the_tail_continues_the_archive_without_a_gap() {
+    let world = World::new();
+    let story = world.story(40);
+    let mut stores = Objects::in_memory(3);
+    let mut store = || stores.pop().expect("a store");
+    world.write_log(&story[..up_to(&story, 8)]);
+    let mut follower = open(&world.member(), &world, store()).expect("opened");
+    let mut follow = || follower.round(&mut |_, _| {}).expect("archived");
+    follow();
+    world.write_log(&story[up_to(&story, 8)..up_to(&story, 12)]);
+    assert_eq!(follow().height, Height(12));
+    let mut pruned = story[..up_to(&story, 24)].to_vec();
+    pruned.retain(|it| !matches!(it, Record::Block(block) if block.header.height.0 <= 10));
+    let round = archive(&world.observe(&pruned), &world, store()).expect("archived");
+    assert_eq!(round.height, Height(24));
+    // The first writer, which is still running, adopts the new boundaries.
+    world.write_log(&story[up_to(&story, 12)..]);
+    assert_eq!(follow().height, Height(40));
+    let listing = Listing::read(&store(), &world.genesis.chain()).expect("listed");
+    let ends = Vec::from_iter(listing.ranges().map(|(_, last)| last.0));
+    assert_eq!(ends, [7, 8, 12, 19, 26, 33, 40]);
+    assert_eq!(listing.missing(), []);
+}
+
+#[test]
+fn thinning_spares_the_checkpoint_after_a_gap_and_does_not_count_unknown_ones() {
+    let mut listing = Listing::default();
+    listing.gaps.insert((Height(0), Height(10)));
+    listing
+        .checkpoints
+        .extend([10, 20, 30, 40, 900].map(Height));
+    listing
+        .manifests
+        .extend([10, 20, 25, 30, 40, 50, 900].map(Height));
+    for (keep, want) in [(1, &[20, 25, 30][..]), (2, &[20, 25]), (3, &[]), (9, &[])] {
+        let got = thinning::obsolete(&listing, keep.try_into().expect("not zero"), Height(40));
+        assert_eq!(Vec::from_iter(got.iter().map(|it| it.0)), want, "{keep}");
+    }
 }

@@ -5,16 +5,20 @@
 //! therefore create an object only if it does not exist, and otherwise check the existing object
 //! against our data.
 //!
+//! If the member has pruned blocks that the archive lacks, we upload its oldest checkpoint, record
+//! the gap, and continue from there. Other writers notice that record, fill the gap if they can,
+//! and adopt the new boundaries of extents.
+//!
 //! Invariants:
 //! - A proof is written before its extent, so every extent in the archive can be verified.
 //! - Extents and proofs are never overwritten.
-//! - We replace the tail only if it is invalid or our tail has newer blocks. The replacement fails
-//!   if another member has changed the tail since we read it.
+//! - A gap is recorded only after the checkpoint at its end is complete.
 
+use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use consortium_blocks::{Genesis, Link};
+use consortium_blocks::{Genesis, Header, Link};
 use consortium_committee::Height;
 use consortium_crypto::{Digest, Domain};
 use consortium_node::forgettable::files::{FOLDER, Files};
@@ -25,10 +29,13 @@ use serde::Serialize;
 
 use super::ArchiveError;
 use super::cut::{Cut, Cutter, Stretch};
-use super::extent::{Extent, Opening, extent_bytes_max};
+use super::extent::{Extent, extent_bytes_max};
 use super::forgettable::Mirror;
-use super::names::{self, Kind, Listing};
-use super::proof::{self, PROOF_BYTES_MAX, Proof, TAIL_OPENING_BYTES};
+use super::names::{self, Kind, Known, Listing};
+use super::proof::{self, PROOF_BYTES_MAX, Proof};
+use super::schedule::Schedule;
+use super::tails::Tails;
+use super::upload::Upload;
 
 /// The number of log bytes between two progress reports.
 const PROGRESS_BYTES: u64 = 4 << 20;
@@ -47,20 +54,39 @@ pub struct Archiver {
     follower: Follower,
     log: LogReader,
     cutter: Cutter,
-    /// The height up to which the archive has all blocks in complete ranges. The newest blocks,
-    /// which do not fill a range yet, are not counted.
+    genesis: Header,
+    cut: Cut,
+    extent_bytes_max: u64,
+    /// The height after which the next extent starts.
     height: Height,
-    reading: TailReading,
+    /// The time of the newest archived block.
+    time_us: Option<u64>,
+    tails: Tails,
+    schedule: Schedule,
     mirror: Mirror,
 }
 
-/// Reads the archive's tail object, which holds the blocks after the last full range.
-struct TailReading {
-    /// The maximum size of the tail object.
-    bytes_max: u64,
-    /// The first bytes of the tail object, which holds the archive's newest blocks. We saved them
-    /// when we last checked the whole object, and we download it again only if they change.
-    checked: Bytes,
+/// The contents of an archive, as of an archiver's last round.
+#[derive(Clone, Debug, Serialize)]
+#[non_exhaustive]
+pub struct Contents {
+    /// The heights of the checkpoints.
+    pub checkpoints: Vec<Height>,
+    /// The blocks that the archive lacks.
+    pub gaps: Vec<MissingBlocks>,
+    /// The time of the newest block, in microseconds since the Unix epoch.
+    #[serde(skip)]
+    pub time_us: Option<u64>,
+}
+
+/// A run of blocks that an archive lacks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct MissingBlocks {
+    /// The first height.
+    pub first: Height,
+    /// The last height.
+    pub last: Height,
 }
 
 /// The result of one round of archiving.
@@ -73,9 +99,9 @@ pub struct Round {
     pub present: u64,
     /// The number of bytes written, including proofs and the object with the newest blocks.
     pub bytes: u64,
-    /// The height up to which the archive has all blocks in complete extents (ranges of blocks).
+    /// The height after which the next extent (range of blocks) starts.
     pub extents_height: Height,
-    /// The height up to which the archive has all blocks, including the newest ones in `tail`.
+    /// The height of the newest archived block, including those in `tail`.
     pub height: Height,
     /// The height of the newest block in the member's log.
     pub member_height: Height,
@@ -119,33 +145,90 @@ impl Archiver {
         let data = dir.join(&config.data);
         let (store, folder) = (Store::read_id(&data)?, data.join("log"));
         let (chain, header) = (genesis.chain(), genesis.header());
-        let listing = Listing::of(&chain, &objects.list(&names::folder(&chain))?);
-        let most = extent_bytes_max(&genesis.parameters.bounds());
-        let archived = match listing.end() {
-            None => Link {
-                height: Height(0),
-                digest: header.digest(),
-            },
-            Some((first, last)) => Link {
-                height: last,
-                digest: newest(&objects, &chain, first, last, most)?,
-            },
-        };
-        Ok(Self {
+        let listing = Listing::default();
+        let extent_bytes_max = extent_bytes_max(&genesis.parameters.bounds());
+        let mut archiver = Self {
             objects,
             chain,
-            listing,
             follower: Follower::read_only(&folder, store),
             log: LogReader::read_only(&folder, store),
             log_dir: folder,
             store,
-            cutter: Cutter::new(&header, cut, archived),
-            height: archived.height,
+            cutter: Cutter::new(&header, cut, &listing, None),
+            listing,
+            genesis: header,
+            cut,
+            extent_bytes_max,
+            height: Height(0),
+            time_us: None,
+            tails: Tails::new(chain, extent_bytes_max),
             mirror: Mirror::new(Files(data.join(FOLDER))),
-            reading: TailReading {
-                bytes_max: most,
-                checked: Bytes::new(),
-            },
+            schedule: Schedule::new(data),
+        };
+        archiver.restart()?;
+        Ok(archiver)
+    }
+
+    /// Finds out where the archive ends, and goes back to the start of the log. Returns the number
+    /// of bytes that it wrote to preserve the tail before a gap.
+    fn restart(&mut self) -> Result<u64, ArchiveError> {
+        let (objects, chain, mut bytes) = (&self.objects, &self.chain, 0);
+        self.listing = Listing::read(objects, chain)?;
+        if self.listing.is_resumed()
+            && let Some(tail) = self.tails.refresh(objects)?
+            && tail.first <= self.listing.head()
+            && !self.listing.has_block(tail.last)
+        {
+            bytes = self.tails.preserve(objects)?;
+            self.listing = Listing::read(objects, chain)?;
+        }
+        let read = |(first, last)| newest(objects, chain, first, last, self.extent_bytes_max);
+        let header = self.listing.end().map(read).transpose()?;
+        self.time_us = header.as_ref().map(|it| it.timestamp_us);
+        let link = header.map(|it| Link {
+            height: it.height,
+            digest: it.digest(),
+        });
+        self.height = self.listing.head();
+        self.cutter = Cutter::new(&self.genesis, self.cut, &self.listing, link);
+        self.follower = Follower::read_only(&self.log_dir, self.store);
+        Ok(bytes)
+    }
+
+    /// Sets how checkpoints are archived. If `is_continuous`, costly ones are passed over, and a
+    /// failure is only reported by [`Self::problem`]. With `keep`, older ones are deleted.
+    #[doc(hidden)]
+    pub fn schedule_checkpoints(&mut self, is_continuous: bool, keep: Option<NonZeroUsize>) {
+        (self.schedule.is_continuous, self.schedule.keep) = (is_continuous, keep);
+    }
+
+    /// Returns the archive's checkpoints and gaps.
+    #[doc(hidden)]
+    pub fn contents(&self) -> Contents {
+        let gaps = self.listing.missing().into_iter();
+        Contents {
+            checkpoints: self.listing.checkpoints.iter().copied().collect(),
+            gaps: gaps
+                .map(|(first, last)| MissingBlocks { first, last })
+                .collect(),
+            time_us: self.time_us,
+        }
+    }
+
+    /// Returns a problem that needs the operator, although new blocks are being archived.
+    #[doc(hidden)]
+    pub fn problem(&self) -> Option<String> {
+        if let Some(error) = self.schedule.failure() {
+            return Some(format!(
+                "the archive's checkpoints cannot be updated: {error}"
+            ));
+        }
+        let (first, last) = self.listing.missing().pop()?;
+        (self.listing.checkpoints.last() < Some(&last)).then(|| {
+            format!(
+                "the archive cannot be restored, because it lacks the blocks {first} to {last} \
+                 and has no later checkpoint"
+            )
         })
     }
 
@@ -167,6 +250,79 @@ impl Archiver {
         // the blocks, so that neither task blocks the other. Erased values must be deleted even if
         // the chain has a gap. Blocks must be archived even if the store forbids deletions.
         let mirrored = self.mirror.round(&self.objects, &self.chain);
+        if self.listing.lacks_a_gap(&self.objects, &self.chain)? {
+            round.bytes += self.restart()?;
+        }
+        loop {
+            match self.extents(&mut round, progress) {
+                Err(ArchiveError::Gap { last, .. }) => {
+                    self.resume(last, &mut round, progress)?;
+                    continue;
+                }
+                other => other?,
+            }
+            self.tail(&mut round)?;
+            let (objects, listing) = (&self.objects, &mut self.listing);
+            if !self.schedule.advance(
+                objects,
+                &self.chain,
+                listing,
+                round.height,
+                &mut round.bytes,
+            )? {
+                break;
+            }
+        }
+        round.bytes += mirrored?;
+        round.extents_height = self.height;
+        round.member_height = self.cutter.height();
+        Ok(round)
+    }
+
+    /// Moves the end of the archive past `pruned`, the last block that the member cannot supply.
+    fn resume(
+        &mut self,
+        pruned: Height,
+        round: &mut Round,
+        progress: &mut dyn FnMut(u64, u64),
+    ) -> Result<(), ArchiveError> {
+        // A member that skipped ahead to a checkpoint can have blocks from before the gap.
+        self.tail(round)?;
+        let before = self.height;
+        round.bytes += self.restart()?;
+        if self.height > before {
+            // Another writer has been working meanwhile.
+            return Ok(());
+        }
+        self.tail(round)?;
+        let (end, mut base) = (round.height, round.height);
+        if end < pruned {
+            let upload = Upload::open(&self.schedule.data, self.chain, |all| {
+                all.certified()
+                    .take_while(|it| it.taken.height >= pruned)
+                    .last()
+            })?;
+            let mut upload = upload.ok_or(ArchiveError::Gap {
+                first: end.next(),
+                last: pruned,
+            })?;
+            while upload.advance(&self.objects, &mut round.bytes)? {
+                progress(0, self.follower.progress()?.1);
+            }
+            base = upload.height();
+        }
+        self.objects
+            .create(&names::gap_name(&self.chain, end, base), Bytes::new())?;
+        round.bytes += self.restart()?;
+        Ok(())
+    }
+
+    /// Reads the log to its end, and uploads the extents that become complete.
+    fn extents(
+        &mut self,
+        round: &mut Round,
+        progress: &mut dyn FnMut(u64, u64),
+    ) -> Result<(), ArchiveError> {
         let mut ready = Vec::new();
         loop {
             let (mut failed, mut bytes) = (None, 0);
@@ -183,26 +339,42 @@ impl Archiver {
             }
             let is_over = ready.is_empty() && bytes < PROGRESS_BYTES;
             for (stretch, proof) in ready.drain(..) {
-                self.extent(&stretch, &proof, &mut round)?;
+                self.extent(&stretch, &proof, round)?;
             }
             let (done, total) = self.follower.progress()?;
             progress(if is_over { total } else { done }, total);
             if is_over {
-                break;
+                return Ok(());
             }
         }
-        self.tail(&mut round)?;
-        round.bytes += mirrored?;
-        round.extents_height = self.height;
-        round.height = self
-            .height
-            .max(round.tail.map_or(self.height, |tail| tail.last));
-        round.member_height = self.cutter.height();
-        Ok(round)
     }
 
     fn extent(
         &mut self,
+        stretch: &Stretch,
+        proof: &Proof,
+        round: &mut Round,
+    ) -> Result<(), ArchiveError> {
+        let (first, last) = stretch.heights();
+        if self.listing.is_resumed() && self.listing.has_block(first) {
+            round.present += 1;
+        } else {
+            self.upload_extent(stretch, proof, round)?;
+            let known = Known {
+                last,
+                extent: Some(stretch.bytes()),
+                has_proof: true,
+            };
+            self.listing.extents.insert((first, last), known);
+        }
+        self.height = self.height.max(last);
+        self.time_us = self.time_us.max(Some(stretch.last().timestamp_us));
+        self.cutter.archived(stretch);
+        Ok(())
+    }
+
+    fn upload_extent(
+        &self,
         stretch: &Stretch,
         proof: &Proof,
         round: &mut Round,
@@ -218,7 +390,9 @@ impl Archiver {
         };
         let same_start = (first, Height(0))..=(first, Height(u64::MAX));
         let mut others = self.listing.extents.range(same_start);
-        if let Some((_, other)) = others.find(|(_, it)| it.last != last && it.extent.is_some()) {
+        if let Some((_, other)) = others.find(|(_, it)| it.last != last && it.extent.is_some())
+            && !self.listing.is_resumed()
+        {
             let name = names::name(&self.chain, Kind::Extent, first, other.last);
             return Err(differs(
                 &name,
@@ -238,7 +412,7 @@ impl Archiver {
         let is_new = match held {
             Some(_) => false,
             None => {
-                let bytes = stretch.encode(self.chain, last, &self.log)?;
+                let bytes = stretch.encode(first, last, &self.log)?;
                 self.write_extent(&extent, bytes, round)
                     .map_err(|error| error.unwrap_or_else(|what| differs(&extent, what)))?
             }
@@ -248,10 +422,6 @@ impl Archiver {
         } else {
             round.present += 1
         }
-        if first == self.height.next() {
-            self.height = last;
-        }
-        self.cutter.archived(stretch);
         Ok(())
     }
 
@@ -318,91 +488,42 @@ impl Archiver {
         }
     }
 
-    /// Writes the newest certified blocks to the tail object, unless it already has them.
+    /// Adds the newest certified blocks to the tail, and notes where the archive now ends.
     fn tail(&mut self, round: &mut Round) -> Result<(), ArchiveError> {
-        let (objects, chain, next) = (&self.objects, &self.chain, self.height.next());
-        let ours = self.cutter.tail();
-        let ours = ours.filter(|(stretch, _)| stretch.heights().0 == next);
-        let end = ours.as_ref().map(|(_, it)| it.ballot.height);
-        let mut held = self.reading.heights(objects, chain, end)?;
-        if let Some((stretch, certificate)) = ours
-            && held.is_none_or(|(_, held)| held < certificate.ballot.height)
+        let (next, mut bytes) = (self.height.next(), 0);
+        if let Some((stretch, certificate)) = self.cutter.tail()
+            && stretch.heights().0 == next
         {
-            let last = certificate.ballot.height;
-            let extent = stretch.encode(self.chain, last, &self.log)?;
-            let headers = Vec::new();
+            let (last, headers) = (certificate.ballot.height, Vec::new());
             let proof = Proof {
                 certificate,
                 headers,
             };
-            let bytes = proof::encode_tail(&extent, &proof);
-            let reading = &mut self.reading;
-            let is_written = objects.advance(&names::tail(chain), &bytes, || {
-                held = reading.heights(objects, chain, end)?;
-                Ok(held.is_none_or(|(_, held)| held < last))
+            bytes = self.tails.extend(&self.objects, next, last, |from| {
+                Ok(proof::encode_tail(
+                    &stretch.encode(from, last, &self.log)?,
+                    &proof,
+                ))
             })?;
-            if is_written {
-                round.bytes += bytes.len() as u64;
-                round.tail = Some(Tail {
-                    first: next,
-                    last,
-                    written: true,
-                });
-                return Ok(());
-            }
+        } else {
+            self.tails.refresh(&self.objects)?;
         }
-        let kept = held.filter(|(first, last)| *first <= next && *last > self.height);
-        round.tail = kept.map(|(first, last)| Tail {
-            first,
-            last,
-            written: false,
+        let span = self
+            .tails
+            .span()
+            .filter(|it| it.first <= next && next <= it.last);
+        round.tail = span.map(|span| Tail {
+            first: span.first,
+            last: span.last,
+            written: bytes > 0
+                || round
+                    .tail
+                    .is_some_and(|it| it.written && it.last == span.last),
         });
+        round.bytes += bytes;
+        round.height = span.map_or(self.height, |span| span.last);
+        self.time_us = self.time_us.max(span.map(|span| span.time_us));
         Ok(())
-    }
-}
-
-impl TailReading {
-    /// Returns the first and last height of the archive's tail (the object with the newest blocks),
-    /// or `None` if there is no valid one.
-    ///
-    /// `ours` is the last height that we would write. A tail that claims to end below it is not
-    /// checked further, because we will replace it. Signatures are checked only by the `verify`
-    /// command.
-    fn heights(
-        &mut self,
-        objects: &Objects,
-        chain: &Digest,
-        ours: Option<Height>,
-    ) -> Result<Option<(Height, Height)>, ObjectsError> {
-        let name = names::tail(chain);
-        let bytes = match objects.beginning(&name, TAIL_OPENING_BYTES) {
-            Ok(bytes) => bytes,
-            Err(ObjectsError::Missing { .. }) => return Ok(None),
-            Err(error) => return Err(error),
-        };
-        let opening = proof::tail_opening(&bytes).filter(|opening| opening.chain == *chain);
-        let Some(Opening { first, last, .. }) = opening else {
-            return Ok(None);
-        };
-        if bytes == self.checked || ours.is_some_and(|ours| last < ours) {
-            return Ok(Some((first, last)));
-        }
-        let whole = match objects.get(&name, self.bytes_max) {
-            Ok(whole) => whole,
-            Err(ObjectsError::Missing { .. } | ObjectsError::TooLong { .. }) => return Ok(None),
-            Err(error) => return Err(error),
-        };
-        let Ok((extent, proof)) = proof::decode_tail(&whole) else {
-            return Ok(None);
-        };
-        let Opening { first, last, .. } = extent.opening;
-        let (header, digest) = extent.last();
-        if extent.opening.chain != *chain || proof.covers(header, digest).is_err() {
-            return Ok(None);
-        }
-        // Copy, because a slice would keep the whole tail in memory.
-        self.checked = Bytes::copy_from_slice(&whole[..TAIL_OPENING_BYTES as usize]);
-        Ok(Some((first, last)))
     }
 }
 
@@ -455,14 +576,14 @@ fn take_again(
     Ok(())
 }
 
-/// Returns the digest of the last header in the archived range of blocks with these heights.
+/// Returns the last header in the archived range of blocks with these heights.
 fn newest(
     objects: &Objects,
     chain: &Digest,
     first: Height,
     last: Height,
     most: u64,
-) -> Result<Digest, ArchiveError> {
+) -> Result<Header, ArchiveError> {
     let name = names::name(chain, Kind::Extent, first, last);
     let wrong = |what: String| ArchiveError::Object {
         name: name.clone(),
@@ -476,5 +597,5 @@ fn newest(
     if (opening.chain, opening.first, opening.last) != (*chain, first, last) {
         return Err(wrong("its heights do not match its name".into()));
     }
-    Ok(extent.last().1)
+    Ok(extent.last().0.clone())
 }

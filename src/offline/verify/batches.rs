@@ -12,7 +12,7 @@ use consortium_storage::{LogReader, Position};
 use super::walk::Log;
 
 /// The maximum size of the cached batches. The oldest is evicted first.
-const HELD_BYTES_MAX: usize = 256 << 20;
+const HELD_BYTES_MAX: usize = 16 << 20;
 
 /// The batches of a log.
 pub(super) struct Batches {

@@ -3,6 +3,7 @@
 //! A snapshot is trusted if certificates lead from genesis to its checkpoint, a quorum voted for
 //! it, and every segment matches its manifest. A pruned log is replayed from such a snapshot.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 use std::sync::Arc;
@@ -17,8 +18,9 @@ use consortium_node::store::snapshot_store::{
 };
 use consortium_storage::is_pack_name;
 
+use super::context::Context;
 use super::findings::{Findings, Place};
-use super::walk::Context;
+use super::meter::OnBytes;
 
 /// The verified contents of the snapshot store.
 #[derive(Default)]
@@ -41,6 +43,7 @@ impl VerifiedSnapshots {
         data: &Path,
         is_running: bool,
         findings: &mut Findings,
+        on_bytes: OnBytes<'_>,
     ) -> Self {
         if !is_running {
             names(data, findings);
@@ -55,24 +58,23 @@ impl VerifiedSnapshots {
         };
         let mut kept = Self::default();
         let chain = kept.views(context, &snapshot_store, findings);
-        for problem in snapshot_store
-            .packs()
-            .problems()
-            .into_iter()
-            .filter(|_| !is_running)
-        {
-            findings.add(SNAPSHOTS, Place::Tip, problem.to_string());
-        }
+        // Snapshots share most segments, so each is read only once.
+        let (packs, mut intact) = (snapshot_store.packs(), BTreeSet::new());
         for held in snapshot_store.held() {
             let height = held.taken.height;
             let place = Place::Height(height);
-            let whole = (0..)
-                .zip(held.manifest.leaves())
-                .find_map(|(index, leaf): (u32, _)| {
-                    let looked = snapshot_store.segment(leaf);
-                    looked.err().map(|what| format!("segment {index}: {what}"))
-                });
-            if let Some(what) = whole.filter(|_| !is_running) {
+            let mut leaves = held.manifest.leaves().iter().enumerate();
+            let damage = leaves.find_map(|(index, leaf)| {
+                if is_running || intact.contains(&leaf.digest) {
+                    return None;
+                }
+                on_bytes(leaf.bytes.into());
+                let read = snapshot_store
+                    .segment(leaf)
+                    .map(|_| intact.insert(leaf.digest));
+                read.err().map(|what| format!("segment {index}: {what}"))
+            });
+            if let Some(what) = damage {
                 findings.add(SNAPSHOTS, place, format!("snapshot {height}: {what}"));
                 continue;
             }
@@ -89,6 +91,11 @@ impl VerifiedSnapshots {
                     }
                     Err(()) => {}
                 },
+            }
+        }
+        if !is_running && packs.digests() != intact {
+            for problem in packs.problems() {
+                findings.add(SNAPSHOTS, Place::Tip, problem.to_string());
             }
         }
         kept.snapshot_store = Some(snapshot_store);

@@ -33,12 +33,14 @@ use consortium_storage::{
 
 use super::files::{Scratch, copy};
 use super::findings::{Findings, Place, log_file};
+use super::meter::OnBytes;
 use super::receipt_tiles::{self, Span};
 use super::replay::Replay;
 use super::row_differences::{Cursor, Difference};
-use super::{VerifyError, long_results, saved_image};
+use super::saved_image::Summary;
+use super::{VerifyError, long_results};
 
-const CACHE_BYTES: u64 = 64 << 20;
+const CACHE_BYTES: u64 = 16 << 20;
 /// The path that findings use if they do not concern a particular database file.
 const FOLDER: &str = "tables";
 
@@ -62,6 +64,7 @@ pub(super) fn open(
     make: fn() -> Box<dyn Application>,
     scratch: &Scratch,
     findings: &mut Findings,
+    on_bytes: OnBytes<'_>,
 ) -> Result<Opened, VerifyError> {
     if !dir.is_dir() {
         return Ok(Opened::Absent);
@@ -103,7 +106,7 @@ pub(super) fn open(
         Ok(Ok(compare)) if compare.standing.is_none() && has_snapshot => Ok(Opened::Unfilled),
         Ok(Ok(mut compare)) => {
             if is_paged(&*compare.tables).unwrap_or(false) {
-                match saved_image::open(make(), &*compare.tables, &target, compare.height) {
+                match Summary::of_image(make(), &*compare.tables, dir, compare.height, on_bytes) {
                     Ok(image) => compare.image = Some(image),
                     Err(what) => return damaged(PAGE_FILE.into(), what),
                 }
@@ -124,8 +127,8 @@ pub(super) fn open(
 /// The database, and how far the comparison has got.
 pub(super) struct Compare {
     tables: Box<dyn Tables>,
-    /// The application with the saved state, if the database contains an image of it.
-    image: Option<Box<dyn Application>>,
+    /// The saved state, if the database contains an image of it.
+    image: Option<Summary>,
     /// `None` if nothing has been committed yet.
     standing: Option<Standing>,
     saved: Position,
@@ -296,7 +299,13 @@ impl Compare {
                 self.need(position.file, height);
             }
         }
-        for (key, value) in result_rows(height, &self.long_results.note(&*self.tables, applied)) {
+        // The log can reach further back than a database that was rebuilt from a snapshot.
+        let results = if height > self.floor() {
+            self.long_results.note(&*self.tables, applied)
+        } else {
+            Vec::new()
+        };
+        for (key, value) in result_rows(height, &results) {
             self.results
                 .expect(&*self.tables, &key, &value, &mut self.found);
         }
@@ -343,7 +352,7 @@ impl Compare {
     /// Compares the application's entries in the database with those in the replayed state.
     fn state(&mut self, replay: &Replay, findings: &mut Findings) {
         if let Some(saved) = &self.image {
-            if let Some(part) = saved_image::difference(&**saved, replay.application()) {
+            if let Some(part) = saved.difference(&Summary::of(replay.application(), &|_| ())) {
                 let what = format!("table {RUNS}: the replay gives a different {part}");
                 findings.add(FOLDER, Place::Height(self.height), what);
             }

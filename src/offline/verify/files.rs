@@ -191,9 +191,18 @@ fn pid_of(locks: &str, inode: u64) -> Option<u32> {
 pub(super) struct Scratch(PathBuf);
 
 impl Scratch {
-    /// Creates a private directory in the system's temporary directory.
+    /// Creates a private directory in `TMPDIR`. Without that variable, `/var/tmp` is preferred,
+    /// because many systems keep `/tmp` in memory.
     pub(super) fn new() -> Result<Self, VerifyError> {
-        let below = std::env::temp_dir();
+        if std::env::var_os("TMPDIR").is_none()
+            && let Ok(on_disk) = Self::below(Path::new("/var/tmp"))
+        {
+            return Ok(on_disk);
+        }
+        Self::below(&std::env::temp_dir())
+    }
+
+    fn below(below: &Path) -> Result<Self, VerifyError> {
         let mut tries = 0;
         loop {
             let name = format!("consortium-verify-{}-{tries}", std::process::id());
@@ -223,7 +232,17 @@ impl Drop for Scratch {
     }
 }
 
-/// Copies a directory recursively.
+/// Returns the total size of the files directly in `dir`.
+pub(super) fn bytes_in(dir: &Path) -> u64 {
+    let entries = fs::read_dir(dir).into_iter().flatten().flatten();
+    entries
+        .flat_map(|it| it.metadata())
+        .map(|it| it.len())
+        .sum()
+}
+
+/// Copies a database without its page file, which can be read in place, and without the seal that
+/// lists that file.
 pub(super) fn copy(from: &Path, to: &Path) -> io::Result<()> {
     fs::create_dir_all(to)?;
     for entry in fs::read_dir(from)? {
@@ -231,7 +250,7 @@ pub(super) fn copy(from: &Path, to: &Path) -> io::Result<()> {
         let target = to.join(entry.file_name());
         if entry.file_type()?.is_dir() {
             copy(&entry.path(), &target)?;
-        } else {
+        } else if entry.file_name() != PAGE_FILE && entry.file_name() != "SEAL" {
             fs::copy(entry.path(), target)?;
         }
     }

@@ -7,19 +7,23 @@
 //! Invariants:
 //! - Nothing in the directory is written. Copies go to the system's temporary directory.
 //! - Every fault names a file and a height.
-//! - Memory use is limited to the application's state, a bounded cache of batches, and a few dozen
-//!   bytes per batch.
+//! - Memory use is limited to the application's keys, bounded caches, and a few dozen bytes per
+//!   batch. The values of `records` are in a temporary file.
 
 mod archive;
+mod archive_walk;
+mod archived_checkpoints;
 mod batches;
 mod checkpoints;
 mod compare;
+mod context;
 mod files;
 mod findings;
 mod forgettable;
 mod group;
 mod locate;
 mod long_results;
+mod meter;
 mod on_disk;
 mod read;
 mod receipt_tiles;
@@ -35,18 +39,19 @@ mod walk;
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Instant;
 
-use consortium_application::{Registry, RegistryError};
+use consortium_application::RegistryError;
 use consortium_blocks::{Clients, Genesis, GenesisError, Parameters, Predecessor};
 use consortium_committee::{Height, ViewError};
 use consortium_crypto::{Digest, PublicKey};
 use consortium_storage::{LogError, ObjectsError, Store, TableError};
 use serde::Serialize;
 
-#[doc(hidden)]
-pub use self::archive::archive_group;
 pub use self::archive::{VerifyArchive, archive_legacy, verify_archive};
+#[doc(hidden)]
+pub use self::archive::{archive_gaps, archive_group, newest_legacy};
 use self::checkpoints::VerifiedSnapshots;
 use self::compare::{Compare, Opened};
 #[doc(hidden)]
@@ -60,10 +65,12 @@ pub use self::read::{ArchiveReader, ArchivedTransaction, CertifiedState, ReadArc
 pub use self::snapshots::{SnapshotFault, SnapshotVerdict, SnapshotsVerdict, verify_snapshots};
 
 use consortium_node::config::ConfigError;
-use consortium_node::store::snapshot_store::has_checkpoint;
+use consortium_node::store::snapshot_store::{SNAPSHOTS, has_checkpoint};
 use consortium_node::{Config, PredecessorState, PredecessorStateError, keys};
 
-use self::walk::{Context, Walked};
+use self::context::Context;
+use self::meter::{Meter, OnBytes};
+use self::walk::Walked;
 
 /// The options for verifying a member's directory.
 pub struct VerifyDir<'a> {
@@ -238,15 +245,16 @@ pub struct Legacy {
 pub fn verify_legacy(options: VerifyDir<'_>) -> Result<(Verdict, Legacy), VerifyError> {
     let genesis = options.genesis.clone();
     let (verdict, walked) = look(options)?;
-    Ok((verdict, legacy(&genesis, &walked)))
+    Ok((verdict, legacy(&genesis, walked)))
 }
 
 /// Extracts from the replayed ledger the data that a new ledger needs in order to continue it.
-fn legacy(genesis: &Genesis, walked: &Walked) -> Legacy {
-    let (ledger, application) = (walked.replay.ledger(), walked.replay.application());
-    let (carried, register) = (PredecessorState::of(ledger, application), ledger.register());
+fn legacy(genesis: &Genesis, walked: Walked) -> Legacy {
+    let (ledger, application) = walked.replay.into_parts();
+    let (application, register) = (Arc::from(application), ledger.register());
+    let carried = PredecessorState::capture(&ledger, Arc::clone(&application));
     let mut parameters = genesis.parameters.clone();
-    let state_digest = carried.digest(parameters.application_name(), application);
+    let state_digest = carried.digest(parameters.application_name(), &*application);
     parameters.set_application_revision(ledger.rules_in_effect().revision());
     parameters.views = *register.rules();
     if let Some(clients) = register.clients() {
@@ -328,15 +336,7 @@ fn context(dir: &Path, genesis: Genesis) -> Result<(Context, PathBuf), VerifyErr
     if !data.is_dir() {
         return Err(VerifyError::NoData { dir: data });
     }
-    let registry = Registry::standard()?;
-    let make = registry.get(genesis.parameters.application_name())?.make;
-    let context = Context {
-        founders: genesis.view()?,
-        bounds: genesis.parameters.bounds(),
-        make,
-        carried: PredecessorState::load(&genesis, &dir.join(&config.genesis), make)?,
-        genesis,
-    };
+    let context = Context::new(genesis, &dir.join(&config.genesis))?;
     Ok((context, config.data))
 }
 
@@ -355,6 +355,9 @@ impl Verification<'_> {
         is_running: bool,
         progress: &mut dyn FnMut(u64, u64),
     ) -> Result<(Verdict, Walked), VerifyError> {
+        let meter = Meter::new(self.bytes(is_running), progress);
+        let on_bytes = &|bytes| meter.add(bytes);
+        self.context.prepare(Height(0), on_bytes)?;
         let mut findings = Findings::default();
         let folder = Folder {
             dir: self.dir,
@@ -374,9 +377,10 @@ impl Verification<'_> {
         let compare = if is_running {
             None
         } else {
-            self.tables(&scratch, &mut findings)?
+            self.tables(&scratch, &mut findings, on_bytes)?
         };
-        let kept = VerifiedSnapshots::look(self.context, self.data, is_running, &mut findings);
+        let kept =
+            VerifiedSnapshots::look(self.context, self.data, is_running, &mut findings, on_bytes);
         let mut walked = match store {
             None => Walked::nothing(self.context),
             Some(store) => {
@@ -386,7 +390,7 @@ impl Verification<'_> {
                     is_running,
                 };
                 let walked =
-                    walk::walk(self.context, &log, compare, &kept, &mut findings, progress);
+                    walk::walk(self.context, &log, compare, &kept, &mut findings, on_bytes);
                 let walked = walked.map_err(|source| self.unreadable(source, is_running))?;
                 locate::places(&log, &mut findings)
                     .map_err(|source| self.unreadable(source, is_running))?;
@@ -394,9 +398,24 @@ impl Verification<'_> {
             }
         };
         walked.replay.check_supported(self.data)?;
+        walked.replay.inherit(self.context, on_bytes)?;
+        meter.finish();
         walked.is_running = is_running;
         let verdict = settle(self.context, &walked, findings, self.name);
         Ok((verdict, walked))
+    }
+
+    /// Estimates how many bytes a verification reads.
+    fn bytes(&self, is_running: bool) -> u64 {
+        let [log, snapshots, tables] =
+            ["log", SNAPSHOTS, "tables"].map(|name| files::bytes_in(&self.data.join(name)));
+        let checked = if is_running { 0 } else { snapshots + tables };
+        let start = if walk::is_pruned(&self.data.join("log")) {
+            snapshots + self.context.carried_bytes(Height(1))
+        } else {
+            self.context.carried_bytes(Height(0))
+        };
+        checked + start + log
     }
 
     /// Checks the local database's files, and opens a copy if they are intact.
@@ -404,10 +423,11 @@ impl Verification<'_> {
         &self,
         scratch: &Scratch,
         findings: &mut Findings,
+        on_bytes: OnBytes<'_>,
     ) -> Result<Option<Compare>, VerifyError> {
         let tables = self.data.join("tables");
         let (has_snapshot, make) = (has_checkpoint(self.data), self.context.make);
-        let opened = compare::open(&tables, has_snapshot, make, scratch, findings)?;
+        let opened = compare::open(&tables, has_snapshot, make, scratch, findings, on_bytes)?;
         Ok(match opened {
             Opened::Ready(compare) => Some(*compare),
             Opened::Damaged => {
@@ -471,7 +491,7 @@ fn settle(context: &Context, walked: &Walked, findings: Findings, folder: &Path)
         finality: walked.group.finality(&context.genesis),
         height: tip,
         digest: walked.digest,
-        state_digest: walked.state_digest,
+        state_digest: walked.replay.state_digest(),
         blocks: walked.blocks,
         views: walked.views,
         checkpoints: walked.checkpoints,

@@ -1,5 +1,5 @@
-//! Keeps what grows during a replay in temporary files: the transactions that the ledger remembers
-//! in order to detect duplicates, and the application's pages.
+//! Keeps the transactions that the ledger remembers in order to detect duplicates in a temporary
+//! file.
 //!
 //! The remembered transactions are in one ordered table, whose integers are big-endian:
 //!
@@ -15,9 +15,8 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use consortium_application::{Store, Stored};
 use consortium_blocks::Group;
 use consortium_committee::Height;
 use consortium_crypto::{Digest, PublicKey};
@@ -26,27 +25,6 @@ use consortium_storage::{TemporaryRows, TemporaryTable};
 
 const REMINDER: u8 = 0;
 const CLIENT: u8 = 1;
-/// The size of the pages that the application keeps in memory. The operating system caches the
-/// others if it has room.
-const PAGE_CACHE_BYTES: usize = 16 << 20;
-
-/// A store that asks the application to keep fewer pages in memory than a member does.
-#[derive(Debug)]
-pub(super) struct SmallCache(pub(super) Arc<dyn Store>);
-
-impl Store for SmallCache {
-    fn put(&self, bytes: &[u8]) -> io::Result<Box<dyn Stored>> {
-        self.0.put(bytes)
-    }
-
-    fn put_all(&self, pages: &[&[u8]]) -> io::Result<Vec<Box<dyn Stored>>> {
-        self.0.put_all(pages)
-    }
-
-    fn cache_bytes(&self) -> Option<usize> {
-        Some(PAGE_CACHE_BYTES)
-    }
-}
 
 /// The remembered transactions, in a temporary file.
 #[derive(Debug)]

@@ -1,7 +1,7 @@
 //! Reads the transactions and the state of a ledger from its archive, and builds proofs of them.
 //!
-//! An archive has blocks but neither results nor state, so the reader executes the blocks again,
-//! one at a time. Unlike `verify`, it stops at the first fault, and it relies on the committee's
+//! An archive has no results, so the reader executes the blocks again, from genesis or from a
+//! checkpoint. Unlike `verify`, it stops at the first fault, and it relies on the committee's
 //! certificates instead of checking every client's signature, as a client of a running ledger does.
 //!
 //! Invariants:
@@ -15,7 +15,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use consortium_application::{Application, Reader, Registry};
+use consortium_application::{Application, Reader};
 use consortium_blocks::proof::{Proof, StateProof, TransactionProof};
 use consortium_blocks::receipts::{Frontier, MemoryNodes, Receipt, ReceiptTree};
 use consortium_blocks::{
@@ -23,16 +23,18 @@ use consortium_blocks::{
 };
 use consortium_committee::{Certificate, Height};
 use consortium_crypto::{Digest, Verifier};
+use consortium_membership::register::Register;
 use consortium_node::forgettable::files::{Name, Place};
-use consortium_node::store::page_store;
 use consortium_replica::{Applied, Block, Verdict};
 use consortium_storage::{Objects, ObjectsError};
 
+use super::VerifyError;
+use super::archived_checkpoints::{self, Checkpoints};
+use super::context::Context;
 use super::files::Scratch;
-use super::on_disk::{DiskMemory, SmallCache};
+use super::meter::Meter;
+use super::on_disk::DiskMemory;
 use super::replay::Replay;
-use super::walk::Context;
-use super::{PredecessorState, VerifyError};
 use crate::archive::{self, Extent, Kind, Listing, PROOF_BYTES_MAX, extent_bytes_max};
 
 /// The reason why an archive cannot be read.
@@ -53,7 +55,7 @@ pub enum ReadArchiveError {
 
 type Result<T> = std::result::Result<T, ReadArchiveError>;
 
-fn invalid(object: &str, what: impl ToString) -> ReadArchiveError {
+pub(super) fn invalid(object: &str, what: impl ToString) -> ReadArchiveError {
     let (object, what) = (object.to_owned(), what.to_string());
     ReadArchiveError::Invalid { object, what }
 }
@@ -112,12 +114,15 @@ pub struct ArchiveReader {
     objects: Objects,
     context: Context,
     replay: Replay,
-    memory: Arc<DiskMemory>,
+    /// It is `None` until the first block after genesis or after a checkpoint is executed.
+    memory: Option<Arc<DiskMemory>>,
     views: ViewChain,
     steps: Vec<Step>,
     /// The first height, last height and size of each extent that has not been fetched yet.
     extents: VecDeque<(Height, Height, u64)>,
-    tail: Option<Bytes>,
+    tails: VecDeque<(String, Bytes)>,
+    listing: Listing,
+    warnings: Vec<String>,
     /// The last height that the archive claims to have.
     end: Height,
     /// The name of the object that is being executed, and its remaining blocks.
@@ -145,55 +150,34 @@ impl ArchiveReader {
         genesis_file: &Path,
     ) -> std::result::Result<Self, VerifyError> {
         let (chain, bounds) = (genesis.chain(), genesis.parameters.bounds());
-        // Fetch the tail first. A writer replaces it only after writing the extents before it, so
-        // the listing then has everything that precedes this copy.
-        let tail = match objects.get(&archive::tail(&chain), extent_bytes_max(&bounds)) {
-            Err(ObjectsError::Missing { .. }) => None,
-            got => Some(got?),
-        };
-        // There is an object for each forgettable value, so those are looked up only on request.
-        let listed = objects.list_only(&archive::folder(&chain), |it| it.ends_with(".extent"))?;
-        let listing = Listing::of(&chain, &listed);
-        if listing.extents.is_empty() && tail.is_none() {
+        // Fetch the tails first. A writer replaces them only after writing the extents before
+        // them, so the listing then has everything that precedes these copies.
+        let tails = archive::read_tails(&objects, &chain, extent_bytes_max(&bounds))?;
+        let listing = Listing::read(&objects, &chain)?;
+        if listing.extents.is_empty() && tails.is_empty() {
             return Err(VerifyError::NothingArchived { chain });
         }
         let extents = listing.extents.iter();
         let extents = extents.filter_map(|((first, last), it)| Some((*first, *last, it.extent?)));
         let extents: VecDeque<_> = extents.collect();
-        let opening = tail.as_ref().and_then(archive::tail_opening);
+        let openings = tails.iter().filter_map(|(_, it)| archive::tail_opening(it));
         let ends = extents.iter().map(|(_, last, _)| *last);
-        let end = ends.chain(opening.map(|it| it.last)).max();
-        let make = Registry::standard()?
-            .get(genesis.parameters.application_name())?
-            .make;
-        let mut context = Context {
-            founders: genesis.view()?,
-            bounds,
-            make,
-            carried: PredecessorState::load(&genesis, genesis_file, make)?,
-            genesis,
-        };
-        // The files have no names, so the directory can be removed at once.
-        let scratch = Scratch::new()?;
-        let store = page_store::temporary(&scratch.folder("")).map_err(temporary_failed)?;
-        let memory = Arc::new(DiskMemory::new(&scratch.folder("")).map_err(temporary_failed)?);
-        let mut application = make();
-        application.use_store(Arc::new(SmallCache(store)));
-        let mut replay = Replay::of(&context, application);
-        replay.remember_in(memory.clone());
-        // The application has loaded the inherited entries, so this copy is no longer needed.
-        context.carried = None;
+        let end = ends.chain(openings.map(|it| it.last)).max();
+        let sizes = tails.iter().map(|(_, bytes)| bytes.len() as u64);
+        let context = Context::new(genesis, genesis_file)?;
         Ok(Self {
-            replay,
-            memory,
+            replay: Replay::new(&context),
+            memory: None,
             views: ViewChain::of(&context.genesis)?,
             steps: Vec::new(),
+            total_bytes: sizes.chain(extents.iter().map(|(.., bytes)| *bytes)).sum(),
             extents,
-            total_bytes: listing.bytes() + tail.as_ref().map_or(0, |it| it.len() as u64),
             end: end.unwrap_or_default(),
             objects,
             context,
-            tail,
+            tails: tails.into(),
+            listing,
+            warnings: Vec::new(),
             object: String::new(),
             blocks: VecDeque::new(),
             batches: BTreeMap::new(),
@@ -204,6 +188,96 @@ impl ArchiveReader {
         })
     }
 
+    /// Moves a new reader to the newest intact checkpoint before the transaction `sequence`, or to
+    /// the archive's beginning. `progress` receives the loaded and the total number of bytes.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`ArchiveReader::advance`].
+    pub fn seek(&mut self, sequence: u64, progress: &mut dyn FnMut(u64, u64)) -> Result<()> {
+        // Proofs need a certified block after the checkpoint.
+        let mut heights = Vec::from_iter(self.listing.checkpoints.range(..self.end).copied());
+        if sequence < u64::MAX {
+            heights.truncate(heights.partition_point(|it| self.is_before(*it, sequence)));
+        }
+        for height in heights.into_iter().rev() {
+            match self.load(height, progress) {
+                Err(error @ ReadArchiveError::Invalid { .. }) => {
+                    self.warnings
+                        .push(archived_checkpoints::skipped(height, &error));
+                }
+                Ok(()) if self.header().receipts.size > sequence => {
+                    let name = archive::manifest_name(self.views.chain(), height);
+                    return Err(invalid(
+                        &name,
+                        "it is out of order with the other checkpoints",
+                    ));
+                }
+                loaded => return loaded,
+            }
+        }
+        self.fetch(progress)
+    }
+
+    /// Returns whether the checkpoint at `height` claims to precede the transaction `sequence`.
+    fn is_before(&self, height: Height, sequence: u64) -> bool {
+        let snapshot = archive::read_checkpoint(&self.objects, self.views.chain(), height);
+        let mut headers = snapshot
+            .iter()
+            .flat_map(|it| &it.proof)
+            .flat_map(|it| &it.headers);
+        headers
+            .next()
+            .is_some_and(|it| sequence > 0 && it.receipts.size <= sequence)
+    }
+
+    /// Continues from the checkpoint after block `height`.
+    fn load(&mut self, height: Height, progress: &mut dyn FnMut(u64, u64)) -> Result<()> {
+        let mut checkpoints = Checkpoints::new(&self.objects, &self.context)?;
+        let snapshot = checkpoints.read(height)?;
+        (self.state, self.memory) = (None, None);
+        self.certificates.clear();
+        let meter = Meter::new(
+            snapshot.taken.bytes + self.context.carried_bytes(height),
+            progress,
+        );
+        checkpoints.load(&snapshot, &mut self.replay, &|bytes| meter.add(bytes))?;
+        let steps = checkpoints.steps.into_iter().skip(self.steps.len());
+        for step in steps.take_while(|step| step.header.height <= height) {
+            self.add_step(step)?;
+        }
+        while let Some((.., bytes)) = self.extents.pop_front_if(|(_, last, _)| *last <= height) {
+            self.total_bytes -= bytes;
+        }
+        Ok(())
+    }
+
+    fn add_step(&mut self, step: Step) -> Result<()> {
+        let walked = self
+            .views
+            .walk(std::slice::from_ref(&step), &Verifier::ed25519());
+        walked.map_err(|error| self.invalid(error))?;
+        self.steps.push(step);
+        Ok(())
+    }
+
+    /// Returns how many transactions the ledger has executed according to the archive's last
+    /// tail. The number is not verified.
+    pub fn claimed_transactions(&self) -> Option<u64> {
+        let (extent, _) = archive::decode_tail(&self.tails.back()?.1).ok()?;
+        Some(extent.last().0.receipts.size)
+    }
+
+    /// Returns the warnings about gaps and damaged checkpoints since the previous call.
+    pub fn take_warnings(&mut self) -> Vec<String> {
+        std::mem::take(&mut self.warnings)
+    }
+
+    /// Returns the membership list after the last block.
+    pub fn register(&self) -> &Register {
+        self.replay.ledger().register()
+    }
+
     /// Executes the next block. Returns `false` at the end of the archive.
     ///
     /// # Errors
@@ -211,9 +285,7 @@ impl ArchiveReader {
     /// Fails if an object cannot be read or is invalid. The reader must not be used after that.
     pub fn advance(&mut self) -> Result<bool> {
         self.current = None;
-        if self.blocks.is_empty() {
-            self.fetch()?;
-        }
+        self.fetch(&mut |_, _| ())?;
         let Some(block) = self.blocks.pop_front() else {
             return Ok(false);
         };
@@ -233,7 +305,10 @@ impl ArchiveReader {
         );
         let frontier = frontier.clone();
         let applied = self.replay.apply(block, groups);
-        self.memory.check().map_err(temporary_failed)?;
+        self.memory
+            .iter()
+            .try_for_each(|it| it.check())
+            .map_err(temporary_failed)?;
         self.replay.check_supported(Path::new("the archive"))?;
         let applied = applied.map_err(|what| self.invalid(format!("block {height}: {what}")))?;
         if let Some(certificate) = self.certificates.remove(&height) {
@@ -420,9 +495,45 @@ impl ArchiveReader {
         Ok(groups)
     }
 
-    /// Fetches and verifies the next extent, or the tail after the last one.
-    fn fetch(&mut self) -> Result<()> {
-        self.batches.clear();
+    /// Makes sure that verified blocks are queued and can be executed, unless the archive has
+    /// ended. `progress` reports on loading a state.
+    fn fetch(&mut self, progress: &mut dyn FnMut(u64, u64)) -> Result<()> {
+        while self.blocks.is_empty() {
+            self.batches.clear();
+            let Some((mut extent, proof, proof_name)) = self.next_object()? else {
+                return Ok(());
+            };
+            let (want, before) = (self.header().height.next(), extent.opening.first.minus(1));
+            if before >= want {
+                if !self.listing.is_gap(want, before) {
+                    return Err(self.invalid(format!(
+                        "the blocks {want} to {before} before it are missing"
+                    )));
+                }
+                self.load(before, progress)?;
+                self.warnings.push(archived_checkpoints::gap(want, before));
+            }
+            extent
+                .blocks
+                .retain(|(block, _)| block.header.height >= want);
+            if !extent.blocks.is_empty() {
+                self.accept(extent, proof, &proof_name)?;
+            }
+        }
+        if self.memory.is_none() {
+            let meter = Meter::new(self.context.carried_bytes(Height(0)), progress);
+            self.replay
+                .inherit(&self.context, &|bytes| meter.add(bytes))?;
+            // The file has no name, so the directory can be removed at once.
+            let memory = DiskMemory::new(&Scratch::new()?.folder("")).map_err(temporary_failed)?;
+            self.replay
+                .remember_in(self.memory.insert(Arc::new(memory)).clone());
+        }
+        Ok(())
+    }
+
+    /// Decodes the next extent or tail, and returns it with its proof and the proof's name.
+    fn next_object(&mut self) -> Result<Option<(Extent, archive::Proof, String)>> {
         let chain = *self.views.chain();
         if let Some((first, last, bytes)) = self.extents.pop_front() {
             let get = |name: &str, most| {
@@ -437,28 +548,22 @@ impl ArchiveReader {
             let proof = archive::Proof::decode(&get(&proof_name, PROOF_BYTES_MAX)?);
             let proof = proof.map_err(|what| invalid(&proof_name, what))?;
             (self.object, self.done_bytes) = (name, self.done_bytes + bytes);
-            return self.accept(extent, proof, &proof_name);
+            return Ok(Some((extent, proof, proof_name)));
         }
-        let Some(bytes) = self.tail.take() else {
-            return Ok(());
+        let Some((name, bytes)) = self.tails.pop_front() else {
+            return Ok(None);
         };
-        (self.object, self.done_bytes) = (archive::tail(&chain), self.total_bytes);
+        (self.object, self.done_bytes) = (name.clone(), self.done_bytes + bytes.len() as u64);
         let (extent, proof) = archive::decode_tail(&bytes).map_err(|error| self.invalid(error))?;
-        if extent.opening.last <= self.header().height {
-            return Ok(());
-        }
-        self.accept(extent, proof, &archive::tail(&chain))
+        Ok(Some((extent, proof, name)))
     }
 
     /// Queues the blocks of `extent` if they continue the chain and `proof` certifies them.
     fn accept(&mut self, extent: Extent, proof: archive::Proof, proof_name: &str) -> Result<()> {
-        let (tip, first) = (self.header(), &extent.blocks[0].0.header);
-        let want = tip.height.next();
-        if first.height > want {
-            let last = first.height.minus(1);
-            return Err(self.invalid(format!("the blocks {want} to {last} before it are missing")));
-        }
-        let linked = first.follows(tip, &self.replay.good().1);
+        let linked = extent.blocks[0]
+            .0
+            .header
+            .follows(self.header(), &self.replay.good().1);
         linked.map_err(|error| self.invalid(error))?;
         let (last, digest) = extent.last();
         proof
@@ -477,9 +582,7 @@ impl ArchiveReader {
                     body: body.clone(),
                     certificate: certificate.clone(),
                 };
-                let walked = self.views.walk(std::slice::from_ref(&step), &verifier);
-                walked.map_err(|error| self.invalid(error))?;
-                self.steps.push(step);
+                self.add_step(step)?;
             }
         }
         self.certificates

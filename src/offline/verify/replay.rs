@@ -6,18 +6,20 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use consortium_application::{Application, newest_rules};
 use consortium_blocks::{Group, Header};
+use consortium_checkpoint::Leaf;
 use consortium_committee::Height;
 use consortium_crypto::Digest;
 use consortium_host::execute;
 use consortium_host::snapshots::{StoredSnapshot, UnreadableError};
-use consortium_node::store::snapshot_store::SnapshotStore;
 use consortium_replica::ledger::{ExternalMemory, Unsupported};
 use consortium_replica::{Applied, Block, Decided, Ledger};
 
 use super::VerifyError;
-use super::walk::Context;
+use super::context::Context;
+use super::meter::OnBytes;
 
 /// The ledger and the application after the blocks replayed so far.
 pub(super) struct Replay {
@@ -25,25 +27,30 @@ pub(super) struct Replay {
     application: Box<dyn Application>,
     good: (Height, Digest),
     stopped: bool,
-    /// Whether the application has executed a block whose computed header differed from the stored
-    /// header. The application's state is then past the last valid block.
+    /// Whether a successor's initial state still has to be loaded.
+    must_inherit: bool,
+    /// Whether the application no longer has the state after the last valid block, for example
+    /// because it has executed an invalid one.
     is_ahead: bool,
     /// Set if the replay has met a block or snapshot that needs a newer program.
     unsupported: Option<Unsupported>,
 }
 
 impl Replay {
-    /// Starts at genesis.
+    /// Starts at genesis. Call [`Replay::inherit`] or [`Replay::rebase`] before using the state.
     pub(super) fn new(context: &Context) -> Self {
-        Self::of(context, (context.make)())
+        Self {
+            must_inherit: context.genesis.successor_of.is_some(),
+            ..Self::at(
+                context,
+                Ledger::genesis(&context.genesis),
+                context.application(),
+            )
+        }
     }
 
-    /// Starts at genesis with `application`, which must be empty.
-    pub(super) fn of(context: &Context, mut application: Box<dyn Application>) -> Self {
-        let mut ledger = Ledger::genesis(&context.genesis);
-        if let Some(carried) = &context.carried {
-            let filled = carried.fill(&mut *application);
-            filled.expect("the inherited state must load, because it was checked when it was read");
+    fn at(context: &Context, mut ledger: Ledger, application: Box<dyn Application>) -> Self {
+        if let Some(carried) = context.carried() {
             ledger = ledger.inheriting(carried.names());
         }
         Self {
@@ -51,9 +58,38 @@ impl Replay {
             ledger: ledger.supporting(newest_rules(&*application)),
             application,
             stopped: false,
+            must_inherit: false,
             is_ahead: false,
             unsupported: None,
         }
+    }
+
+    /// Loads a successor's initial state, unless that has happened or a snapshot has replaced it.
+    /// After an error, the replay is stopped.
+    pub(super) fn inherit(
+        &mut self,
+        context: &Context,
+        on_bytes: OnBytes<'_>,
+    ) -> Result<(), VerifyError> {
+        if !self.must_inherit || self.stopped {
+            return Ok(());
+        }
+        self.stopped = true;
+        context.prepare(Height(0), on_bytes)?;
+        let mut application = context.application();
+        if let Some(carried) = context.carried() {
+            carried.fill_while(&mut *application, &|bytes| {
+                on_bytes(bytes);
+                true
+            })?;
+        }
+        *self = Self::at(context, Ledger::genesis(&context.genesis), application);
+        Ok(())
+    }
+
+    /// Returns the ledger and the application.
+    pub(super) fn into_parts(self) -> (Ledger, Box<dyn Application>) {
+        (self.ledger, self.application)
     }
 
     /// Keeps the transactions that the ledger remembers in `table`.
@@ -62,35 +98,36 @@ impl Replay {
     }
 
     /// Replaces the replayed state with a stored snapshot, and returns the header of the snapshot's
-    /// block. After an error, the state is unchanged.
+    /// block. After an error, the replay is stopped unless it is still at genesis.
     pub(super) fn rebase(
         &mut self,
         context: &Context,
-        snapshot_store: &SnapshotStore,
         held: &StoredSnapshot,
+        segment: &dyn Fn(&Leaf) -> Result<Bytes, String>,
     ) -> Result<Header, String> {
-        let mut application = (context.make)();
-        let chain = context.genesis.chain();
-        let content = snapshot_store.restore(held, &chain, &mut *application, &|_| true);
+        if self.good.0 > Height(0) {
+            // Free the old state first, because both can be large.
+            (self.application, self.stopped, self.is_ahead) = ((context.make)(), true, true);
+        }
+        let (chain, mut application) = (context.genesis.chain(), context.application());
+        let content = held.restore(
+            &chain,
+            newest_rules(&*application),
+            &mut *application,
+            segment,
+        );
         if let Err(UnreadableError::Unsupported(why)) = content {
             self.unsupported = Some(why);
         }
         let content = content.map_err(|error| error.to_string())?;
         let (parts, register) = (content.parts, Some(content.register));
         let ledger = Ledger::restore(&context.genesis, parts, register, content.memory);
-        let mut ledger = ledger.map_err(|error| error.to_string())?;
-        if let Some(carried) = &context.carried {
-            ledger = ledger.inheriting(carried.names());
-        }
+        let ledger = ledger.map_err(|error| error.to_string())?;
         let tip = ledger.tip().clone();
-        *self = Self {
-            good: (ledger.height(), ledger.tip_digest()),
-            ledger: ledger.supporting(newest_rules(&*application)),
-            application,
-            stopped: false,
-            is_ahead: false,
-            unsupported: None,
-        };
+        if let Some(root) = &tip.state {
+            application.retain(tip.height.0, root);
+        }
+        *self = Self::at(context, ledger, application);
         Ok(tip)
     }
 
@@ -144,6 +181,7 @@ impl Replay {
             !self.stopped,
             "no block may be applied after the replay has stopped"
         );
+        assert!(!self.must_inherit, "the initial state must be loaded first");
         if let Some(why) = self.ledger.unsupported() {
             (self.stopped, self.unsupported) = (true, Some(why));
             return Err(why.to_string());

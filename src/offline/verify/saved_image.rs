@@ -1,52 +1,80 @@
 //! Compares the saved image of a paged application, such as `records`, with the replayed state.
 //!
-//! The image is opened in the same way as at startup, and then all of its pages are read.
+//! The image is opened in the same way as at startup, and then all of its pages are read. Only a
+//! summary is kept, so that the two states are never in memory together.
 
 use std::panic::{self, AssertUnwindSafe};
 use std::path::Path;
 
-use consortium_application::Application;
+use consortium_application::{Application, Usage};
 use consortium_committee::Height;
-use consortium_node::store::saved_state::{open_pages, reopen};
+use consortium_crypto::{Digest, Domain, Hasher};
+use consortium_node::store::page_store;
+use consortium_node::store::saved_state::reopen;
 use consortium_storage::Tables;
 
-/// Opens the image at `height` in the copied database in `dir`, and checks the checksums of its
-/// pages. The error describes the damage.
-pub(super) fn open(
-    mut application: Box<dyn Application>,
-    tables: &dyn Tables,
-    dir: &Path,
-    height: Height,
-) -> Result<Box<dyn Application>, String> {
-    let pages = open_pages(&mut *application, dir).map_err(|error| error.to_string())?;
-    // An application panics if it cannot read one of its pages.
-    let reopen = AssertUnwindSafe(|| reopen(&mut *application, tables, height, &|| true));
-    match (panic::catch_unwind(reopen), &pages) {
-        (Ok(reopened), _) => reopened.map_err(|error| error.to_string())?,
-        (Err(panicked), pages) => match pages.as_ref().and_then(|pages| pages.damage()) {
-            Some(damage) => return Err(damage.to_string()),
-            None => panic::resume_unwind(panicked),
-        },
-    }
-    let checked = pages.iter().try_for_each(|pages| pages.reclaim(true));
-    checked.map_err(|error| error.to_string())?;
-    Ok(application)
+use super::meter::OnBytes;
+
+/// The digests and counters of a state.
+pub(super) struct Summary {
+    state: Digest,
+    usage: Usage,
+    counters: Option<Digest>,
+    rows: Digest,
 }
 
-/// Returns the name of the first part of the `saved` state that differs from the `replayed` one.
-pub(super) fn difference(
-    saved: &dyn Application,
-    replayed: &dyn Application,
-) -> Option<&'static str> {
-    if saved.state_digest() != replayed.state_digest() {
-        Some("state root")
-    } else if saved.reader().usage() != replayed.reader().usage()
-        || saved.counters_digest() != replayed.counters_digest()
-    {
-        Some("use of resources")
-    } else if !saved.entries().eq(replayed.entries()) {
-        Some("row in the page file")
-    } else {
-        None
+impl Summary {
+    /// Reads the image at `height`, whose page file is in `dir`. The error describes the damage.
+    pub(super) fn of_image(
+        mut application: Box<dyn Application>,
+        tables: &dyn Tables,
+        dir: &Path,
+        height: Height,
+        on_bytes: OnBytes<'_>,
+    ) -> Result<Self, String> {
+        let (store, pages) = page_store::read_only(dir).map_err(|error| error.to_string())?;
+        if let Some(paged) = application.paged() {
+            paged.use_pages(store);
+        }
+        // An application unwinds if it cannot read one of its pages.
+        let read = panic::catch_unwind(AssertUnwindSafe(|| {
+            let reopened = reopen(&mut *application, tables, height, &|| true);
+            reopened.map_err(|error| error.to_string())?;
+            pages.reclaim(false).map_err(|error| error.to_string())?;
+            Ok(Self::of(&*application, on_bytes))
+        }));
+        read.unwrap_or_else(|panicked| match pages.damage() {
+            Some(damage) => Err(damage.to_string()),
+            None => panic::resume_unwind(panicked),
+        })
+    }
+
+    /// Reads every row of `application`.
+    pub(super) fn of(application: &dyn Application, on_bytes: OnBytes<'_>) -> Self {
+        let mut rows = Hasher::new(Domain::State);
+        for part in application.entries().flat_map(|(key, value)| [key, value]) {
+            let bytes = part.len() as u64;
+            rows.update(&bytes.to_le_bytes()).update(&part);
+            on_bytes(bytes);
+        }
+        Self {
+            state: application.state_digest(),
+            usage: application.reader().usage(),
+            counters: application.counters_digest(),
+            rows: rows.finish(),
+        }
+    }
+
+    /// Returns the name of the first part in which `other` differs.
+    pub(super) fn difference(&self, other: &Self) -> Option<&'static str> {
+        if self.state != other.state {
+            Some("state root")
+        } else if self.usage != other.usage || self.counters != other.counters {
+            Some("use of resources")
+        } else if self.rows != other.rows {
+            Some("row in the page file")
+        } else {
+            None
+        }
     }
 }

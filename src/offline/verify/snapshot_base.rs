@@ -38,7 +38,11 @@ impl Walk<'_> {
             return false;
         };
         let height = held.taken.height;
-        match self.replay.rebase(self.context, snapshot_store, &held) {
+        let rebased = self.replay.rebase(self.context, &held, &|leaf| {
+            (self.on_bytes)(leaf.bytes.into());
+            snapshot_store.segment(leaf)
+        });
+        match rebased {
             Err(what) => {
                 let what = format!("snapshot {height}: {what}");
                 self.findings.add(SNAPSHOTS, Place::Height(height), what);

@@ -126,7 +126,7 @@ struct Attempt {
 impl Attempt {
     fn snapshot_store(
         &mut self,
-        context: &super::walk::Context,
+        context: &super::context::Context,
         snapshot_store: &SnapshotStore,
         findings: &mut Findings,
         progress: &mut dyn FnMut(u64, u64),
@@ -201,11 +201,11 @@ impl Attempt {
 
     fn state(
         &mut self,
-        context: &super::walk::Context,
+        context: &super::context::Context,
         snapshot_store: &SnapshotStore,
         held: &StoredSnapshot,
     ) {
-        let mut application = (context.make)();
+        let mut application = context.application();
         let chain = context.genesis.chain();
         if let Err(error) = snapshot_store.restore(held, &chain, &mut *application, &|_| true) {
             let segment = match &error {

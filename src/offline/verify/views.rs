@@ -11,7 +11,7 @@ use consortium_blocks::body::Reconfiguration;
 use consortium_committee::{Ballot, Height, Opening, View, ViewId};
 use consortium_crypto::{Check, PublicKey};
 
-use super::walk::Context;
+use super::context::Context;
 
 /// The views so far, indexed by id. There is always at least view 0.
 pub(super) struct Views {

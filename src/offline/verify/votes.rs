@@ -14,8 +14,8 @@ use consortium_crypto::{Check, Digest, Verifier};
 use consortium_fsm::Payload;
 use consortium_replica::{Block, Fault};
 
+use super::context::Context;
 use super::views::Views;
-use super::walk::Context;
 
 /// The number of recent headers that are remembered, so that each PERSIST vote can be compared with
 /// its header. This is ample, because a running member remembers far fewer headers.

@@ -4,16 +4,14 @@
 //! batches were logged before it. After a fault, execution stops but reading continues, so that one
 //! run reports as many faults as possible.
 
-use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::thread;
 
 use bytes::Bytes;
-use consortium_application::Application;
-use consortium_blocks::{BatchRef, Body, Bounds, CheckedBatch, Genesis, Group, Header};
-use consortium_committee::{Certificate, Height, Kind, Opening, View};
+use consortium_blocks::{BatchRef, Body, CheckedBatch, Group, Header};
+use consortium_committee::{Certificate, Height, Kind, Opening};
 use consortium_crypto::Digest;
-use consortium_node::{PredecessorState, Tip};
+use consortium_node::Tip;
 use consortium_replica::log_records::{self, Name};
 use consortium_replica::{Block, Record};
 use consortium_storage::{
@@ -23,31 +21,20 @@ use consortium_storage::{
 use super::batches::Batches;
 use super::checkpoints::VerifiedSnapshots;
 use super::compare::Compare;
+use super::context::Context;
 use super::findings::{Findings, Place, log_file};
 use super::group::GroupSeen;
 use super::locate;
+use super::meter::OnBytes;
 use super::replay::Replay;
 use super::signatures::{Checker, Subject};
 use super::views::Views;
 use super::votes::{self, Checked, Votes};
+use crate::archive::MissingBlocks;
 
-/// The number of log bytes between two progress reports.
-const PROGRESS_BYTES: u64 = 4 << 20;
 /// The member's votes are remembered for this many blocks below the latest certified height, so
 /// that a late conflicting vote in the log is still detected.
 const PROMISES_KEPT: u64 = 4096;
-
-/// The ledger's definition, against which the data is checked.
-pub(super) struct Context {
-    pub(super) genesis: Genesis,
-    /// View 0. Later views come from the log.
-    pub(super) founders: View,
-    pub(super) bounds: Bounds,
-    /// Creates an empty application.
-    pub(super) make: fn() -> Box<dyn Application>,
-    /// The initial state, if this ledger continues another one.
-    pub(super) carried: Option<PredecessorState>,
-}
 
 /// The log to verify.
 pub(super) struct Log {
@@ -61,7 +48,7 @@ pub(super) struct Log {
 pub(super) struct Walked {
     pub(super) height: Height,
     pub(super) digest: Digest,
-    pub(super) state_digest: Digest,
+    pub(super) gaps: Vec<MissingBlocks>,
     pub(super) blocks: u64,
     pub(super) views: u64,
     pub(super) checkpoints: u64,
@@ -82,7 +69,7 @@ impl Walked {
         Self {
             height,
             digest,
-            state_digest: replay.state_digest(),
+            gaps: Vec::new(),
             blocks: 0,
             views: 1,
             checkpoints: 0,
@@ -102,29 +89,32 @@ pub(super) fn walk(
     compare: Option<Compare>,
     kept: &VerifiedSnapshots,
     findings: &mut Findings,
-    progress: &mut dyn FnMut(u64, u64),
+    on_bytes: OnBytes<'_>,
 ) -> Result<Walked, LogError> {
     if !log.dir.is_dir() {
         return Ok(Walked::nothing(context));
     }
-    let mut log_files = LogFiles::new(log);
+    let is_pruned = is_pruned(&log.dir);
     let (walked, is_foreign, wrong, report) = thread::scope(|scope| {
         let (checker, workers) = Checker::start(scope);
-        let mut walk = Walk::new(context, log, compare, checker, kept, findings);
-        if log_files.is_pruned() {
+        let mut walk = Walk::new(context, log, compare, checker, kept, findings, on_bytes);
+        if is_pruned {
             walk.begin();
         }
         let report = verify_log_in_detail(&log.dir, log.store, |record| {
-            log_files.report_progress(record.position, progress);
+            on_bytes(record.payload.len() as u64);
             walk.visit(record);
         });
         let (walked, is_foreign) = walk.finish();
         (walked, is_foreign, workers.join(), report)
     });
     let report = report?;
-    progress(log_files.total, log_files.total);
     if !is_foreign {
-        log_files.check_first_file(kept, findings);
+        if is_pruned && kept.bases.is_empty() {
+            let what = "the file is missing: the log starts at a later one, and no valid snapshot \
+                covers the earlier blocks";
+            findings.add(log_file(1), Place::Height(Height(1)), what);
+        }
         report_damage(log, report, findings);
         wrong
             .into_iter()
@@ -133,56 +123,14 @@ pub(super) fn walk(
     Ok(walked)
 }
 
-/// Converts log positions to progress, using the offset of each file within the whole log.
-struct LogFiles {
-    starts: BTreeMap<u64, u64>,
-    total: u64,
-    next: u64,
-}
-
-impl LogFiles {
-    fn new(log: &Log) -> Self {
-        let entries = std::fs::read_dir(&log.dir).into_iter().flatten().flatten();
-        let files = entries.filter_map(|entry| {
-            let name = entry.file_name().into_string().ok()?;
-            let number: u64 = name.strip_suffix(".log")?.parse().ok()?;
-            Some((number, entry.metadata().ok()?.len()))
-        });
-        let mut starts: BTreeMap<u64, u64> = files.collect();
-        let mut total = 0;
-        for bytes in starts.values_mut() {
-            (*bytes, total) = (total, total + *bytes);
-        }
-        Self {
-            starts,
-            total,
-            next: 0,
-        }
-    }
-
-    fn report_progress(&mut self, position: Position, progress: &mut dyn FnMut(u64, u64)) {
-        let start = self.starts.get(&position.file).copied().unwrap_or(0);
-        let done = start + u64::from(position.offset);
-        if done >= self.next {
-            self.next = done + PROGRESS_BYTES;
-            progress(done, self.total.max(done));
-        }
-    }
-
-    /// Returns whether the first log file is missing.
-    fn is_pruned(&self) -> bool {
-        self.starts.keys().next().is_some_and(|first| *first > 1)
-    }
-
-    /// Reports a fault if the oldest log files are missing. They may be missing if the member has a
-    /// trusted snapshot, because it is then allowed to prune them.
-    fn check_first_file(&self, kept: &VerifiedSnapshots, findings: &mut Findings) {
-        if self.is_pruned() && kept.bases.is_empty() {
-            let what = "the file is missing: the log starts at a later one, and no valid snapshot \
-                covers the earlier blocks";
-            findings.add(log_file(1), Place::Height(Height(1)), what);
-        }
-    }
+/// Returns whether the first file of the log in `dir` is missing.
+pub(super) fn is_pruned(dir: &Path) -> bool {
+    let entries = std::fs::read_dir(dir).into_iter().flatten().flatten();
+    let numbers = entries.filter_map(|entry| {
+        let name = entry.file_name().into_string().ok()?;
+        name.strip_suffix(".log")?.parse::<u64>().ok()
+    });
+    numbers.min() > Some(1)
 }
 
 /// Reports damaged frames. A torn write at the end of the log is only a note.
@@ -227,6 +175,7 @@ fn report_signature(subject: Subject, findings: &mut Findings) {
 pub(super) struct Walk<'a> {
     pub(super) context: &'a Context,
     pub(super) findings: &'a mut Findings,
+    pub(super) on_bytes: OnBytes<'a>,
     checker: Checker,
     pub(super) compare: Option<Compare>,
     pub(super) kept: &'a VerifiedSnapshots,
@@ -264,12 +213,14 @@ impl<'a> Walk<'a> {
         checker: Checker,
         kept: &'a VerifiedSnapshots,
         findings: &'a mut Findings,
+        on_bytes: OnBytes<'a>,
     ) -> Self {
         let header = context.genesis.header();
         let digest = header.digest();
         Self {
             context,
             findings,
+            on_bytes,
             checker,
             compare,
             kept,
@@ -497,6 +448,9 @@ impl<'a> Walk<'a> {
 
     fn apply(&mut self, block: Block, groups: Vec<Group>, position: Position) {
         let height = block.header.height;
+        if let Err(error) = self.replay.inherit(self.context, self.on_bytes) {
+            return self.findings.at(position, height, error);
+        }
         match self.replay.apply(block, groups) {
             Err(what) => self.findings.at(position, height, what),
             Ok(applied) => {
@@ -580,7 +534,7 @@ impl<'a> Walk<'a> {
         let walked = Walked {
             height,
             digest,
-            state_digest: self.replay.state_digest(),
+            gaps: Vec::new(),
             blocks: self.counts.blocks,
             views: self.views.count(),
             checkpoints: self.counts.checkpoints,

@@ -7,12 +7,13 @@
 //! attempt did succeed, the retry will report a conflict. This layer therefore also flags the
 //! request, so that the caller can read the object back and learn the real outcome.
 
-use std::path::PathBuf;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use consortium_keyfiles::obstacles;
+use consortium_keyfiles::trust::{ROOTS_VARIABLE, Trust, client_config};
 use futures_util::stream;
 use http_body_util::{BodyExt, Limited, StreamBody};
 use hyper::StatusCode;
@@ -27,12 +28,10 @@ use object_store::client::{
     HttpResponse, HttpResponseBody, HttpService,
 };
 use object_store::{ClientConfigKey, ClientOptions};
-use rustls::crypto::ring;
-use rustls::pki_types::CertificateDer;
-use rustls::pki_types::pem::PemObject;
-use rustls::{CertificateError, ClientConfig, RootCertStore};
+use rustls::CertificateError;
 use tokio::time::{sleep, timeout};
 
+use super::proxy::Connector;
 use super::refusal::{Refusal, Retry, cause};
 use super::signing::Signing;
 
@@ -49,17 +48,6 @@ const BUSY_PAUSE: Duration = Duration::from_secs(2);
 const BUSY_PAUSE_MAX: Duration = Duration::from_secs(10);
 /// The maximum size of an error response that is read.
 const REFUSAL_BYTES_MAX: usize = 64 << 10;
-
-/// The conventional environment variable for the file of trusted root certificates.
-const ROOTS_VARIABLE: &str = "SSL_CERT_FILE";
-/// The locations of the root certificates on Debian, Fedora, SUSE, Alpine and macOS.
-const ROOTS: [&str; 5] = [
-    "/etc/ssl/certs/ca-certificates.crt",
-    "/etc/pki/ca-trust/extracted/pem/tls-ca-bundle.pem",
-    "/etc/pki/tls/certs/ca-bundle.crt",
-    "/etc/ssl/ca-bundle.pem",
-    "/etc/ssl/cert.pem",
-];
 
 /// The kind of server to which a transport connects.
 #[derive(Clone, Debug)]
@@ -89,11 +77,9 @@ pub(super) struct Transport {
 
 #[derive(Debug)]
 struct Service {
-    client: Client<HttpsConnector<Sockets>, HttpRequestBody>,
+    client: Client<HttpsConnector<Connector>, HttpRequestBody>,
     is_plain_allowed: bool,
     permission: &'static str,
-    /// The file from which the root certificates were loaded, if one was found.
-    trusted: Option<PathBuf>,
     peer: Peer,
     answer_timeout: Duration,
 }
@@ -108,20 +94,6 @@ impl Unanswered {
     }
 }
 
-/// Loads the system's root certificates and returns them with their path. Finding none is not an
-/// error, because a store on plain HTTP does not need them.
-fn roots() -> (RootCertStore, Option<PathBuf>) {
-    let named = std::env::var_os(ROOTS_VARIABLE).map(PathBuf::from);
-    let mut files = named.into_iter().chain(ROOTS.map(PathBuf::from));
-    let mut roots = RootCertStore::empty();
-    let found = files.find_map(|file| Some((CertificateDer::pem_file_iter(&file).ok()?, file)));
-    let file = found.map(|(read, file)| {
-        roots.add_parsable_certificates(read.filter_map(Result::ok));
-        file
-    });
-    (roots, file)
-}
-
 impl Transport {
     pub(super) fn new(permission: &'static str, peer: Peer) -> Self {
         Self {
@@ -134,13 +106,7 @@ impl Transport {
 
 impl HttpConnector for Transport {
     fn connect(&self, options: &ClientOptions) -> object_store::Result<HttpClient> {
-        let provider = Arc::new(ring::default_provider());
-        let (roots, trusted) = roots();
-        let config = ClientConfig::builder_with_provider(provider)
-            .with_safe_default_protocol_versions()
-            .expect("the ring crypto provider must support TLS 1.3")
-            .with_root_certificates(roots)
-            .with_no_client_auth();
+        let config = client_config(Trust::system(), None);
         let mut sockets = Sockets::new();
         sockets.enforce_http(false);
         sockets.set_connect_timeout(Some(CONNECT_TIMEOUT));
@@ -153,12 +119,13 @@ impl HttpConnector for Transport {
         } else {
             builder.https_only()
         };
-        let connector = builder.enable_http1().wrap_connector(sockets);
+        let connector = builder
+            .enable_http1()
+            .wrap_connector(Connector::new(sockets));
         Ok(HttpClient::new(Service {
             client: Client::builder(TokioExecutor::new()).build(connector),
             is_plain_allowed,
             permission: self.permission,
-            trusted,
             peer: self.peer.clone(),
             answer_timeout: self.answer_timeout,
         }))
@@ -262,15 +229,11 @@ impl Service {
             };
             return HttpError::new(kind, error);
         };
-        let trusted = match &self.trusted {
-            Some(file) => format!("the trusted root certificates are in {}", file.display()),
-            None => "no trusted root certificates were found on this machine".into(),
-        };
         // An immediate retry would not fix a TLS error.
         let next = if matches!(tls, rustls::Error::InvalidCertificate(_)) {
             format!(
                 "the store's certificate must be valid today and match the endpoint's host name; \
-                 {trusted}; set {ROOTS_VARIABLE} to use another file"
+                 if a private CA issued it, name the CA's certificate in {ROOTS_VARIABLE}"
             )
         } else {
             format!(
@@ -278,7 +241,7 @@ impl Service {
                 self.permission
             )
         };
-        let refusal = Refusal::permanent(format!("TLS: {tls}"), next);
+        let refusal = Refusal::permanent(format!("TLS: {}", obstacles::describe(tls)), next);
         // The clock may not have been set yet after a boot.
         let is_early = matches!(
             tls,

@@ -48,7 +48,7 @@ pub struct PageFile(Arc<Shared>);
 #[derive(Debug)]
 struct Shared {
     file: File,
-    /// The directory of the tables, or `None` if the file is temporary.
+    /// The directory of the tables, or `None` if the file is temporary or read-only.
     dir: Option<PathBuf>,
     free: Mutex<FreeSpace>,
     /// The pages that have been claimed since the file was opened.
@@ -97,6 +97,15 @@ impl PageFile {
             Self::new(file, Some(dir.into()))
         };
         open().map_err(failed(PAGE_FILE, "open"))
+    }
+
+    /// Opens the page file in `dir` only for reading. Nothing in `dir` changes, even if damage is
+    /// found.
+    pub fn read_only(dir: &Path) -> Result<Self, TableError> {
+        let opened = File::open(dir.join(PAGE_FILE)).and_then(|file| Self::new(file, None));
+        let opened = opened.map_err(failed(PAGE_FILE, "open"))?;
+        opened.reject_writes();
+        Ok(opened)
     }
 
     /// Creates a page file on the file system that contains `dir`. It has no name, so it disappears
@@ -169,6 +178,9 @@ impl PageFile {
             }
             gaps.extend((address.block > end).then(|| (end, address.block - end)));
             end = address.block + address.blocks();
+        }
+        if self.0.rejects_writes.load(Ordering::Acquire) {
+            return Ok(());
         }
         if size > end * BLOCK_BYTES {
             let shortened = self.0.file.set_len(end * BLOCK_BYTES);

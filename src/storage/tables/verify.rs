@@ -6,6 +6,7 @@ use std::panic::{self, AssertUnwindSafe};
 use std::path::Path;
 
 use super::super::verify::Problem;
+use super::page_file::PAGE_FILE;
 use super::{TableError, TableOptions, failed, marker, open_tables, seal};
 
 const CACHE_BYTES: u64 = 64 << 20;
@@ -93,6 +94,7 @@ fn check_copy(dir: &Path, engine: &str) -> Option<String> {
     }
 }
 
+/// Copies the tables without the page file, which can be large and which no engine reads.
 fn copy(from: &Path, to: &Path) -> io::Result<()> {
     fs::create_dir_all(to)?;
     for entry in fs::read_dir(from)? {
@@ -100,7 +102,7 @@ fn copy(from: &Path, to: &Path) -> io::Result<()> {
         let target = to.join(entry.file_name());
         if entry.file_type()?.is_dir() {
             copy(&entry.path(), &target)?;
-        } else {
+        } else if entry.file_name() != PAGE_FILE {
             fs::copy(entry.path(), target)?;
         }
     }

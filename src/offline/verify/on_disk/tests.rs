@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::mem::discriminant;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use consortium_blocks::{BatchRef, Body, Founder, Genesis, Parameters, Transaction};

@@ -235,9 +235,11 @@ fn what_is_written_while_it_is_verified_is_no_fault() {
     let late: Vec<(String, Bytes)> = [&last, &name]
         .map(|name| (name.clone(), archived.read(name)))
         .into();
-    // The listing has the last extent's proof alone; then the rest is written, before the first
-    // object is read or before the tail is.
-    for when in [archived.names(".extent")[0].clone(), name.clone()] {
+    // The archive has only the last extent's proof, and the rest is written while an object is
+    // read. The tail is read first, and the verdict covers the archive as it was then.
+    let first = archived.names(".extent").remove(0);
+    let earlier_end = Height(archived.first_of(&last) - 1);
+    for (when, end) in [(first, earlier_end), (name.clone(), end)] {
         let mut copy = Objects::in_memory(2);
         for name in archived.names("") {
             if name != last && name != late[1].0 {

@@ -1,0 +1,193 @@
+//! Reads a checkpoint from an archive.
+//!
+//! A checkpoint consists of its manifest, its segments, and the *steps* (certified changes of the
+//! committee) that lead to it from genesis. Segments are checked against the manifest here, and the
+//! caller verifies the signatures.
+
+use std::cell::RefCell;
+use std::collections::VecDeque;
+use std::thread;
+
+use bytes::Bytes;
+use consortium_blocks::Step;
+use consortium_blocks::codec::ENCODED_BYTES_MAX;
+use consortium_checkpoint::Leaf;
+use consortium_committee::{Height, ViewId};
+use consortium_crypto::Digest;
+use consortium_host::snapshots::StoredSnapshot;
+use consortium_storage::{Objects, ObjectsError};
+
+use super::extent::sealed;
+use super::manifest::{self, MANIFEST_BYTES_MAX};
+use super::names::{manifest_name, segment_name, step_name};
+
+/// Segments are small, so the latency of a cloud store would dominate if they were sent one by one.
+const PARALLEL_REQUESTS: usize = 16;
+/// The size of the segments that are fetched together.
+const READ_AHEAD_BYTES: u64 = 4 << 20;
+
+/// The reason why a checkpoint cannot be read.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ReadError {
+    /// The store is inaccessible.
+    #[error(transparent)]
+    Store(ObjectsError),
+    /// An object is missing or damaged.
+    #[error("{object}: {what}")]
+    Invalid { object: String, what: String },
+}
+
+/// Applies `request` to all items on several threads, and returns the results in order.
+pub(super) fn in_parallel<I: Sync, T: Send, E: Send>(
+    items: &[I],
+    request: impl Fn(&I) -> Result<T, E> + Sync,
+) -> Result<Vec<T>, E> {
+    let request = &request;
+    thread::scope(|scope| {
+        let threads: Vec<_> = items
+            .chunks(items.len().div_ceil(PARALLEL_REQUESTS).max(1))
+            .map(|share| scope.spawn(move || share.iter().map(request).collect()))
+            .collect();
+        let mut results = Vec::new();
+        for thread in threads {
+            let share: Result<Vec<T>, E> = thread.join().expect("a request must not panic");
+            results.extend(share?);
+        }
+        Ok(results)
+    })
+}
+
+fn read<T>(
+    objects: &Objects,
+    object: String,
+    bytes_max: u64,
+    decode: impl FnOnce(Bytes) -> Result<T, String>,
+) -> Result<T, ReadError> {
+    let decoded = match objects.get(&object, bytes_max) {
+        Ok(bytes) => decode(bytes),
+        Err(ObjectsError::Missing { .. }) => Err("it does not exist".into()),
+        Err(ObjectsError::TooLong { .. }) => Err("it is too long".into()),
+        Err(error) => return Err(ReadError::Store(error)),
+    };
+    decoded.map_err(|what| ReadError::Invalid { object, what })
+}
+
+/// Returns the manifest and the proof of the state after the block at `height`.
+pub(crate) fn read_checkpoint(
+    objects: &Objects,
+    chain: &Digest,
+    height: Height,
+) -> Result<StoredSnapshot, ReadError> {
+    let name = manifest_name(chain, height);
+    read(objects, name, MANIFEST_BYTES_MAX, |bytes| {
+        let snapshot = Some(manifest::decode(&bytes)?).filter(|it| it.taken.height == height);
+        snapshot.ok_or_else(|| "its height does not match its name".into())
+    })
+}
+
+/// Returns the views whose steps are needed to verify the proof of `snapshot`.
+pub(super) fn views_of(snapshot: &StoredSnapshot) -> impl Iterator<Item = ViewId> + use<> {
+    let proof = snapshot.proof.as_ref();
+    (1..=proof.map_or(0, |proof| proof.certificate.ballot.view.0)).map(ViewId)
+}
+
+/// Returns the steps from genesis to the view that certified `snapshot`.
+pub(crate) fn read_steps(
+    objects: &Objects,
+    chain: &Digest,
+    snapshot: &StoredSnapshot,
+) -> Result<Vec<Step>, ReadError> {
+    let decode = |bytes: Bytes| match sealed(&bytes) {
+        Some((content, true)) => Step::from_bytes(&content).map_err(|error| error.to_string()),
+        Some((_, false)) | None => Err("its contents do not match its checksum".into()),
+    };
+    let (mut views, mut steps) = (views_of(snapshot).peekable(), Vec::new());
+    // The number of views has not been verified yet, so it must not determine an allocation.
+    while views.peek().is_some() {
+        let some: Vec<ViewId> = views.by_ref().take(PARALLEL_REQUESTS).collect();
+        steps.extend(in_parallel(&some, |view| {
+            read(
+                objects,
+                step_name(chain, *view),
+                ENCODED_BYTES_MAX as u64,
+                decode,
+            )
+        })?);
+    }
+    Ok(steps)
+}
+
+/// Returns the number of leading segments that it takes to reach `bytes`.
+pub(super) fn count_within(leaves: &[Leaf], bytes: u64) -> usize {
+    let mut total = 0;
+    let last = leaves.iter().position(|leaf| {
+        total += u64::from(leaf.bytes);
+        total >= bytes
+    });
+    last.map_or(leaves.len(), |last| last + 1)
+}
+
+type Fetched = Result<Bytes, ReadError>;
+
+/// Fetches the segments of one checkpoint. It reads ahead while they are requested in order.
+pub(crate) struct Segments<'a> {
+    objects: &'a Objects,
+    chain: Digest,
+    /// The segments that have not been requested yet, and the contents of the first few.
+    ahead: RefCell<(&'a [Leaf], VecDeque<Fetched>)>,
+    failure: RefCell<Option<ReadError>>,
+}
+
+impl<'a> Segments<'a> {
+    pub(crate) fn new(objects: &'a Objects, chain: &Digest, snapshot: &'a StoredSnapshot) -> Self {
+        Self::of(objects, chain, snapshot.manifest.leaves())
+    }
+
+    /// Like [`Segments::new`], for only some of a checkpoint's segments.
+    pub(crate) fn of(objects: &'a Objects, chain: &Digest, leaves: &'a [Leaf]) -> Self {
+        Self {
+            objects,
+            chain: *chain,
+            ahead: RefCell::new((leaves, VecDeque::new())),
+            failure: RefCell::default(),
+        }
+    }
+
+    /// Returns a segment, in the form that [`StoredSnapshot::restore`] expects.
+    pub(crate) fn get(&self, leaf: &Leaf) -> Result<Bytes, String> {
+        self.fetch(leaf)
+            .map_err(|error| self.failure.borrow_mut().insert(error).to_string())
+    }
+
+    /// Takes the reason why [`Segments::get`] has failed.
+    pub(crate) fn failure(&self) -> Option<ReadError> {
+        self.failure.take()
+    }
+
+    fn fetch(&self, leaf: &Leaf) -> Fetched {
+        let (objects, chain) = (self.objects, &self.chain);
+        let one = |leaf: &Leaf| {
+            let name = segment_name(chain, &leaf.digest);
+            read(objects, name, leaf.bytes.into(), |bytes| {
+                let segment = leaf.is_of(&bytes).then_some(bytes);
+                segment.ok_or_else(|| "its contents do not match the digest in its name".into())
+            })
+        };
+        let (leaves, fetched) = &mut *self.ahead.borrow_mut();
+        if leaves.first() != Some(leaf) {
+            return one(leaf);
+        }
+        if fetched.is_empty() {
+            let next = &leaves[..count_within(leaves, READ_AHEAD_BYTES)];
+            // An invalid segment fails only its own request.
+            fetched.extend(in_parallel(next, |leaf| match one(leaf) {
+                Err(error @ ReadError::Store(_)) => Err(error),
+                other => Ok(other),
+            })?);
+        }
+        *leaves = &leaves[1..];
+        fetched
+            .pop_front()
+            .expect("a segment must have been fetched")
+    }
+}

@@ -1,0 +1,205 @@
+//! Decides which of a member's checkpoints are archived.
+//!
+//! A single run always uploads the newest one. A continuous archiver cannot afford that, because a
+//! few scattered writes change many segments. It waits until the blocks since the last archived
+//! checkpoint are as large as the changed segments. Blocks are uploaded twice, in a tail and in an
+//! extent, so the total stays within three times their size. One checkpoint a day is exempt, so
+//! that the time for a restore is bounded too.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::num::NonZeroUsize;
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+use consortium_committee::Height;
+use consortium_crypto::Digest;
+use consortium_host::snapshots::StoredSnapshot;
+use consortium_node::store::snapshot_store::{SNAPSHOTS, parse_checkpoint};
+use consortium_storage::Objects;
+
+use super::checkpoint::{ReadError, read_checkpoint};
+use super::names::Listing;
+use super::upload::Upload;
+use super::{ArchiveError, manifest, thinning};
+
+/// The allowance for the few segments that change in every checkpoint.
+const ALLOWANCE_BYTES: u64 = 256 << 10;
+/// A checkpoint that is this much newer than the last archived one is uploaded at any cost.
+const INTERVAL_MAX: Duration = Duration::from_hours(24);
+/// A continuous archiver works only on blocks for this long after a checkpoint has failed.
+const RETRY_DELAY: Duration = Duration::from_secs(30);
+
+/// The state of the work on checkpoints.
+#[derive(Default)]
+pub(super) struct Schedule {
+    /// The member's data directory.
+    pub(super) data: PathBuf,
+    pub(super) is_continuous: bool,
+    /// The number of checkpoints that thinning leaves, or `None` to keep all.
+    pub(super) keep: Option<NonZeroUsize>,
+    /// The newest of the member's checkpoints that has been uploaded or passed over.
+    handled: Option<Height>,
+    upload: Option<Upload>,
+    failure: Option<(Instant, ArchiveError)>,
+}
+
+fn is_due(changed_bytes: u64, block_bytes: u64, interval: Duration) -> bool {
+    changed_bytes <= block_bytes + ALLOWANCE_BYTES || interval >= INTERVAL_MAX
+}
+
+fn time_of(snapshot: &StoredSnapshot) -> Duration {
+    let header = snapshot.proof.as_ref().and_then(|it| it.headers.first());
+    Duration::from_micros(header.map_or(0, |it| it.timestamp_us))
+}
+
+fn is_worth_uploading(
+    objects: &Objects,
+    chain: &Digest,
+    listing: &Listing,
+    new: &StoredSnapshot,
+) -> Result<bool, ArchiveError> {
+    let height = new.taken.height;
+    let Some(&last) = listing.checkpoints.last() else {
+        return Ok(true);
+    };
+    if last >= height {
+        // Uploading a checkpoint again replaces any of its objects that are missing.
+        return Ok(listing.checkpoints.contains(&height));
+    }
+    if listing.missing().iter().any(|(_, end)| *end > last) {
+        return Ok(true);
+    }
+    let old = match read_checkpoint(objects, chain, last) {
+        Err(ReadError::Invalid { .. }) => return Ok(true),
+        other => other?,
+    };
+    let known: BTreeSet<Digest> = old.manifest.leaves().iter().map(|it| it.digest).collect();
+    let changed = new
+        .manifest
+        .leaves()
+        .iter()
+        .filter(|it| !known.contains(&it.digest));
+    let changed_bytes: u64 = changed.map(|leaf| u64::from(leaf.bytes)).sum();
+    let between = listing
+        .extents
+        .values()
+        .filter(|it| last < it.last && it.last <= height);
+    Ok(is_due(
+        changed_bytes + manifest::encode(new).len() as u64,
+        between.filter_map(|it| it.extent).sum(),
+        time_of(new).saturating_sub(time_of(&old)),
+    ))
+}
+
+impl Schedule {
+    pub(super) fn new(data: PathBuf) -> Self {
+        Self {
+            data,
+            ..Self::default()
+        }
+    }
+
+    /// Returns why a continuous archiver's last attempt has failed.
+    pub(super) fn failure(&self) -> Option<&ArchiveError> {
+        self.failure.as_ref().map(|(_, error)| error)
+    }
+
+    /// Does a slice of the work for an archive whose last block is `end`, and adds the uploaded
+    /// size to `bytes`. Returns whether more work remains.
+    pub(super) fn advance(
+        &mut self,
+        objects: &Objects,
+        chain: &Digest,
+        listing: &mut Listing,
+        end: Height,
+        bytes: &mut u64,
+    ) -> Result<bool, ArchiveError> {
+        if self
+            .failure
+            .as_ref()
+            .is_some_and(|(at, _)| at.elapsed() < RETRY_DELAY)
+        {
+            return Ok(false);
+        }
+        self.failure = None;
+        match self.try_advance(objects, chain, listing, end, bytes) {
+            Err(error) if self.is_continuous => {
+                self.failure = Some((Instant::now(), error));
+                Ok(false)
+            }
+            other => other,
+        }
+    }
+
+    fn try_advance(
+        &mut self,
+        objects: &Objects,
+        chain: &Digest,
+        listing: &mut Listing,
+        end: Height,
+        bytes: &mut u64,
+    ) -> Result<bool, ArchiveError> {
+        let height = if let Some(mut upload) = self.upload.take() {
+            if upload.advance(objects, bytes)? {
+                self.upload = Some(upload);
+                return Ok(true);
+            }
+            upload.height()
+        } else {
+            let Some(upload) = self.unhandled(*chain, end)? else {
+                return Ok(false);
+            };
+            listing.update_checkpoints(objects, chain)?;
+            if !self.is_continuous || is_worth_uploading(objects, chain, listing, &upload.snapshot)?
+            {
+                self.upload = Some(upload);
+                return Ok(true);
+            }
+            upload.height()
+        };
+        if let Some(keep) = self.keep {
+            thinning::thin(objects, chain, keep, height)?;
+        }
+        listing.update_checkpoints(objects, chain)?;
+        self.handled = Some(height);
+        Ok(false)
+    }
+
+    /// Opens the member's newest checkpoint below `end`, unless it has been handled.
+    fn unhandled(&self, chain: Digest, end: Height) -> Result<Option<Upload>, ArchiveError> {
+        // Opening the snapshots is slow, so look at the names of their files first.
+        if let Ok(files) = fs::read_dir(self.data.join(SNAPSHOTS)) {
+            let heights = files.filter_map(|it| parse_checkpoint(it.ok()?.file_name().to_str()?));
+            if heights.filter(|height| *height < end).max() <= self.handled {
+                return Ok(None);
+            }
+        }
+        Ok(Upload::open(&self.data, chain, |all| {
+            all.certified().find(|it| it.taken.height < end)
+        })?)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_checkpoint_is_due_if_it_costs_no_more_than_its_blocks_or_a_day_has_passed() {
+        for (changed_kib, block_kib, hours, want) in [
+            (256, 0, 0, true),
+            (257, 0, 23, false),
+            (9_000, 9_000, 0, true),
+            (9_000, 8_000, 23, false),
+            (9_000_000, 0, 24, true),
+        ] {
+            let got = is_due(
+                changed_kib << 10,
+                block_kib << 10,
+                Duration::from_hours(hours),
+            );
+            assert_eq!(got, want, "{changed_kib} {block_kib} {hours}");
+        }
+    }
+}

@@ -1,0 +1,202 @@
+//! Reads and extends the *tail*, which holds the blocks after the last full extent.
+//!
+//! The object `tail` has the first of these blocks. Each later upload is a separate piece
+//! `tails/N`, where N counts the blocks in the pieces before it, so no block is uploaded twice for
+//! the tail. The next extent reuses the names. Their number is therefore bounded, although a writer
+//! needs no permission to delete.
+//!
+//! Invariants:
+//! - `tail` is replaced only if the tail then ends at a greater height, or if it was invalid.
+//! - A piece is replaced only if it is invalid or belongs to an earlier extent.
+
+use bytes::Bytes;
+use consortium_committee::Height;
+use consortium_crypto::Digest;
+use consortium_storage::{Objects, ObjectsError};
+
+use super::ArchiveError;
+use super::extent::{EXTENT_BLOCKS_MAX, Opening};
+use super::names::{self, Kind};
+use super::proof::{TAIL_OPENING_BYTES, decode_tail, split_tail, tail_opening};
+use super::upload::create;
+
+/// Returns the name of the piece that continues the tail from `first` to `last`, unless it is full.
+fn next_name(chain: &Digest, first: Height, last: Height) -> Option<String> {
+    let count = last.0.checked_add(1)?.checked_sub(first.0)?;
+    (1..EXTENT_BLOCKS_MAX as u64)
+        .contains(&count)
+        .then(|| names::piece_name(chain, count))
+}
+
+fn optional(read: Result<Bytes, ObjectsError>) -> Result<Option<Bytes>, ObjectsError> {
+    match read {
+        Err(ObjectsError::Missing { .. }) => Ok(None),
+        other => other.map(Some),
+    }
+}
+
+/// Returns the names and the unverified contents of the tail's pieces, in order.
+///
+/// Call this before listing the extents. A piece is replaced only after its blocks have been
+/// written to an extent, so the listing then has any blocks that this function missed.
+pub(crate) fn read_tails(
+    objects: &Objects,
+    chain: &Digest,
+    bytes_max: u64,
+) -> Result<Vec<(String, Bytes)>, ObjectsError> {
+    let (mut pieces, mut bytes_left) = (Vec::new(), 2 * bytes_max);
+    let (mut next, mut heights) = (Some(names::tail(chain)), None::<(Height, Height)>);
+    while let Some(name) = next.take()
+        && let Some(bytes) = optional(objects.get(&name, bytes_max.min(bytes_left)))?
+    {
+        if let Some(piece) = tail_opening(&bytes).filter(|it| it.first <= it.last) {
+            if heights.is_some_and(|(_, last)| piece.first != last.next()) {
+                break;
+            }
+            let first = heights.map_or(piece.first, |(first, _)| first);
+            (next, heights) = (
+                next_name(chain, first, piece.last),
+                Some((first, piece.last)),
+            );
+        }
+        bytes_left -= bytes.len() as u64;
+        pieces.push((name, bytes));
+    }
+    Ok(pieces)
+}
+
+/// The blocks in the tail, or in one of its pieces.
+#[derive(Clone, Copy)]
+pub(super) struct Span {
+    pub(super) first: Height,
+    pub(super) last: Height,
+    /// The time of the last block.
+    pub(super) time_us: u64,
+}
+
+/// A writer's knowledge of the tail, with which it downloads each piece at most once.
+pub(super) struct Tails {
+    chain: Digest,
+    bytes_max: u64,
+    /// The start of the object `tail` when `span` was determined.
+    opening: Option<Opening>,
+    span: Option<Span>,
+}
+
+impl Tails {
+    pub(super) fn new(chain: Digest, bytes_max: u64) -> Self {
+        Self {
+            chain,
+            bytes_max,
+            opening: None,
+            span: None,
+        }
+    }
+
+    pub(super) fn span(&self) -> Option<Span> {
+        self.span
+    }
+
+    /// Returns the blocks in a piece if it is valid. Only `verify` checks the signatures.
+    fn check(&self, bytes: &Bytes) -> Option<Span> {
+        let (extent, proof) = decode_tail(bytes).ok()?;
+        let (header, digest) = extent.last();
+        (header.chain == self.chain && proof.covers(header, digest).is_ok()).then_some(Span {
+            first: extent.opening.first,
+            last: header.height,
+            time_us: header.timestamp_us,
+        })
+    }
+
+    /// Returns the blocks in the piece `name`, if it is valid and starts at `from` or later.
+    fn piece(
+        &self,
+        objects: &Objects,
+        name: &str,
+        from: Height,
+    ) -> Result<Option<Span>, ObjectsError> {
+        if opening_of(objects, name)?.is_none_or(|it| it.first < from) {
+            return Ok(None);
+        }
+        match objects.get(name, self.bytes_max) {
+            Err(ObjectsError::TooLong { .. }) => Ok(None),
+            read => Ok(optional(read)?.and_then(|bytes| self.check(&bytes))),
+        }
+    }
+
+    /// Reads what other writers have added, and returns the valid part of the tail.
+    pub(super) fn refresh(&mut self, objects: &Objects) -> Result<Option<Span>, ObjectsError> {
+        let name = names::tail(&self.chain);
+        let opening = opening_of(objects, &name)?;
+        if opening != self.opening || self.span.is_none() {
+            (self.span, self.opening) = (self.piece(objects, &name, Height(0))?, opening);
+        }
+        while let Some(Span { first, last, .. }) = self.span
+            && let Some(name) = next_name(&self.chain, first, last)
+            && let Some(piece) = self.piece(objects, &name, last.next())?
+            && piece.first == last.next()
+        {
+            self.span = Some(Span { first, ..piece });
+        }
+        Ok(self.span)
+    }
+
+    /// Makes the tail that starts at `first` reach `last`, and returns the number of bytes written.
+    /// `encode` builds the piece from the given height up to `last`.
+    pub(super) fn extend(
+        &mut self,
+        objects: &Objects,
+        first: Height,
+        last: Height,
+        encode: impl Fn(Height) -> Result<Bytes, ArchiveError>,
+    ) -> Result<u64, ArchiveError> {
+        let mut tried = None;
+        // If another writer is faster, continue after its piece.
+        while self.refresh(objects)?.is_none_or(|it| it.last < last) {
+            let continued = self.span.filter(|it| it.first == first);
+            let from = continued.map_or(first, |it| it.last.next());
+            if tried.replace(from) == Some(from) {
+                break;
+            }
+            let bytes = encode(from)?;
+            let is_written = match continued.and_then(|it| next_name(&self.chain, first, it.last)) {
+                Some(name) => objects.advance(&name, &bytes, || {
+                    Ok(self.piece(objects, &name, from)?.is_none())
+                })?,
+                None => objects.advance(&names::tail(&self.chain), &bytes, || {
+                    let stored = self.refresh(objects)?;
+                    Ok(stored.is_none_or(|it| it.first != first && it.last < last))
+                })?,
+            };
+            if is_written {
+                if from == first {
+                    self.opening = tail_opening(&bytes);
+                }
+                self.span = self.check(&bytes).map(|piece| Span { first, ..piece });
+                return Ok(bytes.len() as u64);
+            }
+        }
+        Ok(0)
+    }
+
+    /// Stores each piece as a short extent, because a gap prevents the full extent from being
+    /// written. Returns the number of bytes written.
+    pub(super) fn preserve(&self, objects: &Objects) -> Result<u64, ObjectsError> {
+        let mut written = 0;
+        for (_, bytes) in read_tails(objects, &self.chain, self.bytes_max)? {
+            let (Some(span), Ok((extent, proof))) = (self.check(&bytes), split_tail(&bytes)) else {
+                break;
+            };
+            for (kind, bytes) in [(Kind::Proof, proof), (Kind::Extent, extent)] {
+                let name = names::name(&self.chain, kind, span.first, span.last);
+                written += create(objects, &name, bytes)?;
+            }
+        }
+        Ok(written)
+    }
+}
+
+fn opening_of(objects: &Objects, name: &str) -> Result<Option<Opening>, ObjectsError> {
+    let bytes = optional(objects.beginning(name, TAIL_OPENING_BYTES))?;
+    Ok(bytes.as_ref().and_then(tail_opening))
+}
