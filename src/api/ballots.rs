@@ -2,7 +2,7 @@
 //! read: with names, times and descriptions.
 
 use consortium_committee::{Height, MemberId};
-use consortium_crypto::Digest;
+use consortium_crypto::{Digest, PublicKey};
 use serde::{Deserialize, Serialize};
 
 use super::membership::{BallotEntry, HistoryEntry, MemberEntry, Membership};
@@ -19,6 +19,10 @@ pub struct Ballots {
     pub ballots: Vec<OpenBallot>,
     /// The newest entries of the audit trail, oldest first. Empty unless they were requested.
     pub history: Vec<AuditEntry>,
+    /// The newest changes of clients' names, which accompany `history`. Their `what` is
+    /// `client_named KEY NAME` or `client_revoked KEY NAME`, and `place` counts within this list.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub clients: Vec<AuditEntry>,
 }
 
 /// A current, former or prospective member.
@@ -143,7 +147,42 @@ impl Ballots {
             votes_needed: membership.votes_needed,
             ballots,
             history: membership.history.iter().map(entry).collect(),
+            clients: Vec::new(),
         }
+    }
+
+    /// Records that the client `key` received or lost `name`, and returns the new entry.
+    #[doc(hidden)]
+    pub fn add_client(
+        &mut self,
+        height: Height,
+        key: &PublicKey,
+        name: &str,
+        is_named: bool,
+    ) -> &mut AuditEntry {
+        let (place, verb) = (
+            self.clients.len(),
+            if is_named { "named" } else { "revoked" },
+        );
+        self.clients.push(AuditEntry {
+            place: place as u64,
+            height,
+            time: None,
+            by: None,
+            member: None,
+            what: format!("client_{verb} {key} {name}"),
+            description: format!("the client {name:?} is {verb}, with the key {key}"),
+            ballot: None,
+        });
+        &mut self.clients[place]
+    }
+
+    /// Returns whether the newest entry about the client `key` is the loss of its name.
+    #[doc(hidden)]
+    pub fn shows_revoked(&self, key: &PublicKey) -> bool {
+        let (key, mut entries) = (key.to_string(), self.clients.iter());
+        let newest = entries.rfind(|it| it.what.split(' ').nth(1) == Some(&key));
+        newest.is_some_and(|it| it.what.starts_with("client_revoked "))
     }
 }
 

@@ -19,6 +19,7 @@ mod dry_run;
 #[doc(hidden)]
 pub mod exact_numbers;
 mod health;
+mod jobs;
 mod membership;
 mod overlay;
 mod problem;
@@ -29,6 +30,8 @@ mod scopes;
 #[cfg(feature = "server")]
 mod server;
 mod startup;
+#[doc(hidden)]
+pub mod statements;
 mod upgrade;
 mod usage;
 
@@ -56,6 +59,8 @@ pub use self::health::{
     CommitteeHealth, Health, HealthCounters, HealthLevel, LatencyBucket, LatencyHistogram,
     MemberHealth, MemberState, PendingDecisions,
 };
+#[doc(hidden)]
+pub use self::jobs::{JobReport, JobState, SignedJobReport};
 pub use self::membership::{
     BallotEntry, FaultEntry, Faults, HistoryEntry, MemberEntry, Membership, PAGE_VIEWS_MAX,
     SignerEntry, Signers, ViewEntry, Views,

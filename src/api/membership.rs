@@ -163,6 +163,21 @@ pub struct Signers {
     pub signers: Vec<SignerEntry>,
 }
 
+impl Signers {
+    /// Returns the key that has the full name `name`.
+    #[doc(hidden)]
+    pub fn key_of(&self, name: &str) -> Option<PublicKey> {
+        let found = self.signers.iter().find(|it| it.name == name);
+        found.map(|it| it.key)
+    }
+
+    /// Returns the entry of `key`, if it has a name.
+    #[doc(hidden)]
+    pub fn entry_of(&self, key: &PublicKey) -> Option<&SignerEntry> {
+        self.signers.iter().find(|it| it.key == *key)
+    }
+}
+
 /// A named key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SignerEntry {

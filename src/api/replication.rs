@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-/// The `share` and `apply` processes that use this member's directory. It comes without a proof.
+/// The `share` and `apply` processes that report to this member. It comes without a proof.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Replication {

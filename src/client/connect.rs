@@ -15,6 +15,7 @@ use std::time::Duration;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
+use consortium_keyfiles::renewed::Renewed;
 use http_body_util::Full;
 use hyper::body::Incoming;
 use hyper::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, HeaderValue, LOCATION};
@@ -25,6 +26,8 @@ use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::client::legacy::connect::proxy::Tunnel;
 use hyper_util::client::proxy::matcher::{Intercept, Matcher};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use rustls::sign::CertifiedKey;
+use rustls::{CertificateError, ClientConfig};
 use tokio::net::TcpStream;
 use tower_service::Service;
 use url::{Host, Url};
@@ -56,7 +59,9 @@ pub(super) struct ConnectionPool {
     /// The header for the user name and password in the address.
     password: Option<HeaderValue>,
     token: Option<Arc<Token>>,
-    has_certificate: bool,
+    /// Whether the pool is for access with the ledger's keys.
+    pub(super) is_for_keys: bool,
+    identity: Option<Arc<Renewed<CertifiedKey>>>,
     client: Client<HttpsConnector<Connector>, Full<Bytes>>,
 }
 
@@ -88,21 +93,37 @@ impl ConnectionPool {
         };
         let connector = Connector::new(!is_tls || roots.is_pinned());
         let identity = credentials.identity.clone().filter(|_| is_tls);
-        let has_certificate = identity.is_some();
-        let https = HttpsConnectorBuilder::new().with_tls_config(roots.config(identity));
-        let https = https.https_or_http().enable_http1();
-        let client = Client::builder(TokioExecutor::new())
-            .pool_timer(TokioTimer::new())
-            .pool_idle_timeout(IDLE)
-            .build(https.wrap_connector(connector));
+        let client = connector.into_client(roots.config(identity.clone()));
         Ok(Self {
             base,
             password,
             // An optional token file that appears later is subject to the same rule as above.
             token: credentials.token.clone().filter(|_| is_private),
-            has_certificate,
+            identity,
+            is_for_keys: false,
             client,
         })
+    }
+
+    /// Creates a pool for an `https` address whose certificate is checked by `tls` alone.
+    pub(super) fn for_keys(
+        address: &str,
+        tls: ClientConfig,
+        token: Option<Arc<Token>>,
+    ) -> Result<Self, String> {
+        Ok(Self {
+            base: parse_address(address)?.1,
+            password: None,
+            token,
+            identity: None,
+            is_for_keys: true,
+            client: Connector::new(false).into_client(tls),
+        })
+    }
+
+    /// Makes the address differ from an equal one. The pool can then only serve as a name.
+    pub(super) fn distinguish(&mut self, number: usize) {
+        self.base = format!("{}#{number}", self.base);
     }
 
     pub(super) fn base(&self) -> &str {
@@ -111,11 +132,11 @@ impl ConnectionPool {
 
     /// Returns whether requests carry a token or a client certificate whose scopes may be narrow.
     pub(super) fn may_be_scoped(&self) -> bool {
-        self.has_certificate || self.token().is_some_and(|token| !token.has_every_scope)
+        self.identity.is_some() || self.token().is_some_and(|token| !token.has_every_scope)
     }
 
     fn has_credentials(&self) -> bool {
-        self.has_certificate || self.token().and_then(Token::header).is_some()
+        self.identity.is_some() || self.token().and_then(Token::header).is_some()
     }
 
     pub(super) fn token(&self) -> Option<&Token> {
@@ -144,13 +165,17 @@ impl ConnectionPool {
                 .and_then(|location| location.to_str().ok())
                 .unwrap_or_default();
             let next = redirected(&address, location, method, answer.status());
-            address = match next.filter(|_| !self.has_credentials()) {
+            address = match next.filter(|_| !self.has_credentials() && !self.is_for_keys) {
                 Some(next) => next,
                 None => {
                     let to = location.strip_suffix(path).unwrap_or(location);
                     let to = if to.is_empty() { "elsewhere" } else { to };
                     let reason =
                         format!("{} redirects to {to}; use that address instead", self.base);
+                    // The member's own server never redirects, so there is no greeting to be had.
+                    if self.is_for_keys {
+                        return Err(AskError::Malformed(reason));
+                    }
                     return Err(AskError::Broken(reason));
                 }
             };
@@ -198,7 +223,12 @@ impl ConnectionPool {
             if is_plain && cause.downcast_ref().is_some_and(hyper::Error::is_parse) {
                 return Some(denial::not_plain_http(&self.base));
             }
-            denial::of_tls(&self.base, cause.downcast_ref()?)
+            let unsigned = rustls::Error::from(CertificateError::ApplicationVerificationFailure);
+            if self.is_for_keys && cause.downcast_ref() == Some(&unsigned) {
+                return Some(denial::unsigned_certificate(&self.base));
+            }
+            let identity = self.identity.as_deref().map(Renewed::get);
+            denial::of_tls(&self.base, cause.downcast_ref()?, identity.as_deref())
         });
         denied.map_or_else(|| broken(error), AskError::Problem)
     }
@@ -323,6 +353,14 @@ impl Connector {
             sockets,
             proxies: (!is_direct).then(|| Arc::new(Matcher::from_env())),
         }
+    }
+
+    fn into_client(self, tls: ClientConfig) -> Client<HttpsConnector<Self>, Full<Bytes>> {
+        let https = HttpsConnectorBuilder::new().with_tls_config(tls);
+        Client::builder(TokioExecutor::new())
+            .pool_timer(TokioTimer::new())
+            .pool_idle_timeout(IDLE)
+            .build(https.https_or_http().enable_http1().wrap_connector(self))
     }
 
     fn proxy(&self, to: &Uri) -> Option<Intercept> {

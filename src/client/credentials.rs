@@ -16,10 +16,9 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
 use consortium_blocks::saved_text;
+use consortium_keyfiles::pem::{self, PemError};
+use consortium_keyfiles::renewed::Renewed;
 use hyper::header::HeaderValue;
-use rustls::crypto::ring;
-use rustls::pki_types::PrivateKeyDer;
-use rustls::pki_types::pem::PemObject;
 use rustls::sign::CertifiedKey;
 use zeroize::Zeroizing;
 
@@ -52,7 +51,7 @@ const FILE_BYTES_MAX: u64 = 4 << 20;
 pub struct Credentials {
     pub(super) token: Option<Arc<Token>>,
     pub(super) roots: Option<Roots>,
-    pub(super) identity: Option<Arc<CertifiedKey>>,
+    pub(super) identity: Option<Arc<Renewed<CertifiedKey>>>,
 }
 
 impl Credentials {
@@ -106,7 +105,8 @@ impl Credentials {
     }
 
     /// Presents a client certificate. `certificate` is a PEM file with that certificate followed by
-    /// any intermediate ones, and `key` is a PEM file with its unencrypted private key.
+    /// any intermediate ones, and `key` is a PEM file with its unencrypted private key. Both are
+    /// read again when they change, so a renewal needs no restart.
     ///
     /// # Errors
     ///
@@ -116,27 +116,9 @@ impl Credentials {
         certificate: impl AsRef<Path>,
         key: impl AsRef<Path>,
     ) -> Result<Self, ClientError> {
-        let (certificate, key) = (certificate.as_ref(), key.as_ref());
-        let chain = read_certificates(certificate)?;
-        // The parser's errors can quote the file, so they are not passed on.
-        let secret = PrivateKeyDer::from_pem_slice(read_text(key, "private key")?.as_bytes());
-        let none = "the file contains no unencrypted private key in PEM format";
-        let secret = secret.map_err(|_| bad_file(key, none))?;
-        let identity = CertifiedKey::from_der(chain, secret, &ring::default_provider());
-        let identity = identity.map_err(|error| {
-            let shown = certificate.display();
-            if let rustls::Error::InconsistentKeys(_) = error {
-                bad_file(
-                    key,
-                    format!("this is not the key of the certificate {shown}"),
-                )
-            } else {
-                bad_file(
-                    key,
-                    format!("cannot use it with the certificate {shown}: {error}"),
-                )
-            }
-        })?;
+        let (certificate, key) = (certificate.as_ref().to_owned(), key.as_ref().to_owned());
+        let paths = vec![certificate.clone(), key.clone()];
+        let identity = Renewed::new(paths, move || read_identity(&certificate, &key))?;
         let identity = Some(Arc::new(identity));
         Ok(Self { identity, ..self })
     }
@@ -219,16 +201,42 @@ fn read_token(path: &Path) -> Result<HeaderValue, ClientError> {
     bearer(&read_text(path, "token")?).map_err(|reason| bad_file(path, reason))
 }
 
+fn read_identity(certificate: &Path, key: &Path) -> Result<CertifiedKey, ClientError> {
+    let chain = read_certificates(certificate)?;
+    pem::certified_key(chain, &read_file(key, "private key")?).map_err(|error| {
+        let shown = certificate.display();
+        if error == PemError::Mismatch {
+            bad_file(
+                key,
+                format!("this is not the key of the certificate {shown}"),
+            )
+        } else if error == PemError::NoCertificate {
+            bad_file(certificate, error)
+        } else {
+            bad_file(key, error)
+        }
+    })
+}
+
 /// Reads a text file in any encoding that an editor may have saved. `what` names its contents.
 fn read_text(path: &Path, what: &str) -> Result<Zeroizing<String>, ClientError> {
+    let text = saved_text(&read_file(path, what)?).map(Zeroizing::new);
+    text.map_err(|_| {
+        bad_file(
+            path,
+            format!("cannot read the {what}: this is not a text file"),
+        )
+    })
+}
+
+fn read_file(path: &Path, what: &str) -> Result<Zeroizing<Vec<u8>>, ClientError> {
     let bad = |why: &dyn fmt::Display| bad_file(path, format!("cannot read the {what}: {why}"));
     let mut bytes = Zeroizing::new(Vec::new());
     let read = File::open(path).and_then(|it| it.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes));
     if read.map_err(|error| bad(&error))? as u64 > FILE_BYTES_MAX {
         return Err(bad(&"the file is too large"));
     }
-    let text = saved_text(&bytes).map_err(|_| bad(&"this is not a text file"))?;
-    Ok(Zeroizing::new(text))
+    Ok(bytes)
 }
 
 #[cfg(test)]

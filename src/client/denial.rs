@@ -10,6 +10,8 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
 use consortium_api::Problem;
+use consortium_keyfiles::obstacles;
+use rustls::sign::CertifiedKey;
 use rustls::{AlertDescription, CertificateError, InvalidMessage};
 
 use super::{AskError, ClientError};
@@ -231,11 +233,25 @@ fn quoted(message: &str, token: Option<&str>) -> String {
 }
 
 /// Returns the denial for a TLS error with the member at `base`, or `None` if a retry may succeed.
-pub(super) fn of_tls(base: &str, error: &rustls::Error) -> Option<Problem> {
-    let (cause, help) = if let rustls::Error::InvalidCertificate(error) = error {
+/// `identity` is the client's own certificate.
+pub(super) fn of_tls(
+    base: &str,
+    error: &rustls::Error,
+    identity: Option<&CertifiedKey>,
+) -> Option<Problem> {
+    let (cause, help) = if let Some(obstacle) = obstacles::of_error(error) {
+        (
+            format!("its TLS certificate {obstacle}"),
+            "ask the member's operator to replace the certificate",
+        )
+    } else if let rustls::Error::InvalidCertificate(error) = error {
         of_certificate(error)
     } else if let rustls::Error::AlertReceived(alert) = error {
-        of_alert(*alert)?
+        let (cause, help) = of_alert(*alert)?;
+        match identity.and_then(|it| obstacles::check_algorithms(&it.cert).err()) {
+            Some(obstacle) => (format!("{cause}. The client certificate {obstacle}"), help),
+            None => (cause, help),
+        }
     } else if let rustls::Error::PeerIncompatible(_) = error {
         of_alert(AlertDescription::ProtocolVersion)?
     } else if *error == InvalidMessage::InvalidContentType.into() {
@@ -247,6 +263,34 @@ pub(super) fn of_tls(base: &str, error: &rustls::Error) -> Option<Problem> {
         return None;
     };
     Some(tls_failed(base, &cause, help))
+}
+
+/// Returns the denial for a certificate that is not in the greeting of the member at `base`.
+pub(super) fn unsigned_certificate(base: &str) -> Problem {
+    let cause = "its TLS certificate is not one that the member's identity has signed";
+    let help = "if the member is behind a proxy, its operator must set api_proxy_certificate. \
+                Otherwise something on the network intercepts TLS";
+    tls_failed(base, cause, help)
+}
+
+/// Replaces the advice about tokens in `denied` with advice for one of the ledger's keys.
+pub(super) fn advise_key(denied: &mut Problem) {
+    if [UNAUTHENTICATED, FORBIDDEN, PROOF_WITHHELD].contains(&&*denied.code) {
+        let help = "check --key. A key's own member names it with `consortium client add`, and \
+                    sets its scopes with `consortium client allow`. A new company needs \
+                    `consortium member invite`";
+        denied.help = help.into();
+    }
+}
+
+/// Returns whether a new greeting and a new token may avoid `error`.
+pub(super) fn needs_new_session(error: &AskError) -> bool {
+    error.has_code(UNAUTHENTICATED) || error.has_code(TLS_FAILED)
+}
+
+/// Describes `error` in one short line.
+pub(super) fn cause(error: &AskError) -> String {
+    quoted(&error.to_string(), None)
 }
 
 /// Returns the denial for an `http` address whose response is not HTTP, as from a TLS server.
@@ -325,7 +369,7 @@ fn of_alert(alert: AlertDescription) -> Option<(String, &'static str)> {
         AlertDescription::HandshakeFailure => (
             "it refused the TLS handshake",
             "ask the member's operator whether it requires a client certificate, and whether it \
-             offers ECDHE with AES-GCM or ChaCha20",
+             offers ECDHE with AES-GCM or ChaCha20. A server with a P-521 key is not supported",
         ),
         AlertDescription::ProtocolVersion => (
             "it supports neither TLS 1.2 nor TLS 1.3 with a modern cipher",

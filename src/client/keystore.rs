@@ -11,13 +11,14 @@
 mod expiry_index;
 
 use std::fs::{self, DirBuilder, File, OpenOptions};
-use std::io::{self, Read, Write};
+use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use consortium_blocks::{SignedGroup, Transaction};
 use consortium_committee::Height;
 use consortium_crypto::{Digest, Domain, Hasher, PublicKey, SecretKey};
+use consortium_keyfiles::protected;
 use consortium_util::fs::sync_parent;
 use rand::TryRng;
 use rand::rngs::SysRng;
@@ -33,8 +34,6 @@ pub const ID_BYTES_MAX: usize = 128;
 pub const IDS_MAX: usize = 65_536;
 
 const KEY_HEAD: &str = "consortium client key 1";
-/// The maximum number of bytes that are read from a key file.
-const KEY_BYTES_MAX: u64 = 256;
 
 /// A directory that stores client keys and the signed transactions that have an id.
 #[derive(Clone, Debug)]
@@ -103,16 +102,21 @@ impl Keystore {
             return Err(ClientError::Home { path, reason });
         }
         make_private(&self.folder)?;
-        let path = self.folder.join(format!("{name}.key"));
+        let path = self.key_path(name);
         if !path.exists() {
             let mut seed = Zeroizing::new([0; 32]);
             let drawn = SysRng.try_fill_bytes(&mut *seed);
             drawn.map_err(|error| failed(&path)(io::Error::other(error.to_string())))?;
-            let digits = Zeroizing::new(hex::encode(*seed));
-            let text = Zeroizing::new(format!("{KEY_HEAD}\nsecret {}\n", *digits));
-            create_if_absent(&path, text.as_bytes())?;
+            let text = protected::new_file(KEY_HEAD, &SecretKey::from_seed(*seed));
+            create_if_absent(&path, text.map_err(failed(&path))?.as_bytes())?;
         }
         read_key(&path)
+    }
+
+    /// Returns the file of the key called `name`.
+    #[doc(hidden)]
+    pub fn key_path(&self, name: &str) -> PathBuf {
+        self.folder.join(format!("{name}.key"))
     }
 
     /// Returns the names of the existing keys in alphabetical order, or none if the directory
@@ -186,7 +190,8 @@ impl Keystore {
 
     /// Returns the private directory for files of one `kind` about `chain`, which it creates.
     #[cfg(feature = "confidential")]
-    pub(crate) fn directory(&self, kind: &str, chain: &Digest) -> Result<PathBuf, ClientError> {
+    #[doc(hidden)]
+    pub fn directory(&self, kind: &str, chain: &Digest) -> Result<PathBuf, ClientError> {
         let directory = self.folder.join(kind).join(chain.to_string());
         make_private(&self.folder)?;
         make_private(&directory).map(|()| directory)
@@ -242,7 +247,7 @@ fn read_key(path: &Path) -> Result<SecretKey, ClientError> {
         path: path.into(),
         reason: reason.into(),
     };
-    let mut file = File::open(path).map_err(failed(path))?;
+    let file = File::open(path).map_err(failed(path))?;
     let mode = file.metadata().map_err(failed(path))?.permissions().mode() & 0o777;
     if mode & !0o600 != 0 {
         return Err(damaged(&format!(
@@ -250,12 +255,13 @@ fn read_key(path: &Path) -> Result<SecretKey, ClientError> {
             path.display()
         )));
     }
-    let mut text = Zeroizing::new(String::new());
-    let mut bounded = Read::by_ref(&mut file).take(KEY_BYTES_MAX);
-    bounded.read_to_string(&mut text).map_err(failed(path))?;
+    let text = protected::read_text(file).map_err(failed(path))?;
     let mut lines = text.lines();
     if lines.next() != Some(KEY_HEAD) {
         return Err(damaged("not a client key file (unexpected first line)"));
+    }
+    if let Some(key) = protected::decrypt(&text).map_err(failed(path))? {
+        return Ok(key);
     }
     let digits = lines.next().and_then(|line| line.strip_prefix("secret "));
     let mut seed = Zeroizing::new([0; 32]);

@@ -4,6 +4,7 @@
 //! - [`Members`] reads from several members without a key, and follows events through a [`Tail`].
 //! - [`feed`] follows what has really changed, for programs that keep a copy of the data.
 //! - [`Api`] calls one member's HTTP API, without retries or verification.
+//! - [`Discovery`] finds the members, and authenticates with a key that the ledger knows.
 //! - [`Credentials`] and [`CredentialsFile`] hold the token and the certificates for each member.
 //! - [`TrustRoot`] says what responses are verified against, which is normally the genesis file.
 //! - [`confidential`] encrypts and decrypts the values of confidential spaces.
@@ -49,6 +50,7 @@ pub mod confidential;
 mod connect;
 mod credentials;
 mod denial;
+mod discovery;
 mod dry_run;
 mod error;
 #[doc(hidden)]
@@ -78,6 +80,7 @@ mod prove;
 mod records;
 mod resend_timer;
 mod result_quorum;
+mod revocation;
 mod roots;
 mod route;
 mod rule_warnings;
@@ -118,6 +121,9 @@ pub use self::certified::CertifiedValue;
 pub use self::compat::Home;
 pub use self::compat::{Doors, Rules};
 pub use self::credentials::{Credentials, CredentialsFile};
+pub use self::discovery::Discovery;
+#[doc(hidden)]
+pub use self::discovery::KEYS_DISABLED_CODE;
 pub use self::error::{AskError, ClientError};
 pub use self::events::EventStream;
 pub use self::failed_key::failed_key_of;

@@ -3,10 +3,13 @@
 //! The routes are described in `src/api/openapi.json`. Every response except an event stream is
 //! limited in size and time. Nothing here verifies a proof. A request is repeated only if a rate
 //! limit asks for that, or if its token was rejected and the token's file has changed.
+//! With one of the ledger's keys, it is also repeated if its session has become outdated.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use consortium_api::statements::Directory;
 use consortium_api::{
     Checkpoints, Clocks, DetailedBlock, EventFilter, EventProof, Faults, Membership, OverlayStatus,
     PROOFS_KEYS_MAX, Problem, ProvedAnswers, RECEIPTS_MAX, Refused, Settled, Signers, Snapshot,
@@ -26,6 +29,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::connect::{ConnectionPool, broken};
 use super::credentials::Token;
+use super::discovery::Slot;
 use super::error::malformed;
 use super::{AskError, ClientError, Credentials, EventStream, Roots, denial};
 
@@ -53,6 +57,7 @@ const STREAM_PATIENCE: Duration = Duration::from_secs(30);
 pub struct Surroundings {
     pub clocks: Option<Clocks>,
     pub chance: Option<Chance>,
+    pub first_block_time: Option<String>,
     #[serde(default)]
     pub warnings: Vec<String>,
 }
@@ -65,6 +70,8 @@ pub struct Surroundings {
 #[derive(Clone, Debug)]
 pub struct Api {
     pool: ConnectionPool,
+    /// If it is set, requests use its sessions, and `pool` only names its first member.
+    slot: Option<Arc<Slot>>,
 }
 
 impl Api {
@@ -102,7 +109,15 @@ impl Api {
                 place: consortium_util::without_secrets(base),
                 reason,
             })?;
-        Ok(Self { pool })
+        Ok(Self::of_pool(pool, None))
+    }
+
+    pub(super) fn of_pool(pool: ConnectionPool, slot: Option<Arc<Slot>>) -> Self {
+        Self { pool, slot }
+    }
+
+    fn may_be_scoped(&self) -> bool {
+        self.pool.may_be_scoped() || self.slot.as_deref().is_some_and(Slot::may_be_scoped)
     }
 
     /// Returns the URL without any user name and password.
@@ -187,6 +202,19 @@ impl Api {
     /// Returns the public keys of the named members and clients (`GET /v1/signers`).
     pub async fn signers(&self, limit: Duration) -> Result<Signers, AskError> {
         self.get("/v1/signers", limit).await
+    }
+
+    /// Returns the members' API addresses and the clients' scopes (`GET /v1/access`).
+    #[doc(hidden)]
+    pub async fn access(&self, limit: Duration) -> Result<Directory, AskError> {
+        self.get("/v1/access", limit).await
+    }
+
+    /// Sends a signed grant of scopes (`POST /v1/access`).
+    #[doc(hidden)]
+    pub async fn add_grant(&self, grant: String, limit: Duration) -> Result<(), AskError> {
+        self.upload(Method::POST, "/v1/access", grant.into(), limit)
+            .await
     }
 
     /// Returns the ledger's rules and the consents to an upgrade (`GET /v1/upgrade`).
@@ -374,7 +402,7 @@ impl Api {
         let stream = EventStream::new(from, pieces.boxed());
         Ok(if !filter.takes_all() {
             stream.filtered()
-        } else if self.pool.may_be_scoped() {
+        } else if self.may_be_scoped() {
             stream.scoped_by(self.base())
         } else {
             stream
@@ -438,6 +466,17 @@ impl Api {
             .await
     }
 
+    /// Sends the report of a job to its own member.
+    #[doc(hidden)]
+    pub async fn report_job(
+        &self,
+        signed: &consortium_api::SignedJobReport,
+        limit: Duration,
+    ) -> Result<(), AskError> {
+        let body = serde_json::json!(signed).to_string().into();
+        self.upload(Method::POST, "/v1/jobs", body, limit).await
+    }
+
     /// Sends `body`, checks that the response is successful JSON, and discards it.
     pub(super) async fn upload(
         &self,
@@ -493,10 +532,39 @@ impl Api {
         body: Bytes,
         patience: Duration,
     ) -> Result<Reply, AskError> {
-        let (start, token) = (Instant::now(), self.pool.token());
+        let Some(slot) = &self.slot else {
+            return self.send_to(&self.pool, method, path, body, patience).await;
+        };
+        let start = Instant::now();
+        loop {
+            let session = slot.session().await?;
+            let sent = self
+                .send_to(&session.api.pool, method, path, body.clone(), patience)
+                .await;
+            let is_stale = sent.as_ref().is_err_and(denial::needs_new_session);
+            let is_broken = matches!(sent, Err(AskError::Broken(_)));
+            let is_gone = is_broken || matches!(sent, Ok(Reply::Failure(502 | 503, _)));
+            let was_old = (is_stale || is_gone) && slot.discard(&session, start);
+            // A write whose connection broke may have arrived, which the caller has to know.
+            let may_repeat = is_stale || (is_broken && method == Method::GET);
+            if !(was_old && may_repeat) {
+                return sent;
+            }
+        }
+    }
+
+    async fn send_to(
+        &self,
+        pool: &ConnectionPool,
+        method: &Method,
+        path: &str,
+        body: Bytes,
+        patience: Duration,
+    ) -> Result<Reply, AskError> {
+        let (start, token) = (Instant::now(), pool.token());
         loop {
             let bearer = token.and_then(Token::header);
-            let response = self.pool.send(method, path, body.clone(), bearer.as_ref());
+            let response = pool.send(method, path, body.clone(), bearer.as_ref());
             let response = response.await?;
             let status = response.status().as_u16();
             if status == 200 {
@@ -508,8 +576,11 @@ impl Api {
             let secret = bearer.as_ref().and_then(|it| it.to_str().ok());
             let secret = secret.and_then(|it| it.strip_prefix("Bearer "));
             if let Some(mut denied) =
-                denial::of_response(self.base(), status, said.as_ref(), secret)
+                denial::of_response(pool.base(), status, said.as_ref(), secret)
             {
+                if pool.is_for_keys {
+                    denial::advise_key(&mut denied);
+                }
                 if let Err(error) = token.map_or(Ok(()), Token::reload) {
                     denied.message += &format!(" ({error})");
                 }
@@ -524,8 +595,12 @@ impl Api {
                 sleep(pause).await;
             } else if let Some(said) = said.filter(|it| it.code == denial::PROOF_WITHHELD) {
                 // Otherwise any member could make a client do without proofs.
-                return Err(if self.pool.may_be_scoped() {
-                    AskError::Problem(denial::withheld(self.base(), &said, secret))
+                return Err(if self.may_be_scoped() {
+                    let mut withheld = denial::withheld(pool.base(), &said, secret);
+                    if pool.is_for_keys {
+                        denial::advise_key(&mut withheld);
+                    }
+                    AskError::Problem(withheld)
                 } else {
                     malformed("the member withheld a proof from a client without a narrow token")
                 });

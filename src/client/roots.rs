@@ -3,49 +3,36 @@
 //! TLS only protects the connection. What a response proves about the ledger depends on the genesis
 //! file alone (see `rules`).
 
-use std::borrow::Cow;
-use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use consortium_blocks::saved_text;
-use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
-use rustls::crypto::{self, WebPkiSupportedAlgorithms, ring};
-use rustls::pki_types::pem::{self, PemObject};
+use consortium_keyfiles::pem;
+use consortium_keyfiles::renewed::Renewed;
+use consortium_keyfiles::trust::{ServerCheck, Trust, client_config};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
-use rustls::server::ParsedCertificate;
-use rustls::sign::{CertifiedKey, SingleCertAndKey};
-use rustls::{
-    CertificateError, ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme,
-};
+use rustls::sign::CertifiedKey;
+use rustls::{CertificateError, ClientConfig};
 
 use super::ClientError;
 use super::error::bad_file;
 
-/// The first bytes of a DER certificate: an ASN.1 sequence with a two-byte length.
-const DER: &[u8] = &[0x30, 0x82];
-
 /// The certificate authorities that are trusted for a member's address or its reverse proxy.
-#[derive(Clone)]
+///
+/// Their files are read again when they change.
+#[derive(Clone, Debug)]
 pub struct Roots {
-    trusted: RootCertStore,
-    /// The certificates that a server may present as its own: those from the user's files, and
-    /// those of the system that are not authorities.
-    listed: Vec<CertificateDer<'static>>,
-    /// The certificate file of a member on this machine, see [`Roots::pinned`].
-    pinned: Option<PathBuf>,
+    trust: Trust,
+    /// The certificate of a member on this machine with its file, see [`Roots::pinned`].
+    pinned: Option<(CertificateDer<'static>, PathBuf)>,
 }
 
 impl Roots {
     /// Returns the system's root certificates, or those in `SSL_CERT_FILE` if that is set.
     pub fn system() -> Self {
-        let mut roots = Self::none();
-        let found = rustls_native_certs::load_native_certs();
-        let (servers, authorities) = found.certs.into_iter().partition(is_no_authority);
-        roots.listed = servers;
-        roots.trusted.add_parsable_certificates(authorities);
-        roots
+        Self {
+            trust: Trust::system(),
+            ..Self::none()
+        }
     }
 
     /// Returns only the certificates in a file, such as a member's self-signed certificate.
@@ -62,20 +49,25 @@ impl Roots {
     /// a renewal must not stop a command that runs for months.
     #[doc(hidden)]
     pub fn pinned(path: &Path) -> Result<Self, ClientError> {
-        let mut listed = read_certificates(path)?;
-        listed.truncate(1);
         Ok(Self {
-            listed,
-            pinned: Some(path.to_owned()),
+            pinned: Some((read_certificates(path)?.swap_remove(0), path.to_owned())),
             ..Self::none()
         })
+    }
+
+    /// Like [`Roots::pinned`], for a file that the member has yet to create.
+    #[doc(hidden)]
+    pub fn pinned_later(path: &Path) -> Self {
+        Self {
+            pinned: Some((Vec::new().into(), path.to_owned())),
+            ..Self::none()
+        }
     }
 
     /// Returns an empty set, for addresses without TLS.
     pub(super) fn none() -> Self {
         Self {
-            trusted: RootCertStore::empty(),
-            listed: Vec::new(),
+            trust: Trust::default(),
             pinned: None,
         }
     }
@@ -88,13 +80,8 @@ impl Roots {
     ///
     /// [`ClientError::Home`] if the file cannot be read or contains no valid certificate.
     pub fn and_file(mut self, path: &Path) -> Result<Self, ClientError> {
-        for certificate in read_certificates(path)? {
-            if !is_no_authority(&certificate) {
-                let added = self.trusted.add(certificate.clone());
-                added.map_err(|error| bad_file(path, error))?;
-            }
-            self.listed.push(certificate);
-        }
+        let added = self.trust.add_file(path);
+        added.map_err(|reason| bad_file(path, reason))?;
         Ok(self)
     }
 
@@ -104,121 +91,33 @@ impl Roots {
     }
 
     /// Returns a TLS configuration that trusts these roots, and presents `identity` on request.
-    pub(super) fn config(self, identity: Option<Arc<CertifiedKey>>) -> ClientConfig {
-        let provider = ring::default_provider();
-        let verifier = Verifier {
-            roots: self,
-            algorithms: provider.signature_verification_algorithms,
-        };
-        let config = ClientConfig::builder_with_provider(Arc::new(provider))
-            .with_safe_default_protocol_versions()
-            .expect("the ring crypto provider should support TLS 1.2 and 1.3")
-            .dangerous()
-            .with_custom_certificate_verifier(Arc::new(verifier));
-        match identity {
-            Some(it) => config.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(it))),
-            None => config.with_no_client_auth(),
-        }
+    pub(super) fn config(self, identity: Option<Arc<Renewed<CertifiedKey>>>) -> ClientConfig {
+        client_config(self, identity)
     }
 }
 
-/// Returns whether `certificate` is marked `CA:FALSE`. rustls does not check this for a trust
-/// anchor, so one member could otherwise sign a certificate for the name of another.
-///
-/// Searching for the extension's encoding spares every client an X.509 parser. A false match can
-/// only make a certificate less trusted.
-fn is_no_authority(certificate: &CertificateDer<'_>) -> bool {
-    const BASIC_CONSTRAINTS: &[u8] = b"\x06\x03\x55\x1d\x13";
-    const CRITICAL: &[u8] = b"\x01\x01\xff";
-    // DER omits a field that has its default value, but some tools write `FALSE` anyway.
-    const NOT_A_CA: [&[u8]; 2] = [b"\x04\x02\x30\x00", b"\x04\x05\x30\x03\x01\x01\x00"];
-    (0..certificate.len())
-        .filter_map(|start| certificate[start..].strip_prefix(BASIC_CONSTRAINTS))
-        .map(|rest| rest.strip_prefix(CRITICAL).unwrap_or(rest))
-        .any(|value| NOT_A_CA.iter().any(|form| value.starts_with(form)))
+impl ServerCheck for Roots {
+    fn check(
+        &self,
+        leaf: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        name: &ServerName<'_>,
+        now: UnixTime,
+    ) -> Result<(), rustls::Error> {
+        let Some((pinned, path)) = &self.pinned else {
+            return self.trust.check(leaf, intermediates, name, now);
+        };
+        if pinned == leaf || read_certificates(path).is_ok_and(|renewed| renewed[0] == *leaf) {
+            return Ok(());
+        }
+        Err(CertificateError::ApplicationVerificationFailure.into())
+    }
 }
 
 /// Returns the certificates in a file, of which there is at least one.
 pub(super) fn read_certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, ClientError> {
     let bytes = std::fs::read(path).map_err(|error| bad_file(path, error))?;
-    if bytes.starts_with(DER) {
-        return Ok(vec![CertificateDer::from(bytes)]);
-    }
-    // The text between the certificates may be in any encoding.
-    let text = saved_text(&bytes).map_or(bytes, String::into_bytes);
-    let found: Result<Vec<_>, pem::Error> = CertificateDer::pem_slice_iter(&text).collect();
-    // The parser's errors can quote the file, which may also contain a private key.
-    let found = found.ok().filter(|found| !found.is_empty());
-    found.ok_or_else(|| bad_file(path, "the file contains no certificate in PEM format"))
-}
-
-/// The checks of rustls, with two additions: a pinned certificate, and a trusted certificate that
-/// the server presents as its own.
-#[derive(Debug)]
-struct Verifier {
-    roots: Roots,
-    algorithms: WebPkiSupportedAlgorithms,
-}
-
-impl ServerCertVerifier for Verifier {
-    fn verify_server_cert(
-        &self,
-        leaf: &CertificateDer<'_>,
-        intermediates: &[CertificateDer<'_>],
-        name: &ServerName<'_>,
-        _ocsp_response: &[u8],
-        now: UnixTime,
-    ) -> Result<ServerCertVerified, rustls::Error> {
-        let is_listed = self.roots.listed.iter().any(|listed| listed == leaf);
-        if let Some(path) = &self.roots.pinned {
-            if is_listed || read_certificates(path).is_ok_and(|renewed| renewed[0] == *leaf) {
-                return Ok(ServerCertVerified::assertion());
-            }
-            return Err(CertificateError::ApplicationVerificationFailure.into());
-        }
-        let mut trusted = Cow::Borrowed(&self.roots.trusted);
-        if is_listed {
-            trusted.to_mut().add(leaf.clone())?;
-        }
-        let (leaf, trusted) = (ParsedCertificate::try_from(leaf)?, &*trusted);
-        let all = self.algorithms.all;
-        match verify_server_cert_signed_by_trust_anchor(&leaf, trusted, intermediates, now, all) {
-            // `openssl req -x509` marks a self-signed certificate as an authority. rustls rejects
-            // that for a server, after it has checked the dates, but our other clients accept it.
-            Err(rustls::Error::InvalidCertificate(CertificateError::Other(_))) if is_listed => {}
-            verified => verified?,
-        }
-        verify_server_name(&leaf, name)?;
-        Ok(ServerCertVerified::assertion())
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        crypto::verify_tls12_signature(message, certificate, signature, &self.algorithms)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        crypto::verify_tls13_signature(message, certificate, signature, &self.algorithms)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.algorithms.supported_schemes()
-    }
-}
-
-impl fmt::Debug for Roots {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} certificates", self.trusted.len())
-    }
+    pem::certificates(&bytes).map_err(|error| bad_file(path, error))
 }
 
 #[cfg(test)]
@@ -245,10 +144,7 @@ mod tests {
         let folder = tempfile::tempdir().expect("a folder");
         let path = folder.path().join("members.pem");
         std::fs::write(&path, bob.pem() + &expired.pem()).expect("written");
-        let verifier = Verifier {
-            roots: Roots::from_file(&path).expect("two certificates"),
-            algorithms: ring::default_provider().signature_verification_algorithms,
-        };
+        let roots = Roots::from_file(&path).expect("two certificates");
         for (leaf, name, is_valid) in [
             (&bob, "bob.example", true),
             (&bob, "alice.example", false),
@@ -257,27 +153,8 @@ mod tests {
         ] {
             let server = ServerName::try_from(name).expect("a name");
             let (chain, now) = ([bob.der().clone()], UnixTime::now());
-            let verified = verifier.verify_server_cert(leaf.der(), &chain, &server, &[], now);
+            let verified = roots.check(leaf.der(), &chain, &server, now);
             assert_eq!(verified.is_ok(), is_valid, "{name}: {verified:?}");
         }
-    }
-
-    #[test]
-    fn certificates_are_taken_however_they_were_saved() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let path = folder.path().join("ca");
-        let text = include_str!("../../tests/system/http/ca.pem");
-        let der = CertificateDer::from_pem_slice(text.as_bytes()).expect("PEM");
-        let wide = text.encode_utf16().flat_map(u16::to_le_bytes);
-        let wide = [0xff, 0xfe].into_iter().chain(wide).collect();
-        let marked = format!("\u{feff}{}", text.replace('\n', "\r\n"));
-        for bytes in [text.into(), marked.into_bytes(), wide, der.to_vec()] {
-            std::fs::write(&path, &bytes).expect("written");
-            let roots = Roots::none().and_file(&path).expect("a certificate");
-            assert_eq!(roots.trusted.len(), 1, "{:?}", &bytes[..8]);
-        }
-        std::fs::write(&path, "no certificate").expect("written");
-        let refused = Roots::none().and_file(&path).expect_err("none is there");
-        assert!(refused.to_string().contains("no certificate in PEM format"));
     }
 }

@@ -134,6 +134,12 @@ impl SignBytes {
         Self::open(b"consort/upgrade\0", chain)
     }
 
+    /// Starts the report of a job, such as `share`, to its own member.
+    #[doc(hidden)]
+    pub fn of_job(chain: &Digest) -> Self {
+        Self::open(b"consort/job\0\0\0\0\0", chain)
+    }
+
     fn open(tag: &[u8; 16], chain: &Digest) -> Self {
         let mut bytes = Vec::with_capacity(160);
         bytes.extend_from_slice(tag);

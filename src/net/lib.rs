@@ -39,6 +39,7 @@ mod options;
 mod outgoing;
 mod overlay;
 mod presence;
+mod probe;
 mod queue;
 mod stats;
 mod tls;
@@ -61,6 +62,8 @@ use options::{check, listen};
 pub use overlay::{OverlayOptions, PeerRoute, Route};
 #[doc(hidden)]
 pub use presence::{Presence, Reach};
+#[doc(hidden)]
+pub use probe::probe;
 use stats::Refusals;
 pub use stats::{LaneStats, PeerStats, Refusal, Stats};
 use tokio::runtime::Runtime;

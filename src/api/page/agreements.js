@@ -75,6 +75,14 @@ export function agreementFacts(it) {
   ];
 }
 
+/** An agreement cannot execute if its proposer or a party is gone. @param {any[]} signers */
+function hasItsSigners(signers) {
+  const keys = new Map(signers.map((it) => [it.name, it.key]));
+  return (/** @type {any} */ { proposed_by, parties }) =>
+    keys.get(proposed_by.signer) === proposed_by.client &&
+    parties.every((/** @type {any} */ it) => keys.has(it.name));
+}
+
 /** The last count for the overview. @type {{signal: AbortSignal, ms: number, page: any}} */
 let counted;
 
@@ -86,6 +94,8 @@ export async function waitingAgreements(member) {
     const path = `v1/agreements?${new URLSearchParams({ member: status.name, limit: `${PAGE}` })}`;
     // A member that lags refuses this query, and its overview must still say so.
     const page = await member.ifPermitted(path).catch(() => null);
+    const names = page?.agreements?.length && (await member.said("v1/signers").catch(() => null));
+    if (names) page.agreements = page.agreements.filter(hasItsSigners(names.signers));
     counted = { signal, ms: performance.now(), page };
   }
   const { agreements: all = [], next = null } = counted.page ?? {};

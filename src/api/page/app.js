@@ -21,7 +21,7 @@ import { client, search } from "./search.js";
 import { digest, words } from "./shown.js";
 import { space } from "./space.js";
 import { tableRows, tables } from "./tables.js";
-import { denied, startWithStoredToken, tokenBar } from "./token.js";
+import { denied, startWithStoredToken, takeLinkedToken, tokenBar } from "./token.js";
 import { transaction } from "./transaction.js";
 import { trustBar, trustedChain } from "./trust.js";
 import { acceptFiles, verify } from "./verify.js";
@@ -80,6 +80,7 @@ export function start() {
     main,
     el("footer", {}, origin, link(to("about"), "What is checked, and what is not")),
   );
+  addEventListener("hashchange", takeLinkedToken);
   addEventListener("hashchange", () => show(true));
   addEventListener("keydown", (event) => {
     const isTyping = event.target instanceof HTMLInputElement || event.ctrlKey || event.metaKey;

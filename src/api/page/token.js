@@ -2,7 +2,8 @@
 // Asks the reader for a token when the member requires one, and keeps it for this tab.
 //
 // Invariants:
-// - The token is stored only in memory and in `sessionStorage`, and never shown or put in a URL.
+// - The token is stored only in memory and in `sessionStorage`, and never shown. A link carries it in
+//   the fragment, which no server receives, and the page removes it from the address at once.
 // - It is sent only to the member that served the page, and only over HTTPS or on loopback.
 
 import { isPrivate, memberUrls } from "./credentials.js";
@@ -34,6 +35,15 @@ export function startWithStoredToken(changed) {
   } catch {
     // The browser forbids storage, or what it has stored is not a token.
   }
+  takeLinkedToken();
+}
+
+/** Uses the token in a link from `consortium token sign --link`, if the address is such a link. */
+export function takeLinkedToken() {
+  const [, token] = /^#token=([\w.-]+)$/.exec(location.hash) ?? [];
+  if (!token) return;
+  history.replaceState(null, "", location.pathname);
+  if (isPrivate(BASE)) use(token);
 }
 
 /** Sends `token` from now on. Throws if it cannot be a token. @param {string | null} token */

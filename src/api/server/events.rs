@@ -117,7 +117,7 @@ async fn open(
         }
         filter.scopes = Some(Arc::clone(scopes));
     }
-    let slot = member.state.readers.take(caller);
+    let slot = member.state.readers.take_for(caller, pass.company());
     let slot = slot.ok_or_else(|| Problem::too_many_readers(member.state.limits.readers_max))?;
     let events = member
         .state

@@ -120,6 +120,12 @@ pub trait Host: Send + Sync + 'static {
         None
     }
 
+    /// Returns the time of the oldest retained block. Must respond from memory.
+    #[doc(hidden)]
+    fn first_block_time_us(&self) -> Option<u64> {
+        None
+    }
+
     /// Returns the probability that a finalized block is wrong, for the current committee. Returns
     /// `None` unless the ledger's finality is probabilistic. Must respond from memory.
     fn chance(&self) -> Option<Chance> {
@@ -130,6 +136,12 @@ pub trait Host: Send + Sync + 'static {
     /// memory.
     fn warnings(&self) -> Vec<String> {
         Vec::new()
+    }
+
+    /// Returns the error for a `client` that may not submit, with advice that fits that key.
+    #[doc(hidden)]
+    fn not_listed(&self, _client: &PublicKey) -> crate::Problem {
+        Refusal::NotListed.into()
     }
 
     /// Returns the block at `height` with one page of its transactions.
@@ -186,6 +198,19 @@ pub trait Host: Send + Sync + 'static {
         Box::pin(std::future::ready(Err(Refusal::NotFound { what })))
     }
 
+    /// Returns the members' API addresses and the clients' scopes.
+    #[doc(hidden)]
+    fn directory(&self) -> Answer<'_, crate::statements::Directory> {
+        let what = "a list of addresses and scopes".into();
+        Box::pin(std::future::ready(Err(Refusal::NotFound { what })))
+    }
+
+    /// Stores a signed grant, and passes it on to the other members.
+    #[doc(hidden)]
+    fn add_grant(&self, _grant: String) -> Answer<'_, ()> {
+        Box::pin(async { self.directory().await.map(drop) })
+    }
+
     /// Returns the ledger's rules, and the consents to an upgrade that this member has seen.
     fn upgrade(&self) -> Answer<'_, crate::UpgradeStatus> {
         let what = "a status of upgrades".into();
@@ -200,6 +225,13 @@ pub trait Host: Send + Sync + 'static {
     /// Returns the lag of the `share` and `apply` processes that use this member's directory.
     fn replication(&self) -> Answer<'_, crate::Replication> {
         Box::pin(std::future::ready(Ok(crate::Replication::default())))
+    }
+
+    /// Stores the report of a job that runs on another machine.
+    #[doc(hidden)]
+    fn report_job(&self, _signed: crate::SignedJobReport) -> Answer<'_, ()> {
+        let reason = "this member does not monitor jobs".into();
+        Box::pin(std::future::ready(Err(Refusal::Invalid { reason })))
     }
 
     /// Returns what this member knows about its peers through gossip. Must respond from memory.

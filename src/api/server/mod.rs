@@ -10,6 +10,7 @@
 pub mod access;
 mod allowed_hosts;
 mod deferred;
+mod directory;
 mod dry_run;
 mod errors;
 mod events;
@@ -17,6 +18,7 @@ mod extract;
 mod forgettable;
 mod handshake;
 mod host;
+mod jobs;
 mod overlay;
 mod page;
 mod proofs;

@@ -22,7 +22,9 @@ use super::access::Need::{
 use super::access::{Pass, Peer, Rejection};
 use super::slots::{Authenticated, Caller};
 use super::state::{AppState, Member, Phase};
-use super::{dry_run, events, forgettable, overlay, page, proofs, reads, status, submit};
+use super::{
+    directory, dry_run, events, forgettable, overlay, page, proofs, reads, status, submit,
+};
 use crate::Problem;
 
 /// A path, the handler for one of its methods, and what a caller needs to reach that handler.
@@ -63,9 +65,13 @@ pub(super) const ROUTES: &[Route] = &[
     route("/v1/ballots", Read, || get(reads::ballots)),
     route("/v1/faults", Read, || get(reads::faults)),
     route("/v1/signers", Credential, || get(reads::signers)),
+    route("/v1/identity", Nothing, || get(directory::identity)),
+    route("/v1/access", Credential, || get(directory::list)),
+    route("/v1/access", Submit, || post(directory::grant)),
     route("/v1/upgrade", Monitor, || get(reads::upgrade)),
     route("/v1/usage", Monitor, || get(reads::usage)),
     route("/v1/replication", Monitor, || get(reads::replication)),
+    route("/v1/jobs", Credential, || post(super::jobs::report)),
     route("/v1/overlay", Monitor, || get(overlay::status)),
     route("/v1/overlay/events", Read, || get(overlay::events)),
     route("/v1/overlay/events", Submit, || post(overlay::send)),
@@ -148,6 +154,7 @@ async fn permit(
     let (gate, is_read) = (&state.switch.gate, request.method().is_safe());
     let identified = gate.identify(request.headers(), &peer);
     authenticated.set(identified.as_ref().is_ok_and(Pass::is_authenticated));
+    authenticated.set_company(identified.as_ref().ok().and_then(Pass::company));
     let (pass, response) = match identified {
         Err(problem) => (None, problem.into_response()),
         Ok(pass) => {

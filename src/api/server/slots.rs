@@ -7,7 +7,8 @@
 //! until the two callers have equal shares.
 //!
 //! Addresses are cheap, so a member that requires credentials first gives away the connections that
-//! have not shown one. See [`Slots::make_room`].
+//! have not shown one. See [`Slots::make_room`]. For the same reason, all slots that the keys of
+//! one company use count as those of one caller.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -53,19 +54,62 @@ struct Entry {
 
 /// Whether the last request on a connection that needed a credential had a valid one.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Authenticated(Arc<AtomicBool>);
+pub(super) struct Authenticated(Arc<Shown>);
+
+#[derive(Debug, Default)]
+struct Shown {
+    is_valid: AtomicBool,
+    /// The number of the member that named the caller's key, if the credential was such a key.
+    company: Mutex<Option<u32>>,
+}
+
+/// The party whose share a slot belongs to.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Owner {
+    Address(Caller),
+    Company(u32),
+}
 
 impl Authenticated {
     pub(super) fn set(&self, is_authenticated: bool) {
-        self.0.store(is_authenticated, Ordering::Relaxed);
+        self.0.is_valid.store(is_authenticated, Ordering::Relaxed);
+    }
+
+    pub(super) fn set_company(&self, company: Option<u32>) {
+        *self
+            .0
+            .company
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner) = company;
+    }
+
+    fn owner(&self, caller: Caller) -> Owner {
+        let company = *self
+            .0
+            .company
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        company.map_or(Owner::Address(caller), Owner::Company)
     }
 
     fn get(&self) -> bool {
-        self.0.load(Ordering::Relaxed)
+        self.0.is_valid.load(Ordering::Relaxed)
     }
 }
 
 impl State {
+    /// Returns the id and the caller of each owner's slots.
+    fn shares(&self) -> BTreeMap<Owner, Vec<(u64, Caller)>> {
+        let mut shares = BTreeMap::<_, Vec<_>>::new();
+        for (caller, slots) in &self.by_caller {
+            for (id, entry) in slots {
+                let owner = entry.authenticated.owner(*caller);
+                shares.entry(owner).or_default().push((*id, *caller));
+            }
+        }
+        shares
+    }
+
     fn count(&self) -> usize {
         self.by_caller.values().map(BTreeMap::len).sum()
     }
@@ -113,23 +157,28 @@ impl Slots {
 
     /// Returns a slot, unless none is free and `caller` already has its fair share.
     pub(super) fn take(self: &Arc<Self>, caller: Caller) -> Option<Slot> {
+        self.take_for(caller, None)
+    }
+
+    /// Like [`Slots::take`], for a caller that may have shown the key of a `company`.
+    pub(super) fn take_for(self: &Arc<Self>, caller: Caller, company: Option<u32>) -> Option<Slot> {
+        let authenticated = Authenticated::default();
+        authenticated.set_company(company);
         let mut state = self.state();
         if state.count() == self.capacity {
-            let own = state.by_caller.get(&caller).map_or(0, BTreeMap::len);
-            let largest = state
-                .by_caller
-                .values_mut()
-                .max_by_key(|slots| slots.len())?;
+            let shares = state.shares();
+            let own = shares.get(&authenticated.owner(caller)).map_or(0, Vec::len);
+            let largest = shares.values().max_by_key(|slots| slots.len())?;
             // Take a slot from another caller only if that caller holds at least two more slots
             // than this caller. Otherwise the two would keep taking the same slot from each other.
             if largest.len() <= own + 1 {
                 return None;
             }
-            largest.pop_last();
+            let (newest, holder) = largest.iter().max()?;
+            state.by_caller.get_mut(holder)?.remove(newest);
         }
         let (id, (sender, revoked)) = (state.next_id, watch::channel(()));
         state.next_id += 1;
-        let authenticated = Authenticated::default();
         let entry = Entry {
             _revoke_on_drop: sender,
             authenticated: authenticated.clone(),
@@ -184,6 +233,16 @@ mod tests {
 
     fn caller(address: &str) -> Caller {
         address.parse::<IpAddr>().expect("an address").into()
+    }
+
+    #[test]
+    fn a_company_gets_one_share_however_many_addresses_it_has() {
+        let slots = Slots::new(4);
+        let take =
+            |host, company| slots.take_for(caller(&format!("192.0.2.{host}")), Some(company));
+        let first: Vec<_> = (1..=5).filter_map(|host| take(host, 0)).collect();
+        let second: Vec<_> = (1..=5).filter_map(|_| take(1, 1)).collect();
+        assert_eq!((first.len(), second.len()), (4, 2));
     }
 
     #[test]

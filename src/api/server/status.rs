@@ -1,13 +1,12 @@
 //! Handlers for the status, health and metrics routes. Most work while the member starts.
 
 use std::sync::Arc;
-use std::time::SystemTime;
 
 use axum::extract::State;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response};
 use axum::{Extension, Json};
-use consortium_blocks::WithChance;
+use consortium_blocks::{WithChance, time};
 use serde::{Deserialize, Serialize};
 
 use super::access::{Need, Pass};
@@ -29,6 +28,8 @@ struct FullStatus {
     status: Status,
     #[serde(skip_serializing_if = "Option::is_none")]
     clocks: Option<Clocks>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    first_block_time: Option<String>,
     /// Problems that the operator should fix, even if the member still takes part in consensus.
     warnings: Vec<String>,
 }
@@ -64,6 +65,7 @@ pub(super) async fn status(
             let status = FullStatus {
                 status: state.read(host.status()).await?,
                 clocks: host.clocks(),
+                first_block_time: host.first_block_time_us().map(time::write),
                 warnings,
             };
             Json(WithChance::new(status, host.chance())).into_response()
@@ -121,20 +123,6 @@ pub(super) async fn metrics(State(state): State<Arc<AppState>>) -> Response {
         Phase::Starting(startup) => startup.metrics(),
         Phase::Running(host) => host.metrics(),
     };
-    if let Some(tls) = state.switch.gate.tls() {
-        add_expiry(&mut text, tls.info().expires);
-    }
+    text.insert_str(0, &state.switch.gate.expiry_metrics());
     ([(CONTENT_TYPE, METRICS_TYPE)], text).into_response()
-}
-
-/// Adds the expiry of the server's certificate, which the host does not know, to the `metrics`.
-fn add_expiry(metrics: &mut String, expires: SystemTime) {
-    const NAME: &str = "consortium_certificate_expiry_timestamp_seconds";
-    let since_epoch = expires.duration_since(SystemTime::UNIX_EPOCH);
-    let seconds = since_epoch.unwrap_or_default().as_secs();
-    let lines = format!(
-        "# HELP {NAME} when the certificate of the API expires.\n# TYPE {NAME} gauge\n\
-         {NAME} {seconds}\n"
-    );
-    metrics.insert_str(0, &lines);
 }

@@ -68,7 +68,12 @@ pub(super) async fn submit(
         Media::Octets => {
             let group = read_group(&body)?;
             admit(&member, &pass, &group)?;
-            let deferred = wait(state, limit, host.submit_deferred(group, query.wait)).await?;
+            let client = group.client;
+            let deferred = wait(state, limit, host.submit_deferred(group, query.wait)).await;
+            let deferred = deferred.map_err(|problem| match &*problem.code {
+                "not_listed" => host.not_listed(&client),
+                _ => problem,
+            })?;
             pass.remember(&deferred.answers.transactions);
             if deferred.results.len() > 1 {
                 return Ok(deferred.stream(host.chance()));

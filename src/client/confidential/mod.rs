@@ -25,6 +25,8 @@ mod opening;
 mod pins;
 #[cfg(feature = "confidential")]
 mod readers;
+#[cfg(feature = "confidential")]
+mod repair;
 mod reservation;
 #[cfg(feature = "confidential")]
 mod sealing;

@@ -155,7 +155,12 @@ impl Keyring {
             self.0.pins.update(&seen.space)?;
             last = Some(submitted);
         }
-        let granted = self.grant_all(&seen, &added, change.is_from_now).await?;
+        let oldest = if change.is_from_now {
+            seen.space.epoch
+        } else {
+            1
+        };
+        let granted = self.grant_all(&seen, &added, oldest).await?;
         granted.or(last).ok_or_else(|| {
             let epoch = seen.space.epoch;
             ConfidentialError::NoGrant { prefix, epoch }
@@ -194,13 +199,13 @@ impl Keyring {
         Ok(step)
     }
 
-    /// Grants the readers in `added` the current epoch, and the earlier ones unless `is_from_now`.
+    /// Grants the readers in `added` the epochs from `oldest` on, as far as we can read them.
     /// Returns the result of the last operation, and stops at a rejected one.
-    async fn grant_all(
+    pub(super) async fn grant_all(
         &self,
         seen: &Seen,
         added: &Readers,
-        is_from_now: bool,
+        oldest: u32,
     ) -> Result<Option<Submitted>, ConfidentialError> {
         let (space, rng) = (&seen.space, &mut rng()?);
         let mut confirmed = readers_of(space);
@@ -210,7 +215,7 @@ impl Keyring {
         }
         let reading_keys = self.reading_keys(&confirmed).await?;
         let own = space.readers.get(&self.client().public());
-        let oldest = own.filter(|_| !is_from_now).map(|own| own.first_epoch);
+        let oldest = own.map(|own| own.first_epoch.max(oldest));
         let (mut next, oldest) = (space.epoch, oldest.unwrap_or(space.epoch).max(1));
         let mut last = None;
         // The newest epochs go first, so that the readers can work after the first operation.
@@ -233,7 +238,11 @@ impl Keyring {
     }
 
     /// Reads a space that the keyring has just created or changed.
-    async fn read_own(&self, prefix: &Bytes, id: [u8; 32]) -> Result<Arc<Seen>, ConfidentialError> {
+    pub(super) async fn read_own(
+        &self,
+        prefix: &Bytes,
+        id: [u8; 32],
+    ) -> Result<Arc<Seen>, ConfidentialError> {
         self.expire();
         let seen = self.0.opener.load(prefix, 1).await?;
         let seen = seen.filter(|it| it.space.id == id && !it.space.is_removed);
@@ -281,7 +290,10 @@ impl Keyring {
     }
 
     /// Returns the proved reading key of each of `readers`.
-    async fn reading_keys(&self, readers: &Readers) -> Result<ReadingKeys, ConfidentialError> {
+    pub(super) async fn reading_keys(
+        &self,
+        readers: &Readers,
+    ) -> Result<ReadingKeys, ConfidentialError> {
         if readers.len() > READERS_MAX {
             let reason = format!("a space can have at most {READERS_MAX} readers");
             return Err(ConfidentialError::Invalid { reason });
@@ -299,12 +311,12 @@ impl Keyring {
     }
 }
 
-fn readers_of(space: &ConfidentialSpace) -> Readers {
+pub(super) fn readers_of(space: &ConfidentialSpace) -> Readers {
     let readers = space.readers.iter();
     readers.map(|(key, it)| (*key, it.who.clone())).collect()
 }
 
-fn grants(keys: &EpochKeys, readers: &ReadingKeys, rng: &mut ChaCha12Rng) -> Vec<Grant> {
+pub(super) fn grants(keys: &EpochKeys, readers: &ReadingKeys, rng: &mut ChaCha12Rng) -> Vec<Grant> {
     let grant = |(reader, key): (&PublicKey, &ReadingKey)| {
         let bytes = keys.grant(reader.as_bytes(), key, rng);
         Grant::new(*reader, key.generation(), keys.epoch().number, bytes)
@@ -313,11 +325,11 @@ fn grants(keys: &EpochKeys, readers: &ReadingKeys, rng: &mut ChaCha12Rng) -> Vec
 }
 
 /// Returns whether an operation has taken effect, as opposed to failing or waiting for an owner.
-fn is_applied(submitted: &Submitted) -> bool {
+pub(super) fn is_applied(submitted: &Submitted) -> bool {
     let result = submitted.result.as_ref();
     result.is_some_and(|it| it.code == 0 && it.value.is_empty())
 }
 
-fn rng() -> Result<ChaCha12Rng, ClientError> {
+pub(super) fn rng() -> Result<ChaCha12Rng, ClientError> {
     random_bytes().map(ChaCha12Rng::from_seed)
 }

@@ -55,3 +55,32 @@ fn two_processes_with_one_identity_are_told_and_one_keeps_its_place() {
         b.net.stats().peers[&id(1)].votes.connects + copy.net.stats().peers[&id(1)].votes.connects;
     assert_eq!(opened, later);
 }
+
+#[test]
+fn a_probe_names_the_obstacle_and_is_not_taken_for_a_connection() {
+    let (member, at) = alone(|_| {});
+    for (own, ledger, expected, outcome) in [
+        (2, 1, 1, Ok(())),
+        (3, 1, 1, Err(Refusal::Denied)),
+        (2, 9, 1, Err(Refusal::WrongChain)),
+        (2, 1, 3, Err(Refusal::StrangerKey)),
+    ] {
+        let probed = member.net.handle.block_on(async {
+            let socket = tokio::net::TcpStream::connect(at)
+                .await
+                .expect("it listens");
+            probe(
+                socket,
+                &secret(own),
+                chain(ledger),
+                secret(expected).public(),
+            )
+            .await
+        });
+        assert_eq!(probed, outcome);
+    }
+    member.until("every probe ends in its handshake", |now| {
+        now.refused.values().sum::<u64>() == 4
+    });
+    assert!(lock(&member.net.shared.inbound).is_empty());
+}

@@ -2,6 +2,8 @@
 
 use std::time::{Duration, SystemTime};
 
+use consortium_crypto::PublicKey;
+
 use super::grant::{Grant, Identity};
 use super::show_time;
 use crate::Problem;
@@ -13,6 +15,8 @@ const RATE_LIMITED: &str = "rate_limited";
 
 const ASK_FOR_TOKEN: &str = "Ask this member's operator for a token from `consortium token add`, \
     and send it as `Authorization: Bearer SECRET`. A token is valid at one member only.";
+const ASK_FOR_SCOPES: &str = "Ask the operator of the key's own member to run `consortium client \
+    allow NAME --may SCOPES`.";
 
 /// Marks a response as a rejection that must be logged, and gives the reason.
 #[derive(Clone)]
@@ -42,10 +46,44 @@ impl Problem {
         Self::unauthenticated("the token is unknown to this member")
     }
 
+    pub(super) fn unknown_key(key: &PublicKey) -> Self {
+        let message = format!(
+            "the key {key} has no name on the ledger: it was never added, it was revoked, or its \
+             company is not a member"
+        );
+        let help = "A member names a client with `consortium client add NAME --may SCOPES`, and \
+                    the members admit a company with `consortium member invite`.";
+        Self::new(401, UNAUTHENTICATED, message, help)
+    }
+
+    /// `flaw` completes the sentence "the token …".
+    pub(super) fn bad_key_token(flaw: impl std::fmt::Display) -> Self {
+        let help = "Create a token for this member with `consortium token sign`.";
+        Self::new(401, UNAUTHENTICATED, format!("the token {flaw}"), help)
+    }
+
+    /// Ends a stream or an upload, which the holder of the key can start again.
+    pub(super) fn key_token_ended() -> Self {
+        let help = "Sign a new token. Resume a stream with Last-Event-ID or ?from=.";
+        Self::new(503, "closing", "the token has expired", help)
+    }
+
+    pub(super) fn keys_disabled() -> Self {
+        let message = "this member does not accept the ledger's keys";
+        let help = "Ask its operator to set api_ledger_keys = true, or for a token.";
+        Self::new(404, "not_found", message, help)
+    }
+
+    pub(super) fn keys_suspended() -> Self {
+        let message = "this server accepts no keys now: it is catching up, or is not a member";
+        let help = "Use the address of another member, or try again later.";
+        Self::new(503, "not_ready", message, help).retry_after(1_000)
+    }
+
     pub(super) fn unknown_certificate(identities: &[Identity]) -> Self {
         let name = match identities.first() {
             Some(Identity::Certificate(name)) => name,
-            Some(Identity::Token(_)) | None => "",
+            Some(Identity::Token(_) | Identity::Key(_)) | None => "",
         };
         let name: String = name.chars().take(80).collect();
         let message = format!("the client certificate's name {name:?} is unknown to this member");
@@ -55,6 +93,10 @@ impl Problem {
     }
 
     pub(super) fn revoked_token(grant: &Grant) -> Self {
+        if grant.credential.identity.is_key() {
+            let message = format!("the key of '{}' has no scopes", grant.name);
+            return Self::new(401, UNAUTHENTICATED, message, ASK_FOR_SCOPES);
+        }
         Self::unauthenticated(format!("the token '{}' was revoked", grant.name))
     }
 
@@ -73,6 +115,10 @@ impl Problem {
     /// `needed` completes the sentence "this request needs …".
     pub(super) fn forbidden(grant: &Grant, needed: &str) -> Self {
         let (name, scopes) = (&grant.name, &grant.credential.scopes);
+        if grant.credential.identity.is_key() {
+            let message = format!("this request needs {needed}, but '{name}' has only {scopes}");
+            return Self::new(403, FORBIDDEN, message, ASK_FOR_SCOPES);
+        }
         let message =
             format!("this request needs {needed}, but the token '{name}' has only {scopes}");
         let help = "Ask this member's operator for a token with that scope.";
@@ -110,8 +156,13 @@ impl Problem {
 
     pub(super) fn rate_limited(grant: &Grant, wait: Duration) -> Self {
         let (name, rate) = (&grant.name, grant.credential.rate.map_or(0, u32::from));
+        let holder = if grant.credential.identity.is_key() {
+            "the company of"
+        } else {
+            "the token"
+        };
         let message =
-            format!("the token '{name}' is limited to {rate} requests or transactions per second");
+            format!("{holder} '{name}' is limited to {rate} requests or transactions per second");
         let help = "The request had no effect. Send it again after the time in Retry-After.";
         let wait_ms = u64::try_from(wait.as_millis()).unwrap_or(u64::MAX);
         Self::new(429, RATE_LIMITED, message, help).retry_after(wait_ms.saturating_add(1))

@@ -15,6 +15,8 @@ use crate::{Problem, Scopes};
 /// The number of [`Submission`]s that are remembered for a credential. That covers at least 4,096
 /// transactions. Clients fetch a proof right after they submit, so only recent ones are needed.
 const SUBMITTED_MAX: usize = 2 * 4096;
+/// The number of verified tokens that are remembered for a key, which several processes may share.
+const VERIFIED_MAX: usize = 64;
 
 /// Something that a caller has submitted, and may look up without being able to read its keys.
 #[derive(Debug, PartialEq, Eq)]
@@ -34,6 +36,14 @@ pub enum Identity {
     Token(Digest),
     /// It presents a trusted client certificate with this name, which is in lower case.
     Certificate(String),
+    /// It sends a short-lived token that it has signed with this key.
+    Key(PublicKey),
+}
+
+impl Identity {
+    pub(super) fn is_key(&self) -> bool {
+        matches!(self, Self::Key(_))
+    }
 }
 
 /// A token or a client certificate's name, with its rights.
@@ -46,6 +56,8 @@ pub struct Credential {
     pub identity: Identity,
     /// The caller's permissions.
     pub scopes: Arc<Scopes>,
+    /// The time at which the credential was created, if that is known.
+    pub issued: Option<SystemTime>,
     /// The time from which the credential is rejected.
     pub expires: Option<SystemTime>,
     /// The number of requests or transactions per second that the caller may send.
@@ -56,6 +68,8 @@ pub struct Credential {
     pub signer: Option<SecretKey>,
     /// Whether the caller may have operations signed under the setting `signs_operations`.
     pub(super) is_operator: bool,
+    /// The number of the member that the key belongs to, if this is one of the ledger's keys.
+    pub(super) company: Option<u32>,
 }
 
 impl Credential {
@@ -65,11 +79,13 @@ impl Credential {
             name,
             identity,
             scopes: Arc::new(scopes),
+            issued: None,
             expires: None,
             rate: None,
             is_revoked: false,
             signer: None,
             is_operator: false,
+            company: None,
         }
     }
 
@@ -88,8 +104,17 @@ impl Credential {
 
     pub(super) fn is_same(&self, other: &Self) -> bool {
         let signer = |it: &Self| it.signer.as_ref().map(SecretKey::public);
-        let flags = |it: &Self| (it.expires, it.rate, it.is_revoked, it.is_operator);
+        let flags = |it: &Self| {
+            (
+                it.expires,
+                it.rate,
+                it.is_revoked,
+                it.is_operator,
+                it.company,
+            )
+        };
         (&self.name, &self.identity, &self.scopes) == (&other.name, &other.identity, &other.scopes)
+            && self.issued == other.issued
             && flags(self) == flags(other)
             && signer(self) == signer(other)
     }
@@ -100,20 +125,29 @@ impl Credential {
 pub(super) struct Grant {
     pub(super) credential: Credential,
     pub(super) name: Arc<str>,
-    pub(super) rate: Option<Rate>,
+    pub(super) rate: Option<Arc<Rate>>,
     /// Limits the log lines about this credential's rejected requests.
     pub(super) rejections: Rate,
+    /// The client certificate of the latest request, if it was presented when due for renewal.
+    pub(super) overdue_certificate: Mutex<Option<super::CertificateInfo>>,
+    /// When a request was last rejected because the credential is no longer valid.
+    pub(super) last_refused: Mutex<Option<SystemTime>>,
     /// Its newest submissions.
     submitted: Mutex<VecDeque<Submission>>,
+    /// The digests of the newest tokens whose signatures were valid.
+    verified: Mutex<VecDeque<Digest>>,
 }
 
 impl Grant {
     pub(super) fn new(credential: Credential) -> Self {
         Self {
             name: credential.name.as_str().into(),
-            rate: credential.rate.map(Rate::per_second),
+            rate: credential.rate.map(Rate::per_second).map(Arc::new),
             rejections: audit::rejection_rate(),
+            overdue_certificate: Mutex::default(),
+            last_refused: Mutex::default(),
             submitted: Mutex::default(),
+            verified: Mutex::default(),
             credential,
         }
     }
@@ -127,6 +161,22 @@ impl Grant {
             Some(at) if at <= SystemTime::now() => Err(Problem::expired_token(self, at)),
             Some(_) | None => Ok(()),
         }
+    }
+
+    /// Like [`Grant::check_valid`], but remembers that the holder was locked out.
+    pub(super) fn check_request(&self) -> Result<(), Problem> {
+        self.check_valid()
+            .inspect_err(|_| *lock(&self.last_refused) = Some(SystemTime::now()))
+    }
+
+    pub(super) fn has_verified(&self, token: &Digest) -> bool {
+        lock(&self.verified).contains(token)
+    }
+
+    pub(super) fn note_verified(&self, token: Digest) {
+        let mut verified = lock(&self.verified);
+        verified.truncate(VERIFIED_MAX - 1);
+        verified.push_front(token);
     }
 
     pub(super) fn remember(&self, submissions: impl IntoIterator<Item = Submission>) {

@@ -12,7 +12,9 @@
 
 mod audit;
 mod errors;
+mod expiry;
 mod grant;
+mod keys;
 mod pass;
 mod rate;
 mod tls;
@@ -32,10 +34,13 @@ use self::audit::Audit;
 pub(super) use self::errors::{Rejection, UNAUTHENTICATED, is_rejection};
 use self::grant::Grant;
 pub use self::grant::{Credential, Identity};
+use self::keys::KeyState;
+pub use self::keys::{KeyHost, LedgerKey};
 pub(super) use self::pass::{Need, Pass};
 pub(super) use self::tls::ClientCertificate;
 pub use self::tls::{CertificateInfo, Tls, TlsError};
 use crate::Problem;
+use crate::statements::host_of;
 
 /// The longest time for which a timer waits for an expiry. Timers do not follow changes of the wall
 /// clock, so a long wait could end much too late.
@@ -65,6 +70,7 @@ pub struct Gate {
     grants: watch::Sender<Option<Grants>>,
     tls: watch::Sender<Option<Arc<Tls>>>,
     warnings: Mutex<Vec<String>>,
+    keys: Mutex<KeyState>,
     audit: Audit,
 }
 
@@ -78,15 +84,26 @@ impl Gate {
     /// Requires one of `credentials` from now on. An unchanged credential keeps its open streams
     /// and the state of its rate limit.
     pub fn require(&self, credentials: Vec<Credential>) {
-        let old = self.grants.borrow().clone().unwrap_or_default();
-        let grants = credentials.into_iter().map(|credential| {
-            let same = old.get(&credential.identity);
-            let same = same.filter(|grant| grant.credential.is_same(&credential));
-            let identity = credential.identity.clone();
-            let new = || Arc::new(Grant::new(credential));
-            (identity, same.cloned().unwrap_or_else(new))
+        self.replace(|it| !it.is_key(), credentials.into_iter().map(Grant::new));
+    }
+
+    /// Replaces the grants whose identities satisfy `is_replaced` with `grants`.
+    fn replace(
+        &self,
+        is_replaced: impl Fn(&Identity) -> bool,
+        grants: impl IntoIterator<Item = Grant>,
+    ) {
+        self.grants.send_modify(|all| {
+            let all = all.get_or_insert_default();
+            let old: Grants = all.extract_if(|it, _| is_replaced(it)).collect();
+            for grant in grants {
+                let identity = grant.credential.identity.clone();
+                let same = old
+                    .get(&identity)
+                    .filter(|it| it.credential.is_same(&grant.credential));
+                all.insert(identity, same.cloned().unwrap_or_else(|| Arc::new(grant)));
+            }
         });
-        self.grants.send_replace(Some(grants.collect()));
     }
 
     /// Uses `tls` for all new connections.
@@ -116,10 +133,10 @@ impl Gate {
         self.tls.borrow().clone()
     }
 
-    /// Returns whether the member's certificate is valid for the host `name`.
+    /// Returns whether the member's certificate or its published URL has the host `name`.
     pub(super) fn certifies(&self, name: &str) -> bool {
-        let tls = self.tls.borrow();
-        tls.as_ref().is_some_and(|tls| tls.info().covers(name))
+        let is_host = |url: String| host_of(&url).is_some_and(|it| it.eq_ignore_ascii_case(name));
+        self.tls().is_some_and(|tls| tls.info().covers(name)) || self.key_url().is_some_and(is_host)
     }
 
     /// Finds the credential of a request. It may be revoked or expired, which [`Pass::check`]
@@ -132,15 +149,19 @@ impl Gate {
         let grant = match (headers.get(AUTHORIZATION), &peer.certificate) {
             (Some(header), _) => {
                 let secret = bearer(header.as_bytes()).ok_or_else(Problem::not_bearer)?;
-                let grant = grants.get(&Identity::Token(token_digest(secret)));
-                grant.ok_or_else(Problem::unknown_token)?
+                match grants.get(&Identity::Token(token_digest(secret))) {
+                    Some(grant) => grant,
+                    None => return self.identify_key(grants, secret, peer.address),
+                }
             }
             (None, Some(certificate)) => {
                 let identities = certificate.identities();
                 let known = identities.iter().filter_map(|it| grants.get(it));
                 // Of several names, prefer one whose credential is still valid.
                 let grant = known.min_by_key(|grant| grant.check_valid().is_err());
-                grant.ok_or_else(|| Problem::unknown_certificate(identities))?
+                let grant = grant.ok_or_else(|| Problem::unknown_certificate(identities))?;
+                lock(&grant.overdue_certificate).clone_from(&certificate.overdue);
+                grant
             }
             (None, None) => return Err(Problem::no_credential()),
         };
@@ -149,13 +170,22 @@ impl Gate {
 
     /// Fails if the credential of `pass` has been withdrawn or changed since it was identified.
     pub(super) fn confirm(&self, pass: &Pass) -> Result<(), Problem> {
+        if pass
+            .token_expiry()
+            .is_some_and(|at| at <= SystemTime::now())
+        {
+            return Err(Problem::key_token_ended());
+        }
         match (&*self.grants.borrow(), pass.grant()) {
             (None, _) => Ok(()),
             (Some(_), None) => Err(Problem::no_credential()),
             (Some(all), Some(held)) => match all.get(&held.credential.identity) {
                 Some(now) if Arc::ptr_eq(now, held) => now.check_valid(),
                 Some(now) => now.check_valid().and(Err(Problem::changed_token(now))),
-                None => Err(Problem::unknown_token()),
+                None => match &held.credential.identity {
+                    Identity::Key(key) => self.key_host().and(Err(Problem::unknown_key(key))),
+                    Identity::Token(_) | Identity::Certificate(_) => Err(Problem::unknown_token()),
+                },
             },
         }
     }
@@ -166,15 +196,19 @@ impl Gate {
         loop {
             grants.mark_unchanged();
             if let Err(problem) = self.confirm(pass) {
-                self.log_rejection(
-                    Some(pass),
-                    pass.address(),
-                    "an open stream",
-                    &problem.message,
-                );
+                // The holder of a key resumes its stream with a new token as a matter of course.
+                if !(problem.passes() && pass.token_expiry().is_some()) {
+                    self.log_rejection(
+                        Some(pass),
+                        pass.address(),
+                        "an open stream",
+                        &problem.message,
+                    );
+                }
                 return problem;
             }
             let expires = pass.grant().and_then(|grant| grant.credential.expires);
+            let expires = expires.or(pass.token_expiry());
             timeout(time_until(expires), grants.changed()).await.ok();
         }
     }

@@ -2,6 +2,7 @@
 
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::time::SystemTime;
 
 use consortium_blocks::SignedGroup;
 use consortium_crypto::{Digest, PublicKey, SecretKey};
@@ -59,11 +60,31 @@ pub(in crate::server) struct Pass {
     /// `None` if the member requires no credentials, in which case everything is permitted.
     grant: Option<Arc<Grant>>,
     address: IpAddr,
+    /// When the request's token expires, if one of the ledger's keys signed it.
+    token_expiry: Option<SystemTime>,
 }
 
 impl Pass {
     pub(super) fn new(grant: Option<Arc<Grant>>, address: IpAddr) -> Self {
-        Self { grant, address }
+        Self {
+            grant,
+            address,
+            token_expiry: None,
+        }
+    }
+
+    pub(super) fn until(mut self, token_expiry: SystemTime) -> Self {
+        self.token_expiry = Some(token_expiry);
+        self
+    }
+
+    pub(super) fn token_expiry(&self) -> Option<SystemTime> {
+        self.token_expiry
+    }
+
+    /// Returns the number of the member that the caller's key belongs to.
+    pub(in crate::server) fn company(&self) -> Option<u32> {
+        self.grant.as_ref()?.credential.company
     }
 
     pub(super) fn grant(&self) -> Option<&Arc<Grant>> {
@@ -79,7 +100,7 @@ impl Pass {
         let Some(grant) = &self.grant else {
             return Ok(());
         };
-        grant.check_valid()?;
+        grant.check_request()?;
         self.require(need)?;
         let taken = grant.rate.as_ref().map_or(Ok(()), |rate| rate.take());
         taken.map_err(|wait| Problem::rate_limited(grant, wait))

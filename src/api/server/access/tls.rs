@@ -7,12 +7,14 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::SystemTime;
 
+use consortium_keyfiles::obstacles::{self, Obstacle};
+use consortium_keyfiles::pem::{self, PemError};
 use rustls::crypto::ring;
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
+use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::WebPkiClientVerifier;
 use rustls::server::danger::ClientCertVerifier;
-use rustls::{InconsistentKeys, RootCertStore, ServerConfig};
+use rustls::sign::SingleCertAndKey;
+use rustls::{RootCertStore, ServerConfig};
 use tokio_rustls::TlsAcceptor;
 use x509_cert::Certificate;
 use x509_cert::der::asn1::ObjectIdentifier;
@@ -47,7 +49,7 @@ pub enum TlsError {
         /// The start of its validity.
         at: SystemTime,
     },
-    /// The key is missing from its file, is encrypted, or is of an unsupported kind.
+    /// The key is missing from its file, or is encrypted.
     #[error("it does not contain an unencrypted RSA, ECDSA or Ed25519 private key in PEM format")]
     Key,
     /// The key belongs to another certificate.
@@ -57,6 +59,18 @@ pub enum TlsError {
     #[error("it does not contain valid CA certificates in PEM format ({reason})")]
     ClientCa {
         /// The parser's error.
+        reason: String,
+    },
+    /// The key is of a kind, or in a format, that is not supported.
+    #[error("{reason}")]
+    UnsupportedKey {
+        /// The obstacle.
+        reason: String,
+    },
+    /// Clients would reject the certificate even if they trusted its CA.
+    #[error("the certificate {reason}")]
+    Rejected {
+        /// The obstacle.
         reason: String,
     },
 }
@@ -74,6 +88,8 @@ pub struct CertificateInfo {
     starts: SystemTime,
     /// The common name of its subject, in lower case.
     common_name: Option<String>,
+    /// The reason why clients would reject it from a server.
+    obstacle: Option<Obstacle>,
 }
 
 impl CertificateInfo {
@@ -102,7 +118,24 @@ impl CertificateInfo {
             expires: SystemTime::UNIX_EPOCH + validity.not_after.to_unix_duration(),
             starts: SystemTime::UNIX_EPOCH + validity.not_before.to_unix_duration(),
             common_name: common.map(str::to_ascii_lowercase),
+            obstacle: None,
         })
+    }
+
+    /// Returns the time from which the certificate is due for renewal.
+    pub fn renewal_time(&self) -> SystemTime {
+        super::expiry::renewal_time(Some(self.starts), self.expires)
+    }
+
+    /// Checks that clients that trust its CA would accept the certificate now.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`CertificateInfo::check_time`], or with [`TlsError::Rejected`].
+    pub fn check(&self) -> Result<(), TlsError> {
+        self.check_time()?;
+        let reason = self.obstacle.as_ref().map(Obstacle::to_string);
+        reason.map_or(Ok(()), |reason| Err(TlsError::Rejected { reason }))
     }
 
     /// Checks the certificate's validity against the clock.
@@ -136,6 +169,8 @@ impl CertificateInfo {
 pub(in crate::server) struct ClientCertificate {
     chain: Vec<CertificateDer<'static>>,
     identities: Vec<Identity>,
+    /// Its details, if it was already due for renewal when it was presented.
+    pub(super) overdue: Option<CertificateInfo>,
     expires: SystemTime,
 }
 
@@ -143,10 +178,12 @@ impl ClientCertificate {
     /// Returns `None` if the chain is empty or its first certificate cannot be parsed.
     pub(in crate::server) fn new(chain: &[CertificateDer<'static>]) -> Option<Self> {
         let info = CertificateInfo::parse(chain.first()?).ok()?;
+        let overdue = (info.renewal_time() <= SystemTime::now()).then(|| info.clone());
         let names = info.names.into_iter().chain(info.common_name);
         Some(Self {
             chain: chain.to_vec(),
             identities: names.map(Identity::Certificate).collect(),
+            overdue,
             expires: info.expires,
         })
     }
@@ -164,6 +201,8 @@ impl ClientCertificate {
 /// A checked certificate with its key, and the CA that issues client certificates.
 pub struct Tls {
     acceptor: TlsAcceptor,
+    /// The server's own certificate.
+    pub(super) leaf: Vec<u8>,
     clients: Arc<dyn ClientCertVerifier>,
     info: CertificateInfo,
 }
@@ -178,31 +217,35 @@ impl Tls {
     pub fn from_pem(chain: &[u8], key: &[u8], client_ca: Option<&[u8]>) -> Result<Self, TlsError> {
         let malformed = |reason| TlsError::Certificate { reason };
         let chain = certificates(chain).map_err(malformed)?;
-        let info = CertificateInfo::parse(&chain[0]).map_err(|why| malformed(why.to_string()))?;
-        // The parser's error is dropped, because it may quote a line of the key.
-        let key = PrivateKeyDer::from_pem_slice(key).map_err(|_| TlsError::Key)?;
+        let info = CertificateInfo {
+            obstacle: obstacles::check_server(&chain).err(),
+            ..CertificateInfo::parse(&chain[0]).map_err(|why| malformed(why.to_string()))?
+        };
+        let leaf = chain[0].to_vec();
+        let identity = pem::certified_key(chain, key).map_err(|error| {
+            if error == PemError::Mismatch {
+                TlsError::Mismatch
+            } else if error == PemError::NoKey {
+                TlsError::Key
+            } else {
+                let reason = error.to_string();
+                TlsError::UnsupportedKey { reason }
+            }
+        })?;
         let provider = Arc::new(ring::default_provider());
-        let loaded = provider.key_provider.load_private_key(key.clone_key());
-        loaded.map_err(|_| TlsError::Key)?;
         let clients = match client_ca {
             Some(pem) => client_verifier(pem).map_err(|reason| TlsError::ClientCa { reason })?,
             None => WebPkiClientVerifier::no_client_auth(),
         };
-        let config = ServerConfig::builder_with_provider(provider)
+        let mut config = ServerConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
             .expect("ring supports TLS 1.2 and 1.3")
             .with_client_cert_verifier(Arc::clone(&clients))
-            .with_single_cert(chain, key);
-        let mut config = config.map_err(|error| {
-            if error == InconsistentKeys::KeyMismatch.into() {
-                TlsError::Mismatch
-            } else {
-                malformed(error.to_string())
-            }
-        })?;
+            .with_cert_resolver(Arc::new(SingleCertAndKey::from(identity)));
         config.alpn_protocols = vec![b"http/1.1".to_vec(), b"http/1.0".to_vec()];
         Ok(Self {
             acceptor: Arc::new(config).into(),
+            leaf,
             clients,
             info,
         })
@@ -232,11 +275,13 @@ impl Tls {
 
 /// Returns the certificates in `pem`, of which there is at least one.
 fn certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {
-    match CertificateDer::pem_slice_iter(pem).collect::<Result<Vec<_>, _>>() {
-        Ok(all) if all.is_empty() => Err("there is no BEGIN CERTIFICATE line".into()),
-        Ok(all) => Ok(all),
-        Err(_) => Err("a section is damaged or incomplete".into()),
-    }
+    pem::certificates(pem).map_err(|error| {
+        if error == PemError::NoCertificate {
+            "the BEGIN CERTIFICATE section is missing, damaged or incomplete".into()
+        } else {
+            error.to_string()
+        }
+    })
 }
 
 fn client_verifier(pem: &[u8]) -> Result<Arc<dyn ClientCertVerifier>, String> {

@@ -137,7 +137,7 @@ async fn answers_have_the_fields_that_the_document_names() {
     let body = codec::encode(&group(&[1, 2], 10));
     let (_, body) = json(server.post("/v1/transactions", OCTETS, body).await).await;
     let schemas = &document["components"]["schemas"];
-    fits(&document, &schemas["Answers"], &body, "a group");
+    fits(&document, &schemas["SubmittedGroup"], &body, "a group");
     fits(
         &document,
         &schemas["Submitted"],

@@ -1,0 +1,173 @@
+//! The signed statements with which the ledger's keys open the API.
+//!
+//! A member proves its identity with a [`Greeting`], and a client proves its key with a
+//! [`KeyToken`]. Each company also publishes an [`ApiAddress`], and a [`ClientGrant`] for each of
+//! its clients. None of them is part of the ledger's state. See `docs/reference/key-access.md`.
+
+mod jws;
+
+use std::net::Ipv6Addr;
+
+use consortium_committee::{Height, ViewId};
+use consortium_crypto::{Digest, PublicKey};
+use serde::{Deserialize, Serialize};
+
+pub use self::jws::{Statement, StatementError, Unverified};
+use crate::Scopes;
+
+/// The longest time for which a token may be valid, which is a long working day.
+pub const TOKEN_SECONDS_MAX: u64 = 12 * 3_600;
+/// The number of times that a statement can be replaced while the ledger's height stays the same.
+pub const SERIALS_PER_BLOCK: u64 = 1_000;
+/// The maximum length of an API's URL.
+const URL_BYTES_MAX: usize = 400;
+
+/// A member's fresh statement of where its API is, and which certificates it presents there.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Greeting {
+    /// The client's random challenge.
+    pub nonce: Digest,
+    /// The URL for all further requests.
+    pub url: String,
+    /// The server certificates as DER in base64. If there are none, a CA vouches for the URL.
+    pub certificates: Vec<String>,
+    /// The member's clock, in seconds since 1970.
+    pub iat: u64,
+    /// The member's newest view.
+    pub view: ViewId,
+}
+
+impl Statement for Greeting {
+    const TYPE: &str = "consortium-greeting+jwt";
+    const BYTES_MAX: usize = 64 << 10;
+}
+
+/// A client's short-lived credential for one member.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KeyToken {
+    /// The identity key of the member.
+    pub aud: PublicKey,
+    /// The end of its validity on the member's clock, in seconds since 1970.
+    pub exp: u64,
+}
+
+impl Statement for KeyToken {
+    const TYPE: &str = "consortium-token+jwt";
+    const BYTES_MAX: usize = 1 << 10;
+}
+
+/// The address at which a member accepts the ledger's keys.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ApiAddress {
+    /// The URL, or `None` if the member has stopped accepting keys.
+    pub url: Option<String>,
+    /// A statement replaces those with a lower serial number.
+    pub serial: u64,
+}
+
+impl Statement for ApiAddress {
+    const TYPE: &str = "consortium-address+jwt";
+    const BYTES_MAX: usize = 1 << 10;
+}
+
+/// The scopes that a company gives to one of its named clients, at all members.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ClientGrant {
+    /// The client's key.
+    pub sub: PublicKey,
+    /// The height at which the key was named. A key that is named again needs a new grant.
+    pub since: Height,
+    /// The scopes as text, or an empty text for none. A member that cannot parse them grants
+    /// nothing, so a scope from a later release cannot leave an older grant in force.
+    pub scope: String,
+    /// A statement replaces those with a lower serial number.
+    pub serial: u64,
+}
+
+impl Statement for ClientGrant {
+    const TYPE: &str = "consortium-grant+jwt";
+    const BYTES_MAX: usize = 4 << 10;
+}
+
+impl ClientGrant {
+    /// Returns the scopes, if there are any. No company can grant `sign-as` at another's member.
+    pub fn scopes(&self) -> Option<Scopes> {
+        let scopes = self.scope.parse::<Scopes>().ok();
+        scopes.filter(|it| it.sign_as().is_none())
+    }
+}
+
+/// Returns the serial number for a statement that replaces the one numbered `previous`. It grows
+/// with the ledger's height, so it also replaces statements that the signer has lost.
+pub fn next_serial(previous: u64, height: Height) -> u64 {
+    let least = height.0.saturating_mul(SERIALS_PER_BLOCK);
+    least.max(previous.saturating_add(1))
+}
+
+/// Returns the host of `url` without brackets, if it has the form `https://HOST[:PORT][/PATH]`.
+pub fn host_of(url: &str) -> Option<&str> {
+    let rest = url.strip_prefix("https://")?;
+    let (authority, path) = rest.split_once('/').unwrap_or((rest, ""));
+    let split = authority.rsplit_once(':');
+    let split = split.filter(|(_, port)| port.parse::<u16>().is_ok());
+    let host = split.map_or(authority, |(host, _)| host);
+    let has_only = |text: &str, others: &str| {
+        let is_allowed = |it: char| it.is_ascii_alphanumeric() || others.contains(it);
+        text.chars().all(is_allowed)
+    };
+    if url.len() > URL_BYTES_MAX || !has_only(path, "-._~/%") {
+        return None;
+    }
+    match host.strip_prefix('[').and_then(|it| it.strip_suffix(']')) {
+        Some(ip) => ip.parse::<Ipv6Addr>().is_ok().then_some(ip),
+        None => (!host.is_empty() && has_only(host, "-._")).then_some(host),
+    }
+}
+
+/// The response to `GET /v1/identity`.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct SignedGreeting {
+    /// A signed [`Greeting`].
+    pub greeting: String,
+}
+
+/// The response to `GET /v1/access`, which lists the API addresses and the clients' scopes.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Directory {
+    /// The height of the newest block that the member has executed.
+    pub height: Height,
+    /// The voting members.
+    pub members: Vec<DirectoryMember>,
+    /// The named clients. It is empty unless the caller has the scope `monitor` or `read`.
+    pub clients: Vec<DirectoryClient>,
+}
+
+/// One member in the [`Directory`].
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct DirectoryMember {
+    /// Its name on the ledger.
+    pub name: String,
+    /// Its identity key.
+    pub identity: PublicKey,
+    /// The URL at which it accepts the ledger's keys, if it does.
+    pub url: Option<String>,
+    /// Its signed [`ApiAddress`].
+    pub statement: Option<String>,
+    /// Whether it has the same statements as the responding member, if the two are connected.
+    pub is_in_sync: Option<bool>,
+}
+
+/// One named client in the [`Directory`].
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct DirectoryClient {
+    /// Its name, as `MEMBER/CLIENT`.
+    pub name: String,
+    /// Its key.
+    pub key: PublicKey,
+    /// The height at which it was named.
+    pub since: Height,
+    /// Its scopes, if it has any.
+    pub may: Option<Scopes>,
+    /// The serial number of its grant, or 0 if it has none.
+    pub serial: u64,
+}

@@ -1,0 +1,89 @@
+//! Replaces the readers of a space whose keys have lost their names.
+
+use std::collections::BTreeMap;
+
+use consortium_api::Submitted;
+use consortium_application::records::{Operation, ReaderChange};
+use consortium_crypto::PublicKey;
+
+use super::opener::Seen;
+use super::readers::{grants, is_applied, readers_of, rng};
+use super::{ConfidentialError, Keyring};
+
+/// For each reader to remove, the key that takes its place, if any.
+type Successors = BTreeMap<PublicKey, Option<PublicKey>>;
+
+impl Keyring {
+    /// Removes readers and starts an epoch. A successor gets its predecessor's name, and exactly as
+    /// much of the past. The keyring's own key may be both removed and a successor, which renames
+    /// it as a reader.
+    #[doc(hidden)]
+    pub async fn replace_readers(
+        &self,
+        prefix: &[u8],
+        successors: &Successors,
+    ) -> Result<Submitted, ConfidentialError> {
+        let before = self.current(prefix).await?;
+        let space = &before.space;
+        self.0.pins.predecessors(space)?.check(prefix)?;
+        self.0.pins.check(space)?;
+        let step = self.replacement(&before, successors).await?;
+        let mut last = self
+            .execute(&Operation::ChangeReaders(space.prefix.clone(), step))
+            .await?;
+        if !is_applied(&last) {
+            return Ok(last);
+        }
+        let after = self.read_own(&space.prefix, space.id).await?;
+        self.0.pins.update(&after.space)?;
+        for (key, old) in &space.readers {
+            if let Some(Some(new)) = successors.get(key).filter(|_| is_applied(&last)) {
+                let added = [(*new, old.who.clone())].into();
+                let oldest = if old.first_epoch == 0 {
+                    after.space.epoch
+                } else {
+                    old.first_epoch
+                };
+                last = self
+                    .grant_all(&after, &added, oldest)
+                    .await?
+                    .unwrap_or(last);
+            }
+        }
+        Ok(last)
+    }
+
+    async fn replacement(
+        &self,
+        seen: &Seen,
+        successors: &Successors,
+    ) -> Result<ReaderChange, ConfidentialError> {
+        let (space, own, rng) = (&seen.space, self.client().public(), &mut rng()?);
+        let (mut staying, mut step) = (readers_of(space), ReaderChange::new(space.revision));
+        for (old, new) in successors {
+            if let Some(who) = staying.remove(old) {
+                step.remove.insert(*old);
+                step.add.extend(new.map(|new| (new, who)));
+            }
+        }
+        let mut added = self.reading_keys(&step.add).await?;
+        added.retain(|key, _| *key == own);
+        // The ledger keeps the grants of a renamed key, but forgets its first epoch.
+        if let Some(reader) = space.readers.get(&own).filter(|_| !added.is_empty()) {
+            let first = self.0.opener.keys(seen, reader.first_epoch).await?;
+            step.grants = grants(&first, &added, rng);
+        }
+        let next = self
+            .0
+            .opener
+            .any_keys(seen)
+            .await?
+            .epoch_after(space.epoch, rng);
+        let next = next.map_err(<ConfidentialError>::invalid)?;
+        step.check = Some(next.epoch().check);
+        let mut granted = self.reading_keys(&staying).await?;
+        granted.extend(added);
+        step.grants.extend(grants(&next, &granted, rng));
+        Ok(step)
+    }
+}

@@ -1,0 +1,20 @@
+//! Finds out whether the client's key was revoked, so that a rejection can be explained.
+
+use consortium_api::Ballots;
+
+use crate::Client;
+
+impl Client {
+    /// Returns whether most of the members that respond report that this client's key has lost its
+    /// name. There is no proof of that, so use it only for advice.
+    #[doc(hidden)]
+    pub async fn seems_revoked(&self) -> bool {
+        let Ok(members) = self.members() else {
+            return false;
+        };
+        let logs = members.ask_most(|api, limit| async move { api.ballots(true, limit).await });
+        let logs: Vec<Ballots> = logs.await.into_iter().flatten().collect();
+        let key = self.public();
+        2 * logs.iter().filter(|it| it.shows_revoked(&key)).count() > logs.len()
+    }
+}
