@@ -18,6 +18,8 @@ pub struct LocalAccess {
     /// The address, which uses `https` if the member has a certificate.
     pub url: String,
     certificate: Option<PathBuf>,
+    /// Whether the member creates its certificate when it first starts.
+    is_automatic: bool,
     token: Option<PathBuf>,
 }
 
@@ -29,9 +31,8 @@ impl LocalAccess {
         // The address may come from a `cluster.json` that is stale or that another user wrote.
         let is_own = |it: &Settings| without_scheme(address).parse() == Ok(it.config.listen_api);
         let is_own = settings.as_ref().is_some_and(is_own);
-        let certificate = settings.map(|settings| settings.api_certificate);
-        let certificate = certificate.filter(|file| !file.as_os_str().is_empty());
-        let certificate = certificate.map(|file| dir.join(file));
+        let files = settings.as_ref().and_then(Settings::api_tls_files);
+        let certificate = files.map(|[certificate, _]| dir.join(certificate));
         let scheme = if certificate.is_some() {
             "https"
         } else {
@@ -40,6 +41,7 @@ impl LocalAccess {
         Self {
             url: format!("{scheme}://{}", without_scheme(address)),
             certificate,
+            is_automatic: settings.is_some_and(|it| it.has_automatic_certificate()),
             token: is_own.then(|| dir.join(OPERATOR_FILE)),
         }
     }
@@ -47,6 +49,9 @@ impl LocalAccess {
     /// Returns credentials that trust exactly the member's certificate, and have no token.
     pub fn trust(&self) -> Result<Credentials, ClientError> {
         Ok(match &self.certificate {
+            Some(file) if self.is_automatic && !file.exists() => {
+                Credentials::default().with_roots(Roots::pinned_later(file))
+            }
             Some(file) => Credentials::default().with_roots(Roots::pinned(file)?),
             None => Credentials::default(),
         })

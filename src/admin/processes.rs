@@ -38,10 +38,11 @@ const HANDSHAKE_PAUSE: Duration = Duration::from_millis(5);
 /// How long to wait for the remaining members once a quorum is ready.
 const LATE_LIMIT: Duration = Duration::from_secs(3);
 /// The `CONSORTIUM_*` variables that members inherit.
-const INHERITED: [&str; 3] = [
+const INHERITED: [&str; 4] = [
     "CONSORTIUM_LOG_LEVEL",
     "CONSORTIUM_DATAGRAM_LOSS_PERCENT",
     "CONSORTIUM_API_HOSTS",
+    "CONSORTIUM_KEEP_HOURS",
 ];
 /// The file in a member's directory that receives its standard error.
 pub const LOG_FILE: &str = "member.log";

@@ -185,6 +185,17 @@ pub trait Reader: Send + Sync {
     fn usage(&self) -> Usage {
         Usage::default()
     }
+
+    /// Counts the confidential spaces of `member` and its clients that reject writes, because a
+    /// reader's key has lost its name. It is called for every status request.
+    #[doc(hidden)]
+    fn count_blocked_spaces(
+        &self,
+        _member: &str,
+        _name_of: &dyn Fn(&consortium_crypto::PublicKey) -> Signer,
+    ) -> usize {
+        0
+    }
 }
 
 /// A deterministic state machine whose operations and results are bytes.

@@ -70,7 +70,7 @@ pub use self::compat::{DEFERRED_BYTES_MAX, Deferred, Ears, Losses};
 pub use self::memory_bounds::MemoryUse;
 pub use self::pool::GATHER;
 pub use self::views::lost_seats::LostSeats;
-pub use self::wall_clock::{SKEW_MAX, Untimely};
+pub use self::wall_clock::{JUMP_MAX, SKEW_MAX, Untimely};
 
 #[cfg(test)]
 mod message_tests;

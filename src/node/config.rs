@@ -3,6 +3,7 @@
 //! Every setting has a default. An environment variable overrides the file, and an unknown key is
 //! an error. Parameters that must be the same for all members are in `blocks::Genesis` instead.
 
+mod api;
 mod settings;
 mod text;
 

@@ -149,8 +149,8 @@ pub enum Unusable {
     /// The genesis file does not list this identity key as a founding member, and `observer` is not
     /// set. The directory may belong to another chain.
     #[error(
-        "{dir} belongs to member {member}, which is not a founder of chain {chain}. A member that \
-         is not a founder must set 'observer = true'"
+        "{dir} belongs to member {member}, which is not a founder of chain {chain} and has not \
+         joined it. Run `consortium member join`, or set 'observer = true' to follow without voting"
     )]
     Stranger {
         /// The member's directory.

@@ -19,6 +19,7 @@ use consortium_replica::{Block, Executed, Overview};
 use consortium_storage::LogCounts;
 use tokio::sync::{oneshot, watch};
 
+use super::directory::Directory;
 use super::forgettable::Holdings;
 use super::held_states::HeldStates;
 use super::identity::MemberIdentity;
@@ -84,6 +85,7 @@ pub(crate) struct Parts {
     pub(crate) held_states: HeldStates,
     /// `None` if the application has no forgettable values.
     pub(crate) forgettable: Option<Arc<Holdings>>,
+    pub(crate) directory: Arc<Directory>,
     pub(crate) counts: Counts,
     pub(crate) overlay: Arc<Board>,
     /// The names of the observers in the settings.

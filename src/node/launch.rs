@@ -17,6 +17,7 @@ use tokio::time::timeout;
 
 use super::access::{self, Exposure};
 use super::config::{ConfigError, Settings};
+use super::directory::Admission;
 use super::error::NodeError;
 use super::http::startup::StartingMember;
 use super::keys;
@@ -39,6 +40,7 @@ const STACK_BYTES: usize = 8 << 20;
 pub struct Launch {
     progress: Arc<Progress>,
     host_switch: Arc<HostSwitch>,
+    admission: Option<Admission>,
 }
 
 impl Launch {
@@ -69,8 +71,13 @@ impl Launch {
             },
             progress: Arc::clone(&progress),
         };
-        let hosts = api::AllowedHosts::new(settings_of(options)?.api_hosts);
+        let settings = settings_of(options)?;
+        let hosts = api::AllowedHosts::new(settings.api_hosts.clone());
         Ok(Self {
+            admission: settings.api_ledger_keys.then(|| Admission {
+                gate: Arc::clone(&gate),
+                settings,
+            }),
             host_switch: Arc::new(HostSwitch::guarded(Arc::new(starting_member), hosts, gate)),
             progress,
         })
@@ -129,6 +136,7 @@ impl Launch {
                 Ok(None)
             }
             Ok(node) => {
+                node.handle.parts.directory.attach(self.admission.clone());
                 self.host_switch.open(Arc::new(node.handle()));
                 Ok(Some(node))
             }

@@ -8,10 +8,11 @@
 //!
 //! 1. Helpers: `clock`, `timers`, `wakeup`, `outbound`, `signals`, `shell_quoting`, `links`,
 //!    `unverified_vote`, `engine_name`.
-//! 2. Files: `config`, `keys`, `identity`, `predecessor_state`, `store`.
+//! 2. Files: `config`, `contacts`, `keys`, `identity`, `predecessor_state`, `store`.
 //! 3. Errors and setup: `error`, `progress`, `open_files`, `selftest`, `init`, `upgrade_files`.
-//! 4. What threads share: `messages`, `removal`, `peers`, `status`, `held_states`, `spawner`.
-//! 5. Threads: `intake`, `overlay`, `forgettable`, `sync`, `replica`.
+//! 4. What threads share: `messages`, `removal`, `peers`, `status`, `held_states`, `spawner`,
+//!    `trusted_time`.
+//! 5. Threads: `intake`, `overlay`, `forgettable`, `directory`, `sync`, `replica`.
 //! 6. Opening a directory: `recovery`, `folder_access`, `member_files`, `member_dir`,
 //!    `single_member`.
 //! 7. Access to a running member: `handle`, `http`, `http_server`, `access`.
@@ -26,6 +27,9 @@ pub mod access;
 mod clock;
 mod compat;
 pub mod config;
+#[doc(hidden)]
+pub mod contacts;
+mod directory;
 mod engine_name;
 mod error;
 #[doc(hidden)]
@@ -39,6 +43,8 @@ mod http_server;
 mod identity;
 pub mod init;
 mod intake;
+#[doc(hidden)]
+pub mod jobs;
 pub mod keys;
 mod launch;
 mod links;
@@ -74,6 +80,8 @@ mod sync;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
 mod timers;
+#[doc(hidden)]
+pub mod trusted_time;
 mod unverified_vote;
 #[doc(hidden)]
 pub mod upgrade_files;
@@ -86,6 +94,10 @@ pub use self::config::{Config, Neighbours, Observer, Resources, Timing};
 pub use self::engine_name::is_engine_name;
 pub use self::error::{GenesisFile, NodeError, ReplayError, RootError, Unusable};
 pub use self::handle::Handle;
+#[doc(hidden)]
+pub use self::http::audit_log::AuditLog;
+#[doc(hidden)]
+pub use self::http::process_metrics::encode_with_process;
 #[doc(hidden)]
 pub use self::http_server::HttpServer;
 pub use self::intake::pending_replies::{Promise, Refused, Settled, Settlement};

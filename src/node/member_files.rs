@@ -17,6 +17,7 @@ use consortium_replica::{Options as ReplicaOptions, Record, check_committee_engi
 use consortium_storage::{Follower, Store, StoreError, StoreId, check_engine};
 
 use super::config::Config;
+use super::contacts::has_joined;
 use super::error::{GenesisFile, NodeError, Unusable};
 use super::folder_access::{self, Purpose};
 use super::identity::{MemberIdentity, client_key};
@@ -101,7 +102,8 @@ impl Validated {
         let view = genesis.view();
         let view = view.expect("a validated genesis file must define the first view");
         let is_founder = view.seat_of(&me).is_some();
-        if is_founder == options.config.observer {
+        let has_joined = !is_founder && has_joined(dir, &genesis.chain());
+        if is_founder == options.config.observer && !has_joined {
             let (dir, chain, member) = (dir.clone(), genesis.chain(), me);
             return Err(if is_founder {
                 Unusable::Seated { dir, member }
@@ -249,6 +251,9 @@ impl MemberFiles {
             );
         }
         let store = Store::open(&data, valid.store)?;
+        if let Some(carried) = &valid.carried {
+            carried.note_checked();
+        }
         Ok(Self {
             // Another process may have changed the directory before we locked it.
             fence: valid.check_store(&data, store.id())?,

@@ -149,6 +149,13 @@ pub(crate) enum KeyWork {
     /// replica's own membership list, because the copy that other threads read may be too old to
     /// show that we have caught up.
     Answer(Call, Arc<Register>),
+    /// The identity that replaces ours is on the next committee, and must provide a key for it.
+    AnswerAsNext {
+        call: Call,
+        next: MemberId,
+        /// The current committee, which collects the keys.
+        committee: Vec<consortium_net::Peer>,
+    },
     /// A view has started.
     Enter(Box<View>),
     /// A threshold key is being generated. The thread must look at the newest membership state to

@@ -13,7 +13,7 @@
 //! The stages are not stored. After a restart, the removed members and their addresses are
 //! recovered from the register's audit trail and the history of views.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use consortium_blocks::{Body, Genesis};
 use consortium_committee::{Height, MemberId};
@@ -25,6 +25,7 @@ use consortium_replica::Ledger;
 use consortium_replica::serve::Archive;
 
 use super::config::Neighbours;
+use super::contacts::Contact;
 use super::removal::{Removal, is_member};
 
 /// The number of former members that are remembered. Older ones are treated as strangers.
@@ -84,7 +85,9 @@ pub(crate) struct Progress {
 pub(crate) struct Peers {
     me: MemberId,
     neighbours: Neighbours,
-    /// Members and observers.
+    /// The members of a later time than our register (see `contacts`).
+    contacts: Vec<Contact>,
+    /// Members, contacts and observers.
     current: Vec<Peer>,
     /// The removed members, oldest first.
     dropped: Vec<Dropped>,
@@ -97,6 +100,7 @@ impl Peers {
         let mut peers = Self {
             me,
             neighbours,
+            contacts: Vec::new(),
             current: Vec::new(),
             dropped: Vec::new(),
         };
@@ -173,6 +177,12 @@ impl Peers {
         };
         let listed = body.members.iter().find(|it| is_member(&it.identity))?;
         Some(self.peer(listed.identity, &listed.name, &listed.address))
+    }
+
+    /// Replaces the contacts, whose addresses take precedence over those in `register`.
+    pub(crate) fn set_contacts(&mut self, contacts: &[Contact], register: &Register) {
+        self.contacts = contacts.to_vec();
+        self.meet(register);
     }
 
     /// Updates the peers after the membership register has changed.
@@ -290,14 +300,16 @@ impl Peers {
             key: observer.key,
             address: observer.address.clone(),
         });
-        let mut peers: Vec<Peer> = members.collect();
-        for observer in observers {
-            // If a member is also listed as an observer, the register's address wins.
-            if peers.iter().all(|peer| peer.id != observer.id) {
-                peers.push(observer);
-            }
-        }
-        peers.retain(|peer| peer.id != self.me.0);
+        // A member must not outlast its removal by having listed itself.
+        let contacts = self
+            .contacts
+            .iter()
+            .filter(|it| Removal::find(register, &it.id()).is_none());
+        let contacts = contacts.map(|it| self.peer(it.identity, &it.name, &it.address));
+        // If a peer is listed several times, the first address wins.
+        let mut seen = BTreeSet::from([self.me.0]);
+        let mut peers: Vec<Peer> = contacts.chain(members).chain(observers).collect();
+        peers.retain(|peer| seen.insert(peer.id));
         peers
     }
 

@@ -6,39 +6,78 @@
 //! Until such a transaction would have expired, the successor executes no transaction with the same
 //! name, so nothing executes twice.
 //!
-//! The genesis file contains the digest of this state, which is checked whenever the state file is
-//! loaded. `docs/reference/formats.md` specifies the format.
+//! The genesis file contains a digest of the names and of the application's state digest.
+//! `docs/reference/formats.md` specifies the format.
+//!
+//! Invariants:
+//! - The entries of a file are streamed, and are compared with the genesis file whenever they are
+//!   loaded into an application.
+//! - The names are compared with the genesis file before they are used. That needs only the
+//!   application's state digest, so a member notes that digest in a file and skips the entries at
+//!   later starts. A wrong note fails the comparison, and is then ignored.
 
-use std::collections::BTreeMap;
+mod file;
+
+use std::fmt;
 use std::fs::{self, File};
-use std::io::{self, BufWriter, Write};
+use std::io::{self, BufReader, BufWriter};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use consortium_application::{Application, RestoreError};
+use consortium_application::{Application, Reader, RestoreError};
 use consortium_blocks::Genesis;
+use consortium_blocks::quota::Resource;
 use consortium_committee::Height;
-use consortium_crypto::{Digest, Domain, Hasher, PublicKey};
+use consortium_crypto::{Digest, Domain, Hasher};
+use consortium_membership::register::Register;
 use consortium_replica::Ledger;
-use consortium_replica::ledger::Name;
-use consortium_util::{Malformed, Reader};
+use consortium_util::fs::{draft_path, replace_file, sync_parent};
 
-/// The first bytes of a state file.
-const HEAD: &[u8] = b"consortium state 1\n";
+use self::file::{Entry, Names};
+use crate::member_dir::FileError;
+use crate::store::page_store;
+
 /// The version of the digest's format.
 const VERSION: u8 = 1;
+/// The extension of the file in which a member notes the application's state digest.
+const CHECKED: &str = "checked";
+const BUFFER_BYTES: usize = 64 << 10;
+/// The interval between progress lines in the log output.
+const PROGRESS_EVERY: Duration = Duration::from_secs(5);
 
 /// The state that a successor ledger inherits from its predecessor.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Default)]
 pub struct PredecessorState {
-    /// The client key and sequence number of each unexpired transaction, with its expiry converted
-    /// to a height of the successor ledger.
-    names: Arc<BTreeMap<Name, Height>>,
-    /// The application's entries.
-    entries: Vec<(Bytes, Bytes)>,
-    /// The format of the ledger from which the state was captured. A state file does not store it.
-    format: Option<u8>,
+    names: Arc<Names>,
+    source: Source,
+    /// The membership list of the captured ledger. A state file does not store it.
+    register: Option<Arc<Register>>,
+}
+
+/// The place from which the application's entries are read.
+#[derive(Clone)]
+enum Source {
+    Memory(Vec<(Bytes, Bytes)>),
+    Application(Arc<dyn Application>),
+    /// A state file, with the state digest that its entries must give.
+    File {
+        path: PathBuf,
+        digest: Digest,
+    },
+}
+
+impl Default for Source {
+    fn default() -> Self {
+        Self::Memory(Vec::new())
+    }
+}
+
+impl fmt::Debug for PredecessorState {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("PredecessorState").finish_non_exhaustive()
+    }
 }
 
 /// The reason why a state file cannot be used. No data was changed.
@@ -82,24 +121,49 @@ pub enum PredecessorStateError {
 }
 
 impl PredecessorState {
-    /// Captures the state that `ledger` would pass on to a successor.
+    /// Like [`PredecessorState::capture`], but copies all entries into memory.
     #[doc(hidden)]
     pub fn of(ledger: &Ledger, application: &dyn Application) -> Self {
-        let tip = ledger.height();
-        let left = |expiry: Height| Height(expiry.0.saturating_sub(tip.0));
-        let used = ledger.used().into_iter();
-        let names = used.map(|(name, last)| (name, left(last)));
+        Self::new(ledger, Source::Memory(application.entries().collect()))
+    }
+
+    /// Captures the state that `ledger` would pass on to a successor.
+    #[doc(hidden)]
+    pub fn capture(ledger: &Ledger, application: Arc<dyn Application>) -> Self {
+        Self::new(ledger, Source::Application(application))
+    }
+
+    fn new(ledger: &Ledger, source: Source) -> Self {
+        let mut names = ledger.used();
+        for expiry in names.values_mut() {
+            expiry.0 = expiry.0.saturating_sub(ledger.height().0);
+        }
         Self {
-            names: Arc::new(names.collect()),
-            entries: application.entries().collect(),
-            format: Some(ledger.rules_in_effect().format()),
+            names: Arc::new(names),
+            source,
+            register: Some(Arc::clone(ledger.register())),
         }
     }
 
     /// Returns the format that a successor must have, or `None` if the state was read from a file.
     #[doc(hidden)]
     pub fn format(&self) -> Option<u8> {
-        self.format
+        Some(self.register()?.rules_in_effect().format())
+    }
+
+    /// Returns the old ledger's membership list, or `None` if the state was read from a file.
+    #[doc(hidden)]
+    pub fn register(&self) -> Option<&Register> {
+        self.register.as_deref()
+    }
+
+    /// Returns the application's state, if it comes from [`PredecessorState::capture`].
+    #[doc(hidden)]
+    pub fn reader(&self) -> Option<Arc<dyn Reader>> {
+        match &self.source {
+            Source::Application(application) => Some(application.reader()),
+            Source::Memory(_) | Source::File { .. } => None,
+        }
     }
 
     /// Returns the path of the state file for the genesis file at `document`.
@@ -107,74 +171,184 @@ impl PredecessorState {
         document.with_extension("state")
     }
 
-    /// Loads and verifies the state file next to the genesis file at `document`. Returns `None` if
-    /// the ledger is not a successor.
+    /// Returns the path of the list of the old ledger's named clients.
+    #[doc(hidden)]
+    pub fn clients_path(document: &Path) -> PathBuf {
+        document.with_extension("clients")
+    }
+
+    /// Returns the size of the state file for the genesis file at `document`, or 0 without one.
+    #[doc(hidden)]
+    pub fn file_bytes(document: &Path) -> u64 {
+        fs::metadata(Self::path(document)).map_or(0, |found| found.len())
+    }
+
+    /// Durably copies the files that `restore` wrote next to the genesis file `from`, if there are
+    /// any, to their places next to `to`.
+    #[doc(hidden)]
+    pub fn copy_files(from: &Path, to: &Path) -> Result<(), FileError> {
+        for path in [Self::path, Self::clients_path] {
+            let (from, to) = (path(from), path(to));
+            let mut input = match File::open(&from) {
+                Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
+                opened => opened.map_err(FileError::at(&from))?,
+            };
+            let copied = write_durably(&to, |out| io::copy(&mut input, out).map(drop));
+            copied.map_err(FileError::at(&to))?;
+        }
+        Ok(())
+    }
+
+    /// Opens the state file next to the genesis file at `document`, and verifies as much of it as a
+    /// start needs. Returns `None` if the ledger is not a successor.
     #[doc(hidden)]
     pub fn load(
         genesis: &Genesis,
         document: &Path,
         make: fn() -> Box<dyn Application>,
     ) -> Result<Option<Self>, PredecessorStateError> {
+        if genesis.successor_of.is_none() {
+            return Ok(None);
+        }
+        if let Some(digest) = noted_digest(document)
+            && let Ok(state) = Self::open(genesis, document, |_| Ok(digest))
+        {
+            return Ok(state);
+        }
+        let (mut done, total, mut logged_at) = (0, Self::file_bytes(document), Instant::now());
+        Self::verify(genesis, document, make(), &mut |bytes| {
+            done += bytes;
+            if logged_at.elapsed() >= PROGRESS_EVERY {
+                logged_at = Instant::now();
+                tracing::info!(done, total, "checking the inherited state");
+            }
+        })
+    }
+
+    /// Like [`PredecessorState::load`], but always verifies the whole file, with the help of the
+    /// empty `application`. `progress` receives the size of each entry.
+    #[doc(hidden)]
+    pub fn verify(
+        genesis: &Genesis,
+        document: &Path,
+        mut application: Box<dyn Application>,
+        progress: &mut dyn FnMut(u64),
+    ) -> Result<Option<Self>, PredecessorStateError> {
+        if application.paged().is_some() {
+            application.use_store(page_store::discarding());
+        }
+        Self::open(genesis, document, |entries| {
+            let entries = entries.inspect(|entry| progress(entry_bytes(entry)));
+            load_entries(&mut *application, entries).map(|()| application.state_digest())
+        })
+    }
+
+    /// Compares the state file with `genesis`. `state_digest` returns the digest of its entries.
+    fn open(
+        genesis: &Genesis,
+        document: &Path,
+        state_digest: impl FnOnce(file::Entries<BufReader<File>>) -> Result<Digest, RestoreError>,
+    ) -> Result<Option<Self>, PredecessorStateError> {
         let Some(predecessor) = &genesis.successor_of else {
             return Ok(None);
         };
         let path = Self::path(document);
-        let bytes = fs::read(&path).map_err(|source| {
-            if source.kind() == io::ErrorKind::NotFound {
-                return PredecessorStateError::Missing { path: path.clone() };
-            }
-            failed(&path, source)
-        })?;
-        let damaged = |what: String| PredecessorStateError::Damaged {
-            path: path.clone(),
-            what,
-        };
-        let carried = read(&bytes.into()).map_err(|Malformed| damaged("it is malformed".into()))?;
-        let mut application = make();
-        let filled = carried.fill(&mut *application);
-        filled.map_err(|error| damaged(error.to_string()))?;
-        let got = carried.digest(genesis.parameters.application_name(), &*application);
+        let (names, entries) = read(&path).map_err(|error| unreadable(&path, error.into()))?;
+        let digest = state_digest(entries).map_err(|error| unreadable(&path, error))?;
+        let got = whole_digest(genesis.parameters.application_name(), &digest, &names);
         let want = predecessor.state_digest;
-        if got == want {
-            Ok(Some(carried))
-        } else {
-            Err(PredecessorStateError::Other { path, got, want })
+        if got != want {
+            return Err(PredecessorStateError::Other { path, got, want });
+        }
+        Ok(Some(Self {
+            names: Arc::new(names),
+            source: Source::File { path, digest },
+            register: None,
+        }))
+    }
+
+    /// Notes the state digest next to the state file, so that later starts skip its entries.
+    pub(crate) fn note_checked(&self) {
+        if let Source::File { path, digest } = &self.source
+            && noted_digest(path) != Some(*digest)
+        {
+            let note = path.with_extension(CHECKED);
+            if let Err(error) = replace_file(&note, format!("{digest}\n").as_bytes()) {
+                let path = note.display();
+                tracing::info!(%path, %error, "each start will read the whole state file");
+            }
         }
     }
 
     /// Returns the digest that identifies this state in a genesis file.
     #[doc(hidden)]
     pub fn digest(&self, name: &str, application: &dyn Application) -> Digest {
-        let mut hasher = Hasher::new(Domain::Carried);
-        hasher.update(&[VERSION]);
-        hasher.update(&(name.len() as u64).to_le_bytes());
-        hasher.update(name.as_bytes());
-        hasher.update(application.state_digest().as_bytes());
-        hasher.update(&(self.names.len() as u64).to_le_bytes());
-        for ((client, sequence), last) in self.names.iter() {
-            hasher.update(client.as_bytes());
-            hasher.update(&sequence.to_le_bytes());
-            hasher.update(&last.0.to_le_bytes());
-        }
-        hasher.finish()
+        whole_digest(name, &application.state_digest(), &self.names)
     }
 
     /// Returns the client key and sequence number of each inherited transaction, with its expiry.
     #[doc(hidden)]
-    pub fn names(&self) -> Arc<BTreeMap<Name, Height>> {
+    pub fn names(&self) -> Arc<Names> {
         Arc::clone(&self.names)
     }
 
-    /// Returns the application's entries.
-    pub(crate) fn entries(&self) -> &[(Bytes, Bytes)] {
-        &self.entries
+    /// Returns the approximate size of the entries, or 0 if it is unknown.
+    #[doc(hidden)]
+    pub fn bytes(&self) -> u64 {
+        match &self.source {
+            Source::File { path, .. } => Self::file_bytes(path),
+            Source::Memory(_) => 0,
+            Source::Application(application) => {
+                let resources = application.reader().usage().resources.into_iter();
+                let stored = resources.filter(|it| it.resource == Resource::StoredBytes);
+                stored.map(|it| it.accounts.values().sum::<u64>()).sum()
+            }
+        }
+    }
+
+    fn entries(&self) -> io::Result<Box<dyn Iterator<Item = Entry> + '_>> {
+        Ok(match &self.source {
+            Source::Memory(entries) => Box::new(entries.iter().cloned().map(Ok)),
+            Source::Application(application) => Box::new(application.entries().map(Ok)),
+            Source::File { path, .. } => Box::new(read(path)?.1),
+        })
     }
 
     /// Loads the entries into an empty application.
     #[doc(hidden)]
     pub fn fill(&self, application: &mut dyn Application) -> Result<(), RestoreError> {
-        let mut entries = self.entries.iter().cloned().map(Ok);
-        application.load(&mut entries, 0)
+        let filled = self.fill_while(application, &|_| true);
+        filled.map_err(|error| io::Error::other(error).into())
+    }
+
+    /// Like [`PredecessorState::fill`], but passes the size of each entry to `should_continue`,
+    /// and fails if that returns false. After an error, the application must be discarded.
+    #[doc(hidden)]
+    pub fn fill_while(
+        &self,
+        application: &mut dyn Application,
+        should_continue: &dyn Fn(u64) -> bool,
+    ) -> Result<(), PredecessorStateError> {
+        let (path, digest) = match &self.source {
+            Source::File { path, digest } => (path.as_path(), Some(*digest)),
+            Source::Memory(_) | Source::Application(_) => (Path::new("the state"), None),
+        };
+        let entries = self
+            .entries()
+            .map_err(|error| unreadable(path, error.into()))?;
+        let entries = entries.map(|entry| {
+            if should_continue(entry_bytes(&entry)) {
+                entry
+            } else {
+                Err(io::ErrorKind::Interrupted.into())
+            }
+        });
+        load_entries(application, entries).map_err(|error| unreadable(path, error))?;
+        if digest.is_some_and(|digest| digest != application.state_digest()) {
+            let (path, what) = (path.into(), "it does not match the genesis file".into());
+            return Err(PredecessorStateError::Damaged { path, what });
+        }
+        Ok(())
     }
 
     /// Writes the state to a new file.
@@ -183,55 +357,105 @@ impl PredecessorState {
     ///
     /// Returns [`PredecessorStateError::Io`] if the file exists or cannot be written.
     pub fn write(&self, path: &Path) -> Result<(), PredecessorStateError> {
-        let write = || {
-            let mut out = BufWriter::new(File::create_new(path)?);
-            out.write_all(HEAD)?;
-            out.write_all(&(self.names.len() as u64).to_le_bytes())?;
-            for ((client, sequence), last) in self.names.iter() {
-                out.write_all(client.as_bytes())?;
-                out.write_all(&sequence.to_le_bytes())?;
-                out.write_all(&last.0.to_le_bytes())?;
+        self.write_reporting(path, &mut |_| ())
+    }
+
+    /// Like [`PredecessorState::write`], but passes the size of each entry to `progress`.
+    #[doc(hidden)]
+    pub fn write_reporting(
+        &self,
+        path: &Path,
+        progress: &mut dyn FnMut(u64),
+    ) -> Result<(), PredecessorStateError> {
+        let written = write_durably(path, |out| {
+            if fs::symlink_metadata(path).is_ok() {
+                return Err(io::ErrorKind::AlreadyExists.into());
             }
-            out.write_all(&(self.entries.len() as u64).to_le_bytes())?;
-            for part in self.entries.iter().flat_map(|(key, value)| [key, value]) {
-                let length = u32::try_from(part.len()).map_err(io::Error::other)?;
-                out.write_all(&length.to_le_bytes())?;
-                out.write_all(part)?;
-            }
-            out.into_inner()?.sync_all()
-        };
-        write().map_err(|source| failed(path, source))
+            let entries = self.entries()?.inspect(|it| progress(entry_bytes(it)));
+            file::write(out, &self.names, entries)
+        });
+        let path = path.into();
+        written.map_err(|source| PredecessorStateError::Io { path, source })
     }
 }
 
-fn failed(path: &Path, source: io::Error) -> PredecessorStateError {
+fn whole_digest(application_name: &str, state_digest: &Digest, names: &Names) -> Digest {
+    let mut hasher = Hasher::new(Domain::Carried);
+    hasher.update(&[VERSION]);
+    hasher.update(&(application_name.len() as u64).to_le_bytes());
+    hasher.update(application_name.as_bytes());
+    hasher.update(state_digest.as_bytes());
+    hasher.update(&(names.len() as u64).to_le_bytes());
+    for ((client, sequence), Height(last)) in names {
+        hasher.update(client.as_bytes());
+        hasher.update(&sequence.to_le_bytes());
+        hasher.update(&last.to_le_bytes());
+    }
+    hasher.finish()
+}
+
+fn noted_digest(document: &Path) -> Option<Digest> {
+    let text = fs::read_to_string(document.with_extension(CHECKED)).ok()?;
+    text.trim().parse().ok()
+}
+
+fn read(path: &Path) -> io::Result<(Names, file::Entries<BufReader<File>>)> {
+    let input = File::open(path)?;
+    let bytes = input.metadata()?.len();
+    file::read(BufReader::with_capacity(BUFFER_BYTES, input), bytes)
+}
+
+fn entry_bytes(entry: &Entry) -> u64 {
+    let bytes = entry
+        .as_ref()
+        .map_or(0, |(key, value)| key.len() + value.len());
+    bytes as u64
+}
+
+/// Loads `entries` at height 0. A paged application writes its entries in order, so any other
+/// order is damage. It is rejected here, because the application would sort them all in memory.
+fn load_entries(
+    application: &mut dyn Application,
+    entries: impl Iterator<Item = Entry>,
+) -> Result<(), RestoreError> {
+    let (is_sorted, mut last) = (application.paged().is_some(), Bytes::new());
+    let mut entries = entries.map(|entry| {
+        let (key, value) = entry?;
+        file::require(!is_sorted || key > last)?;
+        last = key.clone();
+        Ok((key, value))
+    });
+    application.load(&mut entries, 0)
+}
+
+fn unreadable(path: &Path, error: RestoreError) -> PredecessorStateError {
     let path = path.into();
-    PredecessorStateError::Io { path, source }
+    let RestoreError::Source(source) = error else {
+        let what = error.to_string();
+        return PredecessorStateError::Damaged { path, what };
+    };
+    if source.kind() == io::ErrorKind::NotFound {
+        PredecessorStateError::Missing { path }
+    } else if source.kind() == io::ErrorKind::InvalidData {
+        let what = source.to_string();
+        PredecessorStateError::Damaged { path, what }
+    } else {
+        PredecessorStateError::Io { path, source }
+    }
 }
 
-/// Parses the output of [`PredecessorState::write`]. No memory is allocated on the basis of an
-/// unchecked length.
-fn read(bytes: &Bytes) -> Result<PredecessorState, Malformed> {
-    let mut reader = Reader::new(bytes.strip_prefix(HEAD).ok_or(Malformed)?);
-    let mut names = BTreeMap::new();
-    for _ in 0..reader.u64()? {
-        let client = PublicKey(Digest(reader.array()?));
-        let name = (client, reader.u64()?);
-        Malformed::unless(names.last_key_value().is_none_or(|(last, _)| *last < name))?;
-        names.insert(name, Height(reader.u64()?));
-    }
-    let mut entries = Vec::new();
-    for _ in 0..reader.u64()? {
-        let key = bytes.slice_ref(reader.prefixed()?);
-        entries.push((key, bytes.slice_ref(reader.prefixed()?)));
-    }
-    Malformed::unless(reader.is_empty())?;
-    let names = Arc::new(names);
-    Ok(PredecessorState {
-        names,
-        entries,
-        format: None,
-    })
+/// Lets `write` fill a temporary file, and then durably renames that file to `path`.
+fn write_durably(
+    path: &Path,
+    write: impl FnOnce(&mut BufWriter<File>) -> io::Result<()>,
+) -> io::Result<()> {
+    let draft = draft_path(path);
+    let mut out = BufWriter::with_capacity(BUFFER_BYTES, File::create(&draft)?);
+    let written = write(&mut out).and_then(|()| out.into_inner()?.sync_all());
+    // The partial file may be what has filled the disk.
+    written.inspect_err(|_| drop(fs::remove_file(&draft)))?;
+    fs::rename(&draft, path)?;
+    sync_parent(path)
 }
 
 #[cfg(test)]

@@ -1,21 +1,18 @@
-//! Reads the status files that `share` and `apply` write into a member's directory every second.
-//!
-//! Both `consortium status` and `GET /v1/replication` report them. A file that has not been updated
-//! recently means that its process has died.
+//! Reads the details that `share` and `apply` add to their files (see `jobs`), for `consortium
+//! status` and `GET /v1/replication`.
 
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
-use std::time::Duration;
 
 use consortium_api::{Replication, ReplicationProcess};
 use serde::Deserialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
 
+use crate::jobs::{self, SILENCE_MAX};
+
 /// The subdirectory of a member's directory that contains the files.
 pub const FOLDER: &str = "databases";
-/// If a status file has not been updated for this long, its process counts as not running.
-const SILENCE_MAX: Duration = Duration::from_secs(10);
 
 /// The content of one status file.
 #[derive(Debug)]
@@ -42,10 +39,11 @@ pub fn read<T: DeserializeOwned>(dir: &Path) -> Vec<StatusFile<T>> {
     paths.iter().filter_map(|path| read(path)).collect()
 }
 
-/// The fields of a status file that the API reports. Messages are skipped, because they can quote
-/// rows that only the readers of a confidential space may see.
+/// The fields of a file that an earlier release has written. Messages are skipped, because they can
+/// quote rows that only the readers of a confidential space may see.
 #[derive(Deserialize)]
 struct Reported {
+    job: Option<IgnoredAny>,
     verb: String,
     database: String,
     running: bool,
@@ -62,7 +60,26 @@ struct Reported {
 /// Builds the response to `GET /v1/replication`.
 pub(crate) fn response(dir: &Path) -> Replication {
     let mut response = Replication::default();
-    for StatusFile { status, is_recent } in read::<Reported>(dir) {
+    for job in jobs::read(dir) {
+        let report = &job.report;
+        let gauge = |name: &str| report.gauges.get(name).copied().unwrap_or_default();
+        if !report.gauges.contains_key("lag_rows") {
+            continue;
+        }
+        let mut process = ReplicationProcess::default();
+        process.command.clone_from(&report.command);
+        process.database.clone_from(&report.name);
+        process.running = job.is_running();
+        process.waiting = gauge("waits") > 0 || !report.is_measured;
+        process.lag_rows = gauge("lag_rows");
+        process.lag_bytes = gauge("lag_bytes");
+        process.lag_ms = job.lag_seconds().saturating_mul(1000);
+        process.table_problems = gauge("table_problems");
+        process.paused.clone_from(&report.paused);
+        response.processes.push(process);
+    }
+    let earlier = read::<Reported>(dir).into_iter();
+    for StatusFile { status, is_recent } in earlier.filter(|it| it.status.job.is_none()) {
         let mut process = ReplicationProcess::default();
         process.command = status.verb;
         process.database = status.database;

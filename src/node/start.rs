@@ -26,6 +26,7 @@ use consortium_storage::Store;
 
 use super::clock::Clock;
 use super::config::Settings;
+use super::contacts::Contacts;
 use super::error::{NodeError, RootError, UNFIT};
 use super::handle::Handle;
 use super::http::peer_warnings;
@@ -229,6 +230,7 @@ fn catch_up(
         genesis: &files.genesis,
         identity: &files.identity,
         own: files.keys.publics(),
+        contacts: Contacts::load(&options.dir, &files.genesis.chain()),
         neighbours: &options.config.neighbours,
         resources: &options.config.resources,
         pin: options.config.pin,

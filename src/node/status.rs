@@ -5,6 +5,7 @@
 //! operator, and signals shutdown to all threads.
 
 pub(crate) mod commit_latency;
+pub(crate) mod findings;
 pub(crate) mod heights;
 pub(crate) mod lag;
 pub(crate) mod latest;
@@ -27,12 +28,13 @@ use consortium_replica::ledger::Remembered;
 use consortium_replica::{Change, Fault, Ledger, Overview, Untimely};
 use tokio::sync::watch;
 
+use self::findings::Findings;
 use self::heights::Heights;
 use self::lag::{Lag, OwnPosition};
 use self::report::Report;
 use self::view_health::ViewHealth;
 use super::error::RootError;
-use super::removal::Removal;
+use super::removal::{Cause, Removal};
 use super::shell_quoting::word;
 use super::store::proofs::Certified;
 
@@ -108,6 +110,7 @@ pub(crate) struct SharedStatus {
     pub(crate) lag: Lag,
     /// Tracks the heights that show how far each member is behind.
     pub(crate) heights: Heights,
+    pub(crate) findings: Findings,
     /// The number of transactions executed since genesis.
     executed: watch::Sender<u64>,
     /// Becomes true when the member is shutting down.
@@ -152,6 +155,7 @@ impl SharedStatus {
                 remembered: Default::default(),
             }),
             lag: Lag::new(Instant::now()),
+            findings: Findings::default(),
             heights: Heights::default(),
             executed,
             ending: watch::Sender::new(false),
@@ -487,6 +491,7 @@ impl SharedStatus {
         Report {
             height: state.tip.header.height,
             is_halted: state.halted.is_some() || state.lapsed.is_some(),
+            has_directory: true,
             version: Some(env!("CARGO_PKG_VERSION").into()),
         }
     }
@@ -557,6 +562,12 @@ const REPAIR: &str = "this member has stopped signing. Stop it, then fetch the s
 
 /// Explains this member's removal to its operator.
 pub(crate) fn of_removal(removal: &Removal) -> String {
+    if let Cause::NewIdentity(_) = removal.cause {
+        return format!(
+            "this member was {removal}. If the new key is in its directory, it now restarts with \
+             that key. Otherwise stop it"
+        );
+    }
     format!(
         "this member was {removal}. It receives no further blocks and serves no forgettable \
          values. Stop it. To apply again, run `consortium member join --dir MEMBER_DIR --api URL` \

@@ -71,7 +71,7 @@ use self::features::step::Step;
 use self::queries::proof;
 pub use self::queries::proof::check_answer;
 #[doc(hidden)]
-pub use self::queries::wanted;
+pub use self::queries::{catalog, wanted};
 use self::state::counters::{Counters, Tally};
 pub use self::state::draft::ROWS_BYTES_MAX;
 use self::state::draft::{Draft, State};

@@ -169,14 +169,17 @@ impl Leaf {
         self.is_replaced.load(Ordering::Relaxed) && self.in_memory().is_none()
     }
 
-    /// Returns the leaf's page. Panics if the store cannot read it, because a member cannot
-    /// continue without its state.
+    /// Returns the leaf's page. If the store cannot read it, this logs the reason and unwinds,
+    /// because a member cannot continue without its state. A damaged disk is not a bug in the
+    /// program, so no panic message is printed.
     pub(super) fn page(&self) -> Page {
         if let Some(page) = self.in_memory().clone() {
             return page;
         }
-        let bytes = self.read();
-        let bytes = bytes.expect("a page of records must be readable from disk");
+        let bytes = self.read().unwrap_or_else(|error| {
+            tracing::error!(%error, "cannot read stored records; check the disk");
+            std::panic::resume_unwind(Box::new(error.to_string()))
+        });
         Page::from_bytes(bytes).expect("a page that was read from disk must decode")
     }
 

@@ -37,6 +37,9 @@ impl Consortium {
             if height <= self.chain.height() {
                 return;
             }
+            if !self.wall.is_plausible(now) {
+                return; // A member with a better clock will replace us, if there is one.
+            }
             if self.handover.is_ending() && !must_close {
                 return; // A block after the view's last block would be discarded.
             }

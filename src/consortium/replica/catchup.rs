@@ -110,6 +110,10 @@ impl Consortium {
             self.command_fsm(now, fsm::Command::Connected(seat, true), out);
             self.send_batches(To::One(member), out);
             self.pool.acknowledge_all(member, out);
+        } else if let Some(view) = self.peers_ahead.later(&member, self.view.id()) {
+            // This view's whole committee may have left, and on an idle ledger the later members
+            // send nothing that would remind us of them.
+            self.on_elsewhere(now, member, view, out);
         }
         self.on_catchup_outputs(now, wanted, out);
     }

@@ -88,17 +88,18 @@ impl Consortium {
         if leaderless.follow(certified, &self.options, &self.view, out) {
             self.drive_committee(now, EngineInput::Start, out);
         }
-        if self.is_contribution_due() {
+        if self.is_contribution_due(now) {
             self.contribute(now, certified.next(), out);
         }
         self.decide(out);
         self.apply(now, out);
     }
 
-    fn is_contribution_due(&self) -> bool {
+    fn is_contribution_due(&self, now: Time) -> bool {
         let certified = self.certified();
         let has_work = || {
             self.chain.reach() == certified
+                && self.wall.is_plausible(now)
                 && (self.pool.has_ready()
                     || self.needs_successor()
                     || self.handover.may_pass()

@@ -320,6 +320,13 @@ impl Consortium {
         self.wall.set(now, wall);
     }
 
+    /// Records the latest time that is known to have been reached. Until this is called, every
+    /// reading of the wall clock counts as plausible.
+    #[doc(hidden)]
+    pub fn set_trusted_time(&mut self, trusted: Time) {
+        self.wall.set_trusted(trusted);
+    }
+
     /// Returns the leader and its clock skew, if the last new proposal was rejected for its
     /// timestamp.
     pub fn untimely(&self) -> Option<Untimely> {

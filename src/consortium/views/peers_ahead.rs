@@ -22,6 +22,11 @@ impl PeersAhead {
         *latest = view.max(*latest);
     }
 
+    /// Returns the latest view that `peer` has named, if that is later than `ours`.
+    pub(crate) fn later(&self, peer: &MemberId, ours: ViewId) -> Option<ViewId> {
+        self.views.get(peer).copied().filter(|named| *named > ours)
+    }
+
     /// Forgets the peers that are not connected. Call this at the start of each view.
     pub(crate) fn retain(&mut self, connected: &BTreeSet<MemberId>) {
         self.views.retain(|peer, _| connected.contains(peer));

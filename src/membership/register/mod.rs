@@ -63,7 +63,7 @@ pub use self::invitation::Invitation;
 pub use self::marks::{MARK_EVERY, MARKS_MAX, Marks};
 pub use self::member::{Certified, Member, Status};
 pub use self::names::{
-    CLIENTS_PER_MEMBER_MAX, FORMER_NAMES_MAX, NAMED_CLIENTS_MAX, Named, is_signer_name,
+    CLIENTS_PER_MEMBER_MAX, FORMER_NAMES_MAX, NAMED_CLIENTS_MAX, NameChange, Named, is_signer_name,
 };
 use consortium_util::Reader;
 

@@ -42,6 +42,19 @@ pub struct Named {
     pub since: Height,
 }
 
+/// A client's key that received or lost its name.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub struct NameChange<'a> {
+    pub height: Height,
+    index: u32,
+    pub is_named: bool,
+    pub member: &'a str,
+    pub client: &'a str,
+    pub key: &'a PublicKey,
+}
+
 /// The position of an executed transaction in the chain.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) struct Moment {
@@ -393,6 +406,42 @@ impl Register {
         });
         let members = all.filter(|(_, holder)| holder.client.is_none());
         members.map(|(key, holder)| (MemberId::of(key), holder.member.as_str()))
+    }
+
+    /// Returns the retained changes of clients' names, unsorted.
+    #[doc(hidden)]
+    pub fn name_changes(&self) -> impl Iterator<Item = NameChange<'_>> {
+        let all = self.roster.iter().flat_map(|roster| {
+            let former = roster.names.former.iter().flat_map(|((key, until), it)| {
+                [(key, it, it.since, true), (key, it, *until, false)]
+            });
+            former.chain(
+                roster
+                    .names
+                    .clients()
+                    .map(|(key, it)| (key, it, it.since, true)),
+            )
+        });
+        all.filter_map(|(key, holder, Moment { height, index }, is_named)| {
+            let (member, client) = (holder.member.as_str(), holder.client.as_deref()?);
+            Some(NameChange {
+                height,
+                index,
+                is_named,
+                member,
+                client,
+                key,
+            })
+        })
+    }
+
+    /// Returns the last name of `key` and the height at which it ended, if the key has none now.
+    #[doc(hidden)]
+    pub fn lost_name(&self, key: &PublicKey) -> Option<(Signer, Height)> {
+        let names = &self.roster.as_ref()?.names;
+        let later = names.former.range((*key, Moment::default())..);
+        let ((_, until), holder) = later.take_while(|((other, _), _)| other == key).last()?;
+        (!names.present.contains_key(key)).then(|| (holder.signer(key), until.height))
     }
 
     /// Returns the names of the voting members.

@@ -5,26 +5,27 @@
 //! operator's view is in `docs/operate/access.md`.
 
 pub mod files;
+pub mod self_signed;
 pub mod tokens;
+mod vouched;
 mod watcher;
 
 use std::fmt;
 use std::fs;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
 use consortium_api::access::{CertificateInfo, Tls, TlsError, show_time};
+use consortium_api::statements::host_of;
+use consortium_committee::MemberId;
 use zeroize::Zeroizing;
 
 use self::tokens::{OPERATOR_FILE, TOKENS_FILE, Token};
+use self::vouched::Vouched;
 pub use self::watcher::start;
 use crate::config::{CONFIG_FILE, ConfigError, Settings};
 use crate::shell_quoting::word;
-
-/// How long before a certificate expires the member starts to warn. It is shorter than the time
-/// at which automatic renewal usually begins, so a warning means that renewal has not happened.
-const EXPIRY_NOTICE: Duration = Duration::from_secs(14 * 86_400);
 
 /// A file that protects the API cannot be used or changed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -69,15 +70,19 @@ struct TlsFiles {
     certificate: PathBuf,
     key: PathBuf,
     client_ca: Option<PathBuf>,
+    /// Whether the member creates the certificate itself.
+    is_automatic: bool,
 }
 
 impl TlsFiles {
     /// Returns `None` if the member serves plain HTTP.
     fn of(dir: &Path, settings: &Settings) -> Option<Self> {
         let given = |path: &PathBuf| (!path.as_os_str().is_empty()).then(|| dir.join(path));
+        let [certificate, key] = settings.api_tls_files()?.map(|it| dir.join(it));
         Some(Self {
-            certificate: given(&settings.api_certificate)?,
-            key: given(&settings.api_key)?,
+            certificate,
+            key,
+            is_automatic: settings.has_automatic_certificate(),
             client_ca: given(&settings.api_client_ca),
         })
     }
@@ -101,6 +106,7 @@ impl TlsFiles {
                      certificate create --replace` with the member's --dir and --host";
         let (path, help) = match error {
             TlsError::Key => (&self.key, "set api_key to the certificate's key".into()),
+            TlsError::UnsupportedKey { .. } => (&self.key, "replace the file".into()),
             TlsError::Mismatch => {
                 let certificate = self.certificate.display();
                 (&self.key, format!("use the key of {certificate}"))
@@ -117,21 +123,33 @@ impl TlsFiles {
         AccessError::new(path, error, help)
     }
 
-    /// Fails if the certificate has expired or is not valid yet.
-    fn check_time(&self, info: &CertificateInfo) -> Result<(), AccessError> {
-        info.check_time().map_err(|error| self.explain(&error))
+    /// Fails if clients would reject the certificate now.
+    fn check_usable(&self, info: &CertificateInfo) -> Result<(), AccessError> {
+        info.check().map_err(|error| self.explain(&error))
     }
 
-    /// Returns a warning if the certificate is not valid now, or will expire soon.
-    fn time_warning(&self, info: &CertificateInfo) -> Option<String> {
-        if let Err(error) = self.check_time(info) {
+    /// Returns a warning if clients would reject the certificate, or if it will expire soon.
+    fn warning(&self, info: &CertificateInfo) -> Option<String> {
+        if let Err(error) = self.check_usable(info) {
             let help = &error.help;
             return Some(format!("{error}, so clients cannot use the API; {help}"));
         }
         let (path, at) = (self.certificate.display(), show_time(info.expires));
-        (info.expires <= SystemTime::now() + EXPIRY_NOTICE)
+        (info.renewal_time() <= SystemTime::now())
             .then(|| format!("the certificate in {path} expires at {at}. Renew it before then"))
     }
+}
+
+/// Returns the API's host as far as it is known before the member has read the ledger.
+fn first_host(dir: &Path, settings: &Settings) -> Option<String> {
+    let genesis = crate::member_files::read_genesis(dir, &settings.config).ok()?;
+    let me = crate::keys::member(dir).ok()?;
+    let founder = genesis
+        .founders
+        .iter()
+        .find(|it| MemberId::of(&it.identity) == me);
+    let url = settings.api_url_for(founder.map_or("", |it| &it.address));
+    host_of(&url).map(str::to_owned)
 }
 
 /// Returns whether the member in `dir` requires credentials.
@@ -159,6 +177,8 @@ pub struct Exposure {
     pub certificate: Option<CertificateInfo>,
     /// Whether callers may authenticate with client certificates.
     pub accepts_client_certificates: bool,
+    /// Whether callers may authenticate with the keys of members and named clients.
+    pub accepts_ledger_keys: bool,
     /// Whether callers need a credential.
     pub requires_credentials: bool,
     /// The entries of the token file, including revoked and expired ones.
@@ -172,11 +192,11 @@ impl Exposure {
     ///
     /// # Errors
     ///
-    /// Fails like [`Exposure::at_start`], and also if the certificate is not valid now.
+    /// Fails like [`Exposure::at_start`], and also if clients would reject the certificate.
     pub fn check(dir: &Path, settings: &Settings) -> Result<Self, AccessError> {
         let exposure = Self::at_start(dir, settings)?;
         if let (Some(files), Some(info)) = (TlsFiles::of(dir, settings), &exposure.certificate) {
-            files.check_time(info)?;
+            files.check_usable(info)?;
         }
         Ok(exposure)
     }
@@ -190,12 +210,20 @@ impl Exposure {
     /// other machines without both TLS and credentials.
     pub fn at_start(dir: &Path, settings: &Settings) -> Result<Self, AccessError> {
         let files = TlsFiles::of(dir, settings);
-        let tls = files.as_ref().map(TlsFiles::load).transpose()?;
+        let describe = |files: &TlsFiles| {
+            if files.is_automatic {
+                files.preview(first_host(dir, settings).as_deref())
+            } else {
+                files.load().map(|tls| tls.info().clone())
+            }
+        };
+        let accepts_ledger_keys = Vouched::of(dir, settings)?.is_some();
         let mut exposure = Self {
             address: settings.config.listen_api,
-            certificate: tls.map(|tls| tls.info().clone()),
+            certificate: files.as_ref().map(describe).transpose()?,
+            accepts_ledger_keys,
             accepts_client_certificates: files.as_ref().is_some_and(|it| it.client_ca.is_some()),
-            requires_credentials: requires_credentials(dir, files.as_ref()),
+            requires_credentials: accepts_ledger_keys || requires_credentials(dir, files.as_ref()),
             tokens: tokens::list(dir)?,
             warnings: Vec::new(),
         };
@@ -204,7 +232,7 @@ impl Exposure {
             warnings.extend(settings.config.exposure());
         }
         if let Some((files, info)) = files.zip(exposure.certificate.as_ref()) {
-            warnings.extend(files.time_warning(info));
+            warnings.extend(files.warning(info));
         }
         let keys = exposure.tokens.iter().map(|token| token.signer(dir));
         warnings.extend(keys.filter_map(Result::err));

@@ -27,7 +27,7 @@ use zeroize::Zeroizing;
 use super::AccessError;
 use super::files::{create_new, give_to_member, replace_private, unwritable};
 use crate::config::Settings;
-use crate::keys;
+use crate::keys::{self, CLIENTS_DIR};
 
 /// The name of the token file in a member's directory.
 pub const TOKENS_FILE: &str = "tokens.toml";
@@ -36,8 +36,6 @@ pub const OPERATOR_FILE: &str = "operator.token";
 /// The name of the operator's token in the log.
 const OPERATOR: &str = "operator";
 const LOCK_FILE: &str = "tokens.lock";
-/// The subdirectory that contains the client keys for the scope `sign-as`.
-const CLIENTS_DIR: &str = "clients";
 /// Every secret starts with this text, so that scanners can recognise a leaked one.
 const SECRET_PREFIX: &str = "consortium_";
 /// The minimum length of the operator's secret, which an operator may also write by hand.
@@ -61,6 +59,9 @@ pub struct Token {
     pub name: String,
     /// The permissions of its holder.
     pub may: Scopes,
+    /// The time at which the expiry was set, which determines when the member starts to warn.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    issued: Option<String>,
     /// The time from which the token is rejected.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expires: Option<String>,
@@ -106,6 +107,7 @@ impl Token {
             may,
             sha256: None,
             client_certificate: None,
+            issued: None,
             expires: None,
             rate: None,
             revoked: false,
@@ -114,6 +116,7 @@ impl Token {
 
     /// Makes the token expire at the first whole second that is not before `at`.
     pub fn expire_at(&mut self, at: SystemTime) {
+        self.issued = Some(show_time(SystemTime::now()));
         self.expires = Some(show_time(at + Duration::from_nanos(999_999_999)));
     }
 
@@ -129,8 +132,7 @@ impl Token {
     }
 
     fn expiry(&self) -> Option<SystemTime> {
-        let at_us = time::read(self.expires.as_ref()?)?;
-        Some(SystemTime::UNIX_EPOCH + Duration::from_micros(at_us))
+        read_time(self.expires.as_ref()?)
     }
 
     fn identity(&self) -> Option<Identity> {
@@ -155,12 +157,17 @@ impl Token {
     pub(super) fn credential(&self, signer: Option<SecretKey>) -> Credential {
         let identity = self.identity().expect("a checked entry has an identity");
         let mut credential = Credential::new(self.name.clone(), identity, self.may.clone());
+        credential.issued = self.issued.as_deref().and_then(read_time);
         credential.expires = self.expiry();
         credential.rate = self.rate;
         credential.is_revoked = self.revoked;
         credential.signer = signer;
         credential
     }
+}
+
+fn read_time(text: &str) -> Option<SystemTime> {
+    Some(SystemTime::UNIX_EPOCH + Duration::from_micros(time::read(text)?))
 }
 
 /// Returns whether a token may be called `name`. Names go into the log, so they are plain words.
@@ -445,7 +452,8 @@ fn store_signer(dir: &Path, name: &str, key: &SecretKey) -> Result<(), AccessErr
         created => created.and_then(|()| give_to_member(&open()?, &clients)),
     };
     created.map_err(unwritable(&clients))?;
-    replace_private(&signer_path(dir, name), &keys::client_text(key))
+    let path = signer_path(dir, name);
+    replace_private(&path, &keys::client_text(key).map_err(unwritable(&path))?)
 }
 
 #[cfg(test)]

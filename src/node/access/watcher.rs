@@ -8,18 +8,20 @@
 //! - Credentials are required as soon as there is a token file, even if it cannot be loaded.
 //! - A problem is logged when it appears, and not again while it lasts.
 
-use std::fs::{self, File};
-use std::os::unix::fs::MetadataExt;
+use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use consortium_api::access::{CertificateInfo, Gate, show_time};
+use consortium_api::statements::host_of;
+use consortium_keyfiles::renewed::{Stamp, stamp};
 use tracing::{info, warn};
 
+use super::self_signed::needed_hosts;
 use super::tokens::{self, OPERATOR_FILE, TOKENS_FILE, Token};
-use super::{AccessError, Exposure, TlsFiles, requires_credentials};
+use super::{AccessError, Exposure, TlsFiles, Vouched, first_host, requires_credentials};
 use crate::config::{ConfigError, Settings};
 use crate::error::NodeError;
 use crate::spawner::no_thread;
@@ -46,13 +48,19 @@ pub fn start(dir: &Path, settings: &Settings) -> Result<Arc<Gate>, NodeError> {
         tls_stamps: Vec::new(),
         certificate: None,
         token_stamps: Vec::new(),
-        is_required: false,
+        is_required: settings.api_ledger_keys,
+        vouched: Vouched::of(dir, settings).map_err(ConfigError::from)?,
+        first_host: settings
+            .api_ledger_keys
+            .then(|| first_host(dir, settings))
+            .flatten(),
         tokens: None,
         loaded: None,
         token_warnings: Vec::new(),
         warnings: Vec::new(),
     };
     watcher.load_tls(&gate).map_err(ConfigError::from)?;
+    watcher.vouch(&gate).map_err(ConfigError::from)?;
     watcher.load_tokens(&gate).map_err(ConfigError::from)?;
     let weak = Arc::downgrade(&gate);
     let watch = move || {
@@ -68,17 +76,13 @@ pub fn start(dir: &Path, settings: &Settings) -> Result<Arc<Gate>, NodeError> {
     Ok(gate)
 }
 
-/// The inode, size and change time of a file, or `None` if they cannot be read.
-type Stamp = Option<(u64, u64, i64, i64)>;
-
-fn stamp(path: &Path) -> Stamp {
-    let found = fs::metadata(path).ok()?;
-    Some((found.ino(), found.len(), found.ctime(), found.ctime_nsec()))
-}
-
 struct Watcher {
     dir: PathBuf,
     tls_files: Option<TlsFiles>,
+    /// `None` unless the member admits the ledger's keys.
+    vouched: Option<Vouched>,
+    /// The host for an automatic certificate until the gate knows the member's URL.
+    first_host: Option<String>,
     /// The TLS files as they were last loaded.
     tls_stamps: Vec<Stamp>,
     /// The certificate in use.
@@ -108,6 +112,7 @@ impl Watcher {
             "The previous certificate stays",
             self.load_tls(gate),
         ));
+        warnings.extend(failed("The previous certificate stays", self.vouch(gate)));
         let kept = match self.tokens {
             Some(_) => "The previous tokens stay",
             None => "Only the operator's token is",
@@ -118,9 +123,10 @@ impl Watcher {
         if let Some(loaded) = &self.loaded {
             loaded.try_lock_shared().ok();
         }
+        warnings.extend(gate.expiry_warnings(SystemTime::now()));
         warnings.extend(self.token_warnings.iter().cloned());
         if let Some((files, info)) = self.tls_files.as_ref().zip(self.certificate.as_ref()) {
-            warnings.extend(files.time_warning(info));
+            warnings.extend(files.warning(info));
         }
         if warnings != self.warnings {
             for warning in warnings.iter().filter(|it| !self.warnings.contains(it)) {
@@ -131,20 +137,40 @@ impl Watcher {
         }
     }
 
+    fn vouch(&mut self, gate: &Gate) -> Result<(), AccessError> {
+        self.vouched.as_mut().map_or(Ok(()), |it| it.update(gate))
+    }
+
     /// Loads the TLS files, unless they are as they were when they were last loaded.
     fn load_tls(&mut self, gate: &Gate) -> Result<(), AccessError> {
         let Some(files) = &self.tls_files else {
             return Ok(());
         };
-        let stamps: Vec<Stamp> = files.paths().map(|path| stamp(path)).collect();
+        let stamps = || Vec::from_iter(files.paths().map(|path| stamp(path)));
+        if files.is_automatic {
+            let url = gate.key_url();
+            let host = url
+                .as_deref()
+                .and_then(host_of)
+                .or(self.first_host.as_deref());
+            let lacks_host = needed_hosts(self.certificate.as_ref(), host).is_some();
+            if lacks_host || stamps() != self.tls_stamps {
+                files.renew(host)?;
+            }
+        }
+        let stamps = stamps();
         if stamps == self.tls_stamps {
             return Ok(());
         }
         let tls = files.load()?;
         let new = tls.info().clone();
-        // An expired certificate is better than none, but it does not replace another one.
-        if self.certificate.as_ref().is_some_and(|old| *old != new) {
-            files.check_time(&new)?;
+        // An expired certificate is better than none, but it does not replace another one. One
+        // that only some clients reject may renew a certificate with the same flaw.
+        if let Some(old) = self.certificate.as_ref().filter(|old| **old != new) {
+            new.check_time().map_err(|error| files.explain(&error))?;
+            if old.check().is_ok() {
+                files.check_usable(&new)?;
+            }
         }
         gate.set_tls(tls);
         info!(expires = %show_time(new.expires), "loaded the API's certificate");
@@ -193,7 +219,8 @@ impl Watcher {
             Ok(operator) => credentials.push(operator),
             Err(error) => warnings.push(format!("{error}; {}", error.help)),
         }
-        if is_file_missing {
+        // A member that admits the ledger's keys may never have had a token.
+        if is_file_missing && (self.tokens.is_some() || self.vouched.is_none()) {
             let accepted = match self.tokens {
                 Some(_) => "The previous tokens stay in force until a restart",
                 None => "Only the operator's token is accepted",

@@ -17,13 +17,19 @@ const IDLE_SECONDS_MAX: u64 = 86_400;
 /// The environment variable that overrides `api_hosts`. It contains names separated by commas.
 const API_HOSTS_VARIABLE: &str = "CONSORTIUM_API_HOSTS";
 /// The keys that [`Settings::to_toml`] writes only if they differ from their defaults.
-const RARELY_SET: [&str; 8] = [
+const RARELY_SET: [&str; 14] = [
+    "api_ledger_keys",
+    "api_url",
+    "api_proxy_certificate",
+    "api_company_rate",
     "api_certificate",
     "api_key",
     "api_client_ca",
     "api_idle_seconds",
     "datagrams",
     "datagram_loss_percent",
+    "keep_hours",
+    "keep_mib",
     "links_target",
     "statistics_seconds",
 ];
@@ -32,8 +38,20 @@ const RARELY_SET: [&str; 8] = [
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Settings {
+    /// Whether the API admits the keys of all members and of their named clients. The member then
+    /// requires credentials, and creates a certificate unless it has one or is behind a proxy.
+    pub api_ledger_keys: bool,
+    /// The URL at which holders of those keys reach the API. If it is empty, it consists of the
+    /// host of the member's address on the ledger and the port of `listen_api`.
+    pub api_url: String,
+    /// The file with the certificate of a proxy that terminates TLS at `api_url`, or `ca` if
+    /// clients should verify the proxy with their certificate authorities.
+    pub api_proxy_certificate: String,
+    /// The requests or transactions per second that all keys of one company may send together, or
+    /// 0 for no limit. Lower it if a partner's applications slow down your own.
+    pub api_company_rate: u32,
     /// The PEM file with the API's certificate chain, relative to the member's directory. If it is
-    /// empty, the API uses plain HTTP.
+    /// empty, the API uses plain HTTP or an automatic certificate.
     pub api_certificate: PathBuf,
     /// The PEM file with the certificate's private key.
     pub api_key: PathBuf,
@@ -63,6 +81,13 @@ pub struct Settings {
     pub links_target: u16,
     /// The interval between log lines with the overlay's statistics, or 0 for none.
     pub statistics_seconds: u32,
+    /// How long to keep blocks and events that no checkpoint needs any more. Raise it if an archive
+    /// or a follower can be down for longer. If it is not set, but `keep_blocks` was raised or
+    /// `keep_checkpoints` lowered, it is 0, because the operator has already chosen what to keep.
+    pub keep_hours: u32,
+    /// The maximum size of the log that is kept only because of `keep_hours`, in MiB. The member
+    /// keeps less if its disk is short of space.
+    pub keep_mib: u32,
     /// The remaining settings. In the file, these are top-level keys.
     #[serde(flatten)]
     pub config: Config,
@@ -77,6 +102,10 @@ impl Default for Settings {
 impl From<Config> for Settings {
     fn from(config: Config) -> Self {
         Self {
+            api_ledger_keys: false,
+            api_url: String::new(),
+            api_proxy_certificate: String::new(),
+            api_company_rate: 10_000,
             api_certificate: PathBuf::new(),
             api_key: PathBuf::new(),
             api_client_ca: PathBuf::new(),
@@ -87,6 +116,8 @@ impl From<Config> for Settings {
             datagram_loss_percent: 0,
             links_target: 25,
             statistics_seconds: 60,
+            keep_hours: 7 * 24,
+            keep_mib: 32 << 10,
             config,
         }
     }
@@ -154,7 +185,7 @@ impl Settings {
             [false, false, true] => Some("api_client_ca needs api_certificate and api_key"),
             [true, true, _] | [false, false, false] => None,
         };
-        if let Some(reason) = lacking {
+        if let Some(reason) = lacking.or(settings.key_access_error()) {
             return Err(refused(place, reason.into()));
         }
         let seconds = settings.api_idle_seconds;
@@ -244,6 +275,10 @@ mod tests {
     #[test]
     fn written_settings_read_back() {
         let changed = Settings {
+            api_ledger_keys: true,
+            api_url: "https://a.example/ledger".into(),
+            api_proxy_certificate: "ca".into(),
+            api_company_rate: 0,
             api_certificate: "api.crt".into(),
             api_key: "api.key".into(),
             api_client_ca: "clients.crt".into(),
@@ -254,6 +289,8 @@ mod tests {
             datagram_loss_percent: 100,
             links_target: 8,
             statistics_seconds: 0,
+            keep_hours: 1,
+            keep_mib: 2,
             config: Config::default(),
         };
         for settings in [Settings::default(), changed] {
@@ -283,6 +320,19 @@ mod tests {
             Config::load(dir.path()).expect("settings"),
             Config::default()
         );
+    }
+
+    #[test]
+    fn blocks_are_kept_for_a_week_unless_the_operator_has_chosen_what_to_keep() {
+        for (text, hours) in [
+            ("keep_blocks = 0\nkeep_checkpoints = 2", 168),
+            ("keep_blocks = 500", 0),
+            ("keep_checkpoints = 1", 0),
+            ("keep_blocks = 500\nkeep_hours = 168", 168),
+            ("keep_blocks = 500\nkeep_mib = 100", 168),
+        ] {
+            assert_eq!(parse(text).expect(text).keep_hours, hours, "{text}");
+        }
     }
 
     #[test]

@@ -10,7 +10,23 @@ use super::{Config, ConfigError, Settings, VARIABLE_PREFIX};
 use crate::engine_name::is_engine_name;
 
 /// Explanations for the keys whose names are not self-explanatory.
-const MEANINGS: [(&str, &str); 11] = [
+const MEANINGS: [(&str, &str); 17] = [
+    (
+        "api_ledger_keys",
+        "Whether the keys of members and their named clients may use the API.",
+    ),
+    (
+        "api_url",
+        "The URL at which those keys reach the API, if it is not the member's own host and port.",
+    ),
+    (
+        "api_proxy_certificate",
+        "The certificate file of a proxy at api_url, or \"ca\" if a CA vouches for the proxy.",
+    ),
+    (
+        "api_company_rate",
+        "The requests or transactions per second for each company's keys, or 0 for no limit.",
+    ),
     (
         "api_certificate",
         "The PEM file with the API's TLS certificate. If it is empty, the API uses plain HTTP.",
@@ -55,6 +71,14 @@ const MEANINGS: [(&str, &str); 11] = [
         "the number of blocks to retain below the oldest retained checkpoint",
     ),
     (
+        "keep_hours",
+        "how long to retain blocks and events for archives and followers that lag",
+    ),
+    (
+        "keep_mib",
+        "the disk space that keep_hours may use, unless the disk is short of space",
+    ),
+    (
         "serve_mib_per_second",
         "the total bandwidth for serving new members, at least 1; consensus always has priority",
     ),
@@ -81,6 +105,10 @@ pub(super) fn merged(
     let has_api_hosts = given.contains_key("api_hosts");
     let has_api_open = given.contains_key("api_open")
         || variable("CONSORTIUM_API_OPEN").is_some_and(|given| !given.is_empty());
+    let has_time_limit = ["keep_hours", "keep_mib"].iter().any(|key| {
+        let name = format!("{VARIABLE_PREFIX}{}", key.to_uppercase());
+        given.contains_key(*key) || variable(&name).is_some_and(|given| !given.is_empty())
+    });
     let mut table = defaults();
     for (key, value) in given {
         let Some(known) = table.get_mut(&key) else {
@@ -114,6 +142,11 @@ pub(super) fn merged(
             let typed = typed(value, &given);
             *value = typed.ok_or_else(|| refused(&name, format!("'{given}' is {wanted}")))?;
         }
+    }
+    let number = |key: &str| table[key].as_integer();
+    if !has_time_limit && (number("keep_blocks") > Some(0) || number("keep_checkpoints") == Some(1))
+    {
+        table.insert("keep_hours".into(), 0.into());
     }
     if scope == Scope::BesideConfig {
         table.extend(Table::try_from(Config::default()).expect("the defaults must be valid TOML"));

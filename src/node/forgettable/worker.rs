@@ -96,11 +96,12 @@ impl Worker {
             && let Err(error) = successor::take_over(carried, &self.holdings)
         {
             let folder = carried.0.display();
-            tracing::warn!(
-                %error, %folder,
-                "cannot import the forgettable values of the previous ledger; `forget` will \
-                 not erase the copies that remain in this directory"
+            let action = format!(
+                "import the forgettable values of the previous ledger, so `forget` will not erase \
+                 the copies in {folder}"
             );
+            let findings = &self.shared_status.findings;
+            findings.set_failure("forgettable_import", &action, Some(error));
         }
         let mut running = Running {
             worker: self,
@@ -180,6 +181,9 @@ impl Running {
             // does pause.
             let goes_on = sweep.is_urgent && self.fetcher.has_left_out && !self.has_failed;
             (self.sweep, self.swept) = (None, (!goes_on).then(Instant::now));
+            if !self.has_failed {
+                self.worker.shared_status.findings.set("forgettable", None);
+            }
         }
         let began = Instant::now();
         for key in keys {
@@ -272,11 +276,9 @@ impl Running {
         if let Err(error) = &done
             && !std::mem::replace(&mut self.has_failed, true)
         {
-            tracing::error!(
-                %error,
-                "cannot store or erase forgettable values. Check data/forgettable and its disk. \
-                 The member will retry within five minutes"
-            );
+            let action = "store or erase forgettable values in data/forgettable";
+            let findings = &self.worker.shared_status.findings;
+            findings.set_failure("forgettable", action, Some(error));
         }
         done.ok()
     }

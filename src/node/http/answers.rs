@@ -145,7 +145,11 @@ pub(crate) fn answers(parts: &Parts, settlement: Settlement, wait: Wait) -> Answ
                 sequence,
                 error: busy.get_or_insert_with(|| why_busy(parts, &client)).clone(),
             }),
-            Settled::Answered(Verdict::NotListed, _) => refused(Refusal::NotListed),
+            Settled::Answered(Verdict::NotListed, _) => api::Settled::Refused(api::Refused {
+                client,
+                sequence,
+                error: super::signers::not_listed(parts, &client),
+            }),
         }
     });
     let transactions = settled.collect();

@@ -3,9 +3,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use consortium_api::{Ballots, NamedMember};
+use consortium_api::{Ballots, Membership, NamedMember};
+use consortium_application::Application;
 use consortium_application::words::{describe, readable_json};
-use consortium_blocks::{Founder, time};
+use consortium_blocks::{Founder, Genesis, time};
 use consortium_committee::{Height, MemberId};
 use consortium_crypto::Digest;
 use consortium_membership::register::{Act, BALLOT_BLOCKS_MAX, Deed, Register, words};
@@ -16,35 +17,63 @@ use crate::store::audit_notes::{Notes, Proposal};
 
 /// The audit trail repeats a proposal for each vote, so it abbreviates what is longer than this.
 const LOGGED_CHARS_MAX: usize = 300;
+/// As many changes of clients' names are shown as the audit trail has entries.
+const CLIENT_CHANGES_MAX: usize = 1024;
 
 /// Returns the open ballots as of the newest block, with the audit trail if `history` is set.
 pub(super) fn ballots(parts: &Parts, history: bool) -> Ballots {
     let (height, register) = parts.shared_status.register();
-    let mut notes = parts.index.audit_notes().get();
-    notes.add(&register, usize::MAX);
-    let names = names(&parts.who.genesis.founders, &register, &notes);
+    let (application, notes) = (&*parts.application, parts.index.audit_notes().get());
+    let list = membership_at(application, height, &register, history);
+    let time_us = |height| block_time_us(parts, height);
+    described(
+        &parts.who.genesis,
+        application,
+        &register,
+        &list,
+        notes,
+        history,
+        time_us,
+    )
+}
+
+/// Adds names, times and descriptions to the ballots and the audit trail in `list`.
+pub(super) fn described(
+    genesis: &Genesis,
+    application: &dyn Application,
+    register: &Register,
+    list: &Membership,
+    mut notes: Notes,
+    history: bool,
+    block_time_us: impl Fn(Height) -> Option<u64>,
+) -> Ballots {
+    notes.add(register, usize::MAX);
+    let names = names(&genesis.founders, register, &notes);
     let name_of = &|id: &MemberId| names.get(id).cloned();
     let label = |id: &MemberId| name_of(id).unwrap_or_else(|| NamedMember::label(id, "", false));
     let proposal = |id: &Digest| {
         Some(match notes.proposals.get(id)? {
             Proposal::Motion(motion, name) => words::motion(motion, name.as_deref(), name_of),
-            Proposal::Operation(operation) => describe_moved(parts, operation),
+            Proposal::Operation(operation) => describe_moved(genesis, application, operation),
         })
     };
     let mut times = BTreeMap::new();
     let mut time_of = |height: Height| {
         let noted = notes.times_us.get(&height).copied();
-        let find = || noted.or_else(|| block_time_us(parts, height));
+        let find = || noted.or_else(|| block_time_us(height));
         times.entry(height).or_insert_with(find).map(time::write)
     };
 
-    let mut found = Ballots::named(&membership_at(parts, height, &register, history), label);
+    let mut found = Ballots::named(list, label);
     for ballot in &mut found.ballots {
         if let Some(description) = proposal(&ballot.id) {
             ballot.description = description;
         }
-        ballot.proposer =
-            proposer(&register, &ballot.id).map(|id| NamedMember::new(id, label(&id)));
+        let about = ballot.member.as_ref().map(|it| it.id);
+        if let Some((_, _, request, _)) = register.requests().find(|(id, ..)| Some(**id) == about) {
+            ballot.description += &format!(", at the address {:?}", request.address);
+        }
+        ballot.proposer = proposer(register, &ballot.id).map(|id| NamedMember::new(id, label(&id)));
         ballot.opened_time = time_of(ballot.opened);
         ballot.expires = Some(ballot.opened.plus(BALLOT_BLOCKS_MAX));
     }
@@ -58,9 +87,44 @@ pub(super) fn ballots(parts: &Parts, history: bool) -> Ballots {
             logged.entry(id).or_insert_with(describe).clone()
         });
         shown.description = words::entry(entry, proposal, name_of);
+        let moved = entry.member.filter(|_| entry.deed == Deed::Address);
+        if let Some(address) = moved.and_then(|id| notes.addresses.get(&(entry.height, id))) {
+            shown.description = format!("{}, {address:?}", shown.description);
+        }
         shown.time = time_of(entry.height);
     }
+    if history {
+        add_clients(&mut found, register, label, time_of);
+    }
     found
+}
+
+/// Adds the changes of clients' names. They are not in the audit trail, which is part of the
+/// ledger's state, but follow from the register's current and former names.
+fn add_clients(
+    found: &mut Ballots,
+    register: &Register,
+    label: impl Fn(&MemberId) -> String,
+    mut time_of: impl FnMut(Height) -> Option<String>,
+) {
+    let ids: BTreeMap<_, _> = register
+        .assigned_names()
+        .map(|(id, name)| (name, id))
+        .collect();
+    let mut changes = Vec::from_iter(register.name_changes());
+    changes.sort_unstable();
+    let current = register.voters_names();
+    for change in &changes[changes.len().saturating_sub(CLIENT_CHANGES_MAX)..] {
+        let name = format!("{}/{}", change.member, change.client);
+        let entry = found.add_client(change.height, change.key, &name, change.is_named);
+        entry.member = ids
+            .get(change.member)
+            .map(|id| NamedMember::new(*id, label(id)));
+        // The client of a former member may have lost its name without anyone revoking it.
+        let is_by_member = change.is_named || current.contains(change.member);
+        entry.by = entry.member.clone().filter(|_| is_by_member);
+        entry.time = time_of(change.height);
+    }
 }
 
 /// Returns the names to show for all current, former and prospective members that we know of.
@@ -117,16 +181,12 @@ fn proposer(register: &Register, id: &Digest) -> Option<MemberId> {
         .map(|(id, _)| *id)
 }
 
-fn describe_moved(parts: &Parts, operation: &[u8]) -> String {
+fn describe_moved(genesis: &Genesis, application: &dyn Application, operation: &[u8]) -> String {
     if let Ok(Act::MoveShares(change)) = Act::from_bytes(operation) {
         return format!("set the {}", words::shares(&change));
     }
-    let name = parts.who.genesis.parameters.application_name();
-    describe(
-        name,
-        &readable_json(&*parts.application, operation),
-        usize::MAX,
-    )
+    let name = genesis.parameters.application_name();
+    describe(name, &readable_json(application, operation), usize::MAX)
 }
 
 fn abbreviate(text: String) -> String {

@@ -105,18 +105,21 @@ impl api::Host for Handle {
         peer_warnings::clocks(&*self.parts.net.upgrade()?)
     }
 
+    fn first_block_time_us(&self) -> Option<u64> {
+        retention::first_time_us(&self.parts)
+    }
+
     fn chance(&self) -> Option<Chance> {
         let (overview, _) = self.parts.shared_status.overview();
         overview.finality.chance(overview.participants)
     }
 
+    fn not_listed(&self, client: &PublicKey) -> consortium_api::Problem {
+        super::signers::not_listed(&self.parts, client)
+    }
+
     fn warnings(&self) -> Vec<String> {
-        let net = self.parts.net.upgrade();
-        let remarks = net.map_or_else(Vec::new, |net| peer_warnings::remarks(&net));
-        let remarks = remarks.iter().map(ToString::to_string);
-        remarks
-            .chain(super::usage::usage(&self.parts).warnings)
-            .collect()
+        super::findings::warnings(&self.parts)
     }
 
     fn block(&self, height: Height, page: api::Page) -> Answer<'_, api::Block> {
@@ -220,6 +223,14 @@ impl api::Host for Handle {
         self.read(|parts| Ok(super::signers::named(parts)))
     }
 
+    fn directory(&self) -> Answer<'_, api::statements::Directory> {
+        self.read(|parts| Ok(parts.directory.list()))
+    }
+
+    fn add_grant(&self, grant: String) -> Answer<'_, ()> {
+        self.read(move |parts| parts.directory.add(&grant))
+    }
+
     fn upgrade(&self) -> Answer<'_, api::UpgradeStatus> {
         self.read(|parts| Ok(super::upgrade::status(parts)))
     }
@@ -230,6 +241,10 @@ impl api::Host for Handle {
 
     fn replication(&self) -> Answer<'_, api::Replication> {
         self.read(|parts| Ok(crate::replication::response(&parts.dir)))
+    }
+
+    fn report_job(&self, signed: api::SignedJobReport) -> Answer<'_, ()> {
+        self.read(move |parts| super::jobs::accept(parts, &signed))
     }
 
     fn overlay(&self) -> Answer<'_, api::OverlayStatus> {

@@ -9,7 +9,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use consortium_api::{Bootstrap, BootstrapStage};
 use consortium_membership::Liveness;
 use consortium_replica::FaultKind;
-use prometheus_client::encoding::text::encode;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
@@ -28,6 +27,8 @@ pub(crate) fn scrape(handle: &Handle) -> String {
     chain(handle, &mut registry);
     kept(handle, &mut registry);
     super::usage::register_metrics(&handle.parts, &mut registry);
+    super::findings::register_metrics(&handle.parts, &mut registry);
+    super::jobs::register_metrics(&handle.parts, &mut registry);
     misbehaviour(handle, &mut registry);
     counted(handle, &mut registry);
     network(handle, &mut registry);
@@ -97,7 +98,7 @@ fn bootstrapping(registry: &mut Registry, is: bool) {
 fn written(registry: &Registry) -> String {
     let mut text = String::new();
     // Writing to a string fails only if a metric's encoder fails, which ours never do.
-    if let Err(error) = encode(&mut text, registry) {
+    if let Err(error) = crate::encode_with_process(&mut text, registry) {
         tracing::warn!(%error, "cannot encode the metrics");
     }
     text

@@ -5,19 +5,24 @@
 
 pub(super) mod answers;
 mod audit;
+pub(crate) mod audit_log;
 mod ballots;
 mod block_readers;
+mod blocked_spaces;
 mod dry_run;
 mod event_proof;
 mod events;
+mod findings;
 mod forgettable;
 pub(super) mod group_proof;
 mod health;
 mod health_metrics;
 pub(super) mod host;
+mod jobs;
 pub(super) mod metrics;
 mod overlay;
 pub(super) mod peer_warnings;
+pub(crate) mod process_metrics;
 pub(super) mod readiness;
 pub(super) mod records;
 pub(super) mod responses;

@@ -8,7 +8,7 @@ use consortium_api::{
     Membership, Refusal, Value,
 };
 use consortium_application::kv::Operation;
-use consortium_application::{Reader, ordered_json};
+use consortium_application::{Application, Reader, ordered_json};
 use consortium_blocks::{Body, Step};
 use consortium_committee::{Height, MemberId, ViewId};
 use consortium_crypto::Digest;
@@ -214,12 +214,12 @@ fn page_of(
 /// Returns the membership register as of the newest block.
 pub(crate) fn membership(parts: &Parts, history: bool) -> Membership {
     let (height, register) = parts.shared_status.register();
-    membership_at(parts, height, &register, history)
+    membership_at(&*parts.application, height, &register, history)
 }
 
 /// Converts `register`, which is the one after the block at `height`.
 pub(super) fn membership_at(
-    parts: &Parts,
+    application: &dyn Application,
     height: Height,
     register: &Register,
     history: bool,
@@ -243,7 +243,7 @@ pub(super) fn membership_at(
             .filter(|(_, ballot)| !ballot.is_over(height))
             .map(|(id, ballot)| ballot_entry(register, id, ballot))
             .chain(super::ballots::of_application(
-                &*parts.application,
+                application,
                 register,
                 height,
             ))

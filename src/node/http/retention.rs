@@ -4,6 +4,7 @@
 //! whether to ask another member. The pruning itself is done by `replica::checkpointer`.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use consortium_api::{
     self as api, CheckpointEntry, NextSnapshot, Refusal, Retained, SectionName, SegmentEntry,
@@ -15,6 +16,7 @@ use consortium_host::snapshots::{Proof, StoredSnapshot};
 
 use super::host::not_found;
 use crate::handle::Parts;
+use crate::jobs;
 use crate::store::index::IndexError;
 use crate::store::proofs::LookupError;
 
@@ -113,8 +115,54 @@ pub(crate) fn retained(parts: &Parts) -> Result<Retained, IndexError> {
         first_block: first_block.unwrap_or(tip.height.next()),
         first_sequence: first_sequence.unwrap_or(tip.receipts.size),
     };
-    snapshot_store.disk_usage().note(retained);
+    let (usage, time_us) = (
+        snapshot_store.disk_usage(),
+        parts.index.time_us(retained.first_block),
+    );
+    usage
+        .first_time_us
+        .store(time_us.unwrap_or(0), Ordering::Relaxed);
+    usage.note(retained);
     Ok(retained)
+}
+
+/// Returns the time of the oldest retained block, as of the last measurement.
+pub(super) fn first_time_us(parts: &Parts) -> Option<u64> {
+    let usage = parts.index.snapshot_store().disk_usage();
+    Some(usage.first_time_us.load(Ordering::Relaxed)).filter(|time_us| *time_us > 0)
+}
+
+/// Warns about each of this member's archives that lacks blocks which will soon be pruned.
+pub(super) fn unarchived(parts: &Parts) -> Vec<String> {
+    let usage = parts.index.snapshot_store().disk_usage();
+    let pruned = usage
+        .last()
+        .map_or(0, |it| it.first_block.0.saturating_sub(1));
+    let expiring = usage.expiring_height.load(Ordering::Relaxed).max(pruned);
+    // A healthy archiver is always a few blocks behind, and is about to copy them.
+    let idle =
+        jobs::archives(&parts.dir).filter(|job| !job.is_running() || job.problem().is_some());
+    let warning = |job: jobs::Job| {
+        let end = *job
+            .report
+            .gauges
+            .get("height")
+            .filter(|end| **end < expiring)?;
+        let (verb, place) = if end < pruned {
+            (
+                "has pruned",
+                "on a member that still has them, or here to continue after a gap",
+            )
+        } else {
+            ("will soon prune", "now, or raise keep_hours and keep_mib")
+        };
+        Some(format!(
+            "the archive {} ends at block {end}, and this member {verb} the blocks that follow. \
+             Run `consortium archive` {place}",
+            job.report.name.escape_debug()
+        ))
+    };
+    idle.filter_map(warning).collect()
 }
 
 /// Returns the cached measurement, or `None` if there is none yet. A stale one is refreshed in the

@@ -2,8 +2,9 @@
 //!
 //! The names are the same ones that the application sees when it executes a transaction.
 
-use consortium_api::{SignerEntry, Signers};
+use consortium_api::{Problem, Refusal, SignerEntry, Signers};
 use consortium_blocks::Signer;
+use consortium_crypto::PublicKey;
 use consortium_membership::register::Named;
 
 use crate::handle::Parts;
@@ -13,6 +14,43 @@ pub(super) fn named(parts: &Parts) -> Signers {
     let (height, register) = parts.shared_status.register();
     let signers = register.named().iter().filter_map(entry).collect();
     Signers { height, signers }
+}
+
+/// Explains why `key` may not submit. Only a key that never had a name should ask for admission.
+pub(super) fn not_listed(parts: &Parts, key: &PublicKey) -> Problem {
+    let ((height, register), mut problem) = (
+        parts.shared_status.register(),
+        Problem::from(Refusal::NotListed),
+    );
+    if let Some((former, until)) = register.lost_name(key) {
+        let (name, member) = (former.name().unwrap_or_default(), former.account());
+        let (what, help) = if !register.voters_names().contains(member) {
+            (
+                "lost its name",
+                "Its member has left or was removed. Sign with a key of a current member.",
+            )
+        } else if matches!(former, Signer::Client { .. }) {
+            (
+                "was revoked",
+                "Do not use this key any more. If it was replaced, restart the program with the \
+                 new key. Otherwise ask your member's operator for a new one.",
+            )
+        } else {
+            (
+                "was replaced",
+                "Sign with the member's current identity key, and not with one from an old backup.",
+            )
+        };
+        problem.message = format!("this key of {name} {what} at height {until}");
+        problem.help = help.into();
+    } else if matches!(register.signer(key, height.next()), Signer::Client { .. }) {
+        problem.help =
+            "This key has a name, but that alone does not admit it on this ledger. Ask the \
+             members to vote with `consortium member client admit KEY`, or with `consortium \
+             member client admit members` for all named clients."
+                .into();
+    }
+    problem
 }
 
 fn entry(Named { signer, since, .. }: &Named) -> Option<SignerEntry> {

@@ -28,9 +28,6 @@ use crate::store::proofs::{self, Certified};
 const BLOCK_LIMIT: Duration = Duration::from_secs(5);
 /// The number of blocks for which the no-op transaction stays valid.
 const EXPIRY_BLOCKS: u64 = 64;
-/// A no-op transaction's sequence number is this constant plus the current height. The member's
-/// other transactions use random sequence numbers, so a collision is unlikely.
-const NOTHING: u64 = u64::from_le_bytes(*b"nothing ");
 
 /// Once the Merkle paths in a response exceed this size, the remaining keys are left out of it.
 const PATHS_BYTES: usize = 1 << 20;
@@ -105,8 +102,11 @@ pub(super) async fn certified<T: Send + 'static>(
 fn nothing(handle: &Handle) -> SignedGroup {
     let who = &handle.parts.who;
     let height = handle.parts.shared_status.tip().header.height;
+    // A successor rejects the sequence numbers that this identity used on the earlier ledger, so
+    // they depend on the chain. Other transactions use random ones, so a collision is unlikely.
+    let first = u64::from_le_bytes(who.genesis.chain().0.as_chunks().0[0]);
     let transaction = Transaction {
-        sequence: NOTHING.wrapping_add(height.0),
+        sequence: first.wrapping_add(height.0),
         expiry: height.plus(EXPIRY_BLOCKS.min(who.genesis.parameters.expiry_blocks_max.into())),
         // The ledger always rejects this operation, because no block has the zero digest. The
         // transaction therefore produces a block but changes no state.

@@ -13,7 +13,11 @@
 
 #[doc(hidden)]
 pub mod keyring_file;
+#[doc(hidden)]
+pub mod protection;
 pub(super) mod seat_keys;
+#[doc(hidden)]
+pub mod succession;
 
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, Read};
@@ -23,6 +27,7 @@ use std::path::{Path, PathBuf};
 use consortium_blocks::{Call, Founder};
 use consortium_committee::{KeyProof, MemberId, ViewId};
 use consortium_crypto::{Digest, SecretKey};
+use consortium_keyfiles::protected::{self, FILE_BYTES_MAX};
 use consortium_storage::StoreId;
 use consortium_util::fs::{FileMode, sync_parent, write_then_rename};
 use rand::TryRng;
@@ -40,6 +45,8 @@ pub const NEXT_FILE: &str = "next.key";
 /// The file of the client key that members share in order to sign operations on behalf of HTTP
 /// callers.
 const CLIENT_FILE: &str = "client.key";
+/// The subdirectory that contains the client keys for the scope `sign-as`.
+pub(crate) const CLIENTS_DIR: &str = "clients";
 
 /// If this environment variable is `true`, key files are accepted even if their Unix group can read
 /// or replace them. That is needed for volumes whose file modes are reset at every mount.
@@ -50,8 +57,6 @@ const CONSENSUS_HEAD: &str = "consortium consensus key 1";
 /// The first line of the shared client key's file. A client's own key file starts with the same
 /// line, so it can be copied into a member's directory.
 const CLIENT_HEAD: &str = "consortium client key 1";
-/// The maximum size of a key file.
-const FILE_BYTES_MAX: u64 = 512;
 
 /// The reason why a key file cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -240,8 +245,8 @@ pub(crate) fn read_client(path: &Path) -> Result<SecretKey, KeyError> {
 }
 
 /// Returns the text of a client's key file.
-pub(crate) fn client_text(secret: &SecretKey) -> Zeroizing<String> {
-    with_secret(&format!("{CLIENT_HEAD}\n"), secret)
+pub(crate) fn client_text(secret: &SecretKey) -> io::Result<Zeroizing<String>> {
+    protected::new_file(CLIENT_HEAD, secret)
 }
 
 /// Generates one client key, and writes it to each of the existing directories in `dirs`. Fails if
@@ -250,8 +255,8 @@ pub(crate) fn share_client(dirs: &[PathBuf]) -> Result<(), KeyError> {
     let Some(first) = dirs.first() else {
         return Ok(());
     };
-    let secret = fresh_secret(first)?;
-    let write = |dir: &PathBuf| write_secret(&dir.join(CLIENT_FILE), client_text(&secret));
+    let text = client_text(&fresh_secret(first)?).map_err(failed(first))?;
+    let write = |dir: &PathBuf| write_secret(&dir.join(CLIENT_FILE), text.clone());
     dirs.iter().try_for_each(write)
 }
 
@@ -261,7 +266,12 @@ pub(crate) fn share_client(dirs: &[PathBuf]) -> Result<(), KeyError> {
 ///
 /// Fails for the same reasons as [`identity`].
 pub fn member(dir: &Path) -> Result<MemberId, KeyError> {
-    identity(dir).map(|secret| MemberId::of(&secret.public()))
+    check_folder(dir)?;
+    // A protected key need not be decrypted for this.
+    match protected::public_key(&read_secret(&dir.join(IDENTITY_FILE))?) {
+        Some(public) => Ok(MemberId::of(&public)),
+        None => identity(dir).map(|secret| MemberId::of(&secret.public())),
+    }
 }
 
 /// Reads the consensus key in `dir`.
@@ -415,8 +425,7 @@ pub fn entropy() -> io::Result<[u8; 32]> {
 
 fn fresh_secret(dir: &Path) -> Result<SecretKey, KeyError> {
     let seed = entropy().map(Zeroizing::new).map_err(failed(dir))?;
-    let shared_leases: &[u8; 32] = &seed;
-    Ok(SecretKey::from_seed(shared_leases))
+    Ok(SecretKey::from_seed(*seed))
 }
 
 fn fresh_store(dir: &Path) -> Result<StoreId, KeyError> {
@@ -428,7 +437,7 @@ fn fresh_store(dir: &Path) -> Result<StoreId, KeyError> {
 }
 
 fn write_identity(dir: &Path, secret: &SecretKey) -> Result<(), KeyError> {
-    let text = with_secret(&format!("{IDENTITY_HEAD}\n"), secret);
+    let text = protected::new_file(IDENTITY_HEAD, secret).map_err(failed(dir))?;
     write_secret(&dir.join(IDENTITY_FILE), text)
 }
 
@@ -445,19 +454,8 @@ fn write_consensus(
         Some(Call { next, assemble }) => format!("bound yes\ncall {} {assemble}", next.0),
         None => "bound no ".into(),
     };
-    let head = format!("{CONSENSUS_HEAD}\nstore {store}\n{bound}\n");
-    write_secret(path, with_secret(&head, secret))
-}
-
-/// Returns a key file's text: its first lines (`head`) and then the secret in hexadecimal. The
-/// buffer is never reallocated, so no copy of the secret is left in memory.
-fn with_secret(head: &str, secret: &SecretKey) -> Zeroizing<String> {
-    let seed = Zeroizing::new(hex::encode(secret.seed()));
-    let mut text = Zeroizing::new(String::with_capacity(head.len() + 2 * seed.len()));
-    for part in [head, "secret ", &seed, "\n"] {
-        text.push_str(part);
-    }
-    text
+    let head = format!("{CONSENSUS_HEAD}\nstore {store}\n{bound}");
+    write_secret(path, protected::plain_file(&head, secret))
 }
 
 /// Creates a key file atomically. A temporary file that a crash leaves behind is overwritten by the
@@ -547,6 +545,7 @@ fn failed(path: &Path) -> impl FnOnce(io::Error) -> KeyError {
 /// The lines of a key file after its first line, each of the form `name value`.
 struct Fields<'a> {
     path: &'a Path,
+    text: &'a str,
     lines: Vec<(&'a str, &'a str)>,
 }
 
@@ -563,7 +562,7 @@ impl<'a> Fields<'a> {
             return Err(KeyError::Damaged { path, what });
         }
         let lines = lines.filter_map(|line| line.split_once(' ')).collect();
-        Ok(Self { path, lines })
+        Ok(Self { path, text, lines })
     }
 
     fn get(&self, name: &str) -> Result<&'a str, KeyError> {
@@ -593,13 +592,15 @@ impl<'a> Fields<'a> {
     }
 
     fn secret(&self) -> Result<SecretKey, KeyError> {
+        if let Some(key) = protected::decrypt(self.text).map_err(failed(self.path))? {
+            return Ok(key);
+        }
         let mut seed = Zeroizing::new([0; 32]);
         let digits = self.get("secret")?.trim();
         hex::decode_to_slice(digits, &mut *seed).map_err(|_| KeyError::Damaged {
             path: self.path.into(),
             what: "'secret' is not 64 hex digits",
         })?;
-        let shared_leases: &[u8; 32] = &seed;
-        Ok(SecretKey::from_seed(shared_leases))
+        Ok(SecretKey::from_seed(*seed))
     }
 }

@@ -19,7 +19,7 @@ use consortium_membership::register::Register;
 use consortium_replica::Command;
 use consortium_storage::StoreId;
 
-use super::{Consensus, KeyError};
+use super::{Consensus, KeyError, succession};
 use crate::keys;
 
 /// The consensus keys of one member.
@@ -27,6 +27,9 @@ use crate::keys;
 pub(crate) struct SeatKeys {
     dir: PathBuf,
     me: MemberId,
+    /// Our next or previous identity, during a replacement. We keep the key of its seat, but never
+    /// vote for it.
+    other_identity: Option<MemberId>,
     store: StoreId,
     /// The key for the current view.
     present: Option<Consensus>,
@@ -41,14 +44,21 @@ impl SeatKeys {
     /// Loads this member's keys from `dir`. `store` is the id of the data directory for new keys.
     pub(crate) fn open(dir: &Path, me: MemberId, store: StoreId) -> Result<Self, KeyError> {
         let [present, next] = keys::held(dir)?;
+        let other = succession::next(dir)?.or(succession::previous(dir)?);
         Ok(Self {
             dir: dir.into(),
             me,
+            other_identity: other.map(|it| MemberId::of(&it.public())),
             store,
             present,
             next,
             made: BTreeSet::new(),
         })
+    }
+
+    /// Keeps the consensus key of `next`, which will be this member's identity.
+    pub(crate) fn keep_for(&mut self, next: MemberId) {
+        self.other_identity = Some(next);
     }
 
     /// Returns the secret key with which we vote in `view`, or `None` if we are not on its
@@ -223,7 +233,8 @@ impl SeatKeys {
 
     /// Returns whether `view` lists our current key, and whether it lists our next key.
     fn seated(&self, view: &View) -> (bool, bool) {
-        let wanted = self.wanted(view);
+        let of_other = || view.key(view.seat_of(&self.other_identity?)?);
+        let wanted = self.wanted(view).or_else(of_other);
         let has = |key: &Option<Consensus>| {
             key.as_ref()
                 .is_some_and(|key| Some(key.secret.public()) == wanted)

@@ -5,8 +5,8 @@ mod data;
 mod error;
 mod timing;
 
+use std::fs;
 use std::path::{Path, PathBuf};
-use std::{fs, io};
 
 use consortium_blocks::{Founder, Genesis, saved_text};
 use consortium_committee::{KeyProof, MemberId, ViewId};
@@ -20,10 +20,14 @@ pub use self::data::LockedData;
 pub use self::error::{DirError, FileError};
 pub use self::timing::CheckedTiming;
 use crate::config::{CONFIG_FILE, Config, Settings};
+use crate::contacts::has_joined;
 use crate::folder_access::{self, Purpose};
 use crate::member_files::read_genesis as read_own_genesis;
 use crate::predecessor_state::PredecessorState;
 use crate::{init, keys};
+
+/// The file with the address that was given to `key generate`.
+const ADDRESS_FILE: &str = "address";
 
 /// Returns the proof that the member in `dir` owns its consensus key, for joining `chain`.
 pub fn admission(dir: &Path, chain: &Digest) -> Result<KeyProof, DirError> {
@@ -105,35 +109,27 @@ pub fn has_keys(dir: &Path) -> bool {
     dir.join(keys::IDENTITY_FILE).exists()
 }
 
-/// Prepares the member in `dir` to join, and copies the `genesis` file there if it has none.
-///
-/// The member is configured as an observer unless it is a founder. A member that left earlier has
-/// no consensus key any more, so it gets a new one.
-pub fn prepare_to_join(dir: &Path, genesis: Option<&Path>) -> Result<(), DirError> {
-    let mut settings = Settings::load(dir)?;
-    let config = &mut settings.config;
-    let document = dir.join(&config.genesis);
+/// Copies the `genesis` file to the member in `dir` if it has none.
+pub fn install_genesis(dir: &Path, genesis: Option<&Path>) -> Result<(), DirError> {
+    let document = genesis_file(dir)?;
     if let Some(genesis) = genesis.filter(|_| !document.exists()) {
         let text = fs::read(genesis).map_err(FileError::at(genesis))?;
         // A ledger created by `restore` has a state file next to its genesis file. Copy the state
         // first, so that the genesis file never exists without it.
-        let state = PredecessorState::path(genesis);
-        match fs::read(&state) {
-            Ok(bytes) => write_file(&PredecessorState::path(&document), &bytes)?,
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-            Err(error) => return Err(FileError::at(&state)(error).into()),
-        }
+        PredecessorState::copy_files(genesis, &document)?;
         write_file(&document, &text)?;
     }
-    let me = keys::member(dir)?;
-    let genesis = read_own_genesis(dir, config);
-    let is_founder = genesis.is_ok_and(|genesis| founder(&genesis, me).is_some());
-    if !config.observer && !is_founder {
-        config.observer = true;
-        if !has_settings(dir) {
-            settings.api_hosts.get_or_insert_default();
-            settings.api_open.get_or_insert(false);
-        }
+    Ok(())
+}
+
+/// Gives the member in `dir` whichever it lacks of the `genesis` file, settings and a consensus
+/// key. For example, a member that left earlier has erased its key.
+pub fn prepare_to_join(dir: &Path, genesis: Option<&Path>) -> Result<(), DirError> {
+    install_genesis(dir, genesis)?;
+    let mut settings = Settings::load(dir)?;
+    if !has_settings(dir) {
+        settings.api_hosts.get_or_insert_default();
+        settings.api_open.get_or_insert(false);
         write_file(&dir.join(CONFIG_FILE), settings.to_toml().as_bytes())?;
     }
     if keys::held(dir)?.iter().all(Option::is_none) {
@@ -192,19 +188,45 @@ pub fn member_name(dir: &Path) -> Result<String, DirError> {
     Ok(last.map_or_else(|| "member".into(), |name| name.into_owned()))
 }
 
-/// Writes the settings file of a new member.
-pub fn write_settings(dir: &Path, config: &Config) -> Result<(), DirError> {
-    let text = Settings::from(config.clone()).to_toml();
-    write_file(&dir.join(CONFIG_FILE), text.as_bytes())
+/// Returns whether the member in `dir` has a data directory, which its first start creates.
+pub fn has_started(dir: &Path) -> bool {
+    Config::load(dir).is_ok_and(|config| dir.join(config.data).join("log").exists())
 }
 
-/// Returns the member's `listen_p2p`, or an empty string if it has no settings file.
-pub fn p2p_address(dir: &Path) -> Result<String, DirError> {
-    if has_settings(dir) {
-        Ok(Config::load(dir)?.listen_p2p.to_string())
-    } else {
-        Ok(String::new())
+/// Returns whether `dir` has an identity key but no consensus key and no data, as a backup does.
+pub fn is_from_backup(dir: &Path) -> bool {
+    let has = |name| dir.join(name).exists();
+    has_keys(dir) && !has(keys::CONSENSUS_FILE) && !has(keys::NEXT_FILE) && !has_started(dir)
+}
+
+/// Installs the `genesis` file of a new ledger in the directory of one of its founders. Settings
+/// from a backup may describe the member's place in an earlier ledger, so those are reset.
+pub fn prepare_to_found(dir: &Path, genesis: &Path) -> Result<(), DirError> {
+    let mut settings = Settings::load(dir)?;
+    let config = &mut settings.config;
+    if config.observer || config.pin.is_some() {
+        (config.observer, config.pin) = (false, None);
+        write_file(&dir.join(CONFIG_FILE), settings.to_toml().as_bytes())?;
     }
+    prepare_to_join(dir, Some(genesis))
+}
+
+/// Saves the address that a new member will announce, because `listen_p2p` has only its port.
+pub fn save_address(dir: &Path, address: &str) -> Result<(), DirError> {
+    write_file(&dir.join(ADDRESS_FILE), address.as_bytes())
+}
+
+/// Returns the saved address of a new member, or else its `listen_p2p`. Returns an empty string if
+/// it has no settings file.
+pub fn p2p_address(dir: &Path) -> Result<String, DirError> {
+    if !has_settings(dir) {
+        return Ok(String::new());
+    }
+    let listen = Config::load(dir)?.listen_p2p;
+    // A member that has run may have announced another address since.
+    let is_new = listen.ip().is_unspecified() && !has_started(dir);
+    let saved = read_text(&dir.join(ADDRESS_FILE)).ok().filter(|_| is_new);
+    Ok(saved.map_or_else(|| listen.to_string(), |it| it.trim().into()))
 }
 
 /// The identity of a member whose keys, settings and genesis file are consistent.
@@ -228,7 +250,7 @@ pub fn identify(dir: &Path) -> Result<MemberInfo, DirError> {
 
 /// Like [`identify`], with settings that are already loaded.
 pub(crate) fn identify_with(dir: &Path, settings: Settings) -> Result<MemberInfo, DirError> {
-    let is_plain = settings.api_certificate.as_os_str().is_empty();
+    let is_plain = settings.api_tls_files().is_none();
     let (scheme, config) = (if is_plain { "http" } else { "https" }, settings.config);
     let member = keys::member(dir)?;
     let genesis = read_own_genesis(dir, &config)?;
@@ -236,6 +258,7 @@ pub(crate) fn identify_with(dir: &Path, settings: Settings) -> Result<MemberInfo
     let name = match (founder(&genesis, member), config.observer) {
         (Some(founder), false) => founder.name.clone(),
         (None, true) => config.name.clone(),
+        (None, false) if has_joined(&dir, &genesis.chain()) => config.name.clone(),
         (Some(_), true) => return Err(DirError::FounderAsObserver { dir, member }),
         (None, false) => return Err(DirError::NotAFounder { dir, member }),
     };

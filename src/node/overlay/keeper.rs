@@ -19,6 +19,7 @@ use crate::config::Settings;
 use crate::error::NodeError;
 use crate::keys::keyring_file;
 use crate::messages::ToReplica;
+use crate::status::SharedStatus;
 use crate::wakeup::WakingSender;
 
 /// The interval at which the files are read.
@@ -54,6 +55,7 @@ impl Keeper {
         net: &Net,
         board: &Board,
         to_replica: &WakingSender<ToReplica>,
+        status: &SharedStatus,
     ) {
         let mut logged_at = Instant::now();
         loop {
@@ -61,8 +63,13 @@ impl Keeper {
                 .recv_timeout(READ_EVERY)
                 .map(|bytes| files::write_kept(&self.dir, &bytes))
             {
-                Ok(Ok(())) | Err(RecvTimeoutError::Timeout) => {}
-                Ok(Err(error)) => tracing::warn!(%error, "cannot save the overlay's state"),
+                Ok(saved) => {
+                    let action = "save the overlay's state";
+                    status
+                        .findings
+                        .set_failure("overlay_state", action, saved.err());
+                }
+                Err(RecvTimeoutError::Timeout) => {}
                 Err(RecvTimeoutError::Disconnected) => return,
             }
             let followed = [self.follow_keyring(net), self.follow_tags(to_replica)];
@@ -74,6 +81,9 @@ impl Keeper {
             {
                 tracing::warn!("{new}; this member keeps using the file's previous contents");
             }
+            status
+                .findings
+                .set("overlay_files", complaints.first().cloned());
             self.complaints = complaints;
             if !self.statistics_every.is_zero() && logged_at.elapsed() >= self.statistics_every {
                 logged_at = Instant::now();

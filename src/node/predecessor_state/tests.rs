@@ -4,6 +4,7 @@ use consortium_application::Block;
 use consortium_application::kv::{Kv, Operation};
 use consortium_blocks::testing::full_genesis;
 use consortium_blocks::{Parameters, Predecessor, Transaction};
+use consortium_crypto::PublicKey;
 use consortium_replica::{Decided, Verdict};
 
 use super::*;
@@ -34,8 +35,8 @@ fn carried() -> (PredecessorState, Box<dyn Application>) {
     let name = |n: u8| ((PublicKey(Digest([n; 32])), u64::from(n)), Height(n.into()));
     let carried = PredecessorState {
         names: Arc::new((1..=2).map(name).collect()),
-        entries: kv.entries().collect(),
-        format: None,
+        source: Source::Memory(kv.entries().collect()),
+        register: None,
     };
     (carried, kv)
 }
@@ -69,10 +70,8 @@ fn a_state_file_reads_back_beside_the_document_that_names_it() {
     carried.write(&path).expect("it is new");
     assert!(carried.write(&path).is_err(), "nothing is overwritten");
     let read = load(&genesis).expect("it fits").expect("it is there");
-    assert_eq!(
-        (&read.names, &read.entries),
-        (&carried.names, &carried.entries)
-    );
+    assert_eq!(read.names, carried.names);
+    assert!(read.entries().expect("it opens").flatten().eq(kv.entries()));
     let mut filled = application();
     read.fill(&mut *filled).expect("it fits");
     assert_eq!(
@@ -96,6 +95,23 @@ fn a_state_file_reads_back_beside_the_document_that_names_it() {
     }
     fs::write(&path, [&whole[..], &[0]].concat()).expect("ours");
     assert!(load(&genesis).is_err(), "a byte more");
+
+    // With the note, a start skips the entries, but damaged ones are still never loaded.
+    read.note_checked();
+    let (in_names, in_value) = (60, whole.len() - 1);
+    for place in [in_names, in_value] {
+        let mut bytes = whole.clone();
+        bytes[place] ^= 1;
+        fs::write(&path, bytes).expect("ours");
+        assert_eq!(load(&genesis).is_ok(), place == in_value);
+    }
+    assert!(matches!(
+        read.fill_while(&mut *application(), &|_| true),
+        Err(PredecessorStateError::Damaged { .. })
+    ));
+    fs::write(&path, whole).expect("ours");
+    fs::write(path.with_extension(CHECKED), Digest::ZERO.to_string()).expect("ours");
+    assert!(load(&genesis).is_ok(), "a wrong note is ignored");
 }
 
 #[test]

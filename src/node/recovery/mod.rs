@@ -13,7 +13,6 @@ use std::panic::{self, AssertUnwindSafe};
 use std::path::Path;
 use std::sync::Arc;
 
-use bytes::Bytes;
 use consortium_application::{Application, newest_rules};
 use consortium_blocks::Genesis;
 use consortium_committee::{Certificate, Height, View};
@@ -36,7 +35,7 @@ use super::store::index::{Index, IndexError};
 use super::store::snapshot_store::SnapshotStore;
 use super::store::table_writer::{Files, TableWriter};
 use super::sync::state_sync;
-use crate::store::page_store::PageStore;
+use crate::store::page_store::{PageStore, with_small_cache};
 
 /// The inputs of recovery.
 pub(crate) struct Opening<'a> {
@@ -221,6 +220,9 @@ fn recover_as_opened(
         .zip(opened.found)
         .expect("the log must have been read");
     let mut start = opened.start;
+    if let Some(carried) = opening.carried.filter(|_| start.is_fresh) {
+        inherit(carried, &mut start, opening.progress)?;
+    }
     // Record the number of the first log file on disk, so that a later start notices if that file
     // goes missing. Earlier files are not needed, because their needed records have been copied to
     // later files.
@@ -260,6 +262,32 @@ fn recover_as_opened(
         log,
         is_new: found.is_new,
     })
+}
+
+/// Loads a successor's initial state into the empty application of `start`.
+fn inherit(
+    carried: &PredecessorState,
+    start: &mut Start,
+    progress: &Progress,
+) -> Result<(), NodeError> {
+    let bytes = carried.bytes();
+    tracing::info!(bytes, "loading the inherited state");
+    progress.log_replay(Height(0), bytes);
+    let store = start.pages.clone().map(|pages| Arc::new(PageStore(pages)));
+    // The pages that are loaded last are no likelier to be needed than others, so do not let them
+    // fill the cache.
+    if let Some((paged, store)) = start.application.paged().zip(store.clone()) {
+        paged.use_pages(with_small_cache(store));
+    }
+    let filled = carried.fill_while(&mut *start.application, &|bytes| {
+        progress.restored(bytes);
+        !progress.is_ended()
+    });
+    if let Some((paged, store)) = start.application.paged().zip(store) {
+        paged.use_pages(store);
+    }
+    progress.ensure_running()?;
+    Ok(filled?)
 }
 
 /// Converts the failure to restore a snapshot into a startup error. If the snapshot is damaged,
@@ -310,12 +338,10 @@ fn index_records(
         start.files.clone(),
     );
     let mut table_writer = table_writer.map_err(IndexError::from)?;
-    if let Some(carried) = opening.carried
-        && start.is_fresh
-        && start.pages.is_none()
-    {
-        let put = |(key, value): &(Bytes, Bytes)| (key.clone(), Some(value.clone()));
-        table_writer.changed(Height(0), Vec::from_iter(carried.entries().iter().map(put)));
+    if opening.carried.is_some() && start.is_fresh && start.pages.is_none() {
+        let entries = start.application.entries();
+        let changes = entries.map(|(key, value)| (key, Some(value)));
+        table_writer.changed(Height(0), Vec::from_iter(changes));
     }
     for &(name, position) in opened_again(start).iter().chain(records) {
         index.saved(name, position);

@@ -83,13 +83,12 @@ fn open_engine(opening: &Opening<'_>, dir: &Path) -> Result<Arc<dyn Tables>, Tab
     Ok(Arc::from(open_tables(dir, engine, &options)?))
 }
 
-/// Returns the state at genesis.
+/// Returns the state at genesis, without the entries that a successor inherits. Those are loaded
+/// later, unless a snapshot replaces them.
 pub(super) fn fresh(opening: &Opening<'_>, pages: Option<PageFile>) -> Start {
-    let mut application = opening.application(pages.as_ref());
+    let application = opening.application(pages.as_ref());
     let mut ledger = Ledger::genesis(opening.genesis);
     if let Some(carried) = opening.carried {
-        let filled = carried.fill(&mut *application);
-        filled.expect("the inherited state must load, because it was checked when it was read");
         ledger = ledger.inheriting(carried.names());
     }
     Start {

@@ -22,7 +22,7 @@ use consortium_membership::register::Register;
 use consortium_storage::{read_sealed, write_sealed};
 use serde::{Deserialize, Serialize};
 
-use super::Removal;
+use super::{Cause, Removal};
 
 /// The file in the member's directory that records our own removal if we learned of it only from
 /// other members' messages.
@@ -37,7 +37,18 @@ struct Report {
     received_at: Height,
 }
 
-/// What this member knows about its own removal.
+/// Returns whether the member in `dir` knows of its removal from other members' notices.
+pub(crate) fn is_reported(dir: &Path) -> bool {
+    dir.join(FILE).exists()
+}
+
+fn delete_report(dir: &Path) {
+    if let Err(error) = std::fs::remove_file(dir.join(FILE)) {
+        tracing::warn!(%error, "cannot delete the outdated record of this member's removal");
+    }
+}
+
+/// This member's knowledge of its own removal.
 pub(crate) struct OwnRemoval {
     me: MemberId,
     dir: PathBuf,
@@ -62,13 +73,18 @@ impl OwnRemoval {
             tracing::warn!(%error, "cannot read the record of this member's removal");
             None
         });
+        let mut reported = stored.and_then(|bytes| codec::decode(&bytes, ENCODED_BYTES_MAX).ok());
+        let is_of_previous_identity = |it: &mut Report| it.removal.cause == Cause::NewIdentity(me);
+        if reported.take_if(is_of_previous_identity).is_some() {
+            delete_report(dir);
+        }
         Self {
             me,
             dir: dir.into(),
             seal_every,
             height: Height(0),
             applied: Removal::find(register, &me),
-            reported: stored.and_then(|bytes| codec::decode(&bytes, ENCODED_BYTES_MAX).ok()),
+            reported,
             notices: BTreeMap::new(),
             unacknowledged: BTreeSet::new(),
         }
@@ -86,10 +102,8 @@ impl OwnRemoval {
         }
         self.notices.clear();
         let outdated = self.reported.take_if(|it| it.received_at < height);
-        if outdated.is_some()
-            && let Err(error) = std::fs::remove_file(self.dir.join(FILE))
-        {
-            tracing::warn!(%error, "cannot delete the outdated record of this member's removal");
+        if outdated.is_some() {
+            delete_report(&self.dir);
         }
     }
 

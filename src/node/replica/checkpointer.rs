@@ -13,7 +13,8 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::mpsc::{Receiver, SyncSender};
+use std::sync::atomic::Ordering;
+use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender};
 use std::time::{Duration, Instant};
 
 use consortium_application::{self as application, Piece, Pieces};
@@ -25,6 +26,8 @@ use consortium_replica::ledger::Base;
 use consortium_replica::snapshot::{CutError, Whole};
 use consortium_storage::PackError;
 
+use super::recent_blocks::RecentBlocks;
+use super::scrubber::{self, Scrubber};
 use crate::clock::Clock;
 use crate::config::Resources;
 use crate::error::NodeError;
@@ -44,6 +47,9 @@ const LAG_STEP: Duration = Duration::from_millis(5);
 /// next snapshot is due. With a value of 4, the pauses total at most a quarter of the time since
 /// the previous snapshot.
 const RESTS: u32 = 4;
+/// A block counts as expiring when it reaches this share of the limits on recent blocks, which
+/// leaves the operator the same time again to archive it.
+const WARNING_PERCENT: u32 = 50;
 
 /// Extracts the retention settings from `resources`.
 pub(crate) fn retention(resources: &Resources) -> Retention {
@@ -63,10 +69,12 @@ pub(crate) struct Checkpointer {
     /// The maximum lifetime of a transaction, in blocks.
     pub(crate) span: u64,
     pub(crate) retention: Retention,
+    pub(crate) recent_blocks: RecentBlocks,
     /// The reservations that keep a snapshot from being deleted while a joining member downloads
     /// it.
     pub(crate) shared_leases: SharedLeases,
     pub(crate) clock: Clock,
+    pub(crate) scrubber: Scrubber,
     /// When this process started its previous snapshot.
     pub(crate) last: Option<Instant>,
 }
@@ -130,30 +138,57 @@ impl Checkpointer {
     /// Processes work until all senders have stopped.
     pub(crate) fn run(mut self, works: &Receiver<CheckpointWork>) {
         self.resume();
-        while let Ok(first) = works.recv() {
-            for work in newest(std::iter::once(first).chain(works.try_iter())) {
-                let done = match work {
-                    CheckpointWork::Take(base, snapshot, pieces) => {
-                        self.take(*base, snapshot, pieces)
+        loop {
+            match works.recv_timeout(scrubber::PAUSE) {
+                Ok(first) => {
+                    for work in newest(std::iter::once(first).chain(works.try_iter())) {
+                        self.process(work);
                     }
-                    CheckpointWork::Certified => self.settle(),
-                    CheckpointWork::Resaved => self.delete_old_snapshots(),
-                };
-                if let Err(error) = done.or_else(CheckpointerError::unless_ended) {
-                    tracing::error!(
-                        %error, "cannot take a snapshot or prune"
-                    );
                 }
+                Err(RecvTimeoutError::Timeout) => {
+                    self.note_expiring();
+                    if self.has_expired_file() {
+                        self.process(CheckpointWork::Certified);
+                    }
+                    self.scrubber.on_idle(self.index.snapshot_store())
+                }
+                Err(RecvTimeoutError::Disconnected) => return,
             }
+            self.scrubber
+                .report(self.index.snapshot_store(), &self.shared_status);
         }
+    }
+
+    /// Does one piece of work. A failure is reported until the same kind of work succeeds.
+    fn process(&mut self, work: CheckpointWork) {
+        let (kind, action, done) = match work {
+            CheckpointWork::Take(base, snapshot, pieces) => {
+                self.scrubber.read_slice(self.index.snapshot_store());
+                (
+                    "snapshot",
+                    "take a snapshot",
+                    self.take(*base, snapshot, pieces),
+                )
+            }
+            CheckpointWork::Certified => {
+                ("checkpoint", "store a checkpoint or prune", self.settle())
+            }
+            CheckpointWork::Resaved => (
+                "pruning",
+                "delete old snapshots",
+                self.delete_old_snapshots(),
+            ),
+        };
+        let failure = done.or_else(CheckpointerError::unless_ended).err();
+        self.shared_status
+            .findings
+            .set_failure(kind, action, failure);
     }
 
     /// Resumes after a restart. The newest snapshot may have been certified meanwhile, or may still
     /// need our vote.
     fn resume(&mut self) {
-        if let Err(error) = self.settle() {
-            tracing::error!(%error, "cannot prune below a checkpoint");
-        }
+        self.process(CheckpointWork::Certified);
         if let Some(held) = self.snapshot_store().held().last() {
             self.tell(Command::Taken(held.taken));
         }
@@ -224,6 +259,7 @@ impl Checkpointer {
         let Some(newest) = self.shared_status.newest_certified() else {
             return Ok(());
         };
+        let mut failure = None;
         for one in unproved(
             &*self.index,
             &self.snapshot_store().catalog(),
@@ -237,14 +273,11 @@ impl Checkpointer {
                     tracing::info!(%snapshot, %block, "checkpoint certified")
                 }
                 Ok(false) => {}
-                Err(error) => {
-                    tracing::error!(
-                        %error, %snapshot, "cannot store the proof of a checkpoint"
-                    )
-                }
+                Err(error) => failure = Some(error),
             }
         }
-        self.prune()
+        self.prune()?;
+        failure.map_or(Ok(()), Err)
     }
 
     /// Stores the proof of the checkpoint block at `height`. Returns false if we do not have its
@@ -260,12 +293,17 @@ impl Checkpointer {
     /// Starts pruning by asking the replica to copy the records that it still needs out of old log
     /// files. If there are no blocks to prune, it only deletes old snapshots.
     fn prune(&mut self) -> Result<(), CheckpointerError> {
+        self.note_expiring();
         let first = self.index.first_block()?;
-        let floor = self.retained().floor.filter(|floor| first <= Some(*floor));
+        let floor = self.floor().filter(|floor| first <= Some(*floor));
         let Some(floor) = floor.filter(|_| first.is_some()) else {
             return self.delete_old_snapshots();
         };
         let header = self.index.block_at(floor)?;
+        if header.is_none() && self.index.first_block()? > Some(floor) {
+            // Another thread has just carried out our previous request.
+            return Ok(());
+        }
         let header = header.ok_or(CheckpointerError::Missing(floor))?.header;
         let before = self.index.log_end().file;
         let note = TableNote::Prune {
@@ -278,6 +316,33 @@ impl Checkpointer {
             self.tell(Command::Resave(before));
         }
         Ok(())
+    }
+
+    /// Returns the height up to which blocks are neither needed nor recent.
+    fn floor(&self) -> Option<Height> {
+        let now_us = self.shared_status.tip().header.timestamp_us;
+        self.recent_blocks
+            .expired(&self.index, self.retained().floor?, now_us, 100)
+    }
+
+    /// Returns whether a whole log file has expired. That can happen between two checkpoints, for
+    /// example because another program fills the disk, or because a new member's lease has ended.
+    fn has_expired_file(&self) -> bool {
+        let file = |height: Option<Height>| Some(self.index.block_place(height?).ok()??.file);
+        file(self.floor()) > file(self.index.first_block().ok().flatten())
+    }
+
+    /// Publishes which blocks will be pruned soon, for the warning about archives that lack them.
+    fn note_expiring(&self) {
+        let now_us = self.shared_status.tip().header.timestamp_us;
+        let newest = self.snapshot_store().newest().zip(self.retention.blocks);
+        let height = newest.and_then(|(newest, blocks)| {
+            let next_floor = newest.taken.height.minus(blocks);
+            self.recent_blocks
+                .expired(&self.index, next_floor, now_us, WARNING_PERCENT)
+        });
+        let expiring = &self.snapshot_store().disk_usage().expiring_height;
+        expiring.store(height.unwrap_or_default().0, Ordering::Relaxed);
     }
 
     fn retained(&self) -> Retained {

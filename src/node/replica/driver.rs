@@ -24,7 +24,7 @@ use consortium_committee::{Height, Kind, MemberId};
 use consortium_host::save_barrier::{Released, SaveBarrier};
 use consortium_machine::{Input, Machine, Outbox, Output, Time, To};
 use consortium_membership::register::Register;
-use consortium_replica::{Command, Consortium, Event, Message, Timer};
+use consortium_replica::{Command, Consortium, Event, Heard, Message, Timer};
 use consortium_storage::{LogError, Position};
 
 use self::deferred::Deferred;
@@ -40,6 +40,7 @@ use crate::messages::{
 use crate::outbound::send_overlay;
 use crate::status::SharedStatus;
 use crate::timers::Timers;
+use crate::trusted_time::Readings;
 use crate::unverified_vote::UnverifiedVote;
 
 /// A time so late that all deferred updates are due.
@@ -112,6 +113,7 @@ impl Driver {
     }
 
     fn start(&mut self) {
+        self.read_clocks();
         self.replica.use_engine_thread();
         self.prepare_overlay();
         self.tend_links();
@@ -157,9 +159,20 @@ impl Driver {
         self.deadline().is_some_and(|at| self.clock.now() >= at)
     }
 
+    fn read_clocks(&mut self) {
+        let now = Readings {
+            monotonic: self.clock.now(),
+            wall: Clock::wall(),
+            newest_block: Time(self.replica.ledger().tip().timestamp_us),
+        };
+        self.replica.set_wall(now.monotonic, now.wall);
+        let trusted = self.ports.trusted_time.tend(now, &self.shared_status);
+        self.replica.set_trusted_time(trusted);
+    }
+
     /// Handles the queued inputs, up to `inputs_max`, and then the expired timers.
     fn drain(&mut self, sources: &Sources, inputs_max: usize) -> Result<Drained, LogError> {
-        self.replica.set_wall(self.clock.now(), Clock::wall());
+        self.read_clocks();
         let mut count = 0;
         let mut surplus = 0;
         while count + surplus < inputs_max {
@@ -309,6 +322,17 @@ impl Driver {
             self.on_link_change(command);
         }
         let now = self.clock.now();
+        if let Input::Message {
+            from,
+            message: Heard::Pruned(first),
+        } = &input
+            && self
+                .ports
+                .membership
+                .is_stranded(*from, *first, &self.replica)
+        {
+            self.outbox.emit(Event::TooFar);
+        }
         let instant = Instant::now();
         self.shared_status.lag.on_input(instant, &input);
         self.shared_status.heights.on_input(instant, &input);
@@ -418,7 +442,8 @@ impl Driver {
         let before = std::mem::replace(&mut self.register, Arc::clone(register));
         self.ports.checks.use_rules(self.register.rules_in_effect());
         self.others = others(&self.register, &self.observers, &self.replica);
-        self.ports.membership.meet(&before, &self.register);
+        let height = self.replica.ledger().height();
+        self.ports.membership.meet(&before, &self.register, height);
         self.replan_links();
     }
 
@@ -430,6 +455,9 @@ impl Driver {
         let heights = (self.replica.ledger().height(), self.replica.certified());
         if std::mem::replace(&mut self.tended, heights) == heights && runner != Runner::Owner {
             return false;
+        }
+        if let Some(work) = self.ports.membership.call_for_next_identity(&self.replica) {
+            self.ports.keys(work);
         }
         let restricted =
             self.ports

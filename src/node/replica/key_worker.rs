@@ -5,15 +5,18 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::mpsc::Receiver;
+use std::sync::mpsc::{Receiver, RecvTimeoutError};
 
 use consortium_blocks::Call;
 use consortium_committee::{Height, MemberId};
 use consortium_crypto::{Digest, SecretKey};
 use consortium_membership::register::{Register, Stage};
+use consortium_net::Peer;
 use consortium_replica::Command;
 
+use super::next_identity::NextIdentity;
 use super::own_transaction::OwnTransaction;
+use crate::error::NodeError;
 use crate::identity::MemberIdentity;
 use crate::intake::verifier::{Checks, SubmissionQueue};
 use crate::keys::seat_keys::SeatKeys;
@@ -25,6 +28,7 @@ use crate::wakeup::WakingSender;
 pub(crate) struct KeyWorker {
     keys: SeatKeys,
     identity: SecretKey,
+    next_identity: NextIdentity,
     chain: Digest,
     checks: Arc<Checks>,
     /// Submits our contributions to a threshold key.
@@ -40,12 +44,14 @@ impl KeyWorker {
     /// Creates the worker that manages this member's consensus keys.
     pub(crate) fn new(
         keys: SeatKeys,
+        next_identity: NextIdentity,
         who: &MemberIdentity,
         checks: Arc<Checks>,
         submission_queue: SubmissionQueue,
     ) -> Self {
         Self {
             keys,
+            next_identity,
             identity: who.identity.clone(),
             chain: who.genesis.chain(),
             checks,
@@ -65,11 +71,33 @@ impl KeyWorker {
         to_replica: &WakingSender<ToReplica>,
         shared_status: &SharedStatus,
     ) {
-        while let Ok(work) = works.recv() {
+        loop {
+            self.next_identity.tend(shared_status);
+            if let Some(next) = self.next_identity.id() {
+                self.keys.keep_for(next);
+            }
+            let work = match works.recv_timeout(self.next_identity.pause()) {
+                Ok(work) => work,
+                Err(RecvTimeoutError::Timeout) => continue,
+                Err(RecvTimeoutError::Disconnected) => return,
+            };
             let command = match work {
-                KeyWork::Answer(call, register) => self.answer(call, &register),
+                KeyWork::Answer(call, register) => self.answer(call, &register, shared_status),
+                KeyWork::AnswerAsNext {
+                    call,
+                    next,
+                    committee,
+                } => {
+                    let failure = self.answer_as_next(call, next, committee).err();
+                    let action = "create a key for the new identity";
+                    shared_status
+                        .findings
+                        .set_failure("next_key", action, failure.as_ref());
+                    None
+                }
                 KeyWork::Enter(view) => match self.keys.enter(&view) {
                     Ok(command) => {
+                        self.next_identity.on_view();
                         shared_status.enter((*view).clone());
                         self.checks.enter(*view);
                         Some(command)
@@ -101,23 +129,57 @@ impl KeyWorker {
         let is_said = self.said == Some(step) && self.own_transaction.attempts().must_wait(height);
         let secret = self.keys.called(&generation.call());
         if let Some(secret) = secret.filter(|_| !is_said) {
-            let me = MemberId::of(&self.identity.public());
-            if let Some(operation) = generation.owed(&me, &secret, next) {
-                self.said = Some(step);
-                self.own_transaction.submit(height, &operation);
+            // Only one of our identities can be on the next committee.
+            for identity in self
+                .next_identity
+                .secret()
+                .into_iter()
+                .chain([&self.identity])
+            {
+                if let Some(operation) =
+                    generation.owed(&MemberId::of(&identity.public()), &secret, next)
+                {
+                    self.said = Some(step);
+                    self.own_transaction.sign_with(identity);
+                    self.own_transaction.submit(height, &operation);
+                }
             }
         }
     }
 
+    /// Creates the consensus key of the identity `next` and sends it to the `committee`, unless
+    /// that identity runs in another process.
+    fn answer_as_next(
+        &mut self,
+        call: Call,
+        next: MemberId,
+        committee: Vec<Peer>,
+    ) -> Result<(), NodeError> {
+        if self.next_identity.id() == Some(next)
+            && let Some(identity) = self.next_identity.secret()
+            && let Command::Key(key) = self.keys.answer(&self.chain, identity, call)?
+        {
+            self.next_identity.deliver(self.chain, key, committee)?;
+        }
+        Ok(())
+    }
+
     /// Creates our consensus key for the next view. A failure is not fatal, because a member that
     /// provides no new key keeps its current key.
-    fn answer(&mut self, call: Call, register: &Register) -> Option<Command> {
+    fn answer(
+        &mut self,
+        call: Call,
+        register: &Register,
+        status: &SharedStatus,
+    ) -> Option<Command> {
         if !self.keys.may_answer(register) {
             return None;
         }
         let answered = self.keys.answer(&self.chain, &self.identity, call);
-        answered
-            .inspect_err(|error| tracing::warn!(%error, "cannot create a key for the next view"))
-            .ok()
+        let action = "create a key for the next view";
+        status
+            .findings
+            .set_failure("next_key", action, answered.as_ref().err());
+        answered.ok()
     }
 }

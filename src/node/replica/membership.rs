@@ -4,17 +4,20 @@
 //! on the replica's thread. It runs before the other threads learn of new certificates. A removed
 //! member therefore loses normal access before any later block can be served to it.
 
+use std::net::{Ipv4Addr, Ipv6Addr};
 use std::sync::Arc;
 
-use consortium_committee::MemberId;
+use consortium_blocks::Call;
+use consortium_committee::{Height, MemberId};
 use consortium_machine::Time;
 use consortium_membership::register::Register;
-use consortium_net::{Lane, Net};
+use consortium_net::{Lane, Net, Peer};
 use consortium_replica::{Consortium, Wanted};
 
 use super::caught_up::CaughtUpReporter;
 use super::upgrade::UpgradeReporter;
-use crate::messages::SyncRequest;
+use crate::contacts::ContactBook;
+use crate::messages::{KeyWork, SyncRequest};
 use crate::peers::Peers;
 use crate::removal::frames::{Frame, Mailbox};
 use crate::removal::is_member;
@@ -29,6 +32,9 @@ pub(crate) struct Membership {
     pub(crate) shared_status: Arc<SharedStatus>,
     pub(crate) mailbox: Arc<Mailbox>,
     pub(crate) peers: Peers,
+    pub(crate) contacts: ContactBook,
+    /// The last request for keys that [`Self::call_for_next_identity`] has examined.
+    pub(crate) examined_call: Option<Call>,
     pub(crate) own_removal: OwnRemoval,
     pub(crate) caught_up: CaughtUpReporter,
     pub(crate) upgrade: UpgradeReporter,
@@ -36,7 +42,8 @@ pub(crate) struct Membership {
 
 impl Membership {
     /// Updates the peers and our own removal status after the membership register has changed.
-    pub(crate) fn meet(&mut self, before: &Register, register: &Register) {
+    pub(crate) fn meet(&mut self, before: &Register, register: &Register, height: Height) {
+        self.contacts.update(register, height);
         for observer in self.peers.observers() {
             if is_member(before, &observer) && !is_member(register, &observer) {
                 tracing::warn!(
@@ -59,6 +66,65 @@ impl Membership {
             .set_peers_and_restricted(self.peers.full(), self.peers.restricted());
     }
 
+    /// Counts a report that `from` has no blocks below `first`, and returns whether to fetch a
+    /// checkpoint. The replica decides this itself, unless too few of its committee remain.
+    pub(crate) fn is_stranded(
+        &mut self,
+        from: MemberId,
+        first: Height,
+        replica: &Consortium,
+    ) -> bool {
+        let (height, view) = (replica.ledger().height(), replica.view());
+        let is_connected = |id: &MemberId| self.net.is_up(&id.0);
+        let seats = view.seats().iter().filter(|it| is_connected(&it.member));
+        first > height.next()
+            && seats.count() <= view.sizes().f
+            && self.contacts.on_pruned(from, height, is_connected)
+    }
+
+    /// Returns work for the `keys` thread, once, if the announced committee includes the identity
+    /// that replaces ours.
+    pub(crate) fn call_for_next_identity(&mut self, replica: &Consortium) -> Option<KeyWork> {
+        let (views, register, me) = (
+            replica.ledger().views(),
+            replica.ledger().register(),
+            replica.me(),
+        );
+        let announced = views.announced.as_ref()?;
+        let call = Call {
+            next: views.present.next(),
+            assemble: announced.at.digest,
+        };
+        if self.examined_call.replace(call) == Some(call) {
+            return None;
+        }
+        let own = register.get(&me)?;
+        let is_next = |id: &&MemberId| {
+            **id != me && register.get(id).is_some_and(|it| it.number == own.number)
+        };
+        let next = *announced.committee.iter().find(is_next)?;
+        let mut local = self.net.local_addr();
+        if local.ip().is_unspecified() {
+            local.set_ip(if local.is_ipv4() {
+                Ipv4Addr::LOCALHOST.into()
+            } else {
+                Ipv6Addr::LOCALHOST.into()
+            });
+        }
+        let mut committee = self.peers.full();
+        committee.push(Peer {
+            id: me.0,
+            key: own.identity,
+            address: local.to_string(),
+        });
+        committee.retain(|peer| replica.view().seat_of(&MemberId(peer.id)).is_some());
+        Some(KeyWork::AnswerAsNext {
+            call,
+            next,
+            committee,
+        })
+    }
+
     /// Runs the periodic tasks for joining and removed members. Returns the removed members that
     /// have just lost normal access to this member.
     pub(crate) fn tend(
@@ -68,6 +134,12 @@ impl Membership {
         requests: &RequestSender,
     ) -> Vec<MemberId> {
         let (ledger, certified) = (replica.ledger(), replica.certified());
+        let votes = || matches!(replica.overview().state, "leader" | "follower");
+        if self.contacts.expire(ledger.height(), votes) {
+            self.contacts.update(ledger.register(), ledger.height());
+            self.peers.set_contacts(&[], ledger.register());
+            self.update_links();
+        }
         let mail = self.mailbox.take();
         for member in &mail.acknowledged {
             self.peers.close(member);

@@ -20,6 +20,7 @@ use crate::outbound::{lane, send};
 use crate::sync::prefetched_blocks;
 use crate::sync::request_queue::RequestSender;
 use crate::sync::sync_server::SyncQueue;
+use crate::trusted_time::TrustedTime;
 
 /// On a quiet ledger, a message for at most this many members is written to their sockets during
 /// the turn. More writes would hold up the next input, so they are left to the network's threads.
@@ -37,6 +38,7 @@ pub(crate) struct OutputPorts {
     pub(crate) news: SyncSender<Vec<News>>,
     pub(crate) keys: SyncSender<KeyWork>,
     pub(crate) membership: Membership,
+    pub(crate) trusted_time: TrustedTime,
     /// After a bootstrap, the queue of the thread that holds the prefetched blocks.
     pub(crate) prefetched: Option<SyncSender<BlockRequest>>,
     pub(crate) pending_replies: Arc<PendingReplies>,

@@ -39,6 +39,11 @@ impl OwnTransaction {
         }
     }
 
+    /// Signs further attempts with `identity`.
+    pub(crate) fn sign_with(&mut self, identity: &SecretKey) {
+        self.identity = identity.clone();
+    }
+
     /// Returns the state of our attempts, after checking whether the last one has been answered.
     pub(crate) fn attempts(&mut self) -> &Attempts {
         let is_over = |response: &mut oneshot::Receiver<_>| {

@@ -18,7 +18,9 @@ use consortium_storage::{GroupCommit, GroupOptions};
 
 use super::{Node, resume};
 use crate::clock::Clock;
-use crate::config::{Config, Observer};
+use crate::config::{Config, Observer, Settings};
+use crate::contacts::ContactBook;
+use crate::directory::Directory;
 use crate::error::NodeError;
 use crate::forgettable::files::Files;
 use crate::forgettable::{self, Holdings, Watch, successor};
@@ -43,8 +45,12 @@ use crate::replica::executor::Executor;
 use crate::replica::key_worker::KeyWorker;
 use crate::replica::log_port::LogPort;
 use crate::replica::membership::Membership;
+use crate::replica::next_identity::NextIdentity;
 use crate::replica::notifier::{self, Notifier};
 use crate::replica::outputs::OutputPorts;
+use crate::replica::own_transaction::OwnTransaction;
+use crate::replica::recent_blocks::RecentBlocks;
+use crate::replica::scrubber::Scrubber;
 use crate::replica::upgrade::UpgradeReporter;
 use crate::replica::write_behind::WriteBehind;
 use crate::spawner::{Spawner, no_thread};
@@ -53,6 +59,7 @@ use crate::status::latest::Latest;
 use crate::sync::prefetched_blocks::PrefetchedServer;
 use crate::sync::request_queue::{Missed, sync_queue};
 use crate::sync::sync_server::{SharedLeases, SyncServer, quota};
+use crate::trusted_time::TrustedTime;
 use crate::wakeup::{Wakeup, WakingSender, waking_queue};
 use crate::{keys, overlay};
 
@@ -72,6 +79,13 @@ pub(super) fn start(
     let parameters = files.genesis.parameters.clone();
     let (data, who) = (files.store.dir().to_path_buf(), files.who(&config));
     let (index, clock) = (recovered.index, Clock::start());
+    let recent_blocks =
+        RecentBlocks::new(&Settings::load_beside_config(&member_dir)?, data.clone());
+    // Skipping blocks to catch up faster would leave a gap in the member's archive.
+    let mut for_catching_up = retention(&config.resources);
+    for_catching_up
+        .blocks
+        .take_if(|_| crate::jobs::archives(&member_dir).next().is_some());
     let anchor = notifier::awaited(&data, &index)?;
     let (replica, shared_status) = resume(&files, &options, &index, recovered.restored, clock)?;
     let prepared = overlay::prepare(&options.dir, &config, replica.hosted_overlay())?;
@@ -117,6 +131,9 @@ pub(super) fn start(
         &*index,
         replica.certified(),
     );
+    let contacts = ContactBook::open(&dir, &files.genesis, register, replica.ledger().height());
+    peers.set_contacts(contacts.ahead(), register);
+    let next_identity = NextIdentity::open(&dir, files.me)?;
     let seal_every = files.genesis.parameters.seal_every;
     let mut own_removal = OwnRemoval::load(&options.dir, files.me, register, seal_every);
     own_removal.on_height(replica.ledger().height());
@@ -135,7 +152,9 @@ pub(super) fn start(
     let verifier = IntakeThreads::start(&checks, &pending_replies, &inbox, config.verify_threads());
     let verifier = Arc::new(verifier.map_err(no_thread)?);
     let submission_queue = verifier.submissions();
+    let directory = Directory::open(&member_dir, &who, &shared_status);
     let router = FrameRouter {
+        directory: Arc::clone(&directory),
         mailbox: Arc::clone(&mailbox),
         holdings: holdings.clone(),
         shared_status: Arc::clone(&shared_status),
@@ -157,6 +176,8 @@ pub(super) fn start(
         shared_status: Arc::clone(&shared_status),
         mailbox: Arc::clone(&mailbox),
         peers,
+        contacts,
+        examined_call: None,
         own_removal,
         caught_up: CaughtUpReporter::new(&who, files.keys.admission(), submission_queue.clone()),
         upgrade: UpgradeReporter::new(&who, dir, fence, submission_queue.clone()),
@@ -179,8 +200,10 @@ pub(super) fn start(
         rules: parameters.checkpoints,
         span: parameters.expiry_blocks_max.into(),
         retention: retention(&config.resources),
+        recent_blocks,
         shared_leases: shared_leases.clone(),
         clock,
+        scrubber: Scrubber::new(OwnTransaction::new(&who, submission_queue.clone(), 1)),
         last: None,
     };
     threads.start_background("checkpointer", move || checkpointer.run(&checkpoint_work))?;
@@ -211,13 +234,17 @@ pub(super) fn start(
         threads.start("forgettable", move || worker.run())?;
     }
 
+    let (statements, links) = (Arc::clone(&directory), Arc::clone(&net));
+    threads.start("directory", move || statements.run(&links))?;
+
     let farewell = prepared.keeper.is_some().then(|| Mutex::new(farewell));
     match prepared.keeper {
         Some(keeper) => {
             let (net, board, to_replica) =
                 (Arc::clone(&net), Arc::clone(&board), to_replica.clone());
+            let status = Arc::clone(&shared_status);
             threads.start("overlay", move || {
-                keeper.run(&kept, &net, &board, &to_replica)
+                keeper.run(&kept, &net, &board, &to_replica, &status)
             })?;
         }
         None => drop(kept),
@@ -244,7 +271,13 @@ pub(super) fn start(
     })?;
 
     let submissions = submission_queue.clone();
-    let key_worker = KeyWorker::new(files.keys, &who, Arc::clone(&checks), submissions);
+    let key_worker = KeyWorker::new(
+        files.keys,
+        next_identity,
+        &who,
+        Arc::clone(&checks),
+        submissions,
+    );
     let is_woken = Arc::clone(&key_worker.is_woken);
     let (replica_queue, status) = (to_replica.clone(), Arc::clone(&shared_status));
     threads.start("keys", move || {
@@ -263,7 +296,7 @@ pub(super) fn start(
         is_woken,
         checkpoint_watch: CheckpointWatch::new(tip),
         data,
-        retention: retention(&config.resources),
+        retention: for_catching_up,
     };
     threads.start("notifier", move || notifier.run(&news))?;
 
@@ -292,6 +325,7 @@ pub(super) fn start(
         news: to_notifier,
         keys: to_keys,
         membership,
+        trusted_time: TrustedTime::open(member_dir.clone(), clock.now(), Clock::wall()),
         prefetched: to_prefetched,
         pending_replies: Arc::clone(&pending_replies),
         unflushed: Vec::new(),
@@ -341,6 +375,7 @@ pub(super) fn start(
         application: (files.plugin.make)(),
         held_states: Default::default(),
         forgettable: holdings,
+        directory,
         counts,
         overlay: board,
         observers: config.neighbours.observers.iter().map(name).collect(),
@@ -358,6 +393,7 @@ pub(super) fn start(
 
 /// Passes each incoming frame to the component that handles it.
 struct FrameRouter {
+    directory: Arc<Directory>,
     mailbox: Arc<Mailbox>,
     holdings: Option<Arc<Holdings>>,
     shared_status: Arc<SharedStatus>,
@@ -367,6 +403,9 @@ struct FrameRouter {
 impl FrameRouter {
     fn route(&self, frame: net::Inbound) {
         if self.mailbox.intercept(MemberId(frame.from), &frame.payload) {
+            return;
+        }
+        if self.directory.on_frame(frame.from, &frame.payload) {
             return;
         }
         if let Some(holdings) = &self.holdings

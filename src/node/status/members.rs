@@ -135,6 +135,7 @@ mod tests {
         let report = Report {
             height: Height(height),
             is_halted,
+            has_directory: true,
             version: Some("1.0.0".into()),
         };
         Some(report.to_bytes())

@@ -8,6 +8,8 @@ use consortium_committee::Height;
 
 /// The flag that says that the member has stopped voting.
 const HALTED: u8 = 1;
+/// The flag that says that the member understands the frames of `directory`.
+const DIRECTORY: u8 = 4;
 /// The maximum length of a version that is shown.
 const VERSION_BYTES_MAX: usize = 32;
 
@@ -16,6 +18,7 @@ const VERSION_BYTES_MAX: usize = 32;
 pub(crate) struct Report {
     pub(crate) height: Height,
     pub(crate) is_halted: bool,
+    pub(crate) has_directory: bool,
     /// `None` if the peer sent something that does not look like a version.
     pub(crate) version: Option<String>,
 }
@@ -25,6 +28,7 @@ impl Report {
         let version = self.version.as_deref().unwrap_or_default().as_bytes();
         let version = &version[..version.len().min(VERSION_BYTES_MAX)];
         let flags = if self.is_halted { HALTED } else { 0 };
+        let flags = flags | if self.has_directory { DIRECTORY } else { 0 };
         let height = self.height.0.to_le_bytes();
         [&height[..], &[flags, version.len() as u8], version].concat()
     }
@@ -41,6 +45,7 @@ impl Report {
         Some(Self {
             height: Height(u64::from_le_bytes(*height)),
             is_halted: flags & HALTED != 0,
+            has_directory: flags & DIRECTORY != 0,
             version: is_version.then(|| String::from_utf8_lossy(version).into_owned()),
         })
     }
@@ -57,6 +62,7 @@ mod tests {
         let report = Report {
             height: Height(258),
             is_halted: true,
+            has_directory: false,
             version: Some("1.2.0-rc.1".into()),
         };
         assert_eq!(report.to_bytes(), b"\x02\x01\0\0\0\0\0\0\x01\x0a1.2.0-rc.1");

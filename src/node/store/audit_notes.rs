@@ -46,6 +46,9 @@ pub(crate) struct Notes {
     /// The names that members and applicants chose, and whether they were ever admitted.
     pub(crate) names: BTreeMap<MemberId, (String, bool)>,
     pub(crate) proposals: BTreeMap<Digest, Proposal>,
+    /// The addresses that members announced. Rows of earlier releases end before this field.
+    #[serde(skip)]
+    pub(crate) addresses: BTreeMap<(Height, MemberId), String>,
 }
 
 impl Notes {
@@ -73,6 +76,25 @@ impl Notes {
         }
     }
 
+    fn decode(row: &[u8]) -> Option<Self> {
+        match codec::decode::<(Self, _)>(row, codec::ENCODED_BYTES_MAX) {
+            Ok((notes, addresses)) => Some(Self { addresses, ..notes }),
+            Err(_) => codec::decode(row, codec::ENCODED_BYTES_MAX).ok(),
+        }
+    }
+
+    /// Adds the addresses that the block at `height` has put into `register`.
+    fn add_addresses(&mut self, height: Height, register: &Register) {
+        let entries = register.audit().entries().rev().map(|(_, it)| it);
+        let moves = entries
+            .take_while(|it| it.height >= height)
+            .filter(|it| it.deed == Deed::Address);
+        for id in moves.filter_map(|it| it.member) {
+            let address = register.get(&id).map(|it| it.address.clone());
+            self.addresses.extend(address.map(|it| ((height, id), it)));
+        }
+    }
+
     /// Drops the notes that nothing in `register` refers to.
     fn drop_unused(&mut self, register: &Register) {
         let own = register.ballots().map(|(id, it)| (*id, it.opened));
@@ -89,6 +111,9 @@ impl Notes {
                 ballots.insert(id);
             }
         }
+        self.addresses
+            .retain(|(height, _), _| heights.contains(height));
+        heights.extend(register.name_changes().map(|it| it.height));
         self.times_us.retain(|height, _| heights.contains(height));
         self.names.retain(|id, _| members.contains(id));
         self.proposals.retain(|id, _| ballots.contains(id));
@@ -109,7 +134,7 @@ impl AuditNotes {
     /// Loads the saved notes. A member can run without them, so an unreadable row counts as empty.
     pub(crate) fn load(tables: &dyn Tables) -> Self {
         let row = tables.get(META, AUDIT_NOTES).ok().flatten();
-        let notes = row.and_then(|row| codec::decode(&row, codec::ENCODED_BYTES_MAX).ok());
+        let notes = row.and_then(|row| Notes::decode(&row));
         Self(Mutex::new(Held {
             notes: notes.unwrap_or_default(),
             is_unsaved: false,
@@ -123,6 +148,7 @@ impl AuditNotes {
             .times_us
             .insert(header.height, header.timestamp_us);
         held.notes.add(register, OPERATION_BYTES_MAX);
+        held.notes.add_addresses(header.height, register);
         held.notes.drop_unused(register);
         held.is_unsaved = true;
     }
@@ -144,11 +170,32 @@ impl AuditNotes {
     pub(crate) fn save(&self, batch: &mut Batch) {
         let held = &mut *self.lock();
         if std::mem::take(&mut held.is_unsaved) {
-            batch.put(META, AUDIT_NOTES, codec::encode(&held.notes));
+            batch.put(
+                META,
+                AUDIT_NOTES,
+                codec::encode(&(&held.notes, &held.notes.addresses)),
+            );
         }
     }
 
     fn lock(&self) -> MutexGuard<'_, Held> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rows_with_and_without_addresses_are_read() {
+        let mut notes = Notes::default();
+        notes.times_us.insert(Height(7), 1);
+        assert_eq!(Notes::decode(&codec::encode(&notes)), Some(notes.clone()));
+        notes
+            .addresses
+            .insert((Height(7), MemberId(Digest::ZERO)), "host:7100".into());
+        let row = codec::encode(&(&notes, &notes.addresses));
+        assert_eq!(Notes::decode(&row), Some(notes));
     }
 }

@@ -5,6 +5,7 @@
 use std::fs::{self, Metadata};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::AtomicU64;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -31,6 +32,10 @@ struct Known {
 pub(crate) struct DiskUsage {
     data: PathBuf,
     known: Mutex<Known>,
+    /// The time of the oldest retained block at the last measurement, or 0 if there was none.
+    pub(crate) first_time_us: AtomicU64,
+    /// The height up to which blocks have been pruned or soon will be.
+    pub(crate) expiring_height: AtomicU64,
     /// The total size of the erasable (forgettable) values, and when that measurement expires.
     forgettable: Mutex<Option<(u64, Instant)>>,
 }
@@ -41,6 +46,8 @@ impl DiskUsage {
         Self {
             data: data.into(),
             known: Mutex::default(),
+            first_time_us: AtomicU64::default(),
+            expiring_height: AtomicU64::default(),
             forgettable: Mutex::default(),
         }
     }

@@ -348,6 +348,17 @@ impl Index {
         }
     }
 
+    /// Returns the time of the block at `height`, if it is readable.
+    pub(crate) fn time_us(&self, height: Height) -> Option<u64> {
+        Some(self.block_at(height).ok()??.header.timestamp_us)
+    }
+
+    /// Estimates how many bytes were logged before the block at `height`, if it is retained.
+    pub(crate) fn log_offset(&self, height: Height) -> Option<u64> {
+        let place = self.block_place(height).ok()??;
+        Some(self.files.bytes_below(place.file) + u64::from(place.offset))
+    }
+
     /// Returns the first certificate at or above `height`.
     pub(crate) fn certificate_from(
         &self,

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use consortium_application::{PageAddress, Store, Stored};
-use consortium_storage::{PageFile, PageSlot};
+use consortium_storage::{PageFile, PageSlot, TableError};
 
 /// A page file in the form that applications use.
 #[derive(Debug)]
@@ -18,6 +18,57 @@ pub(crate) struct PageStore(pub(crate) PageFile);
 /// Returns a store whose file is in the private directory `dir`, and disappears when it is dropped.
 pub fn temporary(dir: &Path) -> io::Result<Arc<dyn Store>> {
     Ok(Arc::new(PageStore(PageFile::temporary(dir)?)))
+}
+
+/// Returns a store that reads the page file of the database in `dir`, and that file.
+pub fn read_only(dir: &Path) -> Result<(Arc<dyn Store>, PageFile), TableError> {
+    let pages = PageFile::read_only(dir)?;
+    Ok((Arc::new(PageStore(pages.clone())), pages))
+}
+
+/// Wraps `store` so that the application keeps fewer pages in memory than a running member does.
+pub fn with_small_cache(store: Arc<dyn Store>) -> Arc<dyn Store> {
+    Arc::new(SmallCache(store))
+}
+
+/// Returns a store that keeps nothing, for an application that only has to compute a digest.
+pub(crate) fn discarding() -> Arc<dyn Store> {
+    with_small_cache(Arc::new(Discarded))
+}
+
+/// The size of a small cache. The operating system caches the other pages if it has room.
+const SMALL_CACHE_BYTES: usize = 8 << 20;
+
+#[derive(Debug)]
+struct SmallCache(Arc<dyn Store>);
+
+impl Store for SmallCache {
+    fn put(&self, bytes: &[u8]) -> io::Result<Box<dyn Stored>> {
+        self.0.put(bytes)
+    }
+
+    fn put_all(&self, pages: &[&[u8]]) -> io::Result<Vec<Box<dyn Stored>>> {
+        self.0.put_all(pages)
+    }
+
+    fn cache_bytes(&self) -> Option<usize> {
+        Some(SMALL_CACHE_BYTES)
+    }
+}
+
+#[derive(Debug)]
+struct Discarded;
+
+impl Store for Discarded {
+    fn put(&self, _: &[u8]) -> io::Result<Box<dyn Stored>> {
+        Ok(Box::new(Self))
+    }
+}
+
+impl Stored for Discarded {
+    fn read(&self) -> io::Result<Bytes> {
+        Err(io::Error::other("the page was not stored"))
+    }
 }
 
 #[derive(Debug)]

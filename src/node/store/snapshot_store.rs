@@ -341,6 +341,36 @@ impl SnapshotStore {
         Ok(self.packs.retain(&self.catalog().segments())?)
     }
 
+    /// Writes each manifest and proof again from memory if its file is damaged or missing.
+    pub(crate) fn repair_descriptions(&self) -> Result<(), SnapshotStoreError> {
+        for held in self.held() {
+            let (height, proof) = (held.taken.height, held.proof.as_ref());
+            let manifest = (
+                snapshot_name(height),
+                write_snapshot(&held.taken, &held.manifest),
+            );
+            let proof = proof.map(|it| (checkpoint_name(height), codec::encode(it).to_vec()));
+            for (name, bytes) in std::iter::once(manifest).chain(proof) {
+                if !matches!(read_sealed(&self.snapshots, &name), Ok(Some(_))) {
+                    tracing::error!(name, "a file of a snapshot is damaged; writing it again");
+                    write_sealed(&self.snapshots, &name, &bytes)?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Asks Linux to drop the files from its page cache, so that the next reads test the disk.
+    pub(crate) fn evict_from_cache(&self) {
+        #[cfg(target_os = "linux")]
+        for dir in [&self.snapshots, &self.views] {
+            let entries = fs::read_dir(dir).into_iter().flatten().flatten();
+            for file in entries.flat_map(|entry| fs::File::open(entry.path())) {
+                rustix::fs::fadvise(file, 0, None, rustix::fs::Advice::DontNeed).ok();
+            }
+        }
+    }
+
     /// Reads a segment and checks it against the manifest.
     ///
     /// Unless the store is read-only, a damaged segment is removed from the index of stored

@@ -37,6 +37,7 @@ pub(crate) use self::files::{FOLDER, anchor, forget_anchor, want, wanted};
 use super::sync_server::quota;
 use crate::clock::Clock;
 use crate::config::{Neighbours, Resources};
+use crate::contacts::Contacts;
 use crate::error::{NodeError, RootError};
 use crate::outbound::{send, send_overlay};
 use crate::overlay::Prepared;
@@ -60,6 +61,7 @@ pub(crate) struct Setup<'a> {
     pub(crate) identity: &'a SecretKey,
     /// See [`Options::own`].
     pub(crate) own: BTreeSet<PublicKey>,
+    pub(crate) contacts: Option<Contacts>,
     pub(crate) neighbours: &'a Neighbours,
     pub(crate) resources: &'a Resources,
     /// See [`Options::pin`].
@@ -120,6 +122,7 @@ pub(crate) fn run(setup: Setup<'_>) -> Result<Option<PrefetchedBlocks>, NodeErro
             snapshot_store: &snapshot_store,
             folder,
             me,
+            saved_contacts: setup.contacts,
             neighbours: setup.neighbours,
             genesis: setup.genesis,
             progress: setup.progress,
@@ -180,6 +183,7 @@ struct Driver<'a> {
     snapshot_store: &'a SnapshotStore,
     folder: PathBuf,
     me: MemberId,
+    saved_contacts: Option<Contacts>,
     neighbours: &'a Neighbours,
     genesis: &'a Genesis,
     progress: &'a Progress,
@@ -419,11 +423,24 @@ impl Driver<'_> {
 
     fn peers(&self, contacts: &[Contact]) -> Vec<net::Peer> {
         let mut peers = BTreeMap::new();
-        for contact in contacts {
-            let id = contact.member();
-            let (name, address) = (&contact.name, &contact.address);
-            let address = self.neighbours.address_of(&id, name, address).to_owned();
-            let (key, id) = (contact.identity, id.0);
+        // The saved list is used until we have verified a view that began after it was made.
+        let opening = self.state_sync.machine().views().newest().view.opening();
+        let saved = self
+            .saved_contacts
+            .iter()
+            .filter(|it| it.height >= opening.height);
+        let saved = saved
+            .flat_map(|it| &it.members)
+            .map(|it| (it.identity, &it.name, &it.address));
+        let verified = contacts
+            .iter()
+            .map(|it| (it.identity, &it.name, &it.address));
+        for (key, name, address) in verified.chain(saved) {
+            let id = MemberId::of(&key);
+            let (address, id) = (
+                self.neighbours.address_of(&id, name, address).to_owned(),
+                id.0,
+            );
             peers.insert(id, net::Peer { id, key, address });
         }
         for observer in &self.neighbours.observers {

@@ -131,8 +131,10 @@ impl Ground {
                 checkpoints: 1,
                 blocks: Some(0),
             },
+            recent_blocks: crate::replica::recent_blocks::RecentBlocks::default(),
             shared_leases: self.shared_leases.clone(),
             clock: self.clock,
+            scrubber: Default::default(),
             last: None,
         };
         // Nothing waits in it: who takes the first is done with what a start does.

@@ -75,6 +75,13 @@ pub(super) fn prepare_as(
         config,
     };
     init::cluster(dir, &cluster).expect("directories are made");
+    // Tests of pruning cannot wait for a week.
+    for entry in std::fs::read_dir(dir).expect("a directory") {
+        let path = entry.expect("readable").path().join("member.toml");
+        if let Ok(text) = std::fs::read_to_string(&path) {
+            std::fs::write(path, format!("keep_hours = 0\n{text}")).expect("written");
+        }
+    }
     let bound = |pairs: Vec<(SocketAddr, TcpListener)>| pairs.into_iter().map(|(_, s)| s).collect();
     (bound(sockets), bound(observers))
 }

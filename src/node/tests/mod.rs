@@ -12,6 +12,7 @@ mod links;
 mod long_results;
 mod pages;
 mod pruned;
+mod recent_blocks;
 pub(super) mod register;
 mod removal;
 mod repeats;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use consortium_crypto::Digest;
+use consortium_crypto::{Digest, PublicKey};
 
 use super::dry_run::Derived;
 use crate::kv::view::{malformed, requested_key};
@@ -16,7 +16,7 @@ use crate::records::encoding::rows::{self, ENTRY, Head};
 use crate::records::encoding::transaction::Transaction;
 use crate::records::queries::{proof, wanted};
 use crate::records::state::draft::State;
-use crate::{Block, Outcome, QueryError, Reader, Signers, Tried, Usage, kv};
+use crate::{Block, Outcome, QueryError, Reader, Signer, Signers, Tried, Usage, kv};
 
 /// The past states that are retained for proofs, by height.
 pub(crate) type Sealed = BTreeMap<u64, (Digest, State)>;
@@ -111,6 +111,18 @@ impl Reader for View {
 
     fn usage(&self) -> Usage {
         self.usage.clone()
+    }
+
+    fn count_blocked_spaces(&self, member: &str, name_of: &dyn Fn(&PublicKey) -> Signer) -> usize {
+        let Some(Derived { spaces, .. }) = &self.derived else {
+            return 0;
+        };
+        let blocked = spaces.confidential.iter().filter(|it| {
+            let (space, mut readers) = (spaces.at(&it.prefix), it.readers.iter());
+            space.is_some_and(|space| space.owner.accounts().any(|name| name == member))
+                && readers.any(|(key, it)| name_of(key).name() != Some(it.who.to_string()))
+        });
+        blocked.count()
     }
 }
 

@@ -2,6 +2,7 @@
 
 mod answer;
 mod answer_format_3;
+pub mod catalog;
 pub(super) mod proof;
 mod scan;
 pub mod wanted;

@@ -62,6 +62,10 @@ impl ConfidentialSpaces {
         self.by_prefix.get(prefix).map(|space| &**space)
     }
 
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &ConfidentialSpace> {
+        self.by_prefix.values().map(|space| &**space)
+    }
+
     /// Returns whether a space with this id exists.
     pub(crate) fn has_id(&self, id: &[u8; 32]) -> bool {
         self.ids.contains(id)

@@ -42,3 +42,45 @@ fn a_clock_that_is_put_right_lets_proposals_in_again() {
     bench.pass(1_000);
     assert_eq!(bench.replicas[late].untimely(), None);
 }
+
+const YEAR_US: u64 = 365 * 24 * HOUR_US;
+
+/// Returns members that trust the first hour, and of which `wrong` have clocks ten years ahead.
+fn with_wrong_clocks(wrong: &[usize]) -> Bench {
+    let mut bench = Bench::new(fresh);
+    for n in 0..4 {
+        bench.replicas[n].set_trusted_time(Time(HOUR_US));
+        bench.set_clock(
+            n,
+            if wrong.contains(&n) {
+                10 * YEAR_US
+            } else {
+                HOUR_US
+            },
+        );
+    }
+    bench
+}
+
+#[test]
+fn a_jump_of_all_clocks_waits_until_a_quorum_has_confirmed_it() {
+    let mut bench = with_wrong_clocks(&[0, 1, 2, 3]);
+    bench.submit(0, 1);
+    for n in 0..3 {
+        bench.pass(20_000);
+        assert!(bench.newest_timestamp(0) < HOUR_US, "{n} have confirmed");
+        bench.replicas[n].set_trusted_time(Time(10 * YEAR_US));
+    }
+    bench.pass(200_000);
+    assert!((0..4).all(|n| bench.newest_timestamp(n) >= 10 * YEAR_US));
+}
+
+#[test]
+fn members_whose_clocks_have_jumped_vote_for_the_time_of_a_correct_one() {
+    for wrong in [[0, 1, 2], [1, 2, 3]] {
+        let mut bench = with_wrong_clocks(&wrong);
+        bench.submit(0, 1);
+        bench.pass(60_000);
+        assert!((HOUR_US..2 * HOUR_US).contains(&bench.newest_timestamp(0)));
+    }
+}

@@ -1,0 +1,54 @@
+//! Derives the API's certificate files and public URL from the settings.
+
+use std::path::Path;
+
+use consortium_api::statements::host_of;
+
+use super::Settings;
+
+/// The files of the certificate that a member creates for itself.
+const AUTOMATIC_FILES: [&str; 2] = ["api-auto.crt", "api-auto.key"];
+
+impl Settings {
+    /// Returns whether the member creates its own certificate.
+    #[doc(hidden)]
+    pub fn has_automatic_certificate(&self) -> bool {
+        self.api_ledger_keys
+            && self.api_certificate.as_os_str().is_empty()
+            && self.api_proxy_certificate.is_empty()
+    }
+
+    /// Returns the files of the API's certificate and key, or `None` if it uses plain HTTP.
+    #[doc(hidden)]
+    pub fn api_tls_files(&self) -> Option<[&Path; 2]> {
+        if self.has_automatic_certificate() {
+            return Some(AUTOMATIC_FILES.map(Path::new));
+        }
+        let files = [&*self.api_certificate, &*self.api_key];
+        files
+            .iter()
+            .all(|it| !it.as_os_str().is_empty())
+            .then_some(files)
+    }
+
+    /// Returns the URL that a member publishes if it has `address` on the ledger.
+    #[doc(hidden)]
+    pub fn api_url_for(&self, address: &str) -> String {
+        if !self.api_url.is_empty() {
+            return self.api_url.trim_end_matches('/').to_owned();
+        }
+        let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
+        format!("https://{host}:{}", self.config.listen_api.port())
+    }
+
+    /// Returns the reason why the settings for the ledger's keys are invalid, if they are.
+    pub(super) fn key_access_error(&self) -> Option<&'static str> {
+        if self.api_url.is_empty() {
+            let reason = "api_proxy_certificate needs api_url, which is the proxy's address";
+            (!self.api_proxy_certificate.is_empty()).then_some(reason)
+        } else {
+            let reason = "api_url must have the form https://HOST[:PORT][/PATH]";
+            host_of(&self.api_url).is_none().then_some(reason)
+        }
+    }
+}

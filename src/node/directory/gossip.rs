@@ -1,0 +1,89 @@
+//! The frames with which members compare and exchange their statements (anti-entropy).
+//!
+//! A member sends its peers a summary with one digest for each company. A peer responds with its
+//! own statements of the companies whose digests differ.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use consortium_crypto::{Digest, PublicKey, sha256};
+
+use super::book::Book;
+use super::roster::Roster;
+
+/// The first bytes of these frames. Other messages have their type number in this position, and no
+/// type has this number.
+const MARK: [u8; 4] = [0xfd; 4];
+/// The kind of a frame that consists of digests.
+const SUMMARY: u8 = 0;
+/// The kind of a frame that has one statement on each line.
+const STATEMENTS: u8 = 1;
+/// A frame gets no further company once it has this size.
+const FULL_BYTES: usize = 64 << 10;
+/// The maximum size of a frame. It has room for a company with the longest possible grants.
+const FRAME_BYTES_MAX: usize = 640 << 10;
+
+/// The unprocessed frames of one peer. A frame replaces the previous one of its kind.
+#[derive(Debug, Default)]
+pub(super) struct Mail {
+    pub(super) summary: Option<Bytes>,
+    pub(super) statements: Option<Bytes>,
+}
+
+impl Mail {
+    pub(super) fn accepts(frame: &[u8]) -> bool {
+        frame.starts_with(&MARK) && frame.len() <= FRAME_BYTES_MAX
+    }
+
+    /// Stores `frame`. Unknown kinds are ignored, so that later releases can add some.
+    pub(super) fn put(&mut self, frame: &[u8]) {
+        match frame.strip_prefix(&MARK) {
+            Some([SUMMARY, rest @ ..]) => self.summary = Some(Bytes::copy_from_slice(rest)),
+            Some([STATEMENTS, rest @ ..]) => self.statements = Some(Bytes::copy_from_slice(rest)),
+            Some(_) | None => {}
+        }
+    }
+}
+
+/// The statements of each company that a peer would accept, under their digest.
+#[derive(Debug, Default)]
+pub(super) struct Offer(BTreeMap<Digest, String>);
+
+impl Offer {
+    pub(super) fn of(book: &Book, roster: &Roster) -> Self {
+        let mut companies = BTreeMap::<&PublicKey, String>::new();
+        for (issuer, text) in book.texts().filter(|(it, _)| roster.is_voter(it)) {
+            companies.entry(issuer).or_default().extend([text, "\n"]);
+        }
+        let lines = companies.into_values();
+        Self(lines.map(|it| (sha256(&[it.as_bytes()]), it)).collect())
+    }
+
+    pub(super) fn summary(&self) -> Vec<u8> {
+        self.0.keys().flat_map(|digest| digest.0).collect()
+    }
+
+    pub(super) fn summary_frame(&self) -> Bytes {
+        [&MARK[..], &[SUMMARY], &self.summary()].concat().into()
+    }
+
+    /// Returns the response to a peer's sorted `summary`, if it lacks anything. `turn` chooses the
+    /// first company, so that one that keeps changing its statements cannot crowd out the others.
+    pub(super) fn respond(&self, summary: &[u8], turn: usize) -> Option<Bytes> {
+        let (theirs, _) = summary.as_chunks::<32>();
+        let lacking = self
+            .0
+            .iter()
+            .filter(|(it, _)| theirs.binary_search(&it.0).is_err());
+        let mut lacking: Vec<&String> = lacking.map(|(_, lines)| lines).collect();
+        let first = turn.checked_rem(lacking.len())?;
+        lacking.rotate_left(first);
+        let mut frame = [&MARK[..], &[STATEMENTS]].concat();
+        for lines in lacking {
+            if frame.len() < FULL_BYTES {
+                frame.extend(lines.as_bytes());
+            }
+        }
+        Some(frame.into())
+    }
+}

@@ -1,0 +1,156 @@
+//! Keeps the members' API addresses and their clients' scopes, and tells the API whom to admit.
+//!
+//! The ledger says which keys have names, so revoking a client or removing a member depends on the
+//! ledger alone. Addresses and scopes are statements that each company signs. Every member stores
+//! and relays them, so they outlast the disk of the member that signed them. `book` decides which
+//! statements count, `gossip` spreads them, and `state` applies them.
+//!
+//! Invariant: frames go only to peers that report that they know them, because earlier releases
+//! count an unknown frame as a fault.
+
+mod book;
+mod gossip;
+mod roster;
+mod state;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use consortium_api::{Refusal, statements};
+use consortium_net::{Lane, Net, PeerId, Reach};
+
+use self::book::Rejected;
+use self::gossip::Mail;
+pub(crate) use self::state::Admission;
+use self::state::State;
+use crate::identity::MemberIdentity;
+use crate::status::SharedStatus;
+use crate::status::report::Report;
+
+/// The pause between two rounds. It bounds the delay of a revocation, and a peer's share of work.
+const ROUND: Duration = Duration::from_millis(100);
+/// An unchanged summary is repeated after this many rounds, because frames can be lost.
+const SUMMARY_ROUNDS: usize = 20;
+
+/// The statements that one member knows.
+pub(crate) struct Directory {
+    state: Mutex<State>,
+    mail: Mutex<BTreeMap<PeerId, Mail>>,
+    shared_status: Arc<SharedStatus>,
+}
+
+impl Directory {
+    /// Loads the statements in the member's directory `dir`.
+    pub(crate) fn open(dir: &Path, who: &MemberIdentity, status: &Arc<SharedStatus>) -> Arc<Self> {
+        Arc::new(Self {
+            state: Mutex::new(State::load(dir, who)),
+            mail: Mutex::default(),
+            shared_status: Arc::clone(status),
+        })
+    }
+
+    /// Says how the member's API admits keys, or that it does not.
+    pub(crate) fn attach(&self, admission: Option<Admission>) {
+        let mut state = lock(&self.state);
+        state.attach(admission);
+        state.update(&self.shared_status);
+    }
+
+    /// Returns whether `frame` belongs to this module, and keeps it for the next round if so.
+    pub(crate) fn on_frame(&self, from: PeerId, frame: &[u8]) -> bool {
+        let is_ours = Mail::accepts(frame);
+        if is_ours {
+            lock(&self.mail).entry(from).or_default().put(frame);
+        }
+        is_ours
+    }
+
+    /// Returns the response to `GET /v1/access`.
+    pub(crate) fn list(&self) -> statements::Directory {
+        self.current().list()
+    }
+
+    /// Adds a statement, which is in force at this member when the call returns.
+    pub(crate) fn add(&self, text: &str) -> Result<(), Refusal> {
+        let mut state = self.current();
+        let added = state.add(text);
+        state.update(&self.shared_status);
+        added.map_err(|it| Refusal::Invalid {
+            reason: it.to_string(),
+        })
+    }
+
+    /// Returns the problems that need the operator.
+    pub(crate) fn warnings(&self) -> Vec<String> {
+        lock(&self.state).warnings()
+    }
+
+    fn current(&self) -> MutexGuard<'_, State> {
+        let mut state = lock(&self.state);
+        state.update(&self.shared_status);
+        state
+    }
+
+    /// Follows the ledger and exchanges statements until the member stops.
+    pub(crate) fn run(&self, net: &Net) {
+        let (mut announced, mut informed) = (Vec::new(), BTreeSet::new());
+        for round in (0_usize..).take_while(|_| !self.shared_status.is_ending()) {
+            let peers = capable_peers(net);
+            let mut state = self.current();
+            let mail = std::mem::take(&mut *lock(&self.mail));
+            for lines in mail.values().filter_map(|it| it.statements.as_ref()) {
+                receive(&mut state, lines);
+            }
+            state.update(&self.shared_status);
+            for (peer, summary) in mail
+                .into_iter()
+                .filter_map(|(id, it)| Some((id, it.summary?)))
+            {
+                if let Some(frame) = state.respond(peer, &summary) {
+                    let _took = net.broadcast(&[peer], Lane::Bulk, frame);
+                }
+            }
+            state.retain_peers(|peer| net.is_up(peer));
+            let summary = state.offer().summary();
+            // A ledger on which nobody has published anything needs no traffic.
+            let is_due = round % SUMMARY_ROUNDS == 0 && !summary.is_empty();
+            if is_due || summary != announced {
+                informed.clear();
+            }
+            let mut due = &peers - &informed;
+            due.extend(state.take_differing());
+            let frame = state.offer().summary_frame();
+            let _took = net.broadcast(&Vec::from_iter(due), Lane::Bulk, frame);
+            (announced, informed) = (summary, peers);
+            drop(state);
+            std::thread::park_timeout(ROUND);
+        }
+        lock(&self.state).detach();
+    }
+}
+
+/// Adds a peer's statements. A correct peer relays no invalid one, so the first ends the work.
+fn receive(state: &mut State, lines: &[u8]) {
+    for line in String::from_utf8_lossy(lines).lines() {
+        if let Err(Rejected::Invalid(error)) = state.add(line) {
+            tracing::debug!("a peer sent a statement that {error}");
+            return;
+        }
+    }
+}
+
+fn capable_peers(net: &Net) -> BTreeSet<PeerId> {
+    let peers = net.presence().into_iter().filter(|(_, it)| {
+        let report = it.report.as_deref().and_then(Report::from_bytes);
+        it.reach == Reach::Up && report.is_some_and(|it| it.has_directory)
+    });
+    peers.map(|(id, _)| id).collect()
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

@@ -1,0 +1,172 @@
+//! Tests which statements a member keeps, and which scopes follow from them.
+
+use consortium_api::statements::{ApiAddress, ClientGrant, Statement, StatementError};
+use consortium_committee::Height;
+use consortium_crypto::{Digest, SecretKey};
+
+use super::book::{Book, Rejected};
+use super::gossip::{Mail, Offer};
+use super::roster::{Company, NamedClient, Roster};
+
+const CHAIN: Digest = Digest([7; 32]);
+const ALICE: u8 = 1;
+const BOB: u8 = 2;
+const NEW_ALICE: u8 = 3;
+const BILLING: u8 = 4;
+
+fn key(seed: u8) -> SecretKey {
+    SecretKey::from_seed([seed; 32])
+}
+
+/// Returns a ledger on which the member with the key `alice` named its client at `since`.
+fn roster(alice: u8, since: u64) -> Roster {
+    let company = |seed, number| {
+        let (name, has_vote) = (format!("member-{number}"), true);
+        (
+            key(seed).public(),
+            Company {
+                name,
+                number,
+                has_vote,
+            },
+        )
+    };
+    let client = NamedClient {
+        name: "member-0/billing".into(),
+        member: key(alice).public(),
+        since: Height(since),
+    };
+    Roster {
+        height: Height(100),
+        members: [company(alice, 0), company(BOB, 1)].into(),
+        clients: [(key(BILLING).public(), client)].into(),
+    }
+}
+
+fn grant(issuer: u8, scope: &str, serial: u64) -> String {
+    let (sub, since, scope) = (key(BILLING).public(), Height(5), scope.into());
+    ClientGrant {
+        sub,
+        since,
+        scope,
+        serial,
+    }
+    .sign(&key(issuer), &CHAIN)
+}
+
+fn scopes(book: &Book, roster: &Roster) -> Option<String> {
+    book.keys(roster)[0]
+        .scopes
+        .as_ref()
+        .map(ToString::to_string)
+}
+
+/// Gives `to` the response of `from` to its summary.
+fn pull(to: &mut Book, from: &Book, roster: &Roster) {
+    let mut mail = Mail::default();
+    mail.put(&Offer::of(to, roster).summary_frame());
+    let response = Offer::of(from, roster).respond(&mail.summary.take().unwrap(), 0);
+    mail.put(&response.unwrap_or_default());
+    for line in str::from_utf8(&mail.statements.unwrap_or_default())
+        .unwrap()
+        .lines()
+    {
+        to.add(line, roster).ok();
+    }
+    to.prune(roster);
+}
+
+#[test]
+fn only_a_newer_grant_of_the_clients_own_member_changes_its_scopes() {
+    let (roster, narrow) = (roster(ALICE, 5), grant(ALICE, "read:a/", 2));
+    let mut book = Book::load(CHAIN, std::slice::from_ref(&narrow));
+    let wide = grant(ALICE, "read", 3);
+    let forged = [
+        wide.rsplit_once('.').unwrap().0,
+        narrow.rsplit_once('.').unwrap().1,
+    ]
+    .join(".");
+    for (text, expected) in [
+        (narrow, Ok(())),
+        (grant(ALICE, "read", 1), Err(Rejected::Superseded)),
+        (grant(ALICE, "read", 2), Err(Rejected::Superseded)),
+        (grant(ALICE, "read", 101_000), Err(Rejected::Early)),
+        (grant(BOB, "read", 3), Err(Rejected::Unauthorized)),
+        (grant(BILLING, "read", 3), Err(Rejected::Unauthorized)),
+        (forged, Err(StatementError::Signature.into())),
+    ] {
+        assert_eq!(book.add(&text, &roster), expected);
+        assert_eq!(scopes(&book, &roster).unwrap(), "read:a/");
+    }
+    for (serial, scope) in (3..).zip(["", "read,sign-as:shop", "read,future"]) {
+        book.add(&grant(ALICE, scope, serial), &roster).unwrap();
+        assert_eq!(scopes(&book, &roster), None, "{scope}");
+    }
+}
+
+#[test]
+fn a_grant_does_not_outlive_its_naming_or_its_ledger() {
+    let saved = [grant(ALICE, "read", 1)];
+    let (mut book, renamed) = (Book::load(CHAIN, &saved), roster(ALICE, 9));
+    book.prune(&Roster::default());
+    assert_eq!(book.texts().count(), 1, "the member has not caught up");
+    assert_eq!(scopes(&book, &renamed), None);
+    book.prune(&renamed);
+    assert_eq!(book.add(&saved[0], &renamed), Err(Rejected::Unauthorized));
+    assert_eq!(book.texts().count(), 0);
+    assert_eq!(Book::load(Digest::ZERO, &saved).texts().count(), 0);
+}
+
+#[test]
+fn an_old_backup_or_an_empty_disk_gets_the_partners_grant() {
+    let roster = roster(ALICE, 5);
+    for saved in [vec![grant(ALICE, "read", 1)], Vec::new()] {
+        let mut alice = Book::load(CHAIN, &saved);
+        let mut bob = Book::load(CHAIN, &[grant(ALICE, "read:a/", 2)]);
+        alice.inherit(&key(ALICE), &roster);
+        pull(&mut bob, &alice, &roster);
+        pull(&mut alice, &bob, &roster);
+        assert_eq!(scopes(&alice, &roster).unwrap(), "read:a/");
+        assert!(alice.texts().eq(bob.texts()));
+    }
+}
+
+#[test]
+fn a_new_identity_inherits_its_grants_and_outranks_the_old_one() {
+    let (roster, saved) = (roster(NEW_ALICE, 5), [grant(ALICE, "read", u64::MAX)]);
+    let (mut alice, mut bob) = (Book::load(CHAIN, &saved), Book::load(CHAIN, &saved));
+    bob.prune(&roster);
+    assert_eq!(scopes(&bob, &roster).unwrap(), "read");
+    alice.inherit(&key(NEW_ALICE), &roster);
+    pull(&mut bob, &alice, &roster);
+    assert!(alice.texts().eq(bob.texts()));
+    bob.add(&grant(NEW_ALICE, "submit", 1), &roster).unwrap();
+    assert_eq!(bob.add(&saved[0], &roster), Err(Rejected::Unauthorized));
+    assert_eq!(scopes(&bob, &roster).unwrap(), "submit");
+}
+
+#[test]
+fn an_address_is_a_plain_https_url_of_a_member() {
+    let malformed = Err(StatementError::Malformed.into());
+    for (issuer, url, expected) in [
+        (BOB, "https://bob.example:7200/ledger", Ok(())),
+        (BOB, "https://[::1]", Ok(())),
+        (BOB, "http://bob.example", malformed),
+        (BOB, "https://user@bob.example", malformed),
+        (BOB, "https://bob.example/a?b=", malformed),
+        (BOB, "https://bob.example/\x1b[2J", malformed),
+        (BOB, "https://:7200", malformed),
+        (BILLING, "https://bob.example", Err(Rejected::Unauthorized)),
+    ] {
+        let address = ApiAddress {
+            url: Some(url.into()),
+            serial: 1,
+        };
+        let text = address.sign(&key(issuer), &CHAIN);
+        assert_eq!(
+            Book::load(CHAIN, &[]).add(&text, &roster(ALICE, 5)),
+            expected,
+            "{url}"
+        );
+    }
+}

@@ -1,0 +1,25 @@
+//! Warns a member of its confidential spaces that reject writes because a reader has lost its name.
+
+use crate::handle::Parts;
+
+/// Returns one warning if this member or its clients own such spaces. It has no prefixes, because
+/// a caller may read the status without being allowed to list the spaces.
+pub(super) fn warnings(parts: &Parts) -> Vec<String> {
+    let (height, register) = parts.shared_status.register();
+    let (state, name_of) = (parts.latest.get(), register.name_lookup());
+    let own = register
+        .get(&parts.who.me)
+        .map(|it| register.signer(&it.identity, height.next()));
+    let Some(member) = own.as_ref().and_then(|it| it.member()) else {
+        return Vec::new();
+    };
+    let spaces = match state.count_blocked_spaces(member, &name_of) {
+        0 => return Vec::new(),
+        1 => "1 confidential space of this member rejects".to_owned(),
+        count => format!("{count} confidential spaces of this member reject"),
+    };
+    vec![format!(
+        "{spaces} all writes, because a reader has left or its key was revoked or replaced. Run: \
+         consortium space repair --dir MEMBER_DIR"
+    )]
+}

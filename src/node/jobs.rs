@@ -1,0 +1,244 @@
+//! Stores and judges the reports of *jobs*: `share`, `apply` and `archive`.
+//!
+//! Each job has one file in the member's directory. A job with access to that directory rewrites
+//! the file itself, and the member does so for a job that reports over HTTP. A file stays until its
+//! job is retired, so a dead job is still missed after the member has restarted.
+//!
+//! Files are not synced, because that would compete with the log. If a power loss empties one, its
+//! name alone still shows that the job is not running.
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+use std::{fs, io};
+
+use consortium_api::{JobReport, JobState};
+use serde::Deserialize;
+use serde_json::{Map, Value, json};
+
+use crate::replication::FOLDER;
+
+/// A job that has not reported for this long counts as not running.
+pub(crate) const SILENCE_MAX: Duration = Duration::from_secs(10);
+/// A job that runs to completion is expected daily, with some slack for its schedule.
+const FINISHED_MAX: Duration = Duration::from_hours(26);
+/// A restart or failover of a database takes less time than this.
+const STALLED_SECONDS_MAX: u64 = 120;
+/// A burst of writes is usually worked off in less time than this.
+const LAG_SECONDS_MAX: u64 = 300;
+
+/// The last report of a job.
+#[derive(Debug)]
+pub(crate) struct Job {
+    pub(crate) id: String,
+    pub(crate) report: JobReport,
+    /// The time since the report was stored.
+    silence: Duration,
+}
+
+/// The content of a job's file. Earlier releases wrote no `job`.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Stored {
+    job: Option<JobReport>,
+    running: bool,
+    lag_seconds: f64,
+}
+
+fn path_of(dir: &Path, id: &str) -> PathBuf {
+    dir.join(FOLDER).join(format!("{id}.json"))
+}
+
+/// Returns the IDs of the jobs of the member in `dir`.
+pub fn ids(dir: &Path) -> Vec<String> {
+    let files = fs::read_dir(dir.join(FOLDER)).into_iter().flatten();
+    let id = |file: fs::DirEntry| Some(file.file_name().to_str()?.strip_suffix(".json")?.into());
+    let mut ids: Vec<String> = files.flatten().filter_map(id).collect();
+    let is_plain = |it: u8| it.is_ascii_alphanumeric() || b"%-".contains(&it);
+    ids.retain(|id| id.bytes().all(is_plain));
+    ids.sort();
+    ids
+}
+
+/// Stores `report`, with `details` that only `status` on this machine shows.
+///
+/// # Errors
+///
+/// Fails if the file cannot be written.
+pub fn store(dir: &Path, report: &JobReport, mut details: Map<String, Value>) -> io::Result<()> {
+    if report.state == JobState::Retired {
+        return retire(dir, &report.id()).map(drop);
+    }
+    let path = path_of(dir, &report.id());
+    let draft = path.with_extension(std::process::id().to_string());
+    details.insert("job".into(), json!(report));
+    if let Err(error) = fs::create_dir(dir.join(FOLDER))
+        && error.kind() != io::ErrorKind::AlreadyExists
+    {
+        return Err(error);
+    }
+    fs::write(&draft, Value::Object(details).to_string())?;
+    fs::rename(draft, path)
+}
+
+/// Forgets the job `id`, and returns whether it was known.
+///
+/// # Errors
+///
+/// Fails if its file cannot be removed.
+pub fn retire(dir: &Path, id: &str) -> io::Result<bool> {
+    let is_known = ids(dir).iter().any(|known| known == id);
+    if is_known {
+        fs::remove_file(path_of(dir, id))?;
+    }
+    Ok(is_known)
+}
+
+pub(crate) fn read(dir: &Path) -> Vec<Job> {
+    let all = ids(dir).into_iter();
+    all.filter_map(|id| Job::read(dir, id)).collect()
+}
+
+pub(crate) fn archives(dir: &Path) -> impl Iterator<Item = Job> + use<> {
+    read(dir)
+        .into_iter()
+        .filter(|job| job.report.command == "archive")
+}
+
+/// Returns the last report about the archive `name`.
+pub fn of_archive(dir: &Path, name: &str) -> Option<JobReport> {
+    archives(dir)
+        .map(|job| job.report)
+        .find(|report| report.name == name)
+}
+
+impl Job {
+    pub(crate) fn read(dir: &Path, id: String) -> Option<Self> {
+        let path = path_of(dir, &id);
+        let written = path.metadata().and_then(|it| it.modified()).ok()?;
+        let json = fs::read(path).unwrap_or_default();
+        let stored: Stored = serde_json::from_slice(&json).unwrap_or_default();
+        let (command, name) = id.split_once('-')?;
+        let report = stored.job.unwrap_or_else(|| {
+            let mut report = JobReport::default();
+            (report.command, report.name) = (command.into(), name.into());
+            report.lag_seconds = stored.lag_seconds as u64;
+            if stored.running {
+                report.state = JobState::Running;
+            }
+            report
+        });
+        let silence = written.elapsed().unwrap_or_default();
+        report.is_valid().then_some(Self {
+            id,
+            report,
+            silence,
+        })
+    }
+
+    pub(crate) fn is_running(&self) -> bool {
+        self.report.state == JobState::Running && self.silence < SILENCE_MAX
+    }
+
+    pub(crate) fn lag_seconds(&self) -> u64 {
+        let silence = self.silence.as_secs();
+        self.report.lag_seconds.saturating_add(silence)
+    }
+
+    /// Returns what is wrong with the job itself, as the rest of a sentence about it.
+    pub(crate) fn problem(&self) -> Option<String> {
+        let (report, id) = (&self.report, &self.id);
+        let has_finished = report.state == JobState::Finished && self.silence < FINISHED_MAX;
+        if !self.is_running() && !has_finished {
+            let slot = if report.command == "share" {
+                ", but its replication slot retains WAL until `share --end`"
+            } else {
+                ""
+            };
+            return Some(format!(
+                "is not running{slot}. Start it, or if it is no longer needed, run: consortium \
+                 status --retire {id} --dir MEMBER_DIR"
+            ));
+        }
+        let what = if let Some(problem) = &report.problem {
+            format!("needs attention: {problem}")
+        } else if report.stalled_seconds > STALLED_SECONDS_MAX {
+            format!("has been unable to work for {} s", report.stalled_seconds)
+        } else if report.lag_seconds > LAG_SECONDS_MAX {
+            format!("lags by {} s", report.lag_seconds)
+        } else {
+            return None;
+        };
+        Some(format!("{what}. See its log output"))
+    }
+
+    /// Returns the warnings for `status`. Another member can cause a pause, so a pause is reported
+    /// under that member's name, and neither counts as a problem of the job nor hides one.
+    pub(crate) fn warnings(&self) -> impl Iterator<Item = String> {
+        let JobReport {
+            command,
+            name,
+            paused,
+            ..
+        } = &self.report;
+        let pause = (self.is_running() && !paused.is_empty()).then(|| {
+            format!(
+                "has paused the tables of {}. See the reason in consortium.tables, or ignore them \
+                 with --except",
+                paused.join(", ")
+            )
+        });
+        let all = self.problem().into_iter().chain(pause);
+        all.map(move |text| format!("{command} {} {text}", name.escape_debug()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_job_needs_the_operator_if_it_is_dead_stalled_or_late() {
+        use JobState::{Finished, Running, Stopped};
+        for (state, silence, stalled, lag, want) in [
+            (Running, 9, 120, 300, None),
+            (Running, 10, 0, 0, Some("is not running")),
+            (Stopped, 0, 0, 0, Some("is not running")),
+            (
+                Running,
+                0,
+                121,
+                0,
+                Some("has been unable to work for 121 s"),
+            ),
+            (Running, 0, 0, 301, Some("lags by 301 s")),
+            (Finished, 25 * 3600, 0, 0, None),
+            (Finished, 26 * 3600, 0, 0, Some("is not running")),
+        ] {
+            let mut report = JobReport::default();
+            (report.state, report.stalled_seconds, report.lag_seconds) = (state, stalled, lag);
+            report.paused.push("mallory".into());
+            let job = Job {
+                id: String::new(),
+                report,
+                silence: Duration::from_secs(silence),
+            };
+            let problem = job.problem();
+            assert_eq!(problem.as_ref().and_then(|it| it.split('.').next()), want);
+            assert_eq!(job.lag_seconds(), lag + silence);
+        }
+    }
+
+    #[test]
+    fn a_job_with_any_name_is_remembered_even_if_its_file_is_emptied() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut report = JobReport::default();
+        (report.command, report.name) = ("archive".into(), "../ü\"".repeat(99));
+        report.state = JobState::Running;
+        store(dir.path(), &report, Map::new()).unwrap();
+        assert_eq!(read(dir.path())[0].report, report);
+        fs::write(path_of(dir.path(), &report.id()), "").unwrap();
+        assert!(!read(dir.path())[0].is_running());
+        assert!(retire(dir.path(), &report.id()).unwrap());
+        assert!(read(dir.path()).is_empty());
+    }
+}

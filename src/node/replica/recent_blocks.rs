@@ -1,0 +1,129 @@
+//! Keeps recent blocks although no checkpoint needs them, so that an archive or a follower of
+//! events can resume after an outage.
+//!
+//! `host::snapshots` decides what may be pruned, and this module only lowers that floor. Ages are
+//! measured against the newest block, so this machine's clock cannot cause pruning.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use consortium_committee::Height;
+
+use crate::config::Settings;
+use crate::store::index::Index;
+
+/// Recent blocks leave this much free, besides a tenth of the disk and room for one more snapshot.
+/// They therefore never cause the alert about a full disk.
+const RESERVE_BYTES: u64 = 1 << 30;
+
+/// The limits on recent blocks. The default keeps none.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct RecentBlocks {
+    age_max: Duration,
+    bytes_max: u64,
+    data: PathBuf,
+}
+
+/// Returns how many bytes recent blocks may take, if they now take `kept`. Using only half of the
+/// spare room leaves the rest for their indexes and for growth between two measurements.
+fn room(kept: u64, free: u64, disk: u64, snapshot: u64) -> u64 {
+    (kept + free).saturating_sub(disk / 10 + snapshot + RESERVE_BYTES) / 2
+}
+
+/// Returns the last height from `first` to `last` that `is_expired`, by binary search.
+fn last_expired(
+    first: Height,
+    last: Height,
+    is_expired: impl Fn(Height) -> bool,
+) -> Option<Height> {
+    let (mut low, mut high) = (first.0, last.0 + 1);
+    while low < high {
+        let middle = low.midpoint(high);
+        if is_expired(Height(middle)) {
+            low = middle + 1;
+        } else {
+            high = middle;
+        }
+    }
+    (low > first.0).then(|| Height(low - 1))
+}
+
+impl RecentBlocks {
+    pub(crate) fn new(settings: &Settings, data: PathBuf) -> Self {
+        Self {
+            age_max: Duration::from_hours(settings.keep_hours.into()),
+            bytes_max: u64::from(settings.keep_mib) << 20,
+            data,
+        }
+    }
+
+    fn is_enabled(&self) -> bool {
+        !self.age_max.is_zero() && self.bytes_max > 0
+    }
+
+    /// Returns the newest block up to `floor` that exceeds `percent` of the limit on age or size.
+    /// `now_us` is the time of the ledger's newest block.
+    pub(crate) fn expired(
+        &self,
+        index: &Index,
+        floor: Height,
+        now_us: u64,
+        percent: u32,
+    ) -> Option<Height> {
+        if !self.is_enabled() {
+            return Some(floor);
+        }
+        let (first, end) = (index.first_block().ok()??, index.log_offset(floor)?);
+        let bytes_after = |height| index.log_offset(height).map(|at| end.saturating_sub(at));
+        let budget = self.budget(index, bytes_after(first).unwrap_or(0));
+        let bytes_max = budget * u64::from(percent) / 100;
+        let age_max = self.age_max * percent / 100;
+        last_expired(first, floor, |height| {
+            // A damaged block has no age, and must not cause the ones before it to be pruned.
+            let age = index
+                .time_us(height)
+                .map(|it| Duration::from_micros(now_us.saturating_sub(it)));
+            age >= Some(age_max) || bytes_after(height).is_none_or(|bytes| bytes >= bytes_max)
+        })
+    }
+
+    fn budget(&self, index: &Index, kept: u64) -> u64 {
+        let Ok(disk) = rustix::fs::statvfs(self.data.join("log")) else {
+            return self.bytes_max.min(kept);
+        };
+        let [free, size] = [disk.f_bavail, disk.f_blocks].map(|it| it * disk.f_frsize);
+        let snapshot = index
+            .snapshot_store()
+            .newest()
+            .map_or(0, |it| it.taken.bytes);
+        self.bytes_max.min(room(kept, free, size, snapshot))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn recent_blocks_take_half_of_the_spare_room_and_give_it_back() {
+        for (kept, free, want) in [
+            (0, 56, 20),
+            (20, 36, 20),
+            (20, 10, 7),
+            (0, 16, 0),
+            (4, 1, 0),
+        ] {
+            let got = room(kept << 30, free << 30, 100 << 30, 5 << 30);
+            assert_eq!(got, want << 30, "{kept} GiB kept and {free} GiB free");
+        }
+    }
+
+    #[test]
+    fn the_search_stays_within_the_blocks_that_may_be_pruned() {
+        for expired in 0..12 {
+            let got = last_expired(Height(4), Height(9), |height| height.0 <= expired);
+            assert_eq!(got, (expired >= 4).then_some(Height(expired.min(9))));
+        }
+        assert_eq!(last_expired(Height(9), Height(4), |_| true), None);
+    }
+}
