@@ -9,7 +9,6 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use clap::{Args, Subcommand};
-use rcgen::{CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, KeyPair};
 use serde::Serialize;
 use zeroize::Zeroizing;
 
@@ -22,10 +21,10 @@ use crate::client::Keystore;
 use crate::crypto::SecretKey;
 use crate::node::access::files::{replace_private, replace_with_mode};
 use crate::node::access::tokens::{self, Applied, State, Token};
-use crate::node::access::{AccessError, Exposure};
+use crate::node::access::{AccessError, Exposure, self_signed};
 use crate::node::config::{CONFIG_FILE, Settings, is_host_name};
+use crate::node::member_dir;
 use crate::node::shell_quoting::word;
-use crate::node::{keys, member_dir};
 
 /// The files that `certificate create` writes, unless the settings name others.
 const CERTIFICATE_FILE: &str = "api.crt";
@@ -40,6 +39,9 @@ pub(crate) enum TokenCommand {
     /// Create a token and print its secret, which cannot be shown again.
     #[command(after_help = ADD_HELP)]
     Add(AddArgs),
+    /// Print a short-lived token for curl or the web console, signed with a key of the ledger.
+    #[command(after_help = "Example:  consortium token sign --link --dir alice")]
+    Sign(super::key_access::SignArgs),
     /// List the tokens of the member in --dir.
     #[command(after_help = "Example:  consortium token list --dir alice")]
     List,
@@ -135,6 +137,10 @@ fn own_dir<'a>(common: &'a Common, command: &str) -> Result<&'a Path, Failure> {
     Ok(dir)
 }
 
+fn accepts_keys(dir: &Path) -> bool {
+    Settings::load(dir).is_ok_and(|it| it.api_ledger_keys)
+}
+
 /// A token as the commands print it.
 #[derive(Serialize)]
 struct Listed {
@@ -190,18 +196,20 @@ struct Added<'a> {
 }
 
 pub(crate) fn token(common: &Common, command: &TokenCommand) -> Result<(), Failure> {
-    let (dir, output) = (own_dir(common, "token")?, Output::new(common));
+    let (dir, output) = (own_dir(common, "token"), Output::new(common));
     match command {
-        TokenCommand::Add(args) => add(dir, output, args),
+        TokenCommand::Add(args) => add(dir?, output, args),
+        TokenCommand::Sign(args) => super::on_runtime(super::key_access::sign(common, args)),
         TokenCommand::List => {
+            let dir = dir?;
             let all: Vec<Listed> = tokens::list(dir)?.iter().map(Listed::from).collect();
-            if let Some(note) = tokens::missing_file_note(dir) {
+            if let Some(note) = tokens::missing_file_note(dir).filter(|_| !accepts_keys(dir)) {
                 say(format!("note: {note}"));
             }
             output.document(&all, |all| Listed::table(all))
         }
         TokenCommand::Revoke { name } => {
-            require_applied(tokens::revoke(dir, name)?)?;
+            require_applied(tokens::revoke(dir?, name)?)?;
             say(format!("revoked the token '{name}'"));
             if !output.is_json() {
                 return Ok(());
@@ -249,7 +257,7 @@ fn add(dir: &Path, output: Output, args: &AddArgs) -> Result<(), Failure> {
         token: Listed::from(&token),
         secret: secret.as_ref().map(|secret| secret.as_str()),
     };
-    let is_first = !dir.join(tokens::TOKENS_FILE).exists();
+    let is_first = !dir.join(tokens::TOKENS_FILE).exists() && !accepts_keys(dir);
     let applied = tokens::add(dir, token, signer.flatten().as_ref())?;
     if output.is_json() || added.secret.is_some() {
         output.document(&added, |it| it.secret.unwrap_or_default().to_owned())?;
@@ -329,7 +337,9 @@ pub(crate) fn certificate(common: &Common, command: &CertificateCommand) -> Resu
         ));
     }
     let expires = SystemTime::now() + args.validity;
-    let (certificate_pem, key_pem) = self_signed(&hosts, expires)?;
+    let created = self_signed::create(&hosts, SystemTime::now() - BACKDATE, expires);
+    let (certificate_pem, key_pem) =
+        created.map_err(|it| Failure::refused(it, "check the values of --host"))?;
     if certificate == key {
         let both = Zeroizing::new([certificate_pem.as_str(), &key_pem].concat());
         replace_private(&key, &both)?;
@@ -396,44 +406,13 @@ fn checked_host(host: &str) -> Result<String, Failure> {
     ))
 }
 
-/// Returns a certificate and its key in PEM format.
-///
-/// The certificate is not a CA's, so a client that trusts it trusts these hosts and nothing else.
-fn self_signed(
-    hosts: &[String],
-    expires: SystemTime,
-) -> Result<(String, Zeroizing<String>), Failure> {
-    let unique = keys::entropy().map_err(Failure::no_randomness)?;
-    let date = |time: SystemTime| {
-        let since_epoch = time.duration_since(SystemTime::UNIX_EPOCH);
-        rcgen::date_time_ymd(1970, 1, 1) + since_epoch.unwrap_or_default()
-    };
-    let create = || {
-        let mut params = CertificateParams::new(hosts)?;
-        // Clients look up a trusted certificate by its subject, so members must not share one.
-        params.distinguished_name = DistinguishedName::new();
-        let subject = format!("consortium member {}", hex::encode(&unique[..8]));
-        params.distinguished_name.push(DnType::CommonName, subject);
-        params.is_ca = IsCa::ExplicitNoCa;
-        params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
-        params.use_authority_key_identifier_extension = true;
-        (params.not_before, params.not_after) = (date(SystemTime::now() - BACKDATE), date(expires));
-        let key = KeyPair::generate()?;
-        let certificate = params.self_signed(&key)?;
-        Ok((certificate.pem(), Zeroizing::new(key.serialize_pem())))
-    };
-    create().map_err(|error: rcgen::Error| {
-        let what = format!("cannot create the certificate: {error}");
-        Failure::refused(what, "check the values of --host")
-    })
-}
-
 /// What `config check` reports about the API.
 #[derive(Serialize)]
 pub(super) struct ExposureReport {
     is_local: bool,
     tls: Option<CertificateReport>,
     requires_credentials: bool,
+    accepts_ledger_keys: bool,
     accepts_client_certificates: bool,
     valid_tokens: usize,
     /// Whether the ledger accepts transactions from keys that no member has admitted.
@@ -464,6 +443,7 @@ impl ExposureReport {
                 }
             }),
             requires_credentials: exposure.requires_credentials,
+            accepts_ledger_keys: exposure.accepts_ledger_keys,
             accepts_client_certificates: exposure.accepts_client_certificates,
             any_key_may_submit,
             warnings: exposure.warnings,
@@ -481,11 +461,15 @@ impl ExposureReport {
             |it| format!("for {}, until {}", it.hosts.join(" "), it.expires),
         );
         let count = self.valid_tokens;
-        let credentials = match (self.requires_credentials, self.accepts_client_certificates) {
-            (false, _) => "none, so anyone who reaches the API can read and submit".into(),
-            (true, false) => format!("tokens ({count} valid)"),
-            (true, true) => format!("tokens or client certificates ({count} valid)"),
-        };
+        let mut credentials: String =
+            match (self.requires_credentials, self.accepts_client_certificates) {
+                (false, _) => "none, so anyone who reaches the API can read and submit".into(),
+                (true, false) => format!("tokens ({count} valid)"),
+                (true, true) => format!("tokens or client certificates ({count} valid)"),
+            };
+        if self.accepts_ledger_keys {
+            credentials.insert_str(0, "the ledger's keys, or ");
+        }
         let keys = if self.any_key_may_submit {
             "any key may submit"
         } else {

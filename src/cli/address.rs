@@ -1,6 +1,6 @@
 //! Validates the address at which other members reach a member, and suggests the correct spelling.
 
-use std::net::{Ipv6Addr, SocketAddr};
+use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 
 use super::failure::Failure;
 use crate::blocks::is_address;
@@ -44,9 +44,39 @@ pub(crate) fn reachable(given: &str) -> Result<String, Failure> {
             format!("{host}:7100"),
         );
     }
-    match given.parse::<SocketAddr>().map(|address| address.ip()) {
+    match given
+        .parse::<SocketAddr>()
+        .map(|address| address.ip().to_canonical())
+    {
         Ok(ip) if ip.is_unspecified() => everywhere(given, port),
+        Ok(ip) if ip.is_multicast() || ip == IpAddr::from([255; 4]) => {
+            refused("it is a multicast or broadcast address", example())
+        }
+        // A resolver would read a host such as `0` or `10.1` as an abbreviated IP address.
+        Err(_) if host.starts_with('[') || host.bytes().all(|it| b"0123456789.".contains(&it)) => {
+            refused("the IP address is malformed", example())
+        }
         Ok(_) | Err(_) => Ok(given.to_owned()),
+    }
+}
+
+/// Like [`reachable`], but also rejects a loopback address if most of the `others` are not.
+pub(crate) fn reachable_from(given: &str, others: &[&str]) -> Result<String, Failure> {
+    let known = others.iter().filter(|it| !it.is_empty());
+    let remote = known.clone().filter(|it| !is_loopback(it)).count();
+    if is_loopback(given) && 2 * remote > known.count() {
+        return Err(Failure::usage(
+            format!("members on other machines cannot reach the loopback address '{given}'"),
+            "give the address that other members connect to, such as ledger.example.org:7100",
+        ));
+    }
+    reachable(given)
+}
+
+pub(crate) fn is_loopback(address: &str) -> bool {
+    match address.parse::<SocketAddr>() {
+        Ok(address) => address.ip().to_canonical().is_loopback(),
+        Err(_) => address.to_ascii_lowercase().starts_with("localhost:"),
     }
 }
 
@@ -85,6 +115,22 @@ mod tests {
             "localhost:65535",
         ] {
             assert_eq!(reachable(given).expect(given), given);
+        }
+    }
+
+    #[test]
+    fn an_address_must_be_reachable_from_most_other_members() {
+        let (local, remote) = ("127.0.0.1:1", "a.example:1");
+        for (given, others, is_valid) in [
+            ("localhost:2", [local, local, remote], true),
+            ("localhost:2", [local, remote, remote], false),
+            ("[::1]:2", [remote, "", ""], false),
+            ("10.0.0.1:2", [remote; 3], true),
+            ("0:2", [remote; 3], false),
+            ("[::ffff:0.0.0.0]:2", [remote; 3], false),
+            ("224.0.0.1:2", [remote; 3], false),
+        ] {
+            assert_eq!(reachable_from(given, &others).is_ok(), is_valid, "{given}");
         }
     }
 

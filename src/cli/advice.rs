@@ -7,6 +7,8 @@
 mod archive;
 mod directories;
 
+use consortium_keyfiles::protected::CommandError;
+
 use std::io;
 
 use super::failure::Failure;
@@ -212,6 +214,13 @@ fn for_key(error: &KeyError) -> NextStep {
         }
         KeyError::Permissions { .. } => {
             "run the chmod command above. If other users may have read the key, replace it".into()
+        }
+        KeyError::Io { source, .. }
+            if source.get_ref().is_some_and(|it| it.is::<CommandError>()) =>
+        {
+            "set CONSORTIUM_KEY_COMMAND to a program that can reach your HSM or KMS, as \
+             docs/operate/keys-and-ports.md describes"
+                .into()
         }
         KeyError::Io { .. } => {
             "check that this user can read the file, and check `dmesg` for disk errors".into()

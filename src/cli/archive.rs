@@ -3,14 +3,17 @@
 //! The command only reads the member's directory, so the member can keep running. The copying is in
 //! `offline::Archiver`. This module adds the output, and the polling and retries of `--follow`.
 
+use std::num::NonZeroUsize;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
 use clap::Args;
+use consortium_offline::{Contents, MissingBlocks};
 use serde::Serialize;
 
 use super::args::Common;
 use super::failure::Failure;
+use super::job::Job;
 use super::output::{Output, or_dash, pairs, progress, say};
 use crate::crypto::Digest;
 use crate::node::member_dir;
@@ -40,6 +43,9 @@ pub(crate) struct ArchiveArgs {
     /// Keep archiving new blocks until stopped.
     #[arg(long)]
     follow: bool,
+    /// Delete the archive's checkpoints, except for the newest N and those that follow a gap.
+    #[arg(long, value_name = "N", env = "CONSORTIUM_ARCHIVE_KEEP_CHECKPOINTS")]
+    keep_checkpoints: Option<NonZeroUsize>,
 }
 
 /// Paces the retries of `--follow`.
@@ -78,6 +84,70 @@ struct Done {
     chain: Digest,
     #[serde(flatten)]
     round: Round,
+    #[serde(flatten)]
+    contents: Contents,
+}
+
+/// Tells the member and the operator about the state of the archive.
+struct Monitor {
+    job: Job,
+    /// The warnings of the previous round, which are not printed again.
+    warnings: Vec<String>,
+}
+
+impl Monitor {
+    fn start(dir: &Path, url: &str) -> Self {
+        // A directory is the same job from whichever working directory it is named.
+        let path = std::path::absolute(url)
+            .ok()
+            .filter(|_| !url.contains(":/"));
+        let name = path.map_or_else(|| without_secrets(url), |it| it.display().to_string());
+        let dir = member_dir::has_settings(dir).then_some(dir);
+        let name = name.trim_end_matches('/');
+        let job = Job::new(dir, "archive", name);
+        // The member must still know where the archive ends if this run cannot reach the store.
+        let last = dir.and_then(|dir| consortium_node::jobs::of_archive(dir, name));
+        for (gauge, value) in last.unwrap_or_default().gauges {
+            job.gauge(&gauge, value);
+        }
+        job.start();
+        let warnings = Vec::new();
+        Self { job, warnings }
+    }
+
+    fn report(&mut self, done: &Done, problem: Option<String>) {
+        let Contents {
+            checkpoints,
+            gaps,
+            time_us,
+            ..
+        } = &done.contents;
+        // A round ends only when every certified block is archived.
+        self.job.measured(Duration::ZERO);
+        self.job.gauge("height", done.round.height.0);
+        self.job
+            .gauge("checkpoint_height", checkpoints.last().map_or(0, |it| it.0));
+        self.job.gauge(
+            "missing_blocks",
+            gaps.iter().map(|it| it.last.0 - it.first.0 + 1).sum(),
+        );
+        if let Some(time_us) = time_us {
+            self.job
+                .gauge("newest_block_timestamp_seconds", time_us / 1_000_000);
+        }
+        self.job.problem(problem.clone());
+        let gaps = gaps.iter().map(|MissingBlocks { first, last, .. }| {
+            format!(
+                "the archive lacks the blocks {first} to {last}. If another member still has \
+                 them, run `archive` there to add them"
+            )
+        });
+        let warnings: Vec<String> = gaps.chain(problem).collect();
+        for warning in warnings.iter().filter(|it| !self.warnings.contains(it)) {
+            say(format!("warning: {warning}"));
+        }
+        self.warnings = warnings;
+    }
 }
 
 pub(crate) fn run(common: &Common, args: &ArchiveArgs) -> Result<(), Failure> {
@@ -88,14 +158,22 @@ pub(crate) fn run(common: &Common, args: &ArchiveArgs) -> Result<(), Failure> {
         warned_at: None,
         has_worked: false,
     };
+    let mut monitor = Monitor::start(dir, &args.url);
     let mut archiver = open(dir, args, &mut retries)?;
     loop {
         // Only the first round is long enough to need a progress bar.
-        let round = if before.is_none() {
-            archiver.round(&mut progress(common, "bytes of the log"))
-        } else {
-            archiver.round(&mut |_, _| {})
-        };
+        let (mut bar, job) = (
+            before
+                .is_none()
+                .then(|| progress(common, "bytes of the log")),
+            &monitor.job,
+        );
+        let round = archiver.round(&mut move |done, total| {
+            job.progressed();
+            if let Some(bar) = &mut bar {
+                bar(done, total);
+            }
+        });
         let mut round = match round {
             Err(error) if args.follow && retries.is_worth_waiting(&error) => {
                 retries.wait(&error);
@@ -122,8 +200,15 @@ pub(crate) fn run(common: &Common, args: &ArchiveArgs) -> Result<(), Failure> {
             archive: without_secrets(&args.url),
             chain: archiver.chain(),
             round,
+            contents: archiver.contents(),
         };
+        monitor.report(&done, archiver.problem());
         if !args.follow {
+            monitor.job.finish();
+            if let Some(problem) = archiver.problem() {
+                let next = "run `consortium checkpoint now --dir MEMBER_DIR`, and archive again";
+                return Err(Failure::refused(problem, next));
+            }
             return output.document(&done, Done::table);
         }
         if before != Some(done.round.height) {
@@ -174,7 +259,11 @@ fn open(dir: &Path, args: &ArchiveArgs, retries: &mut Retries) -> Result<Archive
         let objects = Objects::open(&args.url, Access::Write).map_err(ArchiveError::from);
         match objects.and_then(|objects| Archiver::open(dir, objects)) {
             Err(error) if args.follow && retries.is_worth_waiting(&error) => retries.wait(&error),
-            opened => return Ok(opened?),
+            opened => {
+                let mut archiver = opened?;
+                archiver.schedule_checkpoints(args.follow, args.keep_checkpoints);
+                return Ok(archiver);
+            }
         }
     }
 }
@@ -195,6 +284,10 @@ impl Done {
             ("extents written", round.written.to_string()),
             ("extents present", round.present.to_string()),
             ("tail", or_dash(tail)),
+            (
+                "newest checkpoint",
+                or_dash(self.contents.checkpoints.last()),
+            ),
             ("bytes", round.bytes.to_string()),
         ])
     }

@@ -86,7 +86,13 @@ pub(crate) struct Common {
     /// Private key (PEM) of the client certificate.
     #[arg(long, global = true, value_name = "FILE")]
     pub(crate) client_key: Option<PathBuf>,
-    /// Directory of one member, or of a ledger that `dev` created.
+    /// With a key, use only the members in --api instead of finding the others.
+    #[arg(long, global = true)]
+    pub(crate) no_discovery: bool,
+    /// The command's `--key` and `--as`, which also choose the key that authenticates it.
+    #[arg(skip)]
+    pub(crate) caller: Signing,
+    /// Directory of one member, or of a `dev` ledger [default: the package's member].
     #[arg(long, global = true)]
     pub(crate) dir: Option<PathBuf>,
     /// Genesis file to verify responses against.
@@ -101,6 +107,9 @@ pub(crate) struct Common {
     /// How long to wait for members to respond.
     #[arg(long, global = true, value_name = "SECONDS", default_value_t = 30.0)]
     pub(crate) timeout: f64,
+    /// Whether `dir` was not given, and is that of the package's member.
+    #[arg(skip)]
+    pub(crate) is_packaged: bool,
 }
 
 impl Common {
@@ -113,7 +122,7 @@ impl Common {
     pub(crate) fn need_dir(&self, what: &str, next: &str) -> Result<&Path, Failure> {
         self.dir
             .as_deref()
-            .ok_or_else(|| Failure::usage(what, next))
+            .ok_or_else(|| Failure::usage(what, super::packaged::or_sudo(next)))
     }
 }
 
@@ -240,6 +249,9 @@ pub(crate) enum Command {
     /// Print or check a member's settings.
     #[command(after_help = "Example:  consortium config check --dir ledger/member-0")]
     Config(ConfigArgs),
+    /// Test both ports of every other member, and say why one cannot be reached.
+    #[command(after_help = "Example:  consortium ping --dir ledger/alice")]
+    Ping,
     /// Create, list or revoke the credentials that a member's API accepts.
     #[command(
         subcommand,
@@ -467,12 +479,19 @@ pub(crate) struct KeyArgs {
     /// What to do with the keys in --dir.
     #[arg(value_enum)]
     pub(crate) action: KeyAction,
+    /// Protect or unprotect this client key instead of a member's keys.
+    #[arg(long, value_name = "NAME")]
+    pub(crate) key: Option<String>,
     /// The member's name [default: the name of its directory].
     #[arg(long)]
     pub(crate) name: Option<String>,
     /// HOST:PORT at which other members reach it [default: a free loopback port].
     #[arg(long, default_value = "")]
     pub(crate) address: String,
+    /// Serve the API on this port, with TLS, to the keys that the ledger knows [default: 7200 for
+    /// the package's member, and otherwise plain HTTP on loopback].
+    #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
+    pub(crate) api_port: Option<u16>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -483,6 +502,10 @@ pub(crate) enum KeyAction {
     Show,
     /// Request a new view, in which every committee member gets a new consensus key.
     Rotate,
+    /// Encrypt the identity and client keys with the program in CONSORTIUM_KEY_COMMAND.
+    Protect,
+    /// Store protected keys in plain text again.
+    Unprotect,
 }
 
 #[derive(Debug, Args)]
@@ -586,7 +609,8 @@ pub(crate) fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Cli
     let mut command = command();
     let matches = command.try_get_matches_from_mut(spread_urls(arguments));
     let matches = matches.map_err(explain_missing_feature)?;
-    let cli = Cli::from_arg_matches(&matches).map_err(|error| error.format(&mut command))?;
+    let mut cli = Cli::from_arg_matches(&matches).map_err(|error| error.format(&mut command))?;
+    cli.common.caller = super::key_access::chosen(&command, &matches);
     let mut notes = super::ignored_options::notes(&matches);
     notes.extend(super::variables::notes(&command, &matches));
     Ok(Cli { notes, ..cli })
@@ -624,7 +648,8 @@ fn explain_missing_feature(error: clap::Error) -> clap::Error {
 
 /// Returns the complete grammar, including environment variables and the layout of `--help`.
 pub(crate) fn command() -> clap::Command {
-    super::help::arrange(super::variables::attach(Cli::command(), ""))
+    let command = super::key_access::add_option(Cli::command(), "");
+    super::help::arrange(super::variables::attach(command, ""))
 }
 
 /// Rewrites `--api A B C` to `--api A --api B --api C`. Only values that start with `http://` or

@@ -69,6 +69,15 @@ impl<'a> Connections<'a> {
         }
     }
 
+    /// Returns whether `urls` all use TLS, and the user has given no credential for them.
+    pub(super) fn may_use_key(&self, urls: &[String]) -> bool {
+        let is_bare = |url: &String| url.starts_with("https://") && !url.contains('@');
+        let has_entry = |url: &String| self.file.as_ref().is_some_and(|it| it.get(url).is_some());
+        self.token_source.is_none()
+            && self.common.client_cert.is_none()
+            && urls.iter().all(|url| is_bare(url) && !has_entry(url))
+    }
+
     /// Fails if a token was given without an address although `count` members are contacted.
     pub(super) fn check_count(&self, count: usize) -> Result<(), Failure> {
         match self.token_source {
@@ -114,7 +123,7 @@ impl<'a> Connections<'a> {
         })
     }
 
-    fn roots(&self) -> Result<&Roots, Failure> {
+    pub(super) fn roots(&self) -> Result<&Roots, Failure> {
         if let Some(roots) = self.roots.get() {
             return Ok(roots);
         }

@@ -34,6 +34,7 @@ const GROUPS: [(&str, &[&str]); 10] = [
             "token",
             "config",
             "start",
+            "ping",
             "upgrade",
         ],
     ),

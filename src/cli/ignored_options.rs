@@ -35,7 +35,10 @@ fn rules(command: &str, given: &ArgMatches) -> Vec<Rule> {
     match command {
         "get" | "list" | "history" | "diff" | "tail" | "block" | "row" => {
             let why = "with --api, so the result is not verified; add --genesis FILE";
-            ignore("dir", has("api") && !has("genesis"), why);
+            // At an https address, the directory supplies the key and the genesis file.
+            let is_plain =
+                value::<String>(given, "api").is_some_and(|it| !it.starts_with("https://"));
+            ignore("dir", is_plain && !has("genesis"), why);
             ignore(
                 "api",
                 has("archive"),

@@ -12,7 +12,7 @@ use consortium_admin::{LedgerOptions, ports};
 use consortium_util::fs::create_file;
 use serde::Serialize;
 
-use super::address::reachable;
+use super::address::{reachable, reachable_from};
 use super::args::{Common, InitArgs, KeyAction, KeyArgs, Tables};
 use super::documents::{self, Document};
 use super::failure::Failure;
@@ -22,12 +22,21 @@ use crate::blocks::{Clients, Founder, GENESIS_VERSION, Genesis, Parameters};
 use crate::committee::{Height, MemberId};
 use crate::crypto::{Digest, PublicKey};
 use crate::membership::register::Register;
+use crate::node::config::{CONFIG_FILE, Settings};
 use crate::node::member_dir::{self, read_text};
 use crate::node::shell_quoting::word;
 use crate::node::{Config, keys};
 
 pub(crate) fn key(common: &Common, args: &KeyArgs) -> Result<(), Failure> {
     let next = match args.action {
+        KeyAction::Protect | KeyAction::Unprotect => {
+            let protect = args.action == KeyAction::Protect;
+            return super::key_protection::run(common, args.key.as_deref(), protect);
+        }
+        _ if args.key.is_some() => {
+            let what = "--key applies only to `key protect` and `key unprotect`";
+            return Err(Failure::usage(what, "remove --key"));
+        }
         KeyAction::Generate => "add --dir, as in `consortium key generate --dir alpha`",
         KeyAction::Show => "add --dir, as in `consortium key show --dir alpha`",
         KeyAction::Rotate => "add --dir, as in `consortium key rotate --dir ledger/member-0`",
@@ -37,18 +46,38 @@ pub(crate) fn key(common: &Common, args: &KeyArgs) -> Result<(), Failure> {
         Some(name) => name.clone(),
         None => member_dir::member_name(dir)?,
     };
+    if args.api_port.is_some() && member_dir::has_settings(dir) {
+        say(
+            "note: --api-port has no effect, because member.toml already exists. Set listen_api \
+             and api_ledger_keys there",
+        );
+    }
     let founder = match args.action {
         // Existing keys are not an error. With `key generate > FILE`, the shell has already
         // truncated FILE, so the public keys must be printed again to restore it.
-        KeyAction::Generate if member_dir::has_keys(dir) => {
+        KeyAction::Generate if member_dir::has_keys(dir) && !member_dir::is_from_backup(dir) => {
             say(
                 "note: this member already has keys, so no new keys were generated. Its existing \
                  public keys are printed again",
             );
             public(dir, &name, &args.address)?
         }
-        KeyAction::Generate => generate(dir, &name, &args.address)?,
+        KeyAction::Generate
+            if common.is_packaged && (args.name.is_none() || args.address.is_empty()) =>
+        {
+            return Err(Failure::usage(
+                "the other members need this member's name and address",
+                "add both, as in --name alice --address ledger.alice.example:7100",
+            ));
+        }
+        KeyAction::Generate => {
+            let usual = common
+                .is_packaged
+                .then(|| Config::default().listen_api.port());
+            generate_serving(dir, &name, &args.address, args.api_port.or(usual))?
+        }
         KeyAction::Rotate => return super::on_runtime(super::member::renew(common)),
+        KeyAction::Protect | KeyAction::Unprotect => unreachable!("they were handled above"),
         KeyAction::Show => {
             member_dir::check_dir(dir)?;
             public(dir, &name, &args.address)?
@@ -71,19 +100,66 @@ pub(super) fn public(dir: &Path, name: &str, address: &str) -> Result<Founder, F
 }
 
 /// Creates a member's keys, and a `member.toml` with the given address if that file is missing.
-pub(crate) fn generate(dir: &Path, name: &str, address: &str) -> Result<Founder, Failure> {
-    let config = new_settings(dir, name, address)?;
-    let address = match address {
+pub(crate) fn generate(dir: &Path, name: &str, given: &str) -> Result<Founder, Failure> {
+    generate_serving(dir, name, given, None)
+}
+
+/// Like [`generate`]. With an `api_port`, the member serves the keys that the ledger knows there.
+pub(crate) fn generate_serving(
+    dir: &Path,
+    name: &str,
+    given: &str,
+    api_port: Option<u16>,
+) -> Result<Founder, Failure> {
+    let mut settings = Settings::from(new_settings(dir, name, given)?);
+    if let Some(port) = api_port {
+        let p2p = settings.config.listen_p2p;
+        if port == p2p.port() {
+            let what = format!("the API and --address cannot both use port {port}");
+            return Err(Failure::usage(
+                what,
+                "use port 7100 in --address, or another --api-port",
+            ));
+        }
+        settings.config.listen_api = SocketAddr::new(p2p.ip(), port);
+        settings.api_ledger_keys = true;
+    }
+    let config = &settings.config;
+    let address = match given {
         "" => config.listen_p2p.to_string(),
         given => given.to_owned(),
     };
-    let founder = keys::generate(dir, name, &address)?;
+    let founder = if member_dir::is_from_backup(dir) {
+        say("note: this member keeps its identity key, and gets a new consensus key");
+        keys::rotate(dir, None)?;
+        if member_dir::has_settings(dir) {
+            return public(dir, name, given);
+        }
+        keys::show(dir, name, &address)?
+    } else {
+        keys::generate(dir, name, &address)?
+    };
     if !member_dir::has_settings(dir) {
-        member_dir::write_settings(dir, &config)?;
+        write_new(&dir.join(CONFIG_FILE), settings.to_toml().as_bytes())?;
     }
-    let api = config.listen_api;
+    if config.listen_p2p.ip().is_unspecified() {
+        member_dir::save_address(dir, &address)?;
+    }
+    announce(dir, &founder, &settings);
+    Ok(founder)
+}
+
+/// Tells the operator who can reach the new member.
+fn announce(dir: &Path, founder: &Founder, settings: &Settings) {
+    let (Founder { name, address, .. }, config) = (founder, &settings.config);
+    let scheme = if settings.api_ledger_keys {
+        "https"
+    } else {
+        "http"
+    };
+    let api = format!("{scheme}://{}", config.listen_api);
     say(format!(
-        "created member {name} with the address {address} and the HTTP API at http://{api}. Its \
+        "created member {name} with the address {address} and the HTTP API at {api}. Its \
          settings are in {}/member.toml",
         dir.display()
     ));
@@ -92,26 +168,12 @@ pub(crate) fn generate(dir: &Path, name: &str, address: &str) -> Result<Founder,
             "note: only members on this machine can reach that address. For a real deployment, use \
              --address HOST:PORT",
         );
-    } else {
+    } else if !settings.api_ledger_keys {
         say(
             "note: only this machine can reach the HTTP API. Before you change listen_api, run \
              `consortium certificate create` and `consortium token add`",
         );
     }
-    Ok(founder)
-}
-
-/// Prepares `dir` for a new member of the ledger that `genesis` defines. Existing files are kept.
-pub(crate) fn prepare_member(
-    dir: &Path,
-    name: &str,
-    address: &str,
-    genesis: Option<&Path>,
-) -> Result<(), Failure> {
-    if !member_dir::has_keys(dir) {
-        generate(dir, name, address)?;
-    }
-    Ok(member_dir::prepare_to_join(dir, genesis)?)
 }
 
 /// Returns the settings of a new member in `dir` that others reach at `address`. If `address` is
@@ -215,11 +277,13 @@ pub(crate) fn init(common: &Common, args: &InitArgs) -> Result<(), Failure> {
         }
     };
     note_numbered(&genesis);
+    super::member::small::warn(genesis.founders.len());
     if genesis.parameters.clients == Clients::Open {
         say(
             "note: any key may submit transactions to this ledger, so anyone who can reach a \
-             member's API can write. To accept only listed keys, create the ledger with --client \
-             KEY. To protect a member's API, use `consortium token add`",
+             member's API can write. To accept only the members and their clients, create the \
+             ledger with --clients members, or list keys with --client KEY. To protect a member's \
+             API, use `consortium token add`",
         );
     }
     let made = Created {
@@ -245,8 +309,8 @@ pub(crate) fn init(common: &Common, args: &InitArgs) -> Result<(), Failure> {
                  separately, as in `consortium start --dir {first}`"
             )
         }
-        _ => "next: every founder checks the chain id, copies the file into its member directory \
-              as genesis.json, and runs `consortium start --dir MEMBER_DIR`"
+        _ => "next: send the file to every founder, who runs `consortium member join --genesis \
+              FILE` and compares the chain id"
             .to_owned(),
     });
     Ok(())
@@ -309,6 +373,15 @@ pub(crate) fn new_genesis(
     let checked = genesis.check().and_then(|()| genesis.check_addresses());
     let next = "ask that founder for a corrected public file, or omit that file from the command";
     checked.map_err(|error| Failure::refused(error, next))?;
+    for Founder { name, address, .. } in genesis.founders.iter().filter(|it| !it.address.is_empty())
+    {
+        let others = genesis.founders.iter().map(|it| it.address.as_str());
+        reachable_from(
+            address,
+            &others.filter(|it| it != address).collect::<Vec<_>>(),
+        )
+        .map_err(|failure| Failure::refused(format!("{name:?}: {}", failure.what), next))?;
+    }
     Ok(genesis)
 }
 
@@ -356,7 +429,7 @@ mod tests {
             if let Some(text) = earlier {
                 std::fs::write(&path, text).expect("written");
             }
-            prepare_member(dir, "erin", address, None).expect("prepared");
+            member_dir::prepare_to_join(dir, None).expect("prepared");
             let text = std::fs::read_to_string(path).expect("settings");
             assert_eq!(
                 text.contains("\napi_hosts = []"),

@@ -8,12 +8,21 @@ mod application_ballot;
 pub(super) mod arguments;
 pub(super) mod ballots;
 pub(super) mod clients;
+mod confirm_date;
+mod departure;
+mod effect;
 mod gone;
+mod identity;
+mod join;
 pub(super) mod lookup;
 pub(super) mod pending;
 pub(super) mod rejoin;
+mod relocation;
+pub(super) mod scopes;
 mod show;
+pub(super) mod small;
 pub(super) mod submit_operation;
+pub(super) mod takeover;
 
 use std::num::NonZeroU64;
 use std::path::{Path, PathBuf};
@@ -22,25 +31,27 @@ use std::str::FromStr;
 use clap::{Args, Subcommand};
 
 pub(crate) use self::application_ballot::{move_application, move_shares};
+pub(crate) use self::clients::restore::FormerClients;
 use consortium_admin::Cluster;
 
 use self::show::{Listed, Log};
-use self::submit_operation::{OperationResult, outcome, submit, submit_as};
+use self::submit_operation::submit;
 use super::address::reachable;
 use super::args::Common;
 use super::failure::Failure;
+use super::faults;
 use super::output::{Output, say};
 use super::overlay::members;
+use super::reads::archive::Archive;
+use super::reads::source::ArchiveOption;
 use super::target::Targets;
-use super::{faults, keys, signing};
 use crate::api::{AuditEntry, Ballots, Membership};
 use crate::blocks::{Clients, ViewRules};
 use crate::bootstrap::Pin;
 use crate::client::Api;
 use crate::crypto::PublicKey;
-use crate::membership::register::{Act, Invitation, Marks, Motion, Operation, Request};
-use crate::node::shell_quoting::word;
-use crate::node::{Config, member_dir};
+use crate::membership::register::{Marks, Motion, Operation};
+use crate::node::Config;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum MemberCommand {
@@ -51,7 +62,7 @@ pub(crate) enum MemberCommand {
         #[arg(long)]
         history: bool,
     },
-    /// List the ballots, upgrades and agreements that wait for a member.
+    /// List the ballots, upgrades, agreements and blocked spaces that wait for a member.
     #[command(after_help = "Example:  consortium member pending --dir ledger/alice")]
     Pending {
         /// The member's name or id [default: the members in --dir, or those at --api].
@@ -61,9 +72,9 @@ pub(crate) enum MemberCommand {
     /// Propose a new member by its identity key. This counts as an approval.
     #[command(after_help = "Example:  consortium member invite KEY --dir ledger")]
     Invite {
-        /// The identity key, as printed by `key show`.
-        #[arg(value_name = "KEY")]
-        identity: PublicKey,
+        /// The identity key, or the newcomer's public file, which also gives its name.
+        #[arg(value_name = "KEY|FILE")]
+        identity: String,
         #[command(flatten)]
         invited: InvitedName,
     },
@@ -72,20 +83,7 @@ pub(crate) enum MemberCommand {
         after_help = "Example:  consortium member join --dir delta --genesis genesis.json --api \
                       http://host:7200"
     )]
-    Join {
-        /// The member's name [default: from member.toml, or the name of its directory].
-        #[arg(long)]
-        name: Option<String>,
-        /// HOST:PORT at which other members reach it [default: listen_p2p].
-        #[arg(long)]
-        address: Option<String>,
-        /// Descriptive tags, separated by commas.
-        #[arg(long, value_delimiter = ',')]
-        #[arg(value_parser = crate::cli::lists::item::<String>)]
-        tags: Vec<String>,
-        #[command(flatten)]
-        root: PinOption,
-    },
+    Join(join::JoinArgs),
     /// Report that this member has caught up and can join the committee.
     #[command(after_help = "Example:  consortium member caught-up --dir delta")]
     CaughtUp,
@@ -111,9 +109,9 @@ pub(crate) enum MemberCommand {
         /// The member to replace, by name, or by its id or the first digits of it.
         #[arg(value_name = "NAME|ID")]
         old: String,
-        /// The identity key of the new member.
-        #[arg(value_name = "KEY")]
-        new: PublicKey,
+        /// The identity key or the public file of the new member.
+        #[arg(value_name = "KEY|FILE")]
+        new: String,
         #[command(flatten)]
         invited: InvitedName,
     },
@@ -139,17 +137,13 @@ pub(crate) enum MemberCommand {
         #[arg(value_name = "HOST:PORT")]
         address: String,
     },
-    /// Replace this member's identity key with a new one, from the next view on.
-    #[command(
-        after_help = "Example:  consortium member identity alpha-2 --dir alpha\n\
-        Keys and settings are created in NEW_DIR if needed. Start the new member.\n\
-        Stop the old one once `consortium member list` shows the new one on the committee."
-    )]
+    /// Replace this member's identity key while it runs, and keep everything else.
+    #[command(after_help = "Example:  consortium member identity --dir alpha")]
     Identity {
-        /// The directory for the new identity.
+        /// Prepare this directory instead. It takes over the seat when you start it.
         #[arg(value_name = "NEW_DIR")]
-        heir: PathBuf,
-        /// HOST:PORT at which other members reach it [default: a free loopback port].
+        heir: Option<PathBuf>,
+        /// HOST:PORT at which other members reach NEW_DIR [default: a free loopback port].
         #[arg(long, default_value = "")]
         address: String,
     },
@@ -171,12 +165,21 @@ pub(crate) enum MemberCommand {
         #[arg(long, value_name = "FILE")]
         evidence: PathBuf,
     },
-    /// Print the newest 1,024 entries of the membership audit trail.
+    /// Confirm today's date, if this member's clock has advanced by more than 60 days.
+    #[command(after_help = "Example:  consortium member confirm-date 2027-06-30 --dir alpha")]
+    ConfirmDate {
+        /// Today's date. Take it from a calendar, not from this machine.
+        #[arg(value_name = "DATE", value_parser = confirm_date::parse)]
+        date_us: u64,
+    },
+    /// Print the newest changes of the members and of their named clients.
     #[command(after_help = "Example:  consortium member log --member bob -o json")]
     Log {
         /// Show only the entries by or about this current or former member, by name or id.
         #[arg(long, value_name = "NAME|ID")]
         member: Option<String>,
+        #[command(flatten)]
+        source: ArchiveOption,
     },
 }
 
@@ -272,60 +275,58 @@ impl PinOption {
 }
 
 pub(crate) async fn run(common: &Common, command: &MemberCommand) -> Result<(), Failure> {
+    // A newcomer may need its identity key to connect, so that key is created first.
+    if let MemberCommand::Join(args) = command {
+        return join::run(common, args).await;
+    }
+    if let MemberCommand::ConfirmDate { date_us } = command {
+        return confirm_date::run(common, *date_us);
+    }
+    if let MemberCommand::Log { member, source } = command
+        && let Some(url) = &source.archive
+    {
+        let (list, found) = Archive::open(common, url)?.audit_log()?;
+        return print_log(common, found, member.as_deref().zip(Some(list)));
+    }
     let targets = &Targets::find(common)?;
     let member = async |text: &str| lookup::member(targets, text).await;
     let operation = match command {
         MemberCommand::List { history } => return list(common, targets, *history).await,
-        MemberCommand::Log { member } => return log(common, targets, member.as_deref()).await,
+        MemberCommand::Log { member, .. } => return log(common, targets, member.as_deref()).await,
         MemberCommand::Pending { member } => {
             return pending::run(common, targets, member.as_deref()).await;
         }
-        MemberCommand::Identity { heir, address } => {
-            return identity(common, targets, heir, address).await;
+        MemberCommand::Identity {
+            heir: Some(dir),
+            address,
+        } => {
+            return takeover::prepare(common, targets, dir, address).await;
         }
+        MemberCommand::Identity { address, .. } => return identity::run(common, address).await,
         MemberCommand::Convict { evidence } => return convict(common, targets, evidence).await,
         MemberCommand::Approve(args) => return ballots::approve(common, targets, args).await,
         MemberCommand::Reject(args) => return ballots::reject(common, targets, args).await,
-        MemberCommand::Remove { id, gone: true } => {
-            return gone::remove(common, targets, member(id).await?).await;
+        MemberCommand::Remove { id, gone } => {
+            return departure::remove(common, targets, id, *gone).await;
         }
-        MemberCommand::Invite { identity, invited } => match invited.name.clone() {
-            Some(name) => {
-                return invite(common, targets, Invitation::new(*identity, name, None)).await;
-            }
-            None => Operation::Move(Motion::Invite(*identity)),
-        },
-        MemberCommand::Join {
-            name,
-            address,
-            tags,
-            root,
-        } => {
-            let folder = own_folder(common)?;
-            let name = match name {
-                Some(name) => name.clone(),
-                None => member_dir::member_name(&folder)?,
-            };
-            let place = address.as_deref().unwrap_or_default();
-            keys::prepare_member(&folder, &name, place, common.genesis.as_deref())?;
-            root.save(&folder)?;
-            let request = request(targets, &folder, name, address.clone(), tags).await?;
-            Operation::Join(request)
+        MemberCommand::Invite { identity, invited } => {
+            return join::invite(common, targets, identity, invited.name.clone(), None).await;
+        }
+        MemberCommand::Replace { old, new, invited } => {
+            let old = Some(member(old).await?);
+            return join::invite(common, targets, new, invited.name.clone(), old).await;
+        }
+        MemberCommand::Join(_) | MemberCommand::ConfirmDate { .. } => {
+            unreachable!("it was handled above")
         }
         MemberCommand::CaughtUp => caught_up(targets).await?,
-        MemberCommand::Remove { id, .. } => Operation::Move(Motion::Exclude(member(id).await?)),
-        MemberCommand::Replace { old, new, invited } => match invited.name.clone() {
-            Some(name) => {
-                let invitation = Invitation::new(*new, name, Some(member(old).await?));
-                return invite(common, targets, invitation).await;
-            }
-            None => Operation::Move(Motion::Replace(member(old).await?, *new)),
-        },
         MemberCommand::Weight { id, weight } => {
             Operation::Move(Motion::Weight(member(id).await?, *weight))
         }
-        MemberCommand::Leave => Operation::Leave,
-        MemberCommand::Address { address } => Operation::Address(reachable(address)?),
+        MemberCommand::Leave => return departure::leave(common, targets).await,
+        MemberCommand::Address { address } => {
+            return relocation::run(common, targets, &reachable(address)?).await;
+        }
         MemberCommand::Client(AccessCommand::Admit { key }) => {
             if *key == Clients::MEMBERS {
                 super::upgrade::require_format(targets, 3, "admitting the members' clients")
@@ -357,24 +358,7 @@ async fn submit_operation(
     folders: &[PathBuf],
     operation: &Operation,
 ) -> Result<(), Failure> {
-    let result = submit(targets, folders, operation).await?;
-    Output::new(common).document(&result, OperationResult::table)
-}
-
-/// Proposes to admit a key under one name.
-async fn invite(common: &Common, targets: &Targets, invitation: Invitation) -> Result<(), Failure> {
-    let operation = Operation::Move(invitation.motion());
-    let what = format!("a member cannot have the name {:?}", invitation.name);
-    let bytes = Act::MoveInvitation(invitation).to_bytes();
-    if Act::from_bytes(&bytes).is_err() {
-        return Err(Failure::usage(
-            what,
-            "choose a name of 1 to 64 bytes without '/', ',' and '#'",
-        ));
-    }
-    super::upgrade::require_format(targets, 3, "an invitation with --name").await?;
-    let result = submit_as(targets, &folders(common)?, &operation, &bytes, outcome).await?;
-    Output::new(common).document(&result, OperationResult::table)
+    submit(targets, folders, operation).await?.print(common)
 }
 
 /// Implements `key rotate`. It requests a new view (epoch), in which every committee member gets a
@@ -382,52 +366,6 @@ async fn invite(common: &Common, targets: &Targets, invitation: Invitation) -> R
 pub(crate) async fn renew(common: &Common) -> Result<(), Failure> {
     let targets = Targets::find(common)?;
     submit_operation(common, &targets, &[own_folder(common)?], &Operation::Renew).await
-}
-
-/// Replaces this member's identity key with the key in the new directory (`heir`). Then announces a
-/// new address, because the old and the new member process must run side by side for a while.
-async fn identity(
-    common: &Common,
-    targets: &Targets,
-    heir: &Path,
-    address: &str,
-) -> Result<(), Failure> {
-    let own = own_folder(common)?;
-    let document = member_dir::genesis_file(&own)?;
-    let of_heir = |error| Failure::from(error).about(heir);
-    let name = member_dir::member_name(heir).map_err(of_heir)?;
-    keys::prepare_member(heir, &name, address, Some(&document))
-        .map_err(|failure| failure.about(heir))?;
-    let rules = targets.rules().await?;
-    let proof = member_dir::admission(heir, rules.chain()).map_err(of_heir)?;
-    let identity = signing::identity(heir)?.public();
-    let operation = Operation::Identity(identity, proof);
-    let result = submit(targets, &[own], &operation).await?;
-    let place = match address {
-        "" => member_dir::p2p_address(heir)?,
-        given => given.to_owned(),
-    };
-    let moved = submit(
-        targets,
-        &[heir.to_owned()],
-        &Operation::Address(place.clone()),
-    )
-    .await;
-    if let Err(failure) = moved {
-        let heir = word(heir);
-        say(format!(
-            "warning: the identity was replaced, but its address was not announced. Run \
-             `consortium member address {place} --dir {heir} --api URL`"
-        ));
-        return Err(failure);
-    }
-    Output::new(common).document(&result, OperationResult::table)?;
-    let heir = word(heir);
-    say(format!(
-        "next: run `consortium start --dir {heir}`. It replaces the old member when the next \
-         view (epoch) starts, and you can then stop the old member"
-    ));
-    Ok(())
 }
 
 /// Submits one piece of evidence against each accused committee member. Succeeds if the ledger
@@ -478,9 +416,24 @@ async fn list(common: &Common, targets: &Targets, history: bool) -> Result<(), F
 }
 
 async fn log(common: &Common, targets: &Targets, member: Option<&str>) -> Result<(), Failure> {
-    let mut found = ballots(targets, true).await?;
-    if let Some(text) = member {
-        let list = membership(targets, false).await?;
+    let found = ballots(targets, true).await?;
+    match member {
+        Some(text) => print_log(
+            common,
+            found,
+            Some((text, membership(targets, false).await?)),
+        ),
+        None => print_log(common, found, None),
+    }
+}
+
+/// Prints the audit trail. `member` selects one member, and has the list in which to look it up.
+fn print_log(
+    common: &Common,
+    mut found: Ballots,
+    member: Option<(&str, Membership)>,
+) -> Result<(), Failure> {
+    if let Some((text, list)) = member {
         let ids = lookup::in_log(text, &list, &found)?;
         let is_about = |entry: &AuditEntry| {
             entry
@@ -490,6 +443,7 @@ async fn log(common: &Common, targets: &Targets, member: Option<&str>) -> Result
                 .any(|it| ids.contains(&it.id))
         };
         found.history.retain(is_about);
+        found.clients.retain(is_about);
         if found.history.is_empty() && !list.members.iter().any(|it| ids.contains(&it.id)) {
             say(format!("note: there is no member with the id {text}"));
         }
@@ -497,6 +451,7 @@ async fn log(common: &Common, targets: &Targets, member: Option<&str>) -> Result
     let log = Log {
         height: found.height,
         history: found.history,
+        clients: found.clients,
     };
     Output::new(common).document(&log.json(), |_| log.table())
 }
@@ -506,6 +461,7 @@ async fn ballots(targets: &Targets, history: bool) -> Result<Ballots, Failure> {
     let ask = async |api: Api, limit| api.ballots(history, limit).await;
     let is_same = |a: &Ballots, b: &Ballots| {
         (a.votes_needed, &a.ballots, &a.history) == (b.votes_needed, &b.ballots, &b.history)
+            && a.clients == b.clients
     };
     super::reads::agreed(targets, ask, |it| it.height, is_same).await
 }
@@ -543,28 +499,6 @@ pub(super) fn folders(common: &Common) -> Result<Vec<PathBuf>, Failure> {
     Ok(match Cluster::read(dir)? {
         Some(cluster) => cluster.members.into_iter().map(|m| m.dir).collect(),
         None => vec![dir.to_owned()],
-    })
-}
-
-async fn request(
-    targets: &Targets,
-    folder: &Path,
-    name: String,
-    address: Option<String>,
-    tags: &[String],
-) -> Result<Request, Failure> {
-    let mut tags = tags.to_vec();
-    tags.sort_unstable();
-    tags.dedup();
-    let rules = targets.rules().await?;
-    Ok(Request {
-        name,
-        address: match address {
-            Some(address) => address,
-            None => member_dir::p2p_address(folder)?,
-        },
-        tags,
-        key: member_dir::admission(folder, rules.chain())?,
     })
 }
 

@@ -28,9 +28,13 @@ mod error_probability;
 mod failure;
 mod faults;
 mod forgettable;
+mod founder;
 mod founding;
 mod help;
 mod ignored_options;
+mod job;
+mod key_access;
+mod key_protection;
 mod keys;
 #[cfg(feature = "lab")]
 mod lab;
@@ -42,6 +46,8 @@ mod operation_words;
 mod outcome;
 mod output;
 mod overlay;
+mod packaged;
+mod ping;
 mod reads;
 mod records;
 mod rejection;
@@ -80,10 +86,10 @@ use tokio::runtime::{Builder, Runtime};
 /// Runs the command in `arguments`, which start with the program's name, and returns its exit code.
 pub fn main(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
     let arguments: Vec<OsString> = arguments.into_iter().collect();
-    let parsed = match args::parse(arguments.clone()) {
+    let parsed = match args::parse(arguments.clone()).map(packaged::select) {
         Ok(cli) => match member::arguments::with_names(&cli.common, &arguments) {
             Ok(None) => Ok(cli),
-            Ok(Some(arguments)) => args::parse(arguments),
+            Ok(Some(arguments)) => args::parse(arguments).map(packaged::select),
             Err(failure) => return failure.report(&cli.common),
         },
         Err(error) => Err(error),
@@ -113,6 +119,7 @@ fn explain(error: &clap::Error) -> ExitCode {
 /// Runs the command. Most commands succeed or fail, but a few choose their own exit code.
 fn run(cli: &Cli) -> Result<ExitCode, Failure> {
     let common = &cli.common;
+    packaged::assume_service_user(cli)?;
     reads::check_format(common, &cli.command)?;
     match &cli.command {
         Command::Status(args) => return on_runtime(status::run(common, args)),
@@ -125,12 +132,18 @@ fn run(cli: &Cli) -> Result<ExitCode, Failure> {
         Command::Key(args) => keys::key(common, args),
         Command::Init(args) => keys::init(common, args),
         Command::Start(args) => start::run(common, args),
+        Command::Ping => on_runtime(ping::run(common)),
         Command::Config(args) => config::run(common, args),
         Command::Token(command) => access::token(common, command),
         Command::Certificate(command) => access::certificate(common, command),
         Command::Archive(args) => archive::run(common, args),
         Command::Restore(args) => restore::run(common, args),
         Command::Rejoin(args) => member::rejoin::run(common, args),
+        Command::Member(member::MemberCommand::Join { .. })
+            if let Some((dir, genesis)) = founder::files(common) =>
+        {
+            founder::join(common, dir, genesis)
+        }
         Command::Member(command) => on_runtime(member::run(common, command)),
         Command::Ballot(command) => on_runtime(member::ballots::run(common, command)),
         Command::Client(command) => on_runtime(member::clients::run(common, command)),

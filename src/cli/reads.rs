@@ -6,11 +6,12 @@
 //! read an archive instead of asking the members.
 
 mod agreed;
-mod archive;
+pub(super) mod archive;
 mod changes;
 mod events;
 pub(super) mod listing;
 pub(super) mod proved;
+pub(super) mod scan;
 pub(super) mod source;
 mod tail;
 
@@ -212,7 +213,7 @@ async fn plain(targets: &Targets, key: &[u8], args: &GetArgs) -> Result<Printed,
             targets.first(ask).await?;
         }
         let progress = Progress::ask(targets).await?;
-        if !progress.is_at_genesis || genesis.successor_of.is_some() {
+        if !progress.is_at_genesis {
             let mut printed = certified(targets, &progress, genesis, key, args).await?;
             printed.value.key = Encoding::write(key).0;
             return Ok(printed);

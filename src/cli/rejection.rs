@@ -59,6 +59,12 @@ pub(super) async fn rejection(client: &Client, operation: &[u8], outcome: &Outco
     let Some(code) = code else {
         return Failure::refused(what, "");
     };
+    if code == Code::Denied && client.seems_revoked().await {
+        return Failure::refused(
+            format!("{what}. This key was revoked"),
+            "sign with the key that replaced it, or ask your member's operator for a new one",
+        );
+    }
     let spaces = || on_ledger("space show");
     let next = match code {
         // These reasons contain their own advice.
@@ -80,7 +86,11 @@ pub(super) async fn rejection(client: &Client, operation: &[u8], outcome: &Outco
             " and the current writers with ",
             spaces(),
         ],
-        Code::Confidential | Code::StaleEpoch => {
+        Code::StaleEpoch => next![
+            "repeat the command. If a reader has lost its name, the owner must first run ",
+            on_ledger("space repair"),
+        ],
+        Code::Confidential => {
             next!["see who may read with ", on_ledger("space readers PREFIX")]
         }
         Code::Fixed => "write to a new key, or append to the value if the space allows it".into(),

@@ -4,35 +4,47 @@
 //! The command verifies one member's directory or an archive. It then writes the old ledger's last
 //! state, and a new genesis file that names the old ledger's last block. Members do not vote on a
 //! successor, so its founders must check by hand that they all have the same chain id. See
-//! `docs/operate/recover.md`.
+//! `docs/operate/backup.md`.
 //!
 //! Invariants:
 //! - Nothing is written if the source fails verification, and no file is overwritten.
+//! - Everything that the founders would lose is reported before anything is written.
 //! - The genesis file is written last, so it never exists without its state.
+
+mod losses;
 
 use std::path::{Path, PathBuf};
 
 use clap::Args;
 use serde::Serialize;
 
+use self::losses::{Loss, Succession};
 use super::args::Common;
 use super::failure::Failure;
 use super::keys::{self, CreatedMember};
-use super::output::{Output, pairs, say};
+use super::member::FormerClients;
+use super::output::{Meter, Output, pairs, say};
+use super::terminal;
 use super::verify::stored::Source;
-use crate::blocks::{Clients, Founder, Genesis, Predecessor};
+use crate::application::{Service, offers};
+use crate::blocks::{Founder, Genesis, Predecessor};
 use crate::committee::Height;
-use crate::crypto::Digest;
+use crate::crypto::{Digest, PublicKey};
+use crate::membership::register::Register;
 use crate::node::forgettable_successor::{self, Carried, Origin};
 use crate::node::member_dir;
 use crate::node::member_dir::read_genesis;
 use crate::node::shell_quoting::word;
-use crate::node::{Legacy, NodeError, PredecessorState};
+use crate::node::{Legacy, PredecessorState};
 use crate::storage::{Access, Objects};
+
+/// A smaller state is written so quickly that it needs no progress report.
+const LONG_WRITE_BYTES: u64 = 16 << 20;
 
 #[derive(Debug, Args)]
 pub(crate) struct RestoreArgs {
-    /// Public files of the new ledger's founders, from `key generate` in new directories.
+    /// Public files of the new ledger's founders, from `key generate` in directories that hold
+    /// only their saved identity.key.
     #[arg(long, value_name = "FILE", num_args = 1..)]
     founder: Vec<PathBuf>,
     /// Where to write the genesis file. The state is written next to it [default: genesis.json].
@@ -56,8 +68,8 @@ fn advice_for_damage(source: Source<'_>) -> &'static str {
         Source::Archive { .. } => {
             "nothing was created. Restore from another archive or from a member's directory. If \
              you have neither, move the object that the error names and all later objects \
-             (including tail files) out of the archive. Then repeat this command to restore the \
-             earlier blocks"
+             (including tails and checkpoints) out of the archive. Then repeat this command to \
+             restore the earlier blocks"
         }
     }
 }
@@ -73,9 +85,9 @@ struct Restored {
     successor_of: Predecessor,
     /// The height of the old ledger's last certified block.
     certified: Height,
-    /// Whether the clients that a member names may submit although other keys may not.
-    #[serde(skip)]
-    is_closed: bool,
+    /// The old ledger's named clients, which `client restore` brings back.
+    clients: Vec<String>,
+    losses: Vec<Loss>,
 }
 
 pub(crate) fn run(common: &Common, args: &RestoreArgs) -> Result<(), Failure> {
@@ -131,8 +143,8 @@ fn require_founders(args: &RestoreArgs) -> Result<(), Failure> {
     if args.founder.is_empty() {
         Err(Failure::usage(
             "no founders were given for the successor ledger",
-            "each founder creates new keys with `consortium key generate --dir NEW > NEW.json`. \
-             Then list those files with --founder",
+            "each founder copies its saved identity.key into a new directory, and runs `consortium \
+             key generate --name NAME --dir NEW > NEW.json`. Then list those files with --founder",
         ))
     } else {
         Ok(())
@@ -181,11 +193,11 @@ fn print_next_steps(
         "note: no vote confirms a restored ledger, so before starting it, each founder must check \
          that their genesis file has the chain id shown above. {lost}"
     ));
-    if restored.is_closed {
+    if !restored.losses.is_empty() {
         say(
-            "note: the successor is closed like the old ledger, but has no named clients. Each \
-             member must name its applications again with `consortium client add`"
-                .to_owned(),
+            "note: read the warnings above before you start the successor. A former member keeps \
+             its spaces if it is a founder with its old name and its saved identity.key. To try \
+             again, delete the files that this command wrote",
         );
     }
     match (dir, args.founder.is_empty()) {
@@ -195,38 +207,81 @@ fn print_next_steps(
             word(dir)
         )),
         (_, false) | (None, true) => say(format!(
-            "next: copy {} and {} into each founder's new directory as genesis.json and \
-             genesis.state, then run `consortium start --dir NEW`",
+            "next: send {}, {} and {} to each founder, who installs them with `consortium member \
+             join --genesis FILE --dir NEW`, and then runs `consortium start --dir NEW`",
             word(&restored.genesis),
-            word(&restored.state)
+            word(&restored.state),
+            word(&PredecessorState::clients_path(&restored.genesis))
         )),
+    }
+    if !restored.clients.is_empty() {
+        say(
+            "next: once the successor runs, each member gives its clients their names back with \
+             `consortium client restore --dir NEW`",
+        );
     }
 }
 
-/// Returns the new ledger's founders, as given by `--founder`. Without that option, the member in
-/// `dir` is the only founder, and its keys are created if needed.
-fn founders(args: &RestoreArgs, dir: Option<&Path>) -> Result<Vec<Founder>, Failure> {
-    let Some(dir) = dir.filter(|_| args.founder.is_empty()) else {
-        return keys::founders(&args.founder);
-    };
-    let name = member_dir::member_name(dir)?;
-    let founder = if member_dir::has_keys(dir) {
-        keys::public(dir, &name, "")?
-    } else {
-        keys::generate(dir, &name, "")?
-    };
-    Ok(vec![founder])
+/// Returns the name of the only founder in `dir`, and its identity unless that will be new. A saved
+/// identity without settings gets the name that it had on the old ledger.
+fn sole_founder(dir: &Path, old: &Register) -> Result<(String, Option<PublicKey>), Failure> {
+    let identity = member_dir::has_keys(dir).then(|| crate::node::keys::identity(dir));
+    let identity = identity.transpose()?.map(|secret| secret.public());
+    let mut signers = old.named().into_iter().map(|named| named.signer);
+    let former = signers
+        .find(|it| it.key() == identity.as_ref())
+        .and_then(|it| it.name());
+    match former.filter(|_| !member_dir::has_settings(dir)) {
+        Some(name) => Ok((name, identity)),
+        None => Ok((member_dir::member_name(dir)?, identity)),
+    }
 }
 
-fn successor(
-    common: &Common,
-    args: &RestoreArgs,
-    source: Source<'_>,
-    old: &Genesis,
-    out: PathBuf,
-    state: PathBuf,
-) -> Result<Restored, Failure> {
-    let (report, legacy) = source.final_state(common, old)?;
+/// Prints and returns what a successor with these `founders` loses.
+fn report_losses(
+    legacy: &Legacy,
+    old: &Register,
+    founders: impl IntoIterator<Item = (String, Option<PublicKey>)>,
+) -> Vec<Loss> {
+    let has_spaces = offers(legacy.parameters.application_name(), Service::Queries);
+    let state = legacy.carried.reader().filter(|_| has_spaces);
+    let losses = Succession::new(old, founders.into_iter().collect()).losses(state.as_deref());
+    for loss in &losses {
+        say(format!("warning: {}", terminal::line(&loss.what)));
+    }
+    losses
+}
+
+/// Returns the successor's genesis file.
+fn new_genesis(
+    founders: Vec<Founder>,
+    name: &str,
+    legacy: &Legacy,
+    old: &Register,
+) -> Result<Genesis, Failure> {
+    let is_reused = |it: &&Founder| it.consensus.is_some_and(|it| legacy.keys.contains(&it.key));
+    if let Some(Founder { name, .. }) = founders.iter().find(is_reused) {
+        return Err(Failure::refused(
+            format!("founder '{name}' reuses a consensus key of the old ledger"),
+            "that founder must copy only its identity.key into a new directory, and run \
+             `consortium key generate --name NAME --dir NEW`",
+        ));
+    }
+    let genesis = Genesis {
+        version: old.rules_in_effect().format(),
+        successor_of: Some(legacy.predecessor),
+        ..keys::new_genesis(founders, name, legacy.parameters.clone())?
+    };
+    let next = "ask that founder for a corrected public file, or omit that file from the command";
+    genesis
+        .check()
+        .map_err(|error| Failure::refused(error, next))?;
+    Ok(genesis)
+}
+
+/// Verifies `source`, and returns its last state.
+fn last_state(common: &Common, source: Source<'_>, old: &Genesis) -> Result<Legacy, Failure> {
+    let (report, legacy) = source.newest_state(common, old)?;
     if legacy.is_running {
         return Err(Failure::refused(
             format!("a member is still running in {source}"),
@@ -239,36 +294,48 @@ fn successor(
             advice_for_damage(source),
         ));
     }
-    let name = args.name.as_ref().unwrap_or(&old.name);
-    let founders = founders(args, common.dir.as_deref())?;
-    let joined = keys::new_genesis(founders, name, legacy.parameters.clone())?;
-    for founder in &joined.founders {
-        let key = founder.consensus.map(|proof| proof.key);
-        if key.is_some_and(|key| legacy.keys.contains(&key)) {
-            return Err(Failure::refused(
-                format!(
-                    "founder '{}' reuses a consensus key of the old ledger",
-                    founder.name
-                ),
-                "that founder must create new keys with `consortium key generate --dir NEW`",
-            ));
-        }
+    Ok(legacy)
+}
+
+fn successor(
+    common: &Common,
+    args: &RestoreArgs,
+    source: Source<'_>,
+    old: &Genesis,
+    out: PathBuf,
+    state: PathBuf,
+) -> Result<Restored, Failure> {
+    // Read these first, so that a mistake in them does not waste a long verification.
+    let mut founders = keys::founders(&args.founder)?;
+    let legacy = last_state(common, source, old)?;
+    let register = legacy.carried.register();
+    let register = register.expect("a replayed ledger must have a membership list");
+    let losses;
+    if let Some(dir) = common.dir.as_deref().filter(|_| founders.is_empty()) {
+        let (name, identity) = sole_founder(dir, register)?;
+        losses = report_losses(&legacy, register, [(name.clone(), identity)]);
+        founders.push(if identity.is_none() || member_dir::is_from_backup(dir) {
+            keys::generate(dir, &name, "")?
+        } else {
+            keys::public(dir, &name, "")?
+        });
+    } else {
+        // If two founders ask for one name, the first gets it.
+        let named = founders
+            .iter()
+            .rev()
+            .map(|it| (it.name.clone(), Some(it.identity)));
+        losses = report_losses(&legacy, register, named);
     }
-    let genesis = Genesis {
-        version: legacy.carried.format().unwrap_or(old.version),
-        successor_of: Some(legacy.predecessor),
-        ..joined
-    };
-    let next = "ask that founder for a corrected public file, or omit that file from the command";
-    genesis
-        .check()
-        .map_err(|error| Failure::refused(error, next))?;
+    let name = args.name.as_ref().unwrap_or(&old.name);
+    let genesis = new_genesis(founders, name, &legacy, register)?;
     if let Some(folder) = out.parent().filter(|folder| !folder.as_os_str().is_empty()) {
         std::fs::create_dir_all(folder).map_err(|error| Failure::file(folder, &error))?;
     }
+    write_state(common, &legacy.carried, &state)?;
     carry_forgettable(source, &legacy, &out)?;
-    // Write the state first, so that a genesis file never exists without it.
-    legacy.carried.write(&state).map_err(NodeError::from)?;
+    let clients = FormerClients::of(register);
+    clients.write(&PredecessorState::clients_path(&out))?;
     keys::write_new(&out, genesis.to_json().as_bytes())?;
     Ok(Restored {
         genesis: out,
@@ -278,10 +345,24 @@ fn successor(
         members: keys::created_members(&genesis),
         successor_of: legacy.predecessor,
         certified: legacy.certified,
-        is_closed: match &genesis.parameters.clients {
-            Clients::Open => false,
-            Clients::Listed(keys) => keys.contains(&Clients::MEMBERS),
-        },
+        clients: clients.names(),
+        losses,
+    })
+}
+
+fn write_state(common: &Common, state: &PredecessorState, path: &Path) -> Result<(), Failure> {
+    let (mut done, total) = (0, state.bytes());
+    let mut meter = (total >= LONG_WRITE_BYTES)
+        .then(|| Meter::new(common, "bytes of the new state file", total));
+    let written = state.write_reporting(path, &mut |bytes| {
+        done = total.min(done + bytes);
+        meter.iter_mut().for_each(|meter| meter.set(done));
+    });
+    written.map_err(|error| {
+        Failure::refused(
+            error,
+            "give --out a writable directory with room for the whole state",
+        )
     })
 }
 
@@ -301,10 +382,10 @@ fn carry_forgettable(source: Source<'_>, legacy: &Legacy, out: &Path) -> Result<
     let Carried { written, lacking } = carried.map_err(|error| Failure::file(&folder, &error))?;
     if written > 0 {
         say(format!(
-            "note: {written} forgettable values were written to {}. Rename that directory to \
-             genesis.forgettable, move it next to one founder's genesis.json, and keep no copy. \
-             That founder imports and deletes it, and the other members fetch the values from \
-             that founder",
+            "note: {written} forgettable values were written to {}. One founder needs that \
+             directory as genesis.forgettable next to its genesis.json. It imports and deletes \
+             them, and the others fetch them from it. Keep no copy, because `forget` on the \
+             successor erases neither a copy nor the values in {source}",
             word(&folder)
         ));
     }

@@ -15,6 +15,7 @@ use super::failure::Failure;
 use super::member::lookup::starts_id;
 use super::output::say;
 use super::target::{QUICK, Targets};
+use crate::blocks::Clients;
 use crate::client::{Client, Keystore};
 use crate::committee::MemberId;
 use crate::crypto::SecretKey;
@@ -37,7 +38,7 @@ impl Signing {
         self.member.as_deref().or(self.key.as_deref())
     }
 
-    /// Returns the key that the options name, or the client key called `default`.
+    /// Returns the key that the options name, or else the default signer.
     pub(crate) fn secret(&self, common: &Common) -> Result<SecretKey, Failure> {
         if let Some(name) = &self.member {
             if self.key.is_some() {
@@ -49,7 +50,7 @@ impl Signing {
         }
         match &self.key {
             Some(name) => client_key(name),
-            None => Ok(Keystore::from_environment()?.key("default")?),
+            None => default_signer(common),
         }
     }
 
@@ -108,6 +109,23 @@ impl NearMiss {
     }
 }
 
+/// Returns the client key called `default`, unless the user can only mean the member in `--dir`.
+/// That is so for the package's member, and on a closed ledger, which would reject a new key.
+fn default_signer(common: &Common) -> Result<SecretKey, Failure> {
+    let member = common.dir.as_deref().filter(|it| member_dir::has_keys(it));
+    if let Some(dir) = member.filter(|_| common.is_packaged) {
+        return identity(dir);
+    }
+    let keystore = Keystore::from_environment()?;
+    if let Some(dir) = member
+        && !keystore.names().iter().any(|name| name == "default")
+        && member_dir::identify(dir).is_ok_and(|it| it.genesis.parameters.clients != Clients::Open)
+    {
+        return identity(dir);
+    }
+    Ok(keystore.key("default")?)
+}
+
 /// Returns the client key called `name`. A missing key is created, with a note in case the name was
 /// mistyped.
 pub(super) fn client_key(name: &str) -> Result<SecretKey, Failure> {
@@ -125,6 +143,20 @@ pub(super) fn client_key(name: &str) -> Result<SecretKey, Failure> {
         ));
     }
     Ok(secret)
+}
+
+/// Returns the client keys in `$CONSORTIUM_HOME` with their names, and notes unreadable ones.
+pub(super) fn local_keys() -> Vec<(String, SecretKey)> {
+    let Ok(keystore) = Keystore::from_environment() else {
+        return Vec::new();
+    };
+    let read = |name: String| {
+        let key = keystore
+            .key(&name)
+            .inspect_err(|error| say(format!("note: {error}")));
+        Some((name, key.ok()?))
+    };
+    keystore.names().into_iter().filter_map(read).collect()
 }
 
 /// Prints a note for each signer name (`MEMBER` or `MEMBER/CLIENT`) that the ledger does not know.

@@ -161,6 +161,8 @@ impl Runner<'_> {
         exposure.warnings.clear();
         let gate = gate.map_or_else(|| access::start(dir, &settings), Ok)?;
         let launch = Launch::with_gate(&options, Arc::clone(&gate))?;
+        self.runtime
+            .block_on(super::member::takeover::claim(self.common, &options))?;
         self.api = Some((exposure, gate));
         let node = self.runtime.block_on(async {
             let server = HttpServer::spawn(listener, launch.entrance(), idle);

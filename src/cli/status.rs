@@ -56,6 +56,9 @@ pub(crate) struct StatusArgs {
     /// Print one line, and exit with 0 (OK), 1 (warning), 2 (critical) or 3 (unknown).
     #[arg(long)]
     check: bool,
+    /// Stop monitoring a share, apply or archive that is no longer needed.
+    #[arg(long, value_name = "JOB", conflicts_with = "check")]
+    retire: Option<String>,
 }
 
 #[derive(Serialize)]
@@ -152,6 +155,8 @@ impl From<&ViewStatus> for Views {
 
 #[derive(Default, Serialize)]
 struct Participation {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    first_block_time: Option<String>,
     role: Option<Role>,
     state: Option<String>,
     view: Option<ViewId>,
@@ -177,6 +182,9 @@ struct Participation {
 }
 
 pub(crate) async fn run(common: &Common, args: &StatusArgs) -> Result<ExitCode, Failure> {
+    if let Some(id) = &args.retire {
+        return super::job::retire(common, id).map(|()| ExitCode::SUCCESS);
+    }
     if args.check {
         return check::run(common).await;
     }
@@ -342,6 +350,7 @@ impl Participation {
     /// note suggests, the placeholder for the member's directory is replaced with `dir`.
     fn add_surroundings(&mut self, dir: Option<&Path>, surroundings: Surroundings) {
         self.clocks = surroundings.clocks;
+        self.first_block_time = surroundings.first_block_time;
         let fill = |text: &String| fill_member_note(dir, text);
         self.warnings = surroundings.warnings.iter().map(fill).collect();
         self.note = self.note.as_ref().map(fill);
@@ -482,6 +491,7 @@ impl Report {
         if let Some(apart_ms) = self.clocks_apart_ms() {
             lines.push(format!("clocks: {apart_ms} ms apart"));
         }
+        lines.extend(self.reach_line());
         if let Some(reason) = &self.reason {
             lines.push(format!(
                 "{}: {reason}",
@@ -501,6 +511,30 @@ impl Report {
         let lines: Vec<String> = lines.iter().map(|line| terminal::line(line)).collect();
         let (table, health) = (table(&heads, &rows), self.health_text());
         format!("{table}\n{}{health}", lines.join("\n"))
+    }
+
+    /// Says how far back the members' blocks reach, grouping those with the same minute.
+    fn reach_line(&self) -> Option<String> {
+        let mut names = std::collections::BTreeMap::<&str, Vec<&str>>::new();
+        for row in &self.members {
+            if let Some((minute, _)) = row
+                .part
+                .first_block_time
+                .as_ref()
+                .and_then(|it| it.rsplit_once(':'))
+            {
+                names.entry(minute).or_default().push(&row.name);
+            }
+        }
+        let groups = names
+            .iter()
+            .map(|(minute, names)| format!("{minute}Z ({})", names.join(" ")));
+        (!names.is_empty()).then(|| {
+            format!(
+                "blocks and events since {}",
+                Vec::from_iter(groups).join(", ")
+            )
+        })
     }
 
     /// Returns the median of the clock differences that the members report.

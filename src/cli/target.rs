@@ -90,6 +90,20 @@ impl Targets {
         if common.lists_members() {
             let (urls, dir) = (connections.listed(), common.dir.as_deref());
             let locals = dir.map(local_members).unwrap_or_default();
+            let is_local =
+                |url: &String| locals.iter().any(|it| it.url == url.trim_end_matches('/'));
+            if connections.may_use_key(&urls)
+                && !urls.iter().all(is_local)
+                && let Some(genesis) = given.clone().or_else(|| local_genesis(dir?))
+                && let Some(apis) = super::key_access::members(common, &genesis, &urls)?
+            {
+                let members = apis
+                    .into_iter()
+                    .map(|api| Target { known: None, api })
+                    .collect();
+                let if_down = "check that the members run, and that no firewall blocks them".into();
+                return Self::new(members, Some(genesis), limit, if_down, &connections);
+            }
             let target = |url: &String| {
                 let local = locals.iter().find(|it| it.url == url.trim_end_matches('/'));
                 let api = connections.api(url, local);
@@ -124,8 +138,10 @@ impl Targets {
                 "no ledger was selected, and {} does not exist",
                 place.display()
             ),
-            "select a ledger with --api URL or --dir DIR, or start a test ledger with `consortium \
-             dev --dir ledger`",
+            super::packaged::or_sudo(
+                "select a ledger with --api URL or --dir DIR, or start a test ledger with \
+                 `consortium dev --dir ledger`",
+            ),
         ))
     }
 
@@ -245,8 +261,11 @@ impl Targets {
     ) -> Result<Standing, AskError> {
         let standing = target.api.standing(limit).await?;
         self.check_ledger(&standing)?;
-        let known = target.known.as_ref().map(|member| member.id);
-        if known.is_some_and(|known| known != name_of(&standing).id) {
+        // The member may have replaced its identity key since `cluster.json` was written.
+        let id = name_of(&standing).id;
+        let is_other =
+            |it: &ClusterMember| it.id != id && node::keys::member(&it.dir).ok() != Some(id);
+        if target.known.as_ref().is_some_and(is_other) {
             Err(AskError::Broken(
                 "a different member is running at this address than the one that was expected"
                     .into(),
@@ -403,7 +422,7 @@ fn local_members(dir: &Path) -> Vec<LocalAccess> {
 }
 
 /// Returns the genesis file in the directory `dir`, which is a member's or a `dev` ledger's.
-fn local_genesis(dir: &Path) -> Option<Genesis> {
+pub(super) fn local_genesis(dir: &Path) -> Option<Genesis> {
     node::read_genesis(dir, &Config::load(dir).ok()?).ok()
 }
 

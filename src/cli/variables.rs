@@ -17,6 +17,8 @@ fn is_ambiguous(command: &str, option: &str) -> bool {
     match option {
         "again" | "check" | "clients" | "for" | "format" | "from" | "history" | "rate"
         | "schema" | "tables" => true,
+        "may" => command == "client restore",
+        "key" => command == "key",
         // In these commands it is the member's own name, like the setting.
         "name" => !matches!(command, "key" | "member join"),
         _ => false,
@@ -31,8 +33,11 @@ fn can_be_meant(command: &str, option: &str, value: &str) -> bool {
     match (command, option) {
         // Ignoring the readers would share the tables with every member.
         ("share", "for") | ("list" | "diff", "from") => true,
+        // The signing key in a shell must not decide which file `key protect` changes.
+        ("key", "key") => false,
         ("tail", "format") | ("init", "clients") => !is_numeric,
         (_, "for" | "format" | "from" | "clients") => is_numeric,
+        (_, "may") => value.contains('='),
         (_, "schema") => value.contains('=') == (command == "apply"),
         (_, "tables") => consortium_node::is_engine_name(value) != (command == "share"),
         _ => true,

@@ -13,6 +13,7 @@ pub(super) mod stored;
 use std::path::Path;
 use std::time::Instant;
 
+use consortium_offline::MissingBlocks;
 use serde::Serialize;
 
 use self::proof::{DISTRUST, ProofReport, of_proof};
@@ -59,6 +60,9 @@ pub(crate) struct Report {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) finished_rounds: Option<u64>,
     pub(crate) seconds: f64,
+    /// The blocks that an archive lacks, and that its checkpoints make up for.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) gaps: Option<Vec<MissingBlocks>>,
     pub(crate) faults: Vec<Found>,
     /// Advice for an invalid proof file.
     #[serde(skip)]
@@ -355,6 +359,9 @@ impl Report {
         for seat in self.view.iter().flat_map(|view| &view.committee) {
             let key = seat.key.map_or_else(|| "-".into(), short);
             rows.push(("seat", format!("{}  {}  {key}", seat.name, seat.id)));
+        }
+        for gap in self.gaps.iter().flatten() {
+            rows.push(("gap", format!("blocks {} to {}", gap.first, gap.last)));
         }
         for found in &self.faults {
             rows.push(("fault", format!("{}: {}", found.file, found.what)));

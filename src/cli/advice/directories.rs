@@ -45,8 +45,8 @@ impl From<DirError> for Failure {
                 next!["remove 'observer = true' from member.toml"]
             }
             DirError::NotAFounder { .. } => next![
-                "include its public file in `consortium init --founder`, or set 'observer = true' \
-                 in member.toml to follow the ledger without voting"
+                "include its public file in `consortium init --founder`, run `consortium member \
+                 join`, or set 'observer = true' in member.toml to follow the ledger without voting"
             ],
             DirError::Damaged { .. } => next![
                 "move it aside and download it again from the other members with ",

@@ -4,6 +4,8 @@
 //! a party accept anything else. An id is never abbreviated, because a proposer could search for
 //! a second proposal whose id begins in the same way.
 
+mod archived;
+pub(super) mod prospects;
 pub(super) mod show;
 
 use std::path::PathBuf;
@@ -12,13 +14,16 @@ use bytes::Bytes;
 use clap::{Args, Subcommand};
 use serde_json::json;
 
+use self::prospects::Prospects;
 use super::args::Common;
-use super::confidential::Sealing;
+use super::confidential::{Sealing, survey};
 use super::error_probability;
 use super::failure::Failure;
+use super::member::clients::signers;
 use super::next_step::{next, on_ledger};
 use super::output::{Output, say};
-use super::reads::proved;
+use super::reads::scan::Scan;
+use super::reads::source::ArchiveOption;
 use super::records::read::Reader;
 use super::rejection::{at_key, rejection};
 use super::signing::{NearMiss, Signing, note_unknown_signers};
@@ -27,8 +32,8 @@ use super::submit_line::operation_of_json;
 use crate::api::{Submitted, Wait};
 use crate::application::kv;
 use crate::application::records::{
-    Agreement, AgreementState, Code, Condition, LIMIT_MAX, Operation, PROPOSAL_SECONDS_MAX,
-    Proposal, Query, Transaction, Who,
+    Agreement, AgreementState, Code, Condition, Operation, PROPOSAL_SECONDS_MAX, Proposal, Query,
+    Transaction, Who,
 };
 use crate::client::{Client, Keystore, Options, Page};
 use crate::crypto::Digest;
@@ -119,6 +124,8 @@ pub(crate) enum Action {
         #[arg(long, value_name = "FILE")]
         proof: Option<PathBuf>,
         #[command(flatten)]
+        source: ArchiveOption,
+        #[command(flatten)]
         signing: Signing,
     },
 }
@@ -158,12 +165,19 @@ pub(crate) async fn run(common: &Common, command: &AgreementCommand) -> Result<(
         AgreementCommand::Agreement(Action::Show {
             agreement,
             proof,
+            source,
             signing,
         }) => {
+            if let Some(url) = &source.archive {
+                return archived::run(common, url, *agreement, proof.as_deref(), signing).await;
+            }
             let reader = Reader::find(common, proof.is_some()).await?;
             let (page, mut agreement) = fetch(&reader, *agreement).await?;
             if let Some(path) = proof {
                 error_probability::write_proof(path, &page.proof, &reader.targets)?;
+            }
+            if agreement.state_at(page.time_us) == AgreementState::Open {
+                note_obstacle(&reader, &agreement).await;
             }
             if signing.key.is_some() || signing.member.is_some() {
                 let client = client_of(common, &reader, signing).await?;
@@ -227,6 +241,7 @@ async fn accept(common: &Common, args: &AnswerArgs) -> Result<(), Failure> {
             next!["see what happened with ", show],
         ));
     }
+    note_obstacle(&reader, &agreement).await;
     let client = client_of(common, &reader, &args.signing).await?;
     let plain = opened(&reader, &client, &args.signing, &agreement).await?;
     let sealing = Sealing::new(&reader.targets, &client, &args.signing);
@@ -256,22 +271,36 @@ async fn accept(common: &Common, args: &AnswerArgs) -> Result<(), Failure> {
     })
 }
 
+/// Says so if the open `agreement` cannot execute. Names have no proof, so this refuses nothing.
+async fn note_obstacle(reader: &Reader, agreement: &Agreement) {
+    if let Ok(Some(why)) = prospects::obstacle(&reader.targets, agreement).await {
+        say(format!(
+            "note: this agreement cannot execute, because {why}. Ask for a new proposal"
+        ));
+    }
+}
+
 async fn list(common: &Common, who: &Who) -> Result<(), Failure> {
     let reader = Reader::find(common, false).await?;
     note_unknown_signers(&reader.targets, &[who.to_string()]).await;
-    let query = Query::Agreements {
-        member: who.member().unwrap_or_default().to_owned(),
-        from: Bytes::new(),
-        limit: LIMIT_MAX,
-    };
+    let query = prospects::query(who.member().unwrap_or_default());
+    let scan = Scan::start(&reader.targets).await?;
+    let mut prospects = Prospects::new(signers(&reader.targets).await?);
     // Only summaries are collected, because each transaction can have 64 KiB.
     let (mut next, mut summaries) = (Some(reader.first(query).await?), Vec::new());
     while let Some(page) = next {
         let is_open = |it: &&Agreement| it.state_at(page.time_us) == AgreementState::Open;
         let open = page.answer.agreements.iter().filter(is_open);
-        summaries.extend(open.filter(|it| concerns(it, who)).map(show::Summary::of));
-        let asked = reader.targets.asks().next_page(&page, &reader.rules).await;
-        next = asked.map_err(|error| proved::failure(&reader.targets, &error))?;
+        for agreement in open.filter(|it| concerns(it, who)) {
+            let space_of = async |key| survey::containing(&scan, key).await;
+            let obstacle = prospects.obstacle(agreement, page.height, space_of).await?;
+            summaries.push(show::Summary::of(
+                agreement,
+                &prospects.missing(agreement, page.height),
+                obstacle,
+            ));
+        }
+        next = scan.next(&page).await?;
     }
     summaries.sort_by_key(|summary| summary.height);
     let document = json!({ "agreements": summaries });
@@ -342,7 +371,7 @@ async fn fetch(reader: &Reader, id: Digest) -> Result<(Page, Agreement), Failure
             next![
                 "list the open ones with ",
                 on_ledger("agreement list MEMBER"),
-                ". A closed agreement is retained for 30 days",
+                ". A closed agreement is retained for 30 days, and then needs --archive",
             ],
         ));
     };
@@ -387,6 +416,11 @@ async fn result_of(
             "sign with --as MEMBER or --key NAME as one of the parties in ",
             show(id),
         ],
+        Ok(Operation::Accept(..)) if result.code == Code::StaleEpoch as u16 => {
+            "ask for a new proposal. If the space is blocked, its owner must first run `consortium \
+             space repair`"
+                .into()
+        }
         Ok(Operation::Accept(id, _)) if result.code != Code::Agreement as u16 => next![
             "the agreement is still open. Accept it again once the cause is fixed, or end it with ",
             on_ledger(format!("agreement reject {id}")),

@@ -19,6 +19,9 @@ pub(super) struct Summary {
     pub(super) height: u64,
     proposer: Option<String>,
     waiting_for: Vec<String>,
+    /// The reason why the agreement cannot execute, and so waits for nobody.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    obstacle: Option<String>,
     deadline: String,
     /// The first key that the transaction changes, as a table shows it.
     key: String,
@@ -26,14 +29,16 @@ pub(super) struct Summary {
 }
 
 impl Summary {
-    pub(super) fn of(agreement: &Agreement) -> Self {
+    pub(super) fn of(agreement: &Agreement, missing: &[&Who], obstacle: Option<String>) -> Self {
+        let missing = missing.iter().filter(|_| obstacle.is_none());
         let changes = &agreement.transaction.changes;
         let key = changes.first().map(|(key, _)| terminal::bytes(key));
         Self {
             id: agreement.id,
             height: agreement.proposer.height,
             proposer: agreement.proposer.signer.clone(),
-            waiting_for: agreement.missing().map(Who::to_string).collect(),
+            waiting_for: missing.map(ToString::to_string).collect(),
+            obstacle,
             deadline: time::write(agreement.deadline_us),
             key: key.unwrap_or_default(),
             changes: changes.len(),
@@ -47,7 +52,10 @@ pub(super) fn summaries(summaries: &[Summary]) -> String {
         vec![
             it.id.to_string(),
             name(it.proposer.as_deref().unwrap_or_default()),
-            name(&it.waiting_for.join(",")),
+            match &it.obstacle {
+                Some(why) => format!("nobody, because {why}"),
+                None => name(&it.waiting_for.join(",")),
+            },
             it.deadline.clone(),
             it.key.clone() + &more.unwrap_or_default(),
         ]

@@ -18,7 +18,7 @@ pub(super) fn word(prefix: &[u8]) -> String {
     }
 }
 
-fn name(who: &Who) -> String {
+pub(super) fn name(who: &Who) -> String {
     shell_quoting::word(Path::new(&who.to_string()))
 }
 
@@ -57,6 +57,7 @@ where
             next![
                 "name a reader with --as MEMBER or --key NAME. See who may read with ",
                 readers(&prefix),
+                ". If a reader's key was replaced, the owner must run `consortium space repair`",
             ]
         }
         ConfidentialError::NoGrant { prefix, .. } => next![
@@ -88,9 +89,10 @@ where
                 ", and then repeat this command",
             ]
         }
-        ConfidentialError::RevokedReader { prefix, who } => next![
+        ConfidentialError::RevokedReader { .. } => next![
             "ask the owner to run ",
-            change(&prefix, &format!("--remove-readers {}", name(&who))),
+            on_ledger("space repair"),
+            ". If you sign with that key, use the one that replaced it",
         ],
         ConfidentialError::Changed { prefix, .. } => next![
             "ask the owner, outside the ledger, whether that is intended. If so, run ",

@@ -4,9 +4,13 @@
 //! `docs/use/confidential.md`.
 
 mod advice;
+pub(super) mod handover;
+mod owed;
 pub(super) mod reading;
+pub(super) mod repair;
 mod sealing;
 pub(super) mod spaces;
+pub(super) mod survey;
 
 use std::path::{Path, PathBuf};
 
@@ -26,7 +30,7 @@ use super::signing::{self, Signing};
 use super::target::Targets;
 use crate::application::records::Who;
 use crate::client::confidential::{Keyring, PRIVATE};
-use crate::client::{Client, Keystore, Options};
+use crate::client::{Client, Options};
 use crate::crypto::SecretKey;
 
 #[derive(Debug, Subcommand)]
@@ -136,7 +140,7 @@ async fn replace(common: &Common, signing: &Signing) -> Result<(), Failure> {
 
 /// Returns the keyring of `client`, which remembers spaces in `$CONSORTIUM_HOME`.
 pub(crate) fn keyring(client: &Client) -> Result<Keyring, Failure> {
-    Ok(Keyring::new(client, Some(Keystore::from_environment()?)))
+    Ok(Keyring::new(client, Some(super::packaged::keystore()?)))
 }
 
 async fn keyring_of(targets: &Targets, secret: SecretKey) -> Result<Keyring, Failure> {

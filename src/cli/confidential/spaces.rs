@@ -75,6 +75,16 @@ pub(crate) enum ReadersCommand {
         #[arg(long)]
         hex: bool,
     },
+    /// Unblock your confidential spaces after a reader has left or lost its key.
+    #[command(after_help = "Example:  consortium space repair --trust bob/shop --dir alice")]
+    Repair {
+        /// Other members' readers whose new keys you have checked, separated by commas.
+        #[arg(long, value_name = "WHO", value_delimiter = ',')]
+        #[arg(value_parser = crate::cli::lists::item::<Who>)]
+        trust: Vec<Who>,
+        #[command(flatten)]
+        signing: Signing,
+    },
     /// Accept that a confidential space was created again, or that a reader has another key.
     #[command(after_help = "Example:  consortium space trust _private/alice/deals/")]
     Trust {
@@ -93,6 +103,9 @@ pub(crate) async fn run(common: &Common, command: &ReadersCommand) -> Result<(),
     match command {
         ReadersCommand::Readers { prefix, hex } => {
             print(common, &reader, key_of(prefix, *hex)?).await
+        }
+        ReadersCommand::Repair { trust, signing } => {
+            super::repair::run(common, &reader.targets, signing, trust).await
         }
         ReadersCommand::Trust {
             prefix,

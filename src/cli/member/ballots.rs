@@ -6,7 +6,9 @@ use super::super::args::Common;
 use super::super::failure::Failure;
 use super::super::output::Output;
 use super::super::target::Targets;
-use super::{application_ballot, ballots, folders, lookup, show, submit_operation};
+use super::{
+    application_ballot, ballots, departure, folders, lookup, membership, show, submit_operation,
+};
 use crate::membership::register::Operation;
 
 #[derive(Debug, Subcommand)]
@@ -52,6 +54,11 @@ pub(super) async fn approve(
         return application_ballot::approve(common, targets, ballot.id).await;
     }
     let approval = Operation::Approve(ballot.id);
+    if let Some(id) = ballot.member.filter(|_| ballot.kind == "exclude") {
+        departure::warn_of_removal(targets, &membership(targets, false).await?, id).await;
+        let result = submit_operation::submit(targets, &folders(common)?, &approval).await?;
+        return departure::wait(targets, id, result).await.print(common);
+    }
     submit_operation(common, targets, &folders(common)?, &approval).await
 }
 

@@ -4,24 +4,35 @@
 //! key. If the key is on another machine, `client consent` creates the consent there and the secret
 //! never moves. See `docs/operate/members.md`.
 
+pub(super) mod restore;
+
+mod replace;
+
 use clap::Subcommand;
 use serde::Serialize;
 
 use super::super::args::Common;
 use super::super::failure::Failure;
 use super::super::next_step::{NextStep, next, on_ledger, on_member};
-use super::super::output::{Output, or_dash, pairs, say, table};
+use super::super::output::{Output, or_dash, pairs, say};
 use super::super::signing::{Signing, client_key};
 use super::super::target::Targets;
+use super::scopes::{self, May};
 use super::submit_operation::{check_format, submit_bytes, unreadable};
 use crate::api::Signers;
+use crate::cli::agreements::prospects::withdraw_orphans;
+use crate::cli::confidential::repair::blocked_by;
 use crate::client::{Api, Keystore};
 use crate::committee::Height;
-use crate::crypto::{PublicKey, SecretKey, Signature};
+use crate::crypto::{Digest, PublicKey, SecretKey, Signature};
 use crate::membership::register::{
     Act, CLIENTS_PER_MEMBER_MAX, ClientRefusal, Consent, Refusal, is_signer_name,
 };
+use crate::node::member_dir::read_genesis;
 use crate::node::shell_quoting::word;
+
+/// It differs from the variable of `token add --may`, whose scopes apply at one member only.
+const MAY_VARIABLE: &str = "CONSORTIUM_CLIENT_MAY";
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum ClientCommand {
@@ -33,6 +44,33 @@ pub(crate) enum ClientCommand {
         /// A key in $CONSORTIUM_HOME (created on first use), or the output of `client consent`
         /// [default: NAME].
         key: Option<String>,
+        /// The client's scopes at every member's API, such as read:invoices/,submit, or none.
+        #[arg(long, value_name = "SCOPES", value_parser = scopes::parse, env = MAY_VARIABLE)]
+        may: Option<May>,
+        /// The member to act as, if --dir is a `dev` ledger.
+        #[arg(long = "as", value_name = "MEMBER")]
+        member: Option<String>,
+    },
+    /// Replace the scopes with which a client may use every member's API.
+    #[command(after_help = "Example:  consortium client allow billing --may read --dir alice")]
+    Allow {
+        /// The client's name.
+        name: String,
+        /// The client's scopes at every member's API, such as read:invoices/,submit, or none.
+        #[arg(long, value_name = "SCOPES", value_parser = scopes::parse, env = MAY_VARIABLE)]
+        may: May,
+        /// The member to act as, if --dir is a `dev` ledger.
+        #[arg(long = "as", value_name = "MEMBER")]
+        member: Option<String>,
+    },
+    /// Give a client a new key, and keep its name, scopes and confidential spaces.
+    #[command(after_help = "Example:  consortium client replace billing --dir ledger/alice")]
+    Replace {
+        /// The client's name.
+        name: String,
+        /// The output of `client consent` for the new key [default: replace the key's file in
+        /// $CONSORTIUM_HOME].
+        consent: Option<String>,
         /// The member to act as, if --dir is a `dev` ledger.
         #[arg(long = "as", value_name = "MEMBER")]
         member: Option<String>,
@@ -47,12 +85,15 @@ pub(crate) enum ClientCommand {
         #[arg(long = "as", value_name = "MEMBER")]
         member: Option<String>,
     },
+    /// Give the member's clients their old names on a ledger that `restore` created.
+    #[command(after_help = "Example:  consortium client restore --dir alice")]
+    Restore(restore::RestoreArgs),
     /// List the names and keys of all members and their clients.
     #[command(after_help = "Example:  consortium client list -o json")]
     List,
     /// Print a local key with its consent to a name, for the member's `client add`.
     #[command(
-        after_help = "Example:  consortium client consent alice/billing --api http://host:7200"
+        after_help = "Example:  consortium client consent alice/billing --genesis genesis.json"
     )]
     Consent {
         /// The member, and the name that it will give the key.
@@ -63,13 +104,15 @@ pub(crate) enum ClientCommand {
     },
 }
 
-/// The output of `client add` and `client revoke`.
+/// The output of `client add`, `client replace` and `client revoke`.
 #[derive(Serialize)]
-struct Changed {
+pub(crate) struct Changed {
     operation: &'static str,
     name: String,
     key: Option<PublicKey>,
     height: Height,
+    /// The steps that someone still has to take.
+    remains: Vec<String>,
 }
 
 /// The output of `client consent`.
@@ -81,16 +124,35 @@ struct Consented {
 }
 
 pub(crate) async fn run(common: &Common, command: &ClientCommand) -> Result<(), Failure> {
+    // A key without a name has no access yet, so its consent must not need a member.
+    if let (ClientCommand::Consent { signer, key }, Some(path)) = (command, &common.genesis) {
+        return consent(common, &read_genesis(path)?.chain(), signer, key.as_deref());
+    }
     let targets = Targets::find(common)?;
     match command {
+        ClientCommand::Restore(args) => restore::run(common, &targets, args).await?,
         ClientCommand::List => {
             let found = signers(&targets).await?;
-            Output::new(common).document(&found, shown)?;
+            scopes::print_list(common, &targets, &found).await?;
         }
         ClientCommand::Consent { signer, key } => {
-            consent(common, &targets, signer, key.as_deref()).await?;
+            consent(
+                common,
+                targets.rules().await?.chain(),
+                signer,
+                key.as_deref(),
+            )?;
         }
-        ClientCommand::Add { name, key, member } => {
+        ClientCommand::Allow { name, may, member } => {
+            let member = Member::find(common, &targets, member.clone()).await?;
+            member.allow(common, &targets, name, may).await?;
+        }
+        ClientCommand::Add {
+            name,
+            key,
+            may,
+            member,
+        } => {
             check_name(name)?;
             let member = Member::find(common, &targets, member.clone()).await?;
             let given = key.as_deref().unwrap_or(name);
@@ -98,12 +160,26 @@ pub(crate) async fn run(common: &Common, command: &ClientCommand) -> Result<(), 
                 Some(consent) => (consent, false),
                 None => (consent_of(&targets, given, &member.name, name).await?, true),
             };
+            // An earlier attempt may have been interrupted before it set the scopes.
+            if let Some(may) = may
+                .as_ref()
+                .filter(|_| member.key_of(name) == Some(consent.key))
+            {
+                return member.allow(common, &targets, name, may).await;
+            }
+            let identity = member.identity.clone();
             let act = Act::ListClient(name.clone(), consent);
             let changed = member.submit(&targets, &act, name).await?;
             let changed = Changed {
                 key: Some(consent.key),
                 ..changed
             };
+            match may {
+                Some(May(may)) => {
+                    scopes::grant(&targets, &identity, consent.key, may.clone()).await?
+                }
+                None => scopes::note_lack(&targets, name).await,
+            }
             Output::new(common).document(&changed, Changed::table)?;
             if is_here {
                 let name = &changed.name;
@@ -115,21 +191,30 @@ pub(crate) async fn run(common: &Common, command: &ClientCommand) -> Result<(), 
         ClientCommand::Revoke { name, member } => {
             check_name(name)?;
             let member = Member::find(common, &targets, member.clone()).await?;
-            let act = Act::StrikeClient(name.clone());
-            let changed = member.submit(&targets, &act, name).await?;
-            Output::new(common).document(&changed, Changed::table)?;
+            member.revoke(&targets, name).await?.print(common)?;
+        }
+        ClientCommand::Replace {
+            name,
+            consent,
+            member,
+        } => {
+            check_name(name)?;
+            let member = Member::find(common, &targets, member.clone()).await?;
+            replace::run(&targets, &member, name, consent.as_deref())
+                .await?
+                .print(common)?;
         }
     }
     Ok(())
 }
 
 /// The member that signs the change.
-struct Member {
+pub(crate) struct Member {
     /// The member's name on the ledger.
-    name: String,
+    pub(crate) name: String,
     identity: SecretKey,
     /// The names and keys of all members and clients, as they were before the change.
-    named: Signers,
+    pub(crate) named: Signers,
 }
 
 impl Member {
@@ -140,6 +225,10 @@ impl Member {
     ) -> Result<Self, Failure> {
         check_format(targets, "named clients")?;
         let identity = Signing { key: None, member }.or_member(common, None)?;
+        Self::of(targets, identity).await
+    }
+
+    pub(crate) async fn of(targets: &Targets, identity: SecretKey) -> Result<Self, Failure> {
         let (named, key) = (signers(targets).await?, identity.public());
         let mut members = named.signers.iter().filter(|it| it.client.is_none());
         let Some(found) = members.find(|it| it.key == key) else {
@@ -155,20 +244,101 @@ impl Member {
         })
     }
 
-    /// Submits the operation `act`, which concerns this member's client called `name`.
-    async fn submit(self, targets: &Targets, act: &Act, name: &str) -> Result<Changed, Failure> {
-        let name = format!("{}/{name}", self.name);
-        let submitted = submit_bytes(targets, self.identity, act.to_bytes()).await?;
-        let listed = self.named.signers.iter().find(|it| it.name == name);
-        match submitted.result.as_ref().ok_or_else(unreadable)?.code {
-            0 => Ok(Changed {
-                operation: act.name(),
-                key: listed.map(|listed| listed.key),
-                height: submitted.height,
-                name,
-            }),
-            code => Err(refused(&name, code)),
+    /// Returns the key of this member's client called `name`.
+    pub(crate) fn key_of(&self, name: &str) -> Option<PublicKey> {
+        self.named.key_of(&format!("{}/{name}", self.name))
+    }
+
+    /// Revokes a client first, because that may be urgent, and then deals with the consequences.
+    async fn revoke(&self, targets: &Targets, name: &str) -> Result<Changed, Failure> {
+        let act = Act::StrikeClient(name.into());
+        let mut changed = match self.submit(targets, &act, name).await {
+            // An earlier attempt may have been interrupted before it dealt with the consequences.
+            Err(failure) => self.revocation(targets, name).await.ok_or(failure)?,
+            Ok(changed) => changed,
+        };
+        if let Some(key) = &changed.key {
+            let follow_up = async {
+                withdraw_orphans(targets, &self.identity).await?;
+                blocked_by(targets, key).await
+            };
+            changed.remains = follow_up.await.unwrap_or_else(|Failure { what, .. }| {
+                vec![format!(
+                    "check the key's spaces and agreements, which could not be read: {what}"
+                )]
+            });
         }
+        Ok(changed)
+    }
+
+    /// Returns the revocation of the client `name`, if it has had no key since then.
+    async fn revocation(&self, targets: &Targets, name: &str) -> Option<Changed> {
+        let full_name = format!("{}/{name}", self.name);
+        let log = super::ballots(targets, true).await.ok()?;
+        let (height, key) = log.clients.iter().rev().find_map(|entry| {
+            let rest = entry.what.strip_prefix("client_revoked ")?;
+            let (key, _) = rest.split_once(' ').filter(|(_, it)| *it == full_name)?;
+            Some((entry.height, key.parse::<PublicKey>().ok()?))
+        })?;
+        if signers(targets).await.ok()?.key_of(&full_name).is_some() {
+            return None;
+        }
+        say("note: the ledger already has this change");
+        Some(Changed {
+            operation: Act::StrikeClient(name.into()).name(),
+            name: full_name,
+            key: Some(key),
+            height,
+            remains: Vec::new(),
+        })
+    }
+
+    async fn allow(
+        &self,
+        common: &Common,
+        targets: &Targets,
+        name: &str,
+        may: &May,
+    ) -> Result<(), Failure> {
+        let (key, name) = (self.key_of(name), format!("{}/{name}", self.name));
+        let list = next!["list the named clients with ", on_ledger("client list")];
+        let key =
+            key.ok_or_else(|| Failure::refused(format!("there is no client {name}"), list))?;
+        scopes::grant(targets, &self.identity, key, may.0.clone()).await?;
+        let allowed = serde_json::json!({ "name": name, "key": key, "may": may.0 });
+        let rows = [("name", name), ("may", or_dash(may.0.as_ref()))];
+        Output::new(common).document(&allowed, |_| pairs(&rows))
+    }
+
+    /// Submits the operation `act`, which concerns this member's client called `name`.
+    pub(crate) async fn submit(
+        &self,
+        targets: &Targets,
+        act: &Act,
+        name: &str,
+    ) -> Result<Changed, Failure> {
+        let name = format!("{}/{name}", self.name);
+        let submitted = submit_bytes(targets, self.identity.clone(), act.to_bytes()).await?;
+        let before = self.named.key_of(&name);
+        let code = submitted.result.as_ref().ok_or_else(unreadable)?.code;
+        if code != 0 {
+            // The transaction of an interrupted command may have executed just before ours.
+            let wanted = if let Act::ListClient(_, consent) = act {
+                Some(consent.key)
+            } else {
+                None
+            };
+            if before == wanted || signers(targets).await?.key_of(&name) != wanted {
+                return Err(refused(&name, code));
+            }
+        }
+        Ok(Changed {
+            operation: act.name(),
+            key: before,
+            height: submitted.height,
+            remains: Vec::new(),
+            name,
+        })
     }
 }
 
@@ -177,8 +347,8 @@ fn refused(name: &str, code: u16) -> Failure {
     if let Some(refusal) = ClientRefusal::of(code) {
         let next = match refusal {
             ClientRefusal::NameTaken => next![
-                "choose another name, or first remove the existing client with ",
-                on_member("client revoke NAME"),
+                "choose another name, or give the existing client a new key with ",
+                on_member("client replace NAME"),
             ],
             ClientRefusal::NoConsent => ask_for_consent(name),
             ClientRefusal::NoClient | _ => list(),
@@ -204,7 +374,7 @@ fn refused(name: &str, code: u16) -> Failure {
 
 fn ask_for_consent(signer: &str) -> NextStep {
     format!(
-        "on the machine that has the key, run `consortium client consent {} --api URL`, then \
+        "on the machine that has the key, run `consortium client consent {} --genesis FILE`, then \
          repeat this command and give the line that it prints as the KEY argument",
         word(signer.as_ref())
     )
@@ -247,7 +417,10 @@ async fn consent_of(
     member: &str,
     name: &str,
 ) -> Result<Consent, Failure> {
-    let rules = targets.rules().await?;
+    sign_consent(targets.rules().await?.chain(), file, member, name)
+}
+
+fn sign_consent(chain: &Digest, file: &str, member: &str, name: &str) -> Result<Consent, Failure> {
     // If the key does not exist, it is created. That is expected if it has the client's name. A
     // missing key with any other name may be a typo, so `client_key` prints a note.
     let secret = if file == name {
@@ -255,12 +428,12 @@ async fn consent_of(
     } else {
         client_key(file)?
     };
-    Ok(Consent::make(rules.chain(), member, name, &secret))
+    Ok(Consent::make(chain, member, name, &secret))
 }
 
-async fn consent(
+fn consent(
     common: &Common,
-    targets: &Targets,
+    chain: &Digest,
     signer: &str,
     file: Option<&str>,
 ) -> Result<(), Failure> {
@@ -269,8 +442,7 @@ async fn consent(
         return Err(Failure::usage(what, "write for example alice/billing"));
     };
     check_name(name)?;
-    let Consent { key, signature } =
-        consent_of(targets, file.unwrap_or(name), member, name).await?;
+    let Consent { key, signature } = sign_consent(chain, file.unwrap_or(name), member, name)?;
     let consented = Consented {
         name: signer.to_owned(),
         key,
@@ -279,28 +451,28 @@ async fn consent(
     Output::new(common).document(&consented, |it| it.consent.clone())?;
     say(format!(
         "next: send the line above to that member's operator, who runs `consortium client add {} \
-         LINE --dir MEMBER_DIR`",
+         LINE --may SCOPES --dir MEMBER_DIR`",
         word(name.as_ref())
     ));
     Ok(())
 }
 
 /// Returns the newest list of member and client names on which f + 1 members agree.
-async fn signers(targets: &Targets) -> Result<Signers, Failure> {
+pub(crate) async fn signers(targets: &Targets) -> Result<Signers, Failure> {
     let ask = async |api: Api, limit| api.signers(limit).await;
     let is_same = |a: &Signers, b: &Signers| a.signers == b.signers;
     crate::cli::reads::agreed(targets, ask, |it| it.height, is_same).await
 }
 
-fn shown(found: &Signers) -> String {
-    let rows = found.signers.iter().map(|signer| {
-        let (key, since) = (signer.key.to_string(), signer.since.to_string());
-        vec![signer.name.clone(), key, since]
-    });
-    table(&["name", "key", "since"], &rows.collect::<Vec<_>>())
-}
-
 impl Changed {
+    fn print(&self, common: &Common) -> Result<(), Failure> {
+        Output::new(common).document(self, Self::table)?;
+        for step in &self.remains {
+            say(format!("next: {step}"));
+        }
+        Ok(())
+    }
+
     fn table(&self) -> String {
         pairs(&[
             ("operation", self.operation.to_owned()),

@@ -9,16 +9,17 @@
 use super::super::args::Common;
 use super::super::failure::Failure;
 use super::super::next_step::{next, on_ledger};
-use super::super::output::{Output, say};
+use super::super::output::say;
 use super::super::target::{Targets, median};
-use super::submit_operation::{OperationResult, check_format, outcome, submit_as};
+use super::effect::has_vote;
+use super::submit_operation::{OperationResult, check_format, propose};
 use super::{folders, membership};
-use crate::api::{MemberEntry, Membership, OverlayMember, OverlayStatus};
+use crate::api::{Membership, OverlayMember, OverlayStatus};
 use crate::client::Api;
 use crate::committee::MemberId;
 use crate::crypto::{Digest, Verifier};
 use crate::membership::register::{ACCUSERS_MIN, Absence, Act, Motion, Operation};
-use crate::membership::{Accusation, Liveness, Status};
+use crate::membership::{Accusation, Liveness};
 
 /// The advice that ends every error in this module. It suggests a vote without evidence.
 const WITHOUT: &str = "or omit --gone to propose the removal without evidence that the member is \
@@ -28,7 +29,7 @@ pub(super) async fn remove(
     common: &Common,
     targets: &Targets,
     id: MemberId,
-) -> Result<(), Failure> {
+) -> Result<OperationResult, Failure> {
     check_format(targets, "evidence that a member is gone")?;
     let (list, rules) = (membership(targets, false).await?, targets.rules().await?);
     if list.members.iter().all(|member| member.id != id) {
@@ -54,8 +55,7 @@ pub(super) async fn remove(
     ));
     let act = Act::MoveAbsence(absence);
     let means = Operation::Move(Motion::Exclude(id));
-    let result = submit_as(targets, &folders(common)?, &means, &act.to_bytes(), outcome).await?;
-    Output::new(common).document(&result, OperationResult::table)
+    propose(targets, &folders(common)?, &means, &act.to_bytes()).await
 }
 
 /// Returns what each member's failure detector reports about the accused member (`id`). Fails
@@ -126,9 +126,4 @@ fn evidence(
             format!("list more members with --api, {WITHOUT}"),
         )
     })
-}
-
-fn has_vote(member: &MemberEntry) -> bool {
-    let voting = [Status::Joining, Status::CaughtUp, Status::Seated];
-    voting.iter().any(|status| status.name() == member.status)
 }

@@ -1,25 +1,27 @@
-//! `member pending`, which lists the ballots, upgrades and agreements that wait for a member, and
-//! the line in `status` that counts them.
+//! `member pending`, which lists the ballots, upgrades, agreements and blocked spaces that wait for
+//! a member, and the line in `status` that counts them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, SystemTime};
 
-use bytes::Bytes;
 use serde::Serialize;
 use tokio::time::{Instant, timeout_at};
 
+use super::super::agreements::prospects::{Prospects, query};
 use super::super::args::Common;
+use super::super::confidential::survey;
 use super::super::failure::Failure;
 use super::super::output::{Output, or_dash, say, table};
-use super::super::reads::proved;
+use super::super::reads::scan::Scan;
 use super::super::signing::identity;
 use super::super::target::Targets;
 use super::super::terminal;
+use super::clients::signers;
 use super::show::names;
 use super::{ballots, folders, lookup};
-use crate::api::{Health, NamedMember};
-use crate::application::records::{self, Agreement, AgreementState, LIMIT_MAX, Query};
-use crate::application::{Service, offers, words};
+use crate::api::{Health, NamedMember, Signers};
+use crate::application::records::{self, Agreement, AgreementState, ConfidentialSpace, Query};
+use crate::application::words;
 use crate::blocks::time;
 use crate::client::{Api, AskError, Members, Page, Rules};
 use crate::committee::MemberId;
@@ -40,7 +42,7 @@ struct Pending {
 /// Something that a member has been asked to decide.
 #[derive(Serialize)]
 struct Decision {
-    /// One of `ballot`, `upgrade` and `agreement`.
+    /// One of `ballot`, `upgrade`, `agreement` and `space`.
     kind: &'static str,
     id: Option<Digest>,
     since: Option<String>,
@@ -73,7 +75,12 @@ pub(super) async fn run(
         });
     }
     pending.extend(upgrades(targets, &own).await?);
-    pending.extend(agreements(targets, &own).await?);
+    let names = signers(targets).await?;
+    let members = names.signers.iter().filter(|it| it.client.is_none());
+    let members = members.map(|it| NamedMember::new(MemberId::of(&it.key), it.member.clone()));
+    let members = Vec::from_iter(members.filter(|it| own.contains(&it.id)));
+    pending.extend(agreements(targets, &members, &names).await?);
+    pending.extend(blocked_spaces(targets, &members, &names).await?);
     pending.retain(|it| !it.waiting_for.is_empty());
     let pending = Pending { pending };
     Output::new(common).document(&pending, Pending::table)?;
@@ -147,54 +154,78 @@ async fn upgrades(targets: &Targets, own: &BTreeSet<MemberId>) -> Result<Vec<Dec
     Ok(decisions.collect())
 }
 
-async fn agreements(targets: &Targets, own: &BTreeSet<MemberId>) -> Result<Vec<Decision>, Failure> {
-    let progress = proved::Progress::ask(targets).await?;
-    // A query would make a ledger without blocks create one.
-    if !offers(targets.application(), Service::Queries) || progress.is_at_genesis {
-        return Ok(Vec::new());
-    }
-    let (rules, mut found) = (targets.rules().await?, BTreeMap::new());
-    let signers = lookup::signers(targets).await?;
-    for (id, name) in signers.iter().filter(|(id, _)| own.contains(id)) {
-        let read = async || targets.asks().query(query(name), &rules).await;
-        let mut next = progress.try_read(read).await.map(Some);
-        // An earlier release, or another application than we assumed, has no agreements.
-        if matches!(&next, Err(AskError::Problem(problem)) if matches!(problem.status, 404 | 422)) {
-            break;
-        }
-        while let Some(page) = next.map_err(|error| proved::failure(targets, &error))? {
-            for agreement in waiting(&page, name) {
+async fn agreements(
+    targets: &Targets,
+    members: &[NamedMember],
+    names: &Signers,
+) -> Result<Vec<Decision>, Failure> {
+    let (scan, mut found) = (Scan::start(targets).await?, BTreeMap::new());
+    let mut prospects = Prospects::new(names.clone());
+    for member in members {
+        let mut next = scan.first(query(&member.name)).await?;
+        while let Some(page) = next {
+            let space_of = async |key| survey::containing(&scan, key).await;
+            for agreement in waiting(&page, &member.name, &mut prospects, space_of).await? {
                 let entry = found.entry((agreement.proposer.time_us, agreement.id));
                 let decision = entry.or_insert_with(|| decision(agreement));
-                decision
-                    .waiting_for
-                    .push(NamedMember::new(*id, name.clone()));
+                decision.waiting_for.push(member.clone());
             }
-            next = targets.asks().next_page(&page, &rules).await;
+            next = scan.next(&page).await?;
         }
     }
     Ok(found.into_values().collect())
 }
 
-fn query(member: &str) -> Query {
-    Query::Agreements {
-        member: member.to_owned(),
-        from: Bytes::new(),
-        limit: LIMIT_MAX,
-    }
+async fn blocked_spaces(
+    targets: &Targets,
+    members: &[NamedMember],
+    names: &Signers,
+) -> Result<Vec<Decision>, Failure> {
+    let owners = Vec::from_iter(members.iter().map(|it| it.name.as_str()));
+    let spaces = survey::spaces(targets, Some(&owners)).await?;
+    let decisions = spaces.iter().filter_map(|space| {
+        let is_owner = |member: &&NamedMember| space.owner.accounts().any(|it| it == member.name);
+        Some(Decision {
+            kind: "space",
+            id: None,
+            since: None,
+            proposer: None,
+            waiting_for: members.iter().filter(is_owner).cloned().collect(),
+            description: space.problem(names)?,
+        })
+    });
+    Ok(decisions.collect())
 }
 
-/// Returns the agreements in `page` that `member` or one of its clients has yet to answer.
-fn waiting<'a>(page: &'a Page, member: &'a str) -> impl Iterator<Item = &'a Agreement> {
+/// Returns the agreements in `page` that can still execute, and that `member` or one of its clients
+/// has yet to answer.
+async fn waiting<'a, E>(
+    page: &'a Page,
+    member: &str,
+    prospects: &mut Prospects,
+    space_of: impl AsyncFn(bytes::Bytes) -> Result<Option<ConfidentialSpace>, E>,
+) -> Result<Vec<&'a Agreement>, E> {
     // An idle ledger has no recent block whose time would show that a deadline has passed.
     let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
     let now_us = page
         .time_us
         .max(u64::try_from(now.as_micros()).unwrap_or(u64::MAX));
-    page.answer.agreements.iter().filter(move |it| {
-        it.state_at(now_us) == AgreementState::Open
-            && it.missing().any(|who| who.member() == Some(member))
-    })
+    let mut found = Vec::new();
+    for agreement in &page.answer.agreements {
+        if agreement.state_at(now_us) == AgreementState::Open
+            && prospects
+                .missing(agreement, page.height)
+                .iter()
+                .any(|who| who.member() == Some(member))
+            && prospects
+                .obstacle(agreement, page.height, &space_of)
+                .await?
+                .is_none()
+        {
+            found.push(agreement);
+        }
+    }
+    Ok(found)
 }
 
 fn decision(agreement: &Agreement) -> Decision {
@@ -284,14 +315,31 @@ async fn count_agreements(api: &Api, health: &Health, limit: Duration) -> Option
     if health.counters.transactions == 0 {
         return None;
     }
-    let mut signers = api.signers(limit).await.ok()?.signers.into_iter();
-    let name = signers
-        .find(|it| MemberId::of(&it.key) == health.member)?
-        .member;
+    let names = api.signers(limit).await.ok()?;
+    let own = names
+        .signers
+        .iter()
+        .find(|it| MemberId::of(&it.key) == health.member);
+    let name = own?.member.clone();
     let (member, rules) = (
         Members::new([api.clone()], limit),
         Rules::unchecked(Digest::ZERO, 1),
     );
     let page = member.query(query(&name), &rules).await.ok()?;
-    Some(waiting(&page, &name).count())
+    let space_of = async |key| {
+        let page = member
+            .query(
+                Query::Confidential {
+                    key,
+                    reader: None,
+                    from: 1,
+                    limit: 1,
+                },
+                &rules,
+            )
+            .await;
+        page.map(|it| it.answer.confidential.filter(|it| !it.is_removed))
+    };
+    let found = waiting(&page, &name, &mut Prospects::new(names), space_of).await;
+    Some(found.ok()?.len())
 }

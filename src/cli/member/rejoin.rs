@@ -5,15 +5,20 @@
 //! the next committee. See `docs/operate/recover.md`.
 //!
 //! Invariants:
-//! - Data is moved aside only after the ledger has shown that it can continue without the old key.
+//! - A usable key or data is given up only after the ledger has shown that it can do without.
 //! - If the command is interrupted, running it again continues where it stopped.
 
 use std::path::Path;
 
 use clap::Args;
+use consortium_node::keys::succession;
 
-use super::{PinOption, membership, own_folder, submit_operation};
-use crate::api::{Condition, Order, ViewStatus};
+use super::effect::{address_of, entry, has_vote, remember};
+use super::join::start_step;
+use super::relocation::note_listener;
+use super::submit_operation::{OperationResult, submit};
+use super::{PinOption, membership, own_folder};
+use crate::api::{Condition, MemberEntry, Membership, Order, Status, ViewStatus};
 use crate::cli::args::Common;
 use crate::cli::failure::Failure;
 use crate::cli::next_step::{next, on_ledger};
@@ -23,11 +28,11 @@ use crate::cli::status::representative;
 use crate::cli::target::Targets;
 use crate::cli::{keys, on_runtime};
 use crate::committee::MemberId;
-use crate::crypto::{Digest, PublicKey};
 use crate::membership::register::Operation;
-use crate::node::keys::identity;
+use crate::node::Config;
+use crate::node::config::{CONFIG_FILE, Settings};
+use crate::node::keys::member;
 use crate::node::member_dir::{self, LockedData};
-use crate::node::shell_quoting::word;
 
 #[derive(Debug, Args)]
 pub(crate) struct RejoinArgs {
@@ -67,103 +72,151 @@ async fn ask(common: &Common, args: &RejoinArgs) -> Result<(), Failure> {
     } else {
         Targets::siblings(common, &folder)?
     };
-    let rules = targets.rules().await?;
+    let (rules, list) = (targets.rules().await?, membership(&targets, false).await?);
+    member_dir::install_genesis(&folder, common.genesis.as_deref())?;
+    member_dir::check_ledger(&folder, rules.chain())?;
+    let own = own_entry(&folder, &list)?;
+    let (me, status) = (member(&folder)?, ledger_status(&targets).await?);
+    if !member_dir::has_started(&folder) {
+        check_others_can_decide(&status, me)?;
+    } else if args.replace_key && !args.replace_data {
+        check_quorum_remains(&status.order, &status.views, me)?;
+    }
     // Keep the data locked until the key is replaced, so that the member cannot start in between.
     let _data = if args.replace_data {
-        replace(&targets, &folder, rules.chain(), args.replace_key).await?
+        replace(&status, &folder, args.replace_key)?
     } else {
         None
     };
     let key = member_dir::fresh_admission(&folder, rules.chain(), args.replace_key)?;
-    restore_settings(&targets, &folder).await?;
+    remember(&targets, &folder, &list).await?;
+    if let Some(own) = own {
+        restore_settings(&targets, &folder, own).await?;
+    }
     args.root.save(&folder)?;
-    let next = format!(
-        "note: from now on, start this member with `consortium start --dir {}`",
-        word(&folder)
-    );
-    // An observer or a former member cannot rejoin the committee. With `--start`, we simply start
-    // the member. Without `--start`, we send the rejoin request anyway, so that the user sees why
-    // the ledger rejects it.
-    match reason_for_no_request(&targets, &folder, &key.key).await? {
-        Some((why, is_done)) if is_done || args.start => {
-            say(format!("note: no request was needed, because {why}"));
+    let operation = Operation::Rejoin(key);
+    let result = match own {
+        Some(own) if own.consensus != Some(key.key) => {
+            submit(&targets, std::slice::from_ref(&folder), &operation).await?
         }
-        Some(_) | None => {
-            submit_operation(common, &targets, &[folder], &Operation::Rejoin(key)).await?;
+        Some(_) => OperationResult::in_effect(operation.name(), list.height),
+        None => {
+            say("note: no request was needed, because this member is an observer. Start it again");
+            return Ok(());
         }
-    }
-    say(next);
-    Ok(())
-}
-
-/// Checks that the member in `folder` will listen at the address that the ledger lists for it. If
-/// `member.toml` was lost with the disk, this writes a new one. An existing file is never changed,
-/// because a different port may be intended, for example behind NAT.
-async fn restore_settings(targets: &Targets, folder: &Path) -> Result<(), Failure> {
-    let me = MemberId::of(&identity(folder)?.public());
-    let found = membership(targets, false).await?;
-    let Some(entry) = found.members.iter().find(|member| member.id == me) else {
-        return Ok(());
     };
-    let listed = entry.addresses.first().map_or("", String::as_str);
-    if !member_dir::has_settings(folder) {
-        member_dir::write_settings(folder, &keys::new_settings(folder, &entry.name, listed)?)?;
-        member_dir::prepare_to_join(folder, None)?;
-        let known = member_dir::identify(folder)?;
-        say(format!(
-            "created {}/member.toml: this member listens for members at {} and for clients at {}; \
-             all other settings have their defaults",
-            folder.display(),
-            known.p2p,
-            known.api
-        ));
-    }
-    let listens = member_dir::p2p_address(folder)?;
-    if listens.rsplit(':').next() != listed.rsplit(':').next() {
-        say(format!(
-            "note: the ledger lists this member at {listed:?}, but listen_p2p is {listens}; unless \
-             that port is forwarded, change listen_p2p in member.toml or run `consortium member \
-             address HOST:PORT --dir {}`",
-            word(folder)
-        ));
-    }
-    Ok(())
+    let step = if args.start {
+        "keep this member running. It gets its seat when it has caught up".into()
+    } else {
+        start_step(&folder)
+    };
+    result.remaining(step).print(common)
 }
 
-/// Returns `None` if the member must send a rejoin request for its consensus key `key`. Otherwise
-/// returns the reason why no request is needed, and a flag that is true if an earlier request has
-/// already succeeded.
-async fn reason_for_no_request(
+/// Returns the entry of the member in `folder`, or `None` for an observer. Completes the switch to
+/// a new identity key if the member failed in the middle of it.
+fn own_entry<'a>(folder: &Path, list: &'a Membership) -> Result<Option<&'a MemberEntry>, Failure> {
+    let next = succession::next(folder)?.map(|it| MemberId::of(&it.public()));
+    if next.is_some_and(|id| entry(list, id).is_some()) && entry(list, member(folder)?).is_none() {
+        let _stopped = LockedData::lock(folder)?;
+        succession::switch(folder)?;
+    }
+    let me = member(folder)?;
+    let own = entry(list, me).filter(|it| has_vote(it));
+    if own.is_some() || Config::load(folder)?.observer {
+        return Ok(own);
+    }
+    Err(Failure::refused(
+        format!("nothing was changed, because {me} is not a member of the ledger"),
+        "if the member has replaced its identity key, restore the newer identity.key. If it has \
+         left or was removed, apply again with `consortium member join`",
+    ))
+}
+
+/// Writes a new `member.toml` if it was lost with the disk. An existing file is never changed.
+async fn restore_settings(
     targets: &Targets,
     folder: &Path,
-    key: &PublicKey,
-) -> Result<Option<(&'static str, bool)>, Failure> {
-    let me = MemberId::of(&identity(folder)?.public());
-    let found = membership(targets, false).await?;
-    let entry = found.members.iter().find(|member| member.id == me);
-    Ok(match entry {
-        None => Some(("this member is an observer", false)),
-        Some(entry) if entry.consensus.as_ref() == Some(key) => {
-            Some(("the ledger already has this member's new key", true))
+    own: &MemberEntry,
+) -> Result<(), Failure> {
+    if !member_dir::has_settings(folder) {
+        let mut settings = Settings::from(keys::new_settings(folder, &own.name, address_of(own))?);
+        let mut clients = "clients";
+        if let Some(port) = published_port(targets, own).await {
+            settings.config.listen_api = (settings.config.listen_p2p.ip(), port).into();
+            (settings.api_ledger_keys, clients) = (true, "the ledger's keys (api_ledger_keys)");
         }
-        Some(entry) if matches!(&*entry.status, "leaving" | "excluded") => {
-            Some(("this member has left or was removed", false))
-        }
-        Some(_) => None,
-    })
+        keys::write_new(&folder.join(CONFIG_FILE), settings.to_toml().as_bytes())?;
+        say(format!(
+            "created {}/member.toml: this member listens for members at {} and for {clients} at \
+             {}; all other settings have their defaults",
+            folder.display(),
+            settings.config.listen_p2p,
+            settings.config.listen_api
+        ));
+    }
+    note_listener(folder, address_of(own))
+}
+
+/// Returns the port on which the member served the ledger's keys before it lost its settings.
+/// Another host or a privileged port indicates a proxy, whose set-up cannot be guessed.
+async fn published_port(targets: &Targets, own: &MemberEntry) -> Option<u16> {
+    let members = super::scopes::directory(targets).await.ok()??.members;
+    let url = members
+        .into_iter()
+        .find(|it| it.identity == own.identity)?
+        .url?;
+    let (host, _) = address_of(own).rsplit_once(':')?;
+    let port = url.strip_prefix(&format!("https://{host}:"))?;
+    port.parse().ok().filter(|port| *port > 1023)
+}
+
+/// Asks several members whether the ledger can commit, because a single one may be partitioned.
+async fn ledger_status(targets: &Targets) -> Result<Status, Failure> {
+    let statuses = targets.every(async |api, limit| api.status(limit).await);
+    let statuses = targets.responses(statuses.await)?;
+    Ok(representative(statuses.iter())
+        .expect("a member must have responded")
+        .clone())
+}
+
+/// Returns how many other seats must vote for the ledger to continue without `me`. Replacing a
+/// leader needs all but f seats, which can be more than a quorum.
+fn seats_needed(order: &Order, views: &ViewStatus, me: MemberId) -> u64 {
+    let for_new_leader = (views.committee.len() as u64).saturating_sub(order.faults_tolerated);
+    if order.leader == Some(me) {
+        for_new_leader.max(order.quorum)
+    } else {
+        order.quorum
+    }
+}
+
+/// Fails if the committee is too small to readmit the member `me`, which has lost its data.
+fn check_others_can_decide(status: &Status, me: MemberId) -> Result<(), Failure> {
+    let others = status
+        .views
+        .committee
+        .iter()
+        .filter(|it| it.id != me)
+        .count() as u64;
+    let needed = seats_needed(&status.order, &status.views, me);
+    if others >= needed {
+        return Ok(());
+    }
+    Err(Failure::refused(
+        format!(
+            "the ledger cannot continue without this member's lost data, because {needed} members \
+             would have to readmit it, and the rest of the committee has only {others}"
+        ),
+        "create a successor ledger from a partner's data with `consortium restore`",
+    ))
 }
 
 /// Moves the member's data in `folder` aside and returns the lock on the data directory. An earlier
 /// `rejoin` may already have begun to download new data for the current consensus key. Such data
 /// stays in place unless the `moves_all` flag is set.
-async fn replace(
-    targets: &Targets,
-    folder: &Path,
-    chain: &Digest,
-    moves_all: bool,
-) -> Result<Option<LockedData>, Failure> {
+fn replace(status: &Status, folder: &Path, moves_all: bool) -> Result<Option<LockedData>, Failure> {
     let data = LockedData::lock(folder)?;
-    member_dir::check_ledger(folder, chain)?;
     if data.belongs_to_unused_key(folder)? && !moves_all {
         say(
             "note: data/ was kept, because an earlier attempt to rejoin created it with the new \
@@ -172,17 +225,7 @@ async fn replace(
         return Ok(None);
     }
     if data.exists() {
-        let statuses = targets.every(async |api, limit| api.status(limit).await);
-        let statuses = targets.responses(statuses.await)?;
-        // Ask several members whether the ledger can commit, because a single one may be
-        // partitioned.
-        let status = representative(statuses.iter()).expect(
-            "at least one member must have responded to the \
-            status request",
-        );
-        member_dir::check_ledger(folder, &status.member.chain)?;
-        let me = MemberId::of(&identity(folder)?.public());
-        check_quorum_remains(&status.order, &status.views, me)?;
+        check_quorum_remains(&status.order, &status.views, member(folder)?)?;
     }
     if let Some(place) = data.set_aside()? {
         say(format!(
@@ -212,7 +255,7 @@ fn check_quorum_remains(order: &Order, views: &ViewStatus, me: MemberId) -> Resu
     }
     let seats = &views.committee;
     let others = seats.iter().filter(|seat| seat.id != me && !seat.lost);
-    let (others, quorum) = (others.count() as u64, order.quorum);
+    let (others, quorum) = (others.count() as u64, seats_needed(order, views, me));
     if seats.iter().any(|seat| seat.id == me) && others < quorum {
         return Err(Failure::refused(
             format!(

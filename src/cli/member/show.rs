@@ -18,19 +18,24 @@ pub(super) struct Log {
     pub(super) height: Height,
     /// The entries of the audit trail, oldest first.
     pub(super) history: Vec<AuditEntry>,
+    /// The changes of clients' names, oldest first.
+    pub(super) clients: Vec<AuditEntry>,
 }
 
 impl Log {
     pub(super) fn json(&self) -> Value {
         let history: Vec<Value> = self.history.iter().map(entry_json).collect();
-        json!({ "height": self.height, "history": history })
+        let clients: Vec<Value> = self.clients.iter().map(entry_json).collect();
+        json!({ "height": self.height, "history": history, "clients": clients })
     }
 
     pub(super) fn table(&self) -> String {
-        if self.history.is_empty() {
+        let mut all = [&self.history[..], &self.clients].concat();
+        all.sort_by_key(|entry| entry.height);
+        if all.is_empty() {
             "the audit trail has no matching entries".to_owned()
         } else {
-            history(&self.history)
+            history(&all)
         }
     }
 }

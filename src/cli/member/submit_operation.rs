@@ -5,17 +5,19 @@ use std::path::PathBuf;
 use bytes::Bytes;
 use serde::Serialize;
 
+use super::super::args::Common;
 use super::super::failure::Failure;
 use super::super::next_step::{NextStep, Piece, next, on_ledger, on_member};
-use super::super::output::{or_dash, pairs, say};
+use super::super::output::{Output, or_dash, pairs, say};
 use super::super::signing::identity;
 use super::super::target::Targets;
 use crate::api::{Submitted, Wait};
 use crate::blocks::Genesis;
 use crate::client::Options;
 use crate::committee::Height;
-use crate::crypto::{Digest, SecretKey};
-use crate::membership::register::{Done, Operation, Refusal};
+use crate::crypto::{Digest, Domain, SecretKey};
+use crate::membership::register::{Done, Motion, Operation, Refusal};
+use crate::node::keys;
 
 /// The result of a membership operation.
 #[derive(Serialize)]
@@ -27,6 +29,42 @@ pub(crate) struct OperationResult {
     ballot: Option<Digest>,
     approvals: Option<u32>,
     votes_needed: Option<u32>,
+    /// The steps that are still needed before the change has its full effect.
+    pub(super) remains: Vec<String>,
+}
+
+/// Votes for the motion `operation`, which is encoded as `bytes`. If the members in `folders` have
+/// already done so, it returns the state of the ballot.
+pub(super) async fn propose(
+    targets: &Targets,
+    folders: &[PathBuf],
+    operation: &Operation,
+    bytes: &[u8],
+) -> Result<OperationResult, Failure> {
+    let list = super::membership(targets, false).await?;
+    let id = if let Operation::Move(motion @ Motion::Exclude(_)) = operation {
+        motion.ballot()
+    } else {
+        Digest::of(Domain::Operation, bytes)
+    };
+    if let Some(ballot) = list.ballots.iter().find(|it| it.id == id) {
+        let has_voted =
+            |dir: &PathBuf| keys::member(dir).is_ok_and(|it| ballot.approvals.contains(&it));
+        let (approvals, needed) = (
+            u32::try_from(ballot.approvals.len()).unwrap_or(u32::MAX),
+            list.votes_needed,
+        );
+        // A repeated vote closes a ballot that has enough approvals because members have left.
+        if folders.iter().all(has_voted) && approvals < needed {
+            let open = Done::Open {
+                ballot: id,
+                approvals,
+                needed,
+            };
+            return Ok(OperationResult::of(operation.name(), list.height, &open));
+        }
+    }
+    submit_as(targets, folders, operation, bytes, outcome).await
 }
 
 /// Submits the operation on behalf of each member in turn, given the members' directories
@@ -222,13 +260,51 @@ impl OperationResult {
             ballot: open.map(|(ballot, ..)| ballot),
             approvals: open.map(|(_, approvals, _)| approvals),
             votes_needed: open.map(|(.., needed)| needed),
+            remains: Vec::from_iter(open.map(|(ballot, approvals, needed)| {
+                let more = needed.saturating_sub(approvals).max(1);
+                format!("{more} more of the members must run `consortium ballot approve {ballot}`")
+            })),
         }
     }
 
+    pub(super) fn accepted(operation: &'static str, height: Height) -> Self {
+        Self::of(operation, height, &Done::Effective)
+    }
+
+    /// Returns the result of a repeated command, for which no transaction was needed.
+    pub(super) fn in_effect(operation: &'static str, height: Height) -> Self {
+        say("note: the ledger already has this change");
+        Self::accepted(operation, height)
+    }
+
+    pub(super) fn is_accepted(&self) -> bool {
+        self.result == "done"
+    }
+
+    pub(super) fn remaining(mut self, step: impl Into<String>) -> Self {
+        self.remains.push(step.into());
+        self
+    }
+
+    /// Prints the result, and the remaining steps on standard error.
+    pub(super) fn print(&self, common: &Common) -> Result<(), Failure> {
+        Output::new(common).document(self, Self::table)?;
+        for step in &self.remains {
+            say(format!("next: {step}"));
+        }
+        Ok(())
+    }
+
     pub(super) fn table(&self) -> String {
+        let is_unfinished = self.is_accepted() && !self.remains.is_empty();
+        let result = if is_unfinished {
+            "unfinished"
+        } else {
+            self.result
+        };
         let mut rows = vec![
             ("operation", self.operation.to_owned()),
-            ("result", self.result.to_owned()),
+            ("result", result.to_owned()),
             ("height", self.height.to_string()),
         ];
         if let Some(ballot) = self.ballot {

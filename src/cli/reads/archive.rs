@@ -6,11 +6,11 @@
 use bytes::Bytes;
 use tokio::task::block_in_place;
 
-use crate::api::{DetailedEvent, Event, EventFilter, Outcome};
+use crate::api::{Ballots, DetailedEvent, Event, EventFilter, Membership, Outcome};
 use crate::application::records::{self, Query, Range, digest_in};
 use crate::application::{QueryError, Service, offers, ordered_json, ordered_keys};
 use crate::blocks::proof::Proof;
-use crate::blocks::{Chance, Genesis, time};
+use crate::blocks::{Chance, Genesis, Header, time};
 use crate::cli::args::Common;
 use crate::cli::error_probability;
 use crate::cli::failure::Failure;
@@ -59,12 +59,29 @@ fn incomplete() -> Failure {
 impl Archive {
     /// Opens the archive at `url`, before its first block.
     pub(crate) fn open(common: &Common, url: &str) -> Result<Self, Failure> {
+        Self::before(common, url, |_| 0)
+    }
+
+    /// Opens the archive at the nearest checkpoint before the transaction that `sequence` chooses.
+    pub(crate) fn before(
+        common: &Common,
+        url: &str,
+        sequence: impl FnOnce(&ArchiveReader) -> u64,
+    ) -> Result<Self, Failure> {
         let file = trusted_genesis(common)?;
         let genesis = read_genesis(file)?;
         let rules = Rules::of(&genesis)?;
         let reader = block_in_place(|| {
             let objects = Objects::open(url, Access::Read)?;
-            ArchiveReader::open(objects, genesis.clone(), file).map_err(stored::archive_failure)
+            let reader = ArchiveReader::open(objects, genesis.clone(), file);
+            let (mut reader, mut meter) = (reader.map_err(stored::archive_failure)?, None);
+            let moved = reader.seek(sequence(&reader), &mut |done, total| {
+                let start = || Meter::on_terminal(common, "bytes of the state", total);
+                if let Some(meter) = meter.get_or_insert_with(start) {
+                    meter.set(done);
+                }
+            });
+            moved.map(|()| reader).map_err(failure)
         })?;
         Ok(Self {
             meter: Meter::on_terminal(common, "bytes of the archive", reader.progress().1),
@@ -74,9 +91,9 @@ impl Archive {
         })
     }
 
-    /// Opens the archive at `url`, and executes all of its blocks.
+    /// Opens the archive at `url`, and executes the blocks after its newest checkpoint.
     pub(crate) fn at_end(common: &Common, url: &str) -> Result<Self, Failure> {
-        let mut archive = Self::open(common, url)?;
+        let mut archive = Self::before(common, url, |_| u64::MAX)?;
         while archive.advance()? {}
         archive.hide_progress();
         let header = &archive.state()?.header;
@@ -106,11 +123,53 @@ impl Archive {
     /// Executes the next block, and returns whether there was one.
     pub(crate) fn advance(&mut self) -> Result<bool, Failure> {
         let is_more = block_in_place(|| self.reader_mut().advance()).map_err(failure)?;
+        self.reader_mut().take_warnings().into_iter().for_each(say);
         let (done, _) = self.reader().progress();
         if let Some(meter) = &mut self.meter {
             meter.set(done);
         }
         Ok(is_more)
+    }
+
+    /// Executes all remaining blocks, and returns the members and their whole audit trail.
+    pub(crate) fn audit_log(mut self) -> Result<(Membership, Ballots), Failure> {
+        let mut log = consortium_node::AuditLog::default();
+        while self.advance()? {
+            let it = self.reader();
+            log.add(&self.genesis, it.application(), it.header(), it.register());
+        }
+        self.hide_progress();
+        self.note_end();
+        let it = self.reader();
+        Ok(log.finish(it.application(), it.header().height, it.register()))
+    }
+
+    /// Returns the header of the last executed block.
+    pub(crate) fn header(&self) -> &Header {
+        self.reader().header()
+    }
+
+    /// Returns whether the last executed block has its own certificate.
+    pub(crate) fn is_certified(&self) -> bool {
+        self.state().is_ok_and(|it| it.header == *self.header())
+    }
+
+    /// Runs a query of `records` after the last executed block, if its header has a state root.
+    pub(crate) fn peek(&self, query: &Query) -> Result<Option<records::Answer>, Failure> {
+        let Some(root) = self.header().state else {
+            return Ok(None);
+        };
+        let proof = self
+            .reader()
+            .application()
+            .reader()
+            .query(&super::source::encode(query)?);
+        let answer = records::check_answer(&root, &proof.map_err(unanswered)?.into());
+        Ok(Some(
+            answer
+                .expect("our own proof must match the header that we computed")
+                .1,
+        ))
     }
 
     /// Says where the archive ends, because nothing in it shows whether its end has been cut off.

@@ -28,6 +28,7 @@ pub(crate) struct Progress {
     /// At least one correct member has reached this height.
     pub(super) height: Height,
     /// True if a majority of the members responded and none of them has a block after genesis.
+    /// It is never true for a successor, whose state is not empty at genesis.
     pub(crate) is_at_genesis: bool,
 }
 
@@ -46,6 +47,7 @@ impl Progress {
         let statuses = targets.responses(answers.await)?;
         let executed = statuses.iter().map(|it| it.tip.sequence);
         let has_majority = 2 * statuses.len() > targets.members.len();
+        let is_successor = targets.genesis.iter().any(|it| it.successor_of.is_some());
         let heights = statuses.iter().map(|it| it.tip.height);
         Ok(Self {
             height: targets.asks().newest(heights, |it| *it).unwrap_or_default(),
@@ -53,7 +55,9 @@ impl Progress {
                 .asks()
                 .newest(executed, |it| *it)
                 .unwrap_or_default(),
-            is_at_genesis: has_majority && statuses.iter().all(|it| it.tip.height == Height(0)),
+            is_at_genesis: has_majority
+                && !is_successor
+                && statuses.iter().all(|it| it.tip.height == Height(0)),
         })
     }
 

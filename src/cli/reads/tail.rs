@@ -155,7 +155,14 @@ pub(crate) async fn tail(common: &Common, args: &TailArgs) -> Result<(), Failure
     }
     let decrypt = async |event| Decrypter::event(decrypter.as_ref(), event).await;
     if let Some(url) = &args.source.archive {
-        return of_archive(common, args, Archive::open(common, url)?, &filter, decrypt).await;
+        // With a filter, the last matches can be anywhere in the archive.
+        let takes_all = filter.prefix.is_empty() && args.signer.is_none() && args.party.is_none();
+        let archive = Archive::before(common, url, |reader| {
+            let end = reader.claimed_transactions().filter(|_| takes_all);
+            let last = end.map_or(0, |end| end.saturating_sub(LAST as u64));
+            args.sequence().unwrap_or(last)
+        })?;
+        return of_archive(common, args, archive, &filter, decrypt).await;
     }
     let targets = Targets::find(common)?;
     if let Some(Whose::Name(name)) = &args.signer {

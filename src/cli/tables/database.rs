@@ -17,6 +17,7 @@ use super::super::args::Common;
 use super::super::confidential;
 use super::super::dev::Signals;
 use super::super::failure::Failure;
+use super::super::job::remote::Remote;
 use super::super::output::{Output, say, table};
 use super::super::signing::{Signing, client_key, identity, note_unknown_signers};
 use super::super::target::Targets;
@@ -171,7 +172,8 @@ pub(super) async fn share(common: &Common, args: &ShareArgs) -> Result<ExitCode,
         owner += &format!("/{audience}");
         title += &format!(" for {audience}");
     }
-    let report = Reporter::new(common, dir.as_deref(), "share", &title);
+    let remote = remote(&targets, &ledger, args.signing.key.as_deref())?;
+    let report = Reporter::new(common, dir.as_deref(), remote, "share", &title);
     if args.end {
         say(if share::end(&address, &ledger, &owner, &report).await? {
             "the replication slot and the publication were removed. The shared rows remain \
@@ -180,7 +182,7 @@ pub(super) async fn share(common: &Common, args: &ShareArgs) -> Result<ExitCode,
             "this database has no replication slot or publication for this member and \
                      ledger"
         });
-        report.remove_file();
+        report.retire().await;
         return Ok(ExitCode::SUCCESS);
     }
     let client = client(&targets, secret).await?;
@@ -257,7 +259,11 @@ pub(super) async fn apply(common: &Common, args: &ApplyArgs) -> Result<ExitCode,
     if let Some(secret) = reader_key(args, dir.as_deref())? {
         ledger.keyring = Some(Keyring::new(&client(&targets, secret).await?, None));
     }
-    let report = Reporter::new(common, dir.as_deref(), "apply", address.database());
+    let remote = remote(&targets, &ledger, args.key.as_deref())?;
+    if dir.is_none() && remote.is_none() && !args.check {
+        say("note: no member monitors this process, which needs --dir MEMBER_DIR or --key");
+    }
+    let report = Reporter::new(common, dir.as_deref(), remote, "apply", address.database());
     let plan = apply::Plan {
         address,
         ledger,
@@ -271,8 +277,17 @@ pub(super) async fn apply(common: &Common, args: &ApplyArgs) -> Result<ExitCode,
     if args.check {
         return print(common, &apply::check(plan).await?);
     }
-    let ended = args.at.until_ended(&report, apply::run(&plan)).await;
-    ended.inspect(|_| report.remove_file())
+    args.at.until_ended(&report, apply::run(&plan)).await
+}
+
+/// Returns the way to report over HTTP, if there is a client `key` to sign the reports.
+fn remote(
+    targets: &Targets,
+    ledger: &Ledger,
+    key: Option<&str>,
+) -> Result<Option<Remote>, Failure> {
+    let secret = key.map(client_key).transpose()?;
+    Ok(secret.map(|secret| Remote::new(targets.apis(), *ledger.rules.chain(), secret)))
 }
 
 /// Returns the key with which `apply` decrypts, if it has one. `dir` is a member's directory.
@@ -321,9 +336,11 @@ impl DatabaseArgs {
         let failure = tokio::select! {
             halt = work => Some(Failure::from(halt)),
             () = signals.any() => None,
-            never = report.keep_file() => match never {},
+            never = report.keep_reporting() => match never {},
         };
-        report.close(failure.as_ref().map(|failure| failure.what.clone()));
+        report
+            .close(failure.as_ref().map(|failure| failure.what.clone()))
+            .await;
         failure.map_or(Ok(ExitCode::SUCCESS), Err)
     }
 }

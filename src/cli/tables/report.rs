@@ -1,20 +1,16 @@
-//! Reports the progress of `share` and `apply` on standard error, as metrics, and in a file for
-//! `status`.
+//! Reports the progress of `share` and `apply` on standard error, as metrics, and to the member.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::convert::Infallible;
-use std::fs;
 use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::atomic::AtomicU64;
-use std::time::Duration;
 
 use axum::Router;
 use axum::http::header::CONTENT_TYPE;
 use axum::routing::get;
-use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
-use prometheus_client::encoding::text::encode;
+use consortium_api::JobReport;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
@@ -23,12 +19,14 @@ use tokio::sync::watch;
 
 use super::super::args::Common;
 use super::super::failure::Failure;
+use super::super::job::Job;
+use super::super::job::remote::Remote;
 use super::super::output::{Meter, say};
 use super::standing::Standing;
-use crate::node::replication::FOLDER;
 use crate::postgres::{Applying, Lag, Report, Sharing};
 
-const WRITE_EVERY: Duration = Duration::from_secs(1);
+/// The number of paused members that a report names, which keeps it within the limit on its size.
+const PAUSED_NAMES_MAX: usize = 10;
 /// The number of notes that are remembered in order not to repeat them. Other members can cause any
 /// number of different notes.
 const NOTES_MAX: usize = 4096;
@@ -37,16 +35,25 @@ const OPENMETRICS: &str = "application/openmetrics-text; version=1.0.0; charset=
 /// Receives the reports of one `share` or `apply` process, and prints each note only once.
 pub(super) struct Reporter<'a> {
     common: &'a Common,
-    /// The file that `status` reads, or `None` if there is no member directory.
-    path: Option<PathBuf>,
+    job: Job,
+    remote: Option<Remote>,
+    /// Whether the work has begun, and is not waiting.
+    is_working: Cell<bool>,
+    is_wal_scarce: Cell<bool>,
     standing: watch::Sender<Standing>,
     meter: RefCell<Option<Meter>>,
     said: RefCell<BTreeSet<String>>,
 }
 
 impl<'a> Reporter<'a> {
-    pub(super) fn new(common: &'a Common, dir: Option<&Path>, verb: &str, database: &str) -> Self {
-        let name = utf8_percent_encode(database, NON_ALPHANUMERIC);
+    /// Creates a reporter for the member in `dir`. Without a directory, it uses `remote`.
+    pub(super) fn new(
+        common: &'a Common,
+        dir: Option<&Path>,
+        remote: Option<Remote>,
+        verb: &str,
+        database: &str,
+    ) -> Self {
         let standing = Standing {
             verb: verb.into(),
             database: database.into(),
@@ -55,7 +62,10 @@ impl<'a> Reporter<'a> {
         };
         Self {
             common,
-            path: dir.map(|dir| dir.join(FOLDER).join(format!("{verb}-{name}.json"))),
+            job: Job::new(dir, verb, database),
+            remote: remote.filter(|_| dir.is_none()),
+            is_working: Cell::new(false),
+            is_wal_scarce: Cell::new(false),
             standing: watch::Sender::new(standing),
             meter: RefCell::default(),
             said: RefCell::default(),
@@ -71,49 +81,71 @@ impl<'a> Reporter<'a> {
             "metrics at http://{}/metrics",
             listener.local_addr()?
         ));
-        let standing = self.standing.subscribe();
-        let scrape = async move || ([(CONTENT_TYPE, OPENMETRICS)], metrics(&standing.borrow()));
+        let (standing, report) = (self.standing.subscribe(), self.job.reader());
+        let scrape = async move || {
+            (
+                [(CONTENT_TYPE, OPENMETRICS)],
+                metrics(&standing.borrow(), &report()),
+            )
+        };
         let routes = Router::new().route("/metrics", get(scrape));
         tokio::spawn(axum::serve(listener, routes).into_future());
         Ok(())
     }
 
-    /// Rewrites the status file periodically.
-    pub(super) async fn keep_file(&self) -> Infallible {
-        loop {
-            self.write();
-            tokio::time::sleep(WRITE_EVERY).await;
+    /// Reports to the member periodically.
+    pub(super) async fn keep_reporting(&self) -> Infallible {
+        self.update(|_| {});
+        self.job.start();
+        match &self.remote {
+            Some(remote) => remote.keep_reporting(&self.job).await,
+            None => std::future::pending().await,
         }
     }
 
     /// Records that the process is stopping, with the error if there is one.
-    pub(super) fn close(&self, trouble: Option<String>) {
+    pub(super) async fn close(&self, trouble: Option<String>) {
         self.end();
-        let close = |it: &mut Standing| (it.running, it.trouble) = (false, trouble);
-        self.standing.send_modify(close);
-        self.write();
+        self.update(|it| (it.running, it.trouble) = (false, trouble));
+        self.job.stop();
+        if let Some(remote) = &self.remote {
+            remote.report_end(&self.job).await;
+        }
     }
 
-    /// Removes the status file, so that `status` no longer lists this process.
-    pub(super) fn remove_file(&self) {
-        let _was_not_there = self.path.as_ref().map(fs::remove_file);
+    /// Makes the member forget this job.
+    pub(super) async fn retire(&self) {
+        self.job.retire();
+        self.close(None).await;
     }
 
-    fn write(&self) {
-        let Some(path) = &self.path else {
-            return;
-        };
-        let json = serde_json::to_vec(&*self.standing.borrow());
-        let draft = path.with_extension(std::process::id().to_string());
-        let written = fs::create_dir_all(path.parent().unwrap_or(path))
-            .and_then(|()| fs::write(&draft, json?))
-            .and_then(|()| fs::rename(&draft, path));
-        if let Err(error) = written {
-            self.note(&format!(
-                "`consortium status` will not show this process, because {} cannot be written: \
-                 {error}",
-                path.display()
-            ));
+    fn update(&self, change: impl FnOnce(&mut Standing)) {
+        self.standing.send_modify(change);
+        let (standing, job) = (self.standing.borrow(), &self.job);
+        job.gauge("lag_rows", standing.lag_rows);
+        job.gauge("lag_bytes", standing.lag_bytes);
+        job.gauge("waits", standing.trouble.is_some().into());
+        if standing.verb == "share" {
+            job.gauge("table_problems", standing.problems.len() as u64);
+        } else {
+            job.gauge("paused_members", standing.paused.len() as u64);
+        }
+        job.paused(
+            standing
+                .paused
+                .keys()
+                .take(PAUSED_NAMES_MAX)
+                .cloned()
+                .collect(),
+        );
+        job.problem(if self.is_wal_scarce.get() {
+            Some("its replication slot retains more than half of the WAL that it may".into())
+        } else {
+            let text = "a selected table is not shared, or not in full";
+            (!standing.problems.is_empty()).then(|| text.into())
+        });
+        if let Ok(serde_json::Value::Object(details)) = serde_json::to_value(&*standing) {
+            job.details(details);
         }
     }
 }
@@ -137,8 +169,12 @@ impl Report for Reporter<'_> {
             Some(why) => say(format!("waiting: {why}")),
             None => say("resumed"),
         }
+        self.is_working.set(why.is_none());
+        if why.is_none() {
+            self.job.progressed();
+        }
         let why = why.map(str::to_owned);
-        self.standing.send_modify(|it| it.trouble = why);
+        self.update(|it| it.trouble = why);
     }
 
     fn begin(&self, what: &'static str, rows: u64) {
@@ -148,6 +184,7 @@ impl Report for Reporter<'_> {
     }
 
     fn advance(&self, rows: u64) {
+        self.job.progressed();
         if let Some(meter) = &mut *self.meter.borrow_mut() {
             meter.set(rows);
         }
@@ -157,14 +194,25 @@ impl Report for Reporter<'_> {
         self.meter.take().into_iter().for_each(Meter::finish);
     }
 
+    fn slot(&self, retained_bytes: u64, bytes_max: u64) {
+        self.job.gauge("retained_wal_bytes", retained_bytes);
+        self.job.gauge("retained_wal_limit_bytes", bytes_max);
+        self.is_wal_scarce.set(retained_bytes > bytes_max / 2);
+    }
+
     fn lag(&self, lag: Lag) {
-        self.standing.send_modify(|it| {
+        if self.is_working.get() {
+            self.job.measured(lag.unread);
+        } else {
+            self.job.lags(lag.unread);
+        }
+        self.update(|it| {
             (it.lag_rows, it.lag_bytes, it.lag_seconds) = (lag.rows, lag.bytes, lag.seconds);
         });
     }
 
     fn sharing(&self, sharing: Sharing) {
-        self.standing.send_modify(|it| {
+        self.update(|it| {
             it.problems = sharing.problems;
             it.comparing_tables = sharing.comparing_tables;
             it.repaired_rows = sharing.repaired_rows;
@@ -172,7 +220,7 @@ impl Report for Reporter<'_> {
     }
 
     fn applying(&self, applying: Applying) {
-        self.standing.send_modify(|it| {
+        self.update(|it| {
             for (owner, why) in &applying.paused {
                 if it.paused.remove(owner).as_ref() != Some(why) {
                     say(format!("the tables of {owner} are paused: {why}"));
@@ -188,24 +236,25 @@ impl Report for Reporter<'_> {
     }
 }
 
-fn metrics(standing: &Standing) -> String {
+fn metrics(standing: &Standing, report: &JobReport) -> String {
+    let measured = |value: f64, otherwise: f64| if report.is_measured { value } else { otherwise };
     let mut registry = Registry::with_prefix(format!("consortium_{}", standing.verb));
     let waits = u8::from(standing.trouble.is_some());
     for (name, help, value) in [
         (
             "lag_rows",
             "Row changes that have not been processed yet",
-            standing.lag_rows as f64,
+            measured(standing.lag_rows as f64, f64::NAN),
         ),
         (
             "lag_bytes",
             "Bytes that have not been processed yet",
-            standing.lag_bytes as f64,
+            measured(standing.lag_bytes as f64, f64::NAN),
         ),
         (
             "lag_seconds",
             "Age of the oldest unprocessed change",
-            standing.lag_seconds,
+            measured(standing.lag_seconds, report.lag_seconds as f64),
         ),
         (
             "waits",
@@ -223,7 +272,8 @@ fn metrics(standing: &Standing) -> String {
         register_apply_metrics(&mut registry, standing);
     }
     let mut text = String::new();
-    encode(&mut text, &registry).expect("encoding the metrics as text should not fail");
+    consortium_node::encode_with_process(&mut text, &registry)
+        .expect("encoding the metrics as text should not fail");
     text
 }
 

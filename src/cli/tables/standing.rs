@@ -1,11 +1,10 @@
-//! The status files that `share` and `apply` write into a member's directory every second.
-//!
-//! `status` prints them. The member reads some of their fields for `GET /v1/replication`.
+//! The details that `share` and `apply` add to their reports, for `status` on the same machine.
 
 use std::collections::BTreeMap;
 use std::fmt;
 use std::path::Path;
 
+use consortium_api::JobReport;
 use serde::{Deserialize, Serialize};
 
 use crate::node::replication::{self, StatusFile};
@@ -34,13 +33,23 @@ pub(crate) struct Standing {
     pub(super) paused: BTreeMap<String, String>,
     #[serde(default)]
     pub(super) ended_tables: u64,
+    /// Whether the lag has not been measured recently.
+    #[serde(default)]
+    pub(super) is_lag_unknown: bool,
+    #[serde(default, skip_serializing)]
+    pub(super) job: Option<JobReport>,
 }
 
 /// Reads all status files of the member in `dir`.
 pub(crate) fn read(dir: &Path) -> Vec<Standing> {
-    let read = |file: StatusFile<Standing>| Standing {
-        running: file.status.running && file.is_recent,
-        ..file.status
+    let read = |file: StatusFile<Standing>| {
+        let mut standing = file.status;
+        standing.running &= file.is_recent;
+        standing.is_lag_unknown = !standing.running;
+        if let Some(job) = standing.job.take().filter(|job| !job.is_measured) {
+            (standing.is_lag_unknown, standing.lag_seconds) = (true, job.lag_seconds as f64);
+        }
+        standing
     };
     replication::read(dir).into_iter().map(read).collect()
 }
@@ -50,6 +59,7 @@ impl fmt::Display for Standing {
         write!(f, "{} {}: ", self.verb, self.database.escape_debug())?;
         let (rows, bytes, seconds) = (self.lag_rows, self.lag_bytes, self.lag_seconds);
         match (self.running, &self.verb[..]) {
+            (true, _) if self.is_lag_unknown => f.write_str("the lag cannot be measured")?,
             (true, _) => write!(f, "behind by {rows} rows, {bytes} bytes, {seconds:.1} s")?,
             (false, "share") => f.write_str(
                 "not running; its replication slot retains WAL until you run `consortium share URL \

@@ -6,6 +6,8 @@
 use std::fmt;
 use std::path::Path;
 
+use consortium_offline::{archive_gaps, newest_legacy};
+
 use super::{Found, Report};
 use crate::blocks::Genesis;
 use crate::cli::args::Common;
@@ -35,13 +37,19 @@ pub(crate) enum Source<'a> {
 impl Source<'_> {
     /// Verifies all stored data against `genesis`.
     pub(crate) fn verify(self, common: &Common, genesis: &Genesis) -> Result<Report, Failure> {
-        let (verdict, group) = match self {
-            Self::Member(dir) => check_dir(common, LOG, dir, genesis, node::verify_group)?,
+        let (verdict, group, gaps) = match self {
+            Self::Member(dir) => {
+                let (verdict, group) = check_dir(common, LOG, dir, genesis, node::verify_group)?;
+                (verdict, group, None)
+            }
             Self::Archive { url, genesis_file } => {
-                check_archive(common, url, genesis, genesis_file, node::archive_group)?
+                let (verdict, group, gaps) =
+                    check_archive(common, url, genesis, genesis_file, archive_gaps)?;
+                (verdict, group, Some(gaps))
             }
         };
         Ok(Report {
+            gaps,
             members: Some(group.members),
             finished_rounds: Some(group.finished_rounds).filter(|rounds| *rounds > 0),
             ..report(verdict)
@@ -60,6 +68,19 @@ impl Source<'_> {
                 check_archive(common, url, genesis, genesis_file, node::archive_legacy)?
             }
         };
+        Ok((report(verdict), legacy))
+    }
+
+    /// Like [`Self::final_state`], but reads an archive only from its newest checkpoint.
+    pub(crate) fn newest_state(
+        self,
+        common: &Common,
+        genesis: &Genesis,
+    ) -> Result<(Report, Legacy), Failure> {
+        let Self::Archive { url, genesis_file } = self else {
+            return self.final_state(common, genesis);
+        };
+        let (verdict, legacy) = check_archive(common, url, genesis, genesis_file, newest_legacy)?;
         Ok((report(verdict), legacy))
     }
 }

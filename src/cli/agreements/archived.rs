@@ -1,0 +1,81 @@
+//! Implements `agreement show --archive`.
+//!
+//! The ledger drops an agreement 30 days after it closes. If the archive's newest state lacks the
+//! agreement, its blocks are therefore executed from the start until the agreement has closed.
+
+use std::path::Path;
+
+use super::show;
+use crate::application::records::{Agreement, AgreementState, Query};
+use crate::cli::args::Common;
+use crate::cli::confidential::explain;
+use crate::cli::failure::Failure;
+use crate::cli::output::{Output, say};
+use crate::cli::reads::archive::Archive;
+use crate::cli::reads::source::Source;
+use crate::cli::signing::Signing;
+use crate::client::confidential::Opener;
+use crate::crypto::Digest;
+
+pub(super) async fn run(
+    common: &Common,
+    url: &str,
+    id: Digest,
+    proof: Option<&Path>,
+    signing: &Signing,
+) -> Result<(), Failure> {
+    let (mut archive, query) = (Archive::at_end(common, url)?, Query::Agreement(id));
+    let mut page = archive.page(&query)?;
+    let (mut agreement, time_us) = if let Some(agreement) = page.answer.agreements.pop() {
+        (agreement, page.time_us)
+    } else {
+        drop(archive);
+        archive = Archive::open(common, url)?;
+        search(&mut archive, id)?
+    };
+    let chain = archive.genesis.chain();
+    let source = Source::Archive(Box::new(archive));
+    if let Some(path) = proof {
+        let page = source.first(query).await?;
+        if page.answer.agreements.is_empty() {
+            return Err(Failure::refused(
+                "the archive has no certificate from the time when the ledger held this agreement",
+                "omit --proof, or prove its transactions with `consortium tail --proof`",
+            ));
+        }
+        source.write_proof(path, &page.proof)?;
+    }
+    if let Some(name) = signing.name() {
+        let opener = Opener::new(&source, chain, Some(signing.secret(common)?));
+        let opened = opener.open_transaction(&agreement.transaction, &agreement.proposer.client);
+        agreement.transaction = opened.await.map_err(|error| explain(error, Some(name)))?;
+    }
+    let document = show::document(&agreement, time_us);
+    Output::new(common).document(&document, |_| show::details(&agreement, time_us))
+}
+
+/// Returns the last state of an agreement and the time at which it had that state. Leaves `archive`
+/// at the next certificate.
+fn search(archive: &mut Archive, id: Digest) -> Result<(Agreement, u64), Failure> {
+    let is_closed =
+        |(it, time_us): &(Agreement, u64)| it.state_at(*time_us) != AgreementState::Open;
+    let (mut found, mut height) = (None::<(Agreement, u64)>, archive.header().height);
+    while !(found.as_ref().is_some_and(is_closed) && archive.is_certified()) && archive.advance()? {
+        let header = archive.header();
+        let is_after_gap = std::mem::replace(&mut height, header.height).next() != header.height;
+        if is_after_gap && found.as_ref().is_some_and(|it| !is_closed(it)) {
+            say("warning: the missing blocks may have accepted or rejected this agreement");
+        }
+        if let Some(mut answer) = archive.peek(&Query::Agreement(id))? {
+            let newest = answer.agreements.pop().or(found.map(|(it, _)| it));
+            found = newest.map(|it| (it, header.timestamp_us));
+        }
+    }
+    archive.hide_progress();
+    found.ok_or_else(|| {
+        Failure::refused(
+            format!("no agreement in the archive has the id {id}"),
+            "check the id, and compare the archive's height with that of `consortium status`",
+        )
+    })
+}

@@ -1,0 +1,231 @@
+//! `space repair`, which makes an owner's blocked confidential spaces accept writes again.
+//!
+//! A reader whose name is gone is removed. If its name has a new key, that key takes its place. A
+//! vote can give a partner's name to any key, so the owner must confirm a partner's new key.
+
+use serde::Serialize;
+
+use super::survey::{self, Owned};
+use super::{advice, keyring_of, owed};
+use crate::api::Signers;
+use crate::application::records::Who;
+use crate::cli::args::Common;
+use crate::cli::failure::Failure;
+use crate::cli::member::clients::signers;
+use crate::cli::output::{Output, say};
+use crate::cli::rejection::judge;
+use crate::cli::signing::{Signing, local_keys};
+use crate::cli::target::Targets;
+use crate::cli::terminal;
+use crate::committee::MemberId;
+use crate::crypto::{PublicKey, SecretKey};
+
+/// The output of `space repair`.
+#[derive(Default, Serialize)]
+pub(super) struct Repairs {
+    repaired: Vec<String>,
+    /// One sentence for each space that still needs a person.
+    pub(super) remains: Vec<String>,
+}
+
+pub(super) async fn run(
+    common: &Common,
+    targets: &Targets,
+    signing: &Signing,
+    trusted: &[Who],
+) -> Result<(), Failure> {
+    let signer = signing.or_member(common, None)?;
+    let repairs = all(targets, &signer, trusted).await?;
+    Output::new(common).document(&repairs, |it| {
+        format!(
+            "{} repaired, {} remaining",
+            it.repaired.len(),
+            it.remains.len()
+        )
+    })?;
+    for step in &repairs.remains {
+        say(format!("next: {step}"));
+    }
+    if repairs.remains.is_empty() {
+        return Ok(());
+    }
+    Err(Failure::refused(
+        "not all spaces were repaired",
+        "follow the steps above, and repeat this command",
+    ))
+}
+
+/// Repairs the spaces that `signer` owns. A member also uses the local keys of its clients.
+pub(super) async fn all(
+    targets: &Targets,
+    signer: &SecretKey,
+    trusted: &[Who],
+) -> Result<Repairs, Failure> {
+    let names = signers(targets).await?;
+    let Some(own) = names.entry_of(&signer.public()) else {
+        return Err(Failure::refused(
+            "the signer is neither a member nor a named client, so it owns no confidential space",
+            "name the owner with --dir, --as MEMBER or --key NAME",
+        ));
+    };
+    let mut spaces = survey::spaces(targets, Some(&[&own.member])).await?;
+    spaces.retain(|it| own.client.is_none() || it.owner.to_string() == own.name);
+    // With names that are older than the spaces, a reader that was just added would look revoked.
+    let names = signers(targets).await?;
+    let mut repairs = Repairs::default();
+    spaces.retain(|it| !it.lost(&names).is_empty() || ungranted(it, &names).is_some());
+    let mut keys = vec![signer.clone()];
+    if spaces.iter().any(|it| !it.is_managed_by(&own.key, &names)) {
+        keys.extend(local_keys().into_iter().map(|(_, key)| key));
+    }
+    for owned in &spaces {
+        let Some(advice) = ungranted(owned, &names) else {
+            continue;
+        };
+        if let Some(key) = keys
+            .iter()
+            .find(|it| owned.is_managed_by(&it.public(), &names))
+            && matches!(owed::settle(targets, owned, key).await, Ok(true))
+        {
+            repairs.repaired.push(terminal::bytes(&owned.space.prefix));
+        } else {
+            repairs.remains.push(advice);
+        }
+    }
+    for owned in spaces.iter().filter(|it| !it.lost(&names).is_empty()) {
+        let prefix = owned.prefix();
+        if !owned.is_repairable(&names) {
+            repairs.remains.extend(owned.problem(&names));
+        } else if let Err(Failure { what, next, .. }) =
+            one(targets, owned, &names, &keys, trusted).await
+        {
+            repairs.remains.push(terminal::line(&format!(
+                "cannot repair {prefix}: {what}; {next}"
+            )));
+        } else {
+            report(owned, &names);
+            repairs.repaired.push(terminal::bytes(&owned.space.prefix));
+        }
+    }
+    Ok(repairs)
+}
+
+async fn one(
+    targets: &Targets,
+    owned: &Owned,
+    names: &Signers,
+    keys: &[SecretKey],
+    trusted: &[Who],
+) -> Result<(), Failure> {
+    let Some(key) = keys
+        .iter()
+        .find(|it| owned.is_managed_by(&it.public(), names))
+    else {
+        return Err(Failure::refused(
+            format!(
+                "the key of its owner {} is not on this machine",
+                owned.owner
+            ),
+            "run `consortium space repair --key NAME` on the machine that has it",
+        ));
+    };
+    let partners = owned.replaced_partners(names);
+    if let Some((who, new)) = partners.iter().find(|(who, _)| !trusted.contains(who)) {
+        let (name, prefix) = (advice::name(who), owned.prefix());
+        return Err(Failure::refused(
+            format!("{who} now has the key {new}, which could then read the space's past"),
+            format!(
+                "ask that company whether the key is right, and run `consortium space repair \
+                 --trust {name}`. Otherwise run `consortium space change {prefix} \
+                 --remove-readers {name}`"
+            ),
+        ));
+    }
+    let keyring = keyring_of(targets, key.clone()).await?;
+    let debts = owed::note(targets, owned, names).await;
+    let submitted = keyring
+        .replace_readers(&owned.space.prefix, &owned.lost(names))
+        .await?;
+    judge(keyring.client(), &[], &submitted).await?;
+    owed::forget(&debts);
+    match submitted.result.filter(|it| !it.value.is_empty()) {
+        Some(waiting) => Err(Failure::refused(
+            format!("it is owned jointly, and is {}", waiting.value),
+            "ask the other owners to run the same command",
+        )),
+        None => Ok(()),
+    }
+}
+
+/// Reports a reader that an interrupted command has left without grants. The ledger no longer shows
+/// how much of the past it was to get, so the owner must decide that.
+fn ungranted(owned: &Owned, names: &Signers) -> Option<String> {
+    let (lost, mut readers) = (owned.lost(names), owned.space.readers.iter());
+    let (_, reader) = readers.find(|(key, it)| it.first_epoch == 0 && !lost.contains_key(key))?;
+    let (prefix, name) = (owned.prefix(), advice::name(&reader.who));
+    Some(terminal::line(&format!(
+        "{name} cannot read anything yet. Run `consortium space change {prefix} --add-readers \
+         {name}` with the key of {}, and add --from-now if it must not read the past",
+        owned.owner
+    )))
+}
+
+/// Prints the readers after a repair, because a thief of the owner's key could have added one.
+fn report(owned: &Owned, names: &Signers) {
+    let readers = owned.space.readers.values().map(|it| it.who.to_string());
+    let mut readers = Vec::from_iter(readers.filter(|it| names.key_of(it).is_some()));
+    readers.sort();
+    let (prefix, readers) = (owned.prefix(), terminal::line(&readers.join(", ")));
+    say(format!(
+        "note: repaired {prefix}, whose readers are now {readers}"
+    ));
+    if owned.lost(names).values().any(Option::is_some) {
+        say(format!(
+            "note: a reader has a new key, so each writer on another machine must run `consortium \
+             space trust {prefix}` once"
+        ));
+    }
+}
+
+/// Describes the blocked spaces of which `key` is a reader.
+pub(crate) async fn blocked_by(targets: &Targets, key: &PublicKey) -> Result<Vec<String>, Failure> {
+    let (spaces, names) = (
+        survey::spaces(targets, None).await?,
+        signers(targets).await?,
+    );
+    let read = spaces
+        .iter()
+        .filter(|it| it.space.readers.contains_key(key));
+    Ok(read.filter_map(|it| it.problem(&names)).collect())
+}
+
+/// Names the spaces that will be blocked when the member `id` and its clients lose their names.
+pub(crate) async fn warn_of_departure(targets: &Targets, id: MemberId) {
+    match blocked_without(targets, id).await {
+        Ok(problems) => {
+            for problem in problems {
+                say(format!("warning: once this member is gone, {problem}"));
+            }
+        }
+        Err(Failure { what, .. }) => say(format!(
+            "note: cannot check the confidential spaces: {what}"
+        )),
+    }
+}
+
+async fn blocked_without(targets: &Targets, id: MemberId) -> Result<Vec<String>, Failure> {
+    let mut names = signers(targets).await?;
+    let leaving = names.signers.iter().find(|it| MemberId::of(&it.key) == id);
+    let Some(member) = leaving.map(|it| it.member.clone()) else {
+        return Ok(Vec::new());
+    };
+    names.signers.retain(|it| it.member != member);
+    let mut spaces = survey::spaces(targets, None).await?;
+    spaces.retain(|it| {
+        it.space
+            .readers
+            .values()
+            .any(|it| it.who.member() == Some(&member))
+    });
+    Ok(spaces.iter().filter_map(|it| it.problem(&names)).collect())
+}

@@ -1,0 +1,99 @@
+//! Sends a job's reports over HTTP, if the job has no access to its member's directory.
+//!
+//! Each listed member is asked whether the job's key is one of its own, and each is served
+//! separately. A member that lies or hangs therefore cannot keep the reports from the right one.
+
+use std::cell::{Cell, RefCell};
+use std::convert::Infallible;
+use std::time::Duration;
+
+use consortium_api::SignedJobReport;
+use futures_util::future::join_all;
+use tokio::time::sleep;
+
+use super::{Job, REPORT_EVERY, lock};
+use crate::cli::output::say;
+use crate::cli::target::QUICK;
+use crate::cli::terminal;
+use crate::client::{Api, AskError};
+use crate::crypto::{Digest, SecretKey};
+
+/// How long to wait before asking a member again that does not know the key as its own.
+const ASK_EVERY: Duration = Duration::from_secs(60);
+/// The time after which the operator is told that no report has arrived.
+const WARN_AFTER: Duration = Duration::from_secs(15);
+
+pub(crate) struct Remote {
+    /// The listed members, each with whether it has claimed the key.
+    members: Vec<(Api, Cell<bool>)>,
+    chain: Digest,
+    secret: SecretKey,
+    /// Why the last report has not arrived.
+    failure: RefCell<Option<String>>,
+}
+
+impl Remote {
+    pub(crate) fn new(apis: Vec<Api>, chain: Digest, secret: SecretKey) -> Self {
+        let unclaimed = "no member in --api has --key as a named client";
+        Self {
+            members: apis.into_iter().map(|it| (it, Cell::new(false))).collect(),
+            chain,
+            secret,
+            failure: RefCell::new(Some(unclaimed.into())),
+        }
+    }
+
+    pub(crate) async fn keep_reporting(&self, job: &Job) -> Infallible {
+        let reports = self.members.iter().map(async |(api, is_ours)| {
+            loop {
+                let is_foreign = self.send(job, api, is_ours).await.is_ok() && !is_ours.get();
+                sleep(if is_foreign { ASK_EVERY } else { REPORT_EVERY }).await;
+            }
+        });
+        let warning = async {
+            sleep(WARN_AFTER).await;
+            while self.failure.borrow().is_none() {
+                sleep(WARN_AFTER).await;
+            }
+            self.warn();
+        };
+        let _: (Vec<()>, ()) = tokio::join!(join_all(reports), warning);
+        std::future::pending().await
+    }
+
+    /// Sends the last report of a job that has ended.
+    pub(crate) async fn report_end(&self, job: &Job) {
+        let members = self.members.iter();
+        join_all(members.map(|(api, is_ours)| self.send(job, api, is_ours))).await;
+        self.warn();
+    }
+
+    fn warn(&self) {
+        if let Some(why) = self.failure.borrow().as_deref().map(terminal::line) {
+            say(format!(
+                "note: cannot report the state of this process to its member: {why}"
+            ));
+        }
+    }
+
+    async fn send(&self, job: &Job, api: &Api, is_ours: &Cell<bool>) -> Result<(), AskError> {
+        if !is_ours.get() {
+            let (status, named) = tokio::try_join!(api.status(QUICK), api.signers(QUICK))?;
+            let signer = named
+                .signers
+                .iter()
+                .find(|it| it.key == self.secret.public());
+            if signer.is_none_or(|it| it.member != status.member.name) {
+                return Ok(());
+            }
+            is_ours.set(true);
+            self.failure.take();
+        }
+        if lock(&job.0).is_established {
+            let signed = SignedJobReport::new(&lock(&job.0).current(), &self.chain, &self.secret);
+            let sent = api.report_job(&signed, QUICK).await;
+            self.failure.replace(sent.err().map(|it| it.to_string()));
+        }
+        Ok(())
+    }
+}

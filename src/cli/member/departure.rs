@@ -1,0 +1,147 @@
+//! `member leave` and `member remove`, which are complete when the member is off the list.
+
+use super::effect::{entry, has_vote, obstacle, unless_overtaken, until_listed};
+use super::submit_operation::{OperationResult, propose, submit};
+use super::{ballots, folders, gone, lookup, membership, own_folder, small};
+use crate::api::Membership;
+use crate::cli::args::Common;
+use crate::cli::confidential::repair::warn_of_departure;
+use crate::cli::failure::Failure;
+use crate::cli::next_step::{next, on_ledger};
+use crate::cli::output::say;
+use crate::cli::target::Targets;
+use crate::committee::MemberId;
+use crate::membership::Status;
+use crate::membership::register::{Deed, Motion, Operation};
+use crate::node::keys;
+
+pub(super) async fn leave(common: &Common, targets: &Targets) -> Result<(), Failure> {
+    let dir = own_folder(common)?;
+    let (me, list) = (keys::member(&dir)?, membership(targets, true).await?);
+    let own = entry(&list, me);
+    let is_leaving = own.is_some_and(|it| !has_vote(it) && it.status != Status::Invited.name());
+    let result = if is_leaving || is_former(&list, me) {
+        OperationResult::in_effect(Operation::Leave.name(), list.height)
+    } else {
+        if let Some(why) = obstacle(targets, Some(me)).await {
+            return Err(Failure::refused(
+                format!("nothing was changed, because {why}"),
+                next![
+                    "first start or remove the members that ",
+                    on_ledger("status"),
+                    " shows as unreachable"
+                ],
+            ));
+        }
+        warn_of_size(&list, me);
+        warn_of_departure(targets, me).await;
+        submit(targets, &[dir], &Operation::Leave).await?
+    };
+    let result = wait(targets, me, result).await;
+    if result.remains.is_empty() {
+        say("note: this member is no longer part of the ledger, so you can stop it");
+    }
+    result.print(common)
+}
+
+/// Votes to remove the member that `text` names. `is_gone` attaches evidence of its absence.
+pub(super) async fn remove(
+    common: &Common,
+    targets: &Targets,
+    text: &str,
+    is_gone: bool,
+) -> Result<(), Failure> {
+    let list = membership(targets, true).await?;
+    let id = match lookup::member(targets, text).await {
+        Ok(id) => id,
+        Err(failure) => {
+            let logged = lookup::in_log(text, &list, &ballots(targets, true).await?).ok();
+            let logged = logged.filter(|ids| ids.iter().all(|id| entry(&list, *id).is_none()));
+            logged
+                .into_iter()
+                .flatten()
+                .find(|id| is_former(&list, *id))
+                .ok_or(failure)?
+        }
+    };
+    let operation = Operation::Move(Motion::Exclude(id));
+    let is_excluded = entry(&list, id).is_some_and(|it| it.status == Status::Excluded.name());
+    let result = if is_excluded || is_former(&list, id) {
+        OperationResult::in_effect(operation.name(), list.height)
+    } else {
+        warn_of_removal(targets, &list, id).await;
+        if is_gone {
+            gone::remove(common, targets, id).await?
+        } else {
+            let vote = propose(
+                targets,
+                &folders(common)?,
+                &operation,
+                &operation.to_bytes(),
+            )
+            .await;
+            let votes = |list: &Membership| entry(list, id).is_some_and(has_vote);
+            unless_overtaken(targets, &operation, vote, |now| votes(&list) && !votes(now)).await?
+        }
+    };
+    wait(targets, id, result).await.print(common)
+}
+
+/// Returns whether the audit trail shows that the member `id` has left the list. An identity that
+/// was replaced does not count, because its member is still there.
+fn is_former(list: &Membership, id: MemberId) -> bool {
+    let has = |deed: Deed| {
+        let what = deed.to_string();
+        list.history
+            .iter()
+            .any(|it| it.member == Some(id) && it.what == what)
+    };
+    let others = list
+        .history
+        .iter()
+        .filter_map(|it| it.member.filter(|_| it.by == Some(id)));
+    entry(list, id).is_none() && has(Deed::Dropped) && !others.map(Deed::Identity).any(has)
+}
+
+/// Tells a voter what the removal of the member `id` needs, and what it leaves behind.
+pub(super) async fn warn_of_removal(targets: &Targets, list: &Membership, id: MemberId) {
+    if list.votes_needed == list.voters && entry(list, id).is_some_and(has_vote) {
+        say(
+            "warning: this ballot needs every vote, including that of the member to be removed. If \
+             that member is gone permanently, create a successor ledger with `consortium restore`",
+        );
+    }
+    if let Some(why) = obstacle(targets, Some(id)).await {
+        say(format!(
+            "warning: the removal cannot take effect yet, because {why}"
+        ));
+    }
+    warn_of_size(list, id);
+    warn_of_departure(targets, id).await;
+}
+
+fn warn_of_size(list: &Membership, id: MemberId) {
+    if entry(list, id).is_some_and(has_vote) {
+        small::warn(
+            list.members
+                .iter()
+                .filter(|it| has_vote(it) && it.id != id)
+                .count(),
+        );
+    }
+}
+
+/// Waits until the member `id` is off the list, if `result` has decided that.
+pub(super) async fn wait(
+    targets: &Targets,
+    id: MemberId,
+    result: OperationResult,
+) -> OperationResult {
+    if !result.is_accepted() || until_listed(targets, |list| entry(list, id).is_none()).await {
+        return result;
+    }
+    result.remaining(
+        "the member keeps its seat until the next view (epoch) starts, so leave it running if you \
+         can. Start any member that is down, and repeat this command to wait for that view",
+    )
+}
