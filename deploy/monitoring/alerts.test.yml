@@ -196,7 +196,22 @@ tests:
           consortium_certificate_expiry_timestamp_seconds{
           instance="alice:7200", job="consortium"}
         values: 1210170x30
+      # Bob's certificate lasts for six days, and is not due for renewal yet.
+      - series: consortium_certificate_expiry_timestamp_seconds{instance="bob:7200"}
+        values: 518400x30
+      - series: consortium_certificate_renewal_timestamp_seconds{instance="bob:7200"}
+        values: 432000x30
+      - series: consortium_token_renewal_timestamp_seconds{instance="bob:7200"}
+        values: 570x30
     alert_rule_test:
+      - {alertname: ConsortiumTokenExpiring, eval_time: 9m}
+      - alertname: ConsortiumTokenExpiring
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {instance: "bob:7200", severity: warning}
+            exp_annotations:
+              summary: A token or client certificate for bob:7200 expires soon.
+              runbook: docs/operate/alerts.md#consortiumtokenexpiring
       - {alertname: ConsortiumCertificateExpiring, eval_time: 9m}
       - alertname: ConsortiumCertificateExpiring
         eval_time: 10m
@@ -373,3 +388,51 @@ tests:
             exp_annotations:
               summary: One more failure may stop the ledger of alice:7200.
               runbook: docs/operate/alerts.md#consortiumnofailuretospare
+
+  - interval: 1m
+    input_series:
+      - series: consortium_job_healthy{instance="alice:7200", id="archive-backups"}
+        values: 0 1 0 1 0 1 0 1 0
+      - series: consortium_job_healthy{instance="bob:7200", id="archive-backups"}
+        values: 1x9
+    alert_rule_test:
+      - {alertname: ConsortiumJobFailing, eval_time: 4m}
+      - alertname: ConsortiumJobFailing
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: {instance: "alice:7200", id: archive-backups, severity: warning}
+            exp_annotations:
+              summary: The job archive-backups of alice:7200 has stopped, hangs or lags.
+              runbook: docs/operate/alerts.md#consortiumjobfailing
+
+  - interval: 1m
+    input_series:
+      - series: consortium_apply_paused_members{instance="alice:7200", id="apply-erp"}
+        values: 1x20
+      - series: consortium_apply_paused_members{instance="bob:7200", id="apply-erp"}
+        values: 0x20
+    alert_rule_test:
+      - {alertname: ConsortiumCopiesPaused, eval_time: 14m}
+      - alertname: ConsortiumCopiesPaused
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {instance: "alice:7200", id: apply-erp, severity: info}
+            exp_annotations:
+              summary: The job apply-erp of alice:7200 has paused a partner.
+              runbook: docs/operate/alerts.md#consortiumcopiespaused
+
+  - interval: 1m
+    input_series:
+      - series: consortium_warnings{instance="alice:7200", kind="quota"}
+        values: 1x9
+      - series: consortium_warnings{instance="bob:7200", kind="quota"}
+        values: 0x9
+    alert_rule_test:
+      - {alertname: ConsortiumNeedsAttention, eval_time: 4m}
+      - alertname: ConsortiumNeedsAttention
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: {instance: "alice:7200", kind: quota, severity: warning}
+            exp_annotations:
+              summary: The member at alice:7200 has a warning about quota.
+              runbook: docs/operate/alerts.md#consortiumneedsattention

@@ -127,13 +127,22 @@ groups:
           runbook: docs/operate/alerts.md#consortiumdisklow
 
       - alert: ConsortiumCertificateExpiring
-        expr: consortium_certificate_expiry_timestamp_seconds < time() + 14 * 86400
+        expr: >-
+          consortium_certificate_expiry_timestamp_seconds < time() + 14 * 86400
+          unless consortium_certificate_renewal_timestamp_seconds > time()
         labels: {severity: warning}
         annotations:
           summary: >-
             The certificate of {{ $labels.instance }} is valid only until
             {{ $value | humanizeTimestamp }}.
           runbook: docs/operate/alerts.md#consortiumcertificateexpiring
+
+      - alert: ConsortiumTokenExpiring
+        expr: consortium_token_renewal_timestamp_seconds < time()
+        labels: {severity: warning}
+        annotations:
+          summary: A token or client certificate for {{ $labels.instance }} expires soon.
+          runbook: docs/operate/alerts.md#consortiumtokenexpiring
 
       - alert: ConsortiumClockOffset
         expr: >-
@@ -168,3 +177,28 @@ groups:
         annotations:
           summary: A ballot or an upgrade is waiting for the operator of {{ $labels.instance }}.
           runbook: docs/operate/alerts.md#consortiumdecisionwaiting
+
+      # A job that is restarted after each failure looks healthy in between.
+      - alert: ConsortiumJobFailing
+        expr: min_over_time(consortium_job_healthy[90s]) == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: The job {{ $labels.id }} of {{ $labels.instance }} has stopped, hangs or lags.
+          runbook: docs/operate/alerts.md#consortiumjobfailing
+
+      - alert: ConsortiumCopiesPaused
+        expr: consortium_apply_paused_members > 0
+        for: 15m
+        labels: {severity: info}
+        annotations:
+          summary: The job {{ $labels.id }} of {{ $labels.instance }} has paused a partner.
+          runbook: docs/operate/alerts.md#consortiumcopiespaused
+
+      - alert: ConsortiumNeedsAttention
+        expr: consortium_warnings{kind!="job"} > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: The member at {{ $labels.instance }} has a warning about {{ $labels.kind }}.
+          runbook: docs/operate/alerts.md#consortiumneedsattention
