@@ -116,7 +116,7 @@ fn measure(command: &mut Command) -> Figure {
     }
 }
 
-fn peak_kib_of(process: u32) -> Option<u64> {
+pub(crate) fn peak_kib_of(process: u32) -> Option<u64> {
     let status = fs::read_to_string(format!("/proc/{process}/status")).ok()?;
     let line = status.lines().find_map(|it| it.strip_prefix("VmHWM:"))?;
     line.split_whitespace().next()?.parse().ok()

@@ -20,6 +20,7 @@
 //! cargo run --release --example campaign -- steady --minutes 60
 //! cargo run --release --example campaign -- neighbours --old FILE      # an earlier release
 //! cargo run --release --example campaign -- upgrade --old FILE         # an earlier release
+//! cargo run --release --example campaign -- life --seed 1              # PostgreSQL, libfaketime
 //! cargo run --release --example campaign -- overlay --overlay hyparview --minutes 10
 //! cargo run --release --example campaign -- large --members 100
 //! cargo run --release --example campaign -- links --most 100
@@ -29,6 +30,7 @@
 //! cargo run --release --example campaign -- records
 //! cargo run --release --example campaign -- rules
 //! cargo run --release --example campaign -- export
+//! cargo run --release --example campaign -- restore --mib 5120 --history-mib 1024
 //! cargo run --release --example campaign -- tables                     # PostgreSQL
 //! cargo run --release --example campaign -- table-kills --minutes 30   # PostgreSQL
 //! cargo run --release --example campaign -- table-changes --seeds 1000 # PostgreSQL
@@ -53,6 +55,7 @@ mod full;
 mod growth;
 mod kills;
 mod large;
+mod life;
 mod links;
 mod neighbours;
 mod overlay;
@@ -60,6 +63,7 @@ mod pieces;
 mod power;
 mod records;
 mod restart;
+mod restore;
 mod rules;
 mod steady;
 mod syncs;
@@ -78,6 +82,7 @@ mod load;
 #[expect(dead_code, reason = "the tests use the rest")]
 #[path = "../../tests/support/members.rs"]
 mod members;
+#[expect(dead_code, reason = "the tests use the rest")]
 #[path = "../../tests/support/postgres.rs"]
 mod postgres;
 #[expect(dead_code, reason = "the tests use the rest")]
@@ -139,6 +144,8 @@ enum Campaign {
     Neighbours(neighbours::Words),
     /// Replace an earlier release member by member under load, and upgrade the ledger's format
     Upgrade(upgrade::Arguments),
+    /// Take a production ledger through the manual's procedures in random order
+    Life(life::Arguments),
     /// Run many observers on an overlay with packet loss, and then kill a third of them
     Overlay(overlay::Words),
     /// Run a very large committee through a view change and the recovery of a wiped member
@@ -157,6 +164,8 @@ enum Campaign {
     Rules(rules::Arguments),
     /// Measure the memory that `list`, `history` and `tail` need, from a member and an archive
     Export(export::Arguments),
+    /// Measure the memory and time of `restore`, `verify` and a successor with a large state
+    Restore(restore::Arguments),
     /// Compare `share` and `apply` with PostgreSQL's own replication and with `pg_dump`
     Tables(tables::Words),
     /// Kill `share`, `apply`, members and both databases at random under load
@@ -193,6 +202,7 @@ fn main() -> ExitCode {
         Campaign::Steady(words) => steady::run(&plan, &words),
         Campaign::Neighbours(words) => neighbours::run(&plan, &words),
         Campaign::Upgrade(arguments) => upgrade::run(&plan, &arguments),
+        Campaign::Life(arguments) => return life::run(&plan, &arguments),
         Campaign::Overlay(words) => Ok(overlay::run(&plan, &words)),
         Campaign::Large(words) => Ok(large::run(&plan, &words)),
         Campaign::Links(arguments) => Ok(links::run(&plan, &arguments)),
@@ -202,6 +212,7 @@ fn main() -> ExitCode {
         Campaign::Records(words) => Ok(records::run(&plan, &words)),
         Campaign::Rules(arguments) => Ok(rules::run(&plan, &arguments)),
         Campaign::Export(arguments) => Ok(export::run(&plan, &arguments)),
+        Campaign::Restore(arguments) => Ok(restore::run(&plan, &arguments)),
         Campaign::Tables(words) => tables::figures(&plan, &words),
         Campaign::TableKills(words) => tables::kills(&plan, &words),
         Campaign::TableChanges(arguments) => table_changes::campaign(&plan, &arguments),

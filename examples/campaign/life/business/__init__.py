@@ -1,0 +1,41 @@
+"""The features that the companies use, and the checks that follow every step."""
+
+from ..world import Feature, Life
+from .agreements import Agreements
+from .applications import Follower, Till
+from .archive import Archive
+from .confidential import Confidential
+from .health import Health
+from .invoices import Invoices
+from .leaks import Leaks
+from .people import People
+from .proofs import Proofs
+from .rights import Rights
+from .tables import Tables
+
+#: Features work and are checked in this order. Those that wait for other processes come last.
+FEATURES: list[type[Feature]] = [
+    Till,
+    Invoices,
+    Agreements,
+    Confidential,
+    People,
+    Proofs,
+    Rights,
+    Follower,
+    Tables,
+    Archive,
+    Leaks,
+    Health,
+]
+
+
+def run_day(life: Life) -> None:
+    # This comes before any write, because a procedure must also finish on an idle ledger.
+    life.feature(Health).await_committee()
+    life.await_level()
+    for feature in life.features:
+        feature.work()
+    life.await_level()
+    for feature in life.features:
+        feature.check()

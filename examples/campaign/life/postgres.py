@@ -1,0 +1,82 @@
+"""A PostgreSQL server that listens only on a socket in its directory."""
+
+import os
+import shutil
+import signal
+import subprocess
+from pathlib import Path
+from typing import Any
+
+from .expect import DEADLINE_SECONDS, eventually, require
+from .machines import Process, Site
+
+SETTINGS = """
+listen_addresses = ''
+wal_level = logical
+max_slot_wal_keep_size = '1GB'
+wal_keep_size = '32MB'
+shared_buffers = '8MB'
+dynamic_shared_memory_type = mmap
+fsync = off
+jit = off
+"""
+#: PostgreSQL refuses to run as root.
+USER = "postgres" if os.geteuid() == 0 else None
+
+
+def tool(name: str) -> Path:
+    """Finds a program in `TEST_POSTGRES`, in Debian's newest version, or else in the `PATH`."""
+    debian = max(Path("/usr/lib/postgresql").glob("*/bin"), default="")
+    return Path(os.environ.get("TEST_POSTGRES") or debian, name)
+
+
+class Server:
+    def __init__(self, site: Site, name: str) -> None:
+        self.site = site
+        self.dir = site.root / name
+        self.data = self.dir / "data"
+        self.process: Process | None = None
+        self.dir.mkdir()
+        if USER:
+            site.root.chmod(0o711)
+            shutil.chown(self.dir, USER)
+
+    def _spawn(self, name: str, *arguments: str, **files: Any) -> Process:
+        variables = {"PGHOST": str(self.dir), "PGUSER": "postgres", "PGDATA": str(self.data)}
+        command = [str(tool(name)), *arguments]
+        return self.site.spawn(command, variables, user=USER, cwd=self.dir, **files)
+
+    def _run(self, name: str, *arguments: str) -> str:
+        process = self._spawn(name, *arguments, stdout=subprocess.PIPE, stderr=subprocess.PIPE)
+        output, messages = process.communicate(timeout=DEADLINE_SECONDS)
+        self.site.reap(process)
+        require(process.returncode == 0, f"{name} failed in {self.dir.name}: {messages}")
+        return output.strip()
+
+    def sql(self, statement: str, database: str = "postgres") -> str:
+        return self._run("psql", "-XAtq", "-d", database, "-c", statement)
+
+    def create(self) -> None:
+        # Small WAL files are faster to search for secrets.
+        self._run("initdb", "-N", "-U", "postgres", "-E", "UTF8", "--no-locale", "--wal-segsize=1")
+        with (self.data / "postgresql.conf").open("a") as file:
+            file.write(SETTINGS)
+        self.start()
+
+    def become_standby_of(self, primary: "Server") -> None:
+        shutil.rmtree(self.data, ignore_errors=True)
+        source = ["-h", str(primary.dir), "--checkpoint=fast", "--no-manifest"]
+        self._run("pg_basebackup", "-D", "data", "-R", "-N", *source)
+        self.start()
+
+    def start(self) -> None:
+        with (self.dir / "log").open("a") as log:
+            self.process = self._spawn("postgres", "-k", str(self.dir), stdout=log, stderr=log)
+        eventually(self.sql, "SELECT")
+
+    def stop(self, crash: bool = False) -> None:
+        if self.process:
+            self.process.send_signal(signal.SIGQUIT if crash else signal.SIGINT)
+            self.process.wait(DEADLINE_SECONDS)
+            self.site.reap(self.process)
+        self.process = None

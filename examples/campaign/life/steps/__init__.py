@@ -1,0 +1,63 @@
+"""The table of steps, and the order in which a life takes them."""
+
+import random
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
+
+from ..world import Life
+from . import clocks, credentials, databases, keys, members, storage, successor
+
+
+@dataclass
+class Step:
+    take: Callable[[Life], None]
+    is_possible: Callable[[Life], bool] = lambda _: True
+    #: How often the step occurs in each round.
+    cards: int = 1
+
+
+def _has_spare_member(life: Life) -> bool:
+    return len(life.companies) > 4
+
+
+def _is_upgraded(life: Life) -> bool:
+    return life.upgraded() == life.companies
+
+
+STEPS = {
+    "join": Step(members.join, lambda life: len(life.companies) < 6, cards=2),
+    "leave": Step(members.leave, _has_spare_member),
+    "remove": Step(members.remove, _has_spare_member),
+    "move": Step(members.move),
+    "replace-identity": Step(members.replace_identity),
+    "lose-disk": Step(members.lose_disk),
+    "upgrade": Step(members.upgrade, lambda life: not _is_upgraded(life)),
+    "add-key": Step(keys.add),
+    "revoke-key": Step(keys.revoke, lambda life: bool(keys.employees(life))),
+    "replace-key": Step(keys.replace_application),
+    "replace-employee-key": Step(keys.replace_employee, lambda life: bool(keys.employees(life))),
+    "renew-certificate": Step(credentials.renew_certificate),
+    "renew-token": Step(credentials.renew_token),
+    "prune": Step(storage.prune),
+    "archive-outage": Step(storage.archive_outage),
+    "failover": Step(databases.fail_over),
+    "weeks-pass": Step(clocks.weeks_pass),
+    "months-pass": Step(clocks.months_pass),
+    "wrong-clocks": Step(clocks.wrong_clocks),
+    "lose-all": Step(successor.lose_all, _is_upgraded),
+}
+
+
+def draw(life: Life, without: list[str]) -> Iterator[str]:
+    """Deals the steps like cards, so that even a short life has most kinds of them.
+
+    The order has its own generator, so that naming the same steps repeats the same life.
+    """
+    order = random.Random(f"order {life.options.seed}")
+    cards = [name for name, it in STEPS.items() if name not in without for _ in range(it.cards)]
+    while any(STEPS[it].is_possible(life) for it in cards):
+        deck = list(cards)
+        while possible := [it for it in deck if STEPS[it].is_possible(life)]:
+            name = order.choice(possible)
+            deck.remove(name)
+            yield name

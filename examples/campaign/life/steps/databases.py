@@ -1,0 +1,20 @@
+"""The supplier's database fails over to a standby, which needs no command on the ledger's side."""
+
+from ..business.tables import Tables
+from ..expect import eventually, require
+from ..world import Life
+
+
+def fail_over(life: Life) -> None:
+    tables = life.feature(Tables)
+    old, new = tables.primary, tables.standby
+    new.become_standby_of(old)
+    # Only a synchronous standby is certain to have everything that was shared before a crash.
+    old.sql("ALTER SYSTEM SET synchronous_standby_names = 'walreceiver'")
+    old.sql("SELECT pg_reload_conf()")
+    synchronous = "SELECT 1 FROM pg_stat_replication WHERE sync_state = 'sync'"
+    eventually(lambda: require(old.sql(synchronous), "the standby does not connect"))
+    tables.work()
+    old.stop(crash=life.random.random() < 0.5)
+    new.sql("SELECT pg_promote()")
+    tables.primary, tables.standby = new, old

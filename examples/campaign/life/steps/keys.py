@@ -1,0 +1,86 @@
+"""The key of an employee or an application is added, revoked or replaced."""
+
+import shutil
+
+from .. import manual
+from ..business.agreements import Agreements
+from ..companies import Key
+from ..expect import require
+from ..world import Life
+from . import spaces
+
+CONSENT, ADD, ANNOUNCE, ADD_READER = manual.blocks("Add a key")
+(REVOKE,) = manual.blocks("Revoke a key")
+REPLACE, CONSENT_AGAIN, REPLACE_REMOTE, ANNOUNCE_AGAIN, REPAIR_OWN = manual.blocks("Replace a key")
+
+
+def employees(life: Life) -> list[Key]:
+    return [key for company in life.companies for key in company.employees]
+
+
+def send_consent(life: Life, block: manual.Block, key: Key) -> None:
+    life.follow(block, key.machine, ORG=key.company.name, NAME=str(key.client))
+    if key.machine is not key.company:
+        shutil.move(
+            key.machine.dir / f"{key.client}.consent", key.company.dir / f"{key.client}.consent"
+        )
+
+
+def register(life: Life, key: Key) -> None:
+    send_consent(life, CONSENT, key)
+    if key.company.old_program:
+        consent = (key.company.dir / f"{key.client}.consent").read_text().strip()
+        key.company.operate("client", "add", str(key.client), consent).succeeded()
+    else:
+        life.follow(ADD, key.company, NAME=str(key.client))
+    life.follow_as(ANNOUNCE, key)
+
+
+def add(life: Life) -> None:
+    company, name = life.pick(), life.unique("clerk")
+    key = Key(company, name, life.new_machine(name))
+    register(life, key)
+    company.employees.append(key)
+    life.await_level()
+    for owner in (company, life.pick(besides=company)):
+        space = next(it for it in life.model.spaces if it.owner is owner.identity)
+        life.follow(ADD_READER, owner, SPACE=space.prefix, READER=key.name)
+        space.readers.append(key)
+    _require_logged(key, "named")
+
+
+def revoke(life: Life) -> None:
+    key = life.random.choice(employees(life))
+    life.feature(Agreements).involve(key)
+    life.retire(key)
+    outcome = life.follow(REVOKE, key.company, NAME=str(key.client))
+    key.company.employees.remove(key)
+    spaces.drop_readers(life, [key], outcome)
+    _require_logged(key, "revoked")
+
+
+def replace_application(life: Life) -> None:
+    key = life.pick().billing
+    life.feature(Agreements).involve(key)
+    life.retire(key)
+    with key.company.stopped("billing-*", "consortium-share@*"):
+        outcome = life.follow(REPLACE, key.company, NAME="billing")
+    spaces.accept_new_key(life, key, outcome)
+
+
+def replace_employee(life: Life) -> None:
+    key = life.random.choice(employees(life))
+    life.retire(key)
+    key.machine = life.new_machine(life.unique("laptop"))
+    send_consent(life, CONSENT_AGAIN, key)
+    outcome = life.follow(REPLACE_REMOTE, key.company, NAME=str(key.client))
+    life.follow_as(ANNOUNCE_AGAIN, key)
+    life.await_level()
+    life.follow(REPAIR_OWN, key.company, READER=key.name)
+    spaces.accept_new_key(life, key, outcome)
+
+
+def _require_logged(key: Key, word: str) -> None:
+    log = key.company.operate("member", "log").json()["clients"]
+    entries = [it["description"] for it in log if str(key.client) in it["description"]]
+    require(any(word in it for it in entries), f"`member log` has only {entries} on {key.name}")

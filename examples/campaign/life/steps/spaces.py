@@ -1,0 +1,74 @@
+"""Repairs the confidential spaces that another procedure has blocked."""
+
+from .. import manual
+from ..companies import Company, Key
+from ..expect import require
+from ..machines import Outcome
+from ..model import Space, is_modelled
+from ..world import Life
+
+REPAIR, REPAIR_AND_TRUST, TRUST, PROPOSE_OWNER, APPROVE = manual.blocks(
+    "Repair confidential spaces"
+)
+
+
+def read_by(life: Life, keys: list[Key]) -> list[Space]:
+    return [it for it in life.model.spaces if any(key in it.readers for key in keys)]
+
+
+def _warned_owners(spaces: list[Space], cause: Outcome) -> list[Company]:
+    """Checks that the command has named the blocked spaces, and that their owners are told."""
+    owners = []
+    for space in spaces:
+        if space.owner:
+            owner = space.owner.company
+            owner.await_warning("space repair")
+            pending = owner.operate("member", "pending").succeeded()
+            require(space.prefix in pending.output, f"{space.prefix} is not pending: {pending}")
+            is_named = space.prefix in cause.output + cause.messages
+            require(is_named, f"{space.prefix} is blocked, but {cause}")
+            owners.append(owner)
+    return list(dict.fromkeys(owners))
+
+
+def drop_readers(life: Life, keys: list[Key], cause: Outcome) -> None:
+    """Continues without keys that have lost their names."""
+    spaces = read_by(life, keys)
+    abandoned = [it for it in spaces if it.owner in keys]
+    for space in spaces:
+        space.readers = [it for it in space.readers if it not in keys]
+    for space in abandoned:
+        space.owner = None
+    for owner in _warned_owners(spaces, cause):
+        life.follow(REPAIR, owner)
+    for space in abandoned:
+        heirs = [it.identity for it in life.upgraded() if it.identity in space.readers]
+        if heirs and is_modelled(space.prefix) and life.random.random() < 0.5:
+            _take_over(life, space, heirs[0])
+
+
+def _take_over(life: Life, space: Space, heir: Key) -> None:
+    proposer, *others = life.voters()
+    ballot = life.follow(PROPOSE_OWNER, proposer, SPACE=space.prefix, READER=heir.name).json()
+    for voter in others:
+        life.await_level()
+        life.follow(APPROVE, voter, BALLOT=ballot["ballot"])
+    space.owner = heir
+    heir.company.await_warning("space repair")
+    life.follow(REPAIR, heir.company)
+
+
+def accept_new_key(life: Life, key: Key, cause: Outcome) -> None:
+    """Lets the partners accept a replaced key. Its own company must have nothing left to do."""
+    spaces = read_by(life, [key])
+    foreign = [it for it in spaces if it.owner and it.owner.company is not key.company]
+    for owner in _warned_owners(foreign, cause):
+        life.follow(REPAIR_AND_TRUST, owner, READER=key.name)
+    life.await_level()
+    for space in spaces:
+        if not space.owner:
+            space.readers.remove(key)
+        elif is_modelled(space.prefix):
+            for writer in space.readers:
+                if writer.machine is not space.owner.machine:
+                    life.follow_as(TRUST, writer, SPACE=space.prefix)

@@ -1,0 +1,224 @@
+//! Measures the memory of `restore`, `verify` and a successor's member with a large state, and the
+//! time of a restore before and after the history has grown tenfold.
+//!
+//! The reference for memory is an ordinary member that has been restarted with that state and has
+//! then worked for a while. The report also has its peak directly after the restart, when its
+//! caches are empty. The ledger has one member, and the disk needs room for seven times `--mib`
+//! and twice `--history-mib`.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::process::{Command, Stdio};
+use std::time::{Duration, Instant};
+use std::{fs, thread};
+
+use clap::Args;
+use serde::Serialize;
+use serde_json::{Value, json};
+
+use super::export::peak_kib_of;
+use super::members::Members;
+use super::records::{Ledger, key, put};
+use super::{LOG_FILE_MIB, Plan, temporary_dir};
+
+#[derive(Args)]
+pub(crate) struct Arguments {
+    /// Total size of the values in MiB
+    #[arg(long, default_value_t = 256, value_parser = clap::value_parser!(u64).range(1..))]
+    mib: u64,
+    /// Size of one value
+    #[arg(long, default_value_t = 16_384, value_parser = clap::value_parser!(u64).range(1..))]
+    value_bytes: u64,
+    /// MiB of overwrites in the additional blocks (default: nine times --mib)
+    #[arg(long)]
+    history_mib: Option<u64>,
+}
+
+/// The highest acceptable ratio, for both memory and time.
+const RATIO_MAX: f64 = 1.5;
+const HISTORY_FACTOR: u64 = 10;
+/// The size of each overwrite. They all go to one key, so the state does not grow.
+const OVERWRITE_BYTES: u64 = 64 << 10;
+/// The time between two samples of a process.
+const POLL: Duration = Duration::from_millis(5);
+/// How long a large state may take to be loaded or checkpointed.
+const LIMIT_SECONDS: u64 = 3600;
+
+/// The cost of one step.
+#[derive(Clone, Copy, Debug, Serialize)]
+struct Figure {
+    peak_mib: u64,
+    seconds: f64,
+}
+
+/// The figures so far, and the directory in which commands run.
+struct Trial<'a> {
+    program: &'a Path,
+    dir: &'a Path,
+    figures: BTreeMap<&'static str, Figure>,
+}
+
+pub(crate) fn run(plan: &Plan, arguments: &Arguments) -> Value {
+    let plan = Plan {
+        members: 1,
+        init: vec![
+            "--checkpoint-blocks=0".into(),
+            "--checkpoint-bytes=0".into(),
+        ],
+        ..plan.clone()
+    };
+    let (mut ledger, folder) = (Ledger::start(&plan, "records", false), temporary_dir());
+    let mut trial = Trial {
+        program: &plan.program,
+        dir: folder.path(),
+        figures: BTreeMap::new(),
+    };
+    fs::copy(ledger.members.genesis(), trial.dir.join("genesis.json")).expect("copied");
+    std::os::unix::fs::symlink(ledger.members.folder(0), trial.dir.join("old")).expect("linked");
+    let count = (arguments.mib << 20) / arguments.value_bytes;
+    ledger.write((0..count).map(|number| put(&key(number), arguments.value_bytes as usize)));
+    let short = trial.archive(&ledger);
+    ledger.members.end_one(0);
+    trial.restore("restore");
+    fs::remove_dir_all(trial.dir.join("new")).expect("removed");
+    trial.measure("verify --dir", "verify --genesis genesis.json --dir old");
+    let restarted = start(&mut ledger.members);
+
+    let history_mib = arguments
+        .history_mib
+        .unwrap_or((HISTORY_FACTOR - 1) * arguments.mib);
+    lengthen(&ledger, (HISTORY_FACTOR - 1) * short, history_mib << 20);
+    let long = trial.archive(&ledger);
+    let member_mib = ledger.members.peak_resident_mib(0).expect("it runs");
+    drop(ledger);
+    trial.measure(
+        "verify --archive",
+        "verify --genesis genesis.json --archive archive",
+    );
+    trial.restore("restore, long history");
+    fs::remove_dir_all(trial.dir.join("archive")).expect("removed");
+    trial.start_successor(&key(count - 1), arguments.value_bytes);
+
+    let figures = trial.figures;
+    let time_ratio = figures["restore, long history"].seconds / figures["restore"].seconds;
+    let ratios = figures.iter().map(|(name, it)| {
+        (
+            format!("memory of {name}"),
+            it.peak_mib as f64 / member_mib as f64,
+        )
+    });
+    let ratios = BTreeMap::from_iter(ratios.chain([("time of restore".into(), time_ratio)]));
+    let violations = ratios.iter().filter(|(_, ratio)| **ratio > RATIO_MAX);
+    let violations = Vec::from_iter(violations.map(|(name, _)| name));
+    let facts = json!({
+        "values_mib": arguments.mib,
+        "blocks": [short, long],
+        "history_mib": [arguments.mib, arguments.mib + history_mib],
+        "ordinary_member": { "restarted": restarted, "working_peak_mib": member_mib },
+        "figures": figures,
+        "ratios": ratios,
+    });
+    json!({ "campaign": "restore", "facts": facts, "violations": violations })
+}
+
+/// Adds at least `blocks` blocks, which overwrite one key with about `bytes` in all.
+fn lengthen(ledger: &Ledger, blocks: u64, bytes: u64) {
+    let writes = (bytes / blocks).div_ceil(OVERWRITE_BYTES).max(1);
+    let operation = put("today", (bytes / blocks / writes) as usize);
+    for _ in 0..blocks {
+        ledger.write((0..writes).map(|_| operation.clone()));
+    }
+}
+
+/// Starts the only member, and measures it until it is ready.
+fn start(members: &mut Members) -> Figure {
+    let begun = Instant::now();
+    members.start(0);
+    loop {
+        let is_ready = members.is_ready(0);
+        let peak_mib = members.peak_resident_mib(0).expect("the member runs");
+        if is_ready {
+            let seconds = begun.elapsed().as_secs_f64();
+            return Figure { peak_mib, seconds };
+        }
+        assert!(begun.elapsed().as_secs() < LIMIT_SECONDS, "it gets ready");
+        thread::sleep(POLL);
+    }
+}
+
+impl Trial<'_> {
+    /// Archives a new checkpoint and all blocks, and returns the ledger's height.
+    fn archive(&self, ledger: &Ledger) -> u64 {
+        // Members allow a checkpoint on request only some blocks after the previous one.
+        lengthen(ledger, 8, 0);
+        // The checkpoint lets the member prune, so the blocks before it are archived first.
+        self.run("archive archive --dir old");
+        self.run(&format!(
+            "checkpoint now --dir old --timeout {LIMIT_SECONDS}"
+        ));
+        lengthen(ledger, 2, 0);
+        self.run("archive archive --dir old");
+        let status = ledger
+            .members
+            .json(&["status", "--api", &ledger.members.at(0).api]);
+        status["members"][0]["height"].as_u64().expect("a height")
+    }
+
+    fn restore(&mut self, name: &'static str) {
+        // Earlier writes must not be flushed at the expense of this step.
+        Command::new("sync")
+            .arg("-f")
+            .arg(self.dir)
+            .status()
+            .expect("sync runs");
+        self.measure(
+            name,
+            "restore --archive archive --genesis genesis.json --dir new/member-0",
+        );
+    }
+
+    /// Starts the successor twice, and checks the value of `key` each time.
+    fn start_successor(&mut self, key: &str, value_bytes: u64) {
+        let new = self.dir.join("new");
+        fs::copy(new.join("member-0/genesis.json"), new.join("genesis.json")).expect("copied");
+        let mut members = Members::make(self.program, &new, 1, LOG_FILE_MIB);
+        for name in ["successor, first start", "successor, second start"] {
+            let mut figure = start(&mut members);
+            let read = members.json(&["get", key, "--api", &members.at(0).api]);
+            assert_eq!(read["value"], "v".repeat(value_bytes as usize));
+            self.run("submit put today restored --dir new/member-0");
+            figure.peak_mib = members.peak_resident_mib(0).expect("it runs");
+            members.end_one(0);
+            self.figures.insert(name, figure);
+        }
+        let line = "verify --genesis new/genesis.json --dir new/member-0";
+        self.measure("verify --dir, successor", line);
+    }
+
+    fn measure(&mut self, name: &'static str, line: &str) {
+        self.figures.insert(name, self.run(line));
+    }
+
+    /// Runs the program, and samples the peak memory that the kernel has recorded until it ends.
+    fn run(&self, line: &str) -> Figure {
+        let (begun, mut command) = (Instant::now(), Command::new(self.program));
+        command.args(line.split(' ')).args(["--progress", "none"]);
+        command.current_dir(self.dir).env_clear();
+        command
+            .env("CONSORTIUM_HOME", self.dir.join("home"))
+            .env("TMPDIR", self.dir);
+        let mut child = command.stdout(Stdio::null()).spawn().expect("it starts");
+        let mut peak_kib = None;
+        while child.try_wait().expect("a process").is_none() {
+            peak_kib = peak_kib.max(peak_kib_of(child.id()));
+            thread::sleep(POLL);
+        }
+        assert!(child.wait().expect("it has ended").success(), "{line}");
+        let figure = Figure {
+            peak_mib: peak_kib.unwrap_or_default() >> 10,
+            seconds: begun.elapsed().as_secs_f64(),
+        };
+        eprintln!("{line}: {figure:?}");
+        figure
+    }
+}
