@@ -113,3 +113,14 @@ test("forgetting the token removes it and what it showed", async () => {
   assert.doesNotMatch(await browser.sees(/requires a token/), /paid|Forget token/);
   assert.ok(!(await stored()).join().includes(narrow));
 });
+
+test("a link supplies the token, and the address does not keep it", async () => {
+  for (const previous of [`${url}/#/`, "about:blank"]) {
+    await browser.open(previous);
+    await browser.open(`${url}/#token=${monitor}`);
+    await browser.sees(/Commit latency/);
+    assert.equal(await browser.run(() => location.href), `${url}/`);
+    await browser.click("Forget token");
+    await browser.sees(/requires a token/);
+  }
+});

@@ -91,12 +91,15 @@ fn share_is_no_synchronous_standby_and_a_failed_first_run_leaves_nothing() {
     rig.share(&["--tables", "t"]);
     rig.shares("t");
 
+    // With this default, `share` waits only for the commits that themselves wait.
+    rig.alter("ALTER ROLE postgres SET synchronous_commit = local");
+    rig.restart("share");
     rig.alter("ALTER SYSTEM SET synchronous_standby_names = '*'; SELECT pg_reload_conf()");
     rig.wait_for_log("share", "does not act as a synchronous standby");
     let before = rig.alter("SELECT pg_current_wal_lsn()");
     rig.alter("SET synchronous_commit = local; INSERT INTO t VALUES ('local')");
     rig.shares("t");
-    let mut writer = Session::open(&rig, "alice", "");
+    let mut writer = Session::open(&rig, "alice", "SET synchronous_commit = on");
     writer.send("INSERT INTO t VALUES ('unreplicated')");
     rig.status_says("is waiting for a synchronous standby");
     // The slot still advances, and that does not release the commit.
@@ -107,8 +110,18 @@ fn share_is_no_synchronous_standby_and_a_failed_first_run_leaves_nothing() {
     rig.wait_for_log("share", "is waiting for a synchronous standby");
     rig.holds("EXISTS (SELECT FROM pg_stat_activity WHERE wait_event = 'SyncRep')");
     assert_eq!(rig.stored("table/t/").len(), 2);
+
+    // A cancelled wait makes the row visible, although no standby has it.
+    rig.kill("share");
+    rig.alter(
+        "ALTER ROLE postgres RESET synchronous_commit;
+        SELECT pg_cancel_backend(pid) FROM pg_stat_activity WHERE wait_event = 'SyncRep'",
+    );
+    rig.holds("'unreplicated' IN (TABLE t)");
+    rig.share(&["--tables", "t"]);
+    rig.wait_for_log("share", "is waiting for a synchronous standby");
+    assert_eq!(rig.stored("table/t/").len(), 2);
     rig.alter("ALTER SYSTEM RESET synchronous_standby_names; SELECT pg_reload_conf()");
-    writer.run("");
     rig.shares("t");
 }
 

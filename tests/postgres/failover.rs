@@ -14,22 +14,7 @@ use super::{Rig, assert_says, pair};
 /// Starts a standby that streams from `primary` through the physical slot `name`.
 fn standby_of(primary: &Server, name: &str) -> Server {
     let mut standby = Server::new("", &[]).expect("PostgreSQL is installed");
-    standby.stop("QUIT");
-    let data = standby.socket().join("data");
-    fs::remove_dir_all(&data).expect("the directory is ours");
-    let mut backup = primary.tool("pg_basebackup");
-    backup.args(["-RNC", "-cfast", "-ddbname=postgres", "-S", name, "-D"]);
-    run(backup.arg(&data)).expect("a base backup");
-    let mut chown = Command::new("chown");
-    run(chown
-        .args(["-R", "--reference"])
-        .arg(standby.socket())
-        .arg(&data))
-    .expect("a new owner");
-    let socket = standby.socket().display();
-    let settings = format!("unix_socket_directories = '{socket}'\nhot_standby_feedback = on");
-    standby.add("postgresql.conf", &settings);
-    standby.start();
+    standby.follow(primary, name);
     standby
 }
 
@@ -111,6 +96,39 @@ fn a_switchover_needs_nobody_but_a_failover_that_lost_shared_rows_does() {
     copy_has(&mut rig, copy, "(1,10)(2,20)(3,30)");
     start_both(&mut rig, &host, &[&options[..], &["--again"]].concat());
     copy_has(&mut rig, copy, "(1,10)(2,20)");
+}
+
+#[test]
+fn a_restored_snapshot_is_noticed_after_its_wal_has_grown_again() {
+    let Some(mut rig) = pair() else { return };
+    rig.alter("CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (1)");
+    rig.share(&["--tables=t"]);
+    rig.shares("t");
+    let [data, snapshot] = ["data", "snapshot"].map(|it| rig.alice.socket().join(it));
+    rig.alice.stop("INT");
+    run(Command::new("cp").arg("-a").args([&data, &snapshot])).expect("a copy");
+    rig.alice.start();
+    rig.alter("INSERT INTO t VALUES (2)");
+    rig.shares("t");
+    // A crash also moves the slot back, but loses nothing.
+    rig.alice.stop("QUIT");
+    rig.alice.start();
+    rig.alter("INSERT INTO t VALUES (3)");
+    rig.shares("t");
+
+    rig.kill("share");
+    rig.alice.stop("QUIT");
+    fs::remove_dir_all(&data).expect("the directory is ours");
+    fs::rename(snapshot, data).expect("the directory is ours");
+    rig.alice.start();
+    rig.alter("INSERT INTO t VALUES (4); SELECT pg_switch_wal(); INSERT INTO t VALUES (5)");
+    rig.share(&["--tables=t"]);
+    assert_says(
+        &rig.stopped("share"),
+        "the ledger has changes that this database lacks",
+    );
+    rig.share(&["--tables=t", "--again"]);
+    rig.shares("t");
 }
 
 /// Forwards connections from a socket in `directory` to `server`. Whenever the returned channel is

@@ -25,13 +25,16 @@ mod following;
 mod front;
 mod isolating;
 mod migrating;
+mod monitoring;
 mod pooling;
 #[expect(dead_code, reason = "campaigns use the rest")]
 #[path = "../support/postgres.rs"]
 mod postgres;
 mod quotas;
+mod replacing;
 mod sharing;
 mod source;
+mod switchovers;
 #[expect(dead_code, reason = "campaigns use the rest")]
 #[path = "../support/tables.rs"]
 mod tables;

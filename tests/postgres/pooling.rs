@@ -15,22 +15,25 @@ const TRACES: &str = "SELECT (SELECT count(*) FROM pg_settings
     (SELECT count(*) FROM pg_prepared_statements), (SELECT count(*) FROM pg_publication),
     to_regnamespace('consortium')";
 
-/// A PgBouncer with a socket next to its server's. It offers the database `bob` under the name of
-/// each pool mode.
-struct Pooler(Child);
+/// A PgBouncer with a socket next to its server's.
+pub(super) struct Pooler(Child);
 
 impl Pooler {
+    /// Offers the database `bob` under the name of each pool mode.
     fn start(server: &Server) -> Option<Self> {
-        let (socket, file) = (
-            server.socket().display(),
-            server.socket().join("pooler.ini"),
-        );
+        let socket = server.socket().display();
         let pools = ["session", "transaction", "statement"].map(|mode| {
             format!("{mode} = host={socket} dbname=bob user=postgres pool_mode={mode}\n")
         });
+        Self::with_pools(server, &pools.concat())
+    }
+
+    pub(super) fn with_pools(server: &Server, pools: &str) -> Option<Self> {
+        let file = server.socket().join("pooler.ini");
         let settings = format!(
-            "[databases]\n{}[pgbouncer]\nunix_socket_dir = {socket}\nauth_type = any\n",
-            pools.concat()
+            "[databases]\n{pools}[pgbouncer]\nunix_socket_dir = {}\nauth_type = any\n\
+             server_login_retry = 1\n",
+            server.socket().display()
         );
         fs::write(&file, settings).expect("written");
         let owner = server.socket().metadata().expect("a directory");

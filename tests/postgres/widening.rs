@@ -243,3 +243,41 @@ fn a_condition_keeps_its_time_zone() {
     rig.copy_is(ids, "(4)");
     assert!(!rig.seen_by("bob").contains("secret"));
 }
+
+#[test]
+fn neither_another_role_nor_a_move_into_a_shared_schema_discloses_rows() {
+    let Some(mut rig) = pair() else { return };
+    rig.alter(DEALS);
+    rig.alter(
+        "CREATE SCHEMA open; CREATE ROLE other SUPERUSER LOGIN; CREATE SCHEMA other;
+        CREATE FUNCTION public.is_his(text) RETURNS bool IMMUTABLE RETURN $1 = 'bob';
+        CREATE FUNCTION other.is_his(text) RETURNS bool IMMUTABLE RETURN $1 <> ''",
+    );
+    let options = [
+        "--tables=deal",
+        "--for=bob",
+        "--where=is_his(buyer)",
+        "--columns=id,price",
+    ];
+    rig.apply(&[]);
+    rig.share(&options);
+    rig.copy_is(COPY, "(1,10)");
+    // The default search path starts with the schema that has the role's name.
+    let url = rig.alice.url("alice") + "&user=other";
+    rig.start(
+        "share",
+        &[&["share", &url, "--dir=alice"], &options[..]].concat(),
+    );
+    rig.alter("UPDATE deal SET price = price || '0'");
+    rig.copy_is(COPY, "(1,100)");
+
+    rig.share_as("open", &["--schema=open"]);
+    rig.wait_for_log("open", "alice shares");
+    rig.alter("ALTER TABLE deal SET SCHEMA open");
+    rig.wait_for_log("open", "open.deal is not shared: its readers could get");
+    rig.alter("UPDATE open.deal SET rival = ''; CREATE TABLE open.news AS SELECT 1 AS id");
+    rig.copy_is("alice.news", "(1)");
+    assert!(!rig.seen_by("bob").contains("secret"));
+    rig.widen_as("open", &["--schema=open"], "alice/bob gets only some rows");
+    rig.arrives("(SELECT count(*) FROM alice.deal) = 2");
+}

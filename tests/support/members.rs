@@ -234,7 +234,10 @@ impl Members {
         let file = ("CONSORTIUM_LOG_FILE_MIB", self.log_file_mib.to_string());
         let tables = self.tables.clone();
         let tables = tables.map(|engine| ("CONSORTIUM_TABLES", engine));
-        [file].into_iter().chain(tables).collect()
+        [file, ("CONSORTIUM_KEEP_HOURS", "0".into())]
+            .into_iter()
+            .chain(tables)
+            .collect()
     }
 
     /// Returns the processor time that a member has used since it started.

@@ -48,6 +48,7 @@ impl Place {
             .env_clear()
             .env("CONSORTIUM_HOME", self.path("home"))
             .env("CONSORTIUM_LOG_FILE_MIB", "8")
+            .env("CONSORTIUM_KEEP_HOURS", "0")
             .stdin(Stdio::null());
         command
     }

@@ -188,6 +188,24 @@ impl Server {
         }
     }
 
+    /// Replaces this server by a standby of `primary`, and waits until it streams. `name` is that
+    /// of its connection and of its physical slot.
+    pub(crate) fn follow(&mut self, primary: &Self, name: &str) {
+        self.stop("QUIT");
+        let data = self.socket().join("data");
+        fs::remove_dir_all(&data).expect("the directory is ours");
+        let source = format!("dbname=postgres application_name={name}");
+        let mut backup = primary.as_server("pg_basebackup");
+        backup.args(["-RNC", "-cfast", "-d", &source, "-S", name, "-D"]);
+        run(backup.arg(&data)).expect("a base backup");
+        let socket = self.socket().display();
+        let settings = format!("unix_socket_directories = '{socket}'\nhot_standby_feedback = on");
+        self.add("postgresql.conf", &settings);
+        self.start();
+        let streams = "EXISTS (SELECT FROM pg_stat_wal_receiver WHERE status = 'streaming')";
+        assert!(self.comes_true("postgres", streams, LIMIT.as_secs()));
+    }
+
     /// Returns the id of the server's main process.
     pub(crate) fn id(&self) -> u32 {
         self.child.as_ref().expect("the process runs").id()

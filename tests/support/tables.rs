@@ -76,6 +76,7 @@ impl Rig {
     pub(crate) fn command(&self, args: &[&str]) -> Command {
         let mut command = Command::new(&self.program);
         command.args(args).env_clear().env("HOME", self.path(""));
+        command.env("CONSORTIUM_KEEP_HOURS", "0");
         command.current_dir(self.path("")).stdin(Stdio::null());
         command
     }

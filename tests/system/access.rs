@@ -17,6 +17,8 @@ use self::wire::{Authority, Caller, trusting};
 use crate::support::{Place, Running, code, err};
 
 mod files;
+pub(crate) mod keys;
+mod renewal;
 mod routes;
 mod rules;
 mod scopes;

@@ -6,6 +6,8 @@
 //! Elsewhere: the objects' bytes (`node::archive`), successors from folders (`restore.rs`), the
 //! stores (`support/stores.rs`).
 
+mod outage;
+
 use std::fs;
 use std::net::TcpListener;
 use std::process::{Output, Stdio};

@@ -20,6 +20,7 @@ use serde_json::Value;
 mod behaviours;
 mod calls;
 mod drivers;
+mod impostor;
 mod liar;
 mod scene;
 mod topic;

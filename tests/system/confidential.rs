@@ -22,6 +22,7 @@ use crate::support::{Dev, Place, code, err, signal};
 mod front;
 mod hostile;
 mod names;
+mod replacing;
 mod upgrading;
 
 const DEALS: &str = "_private/alice/deals/";

@@ -67,7 +67,7 @@ fn one_member_tells_which_partner_is_down_and_since_when() {
     }
     let (place, started) = (found_ledger(), unix_seconds());
     assert_eq!(ask(&place, "certificate create --host 127.0.0.1").0, 0);
-    let (_, token) = ask(&place, "token add prometheus --may monitor");
+    let (_, token) = ask(&place, "token add prometheus --may monitor --for 1year");
     fs::write(place.path("prometheus.token"), &token).expect("writable");
     fs::copy(place.path("ledger/alice/api.crt"), place.path("api.crt")).expect("a certificate");
     let settings = place.json(&["config", "print", "--dir", ALICE]);
@@ -137,6 +137,7 @@ fn one_member_tells_which_partner_is_down_and_since_when() {
         assert_eq!(alert["labels"]["alertname"], "ConsortiumMemberUnreachable");
         (alert["state"] == "firing").then_some(())
     });
+    add_jobs(&place);
     check_rules(&place, &prometheus);
     check_dashboard(&place, &prometheus, address);
     // A scrape that times out leaves no series until the next one.
@@ -153,6 +154,22 @@ fn one_member_tells_which_partner_is_down_and_since_when() {
             &format!("DOWN_SINCE={since}"),
         ];
         run(&env, "tests/browser/partner-down.mjs");
+    }
+}
+
+/// Runs `archive`, and leaves the reports of a `share` and an `apply`. The PostgreSQL tests check
+/// that those commands report these gauges.
+fn add_jobs(place: &Place) {
+    place.done(&["archive", "archive", "--dir", ALICE]);
+    for (command, gauge) in [("share", "retained_wal_bytes"), ("apply", "paused_members")] {
+        let job = json!({
+            "command": command, "state": "running", "is_measured": true, "gauges": {gauge: 0},
+        });
+        let path = place.path(&format!("{ALICE}/databases/{command}-erp.json"));
+        let file = fs::File::create(path).expect("writable");
+        serde_json::to_writer(&file, &json!({"job": job})).expect("writable");
+        let later = SystemTime::now() + std::time::Duration::from_hours(1);
+        file.set_modified(later).expect("writable");
     }
 }
 

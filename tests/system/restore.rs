@@ -6,6 +6,8 @@
 //! Elsewhere: the state file (`node::recovery::predecessor_state`), members that come
 //! back (`views.rs`).
 
+mod business;
+
 use std::fs;
 
 use crate::rotating::Ledger;

@@ -42,7 +42,7 @@ fn assert_closed(place: &Place) {
     place.done(&words("client add billing --dir ledger/alice"));
     place.done(&words(put));
     place.done(&words("client strike billing --dir ledger/alice"));
-    assert_refused(place, put, "client add NAME");
+    assert_refused(place, put, "this key of alice/billing was revoked");
 }
 
 #[test]

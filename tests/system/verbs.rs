@@ -62,17 +62,19 @@ fn members_change_their_address_and_the_rules() {
     let ledger = Ledger::start(0);
     let founder = |words: &[&str]| ledger.done(&[words, &FOUNDER].concat());
 
-    founder(&["member", "address", "ledger.example.org:7100"]);
+    founder(&["member", "address", "127.0.49.2:7100"]);
     let member = listed(&ledger, "member-0");
-    assert_eq!(member["addresses"][0], "ledger.example.org:7100");
+    assert_eq!(member["addresses"][0], "127.0.49.2:7100");
+    let log = founder(&["member", "log"]).to_string();
+    assert!(log.contains("127.0.49.2:7100"), "{log}");
     let again = [
         "member",
         "address",
-        "ledger.example.org:7100",
+        "127.0.49.2:7100",
         "--dir",
         "ledger/member-0",
     ];
-    refused(&ledger, &again, 1, "would change nothing");
+    assert_eq!(ledger.done(&again)["result"], "done");
     let bad = ["member", "address", "nowhere", "--dir", "ledger/member-0"];
     refused(&ledger, &bad, 2, "not a valid member address");
 
@@ -164,6 +166,9 @@ fn a_member_goes_on_under_a_fresh_identity_in_another_folder() {
         (&told["operation"], &told["result"]),
         (&"identity".into(), &"done".into())
     );
+    assert!(told["remains"].to_string().contains("start --dir heir"));
+    assert_eq!(ledger.members().len(), 4, "the new key is not listed yet");
+    assert_eq!(listed(&ledger, "member-3")["status"], "seated");
     ledger
         .running
         .push(("heir".into(), ledger.place.start("heir")));

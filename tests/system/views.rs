@@ -121,6 +121,8 @@ fn a_ledger_rotates_grows_shrinks_and_takes_a_wiped_member_back() {
     let genesis = ["--genesis", "ledger/genesis.json"];
     ledger.done(&[&["member", "join", "--dir", "delta"][..], &genesis].concat());
     let list = ledger.done(&["member", "list"]);
+    let shown = list["ballots"][0]["description"].as_str().expect("words");
+    assert!(shown.contains("at the address \"127.0.0.1:"), "{shown}");
     let ballot = list["ballots"][0]["id"].as_str().expect("a ballot");
     ledger.vote("approve", ballot);
     let members = ledger.members();

@@ -12,6 +12,7 @@
 mod changes;
 mod events;
 mod forgettable;
+mod keys;
 mod once;
 mod proofs;
 mod pruning;

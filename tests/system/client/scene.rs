@@ -31,9 +31,10 @@ pub(crate) struct Scene<'a> {
 
 impl<'a> Scene<'a> {
     pub(crate) fn new(place: &'a Place, name: &'a str, driver: &'a mut dyn Driver) -> Self {
-        let cluster = fs::read_to_string(place.path("ledger/cluster.json")).expect("is there");
-        let cluster: Value = serde_json::from_str(&cluster).expect("JSON");
-        let members = cluster["members"].as_array().expect("a list").iter();
+        // Without a `dev` ledger, the rows connect by themselves.
+        let cluster = fs::read_to_string(place.path("ledger/cluster.json"));
+        let cluster = cluster.map_or(Value::Null, |it| serde_json::from_str(&it).expect("JSON"));
+        let members = cluster["members"].as_array().into_iter().flatten();
         let members = members.map(|member| member["api"].as_str().expect("a URL").to_owned());
         let mut scene = Self {
             place,
@@ -82,7 +83,7 @@ impl<'a> Scene<'a> {
     }
 
     /// Derives the client's key from its name, and stores it for the client and [`Scene::run`].
-    fn store_key(&self) -> SecretKey {
+    pub(crate) fn store_key(&self) -> SecretKey {
         let seed = sha256(&[self.signer.as_bytes()]).0;
         let content = format!("consortium client key 1\nsecret {}\n", hex::encode(seed));
         for home in ["home", &self.home].map(|home| self.place.path(home)) {
@@ -97,8 +98,13 @@ impl<'a> Scene<'a> {
 
     /// Replaces the client with a new one that lists `members`.
     pub(crate) fn connect_within(&mut self, members: &[String], seconds: u64) {
+        assert_eq!(self.try_connect(members, seconds).get("message"), None);
+    }
+
+    /// Like [`Scene::connect_within`], but returns the reply.
+    pub(crate) fn try_connect(&mut self, members: &[String], seconds: u64) -> Value {
         let public = self.store_key().public();
-        self.ok(&json!({
+        self.call(&json!({
             "call": "connect",
             "members": members,
             "seconds": seconds,
@@ -106,11 +112,13 @@ impl<'a> Scene<'a> {
             "signer": self.signer,
             "allow_near_miss": self.allows_near_misses,
             "public": public,
-        }));
+        }))
     }
 
     pub(crate) fn connect_to_all(&mut self) {
-        self.connect_within(&self.members.clone(), PATIENCE_SECONDS);
+        if !self.members.is_empty() {
+            self.connect_within(&self.members.clone(), PATIENCE_SECONDS);
+        }
     }
 
     pub(crate) fn connect_only_to(&mut self, member: String) {

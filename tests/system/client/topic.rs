@@ -6,7 +6,7 @@ use super::calls::put;
 use super::drivers::{self, Rust};
 use super::liar::fetch;
 use super::scene::Scene;
-use crate::support::{Dev, Place};
+use crate::support::{Dev, Place, Running};
 
 type Behaviour = fn(&mut Scene<'_>);
 
@@ -18,7 +18,8 @@ pub(crate) use rows;
 
 pub(crate) struct Topic {
     // The members must stop before their directory is removed.
-    _dev: Dev,
+    _dev: Option<Dev>,
+    _members: Vec<Running>,
     place: Place,
 }
 
@@ -26,8 +27,21 @@ impl Topic {
     /// Starts a ledger with these options of `consortium dev`.
     pub(crate) fn new(options: &[&str]) -> Self {
         let place = Place::new();
-        let _dev = Dev::start(&place, options);
-        Self { _dev, place }
+        let dev = Dev::start(&place, options);
+        Self {
+            _dev: Some(dev),
+            _members: Vec::new(),
+            place,
+        }
+    }
+
+    /// Uses `members` that already run in the directory `ledger`.
+    pub(crate) fn of(place: Place, members: Vec<Running>) -> Self {
+        Self {
+            _dev: None,
+            _members: members,
+            place,
+        }
     }
 
     /// Runs `step` once with the Rust client, to create what all clients and rows share.

@@ -227,6 +227,7 @@ fn a_member_answers_as_its_document_says() {
         "/v1/membership",
         "/v1/ballots",
         "/v1/signers",
+        "/v1/access",
         "/v1/upgrade",
         "/v1/usage",
         "/v1/replication",
@@ -272,6 +273,8 @@ fn a_member_answers_as_its_document_says() {
     dry_runs(&mut door);
     files(&mut door);
     orders(&mut door);
+    key_access(&mut door);
+    job_reports(&mut door);
     other_application(&mut door);
     assert_eq!(door.contract.unmet(), [], "described, and never answered");
 }
@@ -472,6 +475,18 @@ fn dry_runs(door: &mut Door) {
     (door.contract).hold(path, "post", status, "application/json", &told);
 }
 
+/// The errors of the routes for access with keys, at a member that does not accept keys.
+fn key_access(door: &mut Door) {
+    assert_eq!(door.get("/v1/identity", &[], "")["code"], "malformed");
+    let query = format!("?nonce={}", "00".repeat(32));
+    assert_eq!(door.get("/v1/identity", &[], &query)["code"], "not_found");
+    let request = door
+        .client
+        .post(format!("{}/v1/access", door.base))
+        .body("no grant");
+    assert_eq!(door.ask("/v1/access", "post", request)["code"], "invalid");
+}
+
 /// The genesis document, the page, and its files.
 fn files(door: &mut Door) {
     let genesis = door.get("/v1/genesis", &[], "").to_string();
@@ -597,6 +612,28 @@ fn orders(door: &mut Door) {
         (order(&"long".repeat(1_024)), "too_large"),
     ] {
         let path = "/v1/overlay/events";
+        let request = door.client.post(format!("{}{path}", door.base)).body(body);
+        assert_eq!(door.ask(path, "post", request)["code"], code);
+    }
+}
+
+/// Sends reports of jobs that the member must reject.
+fn job_reports(door: &mut Door) {
+    let name = door.get("/v1/status", &[], "")["name"].clone();
+    let signers = door.get("/v1/signers", &[], "")["signers"].clone();
+    let report = |is_own: bool| {
+        let mut all = signers.as_array().expect("a list").iter();
+        let signer = all.find(|it| (it["member"] == name) == is_own);
+        let key = &signer.expect("a signer")["key"];
+        json!({"report": "{}", "key": key, "signature": "00".repeat(64)}).to_string()
+    };
+    for (body, code) in [
+        ("{".into(), "malformed"),
+        (report(true), "bad_signature"),
+        (report(false), "invalid"),
+        (" ".repeat(8_193), "too_large"),
+    ] {
+        let path = "/v1/jobs";
         let request = door.client.post(format!("{}{path}", door.base)).body(body);
         assert_eq!(door.ask(path, "post", request)["code"], code);
     }

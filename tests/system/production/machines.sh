@@ -1,11 +1,14 @@
 # shellcheck shell=bash
 # Builds the machines of the production guide, and runs the guide's blocks on them.
 #
-# A machine is a network namespace on a common bridge, with its own /etc, /var and home directory.
+# A machine is a network namespace on a common bridge, with its own /etc, /var and home directories.
 # All of this is kept in a private /run, so it disappears when the scenario ends.
 
 guide=/run/guide.md
 machines=()
+founders='@(alice|bob|carol|dave)'
+# The numbers of commands that each company has run, and of files that it has sent to others.
+declare -A commands=() files=()
 
 # Restarts the calling script in new namespaces, unless it is already in them. Root keeps its
 # privileges, so that the member can run as another user. Anyone else gets a user namespace, which
@@ -27,7 +30,7 @@ create_machines() {
     local name address
     umask 022
     mount -t tmpfs -o mode=755 tmpfs /run
-    mkdir /run/{bin,units,machines}
+    mkdir /run/{bin,units,machines} /run/sent
     touch /run/bin/consortium
     mount --bind "$1" /run/bin/consortium
     install tests/system/production/{sudo,systemctl} /run/bin/
@@ -58,17 +61,17 @@ install_system() {
     grep -q 4294967295 /proc/self/uid_map || user=0
     rm -rf "$root"
     mkdir -p "$root"/{etc,var/{backups,lib,log}}
-    install -d -m 700 "$root/home"
-    install -d -m 700 -o "$user" -g "$user" "$root/var/lib/consortium"
+    install -d -m 700 "$root"/{home,root}
+    install -d -m 700 -o "$user" -g "$user" "$root"/var/{lib,backups}/consortium
     for file in alternatives ld.so.cache protocols; do
         [ ! -e "/etc/$file" ] || cp -r "/etc/$file" "$root/etc/"
     done
     cp /run/hosts "$root/etc/"
     echo "hosts: files" >"$root/etc/nsswitch.conf"
-    printf '%s\n' root:x:0:0::/:/bin/sh "consortium:x:$user:$user::/var/lib/consortium:/bin/false" \
+    printf '%s\n' root:x:0:0::/root:/bin/sh "consortium:x:$user:$user::/var/lib/consortium:/bin/false" \
         >"$root/etc/passwd"
     printf '%s\n' root:x:0: "consortium:x:$user:" >"$root/etc/group"
-    : >"$root/profile"
+    echo "flush ruleset" >"$root/etc/nftables.conf"
     nsenter --net="/run/netns/$1" nft flush ruleset
 }
 
@@ -80,52 +83,61 @@ on() {
         nsenter --net="/run/netns/$1" unshare --mount bash -euo pipefail -c '
             mount --bind "$0/etc" /etc
             mount --bind "$0/var" /var
+            mount --bind "$0/root" /root
             cd
-            . "$0/profile"
             eval "$1"' "$root" "$2" </dev/null
 }
 
-# Moves the files in every `to` directory to the machines that they are meant for.
+company_of() { cut -d . -f 2 <<<"$1"; }
+
+# Copies the files that a block's comments tell its reader to send: deliver MACHINE BLOCK
 deliver() {
-    local directory name
-    for directory in /run/machines/*/home/to/*; do
-        [ -d "$directory" ] || continue
+    local company file recipient pattern name
+    company=$(company_of "$1")
+    while read -r _ _ file _ recipient; do
+        case $recipient in
+        "every machine.") pattern='*' ;;
+        "every member's machine.") pattern='ledger.*' ;;
+        "the company that creates the genesis file.") pattern=ledger.alice.example ;;
+        "your member's machine.") pattern=ledger.$company.example ;;
+        *) fail "unknown recipient: $recipient" ;;
+        esac
+        [[ $recipient == your* ]] || files[$company]=$((${files[$company]-0} + 1))
+        cp "/run/machines/$1/home/$file" "/run/sent/$1-$file"
         for name in "${machines[@]}"; do
-            case ${directory##*/} in
-            all | "$name") cp "$directory"/* "/run/machines/$name/home/" ;;
-            esac
+            # shellcheck disable=SC2053 # This is a pattern.
+            [[ $name != $pattern ]] || cp "/run/sent/$1-$file" "/run/machines/$name/home/$file"
         done
-        rm -r "$directory"
-    done
+    done < <(grep '^# Send ' <<<"$2")
 }
 
 # Runs a block at the same time on all machines that its first line names and that match a pattern:
 # run_block BLOCK PATTERN
 run_block() {
-    local place=${1%%$'\n'*} pattern name organisation
-    local -A shells=()
-    case ${place%, in each new shell} in
-    "# On every machine") pattern='*.*.example' ;;
-    "# On each member's machine") pattern='ledger.*' ;;
+    local place=${1%%$'\n'*} pattern name company count
+    local -A shells=() typed=()
+    case $place in
+    "# On each member's machine") pattern="ledger.$founders.*" ;;
     "# On each application server") pattern='app.*' ;;
     "# On "*.example) pattern=${place#"# On "} ;;
     *) fail "the first line of this block does not say where to run it: $1" ;;
     esac
+    ! grep -E '[;|&]' <<<"$1" || fail "a line with several commands would be counted as one"
+    count=$(sed "/<<'END'/,/^END/{/^END/!d}" <<<"$1" | grep -cvE '^#|^$|\\$')
     for name in "${machines[@]}"; do
         # shellcheck disable=SC2053 # These are patterns.
         [[ $name == $pattern && $name == $2 ]] || continue
-        if [[ $place == *"in each new shell" ]]; then
-            organisation=$(cut -d . -f 2 <<<"$name")
-            echo "${1/ORG=alice/ORG=$organisation}" >>"/run/machines/$name/profile"
-        else
-            on "$name" "set -x; $1" >"/run/machines/$name/output" 2>&1 &
-            shells[$name]=$!
-        fi
+        company=$(company_of "$name")
+        commands[$company]=$((${commands[$company]-0} + count))
+        typed[$name]=$1
+        [[ $place != "# On each"* ]] || typed[$name]=${1//alice/$company}
+        on "$name" "set -x; ${typed[$name]}" >"/run/machines/$name/output" 2>&1 &
+        shells[$name]=$!
     done
     for name in "${!shells[@]}"; do
         wait "${shells[$name]}" || fail "a block failed on $name: $(<"/run/machines/$name/output")"
+        deliver "$name" "${typed[$name]}"
     done
-    deliver
 }
 
 # Runs the blocks under one of the guide's headings: follow HEADING [PATTERN OF MACHINES]

@@ -16,8 +16,8 @@ use consortium::client::confidential::{
 };
 use consortium::client::feed::Position;
 use consortium::client::{
-    Api, AskError, Client, ClientError, Doors, Forgettable, Keystore, Members, Options, Rules,
-    check_proof_file, failed_key_of, printable,
+    Api, AskError, Client, ClientError, Discovery, Doors, Forgettable, Keystore, Members, Options,
+    Rules, check_proof_file, failed_key_of, printable,
 };
 use consortium_rules::RuleSet;
 use serde_json::Value;
@@ -54,9 +54,12 @@ impl Rust {
 impl Driver for Rust {
     fn call(&mut self, call: &Value) -> Value {
         if call["call"] == "connect" {
+            let apis = self.runtime.block_on(apis(&self.genesis, call));
             let _inside = self.runtime.enter();
-            self.connection = Some(Connection::new(&self.genesis, call));
-            return reply(Ok(Value::Null));
+            return reply(apis.map(|apis| {
+                self.connection = Some(Connection::new(&self.genesis, apis, call));
+                Value::Null
+            }));
         }
         let connection = self.connection.as_ref().expect("connect comes first");
         let (sender, warnings) = mpsc::sync_channel(WARNINGS_MAX);
@@ -68,6 +71,15 @@ impl Driver for Rust {
     }
 }
 
+async fn apis(genesis: &Genesis, call: &Value) -> Result<Vec<Api>, Failure> {
+    let urls: Vec<&str> = items(&call["members"]).map(text).collect();
+    if !urls[0].starts_with("https:") {
+        return Ok(urls.into_iter().map(Api::new).collect::<Result<_, _>>()?);
+    }
+    let key = Keystore::at(text(&call["home"])).key(text(&call["signer"]))?;
+    Ok(Discovery::new(genesis, key).connect(&urls).await?)
+}
+
 struct Connection {
     genesis: Genesis,
     client: Client,
@@ -77,9 +89,7 @@ struct Connection {
 }
 
 impl Connection {
-    fn new(genesis: &Genesis, call: &Value) -> Self {
-        let api = |url| Api::new(text(url)).expect("an address");
-        let apis: Vec<Api> = items(&call["members"]).map(api).collect();
+    fn new(genesis: &Genesis, apis: Vec<Api>, call: &Value) -> Self {
         let limit = Duration::from_secs(call["seconds"].as_u64().expect("a number"));
         let options = Options {
             limit,

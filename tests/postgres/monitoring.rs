@@ -1,0 +1,105 @@
+//! A member notices when its own `share` or `apply` stops, wherever that runs.
+
+use std::process::Command;
+use std::time::SystemTime;
+
+use consortium_api::{JobReport, JobState, SignedJobReport};
+
+use super::postgres::run;
+use super::{Rig, assert_says, pair};
+
+fn curl(arguments: &[&str]) -> String {
+    run(Command::new("curl").arg("-s").args(arguments)).unwrap_or_default()
+}
+
+fn check_says(rig: &mut Rig, member: &str, text: &str) {
+    rig.until(text, |rig| {
+        let output = rig
+            .command(&["status", "--check", "--dir", member])
+            .output();
+        String::from_utf8_lossy(&output.expect("it runs").stdout).contains(text)
+    });
+}
+
+#[test]
+fn a_dead_job_is_reported_until_its_own_company_retires_it() {
+    let Some(mut rig) = pair() else { return };
+    rig.alter("CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (1)");
+    rig.share(&["--tables=mistyped"]);
+    rig.stopped("share");
+    check_says(&mut rig, "alice", "OK");
+
+    let consent = rig.done(&["client", "consent", "alice/erp", "erp", "--dir=alice"]);
+    rig.done(&["client", "add", "erp", &consent, "--dir=alice"]);
+    let ([_, api, genesis], source) = (rig.apply_without_member("bob"), rig.alice.url("alice"));
+    let share = ["share", &source, &api, &genesis, "--key=erp", "--tables=t"];
+    let url = api.trim_start_matches("--api=");
+    let metrics = || curl(&[&format!("{url}/metrics")]);
+    let healthy = r#"consortium_job_healthy{command="share",id="share-alice"}"#;
+    rig.start("share", &share);
+    rig.wait_for_log("share", "alice shares");
+    rig.apply(&[]);
+    rig.arrives("(SELECT heard_at IS NOT NULL FROM consortium.tables)");
+    let heard_at = rig.local("SELECT heard_at FROM consortium.tables");
+    rig.alter("INSERT INTO t VALUES (2)");
+    rig.arrives(&format!(
+        "(SELECT heard_at > '{heard_at}' FROM consortium.tables)"
+    ));
+    rig.until("a report", |_| {
+        metrics().contains("consortium_share_retained_wal_bytes{")
+    });
+    assert_says(&metrics(), &format!("{healthy} 1"));
+
+    rig.until("the report of apply", |rig| {
+        let report = std::fs::read_to_string(rig.path("bob/databases/apply-bob.json"));
+        report.is_ok_and(|it| it.contains(r#""paused_members":0"#))
+    });
+    rig.kill("share");
+    rig.kill("apply");
+    rig.restart("alice");
+    check_says(&mut rig, "alice", "WARNING: share alice is not running");
+    check_says(&mut rig, "bob", "status --retire apply-bob");
+    foreign_and_replayed_reports_are_rejected(&rig, url);
+    assert_says(&metrics(), &format!("{healthy} 0"));
+    assert!(!metrics().contains("consortium_share_lag_rows"));
+
+    rig.done(&[&share[..], &["--end"]].concat());
+    rig.done(&["status", "--retire=apply-bob", "--dir=bob"]);
+    check_says(&mut rig, "alice", "OK");
+    check_says(&mut rig, "bob", "OK");
+}
+
+fn foreign_and_replayed_reports_are_rejected(rig: &Rig, url: &str) {
+    let genesis = consortium_node::member_dir::read_genesis(&rig.path("genesis.json"));
+    let chain = genesis.expect("a genesis file").chain();
+    let [alice, bob] =
+        ["alice", "bob"].map(|it| consortium_node::keys::identity(&rig.path(it)).expect("a key"));
+    let now_us = SystemTime::UNIX_EPOCH
+        .elapsed()
+        .expect("a time")
+        .as_micros() as u64;
+    for (signer, claimed, state, time_us, response) in [
+        (&bob, &bob, JobState::Retired, now_us, "only this member"),
+        (
+            &bob,
+            &alice,
+            JobState::Retired,
+            now_us,
+            "signature is invalid",
+        ),
+        (&alice, &alice, JobState::Running, 1, "clocks"),
+        (&alice, &alice, JobState::Stopped, now_us, "{}"),
+        (&alice, &alice, JobState::Running, now_us - 1, "not newer"),
+    ] {
+        let mut report = JobReport::default();
+        (report.command, report.name) = ("share".into(), "alice".into());
+        (report.state, report.time_us) = (state, time_us);
+        let mut signed = SignedJobReport::new(&report, &chain, signer);
+        signed.key = claimed.public();
+        let body = serde_json::json!(signed).to_string();
+        assert_says(
+            &curl(&["--json", &body, &format!("{url}/v1/jobs")]),
+            response,
+        );
+    }
+}

@@ -1,0 +1,152 @@
+//! All clients stay connected while certificates and members change, also behind nginx.
+
+use std::fs;
+use std::net::{TcpListener, TcpStream};
+use std::process::Command;
+
+use super::{failure_at, sign_up};
+use crate::access::keys::{command, configure, found, start_all, url};
+use crate::client::calls::{events, put, read};
+use crate::client::drivers::{self, NAMES};
+use crate::client::scene::Scene;
+use crate::support::{Place, Running};
+
+fn with_all_clients(place: &Place, test: impl FnOnce(&mut [Scene<'_>])) {
+    let mut drivers = NAMES.map(|name| (name, drivers::start(place, name).expect(name)));
+    let scenes = drivers
+        .iter_mut()
+        .map(|(name, driver)| Scene::new(place, name, &mut **driver));
+    test(&mut Vec::from_iter(scenes));
+}
+
+fn write_and_read(scenes: &mut [Scene<'_>], value: &str) {
+    for scene in scenes {
+        let key = scene.key(value);
+        scene.ok(&put(&key, value));
+        assert_eq!(scene.ok(&read("get", &key)), value, "{key}");
+        assert_eq!(scene.ok(&events(0, 1, &key))[0]["code"], 0, "{key}");
+    }
+}
+
+fn free_ports() -> [u16; 2] {
+    let listeners = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").expect("a free port"));
+    listeners.map(|it| it.local_addr().expect("an address").port())
+}
+
+/// Starts nginx with a new certificate and the `location` block of the manual.
+fn start_nginx(place: &Place, port: u16) -> Running {
+    let own = rcgen::generate_simple_self_signed(["localhost".to_owned()]).expect("generated");
+    fs::write(place.path("proxy.key"), own.signing_key.serialize_pem()).expect("written");
+    fs::write(place.path("proxy.crt"), own.cert.pem()).expect("written");
+    let manual = include_str!("../../../../../docs/operate/access.md");
+    let location = manual.split("```").find_map(|it| it.strip_prefix("nginx"));
+    let member = url(place, "alice").replace("https://", "");
+    let location = location
+        .expect("an example")
+        .replace("127.0.0.1:7200", &member);
+    let buffers = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"];
+    let buffers = buffers
+        .map(|it| format!("{it}_temp_path buffers;"))
+        .concat();
+    let settings = format!(
+        "daemon off; master_process off; pid nginx.pid; events {{}} http {{ access_log off; \
+         {buffers} server {{ listen 127.0.0.1:{port} ssl; ssl_certificate proxy.crt; \
+         ssl_certificate_key proxy.key; {location} }} }}"
+    );
+    fs::write(place.path("nginx.conf"), settings).expect("written");
+    let mut nginx = Command::new("nginx");
+    nginx
+        .args(["-e", "nginx.log", "-c", "nginx.conf", "-p"])
+        .arg(place.path(""));
+    let nginx = Running(nginx.spawn().expect("`./test --long` installs nginx"));
+    place.until("nginx", || TcpStream::connect(("127.0.0.1", port)).ok());
+    nginx
+}
+
+#[test]
+#[ignore = "long: needs nginx"]
+fn clients_reach_a_member_behind_nginx_and_follow_its_new_certificate() {
+    let (place, [port, _]) = (found("alice"), free_ports());
+    let proxy = format!("https://localhost:{port}/ledger");
+    let nginx = start_nginx(&place, port);
+    let settings = format!("api_url = '{proxy}'\napi_proxy_certificate = '../../proxy.crt'");
+    configure(&place, "alice", &settings);
+    let member = start_all(&place, "alice");
+    let status = format!("status --api {proxy} --dir ledger/alice");
+    let succeeds = |line: &str| place.run(&Vec::from_iter(line.split(' '))).status.success();
+    with_all_clients(&place, |scenes| {
+        for scene in &mut *scenes {
+            sign_up(scene, "alice");
+            scene.connect_only_to(proxy.clone());
+        }
+        write_and_read(scenes, "first");
+        drop(nginx);
+        let _nginx = start_nginx(&place, port);
+        place.until("the new certificate", || succeeds(&status).then_some(()));
+        write_and_read(scenes, "renewed");
+
+        drop(member);
+        let path = place.path("ledger/alice/member.toml");
+        let settings = fs::read_to_string(&path).expect("settings");
+        fs::write(path, settings.replace("../../proxy.crt", "ca")).expect("written");
+        let _member = start_all(&place, "alice");
+        assert!(succeeds(&format!("{status} --ca proxy.crt")));
+        for scene in scenes {
+            let failure = failure_at(scene, &proxy);
+            assert!(failure.contains("certificate"), "{failure}");
+        }
+    });
+}
+
+/// Admits `name` with the votes of `members`, through the API of the first of them.
+fn admit(place: &Place, name: &str, members: &[&str]) -> Running {
+    let [p2p, api] = free_ports();
+    let generate = format!("key generate --name {name} --address 127.0.0.1:{p2p} --api-port {api}");
+    fs::write(place.path("new.json"), command(place, &generate, name)).expect("written");
+    for member in members {
+        command(place, "member invite new.json", member);
+    }
+    let join = format!(
+        "member join --genesis ledger/genesis.json --api {}",
+        url(place, members[0])
+    );
+    command(place, &join, name);
+    let running = start_all(place, name).remove(0);
+    command(place, &join, name);
+    running
+}
+
+#[test]
+#[ignore = "long: replaces every member"]
+fn clients_outlive_all_the_members_that_they_first_knew() {
+    let mut names = vec!["alice", "bob", "carol", "dave"];
+    let place = found(&names.join(","));
+    let mut running = start_all(&place, &names.join(","));
+    running.push(admit(&place, "erin", &names));
+    names.push("erin");
+    with_all_clients(&place, |scenes| {
+        for scene in &mut *scenes {
+            sign_up(scene, "erin");
+            scene.connect_only_to(url(&place, "alice"));
+        }
+        for newcomer in ["fay", "gus", "hal", "ivy"] {
+            command(&place, "member leave", names.remove(0));
+            running.remove(0);
+            running.push(admit(&place, newcomer, &names));
+            names.push(newcomer);
+            // Each command is a new client, which needs an address that still works.
+            for scene in scenes.iter_mut().filter(|it| it.is_command_line()) {
+                scene.connect_only_to(url(&place, newcomer));
+            }
+            write_and_read(scenes, newcomer);
+        }
+        command(&place, "member identity", "erin");
+        write_and_read(scenes, "new-identity");
+        running.remove(0);
+        write_and_read(scenes, "without-erin");
+        for scene in &mut *scenes {
+            scene.connect_only_to(url(&place, "gus"));
+        }
+        write_and_read(scenes, "no-founder");
+    });
+}

@@ -1,0 +1,40 @@
+//! A member whose clock is years past its last run waits for its operator.
+
+use std::fs;
+use std::time::SystemTime;
+
+use consortium::blocks::{Genesis, time};
+
+use crate::support::{Place, code, err};
+
+#[test]
+fn a_ledger_that_was_off_for_years_resumes_when_the_date_is_confirmed() {
+    let place = Place::new();
+    let founder = place.done(&["key", "generate", "--dir", "alpha"]);
+    fs::write(place.path("alpha.json"), founder).unwrap();
+    place.done(&["init", "--founder", "alpha.json"]);
+    let genesis = fs::read_to_string(place.path("genesis.json")).unwrap();
+    let mut genesis = Genesis::from_json(&genesis).unwrap();
+    genesis.founded_us = time::read("2016-01-01").unwrap();
+    fs::write(place.path("alpha/genesis.json"), genesis.to_json()).unwrap();
+    fs::write(place.path("alpha/clock.txt"), "2016-01-02").unwrap();
+    let _member = place.start("alpha");
+    let run = |line: &str| place.run(&Vec::from_iter(line.split(' ').chain(["--dir", "alpha"])));
+
+    let check = run("status --check");
+    let printed = String::from_utf8_lossy(&check.stdout);
+    assert!(
+        code(&check) == 1 && printed.contains("member confirm-date"),
+        "{printed}"
+    );
+    assert_eq!(code(&run("submit put a 1 --timeout 1")), 3);
+    assert!(err(&run("member confirm-date 2016-01-03")).contains("nothing was confirmed"));
+    assert_eq!(place.agree(&["--dir", "alpha"], 1).0, 0);
+
+    let now = time::write(SystemTime::UNIX_EPOCH.elapsed().unwrap().as_secs() * 1_000_000);
+    assert_eq!(code(&run(&format!("member confirm-date {now:.10}"))), 0);
+    place.done(&["submit", "put", "a", "2", "--dir", "alpha"]);
+    place.until("the warning ends", || {
+        (code(&run("status --check")) == 0).then_some(())
+    });
+}

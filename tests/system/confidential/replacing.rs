@@ -1,0 +1,165 @@
+//! Replacing and revoking keys, and repairing the spaces and agreements that depend on them.
+
+use super::*;
+
+const OWN: &str = "_private/bob/orders/";
+
+impl Ledger {
+    /// Returns the shell of the operator of `member`, once all members have the same blocks.
+    fn at(&self, member: &str) -> Shell<'_> {
+        self.place.agree(&["--dir", "ledger"], 4);
+        Shell {
+            place: &self.place,
+            options: format!("--dir ledger/{member}"),
+        }
+    }
+
+    fn is_warned(&self, member: &str) -> bool {
+        let (_, printed, _) = self.at(member).run("status --check", "");
+        printed.contains("consortium space repair")
+    }
+
+    fn pending(&self, member: &str) -> Value {
+        self.at(member).column("member pending", "kind")
+    }
+}
+
+#[test]
+fn spaces_and_agreements_follow_their_keys() {
+    let four = Ledger::start(&FOUR);
+    for line in [
+        "client add shop --may read,submit --as bob".to_owned(),
+        format!("space create {OWN} --readers alice --writers bob --hide-keys --key shop"),
+        format!("submit put {OWN}1 first --key shop"),
+        format!("space change {OWN} --new-epoch --key shop"),
+        format!("space create {DEALS} --readers carol,dave --writers alice --as alice"),
+        format!("submit put {DEALS}1 early --as alice"),
+        format!("space change {DEALS} --add-readers bob/shop --from-now --as alice"),
+        format!("submit put {DEALS}2 late --as alice"),
+        "agreement propose --with carol put a 1 --key shop".to_owned(),
+        format!("agreement propose --with carol put {DEAL} 1 --as alice"),
+    ] {
+        four.shell().done(&line);
+    }
+    a_replacement_that_cannot_work_changes_nothing(&four);
+    a_new_key_keeps_its_name_scopes_and_spaces(&four);
+    a_partner_confirms_the_new_key(&four);
+    a_new_identity_keeps_its_spaces(&four);
+    a_revoked_reader_is_removed(&four);
+    let (_, _, said) = four.at("alice").run("member remove dave", "");
+    assert!(said.contains(DEALS) && !said.contains(OWN), "{said}");
+}
+
+fn a_replacement_that_cannot_work_changes_nothing(four: &Ledger) {
+    let bob = four.at("bob");
+    let before = bob.done("client list");
+    let [wrong, remote] =
+        ["bob/other", "bob/shop"].map(|name| bob.done(&format!("client consent {name} remote")));
+    fs::remove_file(four.place.path("home/remote.key")).unwrap();
+    bob.fails(&format!("client replace shop {wrong}"), "is not a consent");
+    bob.fails(&format!("client replace shop {remote}"), "needs both keys");
+    bob.fails("client replace shoq", "there is no client bob/shoq");
+    assert_eq!(bob.done("client list"), before);
+}
+
+fn a_new_key_keeps_its_name_scopes_and_spaces(four: &Ledger) {
+    let (bob, place) = (four.at("bob"), &four.place);
+    fs::copy(place.path("home/shop.key"), place.path("home/leaked.key")).unwrap();
+    assert_eq!(four.pending("carol"), json!(["agreement", "agreement"]));
+
+    // A directory in the way of the old key's file interrupts the command after the revocation.
+    let old = bob.done("client consent bob/shop");
+    let obstacle = place.path(&format!("home/revoked-{old:.12}.key"));
+    fs::create_dir(&obstacle).unwrap();
+    bob.fails("client replace shop", "the replacement is unfinished");
+    fs::remove_dir(&obstacle).unwrap();
+    let remains = bob.json("client replace shop")["remains"].to_string();
+    assert!(
+        remains.contains(DEALS) && !remains.contains(OWN),
+        "{remains}"
+    );
+
+    let listed = bob.done("client list");
+    assert!(
+        listed.contains("submit") && !listed.contains("next-"),
+        "{listed}"
+    );
+    assert_eq!(bob.done(&format!("get {OWN}1 --key shop")), "first\n");
+    bob.done(&format!("submit put {OWN}2 second --key shop"));
+    bob.fails(&format!("get {OWN}2 --key leaked"), "not a reader");
+    bob.fails(&format!("get {OWN}1 --as bob"), "not a reader");
+    bob.fails(
+        "space create b/ --writers bob --key leaked",
+        "This key was revoked",
+    );
+    assert_eq!(bob.json("agreement list bob")["agreements"], json!([]));
+    assert!(!four.is_warned("bob"));
+}
+
+fn a_partner_confirms_the_new_key(four: &Ledger) {
+    assert!(four.is_warned("alice"));
+    assert_eq!(four.pending("alice"), json!(["space"]));
+    let alice = four.at("alice");
+    alice.fails("space repair", "--trust bob/shop");
+    assert_eq!(
+        alice.json("space repair --trust bob/shop")["repaired"],
+        json!([DEALS])
+    );
+    assert!(!four.is_warned("alice"));
+    assert_eq!(alice.done(&format!("get {DEALS}2 --key shop")), "late\n");
+    alice.fails(&format!("get {DEALS}1 --key shop"), "no grant for epoch 1");
+    assert_eq!(four.pending("carol"), json!([]));
+    assert!(
+        alice
+            .done("agreement list carol")
+            .contains("an earlier epoch")
+    );
+}
+
+fn a_new_identity_keeps_its_spaces(four: &Ledger) {
+    let alice = four.at("alice");
+    let remains = alice.json("member identity")["remains"].to_string();
+    assert!(
+        remains.contains(OWN) && !remains.contains(DEALS),
+        "{remains}"
+    );
+    assert_eq!(alice.done(&format!("get {DEALS}1 --as alice")), "early\n");
+    four.at("bob").done("space repair --trust alice");
+    assert_eq!(
+        four.at("alice").done(&format!("get {OWN}2 --as alice")),
+        "second\n"
+    );
+}
+
+fn a_revoked_reader_is_removed(four: &Ledger) {
+    four.at("alice")
+        .done("agreement propose --with bob/shop,carol put a 2");
+    let bob = four.at("bob");
+    let remains = bob.json("client revoke shop")["remains"].to_string();
+    assert!(
+        remains.contains(DEALS) && remains.contains("--owner READER"),
+        "{remains}"
+    );
+    let repeated = bob.json("client revoke shop");
+    assert_eq!(repeated["remains"].to_string(), remains);
+    assert_eq!(four.pending("carol"), json!([]));
+    bob.done(&format!("space change {OWN} --owner alice"));
+    let alice = four.at("alice");
+    assert_eq!(alice.json("space repair")["repaired"], json!([DEALS, OWN]));
+    alice.done(&format!("submit put {DEAL} again --as alice"));
+    let log = alice.done("member log --member bob");
+    for change in ["named", "revoked"] {
+        assert_eq!(
+            log.matches(&format!("\"bob/shop\" is {change}")).count(),
+            2,
+            "{log}"
+        );
+    }
+    for member in ["alice", "bob", "carol"] {
+        four.at(member).done("member client admit members");
+    }
+    four.at("bob").fails(
+        "submit put a 3 --key shop",
+        "this key of bob/shop was revoked",
+    );
+}

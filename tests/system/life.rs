@@ -1,0 +1,35 @@
+//! Runs short lives of `campaign life`, which executes `docs/operate/procedures.md`.
+//!
+//! Even the shortest life fails if that page has a block of commands that no step uses.
+
+use std::process::Command;
+
+use consortium_testing::tiered;
+
+use crate::stores::{Settings, Store};
+
+fn live(options: &str, variables: &Settings) {
+    let status = Command::new("python3")
+        .current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/examples/campaign"))
+        .envs(variables.iter().cloned())
+        .args(["-B", "-m", "life", "--program"])
+        .arg(env!("CARGO_BIN_EXE_consortium"))
+        .args(options.split(' '))
+        .status();
+    assert!(status.expect("python3 is installed").success());
+}
+
+#[test]
+fn a_business_survives_the_procedures_of_the_manual() {
+    let steps = tiered("--only replace-identity lose-disk", "--steps 25");
+    live(steps, &[]);
+}
+
+#[test]
+#[ignore = "long: two lives of a minute each"]
+fn a_business_is_restored_from_an_object_store_with_a_gap() {
+    for store in [Store::s3(), Store::azure()].into_iter().flatten() {
+        let options = format!("--archive {} --only archive-outage lose-all", store.url);
+        live(&options, &store.settings);
+    }
+}

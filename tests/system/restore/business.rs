@@ -1,0 +1,229 @@
+//! A ledger's business continues on a successor whose founders have their saved identity keys.
+
+use std::fs;
+use std::path::PathBuf;
+
+use serde_json::{Value, json};
+
+use crate::support::{Dev, Place, code, err, with_changed};
+
+const DEALS: &str = "_private/alice/deals/";
+const OFFLINE: &str = "--genesis ledger/genesis.json --archive backup";
+
+/// Runs commands that are written as lines.
+struct Shell(Place);
+
+impl Shell {
+    fn done(&self, line: &str) -> String {
+        self.0.done(&Vec::from_iter(line.split(' '))).trim().into()
+    }
+
+    fn json(&self, line: &str) -> Value {
+        self.0.json(&Vec::from_iter(line.split(' ')))
+    }
+
+    /// Checks the exit status of a command, and that its messages contain `text`.
+    fn says(&self, line: &str, exit: i32, text: &str) -> String {
+        let output = self.0.run(&Vec::from_iter(line.split(' ')));
+        let said = err(&output);
+        assert!(
+            code(&output) == exit && said.contains(text),
+            "{line}: {said}"
+        );
+        said
+    }
+
+    fn save(&self, name: &str, text: &str) {
+        fs::write(self.0.path(name), text).expect("written");
+    }
+
+    /// Returns the first entry of `dir` whose path contains `part`.
+    fn find(&self, dir: impl Into<PathBuf>, part: &str) -> PathBuf {
+        let entries = fs::read_dir(self.0.path("").join(dir.into())).expect("a directory");
+        let paths = entries.map(|entry| entry.expect("an entry").path());
+        paths
+            .filter(|it| it.to_string_lossy().contains(part))
+            .min()
+            .expect("an entry")
+    }
+
+    fn keep_identity(&self, name: &str, dir: &str) {
+        fs::create_dir(self.0.path(dir)).expect("created");
+        let saved = self.0.path(&format!("ledger/{name}/identity.key"));
+        fs::copy(saved, self.0.path(dir).join("identity.key")).expect("copied");
+    }
+}
+
+#[test]
+fn saved_identities_and_an_archive_bring_everything_back() {
+    let shell = Shell(Place::new());
+    let agreement = do_business(&shell);
+    damage_the_archive(&shell);
+    name_the_losses(&shell, &agreement);
+    for name in ["alice", "bob"] {
+        shell.keep_identity(name, name);
+        let public = shell.done(&format!("key generate --dir {name} --name {name}"));
+        shell.save(&format!("{name}.json"), &public);
+    }
+    let founders = "--founder alice.json bob.json --out alice/genesis.json";
+    let restored = shell.json(&format!("restore {OFFLINE} {founders}"));
+    assert_eq!(restored["losses"], json!([]));
+    shell.done("member join --genesis alice/genesis.json --dir bob");
+    let members = ["alice", "bob"].map(|name| shell.0.start(name));
+    continue_the_business(&shell, &agreement);
+    for member in members {
+        assert_eq!(member.end("TERM"), Some(0));
+    }
+    shell.done("verify --genesis bob/genesis.json --dir bob");
+    damage_a_database(&shell);
+}
+
+/// Fills and archives a ledger, and returns the id of an open agreement.
+fn do_business(shell: &Shell) -> String {
+    let dev = Dev::start(&shell.0, &["--names", "alice,bob"]);
+    shell.save("rules.toml", r#""bob agrees" = 'signed("bob")'"#);
+    let alice = |line: &str| shell.done(&format!("{line} --dir ledger/alice"));
+    for line in [
+        "list", // The member signs a transaction to get its first block.
+        "client add billing",
+        "client add shop",
+        "reading-key announce --key billing",
+        &format!("space create {DEALS} --readers alice/billing --writers alice"),
+        &format!("submit put {DEALS}17 120 --key billing"),
+        "space create contracts/ --writers alice --rules rules.toml",
+        "space create people/ --writers everybody --forgettable",
+        "submit put people/1 Ada",
+        "submit put people/2 Grace",
+        &format!("submit put letter {}", "x".repeat(1000)),
+        r#"submit {"get":{"key":"letter"}}"#,
+        "checkpoint now",
+        "forget people/1 --as alice",
+    ] {
+        alice(line);
+    }
+    let agreement = alice("agreement propose --key billing --with bob put contracts/1 chairs");
+    alice("submit put today done");
+    alice("archive backup");
+    dev.0.end("TERM");
+    agreement
+}
+
+/// `verify` reports a damaged checkpoint, and the other commands replay the blocks instead.
+fn damage_the_archive(shell: &Shell) {
+    let restore = |dir| format!("restore {OFFLINE} --dir {dir}");
+    shell.says(&restore("quick"), 0, "starts from the checkpoint");
+    assert_eq!(shell.json(&format!("verify {OFFLINE}"))["gaps"], json!([]));
+    let chain = shell.find("backup", "");
+    let segment = shell.find(shell.find(chain.join("segments"), ""), "");
+    let manifest = shell.find(chain.join("checkpoints"), ".manifest");
+    for (path, dir) in [(segment, "slow"), (manifest, "slower")] {
+        let name = path.file_name().expect("a name").to_string_lossy();
+        with_changed(
+            &path,
+            |bytes| bytes[0] ^= 1,
+            || {
+                shell.says(&format!("verify {OFFLINE}"), 4, &name);
+                shell.says(&format!("get today {OFFLINE}"), 0, &name);
+                shell.says(&restore(dir), 0, &name);
+            },
+        );
+        let state = |dir| fs::read(shell.0.path(dir).join("genesis.state")).expect("written");
+        assert_eq!(state(dir), state("quick"));
+    }
+    let all = shell.done(&format!("tail --from 0 {OFFLINE} -o json"));
+    let (last, event) = all.lines().enumerate().last().expect("events");
+    let from_checkpoint = format!("tail --from {last} {OFFLINE} -o json --proof last.proof");
+    assert_eq!(shell.done(&from_checkpoint), event);
+}
+
+fn name_the_losses(shell: &Shell, agreement: &str) {
+    let losses = |dir: &str| {
+        let restored = shell.json(&format!("restore {OFFLINE} --dir {dir}"));
+        let losses = restored["losses"].as_array().expect("a list").iter();
+        Value::from_iter(losses.map(|it| json!([it["kind"], it["subject"]])))
+    };
+    shell.keep_identity("alice", "without-bob");
+    assert_eq!(losses("without-bob"), json!([["agreement", agreement]]));
+    let with_new_keys = json!([
+        ["name", "alice"],
+        ["agreement", agreement],
+        ["reader", DEALS]
+    ]);
+    assert_eq!(losses("new-keys/alice"), with_new_keys);
+    shell.keep_identity("bob", "without-alice");
+    let without_alice = json!([
+        ["agreement", agreement],
+        ["owner", DEALS],
+        ["owner", "contracts/"],
+        ["owner", "people/"],
+        ["unreadable", DEALS],
+    ]);
+    assert_eq!(losses("without-alice"), without_alice);
+}
+
+fn continue_the_business(shell: &Shell, agreement: &str) {
+    let alice = |line: &str| shell.done(&format!("{line} --dir alice"));
+    let is_served = |line: &[&str]| shell.0.run(line).status.success().then_some(());
+    // Only reads are sent until one succeeds, because no write must be needed for that.
+    shell
+        .0
+        .until("a read", || is_served(&["get", "today", "--dir", "alice"]));
+    assert_eq!(alice(&format!("get {DEALS}17 --as alice")), "120");
+
+    let consent = alice("client consent alice/shop");
+    shell.save("shop.consent", &consent);
+    fs::remove_file(shell.0.path("home/shop.key")).expect("it is on another machine");
+    shell.says("client restore --dir alice", 1, "alice/shop");
+    shell.says(
+        "client restore rules.toml --dir alice",
+        1,
+        "not the consent",
+    );
+    let named = shell.json("client restore shop.consent --may shop=read --dir alice");
+    assert_eq!(named, json!({ "restored": ["alice/shop"], "waiting": [] }));
+    assert_eq!(
+        shell.json("client list --dir alice")["signers"][2]["may"],
+        "read"
+    );
+
+    alice(&format!("submit put {DEALS}18 7 --key billing"));
+    assert_eq!(alice(&format!("get {DEALS}18 --as alice")), "7");
+    shell.says(
+        "submit put contracts/2 alone --as alice --dir alice",
+        1,
+        "bob agrees",
+    );
+    shell.done(&format!("agreement accept {agreement} --as bob --dir bob"));
+    assert_eq!(shell.done("get contracts/1 --dir bob"), "chairs");
+    shell.says("get people/1 --dir alice", 1, "forgotten");
+    assert_eq!(alice("get people/2"), "Grace");
+    alice("forget people/2 --as alice");
+    shell.says("get people/2 --dir alice", 1, "forgotten");
+
+    alice("client revoke billing");
+    assert_eq!(
+        shell.json("client restore --dir alice")["restored"],
+        json!([])
+    );
+}
+
+/// A damaged page is reported without a panic, and the rebuilt database verifies.
+fn damage_a_database(shell: &Shell) {
+    let verify = "verify --genesis ledger/genesis.json --dir ledger/alice";
+    let tables = shell.0.path("ledger/alice/data/tables");
+    // Without the checksums of a clean shutdown, the damage is found by reading a page.
+    fs::remove_file(tables.join("SEAL")).expect("removed");
+    let pages = fs::read(tables.join("pages")).expect("a page file");
+    fs::write(tables.join("pages"), vec![7; pages.len()]).expect("written");
+    let said = shell.says(verify, 4, "does not match its checksum");
+    let member = shell.0.start("ledger/alice");
+    shell.0.until("a rebuilt database", || {
+        let status = shell.json("status --dir ledger/alice");
+        status["members"][0]["digest"].is_string().then_some(())
+    });
+    assert_eq!(member.end("TERM"), Some(0));
+    let log = fs::read_to_string(shell.0.log_file("ledger/alice")).expect("its log output");
+    assert!(log.contains("starting from a snapshot"), "{log}");
+    assert!(!(said + &log).contains("panicked"), "{log}");
+    shell.done(verify);
+}
