@@ -69,13 +69,15 @@ def live(life: Life, steps: Iterator[str], facts: Facts) -> None:
         life.site.note("=== the business continues")
         run_day(life)
         facts.steps_without_founders += not any(it.is_founder for it in life.companies)
+    for feature in life.features:
+        feature.audit()
 
 
 def main() -> int:
     given = parse_arguments()
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     os.umask(0o077)
-    site = Site(Path(tempfile.mkdtemp(prefix=f"life-{given.seed}-")))
+    site = Site(Path(tempfile.mkdtemp(prefix=f"life-{given.seed}-")), given.seed)
     life = Life(site, Options(given.seed, given.program, given.old, given.archive, given.interrupt))
     drawn = islice(draw(life, given.without), given.steps)
     facts, violations, started = Facts(given.seed), [], time.monotonic()

@@ -17,6 +17,10 @@ UNVERIFIED = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
 UNVERIFIED.check_hostname = False
 UNVERIFIED.verify_mode = ssl.CERT_NONE
 
+#: This share of the clients' short commands find all members, as in the manual. The others use only
+#: their company's member, which checks that member's own responses and saves most TLS handshakes.
+DISCOVERY_PERCENT = 25
+
 
 class Company(Machine):
     """A member's machine, which also runs the company's application `billing`."""
@@ -103,6 +107,15 @@ class Company(Machine):
         token = (self.dir / f"monitor-{token_number}.token").read_text()
         return self.request("/v1/health", token)[0]
 
+    def alerts(self) -> list[str]:
+        """Returns the series that raise the alerts about warnings and about jobs."""
+        raised = r"^consortium_(?:warnings\{.*\} [1-9]\d*|job_healthy\{.*\} 0(?:\.0)?)$"
+        return re.findall(raised, self.ask("/metrics").decode(), re.M)
+
+    def require_alert(self, subject: str) -> None:
+        alerts = self.alerts()
+        require(subject in str(alerts), f"{self.name} has no alert on '{subject}', only: {alerts}")
+
     def await_ready(self) -> None:
         eventually(self.ask, "/readyz?verbose")
 
@@ -148,8 +161,8 @@ class Key:
         return options
 
     def run(self, *arguments: str | Path, stdin: str = "") -> Outcome:
-        """Runs a command through the company's own member, which saves most TLS handshakes."""
-        is_direct = self.client and not self.company.old_program
+        discovers = self.machine.site.random.randrange(100) < DISCOVERY_PERCENT
+        is_direct = self.client and not self.company.old_program and not discovers
         options = [*self.options(), *(["--no-discovery"] if is_direct else [])]
         return self.machine.consortium(*arguments, *options, stdin=stdin)
 

@@ -4,6 +4,7 @@ import contextlib
 import ctypes
 import json
 import os
+import random
 import shlex
 import signal
 import socket
@@ -30,8 +31,10 @@ LIBC = ctypes.CDLL(None)
 class Site:
     """The directory, the loopback addresses, the date and the processes of one life."""
 
-    def __init__(self, root: Path) -> None:
+    def __init__(self, root: Path, seed: int) -> None:
         self.root = root
+        #: For choices whose number depends on timing, and which must not affect later steps.
+        self.random = random.Random(f"site {seed}")
         self.days_ahead = 0
         self._clock: dict[str, str] = {}
         self._processes: list[Process] = []

@@ -60,6 +60,7 @@ def execute(
         variables["CONSORTIUM_OUTPUT"] = "json"
     line = re.sub(r"\bsudo (-u consortium )?", "", line)
     line = re.sub(r"\bconsortium ", f"exec {shlex.quote(str(machine.program))} ", line)
+    earlier_messages = ""
     if kill_after_seconds is not None:
         outcome = machine.run(["sh", "-uc", line], variables, kill_after_seconds=kill_after_seconds)
         if outcome.status == -signal.SIGKILL and outcome.output.endswith("\n}\n"):
@@ -67,7 +68,11 @@ def execute(
             outcome.status = 0
         if outcome.status != -signal.SIGKILL:
             return outcome.succeeded()
-    return machine.run(["sh", "-uc", line], variables).succeeded()
+        # The operator has also seen the warnings of the interrupted attempt.
+        earlier_messages = outcome.messages
+    outcome = machine.run(["sh", "-uc", line], variables)
+    outcome.messages = earlier_messages + outcome.messages
+    return outcome.succeeded()
 
 
 def _systemctl(machine: Machine, action: str, *units: str) -> None:

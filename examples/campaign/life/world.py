@@ -26,6 +26,11 @@ class Options:
     archive: str | None
     interrupt_percent: int
 
+    @property
+    def favours_departures(self) -> bool:
+        """Every twentieth life replaces all its founders, which rarely happens by chance."""
+        return self.seed % 20 == 0
+
 
 class Feature:
     """A part of the business. The life calls these methods, and most features need only two."""
@@ -41,6 +46,9 @@ class Feature:
 
     def check(self) -> None:
         """Compares the product with the model, after all features have worked."""
+
+    def audit(self) -> None:
+        """Checks at the end of the life everything of which `check` takes only a sample."""
 
     def meanwhile(self) -> None:
         """Starts some work that overlaps with the next command of a procedure."""
@@ -64,7 +72,6 @@ class Life:
         self.companies: list[Company] = []
         self.features: list[Feature] = []
         self.genesis = site.root / "ledger" / "genesis.json"
-        self._interruptions = random.Random(options.seed)
         #: How long each command has taken, so that an interruption can hit any of its phases.
         self._seconds: dict[str, float] = {}
         self._serial = 0
@@ -111,9 +118,9 @@ class Life:
             for feature in self.features:
                 feature.meanwhile()
             delay = None
-            is_drawn = self._interruptions.randrange(100) < self.options.interrupt_percent
+            is_drawn = self.site.random.randrange(100) < self.options.interrupt_percent
             if is_drawn and manual.is_repeatable(line):
-                delay = self._interruptions.uniform(0, self._seconds.get(line, COMMAND_SECONDS))
+                delay = self.site.random.uniform(0, self._seconds.get(line, COMMAND_SECONDS))
             outcomes.append(manual.execute(line, machine, values, delay))
             self._seconds[line] = max(self._seconds.get(line, 0), outcomes[-1].seconds)
         return next((it for it in reversed(outcomes) if it.output), outcomes[-1])

@@ -47,3 +47,5 @@ class Health(Feature):
         outcome = company.operate("status", "--check")
         problems = json.loads(outcome.output)["problems"]
         require(outcome.status == 0, f"{company.name} calls for a person: {problems}")
+        alerts = company.alerts()
+        require(not alerts, f"`status --check` is OK at {company.name}, in spite of {alerts}")

@@ -5,6 +5,7 @@ import os
 import re
 from pathlib import Path
 
+from ..companies import Company
 from ..expect import eventually, require
 from ..model import MARK
 from ..world import Feature, Life
@@ -18,22 +19,33 @@ class Leaks(Feature):
     def __init__(self, life: Life) -> None:
         super().__init__(life)
         self._cache: dict[str, tuple[object, set[bytes]]] = {}
+        self._public = life.model.new_secret(lambda _: True)
+
+    def welcome(self, company: Company) -> None:
+        if "notice" not in self.life.model.entries:
+            self.life.put(company.billing, {"notice": self._public})
 
     def check(self) -> None:
         # Erasing takes a moment. A secret that has leaked stays, and fails at the deadline.
         eventually(self._search)
 
     def _search(self) -> None:
-        hits = 0
+        life = self.life
+        # A public value shows that the search would find a leak, for example that the files are not
+        # compressed.
+        unproven = [it.member_dir for it in life.companies]
+        if not life.options.archive:
+            unproven.append(life.site.root / "archive")
         for top in SEARCHED:
-            for directory, _, names in os.walk(self.life.site.root / top):
+            for directory, _, names in os.walk(life.site.root / top):
                 for name in names:
                     for secret in self._secrets_in(f"{directory}/{name}"):
                         path, text = Path(directory, name), secret.decode()
-                        may_be_in = self.life.model.secrets.get(text)
+                        may_be_in = life.model.secrets.get(text)
                         require(may_be_in and may_be_in(path), f"{path} contains {text}")
-                        hits += 1
-        require(hits, "the search does not even find the secrets that readers have")
+                        if text == self._public:
+                            unproven = [it for it in unproven if not path.is_relative_to(it)]
+        require(not unproven, f"the search does not even find a public value in {unproven}")
 
     def _secrets_in(self, path: str) -> set[bytes]:
         with contextlib.suppress(FileNotFoundError):

@@ -24,5 +24,11 @@ class Proofs(Feature):
         self._proofs.append((life.genesis, proof))
 
     def check(self) -> None:
-        for genesis, proof in (self.life.random.choice(self._proofs), self._proofs[-1]):
+        self._verify([self.life.random.choice(self._proofs), self._proofs[-1]])
+
+    def audit(self) -> None:
+        self._verify(self._proofs)
+
+    def _verify(self, proofs: list[tuple[Path, Path]]) -> None:
+        for genesis, proof in proofs:
             self._auditor.consortium("verify", "--genesis", genesis, "--proof", proof).succeeded()

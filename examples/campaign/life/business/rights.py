@@ -17,9 +17,20 @@ class Rights(Feature):
         for company in life.companies:
             self._check_tokens(company)
         retired, checked = life.model.retired, self._retired_checked
-        for copy in retired[checked:] + life.random.sample(retired[:checked], min(checked, 1)):
-            self._check_retired(copy, life.pick())
+        for copy in retired[checked:]:
+            for member in life.upgraded():
+                eventually(self._check_refused, copy, member)
+            self._check_powerless(copy, life.pick())
+        self._check_again(life.random.sample(retired[:checked], min(checked, 1)))
         self._retired_checked = len(retired)
+
+    def audit(self) -> None:
+        self._check_again(self.life.model.retired)
+
+    def _check_again(self, keys: list[RetiredKey]) -> None:
+        for key in keys:
+            self._check_refused(key, self.life.pick())
+            self._check_powerless(key, self.life.pick())
 
     def _check_tokens(self, company: Company) -> None:
         status, _ = company.request("/v1/list", token="")
@@ -29,17 +40,19 @@ class Rights(Feature):
             expected = 200 if number == company.tokens_issued else 401
             require(status == expected, f"{company.name} responds to token {number} with {status}")
 
-    def _check_retired(self, key: RetiredKey, member: Company) -> None:
-        former, run = key.former, key.machine.consortium
+    def _options(self, key: RetiredKey, member: Company) -> list[str]:
         options = ["--api", member.url, "--genesis", str(self.life.genesis)]
-        if former.client:
-            options += ["--key", former.client]
-        else:
-            options += ["--dir", "member", "--as", former.name]
-        if not member.old_program:
-            eventually(lambda: run("get", "till/0", *options).failed_with("error: refused"))
+        if key.former.client:
+            return [*options, "--key", key.former.client]
+        return [*options, "--dir", "member", "--as", key.former.name]
 
-        # Even with a member's help, the key can neither write nor decrypt anything new.
+    def _check_refused(self, key: RetiredKey, member: Company) -> None:
+        read = key.machine.consortium("get", "till/0", *self._options(key, member))
+        read.failed_with("error: refused")
+
+    def _check_powerless(self, key: RetiredKey, member: Company) -> None:
+        """Even with a member's help, the key can neither write nor decrypt anything new."""
+        former, run, options = key.former, key.machine.consortium, self._options(key, member)
         certificate = member.member_dir / "api.crt"
         if not certificate.exists():
             certificate = member.member_dir / "api-auto.crt"

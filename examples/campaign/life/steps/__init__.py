@@ -24,6 +24,12 @@ def _is_upgraded(life: Life) -> bool:
     return life.upgraded() == life.companies
 
 
+def _may_lose_all(life: Life) -> bool:
+    # A restore makes every member a founder again.
+    is_early = life.options.favours_departures and any(it.is_founder for it in life.companies)
+    return _is_upgraded(life) and not is_early
+
+
 STEPS = {
     "join": Step(members.join, lambda life: len(life.companies) < 6, cards=2),
     "leave": Step(members.leave, _has_spare_member),
@@ -41,10 +47,11 @@ STEPS = {
     "prune": Step(storage.prune),
     "archive-outage": Step(storage.archive_outage),
     "failover": Step(databases.fail_over),
+    "sharing-outage": Step(databases.sharing_outage),
     "weeks-pass": Step(clocks.weeks_pass),
     "months-pass": Step(clocks.months_pass),
     "wrong-clocks": Step(clocks.wrong_clocks),
-    "lose-all": Step(successor.lose_all, _is_upgraded),
+    "lose-all": Step(successor.lose_all, _may_lose_all),
 }
 
 
@@ -55,6 +62,8 @@ def draw(life: Life, without: list[str]) -> Iterator[str]:
     """
     order = random.Random(f"order {life.options.seed}")
     cards = [name for name, it in STEPS.items() if name not in without for _ in range(it.cards)]
+    if life.options.favours_departures:
+        cards += [it for it in cards if it in ("join", "leave", "remove")]
     while any(STEPS[it].is_possible(life) for it in cards):
         deck = list(cards)
         while possible := [it for it in deck if STEPS[it].is_possible(life)]:

@@ -1,6 +1,6 @@
-"""The supplier's database fails over to a standby, which needs no command on the ledger's side."""
+"""The supplier's database fails over to a standby, or one end of the shared table crashes."""
 
-from ..business.tables import Tables
+from ..business.tables import APPLY, SHARE, Tables
 from ..expect import eventually, require
 from ..world import Life
 
@@ -18,3 +18,16 @@ def fail_over(life: Life) -> None:
     old.stop(crash=life.random.random() < 0.5)
     new.sql("SELECT pg_promote()")
     tables.primary, tables.standby = new, old
+
+
+def sharing_outage(life: Life) -> None:
+    tables = life.feature(Tables)
+    assert tables.trade
+    ends = [(tables.trade.supplier, SHARE, "share"), (tables.trade.customer, APPLY, "apply")]
+    company, unit, command = life.random.choice(ends)
+    tables.work()
+    company.services[unit].kill()
+    tables.work()
+    company.await_warning(command)
+    eventually(company.require_alert, command)
+    company.start_services()

@@ -37,7 +37,8 @@ def join(life: Life) -> None:
     life.follow(GENERATE, company, ORG=company.name, ADDRESS=company.address)
     for voter in life.voters():
         shutil.copy(company.dir / f"{company.name}.json", voter.dir)
-        life.follow(INVITE, voter, ORG=company.name)
+        vote = life.follow(INVITE, voter, ORG=company.name)
+        require(company.address in vote.messages, f"the voter does not see the address: {vote}")
     life.await_level()
     outcome = life.follow(JOIN, company, PARTNER=life.pick().url)
     require(not outcome.json().get("remains"), f"the member has not joined: {outcome}")
@@ -49,7 +50,8 @@ def join(life: Life) -> None:
 
 def _prepare_departure(life: Life) -> Company:
     # The oldest member goes most often, so that ledgers outlive their founders.
-    company = life.upgraded()[0] if life.random.random() < 0.8 else life.pick()
+    is_oldest = life.options.favours_departures or life.random.random() < 0.8
+    company = life.upgraded()[0] if is_oldest else life.pick()
     life.feature(Agreements).involve(company.billing)
     for feature in life.features:
         feature.release(company)

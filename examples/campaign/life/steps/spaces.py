@@ -2,7 +2,7 @@
 
 from .. import manual
 from ..companies import Company, Key
-from ..expect import require
+from ..expect import eventually, require
 from ..machines import Outcome
 from ..model import Space, is_modelled
 from ..world import Life
@@ -23,6 +23,7 @@ def _warned_owners(spaces: list[Space], cause: Outcome) -> list[Company]:
         if space.owner:
             owner = space.owner.company
             owner.await_warning("space repair")
+            eventually(owner.require_alert, "blocked_space")
             pending = owner.operate("member", "pending").succeeded()
             require(space.prefix in pending.output, f"{space.prefix} is not pending: {pending}")
             is_named = space.prefix in cause.output + cause.messages

@@ -54,6 +54,7 @@ def archive_outage(life: Life) -> None:
     archived = json.loads(service.lines()[-1])["height"]
     service.kill()
     keeper.await_warning("archive")
+    eventually(keeper.require_alert, "archive")
 
     # The log is pruned in whole files, so the file with the next block has to fill up first.
     _add_blocks(life, keeper, value_bytes=1)
