@@ -41,10 +41,10 @@ const PASSED_MAX = 1 << 20;
  * Goes on until `signal`, or until every member refuses, as when the events are pruned. Throws a
  * `ProofError` if every member has failed since the last progress, and one of them lied.
  * Throws a `LedgerError` if members have offered events for `timeoutMs` without proving them.
- * @param {URL[]} urls @param {import("./receipts.js").EventVerifier} verifier
+ * @param {URL[]} listed @param {import("./receipts.js").EventVerifier} verifier
  * @param {Following} following @param {number} timeoutMs @returns {AsyncGenerator<Event>}
  */
-export async function* follow(urls, verifier, following, timeoutMs) {
+export async function* follow(listed, verifier, following, timeoutMs) {
   const { from = 0, prefix, signer, party, signal } = following;
   const filter = new URLSearchParams(signer === undefined ? {} : { signer });
   if (party !== undefined) filter.set("party", party);
@@ -61,13 +61,15 @@ export async function* follow(urls, verifier, following, timeoutMs) {
   /** The members that failed to deliver event `next` on their last turn. @type {Set<URL>} */
   const unproved = new Set();
   let idleTurn = -Infinity;
-  /** The errors of the members that rejected the credentials. @type {AccessError[]} */
-  const denied = [];
+  /** The errors of the members that rejected the credentials. @type {Map<URL, AccessError>} */
+  const denied = new Map();
   const advance = (/** @type {number} */ to) => {
     if (to > next) unproved.clear();
     [next, failures, refusals, lie, unprovedMs] = [to, 0, 0, undefined, 0];
   };
   for (let turn = 0; !signal?.aborted; turn++) {
+    const urls = listed.filter((url) => !denied.has(url));
+    if (urls.length === 0) throw denial([...denied.values()]);
     const member = urls[turn % urls.length];
     const path = `v1/events?from=${next}${isWhole ? "" : `&${filter}`}`;
     let [wishedMs, isIdle] = [0, false];
@@ -107,9 +109,7 @@ export async function* follow(urls, verifier, following, timeoutMs) {
     } catch (error) {
       if (signal?.aborted) return;
       if (error instanceof AccessError) {
-        denied.push(error);
-        urls = urls.filter((url) => url !== member);
-        if (urls.length === 0) throw denial(denied);
+        denied.set(member, error);
         unproved.delete(member);
         // The turns are now counted among fewer members.
         [failures, refusals] = [0, 0];
@@ -117,8 +117,8 @@ export async function* follow(urls, verifier, following, timeoutMs) {
         continue;
       }
       // Do not wait for the last f members to come back, because they may all be faulty.
-      const isHopeless = 2 * urls.length < denied.length && failures >= urls.length;
-      if (isHopeless && error.code === "unreachable") throw denial(denied);
+      const isHopeless = 2 * urls.length < denied.size && failures >= urls.length;
+      if (isHopeless && error.code === "unreachable") throw denial([...denied.values()]);
       if (error instanceof ProofError) lie = error;
       else if (!(error instanceof LedgerError)) throw error;
       refusals = isRefusal(error) ? refusals + 1 : 0;

@@ -1,16 +1,17 @@
 // @ts-check
 // Connects with nothing but a key, the genesis file and one address, and follows the membership.
 //
-// The client numbers its members once. Each number is a slot, which passes to a member without one
-// when its own member leaves or fails.
+// Each entry in the client's list of members is a slot, which belongs to one identity for as long
+// as that has a seat. Newcomers take the slots that others have left, so that a member does not
+// become a second witness in a running call by changing its identity.
 //
-// Invariant: a member cannot answer through two slots within one call, in which it would count as
-// two witnesses.
+// Invariant: the list changes only after a complete survey, so faulty members cannot shorten it.
 
 import { nameOf, tlsFailureIn } from "./access.js";
 import { checkCall } from "./arguments.js";
 import { Client } from "./client.js";
 import { fetchFrom, memberUrls } from "./credentials.js";
+import { Members } from "./members.js";
 import { REQUEST_MS } from "./node-session.js";
 import { Surveyor } from "./node-survey.js";
 import { Verifier } from "./proofs.js";
@@ -18,13 +19,17 @@ import { Verifier } from "./proofs.js";
 /** @import { Fetch } from "./credentials.js" */
 /** @import { Key } from "./key.js" */
 /** @import { Session } from "./node-session.js" */
+/**
+ * @typedef {object} Slot
+ * @property {string} identity
+ * @property {URL} url The name in error messages. Requests go to the address of the session.
+ * @property {Promise<Session>} [opening] Makes concurrent requests share one greeting.
+ */
 
 /** The intervals between surveys while the client is in use, and while a member fails. */
 const [SURVEY_EVERY_MS, SURVEY_AFTER_FAILURE_MS] = [60000, 5000];
 /** How long a session is used. Its last request must be able to finish before the token expires. */
 const SESSION_MS = 300000;
-/** How long a member that has lost a slot cannot get a different one. It outlasts a call. */
-const RESERVED_MS = 300000;
 const OPTIONS = ["members", "genesis", "key", "discover", "fetch"];
 const CLIENT_OPTIONS = ["timeoutMs", "pins", "allowNearMiss"];
 
@@ -32,57 +37,68 @@ const CLIENT_OPTIONS = ["timeoutMs", "pins", "allowNearMiss"];
  * Returns a client that finds the members through one of `members`, and that uses `key` both to
  * sign and to authenticate.
  * @param {{members: string | string[], genesis: string | Uint8Array, key: Key, discover?: boolean,
- *   fetch?: Fetch, timeoutMs?: number}} options
+ *   fetch?: Fetch, timeoutMs?: number, pins?: any, allowNearMiss?: boolean}} options
  * @param {unknown[]} surplus
  */
 export async function connect(options, ...surplus) {
   checkCall("connect(", [...OPTIONS, ...CLIENT_OPTIONS], options, surplus);
-  const { members, discover = true, fetch, ...rest } = options;
-  const { genesis, key, timeoutMs = 30000 } = rest;
+  const { genesis, key, fetch, pins, discover = true, timeoutMs = 30000 } = options;
   if (!genesis || typeof key?.sign !== "function") {
     throw new TypeError("pass the content of genesis.json as genesis, and a Key as key");
   }
   if (!(timeoutMs > 0)) throw new RangeError("timeoutMs must be a positive number");
-  const listed = memberUrls(members).map(nameOf);
+  const members = new Members(options.members, timeoutMs);
+  const listed = members.urls.map(nameOf);
   if (!listed.every((url) => url.startsWith("https://"))) {
     throw new TypeError("access with a key needs an https:// address");
   }
-  const surveyor = new Surveyor(listed, new Verifier(genesis).genesis, { key, fetch, discover });
+  const verifier = new Verifier(genesis);
+  const surveyor = new Surveyor(listed, verifier.genesis, { key, fetch, discover });
   await surveyor.confirm(timeoutMs);
-  return Client.connect({ ...rest, credentials: new Slots(surveyor).credentials() });
+  new Slots(surveyor, members.urls).assign();
+  return new Client(members, verifier, key, pins, options.allowNearMiss === true);
 }
 
-class Slots {
+export class Slots {
   #surveyor;
-  /** The identity that holds each slot. */
-  #holders;
-  /** The slot that each former holder had. @type {Map<string, {slot: number, until: number}>} */
-  #former = new Map();
-  /** Makes concurrent requests share one greeting. @type {Map<number, Promise<Session>>} */
-  #opening = new Map();
+  #urls;
+  /** @type {Slot[]} */
+  #slots = [];
   /** When the last survey ended, or infinity while one runs. */
   #surveyed = performance.now();
 
-  /** @param {Surveyor} surveyor */
-  constructor(surveyor) {
+  /** @param {Surveyor} surveyor @param {URL[]} urls The client's list, which changes in place. */
+  constructor(surveyor, urls) {
     this.#surveyor = surveyor;
-    this.#holders = [...surveyor.reachable().keys()];
+    this.#urls = urls;
   }
 
-  /** Returns an entry for each slot. Its URL is only a name, which differs from all the others. */
-  credentials() {
-    const names = new Set();
-    return [...this.#surveyor.reachable().values()].map((first, slot) => {
-      let url = nameOf(memberUrls(first)[0]);
-      while (names.has(url)) url += `/${slot}`;
-      names.add(url);
-      /** @type {Fetch} */
-      const fetch = (address, init) => this.#fetch(slot, address.slice(url.length + 1), init);
-      return { url, fetch };
-    });
+  /** Gives a slot to each member that accepts keys. Calls count by position, so none is removed. */
+  assign() {
+    const vacant = this.#slots.filter(({ identity }) => !this.#surveyor.isSeated(identity));
+    for (const [identity, address] of this.#surveyor.reachable()) {
+      const held = this.#slots.find((it) => it.identity === identity);
+      const slot = held ?? vacant.pop() ?? this.#add(identity, address);
+      slot.identity = identity;
+      slot.url.href = memberUrls(address)[0].href;
+      // Errors are counted by name, and a member can claim the address of another.
+      const isTaken = () => this.#slots.some((it) => it !== slot && it.url.href === slot.url.href);
+      while (isTaken()) slot.url.href += `${identity.slice(0, 8)}/`;
+    }
+    this.#urls.splice(0, Infinity, ...this.#slots.map(({ url }) => url));
   }
 
-  /** @param {number} slot @param {string} path @param {RequestInit} init */
+  /** @param {string} identity @param {string} address */
+  #add(identity, address) {
+    /** @type {Fetch} */
+    const fetch = (href, init) => this.#fetch(slot, href.slice(slot.url.href.length), init);
+    /** @type {Slot} */
+    const slot = { identity, url: memberUrls(address, { fetch })[0] };
+    this.#slots.push(slot);
+    return slot;
+  }
+
+  /** @param {Slot} slot @param {string} path @param {RequestInit} init */
   async #fetch(slot, path, init) {
     this.#surveyAfter(SURVEY_EVERY_MS);
     for (const start = performance.now(); ; ) {
@@ -101,23 +117,20 @@ class Slots {
     }
   }
 
-  /** @param {number} slot */
+  /** @param {Slot} slot */
   #session(slot) {
-    const retry = (/** @type {unknown} */ error) => {
+    const failed = (/** @type {unknown} */ error) => {
       this.#surveyAfter(SURVEY_AFTER_FAILURE_MS);
-      if (!this.#passOn(slot)) throw error;
-      return this.#open(slot);
+      throw error;
     };
-    const forget = () => this.#opening.delete(slot);
-    const opening = this.#opening.get(slot) ?? this.#open(slot).catch(retry).finally(forget);
-    this.#opening.set(slot, opening);
-    return opening;
+    const forget = () => delete slot.opening;
+    return (slot.opening ??= this.#open(slot.identity).catch(failed).finally(forget));
   }
 
-  /** @param {number} slot */
-  async #open(slot) {
-    const [surveyor, identity] = [this.#surveyor, this.#holders[slot]];
-    const known = surveyor.sessions.get(identity);
+  /** @param {string} identity */
+  async #open(identity) {
+    const surveyor = this.#surveyor;
+    const known = surveyor.isSeated(identity) && surveyor.sessions.get(identity);
     if (known && performance.now() < known.opened + SESSION_MS) return known;
     const url = surveyor.reachable().get(identity);
     const session = url && (await surveyor.open(url, AbortSignal.timeout(REQUEST_MS)));
@@ -125,27 +138,14 @@ class Slots {
     throw new Error("the member has moved, or has left the committee");
   }
 
-  /** Gives a slot to the member that has waited longest, if one may. @param {number} slot */
-  #passOn(slot) {
-    const now = performance.now();
-    for (const [identity, { until }] of this.#former) {
-      if (until < now) this.#former.delete(identity);
-    }
-    const [next] = [...this.#surveyor.reachable().keys()]
-      .map((identity) => ({ identity, slot, until: 0, ...this.#former.get(identity) }))
-      .filter((it) => it.slot === slot && !this.#holders.includes(it.identity))
-      .sort((a, b) => a.until - b.until);
-    if (!next) return false;
-    this.#former.set(this.#holders[slot], { slot, until: now + RESERVED_MS });
-    this.#holders[slot] = next.identity;
-    return true;
-  }
-
   /** Starts a survey, unless one is running or has ended within `ms`. @param {number} ms */
   #surveyAfter(ms) {
     if (performance.now() < this.#surveyed + ms) return;
     this.#surveyed = Infinity;
-    this.#surveyor.survey(SURVEY_EVERY_MS).finally(() => (this.#surveyed = performance.now()));
+    this.#surveyor.survey(SURVEY_EVERY_MS).then((visits) => {
+      this.#surveyed = performance.now();
+      if (!this.#surveyor.failure(visits)) this.assign();
+    });
   }
 }
 

@@ -54,8 +54,9 @@ export function verified(text, kind, chain) {
   const [issuer, signed] = [unhex(claims.iss, 32), Buffer.from(`${parts[0]}.${parts[1]}`)];
   const isValid = isSigned(issuer, Uint8Array.from(signature), Uint8Array.from(signed));
   need(isValid, `the ${kind} has an invalid signature`);
-  const isUrl = typeof claims.url === "string" && API_URL.test(claims.url);
-  const isWithdrawn = kind === "address" && claims.url === null;
+  const { url } = claims;
+  const isUrl = typeof url === "string" && API_URL.test(url) && URL.canParse(url);
+  const isWithdrawn = kind === "address" && url === null;
   need(isUrl || isWithdrawn, `the ${kind} has no valid https:// address`);
   // One key must not count as two members by being spelled in two ways.
   return { ...claims, iss: hex(issuer) };

@@ -6,7 +6,7 @@
 
 import { AccessError } from "./access.js";
 import { hex, unhex } from "./bytes.js";
-import { LedgerError, need, ProofError } from "./errors.js";
+import { LedgerError, ProofError } from "./errors.js";
 import { hash } from "./hashes.js";
 import { pause, request } from "./members.js";
 import { openSession, REQUEST_MS, verified } from "./node-session.js";
@@ -48,7 +48,12 @@ export class Surveyor {
   reachable() {
     /** @type {Map<string, string>} */
     const urls = new Map();
-    for (const [identity, { url }] of this.#addresses) if (url) urls.set(identity, url);
+    for (const [identity, { url }] of this.#addresses) {
+      if (!this.isSeated(identity)) {
+        this.#addresses.delete(identity);
+        this.sessions.delete(identity);
+      } else if (url) urls.set(identity, url);
+    }
     return urls;
   }
 
@@ -60,7 +65,7 @@ export class Surveyor {
   /** Keeps a session if it is with a member, and returns whether it is. @param {Session} session */
   keep(session) {
     const { identity, url } = session;
-    if (!this.#isSeated(identity)) return false;
+    if (!this.isSeated(identity)) return false;
     this.#addresses.set(identity, { serial: this.#addresses.get(identity)?.serial ?? 0, url });
     this.sessions.set(identity, session);
     return true;
@@ -70,7 +75,7 @@ export class Surveyor {
   async confirm(timeoutMs) {
     for (const start = performance.now(); ; await pause(PAUSE_MS)) {
       const visits = await this.survey(start + timeoutMs - performance.now());
-      const failure = this.#failure(visits);
+      const failure = this.failure(visits);
       if (!failure) return;
       const mayPass = visits.some(
         ({ error }) => !error || (error instanceof LedgerError && (error.status ?? 0) >= 429),
@@ -110,20 +115,20 @@ export class Surveyor {
       const visit = await Promise.race(pending.values());
       pending.delete(visit.url);
       visits.push(visit);
-    } while (!this.#discovers || this.#failure(visits));
+    } while (!this.#discovers || this.failure(visits));
     clearTimeout(timer);
     end();
     return visits;
   }
 
   /** @param {string} identity */
-  #isSeated(identity) {
+  isSeated(identity) {
     const id = hex(hash("member", unhex(identity)));
     return this.#view.seats.some((seat) => seat.id === id);
   }
 
   /** Returns the reason why `visits` do not confirm the view, if any. @param {Visit[]} visits */
-  #failure(visits) {
+  failure(visits) {
     const causes = visits.flatMap(({ url, error }) => (error ? `${url}: ${error.message}` : []));
     if (causes.length === visits.length) {
       const decisive = visits.find(
@@ -135,10 +140,11 @@ export class Surveyor {
       return decisive?.error ?? new LedgerError("unreachable", message, help);
     }
     const { number, seats } = this.#view;
-    const current = visits.flatMap(({ session }) =>
-      session && session.view <= number ? session.identity : [],
+    // A greeting is not enough, because a correct member must also have listed the addresses.
+    const current = visits.flatMap(({ session, error }) =>
+      session && !error && session.view <= number ? session.identity : [],
     );
-    const confirmed = new Set(current.filter((identity) => this.#isSeated(identity))).size;
+    const confirmed = new Set(current.filter((identity) => this.isSeated(identity))).size;
     const needed = this.#discovers ? faultsOf(seats.length) + 1 : 1;
     if (confirmed >= needed) return undefined;
     const count = `${needed} of the members must confirm the committee, but ${confirmed} did`;
@@ -178,21 +184,18 @@ export class Surveyor {
     // Another visit may have verified the first of these in the meantime.
     for (const { step } of page.slice(view.number + 1 - from)) view = nextView(view, step);
     this.#view = view;
-    for (const identity of [...this.#addresses.keys()].filter((it) => !this.#isSeated(it))) {
-      this.#addresses.delete(identity);
-      this.sessions.delete(identity);
-    }
   }
 
   /** @param {{identity: string, statement: string | null}[]} members */
   #learnAddresses(members) {
     for (const [identity, text] of new Map(members.map((it) => [it.identity, it.statement]))) {
-      if (!text || !this.#isSeated(identity)) continue;
-      const { iss, serial, url } = verified(text, "address", this.#caller.chain);
-      need(iss === identity, "an address is another member's");
-      const known = this.#addresses.get(identity)?.serial ?? -1;
-      if (serial > known && (url === null || URL.canParse(url))) {
-        this.#addresses.set(identity, { serial, url });
+      try {
+        if (!text || !this.isSeated(identity)) continue;
+        const { iss, serial, url } = verified(text, "address", this.#caller.chain);
+        const known = this.#addresses.get(identity)?.serial ?? -1;
+        if (iss === identity && serial > known) this.#addresses.set(identity, { serial, url });
+      } catch {
+        // Correct members pass on what a faulty one has signed, so that must not fail them.
       }
     }
   }

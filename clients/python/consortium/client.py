@@ -43,7 +43,7 @@ from .proofs import Genesis, Json, Page, Result, Value, read_group
 from .readers import create_confidential
 from .reads import Read
 from .records import MODES, Difference, Entry, Moment, Query, Space, stand_in
-from .slots import discover_members
+from .slots import Table
 from .survey import Surveyor
 
 Proved = TypeVar("Proved", Value, Page[Any])
@@ -108,7 +108,7 @@ class Client:
         if not (isinstance(genesis, Genesis) and isinstance(key, Key)):
             raise TypeError("connect needs Genesis.load(FILE) and a Key")
         surveyor = Surveyor([it.url for it in self._members.order], genesis, key, tls, discover)
-        self._members.order = discover_members(surveyor, self._members.timeout)
+        Table(surveyor, self._members)
 
     def _configure(
         self,

@@ -4,6 +4,7 @@ Connections go straight to the address. Proxy settings in the environment are ig
 are not followed, so a request's headers reach no other host.
 """
 
+import io
 import os
 import selectors
 import socket
@@ -14,6 +15,7 @@ from collections import deque
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from http.client import HTTPConnection, HTTPResponse, HTTPSConnection
+from typing import Any
 
 from .cancellation import interruptible
 from .credentials import Address
@@ -25,6 +27,42 @@ IDLE_SECONDS = 30.0
 
 Idle = deque[tuple[socket.socket, int, float]]
 """Idle connections, each with the id of the process that used it and the time of that use."""
+
+
+class TimedReader(io.RawIOBase):
+    """Reads from a socket until `deadline`."""
+
+    def __init__(self, source: io.RawIOBase) -> None:
+        self._source, self.deadline = source, 0.0
+
+    def readable(self) -> bool:
+        return True
+
+    def readinto(self, buffer: Any) -> int | None:
+        if time.monotonic() > self.deadline:
+            raise TimeoutError("timed out")
+        return self._source.readinto(buffer)
+
+    def close(self) -> None:
+        self._source.close()
+        super().close()
+
+
+class TimedResponse(HTTPResponse):
+    """Applies the socket's timeout to the whole head, and to each piece of the body.
+
+    Otherwise a faulty member could hold a call for ever by sending one byte at a time.
+    """
+
+    def __init__(self, connected: socket.socket, method: str) -> None:
+        super().__init__(connected, method=method)
+        self._seconds, self._reader = connected.gettimeout() or 0.0, TimedReader(self.fp.detach())
+        self._reader.deadline = time.monotonic() + self._seconds
+        self.fp = io.BufferedReader(self._reader)
+
+    def read1(self, n: int = -1) -> bytes:
+        self._reader.deadline = time.monotonic() + self._seconds
+        return super().read1(n)
 
 
 class Connections:
@@ -46,6 +84,7 @@ class Connections:
             if self._tls
             else HTTPConnection(host, port)
         )
+        line.response_class = TimedResponse
         line.sock = self._reuse() or self._connect(seconds)
         try:
             line.sock.settimeout(seconds)

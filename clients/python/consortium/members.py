@@ -7,6 +7,7 @@ few members are left.
 
 import random
 import ssl
+import threading
 import time
 from collections import Counter
 from collections.abc import Callable, Iterable
@@ -64,7 +65,7 @@ class Members:
         for url in (it.url for it in known.values()) if urls is None else urls:
             distinct.setdefault(Address.parse(url), url)
         self.order = [Member(url, tls, known.get(it)) for it, url in distinct.items()]
-        self.timeout = timeout
+        self.timeout, self._lock = timeout, threading.RLock()
         if not self.order:
             raise ValueError("give the address of at least one member")
 
@@ -81,10 +82,17 @@ class Members:
         return min(self.faults(seats) + 1, len(self.order))
 
     def prefer(self, member: Member) -> None:
-        self.order = sorted(self.order, key=lambda other: other is not member)
+        with self._lock:
+            self.order = sorted(self.order, key=lambda other: other is not member)
 
     def pass_over(self, member: Member) -> None:
-        self.order = sorted(self.order, key=lambda other: other is member)
+        with self._lock:
+            self.order = sorted(self.order, key=lambda other: other is member)
+
+    def replace(self, members: list[Member]) -> None:
+        """Changes the list. The members that stay keep their order, and new ones follow them."""
+        with self._lock:
+            self.order = [it for it in dict.fromkeys(self.order + members) if it in members]
 
     def ask(
         self,
@@ -108,6 +116,9 @@ class Members:
         denied = {} if denied is None else denied
         errors: dict[Member, Exception] = dict(denied)
         while True:
+            for gone in errors.keys() - self.order:
+                del errors[gone]
+                denied.pop(gone, None)
             for member in [it for it in self.order if it not in found and it not in denied]:
                 if (left := until - time.monotonic()) <= 0:
                     break

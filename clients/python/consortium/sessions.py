@@ -50,8 +50,9 @@ def verified(text: str, kind: str, chain: bytes) -> Json:
     need(is_signed(issuer, signature, signed), f"the {kind} has an invalid signature")
     is_withdrawn = kind == "address" and claims["url"] is None
     need(is_withdrawn or URL.fullmatch(claims["url"]), f"the {kind} has no valid https:// address")
+    url = None if is_withdrawn else str(Address.parse(claims["url"]))
     # One key must not count as two members by being spelled in two ways.
-    return claims | {"iss": issuer.hex()}
+    return claims | {"iss": issuer.hex(), "url": url}
 
 
 def unverified_tls() -> ssl.SSLContext:

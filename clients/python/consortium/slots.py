@@ -1,7 +1,10 @@
-"""Keeps a fixed list of `Member`s pointed at current members while the membership changes.
+"""Keeps a client's list of members equal to the committee while the membership changes.
 
-Each entry is a slot, which passes to a member without one when its own member leaves or fails. A
-member cannot answer through two slots within one call, in which it would count as two witnesses.
+Each entry is a slot, which belongs to one identity for as long as that has a seat. Newcomers take
+the slots that others have left, so that a member does not become a second witness in a running
+call by changing its identity.
+
+Invariant: the list changes only after a complete survey, so faulty members cannot shorten it.
 """
 
 import threading
@@ -12,43 +15,36 @@ from http.client import HTTPException, HTTPResponse
 
 from .errors import AccessError
 from .member import OCTETS, Member
-from .members import FAILURES
+from .members import FAILURES, Members
 from .sessions import Session, unverified_tls
 from .survey import Surveyor
 
 SURVEY_EVERY, SURVEY_AFTER_FAILURE = 60.0, 5.0
 """The seconds between surveys while the client is in use, and while a member fails."""
-RESERVED_SECONDS = 300.0
-"""How long a member that has lost a slot cannot get a different one. It outlasts a call."""
-
-
-def discover_members(surveyor: Surveyor, seconds: float) -> list[Member]:
-    """Returns a slot for each member that accepts keys, beginning with the listed ones."""
-    greeted, urls = surveyor.confirm(seconds).greeted, surveyor.reachable()
-    first = {it.identity for url, it in greeted.items() if url in surveyor.listed}
-    table = Table(surveyor, sorted(urls, key=lambda it: it not in first))
-    return [Slot(table, index, urls[it]) for index, it in enumerate(table.holders)]
 
 
 class Table:
-    """The identity that holds each slot."""
+    """Fills `members` with a slot for each member that accepts keys, and keeps them current."""
 
-    def __init__(self, surveyor: Surveyor, holders: list[str]) -> None:
-        self.surveyor, self.holders = surveyor, holders
-        # The slot that each former holder had, and when it lost it.
-        self._former: dict[str, tuple[int, float]] = {}
-        self._surveyed = time.monotonic()
+    def __init__(self, surveyor: Surveyor, members: Members) -> None:
+        self.surveyor, self._members = surveyor, members
+        self._slots: list[Slot] = []
         self._surveying: threading.Thread | None = None
+        greeted = surveyor.confirm(members.timeout).greeted
+        self._surveyed = time.monotonic()
+        self._assign()
+        listed = {it.identity for url, it in greeted.items() if url in surveyor.listed}
+        for slot in self._slots:
+            if slot.identity in listed:
+                members.prefer(slot)
 
-    def session(self, slot: int, seconds: float) -> Session:
+    def session(self, identity: str, seconds: float) -> Session:
         self._survey_after(SURVEY_EVERY)
         try:
-            return self._open(self.holders[slot], seconds)
+            return self._open(identity, seconds)
         except ConnectionError:
             self._survey_after(SURVEY_AFTER_FAILURE)
-            if not self._pass_on(slot):
-                raise
-        return self._open(self.holders[slot], seconds)
+            raise
 
     def _open(self, identity: str, seconds: float) -> Session:
         surveyor = self.surveyor
@@ -66,29 +62,30 @@ class Table:
         surveyor.keep(session)
         return session
 
-    def _pass_on(self, slot: int) -> bool:
-        """Gives `slot` to the member that has waited longest, if any may have it."""
-        with self.surveyor.lock:
-            now = time.monotonic()
-            former = {
-                it: had for it, had in self._former.items() if now < had[1] + RESERVED_SECONDS
-            }
-            free = (it for it in self.surveyor.reachable() if it not in self.holders)
-            waiting = sorted((former.get(it, (slot, 0.0)), it) for it in free)
-            for (had, _), identity in waiting:
-                if had == slot:
-                    self._former = former | {self.holders[slot]: (slot, now)}
-                    self.holders[slot] = identity
-                    return True
-            return False
+    def _assign(self) -> None:
+        is_seated, slots = self.surveyor.is_seated, self._slots
+        vacant = [it for it in slots if not is_seated(it.identity)]
+        for identity, url in self.surveyor.reachable().items():
+            if any(it.identity == identity for it in slots):
+                continue
+            if vacant:
+                # A slot that is still in use may be this member's own, under its old identity.
+                vacant.sort(key=lambda it: it in self._members.order)
+                vacant.pop().identity = identity
+            else:
+                slots.append(Slot(self, identity, url))
+        self._members.replace([it for it in slots if it not in vacant])
+
+    def _survey(self) -> None:
+        if self.surveyor.survey(time.monotonic() + SURVEY_EVERY).is_complete:
+            self._assign()
 
     def _survey_after(self, seconds: float) -> None:
         with self.surveyor.lock:
             now = time.monotonic()
             is_running = self._surveying and self._surveying.is_alive()
             if now >= self._surveyed + seconds and not is_running:
-                survey, deadline = self.surveyor.survey, now + SURVEY_EVERY
-                self._surveying = threading.Thread(target=survey, args=[deadline], daemon=True)
+                self._surveying = threading.Thread(target=self._survey, daemon=True)
                 self._surveyed = now
                 self._surveying.start()
 
@@ -96,9 +93,9 @@ class Table:
 class Slot(Member):
     """One position in a client's list of members. It sends everything through a session."""
 
-    def __init__(self, table: Table, index: int, url: str) -> None:
+    def __init__(self, table: Table, identity: str, url: str) -> None:
         super().__init__(url, unverified_tls(), None)
-        self._table, self._index, self.has_credentials = table, index, True
+        self._table, self.identity, self.has_credentials = table, identity, True
 
     @contextmanager
     def open(
@@ -112,7 +109,7 @@ class Slot(Member):
         start, sessions = time.monotonic(), self._table.surveyor.sessions
         with ExitStack() as stack:
             while True:
-                session = self._table.session(self._index, seconds)
+                session = self._table.session(self.identity, seconds)
                 self.url, self.host = session.url, session.host
                 self.connections = session.connections
                 try:

@@ -16,10 +16,10 @@ from .cancellation import Cancelled, Scope, check, sleep
 from .credentials import Address
 from .crypto import digest
 from .encoding import fixed
-from .errors import AccessError, Error, ProofError, Refused, Unreachable, need
+from .errors import AccessError, Error, ProofError, Refused, Unreachable
 from .keys import Key
 from .members import FAILURES
-from .proofs import Genesis, faults
+from .proofs import MALFORMED, Genesis, Json, faults
 from .sessions import Session, verified
 
 REQUEST_SECONDS = 5.0
@@ -143,7 +143,9 @@ class Surveyor:
         survey.errors |= {url: error} if error else {}
         survey.is_admitted |= error is None
         views = len(self._genesis._views)
-        current = {it.identity for it in survey.greeted.values() if it.view < views}
+        # A greeting is not enough, because a correct member must also have listed the addresses.
+        visited = (it for url, it in survey.greeted.items() if url not in survey.errors)
+        current = {it.identity for it in visited if it.view < views}
         survey.confirmed = sum(map(self.is_seated, current))
         survey.needed = faults(self._genesis.seats) + 1 if self._discovers else 1
 
@@ -166,10 +168,13 @@ class Surveyor:
             self._genesis.walk(steps + [it["step"] for it in page])
         members = session.ask("/v1/access", REQUEST_SECONDS)["members"]
         for identity, text in {it["identity"]: it["statement"] for it in members}.items():
-            if text and self._discovers and self.is_seated(identity):
-                claims = verified(text, "address", self._genesis.chain)
-                need(claims["iss"] == identity, "an address is another member's")
-                with self.lock:
-                    if claims["serial"] > self._addresses.get(identity, (-1, None))[0]:
-                        self._addresses[identity] = (claims["serial"], claims["url"])
+            # Correct members pass on what a faulty one has signed, so that must not fail them.
+            with suppress(ProofError, *MALFORMED):
+                if text and self._discovers and self.is_seated(identity):
+                    self._learn_address(verified(text, "address", self._genesis.chain))
         self.keep(session)
+
+    def _learn_address(self, claims: Json) -> None:
+        with self.lock:
+            if claims["serial"] > self._addresses.get(claims["iss"], (-1, None))[0]:
+                self._addresses[claims["iss"]] = (claims["serial"], claims["url"])
