@@ -34,7 +34,7 @@ use super::terminal;
 use crate::api::{
     Bootstrap, Clocks, Condition, Health, Role, SeatEntry, Standing, Starting, Status, ViewStatus,
 };
-use crate::client::{AskError, Surroundings};
+use crate::client::{AskError, StatusDetails};
 use crate::committee::{Height, MemberId, Regency, Sizes, ViewId};
 use crate::crypto::Digest;
 
@@ -58,7 +58,7 @@ pub(crate) struct StatusArgs {
     check: bool,
     /// Stop monitoring a share, apply or archive that is no longer needed.
     #[arg(long, value_name = "JOB", conflicts_with = "check")]
-    retire: Option<String>,
+    pub(super) retire: Option<String>,
 }
 
 #[derive(Serialize)]
@@ -201,7 +201,7 @@ async fn show(common: &Common) -> Result<(), Failure> {
         } else {
             STATUS_LIMIT
         };
-        let surroundings = member.api.surroundings(limit);
+        let surroundings = member.api.status_details(limit);
         let is_asked = number.is_multiple_of(health_step);
         let deadline = Instant::now() + limit;
         let health = async {
@@ -219,7 +219,10 @@ async fn show(common: &Common) -> Result<(), Failure> {
     let (healths, counts): (Vec<_>, Vec<_>) = healths.into_iter().unzip();
     report.add_health(healths);
     report.pending = counts.into_iter().flatten().collect();
-    let chances = surroundings.iter().flatten().filter_map(|it| it.chance);
+    let chances = surroundings
+        .iter()
+        .flatten()
+        .filter_map(|it| it.surroundings.chance);
     let chance = chances.min_by_key(|chance| chance.error_bits);
     let rows = report.members.iter_mut().zip(&targets.members);
     for ((row, member), surroundings) in rows.zip(surroundings) {
@@ -348,9 +351,10 @@ impl Row {
 impl Participation {
     /// Adds the member's clock offsets and warnings to the row. In any command that a warning or
     /// note suggests, the placeholder for the member's directory is replaced with `dir`.
-    fn add_surroundings(&mut self, dir: Option<&Path>, surroundings: Surroundings) {
+    fn add_surroundings(&mut self, dir: Option<&Path>, details: StatusDetails) {
+        let surroundings = details.surroundings;
         self.clocks = surroundings.clocks;
-        self.first_block_time = surroundings.first_block_time;
+        self.first_block_time = details.first_block_time;
         let fill = |text: &String| fill_member_note(dir, text);
         self.warnings = surroundings.warnings.iter().map(fill).collect();
         self.note = self.note.as_ref().map(fill);

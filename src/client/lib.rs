@@ -139,7 +139,7 @@ pub use self::invisible::printable;
 pub use self::keystore::{ID_BYTES_MAX, IDS_MAX, Kept, Keystore, sequence_of};
 pub use self::member_api::Api;
 #[doc(hidden)]
-pub use self::member_api::Surroundings;
+pub use self::member_api::{StatusDetails, Surroundings};
 pub use self::members::Members;
 pub use self::proof_file::check_proof_file;
 pub use self::proposals::{AgreementEvent, AgreementStep};

@@ -57,9 +57,18 @@ const STREAM_PATIENCE: Duration = Duration::from_secs(30);
 pub struct Surroundings {
     pub clocks: Option<Clocks>,
     pub chance: Option<Chance>,
-    pub first_block_time: Option<String>,
     #[serde(default)]
     pub warnings: Vec<String>,
+}
+
+/// Extends [`Surroundings`], which cannot grow because programs may build or match it.
+#[derive(Clone, Debug, Default, serde::Deserialize)]
+#[doc(hidden)]
+#[non_exhaustive]
+pub struct StatusDetails {
+    #[serde(flatten)]
+    pub surroundings: Surroundings,
+    pub first_block_time: Option<String>,
 }
 
 /// A client for one member's HTTP API.
@@ -171,6 +180,12 @@ impl Api {
     /// Returns the fields of `GET /v1/status` that are not in [`Status`].
     #[doc(hidden)]
     pub async fn surroundings(&self, limit: Duration) -> Result<Surroundings, AskError> {
+        self.get("/v1/status", limit).await
+    }
+
+    /// Like [`Self::surroundings`], with the fields that do not fit into that type.
+    #[doc(hidden)]
+    pub async fn status_details(&self, limit: Duration) -> Result<StatusDetails, AskError> {
         self.get("/v1/status", limit).await
     }
 
