@@ -407,6 +407,20 @@ tests:
 
   - interval: 1m
     input_series:
+      - series: consortium_share_table_problems{instance="alice:7200", id="share-erp"}
+        values: 0 1x9
+    alert_rule_test:
+      - {alertname: ConsortiumTableNotShared, eval_time: 5m}
+      - alertname: ConsortiumTableNotShared
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: {instance: "alice:7200", id: share-erp, severity: warning}
+            exp_annotations:
+              summary: The job share-erp of alice:7200 cannot share a table.
+              runbook: docs/operate/alerts.md#consortiumtablenotshared
+
+  - interval: 1m
+    input_series:
       - series: consortium_apply_paused_members{instance="alice:7200", id="apply-erp"}
         values: 1x20
       - series: consortium_apply_paused_members{instance="bob:7200", id="apply-erp"}

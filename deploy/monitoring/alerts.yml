@@ -187,6 +187,14 @@ groups:
           summary: The job {{ $labels.id }} of {{ $labels.instance }} has stopped, hangs or lags.
           runbook: docs/operate/alerts.md#consortiumjobfailing
 
+      - alert: ConsortiumTableNotShared
+        expr: consortium_share_table_problems > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: The job {{ $labels.id }} of {{ $labels.instance }} cannot share a table.
+          runbook: docs/operate/alerts.md#consortiumtablenotshared
+
       - alert: ConsortiumCopiesPaused
         expr: consortium_apply_paused_members > 0
         for: 15m

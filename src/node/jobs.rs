@@ -40,6 +40,7 @@ pub(crate) struct Job {
 #[serde(default)]
 struct Stored {
     job: Option<JobReport>,
+    database: Option<String>,
     running: bool,
     lag_seconds: f64,
 }
@@ -120,14 +121,16 @@ impl Job {
         let (command, name) = id.split_once('-')?;
         let report = stored.job.unwrap_or_else(|| {
             let mut report = JobReport::default();
-            (report.command, report.name) = (command.into(), name.into());
+            report.command = command.into();
+            report.name = stored.database.unwrap_or_else(|| name.into());
             report.lag_seconds = stored.lag_seconds as u64;
             if stored.running {
                 report.state = JobState::Running;
             }
             report
         });
-        let silence = written.elapsed().unwrap_or_default();
+        // If the clock was set back, a dead job must not look alive until the clock catches up.
+        let silence = written.elapsed().unwrap_or_else(|ahead| ahead.duration());
         report.is_valid().then_some(Self {
             id,
             report,
@@ -171,13 +174,14 @@ impl Job {
         Some(format!("{what}. See its log output"))
     }
 
-    /// Returns the warnings for `status`. Another member can cause a pause, so a pause is reported
-    /// under that member's name, and neither counts as a problem of the job nor hides one.
+    /// Returns the warnings for `status`. A paused partner or a table that cannot be shared may be
+    /// tolerated for months, so neither counts as a problem of the job, which it would then hide.
     pub(crate) fn warnings(&self) -> impl Iterator<Item = String> {
         let JobReport {
             command,
             name,
             paused,
+            gauges,
             ..
         } = &self.report;
         let pause = (self.is_running() && !paused.is_empty()).then(|| {
@@ -187,7 +191,10 @@ impl Job {
                 paused.join(", ")
             )
         });
-        let all = self.problem().into_iter().chain(pause);
+        let omits_tables = gauges.get("table_problems").is_some_and(|count| *count > 0);
+        let omission = (self.is_running() && omits_tables)
+            .then(|| "does not share all selected tables in full. See its log output".into());
+        let all = self.problem().into_iter().chain(pause).chain(omission);
         all.map(move |text| format!("{command} {} {text}", name.escape_debug()))
     }
 }
@@ -217,6 +224,7 @@ mod tests {
             let mut report = JobReport::default();
             (report.state, report.stalled_seconds, report.lag_seconds) = (state, stalled, lag);
             report.paused.push("mallory".into());
+            report.gauges.insert("table_problems".into(), 1);
             let job = Job {
                 id: String::new(),
                 report,
@@ -229,14 +237,21 @@ mod tests {
     }
 
     #[test]
-    fn a_job_with_any_name_is_remembered_even_if_its_file_is_emptied() {
+    fn a_job_with_any_name_is_remembered_even_if_its_file_is_postdated_or_emptied() {
         let dir = tempfile::tempdir().unwrap();
         let mut report = JobReport::default();
         (report.command, report.name) = ("archive".into(), "../ü\"".repeat(99));
         report.state = JobState::Running;
         store(dir.path(), &report, Map::new()).unwrap();
         assert_eq!(read(dir.path())[0].report, report);
-        fs::write(path_of(dir.path(), &report.id()), "").unwrap();
+        let path = path_of(dir.path(), &report.id());
+        let tomorrow = std::time::SystemTime::now() + Duration::from_hours(24);
+        fs::File::open(&path)
+            .unwrap()
+            .set_modified(tomorrow)
+            .unwrap();
+        assert!(!read(dir.path())[0].is_running());
+        fs::write(path, "").unwrap();
         assert!(!read(dir.path())[0].is_running());
         assert!(retire(dir.path(), &report.id()).unwrap());
         assert!(read(dir.path()).is_empty());

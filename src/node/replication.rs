@@ -33,7 +33,7 @@ pub fn read<T: DeserializeOwned>(dir: &Path) -> Vec<StatusFile<T>> {
     let read = |path: &Path| {
         let status = serde_json::from_slice(&fs::read(path).ok()?).ok()?;
         let written = path.metadata().and_then(|it| it.modified()).ok()?;
-        let is_recent = written.elapsed().unwrap_or_default() < SILENCE_MAX;
+        let is_recent = written.elapsed().unwrap_or_else(|ahead| ahead.duration()) < SILENCE_MAX;
         Some(StatusFile { status, is_recent })
     };
     paths.iter().filter_map(|path| read(path)).collect()

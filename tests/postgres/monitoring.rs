@@ -50,11 +50,28 @@ fn a_dead_job_is_reported_until_its_own_company_retires_it() {
     });
     assert_says(&metrics(), &format!("{healthy} 1"));
 
-    rig.until("the report of apply", |rig| {
-        let report = std::fs::read_to_string(rig.path("bob/databases/apply-bob.json"));
-        report.is_ok_and(|it| it.contains(r#""paused_members":0"#))
-    });
+    // A table that cannot be shared must not keep the alert about a dead job firing.
+    rig.alter("CREATE TABLE child () INHERITS (t)");
+    check_says(&mut rig, "alice", "does not share all selected tables");
+    assert_says(&metrics(), &format!("{healthy} 1"));
+
+    // A commit that hangs is lag, although `apply` has read every event.
+    rig.local(
+        "CREATE FUNCTION hang() RETURNS trigger LANGUAGE plpgsql
+            AS 'BEGIN PERFORM pg_sleep(3600); END';
+        CREATE TRIGGER hang AFTER INSERT ON alice.t FOR EACH ROW EXECUTE FUNCTION hang()",
+    );
+    rig.alter("INSERT INTO t VALUES (3)");
+    rig.arrives(
+        "EXISTS (SELECT FROM pg_stat_activity
+            WHERE wait_event = 'PgSleep' AND application_name = 'consortium')",
+    );
     rig.kill("share");
+    rig.until("the lag of apply", |rig| {
+        let file = std::fs::read(rig.path("bob/databases/apply-bob.json")).expect("a report");
+        let file: serde_json::Value = serde_json::from_slice(&file).expect("JSON");
+        file["job"]["lag_seconds"].as_u64() >= Some(2)
+    });
     rig.kill("apply");
     rig.restart("alice");
     check_says(&mut rig, "alice", "WARNING: share alice is not running");

@@ -1,9 +1,12 @@
-//! A ledger and two databases that the first release has written continue with this release.
+//! A ledger and two databases that an earlier release has written continue with this release.
 //!
 //! `tests/compatibility/shared-tables.tar.gz` was made by commit f9668fb and never changes. It has
 //! a ledger whose only member is alice, and dumps of her database and of bob's. After her first
 //! transactions, she widened two columns of the table `item`, renamed `note` to `material` and
 //! inserted a row. Bob's `apply --history` stopped there, because it needed an operator.
+//!
+//! `shared-audience.tar.gz` was made in the same way by commit ecc340d7. Alice shared `item` with
+//! all members, and a part of `deal` with her client `buyer`, whose key bob's `apply` used.
 
 use std::fs;
 use std::path::Path;
@@ -12,24 +15,65 @@ use std::process::Command;
 use super::postgres::run;
 use super::{Rig, program};
 
-const FIXTURE: &str = "tests/compatibility/shared-tables.tar.gz";
-
-#[test]
-fn copies_and_positions_of_the_first_release_continue() {
-    let Some(mut rig) = Rig::without_ledger(program()) else {
-        return;
-    };
+/// Restores the ledger and both databases from `fixture`, and starts the member.
+fn restore(fixture: &str) -> Option<Rig> {
+    let mut rig = Rig::without_ledger(program())?;
     // The archive replaces everything but the member's settings, which have free ports.
     rig.done(&["init", "--members", "1", "--names", "alice", "--dir", "."]);
-    let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join(FIXTURE);
+    let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join(fixture);
     let mut tar = Command::new("tar");
     run(tar.arg("xzf").arg(archive).current_dir(rig.path(""))).expect("the archive is unpacked");
     let dump = |name| fs::read_to_string(rig.path(name)).expect("a dump");
     rig.alter(&dump("alice.sql"));
     rig.local(&dump("bob.sql"));
+    rig.start("alice", &["start", "--dir", "alice"]);
+    Some(rig)
+}
+
+#[test]
+fn an_audience_of_the_second_release_continues_only_with_the_same_rows() {
+    let Some(mut rig) = restore("tests/compatibility/shared-audience.tar.gz") else {
+        return;
+    };
+    rig.local("CREATE VIEW states AS TABLE consortium.tables");
+    let [url, api, genesis] = &rig.apply_without_member("bob");
+    let apply = ["apply", url, api, genesis, "--key=buyer"];
+    let check = [&apply[..], &["--check"]].concat();
+    rig.until("a check before the upgrade", |rig| {
+        run(&mut rig.command(&check)).is_ok()
+    });
+    rig.start("apply", &[&apply[..], &["--history"]].concat());
+    let heard = "(SELECT name, heard_at IS NOT NULL FROM consortium.tables)";
+    rig.copy_is(heard, "(deal,f)(item,f)");
+
+    let share = |rows| {
+        [
+            "--tables=deal",
+            "--for=alice/buyer",
+            "--audience=bob",
+            "--columns=id,price",
+            "--again",
+            rows,
+        ]
+    };
+    rig.asks(&share("--where=buyer <> ''"), "are lost");
+    rig.share(&share("--where=buyer = 'bob'"));
+    rig.wait_for_log("share", "alice/bob shares");
+    rig.alter("UPDATE deal SET price = price || '0'");
+    rig.copy_is("alice_for_bob.deal", "(1,100)");
+    rig.copy_is(heard, "(deal,t)(item,f)");
+    rig.copy_is("(SELECT DISTINCT state FROM states)", "(current)");
+    rig.copy_is("consortium.gaps", "");
+    rig.done(&check);
+}
+
+#[test]
+fn copies_and_positions_of_the_first_release_continue() {
+    let Some(mut rig) = restore("tests/compatibility/shared-tables.tar.gz") else {
+        return;
+    };
     rig.local("CREATE VIEW prices AS SELECT name, price FROM alice.item");
     let old_height = rig.local("SELECT min(height) FROM consortium.history");
-    rig.start("alice", &["start", "--dir", "alice"]);
 
     let [url, api, genesis] = &rig.apply_without_member("bob");
     let check = ["apply", url, api, genesis, "--check"];

@@ -85,6 +85,7 @@ fn recovery_keeps_the_selection_or_stops() {
     );
     rig.alter(&(dump + "\nUPDATE public.deal SET list = '12' WHERE id = 1"));
     rig.asks(&again, "with the columns id, price");
+    assert_says(&rig.log("share"), "the column \"price\", which was hidden");
     let corrected = ["--where=client = 'bob'", "--columns=id,list", "--again"];
     rig.widen(
         &[&FOR_BOB[..2], &corrected].concat(),

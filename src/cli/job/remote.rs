@@ -34,7 +34,7 @@ pub(crate) struct Remote {
 
 impl Remote {
     pub(crate) fn new(apis: Vec<Api>, chain: Digest, secret: SecretKey) -> Self {
-        let unclaimed = "no member in --api has --key as a named client";
+        let unclaimed = "no member in --api has confirmed that --key is one of its named clients";
         Self {
             members: apis.into_iter().map(|it| (it, Cell::new(false))).collect(),
             chain,

@@ -39,7 +39,6 @@ pub(super) struct Reporter<'a> {
     remote: Option<Remote>,
     /// Whether the work has begun, and is not waiting.
     is_working: Cell<bool>,
-    is_wal_scarce: Cell<bool>,
     standing: watch::Sender<Standing>,
     meter: RefCell<Option<Meter>>,
     said: RefCell<BTreeSet<String>>,
@@ -65,7 +64,6 @@ impl<'a> Reporter<'a> {
             job: Job::new(dir, verb, database),
             remote: remote.filter(|_| dir.is_none()),
             is_working: Cell::new(false),
-            is_wal_scarce: Cell::new(false),
             standing: watch::Sender::new(standing),
             meter: RefCell::default(),
             said: RefCell::default(),
@@ -138,12 +136,6 @@ impl<'a> Reporter<'a> {
                 .cloned()
                 .collect(),
         );
-        job.problem(if self.is_wal_scarce.get() {
-            Some("its replication slot retains more than half of the WAL that it may".into())
-        } else {
-            let text = "a selected table is not shared, or not in full";
-            (!standing.problems.is_empty()).then(|| text.into())
-        });
         if let Ok(serde_json::Value::Object(details)) = serde_json::to_value(&*standing) {
             job.details(details);
         }
@@ -197,7 +189,9 @@ impl Report for Reporter<'_> {
     fn slot(&self, retained_bytes: u64, bytes_max: u64) {
         self.job.gauge("retained_wal_bytes", retained_bytes);
         self.job.gauge("retained_wal_limit_bytes", bytes_max);
-        self.is_wal_scarce.set(retained_bytes > bytes_max / 2);
+        let problem = "its replication slot has reached half of the limit on retained WAL";
+        let is_near_limit = retained_bytes > bytes_max / 2;
+        self.job.problem(is_near_limit.then(|| problem.into()));
     }
 
     fn lag(&self, lag: Lag) {

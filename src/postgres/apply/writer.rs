@@ -129,10 +129,13 @@ impl<'a> Writer<'a> {
         Ok(())
     }
 
-    /// Records that the events before `next` have been processed.
+    /// Records that the events before `next` have been processed. If they have changed anything,
+    /// they count as lag until the commit, which can hang.
     pub(super) fn advance_to(&mut self, next: u64) {
         self.next = next;
-        self.applied.borrow_mut().next = next;
+        if self.changed.is_empty() {
+            self.applied.borrow_mut().next = next;
+        }
     }
 
     /// Returns whether the current position has been committed.

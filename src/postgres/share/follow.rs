@@ -18,7 +18,7 @@ use std::rc::Rc;
 use std::time::{Duration, SystemTime};
 
 use consortium_tables::Unfinished;
-use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
+use tokio::time::{Instant, interval, sleep};
 
 use super::super::Halt;
 use super::super::connect::in_time;
@@ -143,7 +143,6 @@ impl<'a> Follower<'a> {
         self.exchange.poll_now.notify_one();
         self.plan.report.waits(None);
         let mut ticks = interval(LOOK_EVERY);
-        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut poll: Option<Rc<Poll>> = None;
         let mut found_at = Instant::now();
         let mut finding: Option<Finding> = None;
@@ -164,7 +163,11 @@ impl<'a> Follower<'a> {
             tokio::select! {
                 biased;
                 settled = self.outbox.settle() => settled?,
-                _ = ticks.tick() => stream = self.on_tick(stream).await?,
+                _ = ticks.tick() => {
+                    stream = self.on_tick(stream).await?;
+                    // Otherwise, a slow tick would be due again at once, and starve the stream.
+                    ticks.reset();
+                }
                 _ = polls.changed(), if poll.is_none() => {
                     poll = polls.borrow_and_update().clone();
                     stream.acknowledge(self.seen, true).await?;

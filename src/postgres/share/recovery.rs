@@ -119,7 +119,7 @@ impl From<Refusal> for Halt {
             Refusal::LostSlot => Self::stop(
                 "the changes since the last shared transaction are no longer available: the slot \
                  or the publication was dropped, the slot exceeded its WAL limit, or the database \
-                 was restored",
+                 or the ledger was restored",
                 COMPARE_AGAIN,
             ),
         }

@@ -15,6 +15,7 @@ use consortium_tables::{Place, Schema, space_of};
 
 use super::super::Halt;
 use super::super::compare::{Ledger, State};
+use super::super::connect::quoted;
 use super::super::halt::plain;
 use super::Plan;
 use super::check::compare_all;
@@ -22,7 +23,7 @@ use super::entry::{Entries, Entry, assign_names, possible_names, short_hash};
 use super::restriction::Bindings;
 use super::selection::Selection;
 use super::source::Source;
-use super::table::Table;
+use super::table::{SourceColumn, Table};
 
 /// Lists what `selection` adds to the tables `entries` of the same readers. `publication` is the
 /// value of `--publication`, and `unchanged` is the result of [`unchanged_tables`].
@@ -51,8 +52,7 @@ pub(super) fn of_own_tables(
             if !has_its_rows {
                 continue;
             }
-            let is_shared = |name: &str| entry.schema.columns.iter().any(|it| it.name == name);
-            let has_more_columns = !table.columns.iter().all(|it| is_shared(&it.name));
+            let new_columns = new_columns(table, entry);
             let why = if entry.is_restricted() && publication.is_some() {
                 "it was shared with --where or --columns before, which --publication does not apply"
                     .into()
@@ -66,13 +66,15 @@ pub(super) fn of_own_tables(
             {
                 format!("its rows were restricted under the name {name}")
             } else if let Some(left) = left_publication
-                && (origin.is_filtered || has_more_columns)
+                && (origin.is_filtered || !new_columns.is_empty())
             {
                 format!("the publication {left} restricted it before")
             } else {
                 continue;
             };
             additions.push(format!("{} ({why})", table.describe()));
+            let describe = |it| format!("{}: the column {it}, which was hidden", table.target());
+            additions.extend(new_columns.iter().map(describe));
         }
         if is_lost && entry.is_live() && additions.len() == count {
             additions.push(format!(
@@ -81,6 +83,19 @@ pub(super) fn of_own_tables(
         }
     }
     additions
+}
+
+/// Returns the quoted names of the selected columns of `table` that the readers of `entry` lack.
+fn new_columns(table: &Table, entry: &Entry) -> Vec<String> {
+    let is_shared = |column: &SourceColumn| {
+        if table.definition.oid == entry.origin.oid {
+            entry.origin.numbers.contains(&column.number)
+        } else {
+            entry.schema.columns.iter().any(|it| it.name == column.name)
+        }
+    };
+    let new = table.columns.iter().filter(|it| !is_shared(it));
+    new.map(|it| quoted(&it.name)).collect()
 }
 
 /// Returns the tables that an earlier release has restricted, and of which `selection` has exactly
