@@ -109,7 +109,13 @@ impl TrustedTime {
         let expected = (self.trusted + elapsed).max(now.newest_block);
         // Follow small steps back as well, because the jitter of the readings would add up.
         let follows = now.wall - expected <= JUMP_MAX && expected - now.wall <= SKEW_MAX;
-        self.trusted = if follows { now.wall } else { expected };
+        // A block that agrees with the clock shows that a later trusted time was a mistake.
+        let is_confirmed = now.wall.0.abs_diff(now.newest_block.0) <= SKEW_MAX.0;
+        self.trusted = if follows || is_confirmed {
+            now.wall
+        } else {
+            expected
+        };
     }
 
     /// Reads a confirmation if we need one. Otherwise saves the trusted time if that is due, and
@@ -119,7 +125,7 @@ impl TrustedTime {
             self.trusted = self.trusted.max(load(&self.dir)?);
             self.advance(now);
         }
-        (self.trusted - self.saved >= DAY).then(|| {
+        (self.trusted.0.abs_diff(self.saved.0) >= DAY.0).then(|| {
             self.saved = self.trusted;
             save(&self.dir, self.trusted)
         })
@@ -209,6 +215,13 @@ mod tests {
                 (problem, _) => assert_eq!(problem.as_deref(), expected, "{what}"),
             }
         }
+    }
+
+    #[test]
+    fn a_wrong_clock_at_the_first_start_does_not_disable_the_check() {
+        let dir = tempfile::tempdir().unwrap();
+        assert_eq!(run(dir.path(), &[[0, 3650, 0], [0, 1, 1]]), None);
+        assert!(run(dir.path(), &[[0, 3650, 1]]).is_some());
     }
 
     #[test]

@@ -169,6 +169,18 @@ fn a_ledger_outlives_the_keys_and_addresses_of_all_its_founders() {
     }
     ledger.run("alice", "submit put first 1 --key shop");
 
+    // An open ballot on Bob's removal stops the replacement after the member has the new key.
+    ledger.run("alice", "member remove bob");
+    ledger.refuses("bob", "member identity", "ballot");
+    let check = ledger.place.run(&words("status --check --dir bob"));
+    assert!(String::from_utf8_lossy(&check.stdout).contains("identity key is unfinished"));
+    ledger.run("bob", "ballot reject bob");
+    assert!(
+        ledger
+            .finishes("bob", "member identity")
+            .contains("an earlier replacement")
+    );
+
     let taken = ledger.setting("alice", "listen_p2p");
     let line = format!("member address {}", taken.as_str().expect("an address"));
     ledger.refuses("bob", &line, "another member or service");

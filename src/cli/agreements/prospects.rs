@@ -19,7 +19,7 @@ use crate::cli::terminal;
 use crate::client::Options;
 use crate::client::confidential::{Header, is_private};
 use crate::committee::Height;
-use crate::crypto::SecretKey;
+use crate::crypto::{PublicKey, SecretKey};
 
 /// Returns the query for the open agreements of `member` and its clients.
 pub(crate) fn query(member: &str) -> Query {
@@ -125,25 +125,18 @@ pub(super) async fn obstacle(
         .await
 }
 
-/// Withdraws the open proposals that former keys of the member with `identity` have made. They
+/// Withdraws the open proposals of `old`, a former key of the member with `identity`. They
 /// would otherwise use up its quota, and come back if a revoked key were named again.
 pub(crate) async fn withdraw_orphans(
     targets: &Targets,
     identity: &SecretKey,
+    old: &PublicKey,
 ) -> Result<(), Failure> {
     let (member, mut orphans) = (Member::of(targets, identity.clone()).await?, Vec::new());
-    let is_orphan = |it: &Agreement, read_at| {
-        let account = it
-            .proposer
-            .signer
-            .as_deref()
-            .and_then(|it| it.split('/').next());
-        account == Some(&member.name) && is_void(&it.proposer, &member.named, read_at)
-    };
     let scan = Scan::start(targets).await?;
     scan.each_page(query(&member.name), |page| {
         let all = page.answer.agreements.iter();
-        let all = all.filter(|it| is_orphan(it, page.height));
+        let all = all.filter(|it| it.proposer.client == *old);
         let open = all.filter(|it| it.state_at(page.time_us) == AgreementState::Open);
         orphans.extend(open.map(|it| it.id));
     })

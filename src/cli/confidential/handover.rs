@@ -77,7 +77,18 @@ pub(crate) async fn finish(
             remains.push(step.to_owned());
         }
     }
-    remains.extend(repair::all(targets, identity, &[]).await?.remains);
+    // Other blocked spaces may be waiting for a reader to come back, so leave them alone.
+    let keys = [Some(*old), new.map(SecretKey::public)];
+    let is_affected = |it: &survey::Owned| {
+        keys.iter()
+            .flatten()
+            .any(|key| it.space.readers.contains_key(key))
+    };
+    remains.extend(
+        repair::all(targets, identity, &[], is_affected)
+            .await?
+            .remains,
+    );
     let names = signers(targets).await?;
     let own = names
         .entry_of(&identity.public())

@@ -1,69 +1,83 @@
-//! Remembers that a reader's new key is owed the whole past of a space.
+//! Lets a repeated command finish an interrupted repair.
 //!
-//! A repair swaps the keys in one transaction, and grants the past in the next. In between, the
-//! ledger no longer shows how much the old key could read. An empty file in `$CONSORTIUM_HOME`
-//! therefore lets a repeated command finish. Without that file, the owner is asked to decide.
+//! A repair swaps the keys in one transaction. It then updates this machine's pin of the space, and
+//! grants the past to the new keys. After the swap, the ledger no longer shows how much an old key
+//! could read, so that is noted in `$CONSORTIUM_HOME`. Without a note, the owner is asked to
+//! decide.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::path::PathBuf;
+
+use consortium_util::fs::replace_file;
+use serde::{Deserialize, Serialize};
 
 use super::keyring_of;
 use super::survey::Owned;
 use crate::api::Signers;
 use crate::cli::failure::Failure;
+use crate::cli::packaged;
 use crate::cli::rejection::judge;
 use crate::cli::target::Targets;
-use crate::client::Keystore;
-use crate::client::confidential::Change;
 use crate::crypto::{PublicKey, SecretKey};
 
-/// The name has the revision that the swap creates, so that the file applies to no other change.
-async fn file(targets: &Targets, owned: &Owned, revision: u32, key: &PublicKey) -> Option<PathBuf> {
+/// The space as it should be after the swap.
+#[derive(Serialize, Deserialize)]
+struct Note {
+    revision: u32,
+    first_epochs: BTreeMap<PublicKey, u32>,
+}
+
+async fn file(targets: &Targets, owned: &Owned) -> Option<PathBuf> {
     let chain = *targets.rules().await.ok()?.chain();
-    let directory = Keystore::from_environment().ok()?.directory("owed", &chain);
-    let space = hex::encode(owned.space.id);
-    Some(directory.ok()?.join(format!("{space}-{revision}-{key}")))
+    let directory = packaged::keystore().ok()?.directory("owed", &chain);
+    Some(directory.ok()?.join(hex::encode(owned.space.id)))
 }
 
-/// Notes the debts of a repair that is about to start, and returns their files.
-pub(super) async fn note(targets: &Targets, owned: &Owned, names: &Signers) -> Vec<PathBuf> {
-    let (mut files, revision) = (Vec::new(), owned.space.revision.wrapping_add(1));
-    for (old, new) in owned.lost(names) {
-        if let Some(new) = new.filter(|_| owned.space.readers[&old].first_epoch == 1) {
-            files.extend(file(targets, owned, revision, &new).await);
-        }
+/// Notes a repair that is about to start.
+pub(super) async fn note(targets: &Targets, owned: &Owned, names: &Signers) {
+    let readers = owned.space.readers.values();
+    let named = readers.filter_map(|it| Some((names.key_of(&it.who.to_string())?, it.first_epoch)));
+    let note = Note {
+        revision: owned.space.revision.wrapping_add(1),
+        first_epochs: named.collect(),
+    };
+    if let Some(path) = file(targets, owned).await {
+        replace_file(&path, serde_json::json!(note).to_string().as_bytes()).ok();
     }
-    files.retain(|path| fs::write(path, "").is_ok());
-    files
 }
 
-pub(super) fn forget(files: &[PathBuf]) {
-    for path in files {
-        // A file that stays has no effect, because its revision has passed.
+pub(super) async fn forget(targets: &Targets, owned: &Owned) {
+    if let Some(path) = file(targets, owned).await {
         fs::remove_file(path).ok();
     }
 }
 
-/// Finishes an interrupted repair. Returns false unless every reader without grants has a note.
+/// Finishes an interrupted repair. Returns whether there was one, and every reader now has grants.
 pub(super) async fn settle(
     targets: &Targets,
     owned: &Owned,
     manager: &SecretKey,
 ) -> Result<bool, Failure> {
-    let (space, mut files, mut change) = (&owned.space, Vec::new(), Change::default());
-    for (key, reader) in space.readers.iter().filter(|(_, it)| it.first_epoch == 0) {
-        let path = file(targets, owned, space.revision, key).await;
-        let Some(path) = path.filter(|it| it.exists()) else {
-            return Ok(false);
-        };
-        files.push(path);
-        change = change.add(reader.who.clone());
-    }
+    let space = &owned.space;
+    let read = |path: PathBuf| serde_json::from_slice::<Note>(&fs::read(path).ok()?).ok();
+    let fits = |it: &Note| {
+        it.revision == space.revision && it.first_epochs.keys().eq(space.readers.keys())
+    };
+    let Some(note) = file(targets, owned).await.and_then(read).filter(fits) else {
+        return Ok(false);
+    };
     let keyring = keyring_of(targets, manager.clone()).await?;
-    // The owner confirmed these keys before the interruption.
+    // The owner confirmed exactly these keys before the interruption.
     keyring.trust(&space.prefix).await?;
-    let submitted = keyring.change_readers(&space.prefix, &change).await?;
-    judge(keyring.client(), &[], &submitted).await?;
-    forget(&files);
-    Ok(submitted.result.is_none_or(|it| it.value.is_empty()))
+    for (key, &first) in &note.first_epochs {
+        if first > 0
+            && space.readers[key].first_epoch == 0
+            && let Some(submitted) = keyring.grant_since(space, key, first).await?
+        {
+            judge(keyring.client(), &[], &submitted).await?;
+        }
+    }
+    forget(targets, owned).await;
+    Ok(note.first_epochs.values().all(|first| *first > 0))
 }

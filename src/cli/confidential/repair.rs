@@ -1,7 +1,8 @@
 //! `space repair`, which makes an owner's blocked confidential spaces accept writes again.
 //!
 //! A reader whose name is gone is removed. If its name has a new key, that key takes its place. A
-//! vote can give a partner's name to any key, so the owner must confirm a partner's new key.
+//! vote or a stolen identity key can give a name to any key, so the owner must confirm each new key
+//! that is not on this machine.
 
 use serde::Serialize;
 
@@ -35,7 +36,7 @@ pub(super) async fn run(
     trusted: &[Who],
 ) -> Result<(), Failure> {
     let signer = signing.or_member(common, None)?;
-    let repairs = all(targets, &signer, trusted).await?;
+    let repairs = all(targets, &signer, trusted, |_| true).await?;
     Output::new(common).document(&repairs, |it| {
         format!(
             "{} repaired, {} remaining",
@@ -55,11 +56,12 @@ pub(super) async fn run(
     ))
 }
 
-/// Repairs the spaces that `signer` owns. A member also uses the local keys of its clients.
+/// Repairs the selected spaces of `signer`. A member also uses the local keys of its clients.
 pub(super) async fn all(
     targets: &Targets,
     signer: &SecretKey,
     trusted: &[Who],
+    is_selected: impl Fn(&Owned) -> bool,
 ) -> Result<Repairs, Failure> {
     let names = signers(targets).await?;
     let Some(own) = names.entry_of(&signer.public()) else {
@@ -73,41 +75,45 @@ pub(super) async fn all(
     // With names that are older than the spaces, a reader that was just added would look revoked.
     let names = signers(targets).await?;
     let mut repairs = Repairs::default();
-    spaces.retain(|it| !it.lost(&names).is_empty() || ungranted(it, &names).is_some());
+    spaces.retain(is_selected);
     let mut keys = vec![signer.clone()];
-    if spaces.iter().any(|it| !it.is_managed_by(&own.key, &names)) {
+    if !spaces.is_empty() {
         keys.extend(local_keys().into_iter().map(|(_, key)| key));
     }
     for owned in &spaces {
-        let Some(advice) = ungranted(owned, &names) else {
-            continue;
+        let settled = match manager(owned, &names, &keys) {
+            Some(key) => owed::settle(targets, owned, key).await,
+            None => Ok(false),
         };
-        if let Some(key) = keys
-            .iter()
-            .find(|it| owned.is_managed_by(&it.public(), &names))
-            && matches!(owed::settle(targets, owned, key).await, Ok(true))
-        {
-            repairs.repaired.push(terminal::bytes(&owned.space.prefix));
-        } else {
-            repairs.remains.push(advice);
+        match settled {
+            Ok(true) => repairs.repaired.push(terminal::bytes(&owned.space.prefix)),
+            Ok(false) => repairs.remains.extend(ungranted(owned, &names)),
+            Err(failure) => repairs.remains.push(describe(owned, &failure)),
         }
     }
     for owned in spaces.iter().filter(|it| !it.lost(&names).is_empty()) {
-        let prefix = owned.prefix();
         if !owned.is_repairable(&names) {
             repairs.remains.extend(owned.problem(&names));
-        } else if let Err(Failure { what, next, .. }) =
-            one(targets, owned, &names, &keys, trusted).await
-        {
-            repairs.remains.push(terminal::line(&format!(
-                "cannot repair {prefix}: {what}; {next}"
-            )));
+        } else if let Err(failure) = one(targets, owned, &names, &keys, trusted).await {
+            repairs.remains.push(describe(owned, &failure));
         } else {
             report(owned, &names);
             repairs.repaired.push(terminal::bytes(&owned.space.prefix));
         }
     }
     Ok(repairs)
+}
+
+fn describe(owned: &Owned, Failure { what, next, .. }: &Failure) -> String {
+    terminal::line(&format!("cannot repair {}: {what}; {next}", owned.prefix()))
+}
+
+/// Returns the key that may change the readers and can pass on most of the past.
+fn manager<'a>(owned: &Owned, names: &Signers, keys: &'a [SecretKey]) -> Option<&'a SecretKey> {
+    let managers = keys
+        .iter()
+        .filter(|it| owned.is_managed_by(&it.public(), names));
+    managers.min_by_key(|it| owned.first_epoch(&it.public()))
 }
 
 async fn one(
@@ -117,10 +123,7 @@ async fn one(
     keys: &[SecretKey],
     trusted: &[Who],
 ) -> Result<(), Failure> {
-    let Some(key) = keys
-        .iter()
-        .find(|it| owned.is_managed_by(&it.public(), names))
-    else {
+    let Some(key) = manager(owned, names, keys) else {
         return Err(Failure::refused(
             format!(
                 "the key of its owner {} is not on this machine",
@@ -129,25 +132,30 @@ async fn one(
             "run `consortium space repair --key NAME` on the machine that has it",
         ));
     };
-    let partners = owned.replaced_partners(names);
-    if let Some((who, new)) = partners.iter().find(|(who, _)| !trusted.contains(who)) {
+    let unconfirmed = owned.lost(names).into_iter().find_map(|(old, new)| {
+        let (who, new) = (&owned.space.readers[&old].who, new?);
+        let is_own =
+            who.member() == owned.owner.member() && keys.iter().any(|it| it.public() == new);
+        (!is_own && !trusted.contains(who)).then_some((who, new))
+    });
+    if let Some((who, new)) = unconfirmed {
         let (name, prefix) = (advice::name(who), owned.prefix());
         return Err(Failure::refused(
             format!("{who} now has the key {new}, which could then read the space's past"),
             format!(
-                "ask that company whether the key is right, and run `consortium space repair \
+                "ask its holder whether the key is right, and run `consortium space repair \
                  --trust {name}`. Otherwise run `consortium space change {prefix} \
                  --remove-readers {name}`"
             ),
         ));
     }
     let keyring = keyring_of(targets, key.clone()).await?;
-    let debts = owed::note(targets, owned, names).await;
+    owed::note(targets, owned, names).await;
     let submitted = keyring
         .replace_readers(&owned.space.prefix, &owned.lost(names))
         .await?;
     judge(keyring.client(), &[], &submitted).await?;
-    owed::forget(&debts);
+    owed::forget(targets, owned).await;
     match submitted.result.filter(|it| !it.value.is_empty()) {
         Some(waiting) => Err(Failure::refused(
             format!("it is owned jointly, and is {}", waiting.value),

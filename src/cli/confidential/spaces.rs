@@ -78,7 +78,7 @@ pub(crate) enum ReadersCommand {
     /// Unblock your confidential spaces after a reader has left or lost its key.
     #[command(after_help = "Example:  consortium space repair --trust bob/shop --dir alice")]
     Repair {
-        /// Other members' readers whose new keys you have checked, separated by commas.
+        /// The readers whose new keys you have checked, separated by commas.
         #[arg(long, value_name = "WHO", value_delimiter = ',')]
         #[arg(value_parser = crate::cli::lists::item::<Who>)]
         trust: Vec<Who>,

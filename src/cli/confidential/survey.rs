@@ -89,13 +89,10 @@ impl Owned {
             >= self.owner.accounts().count()
     }
 
-    /// Returns the names of other members' readers that have another key now, with that key.
-    pub(super) fn replaced_partners(&self, names: &Signers) -> Vec<(&Who, PublicKey)> {
-        let lost = self.lost(names).into_iter();
-        let replaced = lost.filter_map(|(old, new)| Some((&self.space.readers[&old].who, new?)));
-        replaced
-            .filter(|(who, _)| who.member() != self.owner.member())
-            .collect()
+    /// Returns the first epoch that `key` can read, or `u32::MAX` if it can read none.
+    pub(crate) fn first_epoch(&self, key: &PublicKey) -> u32 {
+        let reader = self.space.readers.get(key).filter(|it| it.first_epoch > 0);
+        reader.map_or(u32::MAX, |it| it.first_epoch)
     }
 
     pub(crate) fn prefix(&self) -> String {
@@ -122,12 +119,8 @@ impl Owned {
     fn remedy(&self, names: &Signers) -> String {
         let (prefix, owner) = (self.prefix(), &self.owner);
         if self.is_repairable(names) {
-            let partners = self.replaced_partners(names);
-            let trust = partners
-                .iter()
-                .map(|(who, _)| [" --trust ", &advice::name(who)].concat());
-            let trust = String::from_iter(trust);
-            return format!("Its owner {owner} must run `consortium space repair{trust}`");
+            // Without --trust, the command shows each new key before the owner confirms it.
+            return format!("Its owner {owner} must run `consortium space repair`");
         }
         if self.lost(names).len() == self.space.readers.len() {
             return format!(

@@ -225,6 +225,7 @@ impl Member {
     ) -> Result<Self, Failure> {
         check_format(targets, "named clients")?;
         let identity = Signing { key: None, member }.or_member(common, None)?;
+        scopes::until_serving(targets).await;
         Self::of(targets, identity).await
     }
 
@@ -259,7 +260,7 @@ impl Member {
         };
         if let Some(key) = &changed.key {
             let follow_up = async {
-                withdraw_orphans(targets, &self.identity).await?;
+                withdraw_orphans(targets, &self.identity, key).await?;
                 blocked_by(targets, key).await
             };
             changed.remains = follow_up.await.unwrap_or_else(|Failure { what, .. }| {

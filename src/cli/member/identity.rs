@@ -54,11 +54,12 @@ pub(super) async fn run(common: &Common, address: &str) -> Result<(), Failure> {
             ],
         ));
     }
-    let (old, new, height) = match succession::previous(dir)? {
-        Some(old) => {
-            say("note: finishing an earlier replacement. For another key, repeat this command");
-            (old, next.map_or_else(|| identity(dir), Ok)?, None)
-        }
+    let previous = succession::previous(dir)?;
+    if previous.is_some() || next.is_some() {
+        say("note: finishing an earlier replacement. For another key, repeat this command");
+    }
+    let (old, new, height) = match previous {
+        Some(old) => (old, next.map_or_else(|| identity(dir), Ok)?, None),
         None => {
             let (new, height) = announce(&Targets::find(common)?, dir, next).await?;
             (current, new, Some(height))
@@ -76,7 +77,7 @@ pub(super) async fn run(common: &Common, address: &str) -> Result<(), Failure> {
     let list = membership(targets, false).await?;
     let result = OperationResult::accepted("identity", height.unwrap_or(list.height));
     renew_inherited_key(targets, dir, id).await?;
-    withdraw_orphans(targets, &new).await?;
+    withdraw_orphans(targets, &new, &old.public()).await?;
     let steps = handover::finish(targets, &new, &old.public(), Some(&new)).await?;
     let result = steps
         .iter()

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use consortium_api::Submitted;
-use consortium_application::records::{Operation, ReaderChange};
+use consortium_application::records::{ConfidentialSpace, Operation, ReaderChange};
 use consortium_crypto::PublicKey;
 
 use super::opener::Seen;
@@ -51,6 +51,20 @@ impl Keyring {
             }
         }
         Ok(last)
+    }
+
+    /// Grants the epochs from `oldest` on to `key`, if it is still a reader of `space`.
+    #[doc(hidden)]
+    pub async fn grant_since(
+        &self,
+        space: &ConfidentialSpace,
+        key: &PublicKey,
+        oldest: u32,
+    ) -> Result<Option<Submitted>, ConfidentialError> {
+        let seen = self.read_own(&space.prefix, space.id).await?;
+        let mut readers = readers_of(space);
+        readers.retain(|it, _| it == key);
+        self.grant_all(&seen, &readers, oldest).await
     }
 
     async fn replacement(

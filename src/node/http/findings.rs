@@ -11,18 +11,27 @@ use prometheus_client::registry::Registry;
 use super::metrics::Labels;
 use super::{peer_warnings, usage};
 use crate::handle::Parts;
+use crate::keys::succession;
 
 /// Returns one sentence for each current problem. It runs for every status request.
 type Source = fn(&Parts) -> Vec<String>;
 
 const SOURCES: &[(&str, Source)] = &[
     ("access", |parts| parts.directory.warnings()),
+    ("identity", of_identity),
     ("machine", of_machine),
     ("job", super::jobs::warnings),
     ("blocked_space", super::blocked_spaces::warnings),
     ("unarchived", super::retention::unarchived),
     ("quota", |parts| usage::usage(parts).warnings),
 ];
+
+fn of_identity(parts: &Parts) -> Vec<String> {
+    let warning = "the replacement of this member's identity key is unfinished. Unless that \
+                   command is still running, repeat it: \
+                   consortium member identity --dir MEMBER_DIR";
+    Vec::from_iter(succession::is_unfinished(&parts.dir).then(|| warning.into()))
+}
 
 fn of_machine(parts: &Parts) -> Vec<String> {
     let net = parts.net.upgrade();

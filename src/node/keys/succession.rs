@@ -47,6 +47,13 @@ pub fn is_offered(dir: &Path) -> bool {
     dir.join(OFFERED_FILE).exists()
 }
 
+/// Returns whether a replacement has begun and is not complete.
+pub(crate) fn is_unfinished(dir: &Path) -> bool {
+    [OFFERED_FILE, NEXT_FILE, PREVIOUS_FILE]
+        .iter()
+        .any(|name| dir.join(name).exists())
+}
+
 /// Deletes an offered key that the member has not accepted.
 pub fn withdraw(dir: &Path) -> Result<(), KeyError> {
     let path = dir.join(OFFERED_FILE);

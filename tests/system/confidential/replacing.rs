@@ -67,6 +67,15 @@ fn a_new_key_keeps_its_name_scopes_and_spaces(four: &Ledger) {
     fs::copy(place.path("home/shop.key"), place.path("home/leaked.key")).unwrap();
     assert_eq!(four.pending("carol"), json!(["agreement", "agreement"]));
 
+    // Without its pins, the old key cannot pass on its space. It is revoked nevertheless.
+    let (pins, aside) = (place.path("home/confidential"), place.path("pins"));
+    fs::rename(&pins, &aside).unwrap();
+    fs::write(&pins, "").unwrap();
+    bob.fails("client replace shop", "the old key is revoked");
+    assert!(!bob.done("client list").contains("bob/shop"));
+    fs::remove_file(&pins).unwrap();
+    fs::rename(&aside, &pins).unwrap();
+
     // A directory in the way of the old key's file interrupts the command after the revocation.
     let old = bob.done("client consent bob/shop");
     let obstacle = place.path(&format!("home/revoked-{old:.12}.key"));
@@ -162,4 +171,61 @@ fn a_revoked_reader_is_removed(four: &Ledger) {
         "submit put a 3 --key shop",
         "this key of bob/shop was revoked",
     );
+}
+
+#[test]
+fn a_new_key_from_another_machine_is_confirmed_and_an_interrupted_repair_continues() {
+    let one = Ledger::start(&["--names", "alice"]);
+    let (alice, front) = (one.shell(), Front::new(&one.api("alice")));
+    let without_shop = alice.json("client list")["signers"].clone();
+    for line in [
+        "client add shop --as alice",
+        "reading-key announce --key shop",
+        &format!("space create {DEALS} --readers alice --writers alice --as alice"),
+        &format!("submit put {DEALS}1 early --as alice"),
+        &format!("space change {DEALS} --add-readers alice/shop --from-now --as alice"),
+        &format!("submit put {DEALS}2 late --as alice"),
+        "client revoke shop --as alice",
+        "client add shop remote --as alice",
+        "reading-key announce --key remote",
+    ] {
+        alice.done(line);
+    }
+
+    // A repeated `client add` reads the names just before the first one's transaction executes.
+    let mut stale = Some(without_shop);
+    front.rewrite(
+        move |path, text| match stale.take_if(|_| path.starts_with("/v1/signers")) {
+            Some(signers) => {
+                let mut list: Value = serde_json::from_str(&text).unwrap();
+                list["signers"] = signers;
+                list.to_string()
+            }
+            None => text,
+        },
+    );
+    one.through(&[&front])
+        .done("client add shop remote --as alice");
+
+    let (here, away) = (one.place.path("home/remote.key"), one.place.path("away"));
+    fs::rename(&here, &away).unwrap();
+    alice.fails("space repair --as alice", "--trust alice/shop");
+
+    // The swap executes, but the command gets no further response.
+    let mut is_cut = false;
+    front.rewrite(move |path, text| {
+        is_cut |= path.starts_with("/v1/transactions");
+        if is_cut { String::new() } else { text }
+    });
+    let repair = "space repair --trust alice/shop --as alice";
+    one.through(&[&front])
+        .fails(&format!("{repair} --timeout 5"), "cannot repair");
+    assert_eq!(alice.json(repair)["repaired"], json!([DEALS]));
+    fs::rename(&away, &here).unwrap();
+    assert_eq!(alice.done(&format!("get {DEALS}2 --key remote")), "late\n");
+    alice.fails(
+        &format!("get {DEALS}1 --key remote"),
+        "no grant for epoch 1",
+    );
+    alice.done(&format!("submit put {DEAL} again --as alice"));
 }

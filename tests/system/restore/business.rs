@@ -111,9 +111,13 @@ fn do_business(shell: &Shell) -> String {
 /// `verify` reports a damaged checkpoint, and the other commands replay the blocks instead.
 fn damage_the_archive(shell: &Shell) {
     let restore = |dir| format!("restore {OFFLINE} --dir {dir}");
+    let stray = shell.find("backup", "").join("notes.txt");
+    fs::write(&stray, "not ours").expect("written");
+    shell.says(&restore("despite"), 0, "ignoring the unexpected object");
+    fs::remove_file(stray).expect("removed");
     shell.says(&restore("quick"), 0, "starts from the checkpoint");
     assert_eq!(shell.json(&format!("verify {OFFLINE}"))["gaps"], json!([]));
-    let chain = shell.find("backup", "");
+    let chain = shell.find("backup", ".v2");
     let segment = shell.find(shell.find(chain.join("segments"), ""), "");
     let manifest = shell.find(chain.join("checkpoints"), ".manifest");
     for (path, dir) in [(segment, "slow"), (manifest, "slower")] {
@@ -169,6 +173,12 @@ fn continue_the_business(shell: &Shell, agreement: &str) {
         .0
         .until("a read", || is_served(&["get", "today", "--dir", "alice"]));
     assert_eq!(alice(&format!("get {DEALS}17 --as alice")), "120");
+
+    // The inherited proposal waits for nobody while its proposer has no name. It must survive the
+    // revocation of another key, because that name is about to come back.
+    assert_eq!(shell.json("member pending --dir bob")["pending"], json!([]));
+    alice("client add other");
+    alice("client revoke other");
 
     let consent = alice("client consent alice/shop");
     shell.save("shop.consent", &consent);

@@ -2,6 +2,10 @@
 //!
 //! This takes several transactions, and the ledger forgets the scopes after the first. The command
 //! therefore saves its plan in `$CONSORTIUM_HOME`, and a repeated command finishes that plan.
+//!
+//! Only the old key can pass on a space that the client owns, and it needs its name for that. It
+//! may have leaked, so it loses its scopes first, and is revoked even if a space cannot be passed
+//! on.
 
 use std::path::Path;
 use std::{fs, io};
@@ -23,7 +27,7 @@ use crate::client::Keystore;
 use crate::crypto::{Digest, PublicKey, SecretKey, Verifier, sha256};
 use crate::membership::register::{Act, Consent};
 
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 struct Plan {
     old: PublicKey,
     new: PublicKey,
@@ -68,11 +72,19 @@ pub(super) async fn run(
         "{}.json",
         sha256(&[replacement.full_name.as_bytes()])
     ));
-    let plan = if let Some(plan) = load(&path)?.filter(|it| replacement.continues(it, given)) {
+    let earlier = load(&path)?;
+    let plan = if let Some(plan) = earlier
+        .clone()
+        .filter(|it| replacement.continues(it, given))
+    {
         say("note: finishing an earlier replacement. For another key, repeat this command");
         plan
     } else {
-        replacement.plan(given).await?
+        let mut plan = replacement.plan(given).await?;
+        // An abandoned attempt may already have taken the scopes from the old key.
+        let abandoned = earlier.filter(|it| it.old == plan.old);
+        plan.scopes = plan.scopes.or(abandoned.and_then(|it| it.scopes));
+        plan
     };
     let text = serde_json::json!(plan).to_string();
     replace_file(&path, text.as_bytes()).map_err(|error| Failure::file(&path, &error))?;
@@ -188,7 +200,8 @@ impl Replacement<'_> {
                 ),
                 "copy the old key's file into $CONSORTIUM_HOME, and repeat this command without a \
                  consent. If that key is lost, first hand the space to another reader with \
-                 `consortium space change PREFIX --owner READER`",
+                 `consortium space change PREFIX --owner READER`. To stop the key at once, run \
+                 `consortium client revoke`",
             )),
         }
     }
@@ -200,8 +213,16 @@ impl Replacement<'_> {
             let own = new.map(|new| Consent::make(&self.chain, &self.member.name, self.name, new));
             let lacking = || Failure::usage("the new key is not here", "give its consent again");
             let consent = given.or(own).ok_or_else(lacking)?;
-            if let Some(((_, old), new)) = self.local(&plan.old).zip(new) {
-                handover::prepare(targets, identity, old, new).await?;
+            if let Some(((_, old), new)) = self.local(&plan.old).zip(new)
+                && let Err(failure) = self.pass_on_spaces(plan, old, new).await
+            {
+                let member = Member::of(targets, identity.clone()).await?;
+                member.revoke(targets, self.name).await?;
+                say(
+                    "note: the old key is revoked. If you repeat this command, it gets its name \
+                     back, without scopes, until it has passed on its spaces",
+                );
+                return Err(failure);
             }
             self.move_name(consent).await?;
         }
@@ -211,7 +232,7 @@ impl Replacement<'_> {
         if let Some(file) = &plan.file {
             self.move_files(plan, file)?;
         }
-        withdraw_orphans(targets, identity).await?;
+        withdraw_orphans(targets, identity, &plan.old).await?;
         Ok(Changed {
             operation: "replace_client",
             name: self.full_name.clone(),
@@ -219,6 +240,38 @@ impl Replacement<'_> {
             remains: handover::finish(targets, identity, &plan.old, new).await?,
             height: signers(targets).await?.height,
         })
+    }
+
+    /// Makes `new` a reader of the spaces that the client owns.
+    async fn pass_on_spaces(
+        &self,
+        plan: &Plan,
+        old: &SecretKey,
+        new: &SecretKey,
+    ) -> Result<(), Failure> {
+        let (targets, member) = (self.targets, self.member);
+        if member.key_of(self.name).is_none() {
+            let spaces = survey::spaces(targets, Some(&[&member.name])).await?;
+            let needs_old_key = spaces.iter().any(|it| {
+                it.owner.to_string() == self.full_name
+                    && it.first_epoch(&plan.old) < it.first_epoch(&plan.new)
+            });
+            if !needs_old_key {
+                return Ok(());
+            }
+            say("note: naming the old key again, until it has passed on its spaces");
+            let consent = Consent::make(&self.chain, &member.name, self.name, old);
+            member
+                .submit(
+                    targets,
+                    &Act::ListClient(self.name.into(), consent),
+                    self.name,
+                )
+                .await?;
+        } else if plan.scopes.is_some() {
+            scopes::grant(targets, &member.identity, plan.old, None).await?;
+        }
+        handover::prepare(targets, &member.identity, old, new).await
     }
 
     async fn move_name(&self, consent: Consent) -> Result<(), Failure> {
