@@ -8,7 +8,10 @@
 use std::sync::LazyLock;
 
 use bytes::Bytes;
-use consortium::api::statements::{ApiAddress, Statement, Unverified, host_of};
+use consortium::api::Scopes;
+use consortium::api::statements::{
+    ApiAddress, ClientGrant, Greeting, KeyToken, Statement, Unverified, host_of,
+};
 use consortium::application::kv::Kv;
 use consortium::application::records::{self, Moment, Query, Range, Records};
 use consortium::application::{Application, Block};
@@ -17,7 +20,8 @@ use consortium::blocks::receipts::{
     MemoryNodes, ReceiptTree, leaf_hash, verify_consistency, verify_inclusion, verify_several,
 };
 use consortium::blocks::{Genesis, Step, ViewChain};
-use consortium::crypto::{Digest, SecretKey, Verifier};
+use consortium::crypto::{Digest, PublicKey, SecretKey, Verifier};
+use consortium::node::access::fuzz_statement_frame;
 use consortium_keyfiles::{obstacles, pem};
 
 use crate::budget::{Budget, Cost};
@@ -53,6 +57,9 @@ const QUERY: u8 = 3;
 const RECEIPTS: u8 = 4;
 const STATEMENT: u8 = 5;
 const CERTIFICATE: u8 = 6;
+const STATEMENT_FRAME: u8 = 7;
+const SCOPES: u8 = 8;
+const URL: u8 = 9;
 
 const FILES: [&str; 3] = [
     include_str!("../../tests/golden/transaction.proof.json"),
@@ -132,6 +139,9 @@ fn body(input: &[u8]) -> Run {
         [QUERY, proof @ ..] => check_query(proof),
         [RECEIPTS, index, size, path @ ..] => check_receipts(*index, *size, path),
         [STATEMENT, text @ ..] => check_statement(&String::from_utf8_lossy(text)),
+        [STATEMENT_FRAME, frame @ ..] => check_statement_frame(frame),
+        [SCOPES, text @ ..] => check_scopes(&String::from_utf8_lossy(text)),
+        [URL, text @ ..] => check_url(&String::from_utf8_lossy(text)),
         [CERTIFICATE, file @ ..] => check_certificate(file),
         _ => false,
     })
@@ -160,21 +170,71 @@ fn check_file(text: &[u8]) -> bool {
     true
 }
 
-fn signed_address() -> (SecretKey, String) {
-    let (key, url) = (
-        SecretKey::from_seed([1; 32]),
-        Some("https://[::1]:7200/a".into()),
-    );
-    let text = ApiAddress { url, serial: 1 }.sign(&key, &Digest::ZERO);
-    (key, text)
-}
+/// A key, and the address, grant, token and greeting that it has signed.
+static STATEMENTS: LazyLock<(PublicKey, [String; 4])> = LazyLock::new(|| {
+    let (secret, chain) = (SecretKey::from_seed([1; 32]), Digest::ZERO);
+    let (key, url) = (secret.public(), String::from("https://[::1]:7200/a"));
+    let address = ApiAddress {
+        url: Some(url.clone()),
+        serial: 1,
+    };
+    let grant = ClientGrant {
+        sub: key,
+        since: consortium::committee::Height(1),
+        scope: "read:a/".into(),
+        serial: 1,
+    };
+    let greeting = Greeting {
+        nonce: chain,
+        url,
+        certificates: vec!["AAAA".into()],
+        iat: 1,
+        view: consortium::committee::ViewId(1),
+    };
+    let texts = [
+        address.sign(&secret, &chain),
+        grant.sign(&secret, &chain),
+        KeyToken { aud: key, exp: 1 }.sign(&secret, &chain),
+        greeting.sign(&secret, &chain),
+    ];
+    (key, texts)
+});
 
 fn check_statement(text: &str) -> bool {
-    assert!(host_of(text).is_none() || text.is_ascii());
-    let (key, truth) = signed_address();
-    let parsed = Unverified::<ApiAddress>::parse(text, &Digest::ZERO);
-    let is_valid = parsed.is_ok_and(|it| it.issuer == key.public() && it.verify().is_ok());
-    assert_eq!(is_valid, text == truth, "a forged statement");
+    fn is_valid<T: Statement>(text: &str) -> bool {
+        let parsed = Unverified::<T>::parse(text, &Digest::ZERO);
+        parsed.is_ok_and(|it| it.issuer == STATEMENTS.0 && it.verify().is_ok())
+    }
+    let found = [
+        is_valid::<ApiAddress>(text),
+        is_valid::<ClientGrant>(text),
+        is_valid::<KeyToken>(text),
+        is_valid::<Greeting>(text),
+    ];
+    let expected = STATEMENTS.1.each_ref().map(|it| it == text);
+    assert_eq!(found, expected, "a forged statement");
+    found.contains(&true)
+}
+
+fn check_statement_frame(frame: &[u8]) -> bool {
+    let (key, [address, ..]) = &*STATEMENTS;
+    let kept = fuzz_statement_frame(frame, *key);
+    assert!(kept.iter().all(|it| it == address), "a forged address");
+    !kept.is_empty()
+}
+
+fn check_scopes(text: &str) -> bool {
+    let Ok(scopes) = text.parse::<Scopes>() else {
+        return false;
+    };
+    assert_eq!(scopes.to_string().parse().ok(), Some(scopes));
+    true
+}
+
+fn check_url(text: &str) -> bool {
+    let is_plain = |it: char| it.is_ascii_graphic() && !"@?#\\".contains(it);
+    let is_valid = host_of(text).is_some();
+    assert!(!is_valid || text.chars().all(is_plain));
     is_valid
 }
 
@@ -252,7 +312,12 @@ fn seeds() -> Vec<Vec<u8>> {
     for file in FILES {
         add(&[FILE], file.as_bytes());
     }
-    add(&[STATEMENT], signed_address().1.as_bytes());
+    for text in &STATEMENTS.1 {
+        add(&[STATEMENT], text.as_bytes());
+    }
+    add(&[STATEMENT_FRAME, 1], STATEMENTS.1.join("\n").as_bytes());
+    add(&[SCOPES], b"monitor,read:a%2C/,submit,sign-as:shop");
+    add(&[URL], b"https://[::1]:7200/a");
     let both = concat!(
         include_str!("../../tests/system/credentials/server.pem"),
         include_str!("../../tests/system/credentials/test.key")

@@ -8,6 +8,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use consortium_client::{ClientError, Credentials, Roots};
+use consortium_node::access::SERVED_FILE;
 use consortium_node::access::files::replace_private;
 use consortium_node::access::tokens::{OPERATOR_FILE, new_secret};
 use consortium_node::config::Settings;
@@ -20,6 +21,7 @@ pub struct LocalAccess {
     certificate: Option<PathBuf>,
     /// Whether the member creates its certificate when it first starts.
     is_automatic: bool,
+    served: PathBuf,
     token: Option<PathBuf>,
 }
 
@@ -42,19 +44,21 @@ impl LocalAccess {
             url: format!("{scheme}://{}", without_scheme(address)),
             certificate,
             is_automatic: settings.is_some_and(|it| it.has_automatic_certificate()),
+            served: dir.join(SERVED_FILE),
             token: is_own.then(|| dir.join(OPERATOR_FILE)),
         }
     }
 
     /// Returns credentials that trust exactly the member's certificate, and have no token.
     pub fn trust(&self) -> Result<Credentials, ClientError> {
-        Ok(match &self.certificate {
-            Some(file) if self.is_automatic && !file.exists() => {
-                Credentials::default().with_roots(Roots::pinned_later(file))
-            }
-            Some(file) => Credentials::default().with_roots(Roots::pinned(file)?),
-            None => Credentials::default(),
-        })
+        let Some(file) = &self.certificate else {
+            return Ok(Credentials::default());
+        };
+        if !self.is_automatic && !self.served.exists() {
+            // There is no other source, so say why this one cannot be read.
+            Roots::pinned(file)?;
+        }
+        Ok(Credentials::default().with_roots(Roots::pinned_or_served(file, &self.served)))
     }
 
     /// Returns the credentials of the member's operator. They have no token unless the address is

@@ -25,17 +25,18 @@ use crate::node::member_dir::{has_keys, read_genesis};
 /// The commands that contact members, and that would otherwise lack `--key` in some of their forms.
 const READING_COMMANDS: &str = "status, faults, block, diff, apply, space, agreement, quota, \
     reading-key, verify, client list, member list, member log, member pending, checkpoint list, \
-    upgrade status, token sign";
+    checkpoint verify, ballot list, event list, upgrade status, token sign";
 /// The length of a line in a PEM file.
 const PEM_COLUMNS: usize = 64;
 
 /// Adds `--key` to the [`READING_COMMANDS`]. `path` is the name of `command` with a final space.
-pub(super) fn add_option(command: Command, path: &str) -> Command {
-    if command.has_subcommands() {
-        return command.mut_subcommands(|inner| {
-            let path = format!("{path}{} ", inner.get_name());
-            add_option(inner, &path)
-        });
+pub(super) fn add_option(mut command: Command, path: &str) -> Command {
+    command = command.mut_subcommands(|inner| {
+        let path = format!("{path}{} ", inner.get_name());
+        add_option(inner, &path)
+    });
+    if command.is_subcommand_required_set() {
+        return command;
     }
     let is_listed = READING_COMMANDS
         .split(", ")
@@ -127,7 +128,8 @@ pub(super) fn members(
         .as_ref()
         .map_or_else(|_| stand_in(), |it| Ok(it.clone()));
     let discovery = discovery(common, genesis, used.map_err(Failure::no_randomness)?)?;
-    let expects_keys = key.is_ok() && common.ca.is_none();
+    let is_chosen = common.caller.name().is_some() || common.dir.is_some();
+    let expects_keys = is_chosen && key.is_ok() && common.ca.is_none();
     match on_own_thread(discovery.connect(urls))? {
         Ok(apis) => Ok(Some(apis)),
         Err(ClientError::Refused { problem }) if problem.code == KEYS_DISABLED_CODE => Ok(None),

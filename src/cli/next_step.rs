@@ -19,6 +19,9 @@ use super::args::Common;
 use crate::node::member_dir;
 use crate::node::shell_quoting::word;
 
+/// The commands that the advice addresses to someone else, who signs with a different key.
+const FOR_OTHERS: [&str; 3] = ["space change", "space repair", "agreement accept"];
+
 /// Builds a [`NextStep`] from strings and [`Piece`]s.
 macro_rules! next {
     ($($piece:expr),+ $(,)?) => {
@@ -37,6 +40,8 @@ pub(crate) struct NextStep {
     path: Option<PathBuf>,
     /// The options that selected the ledger, already quoted.
     ledger_options: Option<String>,
+    /// The client key with which the user authenticated, already quoted.
+    key: Option<String>,
 }
 
 /// A part of a [`NextStep`].
@@ -82,6 +87,12 @@ impl NextStep {
     /// Completes the commands with the global options that the user gave.
     pub(crate) fn with_options(mut self, common: &Common) -> Self {
         self.ledger_options = ledger_options(common);
+        let key = common
+            .caller
+            .key
+            .as_ref()
+            .filter(|_| may_use_key(common) && common.caller.member.is_none());
+        self.key = key.map(|name| word(name.as_ref()));
         match &common.dir {
             Some(dir) => self.about(dir),
             None => self,
@@ -95,6 +106,19 @@ impl NextStep {
         path.filter(|dir| !dir.join(CLUSTER_FILE).exists())
     }
 
+    /// Adds `--key` to a command's `arguments`. It is not a global option, so it cannot come first.
+    fn with_key(&self, arguments: &str) -> String {
+        let has_signer = arguments.contains(" --key ") || arguments.contains(" --as ");
+        let Some(key) = self.key.as_deref().filter(|_| !has_signer) else {
+            return arguments.into();
+        };
+        let is_for_others = FOR_OTHERS.iter().any(|it| arguments.starts_with(it));
+        format!(
+            "{arguments} --key {}",
+            if is_for_others { "NAME" } else { key }
+        )
+    }
+
     fn write(&self, piece: &Piece, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let member = self.member_dir();
         let dir = member.map_or_else(|| "MEMBER_DIR".into(), word);
@@ -102,7 +126,7 @@ impl NextStep {
             Piece::Text(text) => f.write_str(text),
             Piece::Path => f.write_str(&self.path.as_deref().map_or_else(|| "DIR".into(), word)),
             Piece::OnLedger(arguments) => match &self.ledger_options {
-                Some(options) => write!(f, "`consortium {options} {arguments}`"),
+                Some(options) => write!(f, "`consortium {options} {}`", self.with_key(arguments)),
                 None => write!(f, "`consortium {arguments}`"),
             },
             Piece::OnMember(arguments) => write!(f, "`consortium {arguments} --dir {dir}`"),
@@ -141,6 +165,12 @@ impl<T: Into<String>> From<T> for NextStep {
     }
 }
 
+/// Returns whether the options give no other credential than one of the ledger's keys.
+fn may_use_key(common: &Common) -> bool {
+    let others = [&common.credentials, &common.token_file, &common.client_cert];
+    common.api.iter().any(|url| url.starts_with("https://")) && others.iter().all(|it| it.is_none())
+}
+
 /// Returns the command-line options that select the user's ledger, or `None` if none were given.
 fn ledger_options(common: &Common) -> Option<String> {
     let mut options = Vec::new();
@@ -149,6 +179,10 @@ fn ledger_options(common: &Common) -> Option<String> {
         let may_have_password = urls.contains('@');
         let urls = if may_have_password { "URL" } else { &urls };
         options.push(format!("--api {}", word(Path::new(urls))));
+        // The directory supplies the key or the genesis file.
+        let dir = common.dir.as_ref().filter(|_| may_use_key(common));
+        options.extend(dir.map(|dir| format!("--dir {}", word(dir))));
+        options.extend(common.no_discovery.then(|| "--no-discovery".into()));
     } else if let Some(dir) = &common.dir {
         // If the directory belongs to one member of a test ledger, suggest the whole ledger's
         // directory. That member may be down, and could then not report on the others.
@@ -228,6 +262,14 @@ mod tests {
             (
                 &["--api", "https://me:secret@a"],
                 "`consortium --api URL tail`",
+            ),
+            (
+                &["--api", "https://a", "--key", "erp", "--no-discovery"],
+                "`consortium --api https://a --no-discovery tail --key erp`",
+            ),
+            (
+                &["--api", "https://a", "--dir", "alice"],
+                "`consortium --api https://a --dir alice tail`",
             ),
         ] {
             assert_eq!(shown(next![on_ledger("tail")], options), want);

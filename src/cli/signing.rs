@@ -15,7 +15,6 @@ use super::failure::Failure;
 use super::member::lookup::starts_id;
 use super::output::say;
 use super::target::{QUICK, Targets};
-use crate::blocks::Clients;
 use crate::client::{Client, Keystore};
 use crate::committee::MemberId;
 use crate::crypto::SecretKey;
@@ -109,21 +108,13 @@ impl NearMiss {
     }
 }
 
-/// Returns the client key called `default`, unless the user can only mean the member in `--dir`.
-/// That is so for the package's member, and on a closed ledger, which would reject a new key.
+/// Returns the client key called `default`, or the identity of the package's member if the command
+/// selected that member by itself.
 fn default_signer(common: &Common) -> Result<SecretKey, Failure> {
-    let member = common.dir.as_deref().filter(|it| member_dir::has_keys(it));
-    if let Some(dir) = member.filter(|_| common.is_packaged) {
-        return identity(dir);
+    match common.dir.as_deref().filter(|_| common.is_packaged) {
+        Some(dir) => identity(dir),
+        None => Ok(Keystore::from_environment()?.key("default")?),
     }
-    let keystore = Keystore::from_environment()?;
-    if let Some(dir) = member
-        && !keystore.names().iter().any(|name| name == "default")
-        && member_dir::identify(dir).is_ok_and(|it| it.genesis.parameters.clients != Clients::Open)
-    {
-        return identity(dir);
-    }
-    Ok(keystore.key("default")?)
 }
 
 /// Returns the client key called `name`. A missing key is created, with a note in case the name was
@@ -156,7 +147,9 @@ pub(super) fn local_keys() -> Vec<(String, SecretKey)> {
             .inspect_err(|error| say(format!("note: {error}")));
         Some((name, key.ok()?))
     };
-    keystore.names().into_iter().filter_map(read).collect()
+    super::packaged::reading([keystore.key_path("default")], || {
+        keystore.names().into_iter().filter_map(read).collect()
+    })
 }
 
 /// Prints a note for each signer name (`MEMBER` or `MEMBER/CLIENT`) that the ledger does not know.

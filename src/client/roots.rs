@@ -6,6 +6,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use consortium_crypto::sha256;
 use consortium_keyfiles::pem;
 use consortium_keyfiles::renewed::Renewed;
 use consortium_keyfiles::trust::{ServerCheck, Trust, client_config};
@@ -22,8 +23,28 @@ use super::error::bad_file;
 #[derive(Clone, Debug)]
 pub struct Roots {
     trust: Trust,
-    /// The certificate of a member on this machine with its file, see [`Roots::pinned`].
-    pinned: Option<(CertificateDer<'static>, PathBuf)>,
+    pinned: Option<Pinned>,
+}
+
+/// The sources of the certificate of a member on this machine.
+#[derive(Clone, Debug)]
+struct Pinned {
+    path: PathBuf,
+    /// The certificate that was in `path` at first.
+    first: Option<CertificateDer<'static>>,
+    /// The file in which the member lists the fingerprints of the certificates that it presents.
+    served: Option<PathBuf>,
+}
+
+impl Pinned {
+    fn accepts(&self, leaf: &CertificateDer<'_>) -> bool {
+        let fingerprint = sha256(&[leaf]).to_string();
+        let is_served =
+            |path| std::fs::read_to_string(path).is_ok_and(|it| it.contains(&fingerprint));
+        self.first.as_ref() == Some(leaf)
+            || read_certificates(&self.path).is_ok_and(|renewed| renewed[0] == *leaf)
+            || self.served.as_ref().is_some_and(is_served)
+    }
 }
 
 impl Roots {
@@ -50,16 +71,25 @@ impl Roots {
     #[doc(hidden)]
     pub fn pinned(path: &Path) -> Result<Self, ClientError> {
         Ok(Self {
-            pinned: Some((read_certificates(path)?.swap_remove(0), path.to_owned())),
+            pinned: Some(Pinned {
+                path: path.to_owned(),
+                first: Some(read_certificates(path)?.swap_remove(0)),
+                served: None,
+            }),
             ..Self::none()
         })
     }
 
-    /// Like [`Roots::pinned`], for a file that the member has yet to create.
+    /// Like [`Roots::pinned`], but also trusts the certificates whose SHA-256 digests are listed in
+    /// the file `served`. Neither file has to exist yet.
     #[doc(hidden)]
-    pub fn pinned_later(path: &Path) -> Self {
+    pub fn pinned_or_served(path: &Path, served: &Path) -> Self {
         Self {
-            pinned: Some((Vec::new().into(), path.to_owned())),
+            pinned: Some(Pinned {
+                path: path.to_owned(),
+                first: read_certificates(path).ok().map(|mut it| it.swap_remove(0)),
+                served: Some(served.to_owned()),
+            }),
             ..Self::none()
         }
     }
@@ -104,10 +134,10 @@ impl ServerCheck for Roots {
         name: &ServerName<'_>,
         now: UnixTime,
     ) -> Result<(), rustls::Error> {
-        let Some((pinned, path)) = &self.pinned else {
+        let Some(pinned) = &self.pinned else {
             return self.trust.check(leaf, intermediates, name, now);
         };
-        if pinned == leaf || read_certificates(path).is_ok_and(|renewed| renewed[0] == *leaf) {
+        if pinned.accepts(leaf) {
             return Ok(());
         }
         Err(CertificateError::ApplicationVerificationFailure.into())

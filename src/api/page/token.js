@@ -112,5 +112,6 @@ function tokenForm(lead) {
   });
   const command = el("code", {}, "consortium token add NAME --may read");
   const how = ["The member's operator creates one with ", command, ". Only this tab keeps it."];
+  how.push(" If the member accepts your key, use ", el("code", {}, "consortium token sign"), ".");
   return note("plain", lead, how, form, wrong);
 }

@@ -13,6 +13,10 @@ use super::state::{AppState, Member};
 use crate::Problem;
 use crate::statements::{ClientGrant, Directory, SignedGreeting, Statement};
 
+/// The grants per second that use up a company's whole rate. Each makes the member rebuild its list
+/// of keys, which costs far more than an ordinary request.
+const GRANTS_PER_SECOND: u32 = 50;
+
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Challenge {
@@ -47,8 +51,11 @@ pub(super) async fn grant(
     request: Request,
 ) -> Result<Json<Directory>, Problem> {
     let state = &member.state;
+    pass.charge_fraction(GRANTS_PER_SECOND)?;
     let body = read_body(state, &pass, request, ClientGrant::BYTES_MAX).await?;
     let text = String::from_utf8_lossy(body.trim_ascii()).into_owned();
+    // A member that lags could accept a serial number that its peers have already replaced.
+    member.catch_up().await?;
     state.read(member.host.add_grant(text)).await?;
     state.switch.gate.log_write(&pass, "a client's scopes");
     list(member, Extension(pass), query).await

@@ -158,7 +158,7 @@ pub struct DirectoryMember {
 }
 
 /// One named client in the [`Directory`].
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DirectoryClient {
     /// Its name, as `MEMBER/CLIENT`.
     pub name: String,

@@ -1,9 +1,17 @@
 //! Reads and sets the scopes with which a named client may use every member's API.
+//!
+//! The members' lists have no proofs, and a grant is signed on the basis of them. A faulty member
+//! could, for example, report a future height, and later use the grant with that serial number to
+//! undo a newer one. So a list counts only if a correct member is among those that report it.
 
+use std::cmp::Reverse;
+use std::path::Path;
 use std::time::Duration;
 
-use consortium_api::statements::{ClientGrant, Directory, Statement, next_serial};
+use consortium_api::statements::{ClientGrant, Directory, DirectoryClient, Statement, next_serial};
 use consortium_api::{Scopes, Signers};
+use consortium_node::access::STATEMENTS_FILE;
+use consortium_util::fs::replace_file;
 use tokio::time::{Instant, sleep};
 
 use super::super::args::Common;
@@ -12,12 +20,15 @@ use super::super::output::{Output, or_dash, say, table};
 use super::super::target::Targets;
 use super::super::terminal;
 use crate::client::{Api, AskError};
+use crate::committee::{Height, Sizes};
 use crate::crypto::{PublicKey, SecretKey};
 use crate::node::shell_quoting::word;
 
 /// How long to wait for connected members to receive a grant.
 const SPREAD_MAX: Duration = Duration::from_secs(5);
-const PAUSE: Duration = Duration::from_millis(50);
+/// How long to wait for a member that was just started to open its port.
+const LISTEN_MAX: Duration = Duration::from_secs(5);
+const PAUSE: Duration = Duration::from_millis(100);
 /// The maximum length of the scopes as JSON, with which a grant stays within its size limit.
 const SCOPES_BYTES_MAX: usize = 2_500;
 
@@ -53,25 +64,118 @@ async fn ask(api: Api, limit: Duration) -> Result<Option<Directory>, AskError> {
     }
 }
 
-/// Returns the scopes of the client `name`, which has the form `MEMBER/CLIENT`. Callers grant them
-/// again, so f + 1 of the selected members must report them, and none may differ.
-pub(crate) async fn of(targets: &Targets, name: &str) -> Result<Option<Scopes>, Failure> {
-    let lists = targets.responses(targets.every(ask).await)?;
-    let clients = lists.into_iter().flatten().flat_map(|it| it.clients);
-    let mut reported: Vec<_> = clients
-        .filter(|it| it.name == name)
-        .map(|it| it.may)
-        .collect();
-    let is_doubtful = (1..targets.members.len().div_ceil(3)).contains(&reported.len());
-    reported.dedup();
-    if is_doubtful || reported.len() > 1 {
-        let next = "ask only your own member, by giving --dir without --api";
-        return Err(Failure::refused(
-            format!("the members do not confirm the scopes of {name}"),
-            next,
-        ));
+/// Waits while the selected members start, because `systemctl restart` returns before they serve.
+pub(super) async fn until_serving(targets: &Targets) {
+    let start = Instant::now();
+    loop {
+        let patience = match targets.asks().ask(ask).await {
+            Err(AskError::Broken(_)) => LISTEN_MAX.min(targets.limit),
+            Err(AskError::Problem(problem)) if problem.passes() => targets.limit,
+            Ok(_) | Err(_) => return,
+        };
+        if start.elapsed() >= patience {
+            return;
+        }
+        sleep(PAUSE).await;
     }
-    Ok(reported.pop().flatten())
+}
+
+/// Some clients as a member lists them, and its height.
+#[derive(Debug, PartialEq, Eq)]
+struct Listing {
+    clients: Vec<DirectoryClient>,
+    height: Height,
+}
+
+/// Returns how many of the selected members may lie. A single member has to be trusted.
+fn faults(targets: &Targets) -> usize {
+    let listed = targets.members.len().max(1);
+    Sizes::of(listed).f.max(1).min(listed - 1)
+}
+
+/// Returns the only listing that more than `faults` members report, with a height that a correct
+/// member has reached.
+fn backed(mut listings: Vec<Listing>, faults: usize) -> Option<Listing> {
+    listings.sort_by_key(|it| Reverse(it.height));
+    let mut found = (0..listings.len()).filter(|&at| {
+        let higher = listings[..at].iter();
+        higher
+            .filter(|it| it.clients == listings[at].clients)
+            .count()
+            == faults
+    });
+    let only = found.next().filter(|_| found.next().is_none())?;
+    Some(listings.swap_remove(only))
+}
+
+/// Returns the clients that satisfy `is_wanted`, or `None` if no member's release has scopes.
+async fn confirmed(
+    targets: &Targets,
+    is_wanted: impl Fn(&DirectoryClient) -> bool,
+) -> Result<Option<Listing>, Failure> {
+    let deadline = Instant::now() + SPREAD_MAX;
+    loop {
+        let lists = targets.responses(targets.every(ask).await)?;
+        let listings = Vec::from_iter(lists.into_iter().flatten().map(|it| Listing {
+            clients: it.clients.into_iter().filter(&is_wanted).collect(),
+            height: it.height,
+        }));
+        if listings.is_empty() {
+            return Ok(None);
+        }
+        if let Some(listing) = backed(listings, faults(targets)) {
+            return Ok(Some(listing));
+        }
+        if Instant::now() >= deadline {
+            return Err(unconfirmed());
+        }
+        sleep(PAUSE).await;
+    }
+}
+
+fn unconfirmed() -> Failure {
+    Failure::refused(
+        "too few members confirm the client's scopes",
+        "ask only your own member: omit --api, or give its address and add --no-discovery",
+    )
+}
+
+/// Returns the scopes of the client `name`, which has the form `MEMBER/CLIENT`.
+pub(crate) async fn of(targets: &Targets, name: &str) -> Result<Option<Scopes>, Failure> {
+    let listing = confirmed(targets, |it| it.name == name).await?;
+    Ok(listing.and_then(|mut it| it.clients.pop()?.may))
+}
+
+fn claims(client: &DirectoryClient, scopes: Option<&Scopes>, serial: u64) -> ClientGrant {
+    ClientGrant {
+        sub: client.key,
+        since: client.since,
+        scope: scopes.map(ToString::to_string).unwrap_or_default(),
+        serial,
+    }
+}
+
+/// Saves the current grants of the member with `identity` in the directory of its next identity,
+/// which signs again whatever it finds there. Its peers do not send it those of a replaced key.
+pub(super) async fn hand_over(
+    targets: &Targets,
+    identity: &SecretKey,
+    dir: &Path,
+) -> Result<(), Failure> {
+    let named = super::clients::signers(targets).await?.signers;
+    let Some(own) = named.iter().find(|it| it.key == identity.public()) else {
+        return Ok(());
+    };
+    let prefix = format!("{}/", own.member);
+    let is_own = |it: &DirectoryClient| it.name.starts_with(&prefix) && it.may.is_some();
+    let Some(Listing { clients, .. }) = confirmed(targets, is_own).await? else {
+        return Ok(());
+    };
+    let chain = *targets.rules().await?.chain();
+    let sign = |it: &DirectoryClient| claims(it, it.may.as_ref(), it.serial).sign(identity, &chain);
+    let texts = serde_json::Value::from_iter(clients.iter().map(sign)).to_string();
+    let path = dir.join(STATEMENTS_FILE);
+    replace_file(&path, texts.as_bytes()).map_err(|error| Failure::file(&path, &error))
 }
 
 /// Gives `scopes` to the `client` of the member with `identity`, and waits until the connected
@@ -83,39 +187,58 @@ pub(crate) async fn grant(
     scopes: Option<Scopes>,
 ) -> Result<(), Failure> {
     let chain = *targets.rules().await?.chain();
-    let scope = scopes.map(|it| it.to_string()).unwrap_or_default();
-    let send = async |api: Api, limit| {
-        let knows = |it: &Directory| it.clients.iter().any(|it| it.key == client);
-        let before = poll(&api, limit, knows).await?;
-        let named = before.clients.iter().find(|it| it.key == client);
-        let named = named.ok_or_else(|| AskError::Broken("it does not list the client".into()))?;
-        let grant = ClientGrant {
-            sub: client,
-            since: named.since,
-            scope: scope.clone(),
-            serial: next_serial(named.serial, before.height),
+    let look = async || {
+        let lacking = || {
+            Failure::refused(
+                "the scopes were not set, because the member runs an earlier release",
+                "upgrade and restart it, and then run `consortium client allow`",
+            )
         };
-        api.add_grant(grant.sign(identity, &chain), limit).await?;
-        Ok(api)
+        confirmed(targets, |it| it.key == client)
+            .await?
+            .ok_or_else(lacking)
     };
-    let api = targets.first(send).await?;
-    let is_spread = |it: &Directory| it.members.iter().all(|it| it.is_in_sync != Some(false));
-    let after = poll(&api, targets.limit, is_spread).await;
-    report(&after.map_err(|error| targets.request_failed(&error))?);
-    Ok(())
+    let deadline = Instant::now() + targets.limit;
+    loop {
+        let (before, mut failure) = (look().await?, unconfirmed());
+        if let Some(named) = before.clients.first() {
+            let serial = next_serial(named.serial, before.height);
+            let text = claims(named, scopes.as_ref(), serial).sign(identity, &chain);
+            let send = async |api: Api, limit| api.add_grant(text.clone(), limit).await;
+            let sent = targets.every(send).await;
+            let is_denied = sent
+                .iter()
+                .all(|it| it.as_ref().is_err_and(AskError::is_access_denied));
+            match targets.responses(sent) {
+                Ok(_) => {
+                    let spread = until_spread(targets).await;
+                    // A peer may have had a newer grant, which the selected members had lost.
+                    let is_in_force =
+                        |it: &DirectoryClient| it.serial == serial && it.may == scopes;
+                    if look().await?.clients.iter().any(is_in_force) {
+                        spread.iter().for_each(report);
+                        return Ok(());
+                    }
+                }
+                Err(denied) if is_denied => return Err(denied),
+                Err(other) => failure = other,
+            }
+        }
+        if Instant::now() >= deadline {
+            return Err(failure);
+        }
+        sleep(PAUSE).await;
+    }
 }
 
-/// Returns the member's list as soon as it satisfies `is_done`, or after [`SPREAD_MAX`].
-async fn poll(
-    api: &Api,
-    limit: Duration,
-    is_done: impl Fn(&Directory) -> bool,
-) -> Result<Directory, AskError> {
+/// Returns a member's list as soon as its peers have the same statements, or after [`SPREAD_MAX`].
+async fn until_spread(targets: &Targets) -> Option<Directory> {
     let deadline = Instant::now() + SPREAD_MAX;
     loop {
-        let directory = api.access(limit).await?;
-        if is_done(&directory) || Instant::now() >= deadline {
-            return Ok(directory);
+        let list = directory(targets).await.ok()??;
+        if list.members.iter().all(|it| it.is_in_sync != Some(false)) || Instant::now() >= deadline
+        {
+            return Some(list);
         }
         sleep(PAUSE).await;
     }
@@ -172,4 +295,36 @@ pub(super) async fn print_list(
     }
     let heads = &["name", "key", "since", "may"][..columns];
     Output::new(common).document(&document, |_| table(heads, &rows))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn listing((serial, height): (u64, u64)) -> Listing {
+        let client = DirectoryClient {
+            name: "alice/billing".into(),
+            key: SecretKey::from_seed([1; 32]).public(),
+            since: Height(1),
+            may: None,
+            serial,
+        };
+        Listing {
+            clients: vec![client],
+            height: Height(height),
+        }
+    }
+
+    #[test]
+    fn one_member_cannot_choose_the_serial_number_of_a_grant() {
+        for (reported, expected) in [
+            (&[(7, 900), (7, 9), (7, 8)][..], Some((7, 9))),
+            (&[(900_000, 9), (7, 9), (7, 9)], Some((7, 9))),
+            (&[(7, 900)], None),
+            (&[(6, 9), (6, 9), (7, 9), (7, 9)], None),
+        ] {
+            let listings = reported.iter().copied().map(listing).collect();
+            assert_eq!(backed(listings, 1), expected.map(listing), "{reported:?}");
+        }
+    }
 }

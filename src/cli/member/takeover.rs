@@ -33,9 +33,8 @@ use crate::node::{Config, Options, keys, member_dir};
 /// The file in the new directory that exists until the seat has moved.
 const FILE: &str = "takeover.json";
 /// The files with fixed names that the new member inherits, apart from its settings.
-const INHERITED: [&str; 7] = [
+const INHERITED: [&str; 6] = [
     "tokens.toml",
-    "access.json",
     "api-auto.crt",
     "api-auto.key",
     "client.key",
@@ -189,6 +188,7 @@ pub(crate) async fn claim(common: &Common, options: &Options) -> Result<(), Fail
     let own = entry(&list, MemberId::of(&key));
     let listed = own.or(entry(&list, MemberId::of(&old.public())));
     if own.is_none() {
+        super::scopes::hand_over(targets, &old, dir).await?;
         handover::prepare(targets, &old, &old, &identity(dir)?).await?;
         let proof = member_dir::admission(dir, targets.rules().await?.chain())?;
         let operation = Operation::Identity(key, proof).to_bytes();

@@ -10,15 +10,15 @@ mod survey;
 use std::sync::Arc;
 use std::time::Duration;
 
-use consortium_api::Problem;
 use consortium_api::statements::{Greeting, KeyToken, Statement};
+use consortium_api::{BOOTSTRAPPING, Problem};
 use consortium_blocks::{Genesis, ViewChain};
 use consortium_crypto::{PublicKey, SecretKey};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 
 use self::session::{FALSE_GREETING, REQUEST_LIMIT, Session};
 pub(crate) use self::slots::Slot;
-use self::survey::{Survey, Surveyor};
+use self::survey::{Extent, Survey, Surveyor};
 use crate::connect::parse_address;
 use crate::error::{timed_out, unproved};
 use crate::{
@@ -34,6 +34,8 @@ const UNCONFIRMED_CODE: &str = "unconfirmed";
 const PATIENCE: Duration = Duration::from_secs(5);
 /// How long to repeat it with a rejected key, which may have been invited or named a moment ago.
 const PATIENCE_IF_DENIED: Duration = Duration::from_secs(1);
+/// Keeps a timeout such as `Duration::MAX` from overflowing the clock.
+const LIMIT_MAX: Duration = Duration::from_secs(86_400);
 const PAUSE: Duration = Duration::from_millis(250);
 
 /// Finds the members of a ledger, and authenticates to them with a key that the ledger knows.
@@ -142,15 +144,14 @@ impl Discovery {
         let views = ViewChain::of(&self.genesis).map_err(unproved)?;
         let surveyor = Surveyor::new(self.clone(), views, listed.collect::<Result<_, _>>()?);
         let start = Instant::now();
+        let deadline = start + self.limit.min(LIMIT_MAX);
         loop {
-            let survey = timeout(
-                self.limit.saturating_sub(start.elapsed()),
-                surveyor.survey(),
-            );
-            let late = |_| timed_out(self.limit, "too few members responded");
-            let survey = survey.await.map_err(late)?;
+            let survey = surveyor.survey(Extent::Enough, deadline).await;
             if survey.is_complete() {
                 return Ok((surveyor, survey));
+            }
+            if Instant::now() >= deadline && !lacks_keys(&survey) {
+                return Err(timed_out(self.limit, "too few members responded"));
             }
             let may_pass = survey.is_admitted || survey.errors.values().any(is_temporary);
             let patience = if may_pass {
@@ -178,8 +179,17 @@ fn checked(url: &str) -> Result<String, ClientError> {
     Err(ClientError::Malformed { place, reason })
 }
 
+/// Only a release without greetings responds to a request for one that it is bootstrapping.
 fn is_temporary(error: &AskError) -> bool {
-    matches!(error, AskError::Problem(it) if it.passes())
+    matches!(error, AskError::Problem(it) if it.passes() && it.code != BOOTSTRAPPING)
+}
+
+/// Returns whether no server has greeted, and at least one has said that it does not accept keys.
+fn lacks_keys(survey: &Survey) -> bool {
+    let declines = |it: &AskError| {
+        it.is_access_denied() || matches!(it, AskError::Problem(it) if it.status == 404)
+    };
+    survey.greeted.is_empty() && survey.errors.values().any(declines)
 }
 
 /// Explains why `survey` is not complete.
@@ -198,7 +208,7 @@ fn failure(survey: &Survey) -> ClientError {
     let is_decisive = |(url, it): &(&String, &AskError)| {
         !is_down(it)
             && (survey.greeted.contains_key(*url)
-                || is_temporary(it)
+                || (is_temporary(it) && !lacks_keys(survey))
                 || it.has_code(OTHER_LEDGER_CODE))
     };
     let problem = if survey.is_admitted {

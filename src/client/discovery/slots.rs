@@ -13,10 +13,10 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use consortium_crypto::PublicKey;
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
 
 use super::session::{Session, anonymous};
-use super::survey::Surveyor;
+use super::survey::{Extent, Surveyor};
 use crate::{Api, AskError, Asked, lock};
 
 /// The interval between surveys while the client is in use, and the time that one may take.
@@ -174,7 +174,10 @@ impl Slot {
         if let Some(mut surveyed) = idle.filter(|it| it.elapsed() >= interval) {
             let table = Arc::clone(&self.table);
             tokio::spawn(async move {
-                timeout(SURVEY_EVERY, table.surveyor.survey()).await.ok();
+                table
+                    .surveyor
+                    .survey(Extent::All, Instant::now() + SURVEY_EVERY)
+                    .await;
                 *surveyed = Instant::now();
             });
         }

@@ -5,17 +5,31 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use consortium_api::statements::{ApiAddress, Unverified, host_of};
 use consortium_blocks::ViewChain;
 use consortium_crypto::{Digest, PublicKey};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
+use tokio::time::{Instant, timeout_at};
 
 use super::Discovery;
 use super::session::{REQUEST_LIMIT, Session};
 use crate::error::malformed;
 use crate::{AskError, HttpTransport, lock, walk_views};
+
+/// How long a new client that has enough confirmations still waits for its listed addresses. A
+/// removed member could otherwise hide the newer views just by responding first.
+const LISTED_GRACE: Duration = Duration::from_secs(1);
+
+/// How many of the members a survey waits for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Extent {
+    /// Enough to confirm the view, and for a moment also the listed ones.
+    Enough,
+    All,
+}
 
 /// A client's knowledge of the members. Only members of the newest committee have entries.
 #[derive(Debug)]
@@ -99,6 +113,10 @@ pub(super) struct Survey {
 }
 
 impl Survey {
+    fn has_heard(&self, url: &str) -> bool {
+        self.greeted.contains_key(url) || self.errors.contains_key(url)
+    }
+
     pub(super) fn is_complete(&self) -> bool {
         self.is_admitted && self.confirmed >= self.needed
     }
@@ -134,12 +152,12 @@ impl Surveyor {
             .map(Arc::new)
     }
 
-    /// Visits the listed addresses and those that it learns, until the view is confirmed.
-    pub(super) async fn survey(&self) -> Survey {
+    /// Visits the listed addresses and those that it learns, at most until `deadline`.
+    pub(super) async fn survey(&self, extent: Extent, deadline: Instant) -> Survey {
         let (mut survey, mut visited) = (Survey::default(), BTreeSet::new());
         let (mut visits, is_fixed) = (FuturesUnordered::new(), self.options.is_only_listed);
         let mut tries = BTreeMap::<PublicKey, u8>::new();
-        let mut urls = self.listed.clone();
+        let (mut urls, mut grace) = (self.listed.clone(), None::<Instant>);
         loop {
             for (identity, url) in lock(&self.known).reachable().filter(|_| !is_fixed) {
                 // A member may have moved once, but it must not lead us from address to address.
@@ -151,15 +169,25 @@ impl Surveyor {
             }
             let new = urls.drain(..).filter(|url| visited.insert(url.clone()));
             visits.extend(new.map(|url| self.visit(url)));
-            let Some((url, session, learned)) = visits.next().await else {
+            let until = grace.unwrap_or(deadline).min(deadline);
+            let Ok(Some((url, session, learned))) = timeout_at(until, visits.next()).await else {
+                visited.retain(|url| !survey.has_heard(url));
+                survey
+                    .errors
+                    .extend(visited.into_iter().map(|url| (url, AskError::Silent)));
                 return survey;
             };
             survey.is_admitted |= learned.is_ok();
             survey.greeted.extend(session.map(|it| (url.clone(), it)));
             survey.errors.extend(learned.err().map(|it| (url, it)));
             self.count(&mut survey);
-            if survey.is_complete() && !is_fixed {
-                return survey;
+            if survey.is_complete() && !is_fixed && extent == Extent::Enough {
+                if self.listed.iter().all(|url| survey.has_heard(url)) {
+                    return survey;
+                }
+                grace.get_or_insert(Instant::now() + LISTED_GRACE);
+            } else {
+                grace = None;
             }
         }
     }
@@ -167,9 +195,13 @@ impl Surveyor {
     fn count(&self, survey: &mut Survey) {
         let known = lock(&self.known);
         let view = &known.views.newest().view;
-        let current = survey
+        // A member counts only if it has sent its addresses, or a faulty one could choose them all.
+        let served = survey
             .greeted
-            .values()
+            .iter()
+            .filter(|(url, _)| !survey.errors.contains_key(*url));
+        let current = served
+            .map(|(_, it)| it)
             .filter(|it| it.greeting.view <= view.id());
         let seated = current
             .map(|it| it.identity)

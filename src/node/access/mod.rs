@@ -23,8 +23,9 @@ use zeroize::Zeroizing;
 
 use self::tokens::{OPERATOR_FILE, TOKENS_FILE, Token};
 use self::vouched::Vouched;
-pub use self::watcher::start;
+pub use self::watcher::{SERVED_FILE, start};
 use crate::config::{CONFIG_FILE, ConfigError, Settings};
+pub use crate::directory::{STATEMENTS_FILE, fuzz_statement_frame};
 use crate::shell_quoting::word;
 
 /// A file that protects the API cannot be used or changed.

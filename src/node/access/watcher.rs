@@ -16,9 +16,11 @@ use std::time::{Duration, SystemTime};
 
 use consortium_api::access::{CertificateInfo, Gate, show_time};
 use consortium_api::statements::host_of;
+use consortium_crypto::Digest;
 use consortium_keyfiles::renewed::{Stamp, stamp};
 use tracing::{info, warn};
 
+use super::files::replace_with_mode;
 use super::self_signed::needed_hosts;
 use super::tokens::{self, OPERATOR_FILE, TOKENS_FILE, Token};
 use super::{AccessError, Exposure, TlsFiles, Vouched, first_host, requires_credentials};
@@ -26,6 +28,9 @@ use crate::config::{ConfigError, Settings};
 use crate::error::NodeError;
 use crate::spawner::no_thread;
 
+/// The file with the fingerprints of the certificate in use and of the one before it. Commands on
+/// this machine need it because the settings may name a certificate that is not loaded yet.
+pub const SERVED_FILE: &str = "api-served.txt";
 /// How often the files are checked and the writes are logged.
 const INTERVAL: Duration = Duration::from_millis(200);
 
@@ -47,6 +52,7 @@ pub fn start(dir: &Path, settings: &Settings) -> Result<Arc<Gate>, NodeError> {
         tls_files: TlsFiles::of(dir, settings),
         tls_stamps: Vec::new(),
         certificate: None,
+        fingerprint: None,
         token_stamps: Vec::new(),
         is_required: settings.api_ledger_keys,
         vouched: Vouched::of(dir, settings).map_err(ConfigError::from)?,
@@ -87,6 +93,7 @@ struct Watcher {
     tls_stamps: Vec<Stamp>,
     /// The certificate in use.
     certificate: Option<CertificateInfo>,
+    fingerprint: Option<Digest>,
     /// The token files as they were last loaded.
     token_stamps: Vec<Stamp>,
     /// Whether credentials are required. Deleting files does not reset it.
@@ -172,10 +179,20 @@ impl Watcher {
                 files.check_usable(&new)?;
             }
         }
+        self.record_served(tls.fingerprint());
         gate.set_tls(tls);
         info!(expires = %show_time(new.expires), "loaded the API's certificate");
         (self.tls_stamps, self.certificate) = (stamps, Some(new));
         Ok(())
+    }
+
+    /// Writes the [`SERVED_FILE`]. A handshake with the previous certificate may be in progress.
+    fn record_served(&mut self, new: Digest) {
+        let both = self.fingerprint.replace(new).into_iter().chain([new]);
+        let lines: String = both.map(|it| it.to_string() + "\n").collect();
+        if let Err(error) = replace_with_mode(&self.dir.join(SERVED_FILE), &lines, 0o644) {
+            warn!("{error}");
+        }
     }
 
     /// Loads the tokens, unless their files are as they were when they were last loaded.

@@ -7,9 +7,10 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use consortium_crypto::{Digest, PublicKey, sha256};
+use consortium_membership::register::CLIENTS_PER_MEMBER_MAX;
 
-use super::book::Book;
-use super::roster::Roster;
+use super::book::{Book, Rejected};
+use super::roster::{Company, Roster};
 
 /// The first bytes of these frames. Other messages have their type number in this position, and no
 /// type has this number.
@@ -22,6 +23,11 @@ const STATEMENTS: u8 = 1;
 const FULL_BYTES: usize = 64 << 10;
 /// The maximum size of a frame. It has room for a company with the longest possible grants.
 const FRAME_BYTES_MAX: usize = 640 << 10;
+/// A lower bound for the size of a statement, which has a key, the chain id and a signature.
+const STATEMENT_BYTES_MIN: usize = 320;
+/// The most statements in a correct peer's frame. It bounds the signature checks for any other.
+pub(super) const STATEMENTS_MAX: usize =
+    FULL_BYTES / STATEMENT_BYTES_MIN + CLIENTS_PER_MEMBER_MAX + 1;
 
 /// The unprocessed frames of one peer. A frame replaces the previous one of its kind.
 #[derive(Debug, Default)]
@@ -41,6 +47,17 @@ impl Mail {
             Some([SUMMARY, rest @ ..]) => self.summary = Some(Bytes::copy_from_slice(rest)),
             Some([STATEMENTS, rest @ ..]) => self.statements = Some(Bytes::copy_from_slice(rest)),
             Some(_) | None => {}
+        }
+    }
+
+    /// Adds the statements to `book`. A correct peer relays no invalid one, so that ends the work.
+    pub(super) fn deliver(&self, book: &mut Book, roster: &Roster) {
+        let lines = String::from_utf8_lossy(self.statements.as_deref().unwrap_or_default());
+        for line in lines.lines().take(STATEMENTS_MAX) {
+            if let Err(Rejected::Invalid(error)) = book.add(line, roster) {
+                tracing::debug!("a peer sent a statement that {error}");
+                return;
+            }
         }
     }
 }
@@ -86,4 +103,23 @@ impl Offer {
         }
         Some(frame.into())
     }
+}
+
+/// For the fuzzer: returns the statements that are kept from `frame`, which lacks its first four
+/// bytes, on a ledger whose only member is `identity` and whose chain id is zero.
+pub fn fuzz_statement_frame(frame: &[u8], identity: PublicKey) -> Vec<String> {
+    let company = Company {
+        name: String::new(),
+        number: 0,
+        has_vote: true,
+    };
+    let roster = Roster {
+        members: [(identity, company)].into(),
+        ..Roster::default()
+    };
+    let (mut mail, mut book) = (Mail::default(), Book::load(Digest::ZERO, &[]));
+    mail.put(&[&MARK, frame].concat());
+    mail.deliver(&mut book, &roster);
+    Offer::of(&book, &roster).respond(frame, frame.len());
+    book.texts().map(|(_, text)| text.into()).collect()
 }

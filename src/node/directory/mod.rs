@@ -23,9 +23,10 @@ use std::time::Duration;
 use consortium_api::{Refusal, statements};
 use consortium_net::{Lane, Net, PeerId, Reach};
 
-use self::book::Rejected;
 use self::gossip::Mail;
+pub use self::gossip::fuzz_statement_frame;
 pub(crate) use self::state::Admission;
+pub use self::state::STATEMENTS_FILE;
 use self::state::State;
 use crate::identity::MemberIdentity;
 use crate::status::SharedStatus;
@@ -102,9 +103,7 @@ impl Directory {
             let peers = capable_peers(net);
             let mut state = self.current();
             let mail = std::mem::take(&mut *lock(&self.mail));
-            for lines in mail.values().filter_map(|it| it.statements.as_ref()) {
-                receive(&mut state, lines);
-            }
+            mail.values().for_each(|it| state.receive(it));
             state.update(&self.shared_status);
             for (peer, summary) in mail
                 .into_iter()
@@ -130,16 +129,6 @@ impl Directory {
             std::thread::park_timeout(ROUND);
         }
         lock(&self.state).detach();
-    }
-}
-
-/// Adds a peer's statements. A correct peer relays no invalid one, so the first ends the work.
-fn receive(state: &mut State, lines: &[u8]) {
-    for line in String::from_utf8_lossy(lines).lines() {
-        if let Err(Rejected::Invalid(error)) = state.add(line) {
-            tracing::debug!("a peer sent a statement that {error}");
-            return;
-        }
     }
 }
 

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU32;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use consortium_api::Condition;
@@ -17,14 +18,16 @@ use consortium_membership::register::Register;
 use consortium_net::PeerId;
 
 use super::book::{Book, Rejected};
-use super::gossip::Offer;
+use super::gossip::{Mail, Offer};
 use super::roster::Roster;
 use crate::config::Settings;
 use crate::identity::MemberIdentity;
 use crate::status::SharedStatus;
 
 /// The file with the statements, in the member's directory.
-const FILE: &str = "access.json";
+pub const STATEMENTS_FILE: &str = "access.json";
+/// How often other companies' changes are saved at most, so that they cannot keep the disk busy.
+const SAVE_EVERY: Duration = Duration::from_secs(1);
 
 /// The gate of an API that admits the ledger's keys, and its settings.
 #[derive(Clone)]
@@ -50,6 +53,10 @@ pub(super) struct State {
     /// The book's version, the view and the URL that are in force, unless the roster has changed.
     applied: Option<(u64, ViewId, Option<String>)>,
     saved_version: u64,
+    /// The earliest time of the next attempt to save the book.
+    next_save: Instant,
+    /// This member's own statements. Nobody else may have them yet, so a change is saved at once.
+    own_texts: String,
     save_error: Option<String>,
     lacks_url: bool,
     /// The digest of each connected peer's latest summary, and the number of its summaries.
@@ -61,7 +68,7 @@ pub(super) struct State {
 impl State {
     /// Reads the file. If it is missing or damaged, the peers supply the statements again.
     pub(super) fn load(dir: &Path, who: &MemberIdentity) -> Self {
-        let (path, chain) = (dir.join(FILE), who.genesis.chain());
+        let (path, chain) = (dir.join(STATEMENTS_FILE), who.genesis.chain());
         let json = std::fs::read(&path).unwrap_or_default();
         let texts: Vec<String> = serde_json::from_slice(&json).unwrap_or_default();
         Self {
@@ -77,6 +84,8 @@ impl State {
             admission: None,
             applied: None,
             saved_version: 0,
+            next_save: Instant::now(),
+            own_texts: String::new(),
             save_error: None,
             lacks_url: false,
             peers: BTreeMap::new(),
@@ -93,10 +102,15 @@ impl State {
         if let Some(admission) = self.admission.take() {
             admission.gate.suspend_keys();
         }
+        self.save();
     }
 
     pub(super) fn add(&mut self, text: &str) -> Result<(), Rejected> {
         self.book.add(text, &self.roster)
+    }
+
+    pub(super) fn receive(&mut self, mail: &Mail) {
+        mail.deliver(&mut self.book, &self.roster);
     }
 
     pub(super) fn offer(&self) -> &Offer {
@@ -165,8 +179,15 @@ impl State {
             self.offer = Offer::of(&self.book, &self.roster);
             self.admit(view, url.clone());
             self.applied = Some((self.book.version(), view, url));
+            let own = self.book.texts().filter(|(issuer, _)| **issuer == key);
+            let own: String = own.map(|(_, text)| text).collect();
+            if own != self.own_texts {
+                (self.own_texts, self.next_save) = (own, Instant::now());
+            }
         }
-        self.save();
+        if self.next_save <= Instant::now() {
+            self.save();
+        }
     }
 
     /// Returns false while the member executes old blocks after its start. It would otherwise admit
@@ -205,6 +226,7 @@ impl State {
         let texts: Vec<&str> = self.book.texts().map(|(_, text)| text).collect();
         let json = serde_json::to_vec_pretty(&texts).expect("texts should serialize to JSON");
         let saved = consortium_util::fs::replace_file(&self.path, &json);
+        self.next_save = Instant::now() + SAVE_EVERY;
         self.save_error = saved.err().map(|error| error.to_string());
         if self.save_error.is_none() {
             self.saved_version = self.book.version();

@@ -5,7 +5,7 @@ use consortium_committee::Height;
 use consortium_crypto::{Digest, SecretKey};
 
 use super::book::{Book, Rejected};
-use super::gossip::{Mail, Offer};
+use super::gossip::{Mail, Offer, STATEMENTS_MAX};
 use super::roster::{Company, NamedClient, Roster};
 
 const CHAIN: Digest = Digest([7; 32]);
@@ -67,12 +67,7 @@ fn pull(to: &mut Book, from: &Book, roster: &Roster) {
     mail.put(&Offer::of(to, roster).summary_frame());
     let response = Offer::of(from, roster).respond(&mail.summary.take().unwrap(), 0);
     mail.put(&response.unwrap_or_default());
-    for line in str::from_utf8(&mail.statements.unwrap_or_default())
-        .unwrap()
-        .lines()
-    {
-        to.add(line, roster).ok();
-    }
+    mail.deliver(to, roster);
     to.prune(roster);
 }
 
@@ -169,4 +164,19 @@ fn an_address_is_a_plain_https_url_of_a_member() {
             "{url}"
         );
     }
+}
+
+#[test]
+fn a_frame_causes_a_bounded_number_of_signature_checks() {
+    let most = STATEMENTS_MAX as u64;
+    let lines: String = (0..=most)
+        .map(|it| grant(ALICE, "read", it) + "\n")
+        .collect();
+    let mail = Mail {
+        summary: None,
+        statements: Some(lines.into()),
+    };
+    let mut book = Book::load(CHAIN, &[]);
+    mail.deliver(&mut book, &roster(ALICE, 5));
+    assert_eq!(book.version(), most);
 }

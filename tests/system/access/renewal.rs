@@ -58,3 +58,26 @@ fn a_client_follows_renewed_files_and_a_token_is_announced_before_it_expires() {
     write(&place, "tokens.toml", &older);
     place.until("the warning", || is_announced().then_some(()));
 }
+
+#[test]
+fn commands_with_the_members_directory_trust_the_certificate_that_it_presents() {
+    let place = &keys::found("alice");
+    let member = keys::start_all(place, "alice");
+    let local = consortium_admin::LocalAccess::new(&place.path(DIR), &keys::url(place, "alice"));
+    let lasting = Api::with_credentials(&local.url, &local.credentials().unwrap()).unwrap();
+    // The member keeps its automatic certificate until it restarts.
+    run(place, "certificate create");
+    run(place, "client add billing");
+    drop(member);
+    let _member = place.launch(DIR, &[]);
+    run(place, "client allow billing --may read");
+    let status = lasting.status(std::time::Duration::from_secs(60));
+    tokio::runtime::Runtime::new()
+        .unwrap()
+        .block_on(status)
+        .unwrap();
+    run(place, "certificate create --replace");
+    run(place, "client list");
+    write(place, "api.crt", "damaged");
+    run(place, "client list");
+}

@@ -5,8 +5,8 @@
 //! any other credential.
 //!
 //! Invariants:
-//! - No key is admitted while the member does not follow the ledger, because it would not learn of
-//!   a revocation.
+//! - No key is admitted while the member catches up after its start, or after it was removed,
+//!   because it may not know of a revocation.
 //! - A request without a valid token costs at most one signature operation, and leaves no state.
 
 use std::collections::HashMap;

@@ -118,6 +118,12 @@ impl Pass {
         }
     }
 
+    /// Charges a request so much that the caller can send only `per_second` of its kind.
+    pub(in crate::server) fn charge_fraction(&self, per_second: u32) -> Result<(), Problem> {
+        let rate = self.grant.as_ref().and_then(|it| it.credential.rate);
+        self.charge(rate.map_or(0, |it| (it.get() / per_second) as usize))
+    }
+
     /// Fails unless the scopes meet `need`.
     pub(in crate::server) fn require(&self, need: Need) -> Result<(), Problem> {
         let Some(grant) = &self.grant else {

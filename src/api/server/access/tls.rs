@@ -256,6 +256,12 @@ impl Tls {
         &self.info
     }
 
+    /// Returns the SHA-256 digest of the server's certificate.
+    #[doc(hidden)]
+    pub fn fingerprint(&self) -> consortium_crypto::Digest {
+        consortium_crypto::sha256(&[&self.leaf])
+    }
+
     pub(in crate::server) fn acceptor(&self) -> &TlsAcceptor {
         &self.acceptor
     }
