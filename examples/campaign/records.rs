@@ -42,6 +42,8 @@ const VERSIONS: u64 = 10_000;
 /// The number of concurrent puts, and the number of clients that sign them.
 const UNDER_WAY: usize = 1024;
 const CLIENTS: u8 = 8;
+/// A long measurement must survive a slow disk or a busy machine.
+const SUBMIT_LIMIT: Duration = Duration::from_secs(600);
 /// The number of reads of each kind.
 const READS: u64 = 501;
 
@@ -153,7 +155,10 @@ impl Ledger {
         let client = |secret| {
             let _inside = runtime.enter();
             let rules = Rules::of(&genesis).expect("a valid genesis file");
-            let options = Options::default();
+            let options = Options {
+                limit: SUBMIT_LIMIT,
+                ..Options::default()
+            };
             Client::new(doors.clone(), rules, &genesis.parameters, secret, options)
         };
         let secrets = (1..=CLIENTS).map(|number| SecretKey::from_seed([number; 32]));

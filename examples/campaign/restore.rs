@@ -1,5 +1,5 @@
 //! Measures the memory of `restore`, `verify` and a successor's member with a large state, and the
-//! time of a restore before and after the history has grown tenfold.
+//! processor time of a restore before and after the history has grown tenfold.
 //!
 //! The reference for memory is an ordinary member that has been restarted with that state and has
 //! then worked for a while. The report also has its peak directly after the restart, when its
@@ -17,7 +17,7 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::export::peak_kib_of;
-use super::members::Members;
+use super::members::{Members, processor_seconds};
 use super::records::{Ledger, key, put};
 use super::{LOG_FILE_MIB, Plan, temporary_dir};
 
@@ -40,7 +40,7 @@ const HISTORY_FACTOR: u64 = 10;
 /// The size of each overwrite. They all go to one key, so the state does not grow.
 const OVERWRITE_BYTES: u64 = 64 << 10;
 /// The time between two samples of a process.
-const POLL: Duration = Duration::from_millis(5);
+const POLL: Duration = Duration::from_millis(20);
 /// How long a large state may take to be loaded or checkpointed.
 const LIMIT_SECONDS: u64 = 3600;
 
@@ -49,6 +49,7 @@ const LIMIT_SECONDS: u64 = 3600;
 struct Figure {
     peak_mib: u64,
     seconds: f64,
+    processor_seconds: f64,
 }
 
 /// The figures so far, and the directory in which commands run.
@@ -90,6 +91,7 @@ pub(crate) fn run(plan: &Plan, arguments: &Arguments) -> Value {
     lengthen(&ledger, (HISTORY_FACTOR - 1) * short, history_mib << 20);
     let long = trial.archive(&ledger);
     let member_mib = ledger.members.peak_resident_mib(0).expect("it runs");
+    eprintln!("the member has used {member_mib} MiB for {long} blocks");
     drop(ledger);
     trial.measure(
         "verify --archive",
@@ -100,14 +102,16 @@ pub(crate) fn run(plan: &Plan, arguments: &Arguments) -> Value {
     trial.start_successor(&key(count - 1), arguments.value_bytes);
 
     let figures = trial.figures;
-    let time_ratio = figures["restore, long history"].seconds / figures["restore"].seconds;
+    let time_ratio =
+        figures["restore, long history"].processor_seconds / figures["restore"].processor_seconds;
     let ratios = figures.iter().map(|(name, it)| {
         (
             format!("memory of {name}"),
             it.peak_mib as f64 / member_mib as f64,
         )
     });
-    let ratios = BTreeMap::from_iter(ratios.chain([("time of restore".into(), time_ratio)]));
+    let ratios =
+        BTreeMap::from_iter(ratios.chain([("processor time of restore".into(), time_ratio)]));
     let violations = ratios.iter().filter(|(_, ratio)| **ratio > RATIO_MAX);
     let violations = Vec::from_iter(violations.map(|(name, _)| name));
     let facts = json!({
@@ -124,6 +128,7 @@ pub(crate) fn run(plan: &Plan, arguments: &Arguments) -> Value {
 /// Adds at least `blocks` blocks, which overwrite one key with about `bytes` in all.
 fn lengthen(ledger: &Ledger, blocks: u64, bytes: u64) {
     let writes = (bytes / blocks).div_ceil(OVERWRITE_BYTES).max(1);
+    eprintln!("adding {blocks} blocks");
     let operation = put("today", (bytes / blocks / writes) as usize);
     for _ in 0..blocks {
         ledger.write((0..writes).map(|_| operation.clone()));
@@ -139,7 +144,13 @@ fn start(members: &mut Members) -> Figure {
         let peak_mib = members.peak_resident_mib(0).expect("the member runs");
         if is_ready {
             let seconds = begun.elapsed().as_secs_f64();
-            return Figure { peak_mib, seconds };
+            let figure = Figure {
+                peak_mib,
+                seconds,
+                processor_seconds: members.processor_seconds(0),
+            };
+            eprintln!("start: {figure:?}");
+            return figure;
         }
         assert!(begun.elapsed().as_secs() < LIMIT_SECONDS, "it gets ready");
         thread::sleep(POLL);
@@ -158,10 +169,8 @@ impl Trial<'_> {
         ));
         lengthen(ledger, 2, 0);
         self.run("archive archive --dir old");
-        let status = ledger
-            .members
-            .json(&["status", "--api", &ledger.members.at(0).api]);
-        status["members"][0]["height"].as_u64().expect("a height")
+        let status = ledger.members.until("its status", |it| it.status(0));
+        status.tip.height.0
     }
 
     fn restore(&mut self, name: &'static str) {
@@ -184,9 +193,12 @@ impl Trial<'_> {
         let mut members = Members::make(self.program, &new, 1, LOG_FILE_MIB);
         for name in ["successor, first start", "successor, second start"] {
             let mut figure = start(&mut members);
-            let read = members.json(&["get", key, "--api", &members.at(0).api]);
+            let timeout = format!("--timeout={LIMIT_SECONDS}");
+            let read = members.json(&["get", key, "--api", &members.at(0).api, &timeout]);
             assert_eq!(read["value"], "v".repeat(value_bytes as usize));
-            self.run("submit put today restored --dir new/member-0");
+            self.run(&format!(
+                "submit put today restored --dir new/member-0 {timeout}"
+            ));
             figure.peak_mib = members.peak_resident_mib(0).expect("it runs");
             members.end_one(0);
             self.figures.insert(name, figure);
@@ -199,7 +211,7 @@ impl Trial<'_> {
         self.figures.insert(name, self.run(line));
     }
 
-    /// Runs the program, and samples the peak memory that the kernel has recorded until it ends.
+    /// Runs the program, and samples its peak memory and its processor time until it ends.
     fn run(&self, line: &str) -> Figure {
         let (begun, mut command) = (Instant::now(), Command::new(self.program));
         command.args(line.split(' ')).args(["--progress", "none"]);
@@ -208,15 +220,17 @@ impl Trial<'_> {
             .env("CONSORTIUM_HOME", self.dir.join("home"))
             .env("TMPDIR", self.dir);
         let mut child = command.stdout(Stdio::null()).spawn().expect("it starts");
-        let mut peak_kib = None;
+        let (mut peak_kib, mut used_seconds) = (None, 0.0);
         while child.try_wait().expect("a process").is_none() {
             peak_kib = peak_kib.max(peak_kib_of(child.id()));
+            used_seconds = processor_seconds(child.id());
             thread::sleep(POLL);
         }
         assert!(child.wait().expect("it has ended").success(), "{line}");
         let figure = Figure {
             peak_mib: peak_kib.unwrap_or_default() >> 10,
             seconds: begun.elapsed().as_secs_f64(),
+            processor_seconds: used_seconds,
         };
         eprintln!("{line}: {figure:?}");
         figure

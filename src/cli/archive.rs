@@ -160,6 +160,8 @@ pub(crate) fn run(common: &Common, args: &ArchiveArgs) -> Result<(), Failure> {
     };
     let mut monitor = Monitor::start(dir, &args.url);
     let mut archiver = open(dir, args, &mut retries)?;
+    // A round that uploads only a part of a checkpoint prints no line of its own.
+    let mut unprinted_bytes = 0;
     loop {
         // Only the first round is long enough to need a progress bar.
         let (mut bar, job) = (
@@ -196,6 +198,7 @@ pub(crate) fn run(common: &Common, args: &ArchiveArgs) -> Result<(), Failure> {
                 ));
             }
         }
+        round.bytes += std::mem::take(&mut unprinted_bytes);
         let done = Done {
             archive: without_secrets(&args.url),
             chain: archiver.chain(),
@@ -211,7 +214,9 @@ pub(crate) fn run(common: &Common, args: &ArchiveArgs) -> Result<(), Failure> {
             }
             return output.document(&done, Done::table);
         }
-        if before != Some(done.round.height) {
+        if before == Some(done.round.height) {
+            unprinted_bytes = done.round.bytes;
+        } else {
             output.line(&done, Done::line)?;
         }
         before = Some(done.round.height);

@@ -114,10 +114,12 @@ fn objects(ledger: &Ledger, folder: &str, end: &str) -> Vec<String> {
         .expect("a folder")
         .next();
     let chain = chain.expect("a chain").expect("readable").path();
-    let names = fs::read_dir(chain).expect("a folder").map(|entry| {
-        let path = entry.expect("readable").path();
-        path.to_str().expect("text").to_owned()
-    });
+    let names = fs::read_dir(chain.with_extension(""))
+        .expect("a folder")
+        .map(|entry| {
+            let path = entry.expect("readable").path();
+            path.to_str().expect("text").to_owned()
+        });
     let mut names: Vec<String> = names.filter(|name| name.ends_with(end)).collect();
     names.sort_unstable();
     names

@@ -300,7 +300,7 @@ fn check_damage(place: &Place) {
             .flatten()
             .map(|it| it.path())
     };
-    let chain = first(place.path("backup")).next().expect("a chain");
+    let chain = first(place.path("backup")).min().expect("a chain");
     let extent = first(chain.clone()).find(|it| it.extension().is_some_and(|it| it == "extent"));
     let extent = extent.expect("the first view's blocks");
     let tail = || place.run(&words(&format!("tail --from 0 {OFFLINE}")));

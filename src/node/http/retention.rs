@@ -3,6 +3,7 @@
 //! It also distinguishes data that was pruned from data that never existed, so that a client knows
 //! whether to ask another member. The pruning itself is done by `replica::checkpointer`.
 
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -139,9 +140,14 @@ pub(super) fn unarchived(parts: &Parts) -> Vec<String> {
         .last()
         .map_or(0, |it| it.first_block.0.saturating_sub(1));
     let expiring = usage.expiring_height.load(Ordering::Relaxed).max(pruned);
+    archive_warnings(&parts.dir, pruned, expiring)
+}
+
+/// Returns the warnings of a member that has pruned up to one height and will soon prune up to
+/// another.
+fn archive_warnings(dir: &Path, pruned: u64, expiring: u64) -> Vec<String> {
     // A healthy archiver is always a few blocks behind, and is about to copy them.
-    let idle =
-        jobs::archives(&parts.dir).filter(|job| !job.is_running() || job.problem().is_some());
+    let idle = jobs::archives(dir).filter(|job| !job.is_running() || job.problem().is_some());
     let warning = |job: jobs::Job| {
         let end = *job
             .report
@@ -227,4 +233,35 @@ pub(crate) fn missing_event(parts: &Parts, from: u64, error: LookupError) -> Ref
 
 fn failed(error: IndexError) -> Refusal {
     not_found(error.into())
+}
+
+#[cfg(test)]
+mod tests {
+    use consortium_api::JobReport;
+    use consortium_api::JobState::{Finished, Running, Stopped};
+
+    use super::*;
+
+    #[test]
+    fn pruning_is_warned_about_unless_a_healthy_archiver_is_catching_up() {
+        let dir = tempfile::tempdir().expect("a directory");
+        for (state, lag_seconds, end, want) in [
+            (Running, 0, 19, None),
+            (Running, 3600, 19, Some("will soon prune")),
+            (Finished, 0, 20, None),
+            (Finished, 0, 10, Some("will soon prune")),
+            (Stopped, 0, 9, Some("has pruned")),
+        ] {
+            let mut report = JobReport::default();
+            (report.command, report.name) = ("archive".into(), "backup".into());
+            (report.state, report.lag_seconds) = (state, lag_seconds);
+            report.gauges.insert("height".into(), end);
+            jobs::store(dir.path(), &report, serde_json::Map::new()).expect("stored");
+            let got = archive_warnings(dir.path(), 10, 20).concat();
+            assert!(
+                want.map_or(got.is_empty(), |it| got.contains(it)),
+                "{report:?}: {got}"
+            );
+        }
+    }
 }

@@ -145,18 +145,24 @@ impl Checkpointer {
                         self.process(work);
                     }
                 }
-                Err(RecvTimeoutError::Timeout) => {
-                    self.note_expiring();
-                    if self.has_expired_file() {
-                        self.process(CheckpointWork::Certified);
-                    }
-                    self.scrubber.on_idle(self.index.snapshot_store())
-                }
+                Err(RecvTimeoutError::Timeout) => self.on_idle(),
                 Err(RecvTimeoutError::Disconnected) => return,
             }
             self.scrubber
                 .report(self.index.snapshot_store(), &self.shared_status);
         }
+    }
+
+    /// Prunes what has expired since the last checkpoint, for example because another program fills
+    /// the disk or a new member's lease has ended, and continues to reread the snapshots.
+    pub(crate) fn on_idle(&mut self) {
+        self.note_expiring();
+        let has_expired_snapshot =
+            self.snapshot_store().held().len() > self.retained().snapshots.len();
+        if has_expired_snapshot || self.has_expired_file() {
+            self.process(CheckpointWork::Certified);
+        }
+        self.scrubber.on_idle(self.index.snapshot_store());
     }
 
     /// Does one piece of work. A failure is reported until the same kind of work succeeds.
@@ -294,17 +300,16 @@ impl Checkpointer {
     /// files. If there are no blocks to prune, it only deletes old snapshots.
     fn prune(&mut self) -> Result<(), CheckpointerError> {
         self.note_expiring();
-        let first = self.index.first_block()?;
-        let floor = self.floor().filter(|floor| first <= Some(*floor));
-        let Some(floor) = floor.filter(|_| first.is_some()) else {
+        let Some(floor) = self.floor() else {
             return self.delete_old_snapshots();
         };
-        let header = self.index.block_at(floor)?;
-        if header.is_none() && self.index.first_block()? > Some(floor) {
-            // Another thread has just carried out our previous request.
-            return Ok(());
+        // Read the block before checking whether it is pruned, because another thread may be
+        // carrying out our previous request right now.
+        let block = self.index.block_at(floor);
+        if self.index.first_block()?.is_none_or(|first| first > floor) {
+            return self.delete_old_snapshots();
         }
-        let header = header.ok_or(CheckpointerError::Missing(floor))?.header;
+        let header = block?.ok_or(CheckpointerError::Missing(floor))?.header;
         let before = self.index.log_end().file;
         let note = TableNote::Prune {
             floor,
@@ -325,8 +330,7 @@ impl Checkpointer {
             .expired(&self.index, self.retained().floor?, now_us, 100)
     }
 
-    /// Returns whether a whole log file has expired. That can happen between two checkpoints, for
-    /// example because another program fills the disk, or because a new member's lease has ended.
+    /// Returns whether a whole log file has expired.
     fn has_expired_file(&self) -> bool {
         let file = |height: Option<Height>| Some(self.index.block_place(height?).ok()??.file);
         file(self.floor()) > file(self.index.first_block().ok().flatten())

@@ -2,7 +2,7 @@
 //! See 'What a member keeps' in `docs/operate/checkpoints.md`.
 
 use std::sync::Arc;
-use std::sync::mpsc::sync_channel;
+use std::sync::mpsc::{Receiver, sync_channel};
 use std::thread;
 
 use consortium_blocks::Body;
@@ -117,26 +117,8 @@ impl Ground {
     /// The certificate of the block at `height` comes to a member that started below it: the
     /// snapshots that are kept then, by their checkpoint blocks, and that up to which blocks go.
     fn certified(&self, height: u64) -> (Vec<u64>, Option<u64>) {
-        let (notes, noted) = sync_channel(8);
-        let (to_replica, _told) = wakeup::waking_queue(&Arc::default(), 8);
-        let shared_status = self.shared_status(height - 1);
-        let checkpointer = Checkpointer {
-            index: Arc::clone(&self.index),
-            shared_status: Arc::clone(&shared_status),
-            to_replica,
-            notes,
-            rules: self.world.genesis.parameters.checkpoints,
-            span: 16,
-            retention: Retention {
-                checkpoints: 1,
-                blocks: Some(0),
-            },
-            recent_blocks: crate::replica::recent_blocks::RecentBlocks::default(),
-            shared_leases: self.shared_leases.clone(),
-            clock: self.clock,
-            scrubber: Default::default(),
-            last: None,
-        };
+        let (checkpointer, noted) = self.checkpointer(height - 1);
+        let shared_status = Arc::clone(&checkpointer.shared_status);
         // Nothing waits in it: who takes the first is done with what a start does.
         let (works, waiting) = sync_channel(0);
         thread::scope(|scope| {
@@ -153,6 +135,44 @@ impl Ground {
             }
             drop(works);
         });
+        self.outcome(&noted)
+    }
+
+    /// Lets the checkpointer idle after the block at `height`, and checks that it reports no
+    /// failure.
+    fn idle(&self, height: u64) -> (Vec<u64>, Option<u64>) {
+        let (mut checkpointer, noted) = self.checkpointer(height);
+        checkpointer.on_idle();
+        let findings = checkpointer.shared_status.findings.read();
+        assert!(findings.values().all(Option::is_none), "{findings:?}");
+        self.outcome(&noted)
+    }
+
+    fn checkpointer(&self, height: u64) -> (Checkpointer, Receiver<Vec<TableNote>>) {
+        let (notes, noted) = sync_channel(8);
+        let (to_replica, _told) = wakeup::waking_queue(&Arc::default(), 8);
+        let checkpointer = Checkpointer {
+            index: Arc::clone(&self.index),
+            shared_status: self.shared_status(height),
+            to_replica,
+            notes,
+            rules: self.world.genesis.parameters.checkpoints,
+            span: 16,
+            retention: Retention {
+                checkpoints: 1,
+                blocks: Some(0),
+            },
+            recent_blocks: crate::replica::recent_blocks::RecentBlocks::default(),
+            shared_leases: self.shared_leases.clone(),
+            clock: self.clock,
+            scrubber: Default::default(),
+            last: None,
+        };
+        (checkpointer, noted)
+    }
+
+    /// Returns the retained snapshots and the requested floor, as heights of checkpoint blocks.
+    fn outcome(&self, noted: &Receiver<Vec<TableNote>>) -> (Vec<u64>, Option<u64>) {
         let block_of = |height: Height| height.0 + 2;
         let kept = self.index.snapshot_store().held().into_iter();
         let floor = |note| {
@@ -211,6 +231,24 @@ fn a_snapshot_that_a_newcomer_fetches_stays_with_the_log_above_it_as_long_as_it_
     // It has it, or takes another: the lease on the old one ends.
     ground.fetch(32);
     assert_eq!(ground.checkpoint(40), (vec![32, 40], Some(32)));
+}
+
+#[test]
+fn pruning_resumes_without_another_checkpoint_when_a_lease_ends() {
+    let ground = Ground::new();
+    ground.checkpoint(8);
+    ground.fetch(8);
+    assert_eq!(ground.checkpoint(40), (vec![8, 40], Some(8)));
+    ground.fetch(40);
+    assert_eq!(ground.idle(BLOCKS), (vec![8, 40], Some(40)));
+
+    // The index forgets the blocks, as if another thread had carried out that request. The missing
+    // block at the floor is no failure, and the old snapshot goes although no log file has expired.
+    let floor = snapshot(40).0.height;
+    let place = ground.index.block_place(floor).expect("it is read");
+    ground.index.committed(place.expect("it is logged"), floor);
+    assert_eq!(ground.index.first_block().ok(), Some(Some(floor.next())));
+    assert_eq!(ground.idle(BLOCKS), (vec![40], None));
 }
 
 #[test]

@@ -164,7 +164,8 @@ impl<'a> Segments<'a> {
         self.failure.take()
     }
 
-    fn fetch(&self, leaf: &Leaf) -> Fetched {
+    /// Returns a segment, if it matches `leaf`.
+    pub(crate) fn fetch(&self, leaf: &Leaf) -> Fetched {
         let (objects, chain) = (self.objects, &self.chain);
         let one = |leaf: &Leaf| {
             let name = segment_name(chain, &leaf.digest);

@@ -30,9 +30,9 @@ use consortium_storage::{LogError, ObjectsError, StoreError};
 pub(super) use self::checkpoint::{ReadError, Segments, read_checkpoint, read_steps};
 pub(super) use self::cut::Cut;
 pub(super) use self::extent::{Extent, ExtentError, extent_bytes_max};
-pub(super) use self::names::{Kind, Listing, folder, manifest_name, name, tail};
+pub(super) use self::names::{Kind, Listing, manifest_name, name, tail};
 pub(super) use self::proof::{PROOF_BYTES_MAX, Proof, decode_tail, tail_opening};
-pub(super) use self::tails::read_tails;
+pub(super) use self::tails::{pieces_after, read_tails};
 pub use self::writer::{Archiver, Contents, MissingBlocks, Round, Tail};
 
 use consortium_node::GenesisFile;

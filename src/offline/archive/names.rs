@@ -2,6 +2,9 @@
 //!
 //! Heights are zero-padded, so names sort in height order, and each object has exactly one valid
 //! name.
+//!
+//! Earlier releases reject any object that they do not know in the chain's folder. Newer kinds of
+//! objects are therefore in a second folder, `CHAIN.v2`, in which we ignore unknown subfolders.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -62,8 +65,13 @@ pub(crate) struct Listing {
 }
 
 /// Returns the prefix of a chain's objects.
-pub(crate) fn folder(chain: &Digest) -> String {
+fn folder(chain: &Digest) -> String {
     chain.to_string()
+}
+
+/// Returns the prefix of one of the newer kinds of objects, such as [`SEGMENTS`].
+pub(super) fn subfolder(chain: &Digest, kind: &str) -> String {
+    format!("{chain}.v2/{kind}")
 }
 
 /// Returns the object name for the blocks from `first` to `last`, or for their proof.
@@ -82,45 +90,77 @@ pub(crate) fn tail(chain: &Digest) -> String {
 
 /// Returns the name of the piece that follows the first `count` blocks of the tail.
 pub(super) fn piece_name(chain: &Digest, count: u64) -> String {
-    format!("{chain}/{TAILS}/{count:04}")
+    format!("{}/{count:04}", subfolder(chain, TAILS))
 }
 
 pub(crate) fn manifest_name(chain: &Digest, height: Height) -> String {
-    format!("{chain}/{CHECKPOINTS}/{:020}.manifest", height.0)
+    format!(
+        "{}/{:020}.manifest",
+        subfolder(chain, CHECKPOINTS),
+        height.0
+    )
 }
 
 pub(super) fn complete_name(chain: &Digest, height: Height) -> String {
-    format!("{chain}/{CHECKPOINTS}/{:020}.complete", height.0)
+    format!(
+        "{}/{:020}.complete",
+        subfolder(chain, CHECKPOINTS),
+        height.0
+    )
 }
 
 /// Returns the name of a segment. The extra level keeps the directories of a local archive small.
 pub(crate) fn segment_name(chain: &Digest, digest: &Digest) -> String {
-    format!("{chain}/{SEGMENTS}/{:02x}/{digest}", digest.0[0])
+    format!(
+        "{}/{:02x}/{digest}",
+        subfolder(chain, SEGMENTS),
+        digest.0[0]
+    )
 }
 
 pub(crate) fn step_name(chain: &Digest, view: ViewId) -> String {
-    format!("{chain}/{VIEWS}/{:020}.step", view.0)
+    format!("{}/{:020}.step", subfolder(chain, VIEWS), view.0)
 }
 
 pub(super) fn gap_name(chain: &Digest, end: Height, base: Height) -> String {
-    format!("{chain}/{GAPS}/{:020}-{:020}.gap", end.0, base.0)
+    format!(
+        "{}/{:020}-{:020}.gap",
+        subfolder(chain, GAPS),
+        end.0,
+        base.0
+    )
 }
 
 impl Listing {
     /// Lists the blocks and checkpoints, but not the many segments and forgettable values.
     pub(crate) fn read(objects: &Objects, chain: &Digest) -> Result<Self, ObjectsError> {
+        Self::with_subfolders(objects, chain, objects.list_level(&folder(chain))?)
+    }
+
+    /// Like [`Listing::read`], but includes the forgettable values.
+    pub(crate) fn read_with_values(
+        objects: &Objects,
+        chain: &Digest,
+    ) -> Result<Self, ObjectsError> {
+        Self::with_subfolders(objects, chain, objects.list(&folder(chain))?)
+    }
+
+    fn with_subfolders(
+        objects: &Objects,
+        chain: &Digest,
+        mut listed: Vec<Listed>,
+    ) -> Result<Self, ObjectsError> {
         // A gap is written after its checkpoint and before its extents, so list in reverse order.
-        let mut listed = objects.list_level(&folder(chain))?;
-        for inner in [TAILS, GAPS, CHECKPOINTS] {
-            listed.extend(objects.list(&format!("{chain}/{inner}"))?);
+        for kind in [TAILS, GAPS, CHECKPOINTS] {
+            listed.extend(objects.list(&subfolder(chain, kind))?);
         }
         Ok(Self::of(chain, &listed))
     }
 
-    pub(super) fn of_checkpoints(objects: &Objects, chain: &Digest) -> Result<Self, ObjectsError> {
+    pub(crate) fn of_checkpoints(objects: &Objects, chain: &Digest) -> Result<Self, ObjectsError> {
         Ok(Self::of(
             chain,
-            &objects.list(&format!("{chain}/{CHECKPOINTS}"))?,
+            &objects.list(&subfolder(chain, CHECKPOINTS))?,
         ))
     }
 
@@ -135,20 +175,17 @@ impl Listing {
     }
 
     /// Returns whether another writer has recorded a gap since this listing was made.
-    pub(super) fn lacks_a_gap(
+    pub(super) fn has_outdated_gaps(
         &self,
         objects: &Objects,
         chain: &Digest,
     ) -> Result<bool, ObjectsError> {
-        Ok(Self::of(chain, &objects.list(&format!("{chain}/{GAPS}"))?).gaps != self.gaps)
+        Ok(Self::of(chain, &objects.list(&subfolder(chain, GAPS))?).gaps != self.gaps)
     }
 
-    /// Records an object of one of the inner folders, or returns `None` if the name is not valid.
+    /// Records an object in one of the subfolders, or returns `None` if the name is not valid.
     fn add_inner(&mut self, chain: &Digest, name: &str) -> Option<()> {
         let stem = name.rsplit('/').next()?.split('.').next()?;
-        if let Ok(digest) = <[u8; 32] as hex::FromHex>::from_hex(stem) {
-            return (name == segment_name(chain, &Digest(digest))).then_some(());
-        }
         let (first, last) = stem.split_once('-').unwrap_or((stem, stem));
         let (first, last) = (parse_height(first)?, parse_height(last)?);
         if name == piece_name(chain, first.0) {
@@ -159,7 +196,7 @@ impl Listing {
             self.checkpoints.insert(first);
         } else if name == gap_name(chain, first, last) && first <= last {
             self.gaps.insert((first, last));
-        } else if name != step_name(chain, ViewId(first.0)) {
+        } else {
             return None;
         }
         Some(())

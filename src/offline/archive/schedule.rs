@@ -38,7 +38,7 @@ pub(super) struct Schedule {
     pub(super) is_continuous: bool,
     /// The number of checkpoints that thinning leaves, or `None` to keep all.
     pub(super) keep: Option<NonZeroUsize>,
-    /// The newest of the member's checkpoints that has been uploaded or passed over.
+    /// The newest of the member's checkpoints that has been uploaded or skipped.
     handled: Option<Height>,
     upload: Option<Upload>,
     failure: Option<(Instant, ArchiveError)>,
@@ -57,10 +57,12 @@ fn is_worth_uploading(
     objects: &Objects,
     chain: &Digest,
     listing: &Listing,
+    end: Height,
     new: &StoredSnapshot,
 ) -> Result<bool, ArchiveError> {
     let height = new.taken.height;
-    let Some(&last) = listing.checkpoints.last() else {
+    // A stray marker with a great height must not prevent all further uploads.
+    let Some(&last) = listing.checkpoints.range(..=end).next_back() else {
         return Ok(true);
     };
     if last >= height {
@@ -98,6 +100,11 @@ impl Schedule {
             data,
             ..Self::default()
         }
+    }
+
+    /// Forgets which checkpoints have been handled, because the archive has changed.
+    pub(super) fn reset(&mut self) {
+        self.handled = None;
     }
 
     /// Returns why a continuous archiver's last attempt has failed.
@@ -151,7 +158,8 @@ impl Schedule {
                 return Ok(false);
             };
             listing.update_checkpoints(objects, chain)?;
-            if !self.is_continuous || is_worth_uploading(objects, chain, listing, &upload.snapshot)?
+            if !self.is_continuous
+                || is_worth_uploading(objects, chain, listing, end, &upload.snapshot)?
             {
                 self.upload = Some(upload);
                 return Ok(true);
@@ -162,6 +170,12 @@ impl Schedule {
             thinning::thin(objects, chain, keep, height)?;
         }
         listing.update_checkpoints(objects, chain)?;
+        if !listing.missing().is_empty() {
+            // Another writer may have filled the gap.
+            listing
+                .extents
+                .extend(Listing::read(objects, chain)?.extents);
+        }
         self.handled = Some(height);
         Ok(false)
     }

@@ -15,6 +15,7 @@ use consortium_crypto::Digest;
 use consortium_storage::{Objects, ObjectsError};
 
 use super::ArchiveError;
+use super::checkpoint::in_parallel;
 use super::extent::{EXTENT_BLOCKS_MAX, Opening};
 use super::names::{self, Kind};
 use super::proof::{TAIL_OPENING_BYTES, decode_tail, split_tail, tail_opening};
@@ -65,6 +66,19 @@ pub(crate) fn read_tails(
     Ok(pieces)
 }
 
+/// Returns those of the pieces `names` that claim to start after `height`, without downloading
+/// them.
+pub(crate) fn pieces_after<'a>(
+    objects: &Objects,
+    names: &[&'a String],
+    height: Height,
+) -> Result<Vec<&'a String>, ObjectsError> {
+    let found = in_parallel(names, |name| {
+        opening_of(objects, name).map(|it| it.is_some_and(|it| it.first > height).then_some(*name))
+    })?;
+    Ok(found.into_iter().flatten().collect())
+}
+
 /// The blocks in the tail, or in one of its pieces.
 #[derive(Clone, Copy)]
 pub(super) struct Span {
@@ -95,6 +109,13 @@ impl Tails {
 
     pub(super) fn span(&self) -> Option<Span> {
         self.span
+    }
+
+    /// Returns whether the tail has disappeared. Writers never delete it, so the archive has
+    /// probably been emptied or replaced.
+    pub(super) fn is_lost(&self, objects: &Objects) -> Result<bool, ObjectsError> {
+        let name = names::tail(&self.chain);
+        Ok(self.opening.is_some() && optional(objects.beginning(&name, 0))?.is_none())
     }
 
     /// Returns the blocks in a piece if it is valid. Only `verify` checks the signatures.

@@ -579,10 +579,14 @@ fn an_archive_of_another_history_is_refused_and_left_alone() {
     assert_eq!(objects(&look), before);
 }
 
+pub(super) fn recorded_manifest() -> Vec<u8> {
+    let recorded = include_str!("../../../tests/golden/manifest.txt").trim_end();
+    hex::decode(recorded.trim_start_matches("manifest ")).expect("hex")
+}
+
 #[test]
 fn a_recorded_manifest_stays_readable_and_every_changed_byte_is_detected() {
-    let recorded = include_str!("../../../tests/golden/manifest.txt").trim_end();
-    let bytes = hex::decode(recorded.trim_start_matches("manifest ")).expect("hex");
+    let bytes = recorded_manifest();
     let snapshot = manifest::decode(&bytes.clone().into()).expect("a manifest");
     assert_eq!(manifest::encode(&snapshot), bytes);
     for at in 0..bytes.len() {
@@ -634,4 +638,34 @@ fn thinning_spares_the_checkpoint_after_a_gap_and_does_not_count_unknown_ones() 
         let got = thinning::obsolete(&listing, keep.try_into().expect("not zero"), Height(40));
         assert_eq!(Vec::from_iter(got.iter().map(|it| it.0)), want, "{keep}");
     }
+}
+
+#[test]
+fn the_newer_kinds_of_objects_are_outside_the_folder_that_earlier_releases_list() {
+    let (chain, height) = (&Digest::ZERO, Height(7));
+    for (name, want) in [
+        (names::piece_name(chain, 7), "tails/0007"),
+        (manifest_name(chain, height), "checkpoints/"),
+        (names::complete_name(chain, height), "checkpoints/"),
+        (names::segment_name(chain, chain), "segments/00/"),
+        (names::step_name(chain, ViewId(7)), "views/"),
+        (names::gap_name(chain, height, height), "gaps/"),
+    ] {
+        assert!(name.starts_with(&format!("{chain}.v2/{want}")), "{name}");
+    }
+}
+
+#[test]
+fn a_follower_fills_an_archive_again_that_was_emptied() {
+    let world = World::new();
+    world.write_log(&world.story(40));
+    let mut stores = Objects::in_memory(2);
+    let mut follower = open(&world.member(), &world, stores.remove(1)).expect("opened");
+    follower.round(&mut |_, _| {}).expect("archived");
+    let before = objects(&stores[0]);
+    for (name, _) in &before {
+        stores[0].remove(name).expect("removed");
+    }
+    follower.round(&mut |_, _| {}).expect("archived");
+    assert_eq!(objects(&stores[0]), before);
 }

@@ -56,7 +56,9 @@ pub(super) fn lacking(
         .iter()
         .map(|leaf| (names::segment_name(chain, &leaf.digest), *leaf));
     let mut wanted: BTreeMap<String, Leaf> = named.collect();
-    let listed = objects.list_only(&format!("{chain}/{SEGMENTS}"), |it| wanted.contains_key(it))?;
+    let listed = objects.list_only(&names::subfolder(chain, SEGMENTS), |it| {
+        wanted.contains_key(it)
+    })?;
     for object in listed {
         wanted.remove(&object.name);
     }
@@ -106,16 +108,16 @@ impl Upload {
         bytes: &mut u64,
     ) -> Result<bool, ArchiveError> {
         let chain = &self.chain;
-        // This runs again at the end, because another writer may have thinned the archive.
+        // This runs again before and after the marker is written, because another writer may be
+        // thinning the archive.
         if self.lacking.is_empty() {
             let listing = Listing::of_checkpoints(objects, chain)?;
             *bytes += self.write_manifest(objects, &listing)? + self.write_steps(objects)?;
             self.lacking = lacking(objects, chain, self.snapshot.manifest.leaves())?;
             if self.lacking.is_empty() {
-                if !listing.checkpoints.contains(&self.height()) {
-                    objects.create(&names::complete_name(chain, self.height()), Bytes::new())?;
-                }
-                return Ok(false);
+                let marker = names::complete_name(chain, self.height());
+                let is_marked = listing.checkpoints.contains(&self.height());
+                return Ok(!is_marked && objects.create(&marker, Bytes::new())?);
             }
         }
         let count = count_within(&self.lacking, SLICE_BYTES);
@@ -141,7 +143,7 @@ impl Upload {
     }
 
     fn write_steps(&self, objects: &Objects) -> Result<u64, ObjectsError> {
-        let listed = objects.list(&format!("{}/{VIEWS}", self.chain))?;
+        let listed = objects.list(&names::subfolder(&self.chain, VIEWS))?;
         let steps: Vec<_> = views_of(&self.snapshot)
             .map(|view| (view, names::step_name(&self.chain, view)))
             .filter(|(_, name)| listed.binary_search_by(|it| it.name.cmp(name)).is_err())

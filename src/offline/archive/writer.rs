@@ -1,7 +1,7 @@
 //! Uploads blocks from a member's log to an archive that does not have them yet.
 //!
-//! The archive stores full ranges of blocks (*extents*), a proof for each extent, and one *tail*
-//! object with the newest blocks. Several members may write to one archive concurrently. We
+//! The archive stores full ranges of blocks (*extents*), a proof for each extent, and a *tail*
+//! with the newest blocks. Several members may write to one archive concurrently. We
 //! therefore create an object only if it does not exist, and otherwise check the existing object
 //! against our data.
 //!
@@ -16,6 +16,7 @@
 
 use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use consortium_blocks::{Genesis, Header, Link};
@@ -39,6 +40,10 @@ use super::upload::Upload;
 
 /// The number of log bytes between two progress reports.
 const PROGRESS_BYTES: u64 = 4 << 20;
+
+/// A continuous archiver leaves the rest of a checkpoint to the next round after this time. A long
+/// upload would otherwise delay the forgettable values, and the member would report that it lags.
+const ROUND_MAX: Duration = Duration::from_secs(5);
 
 /// The most attempts to create an object. A retry is needed if the store reports that the object
 /// exists, but then cannot return it.
@@ -190,12 +195,13 @@ impl Archiver {
             digest: it.digest(),
         });
         self.height = self.listing.head();
+        self.schedule.reset();
         self.cutter = Cutter::new(&self.genesis, self.cut, &self.listing, link);
         self.follower = Follower::read_only(&self.log_dir, self.store);
         Ok(bytes)
     }
 
-    /// Sets how checkpoints are archived. If `is_continuous`, costly ones are passed over, and a
+    /// Sets how checkpoints are archived. If `is_continuous`, costly ones are skipped, and a
     /// failure is only reported by [`Self::problem`]. With `keep`, older ones are deleted.
     #[doc(hidden)]
     pub fn schedule_checkpoints(&mut self, is_continuous: bool, keep: Option<NonZeroUsize>) {
@@ -250,9 +256,12 @@ impl Archiver {
         // the blocks, so that neither task blocks the other. Erased values must be deleted even if
         // the chain has a gap. Blocks must be archived even if the store forbids deletions.
         let mirrored = self.mirror.round(&self.objects, &self.chain);
-        if self.listing.lacks_a_gap(&self.objects, &self.chain)? {
+        if self.tails.is_lost(&self.objects)?
+            || self.listing.has_outdated_gaps(&self.objects, &self.chain)?
+        {
             round.bytes += self.restart()?;
         }
+        let started = Instant::now();
         loop {
             match self.extents(&mut round, progress) {
                 Err(ArchiveError::Gap { last, .. }) => {
@@ -263,13 +272,14 @@ impl Archiver {
             }
             self.tail(&mut round)?;
             let (objects, listing) = (&self.objects, &mut self.listing);
-            if !self.schedule.advance(
+            let has_more = self.schedule.advance(
                 objects,
                 &self.chain,
                 listing,
                 round.height,
                 &mut round.bytes,
-            )? {
+            )?;
+            if !has_more || self.schedule.is_continuous && started.elapsed() >= ROUND_MAX {
                 break;
             }
         }
@@ -311,8 +321,12 @@ impl Archiver {
             }
             base = upload.height();
         }
-        self.objects
-            .create(&names::gap_name(&self.chain, end, base), Bytes::new())?;
+        // A writer that has resumed the archive during our upload may delete our checkpoint as an
+        // old one, so no blocks may depend on it.
+        if Listing::read(&self.objects, &self.chain)?.head() <= self.height {
+            let gap = names::gap_name(&self.chain, end, base);
+            self.objects.create(&gap, Bytes::new())?;
+        }
         round.bytes += self.restart()?;
         Ok(())
     }

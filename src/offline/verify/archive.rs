@@ -103,9 +103,7 @@ fn read(
     // Fetch the tails first. A writer replaces them only after writing the extents before them, so
     // the listing then has everything that precedes these copies.
     let tails = archive::read_tails(objects, &chain, extent_bytes_max(&context.bounds))?;
-    // Segments are too many to list, and are found through their manifests.
-    let listed = objects.list_only(&archive::folder(&chain), |it| !it.contains("/segments/"))?;
-    let listing = Listing::of(&chain, &listed);
+    let listing = Listing::read_with_values(objects, &chain)?;
     if listing.extents.is_empty() && tails.is_empty() && listing.checkpoints.is_empty() {
         return Err(VerifyError::NothingArchived { chain });
     }
@@ -126,7 +124,14 @@ fn read(
     meter.finish();
     for name in source.listing.foreign {
         let what = "unexpected object in the archive. Remove it or move it elsewhere";
-        findings.add(name, Place::Tip, what);
+        match scope {
+            Scope::Everything => findings.add(name, Place::Tip, what),
+            // A stray file must not prevent a restore, because the archive may be read-only.
+            Scope::NewestState => findings.note(format!(
+                "warning: ignoring the unexpected object {}",
+                name.escape_debug()
+            )),
+        }
     }
     let mut verdict = settle(context, &walked, findings, Path::new(""));
     verdict.seconds = started.elapsed().as_secs_f64();

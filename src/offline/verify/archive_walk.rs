@@ -102,7 +102,7 @@ impl<'a> Walk<'a> {
             });
             faults.extend(fault_of(checked)?);
             // A writer may have deleted this checkpoint since it was listed.
-            let listed = || Listing::read(self.source.objects, self.chain());
+            let listed = || Listing::of_checkpoints(self.source.objects, self.chain());
             if !faults.is_empty() && listed()?.checkpoints.contains(&height) {
                 for (object, what) in faults {
                     self.wrong(&object, height, what);
@@ -189,8 +189,8 @@ impl<'a> Walk<'a> {
         self.replay.inherit(self.source.context, self.on_bytes)
     }
 
-    /// Looks for blocks beyond a lost tail. Obsolete tails stay in the archive, and their damage
-    /// is reported only if `checks_all` is set.
+    /// Looks for blocks beyond a lost piece of the tail. Obsolete pieces stay in the archive, and
+    /// their damage is reported only if `checks_all` is set.
     pub(super) fn unused_tails(&mut self, checks_all: bool) -> Result<(), VerifyError> {
         let Source {
             objects,
@@ -204,8 +204,12 @@ impl<'a> Walk<'a> {
             extent_bytes_max(&context.bounds),
             self.last.header.height.next(),
         );
+        let mut unused = Vec::from_iter(listing.tails.iter().filter(|name| !used.contains(name)));
+        if !checks_all {
+            unused = archive::pieces_after(objects, &unused, want)?;
+        }
         let mut beyond = BTreeMap::new();
-        for name in listing.tails.iter().filter(|name| !used.contains(name)) {
+        for name in unused {
             match self
                 .read(name, want, most)?
                 .as_ref()

@@ -3,9 +3,11 @@
 //! A checkpoint is trusted for the same reasons as in a member's directory: certificates lead from
 //! genesis to its block, a quorum voted for it, and each segment matches its manifest.
 
+use std::cell::Cell;
 use std::collections::BTreeSet;
 
 use consortium_blocks::{Step, ViewChain};
+use consortium_checkpoint::Leaf;
 use consortium_committee::Height;
 use consortium_crypto::{Digest, Verifier};
 use consortium_host::snapshots::StoredSnapshot;
@@ -36,6 +38,8 @@ pub(super) struct Checkpoints<'a> {
     /// The verified changes of the committee, from genesis on.
     pub(super) steps: Vec<Step>,
     checked_segments: BTreeSet<Digest>,
+    /// The segment at which loading a checkpoint has last failed.
+    damaged: Cell<Option<Leaf>>,
 }
 
 impl<'a> Checkpoints<'a> {
@@ -49,6 +53,7 @@ impl<'a> Checkpoints<'a> {
             views: ViewChain::of(&context.genesis)?,
             steps: Vec::new(),
             checked_segments: BTreeSet::new(),
+            damaged: Cell::new(None),
         })
     }
 
@@ -92,10 +97,10 @@ impl<'a> Checkpoints<'a> {
         let segments = Segments::of(self.objects, self.context.founders.chain(), &leaves);
         for leaf in &leaves {
             on_bytes(leaf.bytes.into());
-            match segments.get(leaf).err().and_then(|_| segments.failure()) {
-                Some(ReadError::Invalid { object, what }) => on_fault(object, what),
-                Some(error @ ReadError::Store(_)) => return Err(unread(error)),
-                None => {}
+            match segments.fetch(leaf) {
+                Err(ReadError::Invalid { object, what }) => on_fault(object, what),
+                Err(error @ ReadError::Store(_)) => return Err(unread(error)),
+                Ok(_) => {}
             }
         }
         Ok(())
@@ -111,9 +116,17 @@ impl<'a> Checkpoints<'a> {
         let (chain, height) = (self.context.founders.chain(), snapshot.taken.height);
         self.context.prepare(height, on_bytes)?;
         let segments = Segments::new(self.objects, chain, snapshot);
+        // Many checkpoints can share a damaged segment, so try it before loading all the others.
+        if let Some(leaf) = self.damaged.get()
+            && snapshot.manifest.leaves().contains(&leaf)
+        {
+            segments.fetch(&leaf).map_err(unread)?;
+        }
         let loaded = replay.rebase(self.context, snapshot, &|leaf| {
             on_bytes(leaf.bytes.into());
-            segments.get(leaf)
+            segments
+                .get(leaf)
+                .inspect_err(|_| self.damaged.set(Some(*leaf)))
         });
         replay.check_supported("the archive".as_ref())?;
         loaded.map(drop).map_err(|what| match segments.failure() {
