@@ -275,9 +275,12 @@ fn add(dir: &Path, output: Output, args: &AddArgs) -> Result<(), Failure> {
 
 /// Returns the local key of the client `name`, or `None` if only the member has that key.
 fn signer(dir: &Path, name: &str) -> Result<Option<SecretKey>, Failure> {
-    let keystore = Keystore::from_environment().ok();
-    if let Some(keystore) = keystore.filter(|it| it.names().iter().any(|known| known == name)) {
-        return Ok(Some(keystore.key(name)?));
+    if let Ok(keystore) = Keystore::from_environment() {
+        let path = keystore.key_path(name);
+        let read = || path.exists().then(|| keystore.key(name));
+        if let Some(key) = super::packaged::reading([&path], read) {
+            return Ok(Some(key?));
+        }
     }
     if tokens::signer_path(dir, name).exists() {
         return Ok(None);

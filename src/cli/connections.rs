@@ -13,6 +13,7 @@ use consortium_admin::LocalAccess;
 
 use super::args::Common;
 use super::failure::Failure;
+use super::packaged::reading;
 use crate::client::{Api, ClientError, Credentials, CredentialsFile, Roots};
 
 /// The variable that holds a token. It has no option, because other users can see arguments.
@@ -32,14 +33,17 @@ pub(super) struct Connections<'a> {
 
 impl<'a> Connections<'a> {
     pub(super) fn of(common: &'a Common) -> Result<Self, Failure> {
-        let file = common.credentials.as_ref().map(CredentialsFile::read);
+        let path = common.credentials.as_ref();
+        let file = reading(path, || path.map(CredentialsFile::read));
         let next = "correct the file; docs/reference/command-line.md describes its format";
         let file = file.transpose().map_err(|it| Failure::usage(it, next))?;
         let (mut general, token_source) = token(common)?;
         let next = "give --client-cert a certificate and --client-key its private key, both in PEM";
         match (&common.client_cert, &common.client_key) {
             (Some(certificate), Some(key)) => {
-                let read = general.with_client_certificate(certificate, key);
+                let read = reading([certificate, key], || {
+                    general.with_client_certificate(certificate, key)
+                });
                 general = read.map_err(|error| Failure::usage(error, next))?;
             }
             (None, None) => {}
@@ -130,7 +134,7 @@ impl<'a> Connections<'a> {
         let mut roots = Roots::system();
         if let Some(file) = &self.common.ca {
             let next = "give --ca a PEM file, which starts with -----BEGIN CERTIFICATE-----";
-            let read = roots.and_file(file);
+            let read = reading([file], || roots.and_file(file));
             roots = read.map_err(|error| Failure::usage(error, next))?;
         }
         Ok(self.roots.get_or_init(|| roots))
@@ -151,7 +155,7 @@ fn token(common: &Common) -> Result<(Credentials, Option<&'static str>), Failure
     if let Some(file) = &common.token_file {
         let next = "give --token-file a readable file with the secret that `consortium token add` \
                     printed";
-        let read = none.with_token_file(file);
+        let read = reading([file], || none.with_token_file(file));
         let read = read.map_err(|error| Failure::usage(error, next))?;
         return Ok((read, Some("--token-file")));
     }

@@ -255,7 +255,8 @@ pub(crate) fn verify(common: &Common, path: &Path, genesis: &Genesis) -> Result<
 /// changes that each exporting member supplied.
 fn read(path: &Path) -> Result<(Vec<String>, Vec<Value>), Failure> {
     let mut bytes = Vec::new();
-    let limited = File::open(path).map(|file| file.take(FILE_BYTES_MAX + 1));
+    let file = super::packaged::reading([path], || File::open(path));
+    let limited = file.map(|file| file.take(FILE_BYTES_MAX + 1));
     let read = limited.and_then(|mut file| file.read_to_end(&mut bytes));
     read.map_err(|error| Failure::file(path, &error))?;
     if bytes.len() as u64 > FILE_BYTES_MAX {

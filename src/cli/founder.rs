@@ -12,6 +12,7 @@ use super::failure::Failure;
 use super::keys::{CreatedMember, created_members};
 use super::next_step::{next, on_member};
 use super::output::{Output, pairs, say};
+use super::packaged;
 use crate::blocks::{Clients, Founder, Genesis};
 use crate::crypto::Digest;
 use crate::node::shell_quoting::word;
@@ -34,7 +35,7 @@ pub(super) fn files(common: &Common) -> Option<(&Path, &Path)> {
 }
 
 pub(super) fn join(common: &Common, dir: &Path, file: &Path) -> Result<(), Failure> {
-    let genesis = member_dir::read_genesis(file)?;
+    let genesis = packaged::reading([file], || member_dir::read_genesis(file))?;
     let own = own_entry(dir, file, &genesis)?;
     let installed = member_dir::genesis_file(dir)?;
     if installed.exists() && member_dir::read_genesis(&installed)?.chain() != genesis.chain() {
@@ -46,6 +47,7 @@ pub(super) fn join(common: &Common, dir: &Path, file: &Path) -> Result<(), Failu
             ),
         ));
     }
+    packaged::install_genesis(common, dir)?;
     member_dir::prepare_to_found(dir, file)?;
     let joined = Joined {
         chain: genesis.chain(),

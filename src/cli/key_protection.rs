@@ -1,15 +1,18 @@
 //! The commands `key protect` and `key unprotect`, which have an HSM or KMS encrypt key files.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use consortium_keyfiles::protected::COMMAND_VARIABLE;
 use consortium_node::keys::protection::{convert, member_key_files};
+use consortium_node::keys::succession;
 
 use super::args::Common;
 use super::failure::Failure;
 use super::output::{Output, say};
 use crate::client::Keystore;
+use crate::node::Config;
 use crate::node::access::files::replace_private;
+use crate::storage::Store;
 
 /// Converts the client key called `key`, or else the keys of the member in `--dir`.
 pub(super) fn run(common: &Common, key: Option<&str>, protect: bool) -> Result<(), Failure> {
@@ -17,7 +20,9 @@ pub(super) fn run(common: &Common, key: Option<&str>, protect: bool) -> Result<(
         Some(name) => vec![client_file(name)?],
         None => {
             let next = "add --dir MEMBER_DIR, or --key NAME for a client's key";
-            member_key_files(common.need_dir("no key was selected", next)?)?
+            let dir = common.need_dir("no key was selected", next)?;
+            check_settled(dir)?;
+            member_key_files(dir)?
         }
     };
     for file in &files {
@@ -33,6 +38,19 @@ pub(super) fn run(common: &Common, key: Option<&str>, protect: bool) -> Result<(
         say(format!(
             "next: set {COMMAND_VARIABLE} for every service and command that uses these keys, and \
              replace the backups that contain the plain files"
+        ));
+    }
+    Ok(())
+}
+
+/// Fails if the member may rename its next key to `identity.key` at any moment, because the
+/// converted old key would then overwrite the only copy of the new one.
+fn check_settled(dir: &Path) -> Result<(), Failure> {
+    let is_running = Config::load(dir).is_ok_and(|it| Store::is_owned(&dir.join(it.data)));
+    if is_running && (succession::is_offered(dir) || succession::next(dir)?.is_some()) {
+        return Err(Failure::refused(
+            "this member is replacing its identity key",
+            "finish that with `consortium member identity`, or stop the member first",
         ));
     }
     Ok(())

@@ -87,7 +87,9 @@ use tokio::runtime::{Builder, Runtime};
 pub fn main(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
     let arguments: Vec<OsString> = arguments.into_iter().collect();
     let parsed = match args::parse(arguments.clone()).map(packaged::select) {
-        Ok(cli) => match member::arguments::with_names(&cli.common, &arguments) {
+        Ok(cli) => match packaged::assume_service_user(&cli)
+            .and_then(|()| member::arguments::with_names(&cli.common, &arguments))
+        {
             Ok(None) => Ok(cli),
             Ok(Some(arguments)) => args::parse(arguments).map(packaged::select),
             Err(failure) => return failure.report(&cli.common),
@@ -119,7 +121,6 @@ fn explain(error: &clap::Error) -> ExitCode {
 /// Runs the command. Most commands succeed or fail, but a few choose their own exit code.
 fn run(cli: &Cli) -> Result<ExitCode, Failure> {
     let common = &cli.common;
-    packaged::assume_service_user(cli)?;
     reads::check_format(common, &cli.command)?;
     match &cli.command {
         Command::Status(args) => return on_runtime(status::run(common, args)),

@@ -2,27 +2,35 @@
 //!
 //! The service's user cannot reach the administrator's files, such as `--rules` or `--proof`, and
 //! the service cannot use files that root creates. Commands that act as a client therefore stay
-//! root. Commands that write the service's files become its user, and keep only the right to read.
+//! root, and commands that write the service's files become its user.
+//!
+//! A compromised member can leave links in its directory and any path in its settings. A command
+//! that followed them with root's rights would change root's files, or copy them to the member.
 //!
 //! Invariants:
 //! - The package's member is selected only if nothing else selects a ledger.
-//! - A command that has changed its user can write nothing that the service could not, so a link
-//!   that a compromised member leaves in its directory does not lead to root's files.
+//! - A command that has changed its user can write nothing that the service could not. It can read
+//!   more only inside [`reading`], which is for the paths that the administrator has chosen.
 
 use std::os::unix::fs::MetadataExt;
-use std::path::Path;
+use std::os::unix::process::CommandExt;
+use std::path::{self, Path};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::{fs, io, process};
+use std::{env, fs, io, process};
 
 use consortium_admin::CLUSTER_FILE;
 use rustix::process::{Gid, Uid, geteuid};
 use rustix::thread::{self, CapabilitySet, CapabilitySets};
 
-use super::args::{Cli, Command, KeyAction};
+use super::access::TokenCommand;
+use super::args::{Cli, Command, Common, KeyAction};
+use super::checkpoint::CheckpointCommand;
 use super::failure::Failure;
+use super::member::MemberCommand;
 use super::tables::TablesCommand;
+use crate::blocks::Genesis;
 use crate::client::Keystore;
-use crate::node::member_dir::{genesis_file, has_keys, has_settings};
+use crate::node::member_dir::{self, DirError, genesis_file, has_keys, has_settings};
 
 /// The directory that the package creates. Its owner is the service's user.
 const SERVICE_HOME: &str = "/var/lib/consortium";
@@ -59,6 +67,12 @@ pub(super) fn select(mut cli: Cli) -> Cli {
             }
             false
         }
+        Command::Checkpoint(CheckpointCommand::Verify)
+            if has_keys(dir) && !common.lists_members() =>
+        {
+            common.genesis = common.genesis.take().or_else(|| genesis_file(dir).ok());
+            true
+        }
         Command::Key(args) => args.action == KeyAction::Generate || has_keys(dir),
         // These act for the member, even if they go through a partner's API.
         Command::Member(_) | Command::Ballot(_) | Command::Upgrade(_) | Command::Rejoin(_) => {
@@ -84,45 +98,112 @@ fn enter_service_home() -> io::Result<()> {
     fs::read_dir(SERVICE_HOME).map(drop)
 }
 
+/// How a command runs if root starts it for the service's member.
+#[derive(PartialEq, Eq)]
+enum Role {
+    Root,
+    /// It becomes the service's user, but can read the files that the administrator names.
+    Writer,
+    /// It has exactly the rights and the home directory that it has under systemd.
+    Service,
+}
+
+#[expect(clippy::wildcard_enum_match_arm, reason = "most commands are clients")]
+fn role(cli: &Cli) -> Role {
+    use MemberCommand::{List, Log, Pending};
+    match &cli.command {
+        Command::Member(List { .. } | Log { .. } | Pending { .. })
+        | Command::Tables(TablesCommand::Row(_))
+        | Command::Token(TokenCommand::Sign(_)) => Role::Root,
+        Command::Key(args) if args.key.is_none() => Role::Writer,
+        Command::Status(args) if args.retire.is_some() => Role::Writer,
+        Command::Certificate(_)
+        | Command::Member(_)
+        | Command::Overlay(_)
+        | Command::Rejoin(_)
+        | Command::Token(_)
+        | Command::Upgrade(_) => Role::Writer,
+        // Existing scripts give --dir and rely on root, for example to write an archive anywhere.
+        Command::Archive(_) | Command::Config(_) | Command::Start(_) | Command::Tables(_)
+            if cli.common.is_packaged =>
+        {
+            Role::Service
+        }
+        _ => Role::Root,
+    }
+}
+
 /// Becomes the service's user if root runs a command that writes the service's files.
 ///
 /// Linux keeps credentials for each thread, so call this before the command starts any.
 pub(super) fn assume_service_user(cli: &Cli) -> Result<(), Failure> {
-    let dir = cli.common.dir.as_deref().map(std::path::absolute);
-    let is_services = matches!(dir, Some(Ok(dir)) if dir.starts_with(SERVICE_HOME));
-    if is_services
+    let (role, dir) = (role(cli), cli.common.dir.as_deref());
+    if role != Role::Root
         && geteuid().is_root()
-        && let Some(kept) = kept_capabilities(cli)
         && let Ok(home) = fs::metadata(SERVICE_HOME)
         && home.uid() != 0
+        && leads_through(dir.unwrap_or(Path::new(".")), |it| {
+            (it.dev(), it.ino()) == (home.dev(), home.ino())
+        })
     {
-        let changed = change_user(Uid::from_raw(home.uid()), Gid::from_raw(home.gid()), kept);
-        changed.map_err(|error| {
+        let failed = |error: io::Error| {
             Failure::refused(
-                format!("cannot become the user that owns {SERVICE_HOME}: {error}"),
+                format!("cannot run as the user that owns {SERVICE_HOME}: {error}"),
                 "run the command as that user, with `sudo -u consortium`",
             )
-        })?;
+        };
+        change_user(Uid::from_raw(home.uid()), Gid::from_raw(home.gid())).map_err(failed)?;
+        if role == Role::Service {
+            // Executing a program drops the remaining capability.
+            let mut again = process::Command::new(env::current_exe().map_err(failed)?);
+            again.args(env::args_os().skip(1)).env("HOME", SERVICE_HOME);
+            return Err(failed(again.exec()));
+        }
         HAS_CHANGED_USER.store(true, Ordering::Relaxed);
     }
     Ok(())
 }
 
-/// Returns the privileges that a command keeps as the service's user, or `None` if it stays root.
-#[expect(clippy::wildcard_enum_match_arm, reason = "most commands are clients")]
-fn kept_capabilities(cli: &Cli) -> Option<CapabilitySet> {
-    let (nothing, reading) = (CapabilitySet::empty(), CapabilitySet::DAC_READ_SEARCH);
-    // Existing scripts give --dir and rely on root, for example to write an archive anywhere.
-    let is_packaged = cli.common.is_packaged;
-    match &cli.command {
-        Command::Key(args) => args.key.is_none().then_some(reading),
-        Command::Member(_) | Command::Rejoin(_) => Some(reading),
-        Command::Tables(TablesCommand::Row(_)) => None,
-        Command::Archive(_) | Command::Tables(_) => is_packaged.then_some(reading),
-        // `config check` must find the files that the service cannot read.
-        Command::Start(_) | Command::Config(_) => is_packaged.then_some(nothing),
-        _ => None,
+/// Returns whether `path` or one of the directories above it `matches`.
+fn leads_through(path: &Path, matches: impl Fn(fs::Metadata) -> bool) -> bool {
+    let forms = [path::absolute(path), path.canonicalize()];
+    let steps = forms.iter().flatten().flat_map(|it| it.ancestors());
+    steps.flat_map(fs::metadata).any(matches)
+}
+
+/// Calls `read` with root's right to read, if the command has become the service's user.
+///
+/// `read` must open only `paths`, which must come from the command line or the environment. It
+/// gets no extra right if the service could have replaced one of them with a link.
+pub(super) fn reading<T>(
+    paths: impl IntoIterator<Item: AsRef<Path>>,
+    read: impl FnOnce() -> T,
+) -> T {
+    if !HAS_CHANGED_USER.load(Ordering::Relaxed) {
+        return read();
     }
+    let set = |effective| set_capabilities(effective).expect("a thread can use its capabilities");
+    let is_services = |it: fs::Metadata| it.uid() == geteuid().as_raw();
+    set(CapabilitySet::DAC_READ_SEARCH);
+    let mut paths = paths.into_iter();
+    if paths.any(|it| leads_through(it.as_ref(), is_services)) {
+        set(CapabilitySet::empty());
+    }
+    let result = read();
+    set(CapabilitySet::empty());
+    result
+}
+
+/// Reads the file in `--genesis`, if that option was given.
+pub(super) fn given_genesis(common: &Common) -> Result<Option<Genesis>, DirError> {
+    let file = common.genesis.as_deref();
+    reading(file, || file.map(member_dir::read_genesis).transpose())
+}
+
+/// Copies the file in `--genesis` to the member in `dir` if it has none.
+pub(super) fn install_genesis(common: &Common, dir: &Path) -> Result<(), DirError> {
+    let file = common.genesis.as_deref();
+    reading(file, || member_dir::install_genesis(dir, file))
 }
 
 /// Returns the groups that systemd would give `user`, which may need them to reach an HSM. They can
@@ -136,17 +217,22 @@ fn groups_of(user: Uid) -> Vec<Gid> {
     groups.map(Gid::from_raw).collect()
 }
 
-fn change_user(user: Uid, group: Gid, kept: CapabilitySet) -> rustix::io::Result<()> {
-    // In a container, even root lacks some capabilities.
-    let kept = kept & thread::capabilities(None)?.permitted;
+fn change_user(user: Uid, group: Gid) -> io::Result<()> {
     thread::set_keep_capabilities(true)?;
     thread::set_thread_groups(&groups_of(user))?;
     thread::set_thread_res_gid(group, group, group)?;
     thread::set_thread_res_uid(user, user, user)?;
+    set_capabilities(CapabilitySet::empty())
+}
+
+/// Gives up every capability except the right to read, which is in force if it is in `effective`.
+fn set_capabilities(effective: CapabilitySet) -> io::Result<()> {
+    // In a container, even root lacks some capabilities.
+    let permitted = CapabilitySet::DAC_READ_SEARCH & thread::capabilities(None)?.permitted;
     let sets = CapabilitySets {
-        effective: kept,
-        permitted: kept,
+        effective: effective & permitted,
+        permitted,
         inheritable: CapabilitySet::empty(),
     };
-    thread::set_capabilities(None, sets)
+    Ok(thread::set_capabilities(None, sets)?)
 }

@@ -20,6 +20,7 @@ use tokio::net::{TcpStream, lookup_host};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::args::Common;
+use super::connections::Connections;
 use super::failure::Failure;
 use super::output::{Output, or_dash, table};
 use super::signing;
@@ -59,7 +60,16 @@ pub(super) async fn run(common: &Common) -> Result<(), Failure> {
     let limit = seconds(common.timeout, "--timeout")?;
     member_dir::check_dir(dir)?;
     let (member, secret) = (member_dir::identify(dir)?, signing::identity(dir)?);
-    let (prober, start) = (Prober { member, secret }, Instant::now());
+    let mut discovery = Discovery::new(&member.genesis, secret.clone());
+    if common.ca.is_some() {
+        discovery = discovery.with_roots(Connections::of(common)?.roots()?.clone());
+    }
+    let prober = Prober {
+        member,
+        secret,
+        discovery,
+    };
+    let start = Instant::now();
     loop {
         // A member creates its certificate and its token when it first starts, so read them again.
         let directory = directory(common).await;
@@ -90,6 +100,7 @@ async fn directory(common: &Common) -> Result<Directory, Failure> {
 struct Prober {
     member: MemberInfo,
     secret: SecretKey,
+    discovery: Discovery,
 }
 
 impl Prober {
@@ -142,9 +153,8 @@ impl Prober {
     }
 
     async fn api(&self, url: &str, key: PublicKey) -> Result<(), String> {
-        let discovery = Discovery::new(&self.member.genesis, self.secret.clone());
         // The request may go through a proxy, so a direct connection only helps to explain it.
-        match discovery.probe(url).await {
+        match self.discovery.probe(url).await {
             Ok(identity) if identity == key => Ok(()),
             Ok(_) => Err(explain(Refusal::StrangerKey).into()),
             Err(error @ (AskError::Broken(_) | AskError::Silent)) => {

@@ -85,7 +85,7 @@ impl Targets {
     /// Returns the members that the global options select.
     pub(crate) fn find(common: &Common) -> Result<Self, Failure> {
         let limit = seconds(common.timeout, "--timeout")?;
-        let given = common.genesis.as_deref().map(read_genesis).transpose()?;
+        let given = super::packaged::given_genesis(common)?;
         let connections = Connections::of(common)?;
         if common.lists_members() {
             let (urls, dir) = (connections.listed(), common.dir.as_deref());
@@ -154,7 +154,7 @@ impl Targets {
                 "list some running members with --api URL,URL",
             ));
         };
-        let given = common.genesis.as_deref().map(read_genesis).transpose()?;
+        let given = super::packaged::given_genesis(common)?;
         cluster
             .members
             .retain(|other| !member.ends_with(&other.dir));

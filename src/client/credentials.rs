@@ -11,12 +11,14 @@ mod file;
 
 use std::fmt;
 use std::fs::File;
-use std::io::Read;
+use std::io::{self, Read};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
 use consortium_blocks::saved_text;
 use consortium_keyfiles::pem::{self, PemError};
+use consortium_keyfiles::protected;
 use consortium_keyfiles::renewed::Renewed;
 use hyper::header::HeaderValue;
 use rustls::sign::CertifiedKey;
@@ -81,7 +83,11 @@ impl Credentials {
     #[doc(hidden)]
     pub fn with_operator_token_file(self, path: &Path) -> Result<Self, ClientError> {
         let token = Some(Arc::new(Token {
-            header: Mutex::new(path.exists().then(|| read_token(path)).transpose()?),
+            header: Mutex::new(
+                path.exists()
+                    .then(|| read_operator_token(path))
+                    .transpose()?,
+            ),
             file: Some(path.to_owned()),
             has_every_scope: true,
         }));
@@ -168,7 +174,11 @@ impl Token {
     pub(super) fn reload(&self) -> Result<(), ClientError> {
         // A pipe, such as a shell's `<(…)`, can be read only once.
         if let Some(path) = self.file.as_deref().filter(|path| path.is_file()) {
-            let header = read_token(path)?;
+            let header = if self.has_every_scope {
+                read_operator_token(path)?
+            } else {
+                read_token(path)?
+            };
             *lock(&self.header) = Some(header);
         }
         Ok(())
@@ -199,6 +209,19 @@ fn bearer(secret: &str) -> Result<HeaderValue, &'static str> {
 
 fn read_token(path: &Path) -> Result<HeaderValue, ClientError> {
     bearer(&read_text(path, "token")?).map_err(|reason| bad_file(path, reason))
+}
+
+/// Follows no link, because a member could otherwise make root send it another file as the token.
+fn read_operator_token(path: &Path) -> Result<HeaderValue, ClientError> {
+    let text = File::open(path).and_then(|file| {
+        let (opened, named) = (file.metadata()?, path.symlink_metadata()?);
+        if (opened.dev(), opened.ino()) != (named.dev(), named.ino()) {
+            return Err(io::Error::other("the file must not be a symbolic link"));
+        }
+        protected::read_text(file)
+    });
+    let text = text.map_err(|why| bad_file(path, format!("cannot read the token: {why}")))?;
+    bearer(&text).map_err(|reason| bad_file(path, reason))
 }
 
 fn read_identity(certificate: &Path, key: &Path) -> Result<CertifiedKey, ClientError> {

@@ -5,11 +5,13 @@
 
 use std::time::SystemTime;
 
+use rustls::pki_types::alg_id::{RSA_PSS_SHA256, RSA_PSS_SHA384, RSA_PSS_SHA512};
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::{CertificateError, Error};
-use x509_cert::der::Decode;
 use x509_cert::der::asn1::{ObjectIdentifier, UintRef};
 use x509_cert::der::oid::db::{rfc5912 as oid, rfc8410::ID_ED_25519};
+use x509_cert::der::{Decode, Encode};
+use x509_cert::ext::pkix::name::GeneralName::{DnsName, IpAddress};
 use x509_cert::ext::pkix::{KeyUsage, SubjectAltName};
 use x509_cert::{Certificate, Version};
 
@@ -34,6 +36,8 @@ pub enum Obstacle {
          SHA-1; have it signed with SHA-256 or SHA-384"
     )]
     Signature,
+    #[error("is signed with RSA-PSS, which needs SHA-2 and a salt as long as the digest")]
+    Padding,
     #[error("comes from a CA with an unsupported key, such as P-521 or RSA below 2048 bits")]
     IssuerKey,
     #[error(
@@ -41,7 +45,7 @@ pub enum Obstacle {
          subjectAltName, which make it version 3"
     )]
     Version,
-    #[error("has no subjectAltName, and clients ignore its common name")]
+    #[error("has no subjectAltName with a host, and clients ignore its common name")]
     NoNames,
     #[error("is not meant for a server; it needs the usages serverAuth and digitalSignature")]
     Usage,
@@ -104,7 +108,9 @@ pub fn check_server(chain: &[CertificateDer<'static>]) -> Result<(), Obstacle> {
         return Err(Obstacle::Other("it cannot be parsed".into()));
     };
     let fields = &own.tbs_certificate;
-    if !matches!(fields.get::<SubjectAltName>(), Ok(Some(_))) {
+    let names = fields.get::<SubjectAltName>().ok().flatten();
+    let mut names = names.iter().flat_map(|(_, it)| &it.0);
+    if !names.any(|it| matches!(it, DnsName(_) | IpAddress(_))) {
         return Err(Obstacle::NoNames);
     }
     if let Ok(Some((_, usage))) = fields.get::<KeyUsage>()
@@ -155,7 +161,12 @@ pub fn check_algorithms(chain: &[CertificateDer<'static>]) -> Result<(), Obstacl
 /// The issuer's certificate may be absent, but the length of its signature reveals its key's size.
 fn check_signature(certificate: &Certificate) -> Result<(), Obstacle> {
     let length = certificate.signature.raw_bytes().len();
+    let algorithm = certificate.signature_algorithm.to_der().unwrap_or_default();
+    let paddings = [RSA_PSS_SHA256, RSA_PSS_SHA384, RSA_PSS_SHA512];
     let is_key_supported = match certificate.signature_algorithm.oid {
+        oid::ID_RSASSA_PSS if !paddings.iter().any(|it| algorithm.ends_with(it.as_ref())) => {
+            return Err(Obstacle::Padding);
+        }
         oid::ECDSA_WITH_SHA_256 | oid::ECDSA_WITH_SHA_384 => length <= P384_SIGNATURE_BYTES_MAX,
         oid::SHA_256_WITH_RSA_ENCRYPTION
         | oid::SHA_384_WITH_RSA_ENCRYPTION

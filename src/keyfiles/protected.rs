@@ -29,7 +29,9 @@ pub const FILE_BYTES_MAX: u64 = 17 << 10;
 const OUTPUT_BYTES_MAX: usize = 8 << 10;
 /// How long the program may take.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(30);
-/// How long a failure is remembered, because a member retries unusable files several times a second.
+/// How often to check whether a program that has closed its output has also exited.
+const EXIT_POLL: Duration = Duration::from_millis(2);
+/// How long a failure is remembered, because a member keeps retrying unusable files.
 const RETRY_PAUSE: Duration = Duration::from_secs(60);
 
 /// The program is not set, failed or returned another key. It is the source of an [`io::Error`].
@@ -105,7 +107,7 @@ fn decrypt_seed(encrypted: &[u8], public: &PublicKey) -> Result<Zeroizing<[u8; 3
 }
 
 /// Returns the text of a new key file that starts with the lines `head`. It is protected if the
-/// program is set, so that a key which replaces a protected one never reaches the disk in plain text.
+/// program is set, so that the successor of a protected key never reaches the disk in plain text.
 ///
 /// # Errors
 ///
@@ -148,12 +150,12 @@ pub fn protected_file(head: &str, key: &SecretKey) -> io::Result<Zeroizing<Strin
 fn run(action: &str, input: &[u8]) -> Result<Zeroizing<Vec<u8>>, CommandError> {
     let failed = |why: String| CommandError(format!("cannot {action} the key, because {why}"));
     let program = command().ok_or_else(|| failed(format!("{COMMAND_VARIABLE} is not set")))?;
-    let output = filter(Command::new(&program).arg(action), input);
+    let output = filter(Command::new(&program).arg(action), input, COMMAND_TIMEOUT);
     output.map_err(|error| failed(format!("{COMMAND_VARIABLE}={program:?} failed: {error}")))
 }
 
 /// Passes `input` through a program, whose error messages go to our standard error.
-fn filter(command: &mut Command, input: &[u8]) -> io::Result<Zeroizing<Vec<u8>>> {
+fn filter(command: &mut Command, input: &[u8], limit: Duration) -> io::Result<Zeroizing<Vec<u8>>> {
     let mut child = command
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
@@ -171,19 +173,39 @@ fn filter(command: &mut Command, input: &[u8]) -> io::Result<Zeroizing<Vec<u8>>>
             .read_to_end(&mut output);
         sender.send(read.map(|_| output)).ok();
     })?;
-    let output = match receiver.recv_timeout(COMMAND_TIMEOUT) {
+    let start = Instant::now();
+    let mut output = match receiver.recv_timeout(limit) {
         Ok(Ok(output)) if output.len() > OUTPUT_BYTES_MAX => Err(io::Error::other(format!(
             "it printed more than {OUTPUT_BYTES_MAX} bytes"
         ))),
         Ok(output) => output,
         Err(_) => Err(io::ErrorKind::TimedOut.into()),
     };
-    if output.is_err() {
-        child.kill().ok();
+    // A program can close its output and still hang.
+    while output.is_ok() && child.try_wait()?.is_none() {
+        if start.elapsed() > limit {
+            output = Err(io::ErrorKind::TimedOut.into());
+        }
+        std::thread::sleep(EXIT_POLL);
     }
+    child.kill().ok();
     let status = child.wait()?;
     if output.is_ok() && !status.success() {
         return Err(io::Error::other(status.to_string()));
     }
     output
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_program_that_hangs_is_ended_even_if_it_has_closed_its_output() {
+        for script in ["exec sleep 600", "exec sleep 600 >&-"] {
+            let limit = Duration::from_millis(200);
+            let output = filter(Command::new("sh").args(["-c", script]), b"", limit);
+            assert_eq!(output.unwrap_err().kind(), io::ErrorKind::TimedOut);
+        }
+    }
 }

@@ -9,7 +9,8 @@ use crate::obstacles::{Obstacle, check_server, of_error};
 use crate::pem::{PemError, certificates, certified_key};
 use crate::trust::{ServerCheck, Trust};
 
-/// `new NAME CURVE OPTION…` creates a CA, and `server NAME CURVE CA OPTION…` a server's certificate.
+/// `new NAME CURVE OPTION…` creates a CA, and `server NAME CURVE CA OPTION…` a server's
+/// certificate.
 const FUNCTIONS: &str = r#"
 new() {
     name=$1 curve=$2; shift 2
@@ -62,6 +63,8 @@ fn the_check_of_a_server_predicts_the_verdict_of_a_client() {
         let middle = format!("new middle P-256 -CA ca.crt -CAkey ca.key {options}");
         format!("{middle}; server api P-256 middle; cat middle.crt >>api.crt")
     };
+    let pss = "openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=ca -keyout ca.key -out ca.crt
+        server api P-256 ca -sigopt rsa_padding_mode:pss -sigopt rsa_pss_saltlen";
     for (script, obstacle) in [
         ("server api P-256 ca", None),
         ("server api P-384 ca -sha384; cat ca.crt >>api.crt", None),
@@ -77,6 +80,12 @@ fn the_check_of_a_server_predicts_the_verdict_of_a_client() {
             None,
         ),
         ("server api P-256 ca -sha512", Some(Obstacle::Signature)),
+        (&format!("{pss}:digest"), None),
+        (&format!("{pss}:max"), Some(Obstacle::Padding)),
+        (
+            "named='-addext subjectAltName=email:a@b'; server api P-256 ca",
+            Some(Obstacle::NoNames),
+        ),
         ("server api P-256 ca -sha1", Some(Obstacle::Signature)),
         (&through("-sha512"), Some(Obstacle::Signature)),
         (
@@ -106,7 +115,10 @@ fn the_check_of_a_server_predicts_the_verdict_of_a_client() {
         assert_eq!(check_server(&files.chain()).err(), obstacle, "{script}");
         let rejection = files.verify(&files.trust()).err();
         assert_eq!(rejection.is_some(), obstacle.is_some(), "{script}");
-        if !matches!(obstacle, Some(Obstacle::NoNames | Obstacle::Authority)) {
+        if !matches!(
+            obstacle,
+            Some(Obstacle::NoNames | Obstacle::Authority | Obstacle::Padding)
+        ) {
             assert_eq!(rejection.as_ref().and_then(of_error), obstacle, "{script}");
         }
     }

@@ -61,6 +61,13 @@ fn all_three_clients_read_each_others_confidential_values() {
 }
 
 #[test]
+fn it_finds_the_members_despite_a_faulty_one() {
+    if has_node("discovery in the JavaScript client") {
+        run(&[], "clients/javascript/test/discovery.js");
+    }
+}
+
+#[test]
 fn it_uses_tls_and_tokens() {
     if has_node("credentials in the JavaScript client") {
         run(&[], "clients/javascript/test/access.js");

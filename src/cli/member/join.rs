@@ -20,7 +20,7 @@ use crate::cli::args::Common;
 use crate::cli::failure::Failure;
 use crate::cli::output::say;
 use crate::cli::target::{QUICK, Targets};
-use crate::cli::{keys, signing, upgrade};
+use crate::cli::{keys, packaged, signing, upgrade};
 use crate::committee::MemberId;
 use crate::crypto::PublicKey;
 use crate::membership::register::{Act, Invitation, Motion, Operation, Request};
@@ -57,16 +57,13 @@ pub(super) async fn run(common: &Common, args: &JoinArgs) -> Result<(), Failure>
             .is_packaged
             .then(|| Config::default().listen_api.port());
         keys::generate_serving(dir, &name, address, api_port)?;
-        member_dir::install_genesis(dir, common.genesis.as_deref())?;
+        packaged::install_genesis(common, dir)?;
     }
     let key = signing::identity(dir)?.public();
     let me = MemberId::of(&key);
-    let genesis = common
-        .genesis
-        .clone()
-        .unwrap_or(member_dir::genesis_file(dir)?);
-    let is_closed =
-        member_dir::read_genesis(&genesis).is_ok_and(|it| it.parameters.clients != Clients::Open);
+    let installed = member_dir::read_genesis(&member_dir::genesis_file(dir)?).ok();
+    let genesis = packaged::given_genesis(common)?.or(installed);
+    let is_closed = genesis.is_some_and(|it| it.parameters.clients != Clients::Open);
     let is_stranger = is_closed && !member_dir::has_started(dir);
     let advise = |failure| advise_invitation(failure, is_stranger, &key, &name);
     let targets = &Targets::find(common).map_err(advise)?;
@@ -85,11 +82,12 @@ pub(super) async fn run(common: &Common, args: &JoinArgs) -> Result<(), Failure>
         }
         Some(own) => {
             check_unchanged(args, address_of(own))?;
-            member_dir::install_genesis(dir, common.genesis.as_deref())?;
+            packaged::install_genesis(common, dir)?;
             OperationResult::in_effect("join", list.height)
         }
         None => {
-            member_dir::prepare_to_join(dir, common.genesis.as_deref())?;
+            packaged::install_genesis(common, dir)?;
+            member_dir::prepare_to_join(dir, None)?;
             ask(targets, dir, &list, args, &name).await?
         }
     };
@@ -112,11 +110,7 @@ fn check_before_creating(common: &Common, args: &JoinArgs) -> Result<(), Failure
         let what = "a new member must send its request to a current member";
         return Err(Failure::usage(what, "add --api URL"));
     }
-    let genesis = common
-        .genesis
-        .as_deref()
-        .map(member_dir::read_genesis)
-        .transpose()?;
+    let genesis = packaged::given_genesis(common)?;
     let founders = genesis.iter().flat_map(|it| &it.founders);
     let others: Vec<&str> = founders.map(|it| it.address.as_str()).collect();
     if args.address.is_none() && reachable_from("localhost:7100", &others).is_err() {
@@ -261,7 +255,7 @@ fn read_public_file(path: &str, list: &Membership) -> Result<(PublicKey, String)
             "give the file that the newcomer's `key generate` printed, or the 64 digits of its key",
         ));
     }
-    let file = keys::founders(&[PathBuf::from(path)])?.remove(0);
+    let file = packaged::reading([path], || keys::founders(&[PathBuf::from(path)]))?.remove(0);
     let next = "ask the newcomer for the output of `consortium key show --address HOST:PORT`";
     let address = checked(&file.address, list, MemberId::of(&file.identity))
         .map_err(|failure| Failure::refused(failure.what, next))?;

@@ -73,7 +73,7 @@ async fn ask(common: &Common, args: &RejoinArgs) -> Result<(), Failure> {
         Targets::siblings(common, &folder)?
     };
     let (rules, list) = (targets.rules().await?, membership(&targets, false).await?);
-    member_dir::install_genesis(&folder, common.genesis.as_deref())?;
+    crate::cli::packaged::install_genesis(common, &folder)?;
     member_dir::check_ledger(&folder, rules.chain())?;
     let own = own_entry(&folder, &list)?;
     let (me, status) = (member(&folder)?, ledger_status(&targets).await?);

@@ -20,7 +20,7 @@ pub(super) mod seat_keys;
 pub mod succession;
 
 use std::fs::{self, DirBuilder, File, OpenOptions};
-use std::io::{self, Read};
+use std::io;
 use std::os::unix::fs::{DirBuilderExt, FileExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
@@ -383,6 +383,10 @@ pub fn bind(dir: &Path) -> Result<(), KeyError> {
     let Some(place) = text.find(mark) else {
         return Ok(());
     };
+    // An editor may have changed the encoding, and with it the position of the mark.
+    if *Zeroizing::new(fs::read(&path).map_err(failed(&path))?) != text.as_bytes() {
+        replace_secret(&path, text)?;
+    }
     let at = (place + mark.len() - 3) as u64;
     let write = || {
         let file = OpenOptions::new().write(true).open(&path)?;
@@ -474,17 +478,13 @@ fn replace_secret(path: &Path, text: Zeroizing<String>) -> Result<(), KeyError> 
 }
 
 pub(crate) fn read_secret(path: &Path) -> Result<Zeroizing<String>, KeyError> {
-    let mut file = File::open(path).map_err(missing_or_failed(path))?;
+    let file = File::open(path).map_err(missing_or_failed(path))?;
     check_private(path, 0o600, 0o600)?;
-    // Reserve the full size, because a reallocation would leave a copy of the secret in memory.
-    let room = usize::try_from(FILE_BYTES_MAX).unwrap_or_default();
-    let mut text = Zeroizing::new(String::with_capacity(room));
-    let mut read = Read::by_ref(&mut file).take(FILE_BYTES_MAX);
-    match read.read_to_string(&mut text) {
-        Ok(_) => Ok(text),
+    match protected::read_text(file) {
+        Ok(text) => Ok(text),
         Err(error) if error.kind() == io::ErrorKind::InvalidData => Err(KeyError::Damaged {
             path: path.into(),
-            what: "it is not UTF-8. Save it as UTF-8",
+            what: "it is not a text file",
         }),
         Err(source) => Err(failed(path)(source)),
     }
@@ -551,9 +551,7 @@ struct Fields<'a> {
 
 impl<'a> Fields<'a> {
     fn of(path: &'a Path, text: &'a str, head: &str) -> Result<Self, KeyError> {
-        // A key that was restored from a backup may have a byte-order mark or different line
-        // endings.
-        let mut lines = text.trim_start_matches('\u{feff}').lines();
+        let mut lines = text.lines();
         if lines.next().map(str::trim_end) != Some(head) {
             let (path, what) = (
                 path.into(),

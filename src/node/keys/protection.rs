@@ -1,7 +1,7 @@
 //! Converts long-lived key files between their plain and their encrypted form.
 //!
-//! A consensus key stays plain. It lasts for one view and is never backed up, and a view change must
-//! not depend on a KMS.
+//! A consensus key stays plain. It lasts for one view and is never backed up, and a view change
+//! must not depend on a KMS.
 
 use std::fs::{self, OpenOptions};
 use std::io;
@@ -76,8 +76,10 @@ pub fn convert<E: From<KeyError>>(
     replace(path, &converted)?;
     let overwrite = || {
         // Another link to the file may be the operator's backup.
-        if old.metadata()?.nlink() == 0 {
-            old.write_all_at(&vec![0; text.len()], 0)?;
+        let found = old.metadata()?;
+        if found.nlink() == 0 {
+            let length = usize::try_from(found.len().min(protected::FILE_BYTES_MAX));
+            old.write_all_at(&vec![0; length.unwrap_or_default()], 0)?;
         }
         old.sync_all()
     };

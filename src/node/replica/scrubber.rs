@@ -2,8 +2,8 @@
 //!
 //! A snapshot reuses the unchanged segments of the previous one without reading them, so a damaged
 //! segment would be inherited for ever. Reading it removes it from the index, and the next snapshot
-//! then writes it again from the state. The scrubber runs on the `checkpointer` thread, because that
-//! thread also deletes snapshots.
+//! then writes it again from the state. The scrubber runs on the `checkpointer` thread, because
+//! that thread also deletes snapshots.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -32,8 +32,8 @@ pub(crate) struct Scrubber {
     last_full_pass: Option<Instant>,
     /// The reconfiguration blocks that could not be read.
     damaged_steps: Vec<Height>,
-    /// Whether this full pass has requested a checkpoint. A checkpoint costs every member work, so a
-    /// failing disk must not cause many.
+    /// Whether this full pass has requested a checkpoint. A checkpoint costs every member work, so
+    /// a failing disk must not cause many.
     has_requested: bool,
 }
 

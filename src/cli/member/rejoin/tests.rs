@@ -3,6 +3,7 @@
 use super::*;
 use crate::api::{Role, SeatEntry};
 use crate::committee::{Regency, ViewId};
+use crate::crypto::Digest;
 
 /// A view of four seats that needs three, where the seats named by `lost` have no key.
 fn judged(condition: Condition, lost: &[u8], me: u8) -> Result<(), Failure> {
