@@ -153,7 +153,7 @@ fn start(members: &mut Members) -> Figure {
             return figure;
         }
         assert!(begun.elapsed().as_secs() < LIMIT_SECONDS, "it gets ready");
-        thread::sleep(POLL);
+        thread::park_timeout(POLL);
     }
 }
 
@@ -224,7 +224,7 @@ impl Trial<'_> {
         while child.try_wait().expect("a process").is_none() {
             peak_kib = peak_kib.max(peak_kib_of(child.id()));
             used_seconds = processor_seconds(child.id());
-            thread::sleep(POLL);
+            thread::park_timeout(POLL);
         }
         assert!(child.wait().expect("it has ended").success(), "{line}");
         let figure = Figure {

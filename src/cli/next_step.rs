@@ -41,7 +41,7 @@ pub(crate) struct NextStep {
     /// The options that selected the ledger, already quoted.
     ledger_options: Option<String>,
     /// The client key with which the user authenticated, already quoted.
-    key: Option<String>,
+    key: Option<Box<str>>,
 }
 
 /// A part of a [`NextStep`].
@@ -92,7 +92,7 @@ impl NextStep {
             .key
             .as_ref()
             .filter(|_| may_use_key(common) && common.caller.member.is_none());
-        self.key = key.map(|name| word(name.as_ref()));
+        self.key = key.map(|name| word(name.as_ref()).into());
         match &common.dir {
             Some(dir) => self.about(dir),
             None => self,

@@ -55,7 +55,6 @@ pub(super) fn select(mut cli: Cli) -> Cli {
     if common.dir.is_some() || is_in_ledger || enter_service_home().is_err() {
         return cli;
     }
-    #[expect(clippy::wildcard_enum_match_arm, reason = "most commands are clients")]
     let is_selected = match &cli.command {
         // For these commands, --dir changes what they do.
         Command::Dev(_) | Command::Init(_) | Command::Restore(_) => false,

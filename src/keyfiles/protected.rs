@@ -186,6 +186,7 @@ fn filter(command: &mut Command, input: &[u8], limit: Duration) -> io::Result<Ze
         if start.elapsed() > limit {
             output = Err(io::ErrorKind::TimedOut.into());
         }
+        #[expect(clippy::disallowed_methods, reason = "`Child::wait` has no timeout")]
         std::thread::sleep(EXIT_POLL);
     }
     child.kill().ok();

@@ -15,7 +15,8 @@ use consortium_api::{JobReport, JobState};
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
-use crate::replication::FOLDER;
+/// The subdirectory of a member's directory that contains the reports.
+pub(crate) const FOLDER: &str = "databases";
 
 /// A job that has not reported for this long counts as not running.
 pub(crate) const SILENCE_MAX: Duration = Duration::from_secs(10);

@@ -36,7 +36,6 @@ use consortium_replica::Ledger;
 use consortium_util::fs::{draft_path, replace_file, sync_parent};
 
 use self::file::{Entry, Names};
-use crate::member_dir::FileError;
 use crate::store::page_store;
 
 /// The version of the digest's format.
@@ -181,22 +180,6 @@ impl PredecessorState {
     #[doc(hidden)]
     pub fn file_bytes(document: &Path) -> u64 {
         fs::metadata(Self::path(document)).map_or(0, |found| found.len())
-    }
-
-    /// Durably copies the files that `restore` wrote next to the genesis file `from`, if there are
-    /// any, to their places next to `to`.
-    #[doc(hidden)]
-    pub fn copy_files(from: &Path, to: &Path) -> Result<(), FileError> {
-        for path in [Self::path, Self::clients_path] {
-            let (from, to) = (path(from), path(to));
-            let mut input = match File::open(&from) {
-                Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
-                opened => opened.map_err(FileError::at(&from))?,
-            };
-            let copied = write_durably(&to, |out| io::copy(&mut input, out).map(drop));
-            copied.map_err(FileError::at(&to))?;
-        }
-        Ok(())
     }
 
     /// Opens the state file next to the genesis file at `document`, and verifies as much of it as a
@@ -445,7 +428,7 @@ fn unreadable(path: &Path, error: RestoreError) -> PredecessorStateError {
 }
 
 /// Lets `write` fill a temporary file, and then durably renames that file to `path`.
-fn write_durably(
+pub(crate) fn write_durably(
     path: &Path,
     write: impl FnOnce(&mut BufWriter<File>) -> io::Result<()>,
 ) -> io::Result<()> {

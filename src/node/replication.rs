@@ -12,7 +12,7 @@ use serde::de::{DeserializeOwned, IgnoredAny};
 use crate::jobs::{self, SILENCE_MAX};
 
 /// The subdirectory of a member's directory that contains the files.
-pub const FOLDER: &str = "databases";
+pub const FOLDER: &str = jobs::FOLDER;
 
 /// The content of one status file.
 #[derive(Debug)]

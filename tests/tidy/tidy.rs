@@ -104,6 +104,13 @@ const SIGNERS: &[(&str, &str)] = &[
     ("src/confidential/mac.rs", "HMAC, which ring calls signing"),
     ("src/blocks/transaction.rs", "groups of a client"),
     ("src/node/http/signed_reply.rs", "replies to clients"),
+    ("src/api/jobs.rs", "a job's reports to its own member"),
+    ("src/api/statements/jws.rs", "statements about API access"),
+    ("src/api/server/access/keys.rs", "greetings to clients"),
+    ("src/cli/member/scopes.rs", "grants of scopes"),
+    ("src/client/discovery/mod.rs", "short-lived tokens"),
+    ("src/client/discovery/session.rs", "the tokens of sessions"),
+    ("src/node/directory/book.rs", "a member's own statements"),
     (
         "src/sim/actors/clients.rs",
         "groups of clients that do wrong",

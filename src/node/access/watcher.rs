@@ -66,7 +66,7 @@ pub fn start(dir: &Path, settings: &Settings) -> Result<Arc<Gate>, NodeError> {
         warnings: Vec::new(),
     };
     watcher.load_tls(&gate).map_err(ConfigError::from)?;
-    watcher.vouch(&gate).map_err(ConfigError::from)?;
+    watcher.update_vouched(&gate).map_err(ConfigError::from)?;
     watcher.load_tokens(&gate).map_err(ConfigError::from)?;
     let weak = Arc::downgrade(&gate);
     let watch = move || {
@@ -119,7 +119,10 @@ impl Watcher {
             "The previous certificate stays",
             self.load_tls(gate),
         ));
-        warnings.extend(failed("The previous certificate stays", self.vouch(gate)));
+        warnings.extend(failed(
+            "The previous certificate stays",
+            self.update_vouched(gate),
+        ));
         let kept = match self.tokens {
             Some(_) => "The previous tokens stay",
             None => "Only the operator's token is",
@@ -144,7 +147,7 @@ impl Watcher {
         }
     }
 
-    fn vouch(&mut self, gate: &Gate) -> Result<(), AccessError> {
+    fn update_vouched(&mut self, gate: &Gate) -> Result<(), AccessError> {
         self.vouched.as_mut().map_or(Ok(()), |it| it.update(gate))
     }
 

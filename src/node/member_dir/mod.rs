@@ -5,8 +5,8 @@ mod data;
 mod error;
 mod timing;
 
-use std::fs;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use consortium_blocks::{Founder, Genesis, saved_text};
 use consortium_committee::{KeyProof, MemberId, ViewId};
@@ -23,7 +23,7 @@ use crate::config::{CONFIG_FILE, Config, Settings};
 use crate::contacts::has_joined;
 use crate::folder_access::{self, Purpose};
 use crate::member_files::read_genesis as read_own_genesis;
-use crate::predecessor_state::PredecessorState;
+use crate::predecessor_state::{PredecessorState, write_durably};
 use crate::{init, keys};
 
 /// The file with the address that was given to `key generate`.
@@ -116,8 +116,23 @@ pub fn install_genesis(dir: &Path, genesis: Option<&Path>) -> Result<(), DirErro
         let text = fs::read(genesis).map_err(FileError::at(genesis))?;
         // A ledger created by `restore` has a state file next to its genesis file. Copy the state
         // first, so that the genesis file never exists without it.
-        PredecessorState::copy_files(genesis, &document)?;
+        copy_restored_files(genesis, &document)?;
         write_file(&document, &text)?;
+    }
+    Ok(())
+}
+
+/// Durably copies the files that `restore` wrote next to the genesis file `from`, if there are
+/// any, to their places next to `to`.
+fn copy_restored_files(from: &Path, to: &Path) -> Result<(), FileError> {
+    for path in [PredecessorState::path, PredecessorState::clients_path] {
+        let (from, to) = (path(from), path(to));
+        let mut input = match fs::File::open(&from) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
+            opened => opened.map_err(FileError::at(&from))?,
+        };
+        let copied = write_durably(&to, |out| io::copy(&mut input, out).map(drop));
+        copied.map_err(FileError::at(&to))?;
     }
     Ok(())
 }

@@ -40,8 +40,8 @@ impl Ledger {
             start
                 .env_remove("CONSORTIUM_KEEP_HOURS")
                 .env("CONSORTIUM_KEEP_MIB", mib);
-            start.stderr(fs::File::create(place.log_file(dir)).unwrap());
-            Running(start.spawn().unwrap())
+            start.stderr(fs::File::create(place.log_file(dir)).expect("a log file"));
+            Running(start.spawn().expect("the program starts"))
         });
         place.until("a ledger that orders", || {
             let output = place.run(&words("--dir ledger/alice submit put first one"));
@@ -94,13 +94,13 @@ impl Archive<'_> {
         program
             .envs(self.settings.iter().cloned())
             .output()
-            .unwrap()
+            .expect("the program starts")
     }
 
     fn json(&self, line: &str) -> Value {
         let output = self.run(line);
         assert_eq!(code(&output), 0, "{}: {line}: {output:?}", self.url);
-        serde_json::from_slice(&output.stdout).unwrap()
+        serde_json::from_slice(&output.stdout).expect("JSON")
     }
 
     fn read(&self, line: &str) -> Value {
@@ -123,7 +123,12 @@ impl Archive<'_> {
         let done = self.write("alice");
         let base = &done["gaps"][0]["last"];
         assert_eq!(done["gaps"], json!([{"first": end + 1, "last": base}]));
-        assert!(done["checkpoints"].as_array().unwrap().contains(base));
+        assert!(
+            done["checkpoints"]
+                .as_array()
+                .expect("a list")
+                .contains(base)
+        );
         self.verify(&done);
         assert_eq!(self.read("get first")["value"], "one");
         base.clone()
@@ -132,7 +137,7 @@ impl Archive<'_> {
     fn thin(&self) -> Vec<Value> {
         let done = self.json("archive --dir ledger/alice --keep-checkpoints 1");
         self.verify(&done);
-        done["checkpoints"].as_array().unwrap().clone()
+        done["checkpoints"].as_array().expect("a list").clone()
     }
 }
 
@@ -142,7 +147,7 @@ fn files(place: &Place, part: &str) -> Vec<String> {
         .arg(place.path("kept"))
         .args(["-type", "f"])
         .output();
-    let found = String::from_utf8(found.unwrap().stdout).unwrap();
+    let found = String::from_utf8(found.expect("file names").stdout).expect("file names");
     found
         .lines()
         .filter(|it| it.contains(part))
@@ -151,8 +156,9 @@ fn files(place: &Place, part: &str) -> Vec<String> {
 }
 
 fn has_personal_data(place: &Place) -> bool {
-    let has =
-        |path: &String| String::from_utf8_lossy(&fs::read(path).unwrap()).contains("Lovelace");
+    let has = |path: &String| {
+        String::from_utf8_lossy(&fs::read(path).expect("a readable file")).contains("Lovelace")
+    };
     files(place, "").iter().any(has)
 }
 
@@ -199,7 +205,8 @@ fn survive_an_outage(stores: &[Store]) {
     let bob = ledger.status("bob");
     assert_eq!(bob["first_block"], 1);
     assert!(
-        bob["first_block_time"].as_str().unwrap() < status["first_block_time"].as_str().unwrap()
+        bob["first_block_time"].as_str().expect("a time")
+            < status["first_block_time"].as_str().expect("a time")
     );
 
     let bases = Vec::from_iter(archives.iter().zip(ends).map(|(it, end)| it.resume(end)));
@@ -224,13 +231,16 @@ fn survive_an_outage(stores: &[Store]) {
 fn every_remaining_segment_is_needed_and_can_be_repaired(archive: &Archive<'_>) {
     let segments = files(archive.place, "/segments/");
     for segment in &segments {
-        fs::remove_file(segment).unwrap();
+        fs::remove_file(segment).expect("the segment exists");
     }
     assert_eq!(
         code(&archive.run("verify --genesis ledger/genesis.json --archive")),
         4
     );
-    let (done, height) = (archive.write("alice"), archive.thin().pop().unwrap());
+    let (done, height) = (
+        archive.write("alice"),
+        archive.thin().pop().expect("a checkpoint"),
+    );
     // The members may have certified another checkpoint meanwhile.
     if done["checkpoints"] == json!([height]) {
         assert_eq!(files(archive.place, "/segments/").len(), segments.len());
@@ -243,7 +253,7 @@ fn the_log_and_agreements_are_read(ledger: &Ledger, archive: &Archive<'_>) {
         "alice",
         "agreement propose --with bob --as alice put deal done",
     );
-    let id = proposed["id"].as_str().unwrap();
+    let id = proposed["id"].as_str().expect("an id");
     ledger.json("bob", &format!("agreement accept {id} --as bob"));
     let (show, log) = (
         format!("agreement show {id}"),
@@ -257,10 +267,10 @@ fn the_log_and_agreements_are_read(ledger: &Ledger, archive: &Archive<'_>) {
     ));
     let archived = archive.read("member log");
     for part in ["history", "clients"] {
-        let entries = log[part].as_array().unwrap();
+        let entries = log[part].as_array().expect("a list");
         assert!(!entries.is_empty(), "{log}");
         assert_eq!(
-            archived[part].as_array().unwrap()[..entries.len()],
+            archived[part].as_array().expect("a list")[..entries.len()],
             *entries
         );
     }

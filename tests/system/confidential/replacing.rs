@@ -55,7 +55,7 @@ fn a_replacement_that_cannot_work_changes_nothing(four: &Ledger) {
     let before = bob.done("client list");
     let [wrong, remote] =
         ["bob/other", "bob/shop"].map(|name| bob.done(&format!("client consent {name} remote")));
-    fs::remove_file(four.place.path("home/remote.key")).unwrap();
+    fs::remove_file(four.place.path("home/remote.key")).expect("the key exists");
     bob.fails(&format!("client replace shop {wrong}"), "is not a consent");
     bob.fails(&format!("client replace shop {remote}"), "needs both keys");
     bob.fails("client replace shoq", "there is no client bob/shoq");
@@ -64,24 +64,24 @@ fn a_replacement_that_cannot_work_changes_nothing(four: &Ledger) {
 
 fn a_new_key_keeps_its_name_scopes_and_spaces(four: &Ledger) {
     let (bob, place) = (four.at("bob"), &four.place);
-    fs::copy(place.path("home/shop.key"), place.path("home/leaked.key")).unwrap();
+    fs::copy(place.path("home/shop.key"), place.path("home/leaked.key")).expect("the key exists");
     assert_eq!(four.pending("carol"), json!(["agreement", "agreement"]));
 
     // Without its pins, the old key cannot pass on its space. It is revoked nevertheless.
     let (pins, aside) = (place.path("home/confidential"), place.path("pins"));
-    fs::rename(&pins, &aside).unwrap();
-    fs::write(&pins, "").unwrap();
+    fs::rename(&pins, &aside).expect("a writable keystore");
+    fs::write(&pins, "").expect("a writable keystore");
     bob.fails("client replace shop", "the old key is revoked");
     assert!(!bob.done("client list").contains("bob/shop"));
-    fs::remove_file(&pins).unwrap();
-    fs::rename(&aside, &pins).unwrap();
+    fs::remove_file(&pins).expect("a writable keystore");
+    fs::rename(&aside, &pins).expect("a writable keystore");
 
     // A directory in the way of the old key's file interrupts the command after the revocation.
     let old = bob.done("client consent bob/shop");
     let obstacle = place.path(&format!("home/revoked-{old:.12}.key"));
-    fs::create_dir(&obstacle).unwrap();
+    fs::create_dir(&obstacle).expect("a writable keystore");
     bob.fails("client replace shop", "the replacement is unfinished");
-    fs::remove_dir(&obstacle).unwrap();
+    fs::remove_dir(&obstacle).expect("a writable keystore");
     let remains = bob.json("client replace shop")["remains"].to_string();
     assert!(
         remains.contains(DEALS) && !remains.contains(OWN),
