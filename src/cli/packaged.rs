@@ -123,9 +123,9 @@ fn role(cli: &Cli) -> Role {
         | Command::Token(_)
         | Command::Upgrade(_) => Role::Writer,
         // Existing scripts give --dir and rely on root, for example to write an archive anywhere.
-        Command::Archive(_) | Command::Config(_) | Command::Start(_) | Command::Tables(_)
-            if cli.common.is_packaged =>
-        {
+        #[cfg(feature = "postgres")]
+        Command::Tables(_) if cli.common.is_packaged => Role::Service,
+        Command::Archive(_) | Command::Config(_) | Command::Start(_) if cli.common.is_packaged => {
             Role::Service
         }
         _ => Role::Root,

@@ -193,17 +193,18 @@ test("a shared table has columns, pages and a search by name and key", async () 
   await visit("table/alice/nothing", /no such table/);
 });
 
-test("the replication lag is shown and updates itself", async () => {
+test("the replication lag is shown and updates itself", async (t) => {
   const folder = join(pathOf(ledger.members[0].dir), "databases");
+  const file = join(folder, "share-erp.json");
   mkdirSync(folder);
   const report = (status) => {
     const lag = { lag_rows: 1200, lag_bytes: 3 << 20, lag_seconds: 4.5 };
-    const file = join(folder, "share-erp.json");
     const usual = { verb: "share", database: "erp", running: true, trouble: null };
     writeFileSync(file, JSON.stringify({ ...usual, ...lag, ...status }));
-    // A file that is not rewritten soon would mean that the process has died.
-    utimesSync(file, new Date(), new Date(Date.now() + 3600_000));
   };
+  // A file that is not rewritten soon would mean that the process has died.
+  const heartbeat = setInterval(() => utimesSync(file, new Date(), new Date()), 1000);
+  t.after(() => clearInterval(heartbeat));
   report({ database: HOSTILE, trouble: "the row (price 120) is invalid" });
   assert.doesNotMatch(await visit("tables", /waiting for the database/), /price/);
   await assertInert();

@@ -6,7 +6,8 @@ mod prometheus;
 
 use std::fs;
 use std::process::Command;
-use std::time::SystemTime;
+use std::sync::mpsc::{RecvTimeoutError, SyncSender, sync_channel};
+use std::time::{Duration, SystemTime};
 
 use consortium::blocks::time;
 use serde_json::{Value, json};
@@ -137,7 +138,7 @@ fn one_member_tells_which_partner_is_down_and_since_when() {
         assert_eq!(alert["labels"]["alertname"], "ConsortiumMemberUnreachable");
         (alert["state"] == "firing").then_some(())
     });
-    add_jobs(&place);
+    let _jobs = add_jobs(&place);
     check_rules(&place, &prometheus);
     check_dashboard(&place, &prometheus, address);
     // A scrape that times out leaves no series until the next one.
@@ -158,19 +159,34 @@ fn one_member_tells_which_partner_is_down_and_since_when() {
 }
 
 /// Runs `archive`, and leaves the reports of a `share` and an `apply`. The PostgreSQL tests check
-/// that those commands report these gauges.
-fn add_jobs(place: &Place) {
+/// that those commands report these gauges. The reports stay current until the result is dropped.
+fn add_jobs(place: &Place) -> SyncSender<()> {
     place.done(&["archive", "archive", "--dir", ALICE]);
-    for (command, gauge) in [("share", "retained_wal_bytes"), ("apply", "paused_members")] {
+    let jobs = [
+        (
+            "share",
+            json!({"retained_wal_bytes": 0, "table_problems": 0}),
+        ),
+        ("apply", json!({"paused_members": 0})),
+    ];
+    let files = jobs.map(|(command, gauges)| {
         let job = json!({
-            "command": command, "state": "running", "is_measured": true, "gauges": {gauge: 0},
+            "command": command, "state": "running", "is_measured": true, "gauges": gauges,
         });
         let path = place.path(&format!("{ALICE}/databases/{command}-erp.json"));
         let file = fs::File::create(path).expect("writable");
         serde_json::to_writer(&file, &json!({"job": job})).expect("writable");
-        let later = SystemTime::now() + std::time::Duration::from_hours(1);
-        file.set_modified(later).expect("writable");
-    }
+        file
+    });
+    let (running, stopped) = sync_channel(0);
+    std::thread::spawn(move || {
+        while stopped.recv_timeout(Duration::from_secs(1)) == Err(RecvTimeoutError::Timeout) {
+            for file in &files {
+                file.set_modified(SystemTime::now()).expect("writable");
+            }
+        }
+    });
+    running
 }
 
 /// Checks that every rule can be evaluated, and that the metrics that it names exist.

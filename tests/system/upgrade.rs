@@ -88,11 +88,13 @@ fn a_ledger_is_upgraded_by_the_last_consent_and_can_then_be_closed() {
     for label in ["consent to format 3  announced", "switch to format 3  done"] {
         assert!(events.contains(label), "{events}");
     }
+    place.done(&words("client add shop --dir ledger/alice"));
+    place.agree(&["--dir", "ledger"], 2);
     assert_eq!(dev.0.end("INT"), Some(0));
     let founder = json("key generate --dir new").to_string();
     fs::write(place.path("new.json"), founder).expect("written");
     let restore = place.run(&words("restore --dir ledger/alice --founder new.json"));
-    assert!(err(&restore).contains("no named clients"), "{restore:?}");
+    assert!(err(&restore).contains("client restore"), "{restore:?}");
 }
 
 #[test]

@@ -157,10 +157,11 @@ fn a_revoked_reader_is_removed(four: &Ledger) {
     assert_eq!(alice.json("space repair")["repaired"], json!([DEALS, OWN]));
     alice.done(&format!("submit put {DEAL} again --as alice"));
     let log = alice.done("member log --member bob");
+    // The old key is named twice because its first replacement failed, and the new key once.
     for change in ["named", "revoked"] {
         assert_eq!(
             log.matches(&format!("\"bob/shop\" is {change}")).count(),
-            2,
+            3,
             "{log}"
         );
     }
