@@ -29,7 +29,7 @@ const RARELY_SET: [&str; 14] = [
     "datagrams",
     "datagram_loss_percent",
     "keep_hours",
-    "keep_mib",
+    "keep_log_mib",
     "links_target",
     "statistics_seconds",
 ];
@@ -87,7 +87,7 @@ pub struct Settings {
     pub keep_hours: u32,
     /// The maximum size of the log that is kept only because of `keep_hours`, in MiB. The member
     /// keeps less if its disk is short of space.
-    pub keep_mib: u32,
+    pub keep_log_mib: u32,
     /// The remaining settings. In the file, these are top-level keys.
     #[serde(flatten)]
     pub config: Config,
@@ -117,7 +117,7 @@ impl From<Config> for Settings {
             links_target: 25,
             statistics_seconds: 60,
             keep_hours: 7 * 24,
-            keep_mib: 32 << 10,
+            keep_log_mib: 32 << 10,
             config,
         }
     }
@@ -290,7 +290,7 @@ mod tests {
             links_target: 8,
             statistics_seconds: 0,
             keep_hours: 1,
-            keep_mib: 2,
+            keep_log_mib: 2,
             config: Config::default(),
         };
         for settings in [Settings::default(), changed] {
@@ -329,7 +329,7 @@ mod tests {
             ("keep_blocks = 500", 0),
             ("keep_checkpoints = 1", 0),
             ("keep_blocks = 500\nkeep_hours = 168", 168),
-            ("keep_blocks = 500\nkeep_mib = 100", 168),
+            ("keep_blocks = 500\nkeep_log_mib = 100", 168),
         ] {
             assert_eq!(parse(text).expect(text).keep_hours, hours, "{text}");
         }

@@ -75,7 +75,7 @@ const MEANINGS: [(&str, &str); 17] = [
         "how long to retain blocks and events for archives and followers that lag",
     ),
     (
-        "keep_mib",
+        "keep_log_mib",
         "the disk space that keep_hours may use, unless the disk is short of space",
     ),
     (
@@ -105,7 +105,7 @@ pub(super) fn merged(
     let has_api_hosts = given.contains_key("api_hosts");
     let has_api_open = given.contains_key("api_open")
         || variable("CONSORTIUM_API_OPEN").is_some_and(|given| !given.is_empty());
-    let has_time_limit = ["keep_hours", "keep_mib"].iter().any(|key| {
+    let has_time_limit = ["keep_hours", "keep_log_mib"].iter().any(|key| {
         let name = format!("{VARIABLE_PREFIX}{}", key.to_uppercase());
         given.contains_key(*key) || variable(&name).is_some_and(|given| !given.is_empty())
     });

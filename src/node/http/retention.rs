@@ -160,7 +160,10 @@ fn archive_warnings(dir: &Path, pruned: u64, expiring: u64) -> Vec<String> {
                 "on a member that still has them, or here to continue after a gap",
             )
         } else {
-            ("will soon prune", "now, or raise keep_hours and keep_mib")
+            (
+                "will soon prune",
+                "now, or raise keep_hours and keep_log_mib",
+            )
         };
         Some(format!(
             "the archive {} ends at block {end}, and this member {verb} the blocks that follow. \

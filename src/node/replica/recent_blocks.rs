@@ -52,7 +52,7 @@ impl RecentBlocks {
     pub(crate) fn new(settings: &Settings, data: PathBuf) -> Self {
         Self {
             age_max: Duration::from_hours(settings.keep_hours.into()),
-            bytes_max: u64::from(settings.keep_mib) << 20,
+            bytes_max: u64::from(settings.keep_log_mib) << 20,
             data,
         }
     }

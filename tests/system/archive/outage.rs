@@ -39,7 +39,7 @@ impl Ledger {
             let mut start = place.program(&["start", "--dir", dir]);
             start
                 .env_remove("CONSORTIUM_KEEP_HOURS")
-                .env("CONSORTIUM_KEEP_MIB", mib);
+                .env("CONSORTIUM_KEEP_LOG_MIB", mib);
             start.stderr(fs::File::create(place.log_file(dir)).expect("a log file"));
             Running(start.spawn().expect("the program starts"))
         });
