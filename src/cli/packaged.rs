@@ -107,7 +107,6 @@ enum Role {
     Service,
 }
 
-#[expect(clippy::wildcard_enum_match_arm, reason = "most commands are clients")]
 fn role(cli: &Cli) -> Role {
     use MemberCommand::{List, Log, Pending};
     match &cli.command {

@@ -335,7 +335,7 @@ fn the_state_of_the_first_release_continues_in_the_middle_of_a_large_row() {
         "DROP TABLE consortium.copies, consortium.backlog, consortium.pieces,
             consortium.dropped_values CASCADE;
         DROP FUNCTION consortium.reject, consortium.is_valid;
-        ALTER TABLE consortium.sources DROP schema_name, DROP height, DROP paused;
+        ALTER TABLE consortium.sources DROP schema_name, DROP height, DROP paused, DROP heard_at;
         UPDATE consortium.sources SET state = '{state}';
         CREATE ROLE reader; GRANT USAGE ON SCHEMA consortium, carol TO reader;
         GRANT SELECT ON ALL TABLES IN SCHEMA consortium TO reader"

@@ -196,7 +196,7 @@ fn a_connection_is_encrypted_or_refused_whenever_that_of_psql_is() {
             "deep",
             "1.3",
             "PGSSLROOTCERT=middle.crt",
-            Some("UnknownIssuer"),
+            Some("an intermediate CA is not enough"),
         ),
         (
             "expired",
