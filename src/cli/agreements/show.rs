@@ -19,7 +19,7 @@ pub(super) struct Summary {
     pub(super) height: u64,
     proposer: Option<String>,
     waiting_for: Vec<String>,
-    /// The reason why the agreement cannot execute, and so waits for nobody.
+    /// The reason why the agreement cannot execute, in which case no party needs to act.
     #[serde(skip_serializing_if = "Option::is_none")]
     obstacle: Option<String>,
     deadline: String,

@@ -5,7 +5,7 @@
 //! the next committee. See `docs/operate/recover.md`.
 //!
 //! Invariants:
-//! - A usable key or data is given up only after the ledger has shown that it can do without.
+//! - A usable key or data is discarded only if the ledger can continue without it.
 //! - If the command is interrupted, running it again continues where it stopped.
 
 use std::path::Path;

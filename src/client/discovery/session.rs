@@ -3,7 +3,7 @@
 //! The greeting is fetched without checking the TLS certificate, so that request carries nothing
 //! but a random challenge. The token then goes only to the URL and the certificates that the
 //! identity has signed. It is therefore safe to open a session before knowing whether the identity
-//! is a member's: a stranger gets a token that is valid for nobody but itself.
+//! is a member's: a stranger gets a token that is not valid at any other server.
 
 use std::time::Duration;
 

@@ -55,7 +55,7 @@ pub(super) struct State {
     saved_version: u64,
     /// The earliest time of the next attempt to save the book.
     next_save: Instant,
-    /// This member's own statements. Nobody else may have them yet, so a change is saved at once.
+    /// This member's own statements. This may be their only copy, so a change is saved at once.
     own_texts: String,
     save_error: Option<String>,
     lacks_url: bool,

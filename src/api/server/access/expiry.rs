@@ -3,7 +3,7 @@
 //! The notice is relative to the lifetime, because a certificate from an automatic authority may
 //! last only a few days and is renewed when a third of that time remains. A warning therefore means
 //! that the renewal has not happened. An expired token is announced only while it is still being
-//! presented, because one that was issued for a limited time needs nobody when it ends.
+//! presented, because one that was issued for a limited time is meant to expire.
 
 use std::fmt::Write;
 use std::time::{Duration, SystemTime};
