@@ -4,9 +4,10 @@
 //! test takes at most two seconds, and writes only a temporary file.
 //!
 //! `config check` is strict and uses the 99th percentile of the samples, because operators run it
-//! when they choose the timeouts. A starting member is more lenient: it fails only if even the
-//! fastest samples are too slow, and otherwise warns. A temporarily slow disk should not keep a
-//! member down, and the timeout adapts at run time anyway.
+//! when they choose the timeouts. A starting member is more lenient: it fails only if the timeout
+//! would be too short even with an instant disk, and otherwise warns. Another process can keep a
+//! disk busy for longer than the test lasts, which must not keep a member down, and the timeout
+//! adapts at run time anyway.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Seek, SeekFrom, Write};
@@ -28,9 +29,6 @@ use super::error::NodeError;
 const SYNCS_MAX: usize = 128;
 /// No further sync is started after this time.
 const SYNCS_TIME_MAX: Duration = Duration::from_millis(800);
-/// The self-test may fail a member's startup only if it measured at least this many syncs. With
-/// fewer, a single disk stall could decide the result.
-const SYNCS_LEAST: usize = 4;
 /// The number of bytes written before each sync.
 const WRITE_BYTES: usize = 4096;
 /// The maximum number of members to probe.
@@ -128,15 +126,8 @@ impl Measured {
 
     /// Assesses the configured timeouts leniently, as a starting member does.
     pub fn judge_start(&self, timing: &Timing) -> Verdict {
-        let has_enough_samples = self.sync.count >= SYNCS_LEAST;
-        self.verdict(
-            timing,
-            if has_enough_samples {
-                self.floor_ms()
-            } else {
-                0
-            },
-        )
+        let without_disk_us = self.batch_us + self.round_trip.fastest_us;
+        self.verdict(timing, (TIMES_LEAST * without_disk_us).div_ceil(1_000))
     }
 
     fn verdict(&self, timing: &Timing, works_ms: u64) -> Verdict {

@@ -74,8 +74,9 @@ fn a_timeout_is_held_against_the_slow_samples_before_a_start_and_the_fast_ones_a
         (40, 400, 800)
     );
     for (least, before, at) in [
-        (39, Verdict::Deadly, Verdict::Deadly),
-        (40, Verdict::Deadly, Verdict::Tight),
+        // A start leaves out the disk, so it needs four times 4 + 1 ms.
+        (19, Verdict::Deadly, Verdict::Deadly),
+        (20, Verdict::Deadly, Verdict::Tight),
         (399, Verdict::Deadly, Verdict::Tight),
         (400, Verdict::Tight, Verdict::Tight),
         (799, Verdict::Tight, Verdict::Tight),
@@ -90,14 +91,14 @@ fn a_timeout_is_held_against_the_slow_samples_before_a_start_and_the_fast_ones_a
 }
 
 #[test]
-fn one_stall_of_the_disk_keeps_no_member_from_starting() {
-    for (count, want) in [(1, Verdict::Tight), (4, Verdict::Deadly)] {
+fn a_busy_disk_keeps_no_member_from_starting() {
+    for count in [1, 4, 128] {
         let sync = Samples {
             count,
             ..samples(200_000, 900_000)
         };
         let measured = measured(sync, samples(100, 100));
-        assert_eq!(measured.judge_start(&Timing::default()), want);
+        assert_eq!(measured.judge_start(&Timing::default()), Verdict::Tight);
     }
 }
 
