@@ -77,7 +77,9 @@ pub async fn check(mut plan: Plan<'_>) -> Result<Vec<Checked>, Halt> {
     shared.extend(audience_positions(&plan, &audiences, height).await);
     let is_copied = |owner: &String| {
         let source = stored.sources.get(owner);
-        source.is_some_and(|it| it.height > 0 || it.pause().is_some() || it.waiting.is_some())
+        source.is_some_and(|it| {
+            it.height > 0 || it.pause().is_some() || it.waiting.is_some() || it.is_abandoned()
+        })
     };
     if let Some(owner) = shared.keys().find(|owner| !is_copied(owner)) {
         return Err(Halt::stop(
@@ -120,6 +122,14 @@ impl Checker<'_> {
         source: &Source,
         now: Option<&Position>,
     ) -> Result<Vec<Checked>, Halt> {
+        if source.is_abandoned() {
+            return Ok(vec![Checked {
+                table: format!("{owner}.*"),
+                state: Condition::Ended,
+                height: source.height,
+                ..Checked::default()
+            }]);
+        }
         // A member can leave a transaction open for ever, which must not keep us from the others.
         let is_incomplete =
             self.unaligned.contains(owner) || source.height == 0 && source.waiting.is_some();

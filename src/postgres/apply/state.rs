@@ -121,6 +121,21 @@ impl Source {
         unreadable.or(self.fault.as_ref())
     }
 
+    /// Returns whether this is an audience that cannot be read, and whose member has left.
+    pub(super) fn is_abandoned(&self) -> bool {
+        self.subscription.as_ref().is_some_and(|it| it.is_abandoned)
+    }
+
+    /// Marks the copies as no longer shared, on behalf of an owner that cannot do so itself.
+    pub(super) fn end_tables(&mut self, reason: &str) {
+        let is_shared = |it: &Table| it.applied.as_ref().is_some_and(|it| it.ended.is_none());
+        for name in self.names(is_shared) {
+            if let Some(schema) = &mut self.table_mut(&name).applied {
+                schema.ended = Some(reason.into());
+            }
+        }
+    }
+
     /// Returns the state of a table in order to change it.
     pub(super) fn table_mut(&mut self, name: &str) -> &mut Table {
         self.unsaved.insert(name.into());
