@@ -17,7 +17,7 @@ use super::job::Job;
 use super::output::{Output, or_dash, pairs, progress, say};
 use crate::crypto::Digest;
 use crate::node::member_dir;
-use crate::node::{ArchiveError, Archiver, Round};
+use crate::node::{ArchiveError, Archiver, Config, Round};
 use crate::storage::{Access, Objects, without_secrets};
 
 /// How often `--follow` checks the log for new blocks.
@@ -262,6 +262,9 @@ fn open(dir: &Path, args: &ArchiveArgs, retries: &mut Retries) -> Result<Archive
             ));
         }
         let objects = Objects::open(&args.url, Access::Write).map_err(ArchiveError::from);
+        if args.follow && objects.is_ok() {
+            await_first_start(dir);
+        }
         match objects.and_then(|objects| Archiver::open(dir, objects)) {
             Err(error) if args.follow && retries.is_worth_waiting(&error) => retries.wait(&error),
             opened => {
@@ -269,6 +272,18 @@ fn open(dir: &Path, args: &ArchiveArgs, retries: &mut Retries) -> Result<Archive
                 archiver.schedule_checkpoints(args.follow, args.keep_checkpoints);
                 return Ok(archiver);
             }
+        }
+    }
+}
+
+/// Waits until the member has a log. A new or restored member is started together with its archive,
+/// and may first have to download a checkpoint.
+fn await_first_start(dir: &Path) {
+    let has_no_log = || Config::load(dir).is_ok() && !member_dir::has_started(dir);
+    if has_no_log() {
+        say("note: the member has no blocks yet, so archiving begins when it has started");
+        while has_no_log() {
+            sleep(POLL_INTERVAL);
         }
     }
 }

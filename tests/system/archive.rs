@@ -15,7 +15,7 @@ use std::thread;
 
 use crate::rotating::Ledger;
 use crate::stores::{Settings, Store};
-use crate::support::{code, err};
+use crate::support::{Place, Running, code, err};
 use serde_json::Value;
 
 /// A ledger of four whose views last sixteen blocks, with values in it, and a height that every
@@ -396,4 +396,23 @@ fn where_a_cloud_gives_no_credentials_the_settings_are_named() {
         assert!(told.contains("no credentials were found"), "{told}");
         assert!(told.contains(setting), "{told}");
     }
+}
+
+#[test]
+fn a_follower_waits_for_the_first_start_of_its_member() {
+    let place = Place::new();
+    place.done(&["init", "--members", "1", "--dir", "one"]);
+    let (dir, log) = ("one/member-0", place.path("archive.log"));
+    let mut program = place.program(&["archive", "kept", "--follow", "--dir", dir]);
+    let file = fs::File::create(&log).expect("a file");
+    program.stdout(file.try_clone().expect("a file"));
+    let _follower = Running(program.stderr(file).spawn().expect("it starts"));
+    let says = |text: &str| {
+        let is_said = || fs::read_to_string(&log).is_ok_and(|it| it.contains(text));
+        place.until(text, || is_said().then_some(()));
+    };
+    says("the member has no blocks yet");
+    let _member = place.start(dir);
+    let written = place.json(&["submit", "put", "key", "value", "--dir", dir]);
+    says(&format!("height {} of", written["height"]));
 }
