@@ -104,20 +104,30 @@ impl Ledger {
             .until("a leader", || self.running.keys().find(is_leader).cloned())
     }
 
+    fn log_at(&self, name: &str) -> String {
+        self.place.done(&["member", "log", "--dir", name])
+    }
+
     fn admit(&mut self, name: &str) {
         let last = self.running.keys().last().expect("a member");
         let join = format!("member join {}", self.through(last));
         self.refuses(name, &join, "member invite");
         let file = self.place.done(&["key", "show", "--dir", name]);
         fs::write(self.place.path("new.json"), file).expect("written");
-        for voter in self.running.keys() {
+        for (number, voter) in self.running.keys().enumerate() {
             self.run(voter, "member invite new.json");
+            if number == 0 {
+                let ballots = self.run(voter, "ballot list").0.to_string();
+                assert!(ballots.contains("announces when it joins"), "{ballots}");
+            }
         }
         self.refuses(name, &format!("{join} --address 0.0.0.0:7100"), "wildcard");
         self.remains(name, &join, "consortium start");
         self.start(name);
         self.finishes(name, &join);
         assert_eq!(self.setting(name, "observer"), false);
+        let (address, log) = (self.setting(name, "listen_p2p"), self.log_at("alice"));
+        assert!(log.contains(&format!("is joining, {address}")), "{log}");
     }
 
     /// Deletes all but the identity key of `name`, and returns options that reach another member.

@@ -207,14 +207,11 @@ pub(crate) async fn blocked_by(targets: &Targets, key: &PublicKey) -> Result<Vec
     Ok(read.filter_map(|it| it.problem(&names)).collect())
 }
 
-/// Names the spaces that will be blocked when the member `id` and its clients lose their names.
+/// Names the spaces that will be blocked when the member `id` and its clients lose their names. If
+/// that has already happened, it names all spaces that a former member blocks.
 pub(crate) async fn warn_of_departure(targets: &Targets, id: MemberId) {
     match blocked_without(targets, id).await {
-        Ok(problems) => {
-            for problem in problems {
-                say(format!("warning: once this member is gone, {problem}"));
-            }
-        }
+        Ok(problems) => problems.iter().for_each(|it| say(format!("warning: {it}"))),
         Err(Failure { what, .. }) => say(format!(
             "note: cannot check the confidential spaces: {what}"
         )),
@@ -224,16 +221,20 @@ pub(crate) async fn warn_of_departure(targets: &Targets, id: MemberId) {
 async fn blocked_without(targets: &Targets, id: MemberId) -> Result<Vec<String>, Failure> {
     let mut names = signers(targets).await?;
     let leaving = names.signers.iter().find(|it| MemberId::of(&it.key) == id);
-    let Some(member) = leaving.map(|it| it.member.clone()) else {
-        return Ok(Vec::new());
+    let leaving = leaving.map(|it| it.member.clone());
+    names
+        .signers
+        .retain(|it| Some(&it.member) != leaving.as_ref());
+    let is_meant = |member: &str| match &leaving {
+        Some(leaving) => member == leaving,
+        None => names.key_of(member).is_none(),
     };
-    names.signers.retain(|it| it.member != member);
     let mut spaces = survey::spaces(targets, None).await?;
     spaces.retain(|it| {
-        it.space
-            .readers
-            .values()
-            .any(|it| it.who.member() == Some(&member))
+        let mut readers = it.space.readers.values();
+        readers.any(|it| it.who.member().is_some_and(is_meant))
     });
-    Ok(spaces.iter().filter_map(|it| it.problem(&names)).collect())
+    let when = leaving.map_or("", |_| "once this member is gone, ");
+    let problems = spaces.iter().filter_map(|it| it.problem(&names));
+    Ok(problems.map(|it| format!("{when}{it}")).collect())
 }

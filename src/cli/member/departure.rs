@@ -21,6 +21,7 @@ pub(super) async fn leave(common: &Common, targets: &Targets) -> Result<(), Fail
     let own = entry(&list, me);
     let is_leaving = own.is_some_and(|it| !has_vote(it) && it.status != Status::Invited.name());
     let result = if is_leaving || is_former(&list, me) {
+        warn_of_departure(targets, me).await;
         OperationResult::in_effect(Operation::Leave.name(), list.height)
     } else {
         if let Some(why) = obstacle(targets, Some(me)).await {
@@ -67,6 +68,7 @@ pub(super) async fn remove(
     let operation = Operation::Move(Motion::Exclude(id));
     let is_excluded = entry(&list, id).is_some_and(|it| it.status == Status::Excluded.name());
     let result = if is_excluded || is_former(&list, id) {
+        warn_of_departure(targets, id).await;
         OperationResult::in_effect(operation.name(), list.height)
     } else {
         warn_of_removal(targets, &list, id).await;

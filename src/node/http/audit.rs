@@ -13,7 +13,7 @@ use consortium_membership::register::{Act, BALLOT_BLOCKS_MAX, Deed, Register, wo
 
 use super::responses::membership_at;
 use crate::handle::Parts;
-use crate::store::audit_notes::{Notes, Proposal};
+use crate::store::audit_notes::{Notes, Proposal, sets_address};
 
 /// The audit trail repeats a proposal for each vote, so it abbreviates what is longer than this.
 const LOGGED_CHARS_MAX: usize = 300;
@@ -72,6 +72,10 @@ pub(super) fn described(
         let about = ballot.member.as_ref().map(|it| it.id);
         if let Some((_, _, request, _)) = register.requests().find(|(id, ..)| Some(**id) == about) {
             ballot.description += &format!(", at the address {:?}", request.address);
+        } else if let Some(Proposal::Motion(motion, _)) = notes.proposals.get(&ballot.id)
+            && motion.newcomer().is_some()
+        {
+            ballot.description += ", at an address that it announces when it joins";
         }
         ballot.proposer = proposer(register, &ballot.id).map(|id| NamedMember::new(id, label(&id)));
         ballot.opened_time = time_of(ballot.opened);
@@ -87,7 +91,7 @@ pub(super) fn described(
             logged.entry(id).or_insert_with(describe).clone()
         });
         shown.description = words::entry(entry, proposal, name_of);
-        let moved = entry.member.filter(|_| entry.deed == Deed::Address);
+        let moved = entry.member.filter(|_| sets_address(&entry.deed));
         if let Some(address) = moved.and_then(|id| notes.addresses.get(&(entry.height, id))) {
             shown.description = format!("{}, {address:?}", shown.description);
         }

@@ -17,6 +17,7 @@ use bytes::Bytes;
 use consortium_blocks::{Header, codec};
 use consortium_committee::{Height, MemberId};
 use consortium_crypto::Digest;
+use consortium_membership::Status;
 use consortium_membership::register::{Deed, Motion, Register};
 use consortium_storage::{Batch, Tables};
 use serde::{Deserialize, Serialize};
@@ -49,6 +50,11 @@ pub(crate) struct Notes {
     /// The addresses that members announced. Rows of earlier releases end before this field.
     #[serde(skip)]
     pub(crate) addresses: BTreeMap<(Height, MemberId), String>,
+}
+
+/// Returns whether an entry of the audit trail gives its member an address.
+pub(crate) fn sets_address(deed: &Deed) -> bool {
+    matches!(deed, Deed::Address | Deed::Status(Status::Joining))
 }
 
 impl Notes {
@@ -88,7 +94,7 @@ impl Notes {
         let entries = register.audit().entries().rev().map(|(_, it)| it);
         let moves = entries
             .take_while(|it| it.height >= height)
-            .filter(|it| it.deed == Deed::Address);
+            .filter(|it| sets_address(&it.deed));
         for id in moves.filter_map(|it| it.member) {
             let address = register.get(&id).map(|it| it.address.clone());
             self.addresses.extend(address.map(|it| ((height, id), it)));

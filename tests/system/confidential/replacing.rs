@@ -46,8 +46,15 @@ fn spaces_and_agreements_follow_their_keys() {
     a_partner_confirms_the_new_key(&four);
     a_new_identity_keeps_its_spaces(&four);
     a_revoked_reader_is_removed(&four);
-    let (_, _, said) = four.at("alice").run("member remove dave", "");
-    assert!(said.contains(DEALS) && !said.contains(OWN), "{said}");
+    // The last command comes after the removal, like one that is repeated after an interruption.
+    for voter in ["alice", "bob", "carol", "carol"] {
+        let shell = Shell {
+            place: &four.place,
+            options: format!("--dir ledger/{voter}"),
+        };
+        let (_, _, said) = shell.run("member remove dave", "");
+        assert!(said.contains(DEALS) && !said.contains(OWN), "{said}");
+    }
 }
 
 fn a_replacement_that_cannot_work_changes_nothing(four: &Ledger) {
