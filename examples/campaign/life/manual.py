@@ -9,8 +9,7 @@ import shlex
 import signal
 from pathlib import Path
 
-from .companies import Company
-from .expect import eventually, require
+from .expect import require
 from .machines import API_PORT, Machine, Outcome
 
 PAGE = Path(__file__).parents[3] / "docs/operate/procedures.md"
@@ -60,7 +59,6 @@ def execute(
         variables["CONSORTIUM_OUTPUT"] = "json"
     line = re.sub(r"\bsudo (-u consortium )?", "", line)
     line = re.sub(r"\bconsortium ", f"exec {shlex.quote(str(machine.program))} ", line)
-    earlier_messages = ""
     if kill_after_seconds is not None:
         outcome = machine.run(["sh", "-uc", line], variables, kill_after_seconds=kill_after_seconds)
         if outcome.status == -signal.SIGKILL and outcome.output.endswith("\n}\n"):
@@ -68,11 +66,7 @@ def execute(
             outcome.status = 0
         if outcome.status != -signal.SIGKILL:
             return outcome.succeeded()
-        # The operator has also seen the warnings of the interrupted attempt.
-        earlier_messages = outcome.messages
-    outcome = machine.run(["sh", "-uc", line], variables)
-    outcome.messages = earlier_messages + outcome.messages
-    return outcome.succeeded()
+    return machine.run(["sh", "-uc", line], variables).succeeded()
 
 
 def _systemctl(machine: Machine, action: str, *units: str) -> None:
@@ -85,8 +79,3 @@ def _systemctl(machine: Machine, action: str, *units: str) -> None:
     if action in ("start", "restart", "enable"):
         for service in services:
             service.start()
-            # No operator types the next command before the member has opened its port.
-            if isinstance(machine, Company) and service is machine.member:
-                eventually(machine.request, "/livez", "")
-                if action == "restart":
-                    machine.await_ready()

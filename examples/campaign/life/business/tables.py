@@ -29,7 +29,6 @@ class Tables(Feature):
         self.copies = Server(life.site, "copies")
         self._source = f"host={self.primary.dir},{self.standby.dir} user=postgres dbname=postgres"
         self.trade: Trade | None = None
-        self._ended: list[Trade] = []
 
     def _begin(self) -> Trade:
         life, supplier = self.life, self.life.pick()
@@ -46,8 +45,6 @@ class Tables(Feature):
         share += ["--where", "ours", "--columns", "id,item"]
         Service(supplier, SHARE, lambda: [supplier.program, *share]).start()
         apply = ["apply", f"host={self.copies.dir} user=postgres dbname={name}", "--dir", "member"]
-        # A trade ends when one side goes, so this customer's earlier suppliers have all gone.
-        apply += [f"--except={it.supplier.name}" for it in self._ended if it.customer is customer]
         Service(customer, APPLY, lambda: [customer.program, *apply]).start()
         readers = [supplier.billing, customer.identity]
         prefix = f"_private/{supplier.name}/_tables/{name}/"
@@ -93,7 +90,6 @@ class Tables(Feature):
         trade.customer.services[APPLY].remove()
         trade.customer.retire_job("apply")
         self.copies.sql(f"DROP DATABASE {trade.name} WITH (FORCE)")
-        self._ended.append(trade)
         self.trade = None
 
     def on_successor(self) -> None:

@@ -27,6 +27,7 @@ def renew_certificate_of(life: Life, company: Company) -> None:
         life.follow(RESTART, company)
 
     def check() -> None:
+        company.await_ready()
         served = ssl.get_server_certificate((company.host, API_PORT))
         require(served.split() == file.read_text().split(), "the old certificate is still in use")
 

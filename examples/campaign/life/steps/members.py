@@ -45,6 +45,7 @@ def join(life: Life) -> None:
     life.companies.append(company)
     company.await_ready()
     life.follow(BACK_UP, company)
+    _require_address_in_log(life, company)
     open_business(life, [company])
 
 
@@ -88,10 +89,14 @@ def move(life: Life) -> None:
         company.host = host
         company.configure(listen_p2p=company.address, listen_api=f"{host}:{API_PORT}")
         life.follow(START_ELSEWHERE, company)
-        company.await_ready()
-        if (company.member_dir / "api.crt").exists():
-            renew_certificate_of(life, company)
+    if (company.member_dir / "api.crt").exists():
+        renew_certificate_of(life, company)
     life.follow(BACK_UP, company)
+    _require_address_in_log(life, company)
+
+
+def _require_address_in_log(life: Life, company: Company) -> None:
+    life.await_level()
     log = life.pick(besides=company).operate("member", "log").succeeded()
     require(company.address in log.output, f"`member log` lacks the address {company.address}")
 

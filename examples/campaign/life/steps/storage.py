@@ -22,6 +22,7 @@ def _shorten_retention(life: Life, watched: Company) -> None:
         if company is watched or company.settings().get("keep_hours") != 0:
             company.configure(keep_hours=0, keep_checkpoints=1)
             life.follow(RESTART, company)
+            company.await_ready()
             life.follow(BACK_UP, company)
 
 
