@@ -448,11 +448,6 @@ fn an_audience_that_cannot_be_read_is_paused_alone_and_readers_can_change() {
     rig.kill("share");
     rig.kill("second share");
     rig.done(&["member", "leave", "--dir", "alice"]);
-    rig.until("a list without alice", |rig| {
-        !rig.done(&["client", "list", "--dir", "bob"])
-            .contains("alice")
-    });
-    rig.restart("apply");
     rig.copy_becomes("alice/shop.item", "no longer shared");
     assert_eq!(rig.local("SELECT count(*) FROM alice_for_shop.item"), rows);
     assert_eq!(rig.check().1, Some(0));

@@ -4,8 +4,7 @@
 //! event cannot be decrypted, the audience becomes *stale*. Its events are then ignored until its
 //! whole space has been reloaded from one certified state. The same reload serves a reader that was
 //! added later. If it fails too, the audience is paused, and its next event causes another attempt.
-//! If its member has left the ledger, nobody can end the pause, so its tables count as ended
-//! instead.
+//! `abandoned` ends the pause if the audience's member has left the ledger.
 //!
 //! Invariants:
 //! - Nothing in an audience's space can interrupt `apply`, or affect another source.
@@ -19,7 +18,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use consortium_api::DetailedEvent;
 use consortium_application::records::{LIMIT_MAX, Query, Range, Transaction};
-use consortium_client::Api;
 use consortium_client::confidential::{ConfidentialError, Keyring};
 use consortium_confidential::PRIVATE;
 use consortium_tables::{DELETED, Part, Position, Stamp, audience_of, space_of, split_owner};
@@ -47,7 +45,7 @@ pub(super) struct Subscription {
     is_stale: bool,
     /// Why the last reload failed.
     pub(super) pause: Option<Fault>,
-    /// Whether the last reload failed, and the audience's member had left the ledger by then.
+    /// Whether the last reload failed, and the audience's member has left the ledger.
     pub(super) is_abandoned: bool,
     /// The last reload included all events below this sequence number.
     loaded_below: u64,
@@ -120,16 +118,6 @@ async fn is_reader(plan: &Plan<'_>, owner: &str, state: State) -> Result<bool, H
     let space = plan.ledger.page(&query, state).await?.answer.confidential;
     let space = space.filter(|it| it.prefix == prefix && !it.is_removed);
     Ok(space.is_some_and(|it| it.readers.contains_key(&keyring.client().public())))
-}
-
-/// Returns whether the member of the audience `owner` has left the ledger. The list of names has no
-/// proof, so all members that respond must agree.
-async fn has_left(plan: &Plan<'_>, owner: &str) -> bool {
-    let member = split_owner(owner).map_or(owner, |(member, _)| member);
-    let ask = |api: Api, limit| async move { api.signers(limit).await };
-    let lists = plan.ledger.members.ask_most(ask).await;
-    let mut lists = lists.iter().flatten().peekable();
-    lists.peek().is_some() && lists.all(|names| names.key_of(member).is_none())
 }
 
 /// Returns the audiences that our key can read and that are neither excluded nor `is_known`, and
@@ -278,7 +266,10 @@ impl Writer<'_> {
             .followed()
             .filter_map(|(_, it)| it.subscription.as_ref());
         let reloads = all.filter_map(|it| it.until_reload(now));
-        reloads.chain(searched).min()
+        reloads
+            .chain(searched)
+            .chain(self.until_departure_check())
+            .min()
     }
 
     /// Looks for new audiences, and reloads the stale ones, if either is due.
@@ -308,13 +299,8 @@ impl Writer<'_> {
         for owner in Vec::from_iter(due.map(|(owner, _)| owner.clone())) {
             let start = Instant::now();
             let loaded = self.reload(&owner).await?;
-            let is_abandoned = loaded.is_err() && has_left(self.plan, &owner).await;
             if loaded.is_err() {
                 self.discard_incomplete(&owner).await?;
-            }
-            if is_abandoned {
-                self.source(&owner)
-                    .end_tables("its owner has left the ledger");
             }
             let subscription = self.source(&owner).subscription.get_or_insert_default();
             subscription.retry.on_changes();
@@ -324,9 +310,11 @@ impl Writer<'_> {
             subscription.is_tried = true;
             subscription.is_stale = loaded.is_err();
             subscription.loaded_below = *loaded.as_ref().unwrap_or(&0);
-            subscription.pause = loaded.err().filter(|_| !is_abandoned);
-            subscription.is_abandoned = is_abandoned;
+            subscription.pause = loaded.err();
+            subscription.is_abandoned = false;
+            self.departures_checked_at = None;
         }
+        self.end_abandoned().await;
         Ok(())
     }
 

@@ -7,6 +7,7 @@
 //! them from a certified state, and `check` verifies them. `audience` decrypts the tables that are
 //! shared for our key only, and presents each audience to the rest as if it were another member.
 
+mod abandoned;
 mod audience;
 mod backlog;
 mod buffer;

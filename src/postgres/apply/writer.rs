@@ -54,6 +54,8 @@ pub(super) struct Writer<'a> {
     is_begun: bool,
     pub(super) sources: BTreeMap<String, Source>,
     pub(super) search: Search,
+    /// When the members were last asked whether the owner of a paused audience has left.
+    pub(super) departures_checked_at: Option<Instant>,
     /// The members whose state has changed since the last commit.
     changed: BTreeSet<String>,
     /// The small transactions that have not been written yet, by owner.
@@ -95,6 +97,7 @@ impl<'a> Writer<'a> {
             is_begun: false,
             sources: sources.unwrap_or_default(),
             search: Search::default(),
+            departures_checked_at: None,
             changed: BTreeSet::new(),
             gathered: BTreeMap::new(),
             gathered_bytes: 0,
