@@ -7,7 +7,8 @@
 //!
 //! The list is not verified. It decides only who is connected, and every block is still verified
 //! from the genesis file. A false list can delay a member, or show its blocks to a stranger, which
-//! the member that supplied the list could also do directly.
+//! the member that supplied the list could also do directly. That must end before the supplier is
+//! removed, so a list also expires at the first block that is clearly newer than the list.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -18,8 +19,11 @@ use consortium_blocks::Genesis;
 use consortium_committee::{Height, MEMBERS_MAX, MemberId, Sizes};
 use consortium_crypto::{Digest, PublicKey};
 use consortium_membership::register::{Register, Status};
+use consortium_replica::SKEW_MAX;
 use consortium_util::fs::replace_file;
 use serde::{Deserialize, Serialize};
+
+use crate::clock::Clock;
 
 /// The name of the file in the member's directory.
 pub const CONTACTS_FILE: &str = "members.json";
@@ -50,6 +54,9 @@ pub struct Contacts {
     chain: Digest,
     pub(crate) height: Height,
     pub(crate) members: Vec<Contact>,
+    /// When another member reported the list, by this machine's clock.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    reported_at_us: Option<u64>,
 }
 
 impl Contacts {
@@ -66,6 +73,7 @@ impl Contacts {
             chain,
             height: list.height,
             members: members.collect(),
+            reported_at_us: Some(Clock::wall().0),
         }
     }
 
@@ -82,6 +90,7 @@ impl Contacts {
             chain: *register.chain(),
             height,
             members: members.collect(),
+            reported_at_us: None,
         }
     }
 
@@ -158,9 +167,18 @@ impl ContactBook {
     }
 
     /// Stops using the saved list once our chain has reached it, and returns whether that has just
-    /// happened. A member that `votes` is up to date, even if the list claims a greater height.
-    pub(crate) fn expire(&mut self, height: Height, votes: impl FnOnce() -> bool) -> bool {
-        let expires = self.is_ahead && (height >= self.saved.height || votes());
+    /// happened. The list may claim a false height, so our chain has also reached it if we `vote`,
+    /// or if the time of our newest block is later than the report.
+    pub(crate) fn expire(
+        &mut self,
+        height: Height,
+        block_time_us: u64,
+        vote: impl FnOnce() -> bool,
+    ) -> bool {
+        let reported_at_us = self.saved.reported_at_us;
+        let is_outdated =
+            reported_at_us.is_some_and(|at| block_time_us.saturating_sub(at) > SKEW_MAX.0);
+        let expires = self.is_ahead && (height >= self.saved.height || is_outdated || vote());
         self.is_ahead &= !expires;
         expires
     }
@@ -214,6 +232,8 @@ mod tests {
     use super::*;
     use crate::testing::World;
 
+    const REPORTED_AT_US: u64 = 1_800_000_000_000_000;
+
     /// Returns the book of an empty member that was told of four strangers at height 100.
     fn told(world: &World) -> (ContactBook, Register) {
         let register = Register::genesis(&world.genesis);
@@ -223,6 +243,7 @@ mod tests {
             identity: SecretKey::from_seed([seed; 32]).public(),
             address: String::new(),
         }));
+        contacts.reported_at_us = Some(REPORTED_AT_US);
         contacts.save(&world.member()).expect("written");
         (
             ContactBook::open(&world.member(), &world.genesis, &register, Height(0)),
@@ -231,11 +252,17 @@ mod tests {
     }
 
     #[test]
-    fn a_reported_list_is_replaced_when_the_member_reaches_its_height_or_votes() {
+    fn a_reported_list_is_replaced_when_the_member_reaches_its_height_or_time_or_votes() {
         let world = World::new();
-        for (height, votes, ahead) in [(99, false, 4), (100, false, 0), (7, true, 0)] {
+        let latest_us = REPORTED_AT_US + SKEW_MAX.0;
+        for (height, time_us, votes, ahead) in [
+            (99, latest_us, false, 4),
+            (100, 0, false, 0),
+            (7, 0, true, 0),
+            (7, latest_us + 1, false, 0),
+        ] {
             let ((mut book, register), height) = (told(&world), Height(height));
-            assert_eq!(book.expire(height, || votes), ahead == 0);
+            assert_eq!(book.expire(height, time_us, || votes), ahead == 0);
             book.update(&register, height);
             let restarted = ContactBook::open(&world.member(), &world.genesis, &register, height);
             assert_eq!(restarted.ahead().len(), ahead);

@@ -135,7 +135,10 @@ impl Membership {
     ) -> Vec<MemberId> {
         let (ledger, certified) = (replica.ledger(), replica.certified());
         let votes = || matches!(replica.overview().state, "leader" | "follower");
-        if self.contacts.expire(ledger.height(), votes) {
+        if self
+            .contacts
+            .expire(ledger.height(), ledger.tip().timestamp_us, votes)
+        {
             self.contacts.update(ledger.register(), ledger.height());
             self.peers.set_contacts(&[], ledger.register());
             self.update_links();
