@@ -136,6 +136,9 @@ pub(super) fn client_key(name: &str) -> Result<SecretKey, Failure> {
     Ok(secret)
 }
 
+/// The start of the name under which `client replace` keeps the old key.
+pub(super) const REVOKED_PREFIX: &str = "revoked-";
+
 /// Returns the client keys in `$CONSORTIUM_HOME` with their names, and notes unreadable ones.
 pub(super) fn local_keys() -> Vec<(String, SecretKey)> {
     let Ok(keystore) = Keystore::from_environment() else {

@@ -136,7 +136,10 @@ pub(crate) async fn withdraw_orphans(
     let scan = Scan::start(targets).await?;
     scan.each_page(query(&member.name), |page| {
         let all = page.answer.agreements.iter();
-        let all = all.filter(|it| it.proposer.client == *old);
+        // The key may have another name by now, under which its proposals are valid.
+        let all = all.filter(|it| {
+            it.proposer.client == *old && is_void(&it.proposer, &member.named, page.height)
+        });
         let open = all.filter(|it| it.state_at(page.time_us) == AgreementState::Open);
         orphans.extend(open.map(|it| it.id));
     })

@@ -9,13 +9,12 @@ use serde::Serialize;
 use super::survey::{self, Owned};
 use super::{advice, keyring_of, owed};
 use crate::api::Signers;
-use crate::application::records::Who;
 use crate::cli::args::Common;
 use crate::cli::failure::Failure;
 use crate::cli::member::clients::signers;
 use crate::cli::output::{Output, say};
 use crate::cli::rejection::judge;
-use crate::cli::signing::{Signing, local_keys};
+use crate::cli::signing::{REVOKED_PREFIX, Signing, local_keys};
 use crate::cli::target::Targets;
 use crate::cli::terminal;
 use crate::committee::MemberId;
@@ -33,7 +32,7 @@ pub(super) async fn run(
     common: &Common,
     targets: &Targets,
     signing: &Signing,
-    trusted: &[Who],
+    trusted: &[PublicKey],
 ) -> Result<(), Failure> {
     let signer = signing.or_member(common, None)?;
     let repairs = all(targets, &signer, trusted, |_| true).await?;
@@ -60,7 +59,7 @@ pub(super) async fn run(
 pub(super) async fn all(
     targets: &Targets,
     signer: &SecretKey,
-    trusted: &[Who],
+    trusted: &[PublicKey],
     is_selected: impl Fn(&Owned) -> bool,
 ) -> Result<Repairs, Failure> {
     let names = signers(targets).await?;
@@ -78,7 +77,10 @@ pub(super) async fn all(
     spaces.retain(is_selected);
     let mut keys = vec![signer.clone()];
     if !spaces.is_empty() {
-        keys.extend(local_keys().into_iter().map(|(_, key)| key));
+        // A replaced key may have leaked, so it is not trusted if it gets a name again.
+        let local = local_keys().into_iter();
+        let current = local.filter(|(file, _)| !file.starts_with(REVOKED_PREFIX));
+        keys.extend(current.map(|(_, key)| key));
     }
     for owned in &spaces {
         let settled = match manager(owned, &names, &keys) {
@@ -121,7 +123,7 @@ async fn one(
     owned: &Owned,
     names: &Signers,
     keys: &[SecretKey],
-    trusted: &[Who],
+    trusted: &[PublicKey],
 ) -> Result<(), Failure> {
     let Some(key) = manager(owned, names, keys) else {
         return Err(Failure::refused(
@@ -136,7 +138,7 @@ async fn one(
         let (who, new) = (&owned.space.readers[&old].who, new?);
         let is_own =
             who.member() == owned.owner.member() && keys.iter().any(|it| it.public() == new);
-        (!is_own && !trusted.contains(who)).then_some((who, new))
+        (!is_own && !trusted.contains(&new)).then_some((who, new))
     });
     if let Some((who, new)) = unconfirmed {
         let (name, prefix) = (advice::name(who), owned.prefix());
@@ -144,7 +146,7 @@ async fn one(
             format!("{who} now has the key {new}, which could then read the space's past"),
             format!(
                 "ask its holder whether the key is right, and run `consortium space repair \
-                 --trust {name}`. Otherwise run `consortium space change {prefix} \
+                 --trust {new}`. Otherwise run `consortium space change {prefix} \
                  --remove-readers {name}`"
             ),
         ));

@@ -16,6 +16,7 @@ use crate::cli::records::{key_of, show};
 use crate::cli::rejection::judge;
 use crate::cli::signing::Signing;
 use crate::client::confidential::{Change, Keyring, Names, PRIVATE};
+use crate::crypto::PublicKey;
 
 /// The options of `space create` that make the space confidential.
 #[derive(Debug, Args)]
@@ -76,12 +77,12 @@ pub(crate) enum ReadersCommand {
         hex: bool,
     },
     /// Unblock your confidential spaces after a reader has left or lost its key.
-    #[command(after_help = "Example:  consortium space repair --trust bob/shop --dir alice")]
+    #[command(after_help = "Example:  consortium space repair --trust KEY --dir alice")]
     Repair {
-        /// The readers whose new keys you have checked, separated by commas.
-        #[arg(long, value_name = "WHO", value_delimiter = ',')]
-        #[arg(value_parser = crate::cli::lists::item::<Who>)]
-        trust: Vec<Who>,
+        /// The readers' new public keys that you have checked, separated by commas.
+        #[arg(long, value_name = "KEY", value_delimiter = ',')]
+        #[arg(value_parser = crate::cli::lists::item::<PublicKey>)]
+        trust: Vec<PublicKey>,
         #[command(flatten)]
         signing: Signing,
     },

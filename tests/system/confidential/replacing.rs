@@ -24,6 +24,17 @@ impl Ledger {
     }
 }
 
+impl Shell<'_> {
+    /// Returns the command that repairs the spaces and trusts the current key of `reader`.
+    fn repair_for(&self, reader: &str) -> String {
+        let listed = self.json("client list");
+        let mut signers = listed["signers"].as_array().expect("a list").iter();
+        let named = signers.find(|it| it["name"] == reader).expect("a key");
+        let key = named["key"].as_str().expect("text");
+        format!("space repair --trust {key}")
+    }
+}
+
 #[test]
 fn spaces_and_agreements_follow_their_keys() {
     let four = Ledger::start(&FOUR);
@@ -116,11 +127,10 @@ fn a_partner_confirms_the_new_key(four: &Ledger) {
     assert!(four.is_warned("alice"));
     assert_eq!(four.pending("alice"), json!(["space"]));
     let alice = four.at("alice");
-    alice.fails("space repair", "--trust bob/shop");
-    assert_eq!(
-        alice.json("space repair --trust bob/shop")["repaired"],
-        json!([DEALS])
-    );
+    let repair = alice.repair_for("bob/shop");
+    // The confirmation is for one key, not for whichever key has the name.
+    alice.fails(&alice.repair_for("carol"), &repair);
+    assert_eq!(alice.json(&repair)["repaired"], json!([DEALS]));
     assert!(!four.is_warned("alice"));
     assert_eq!(alice.done(&format!("get {DEALS}2 --key shop")), "late\n");
     alice.fails(&format!("get {DEALS}1 --key shop"), "no grant for epoch 1");
@@ -140,7 +150,8 @@ fn a_new_identity_keeps_its_spaces(four: &Ledger) {
         "{remains}"
     );
     assert_eq!(alice.done(&format!("get {DEALS}1 --as alice")), "early\n");
-    four.at("bob").done("space repair --trust alice");
+    let bob = four.at("bob");
+    bob.done(&bob.repair_for("alice"));
     assert_eq!(
         four.at("alice").done(&format!("get {OWN}2 --as alice")),
         "second\n"
@@ -217,7 +228,13 @@ fn a_new_key_from_another_machine_is_confirmed_and_an_interrupted_repair_continu
 
     let (here, away) = (one.place.path("home/remote.key"), one.place.path("away"));
     fs::rename(&here, &away).unwrap();
-    alice.fails("space repair --as alice", "--trust alice/shop");
+    let repair = alice.repair_for("alice/shop");
+    alice.fails("space repair --as alice", &repair);
+    // Nor is a key trusted that this machine keeps only because it was replaced.
+    let replaced = one.place.path("home/revoked-1.key");
+    fs::copy(&away, &replaced).unwrap();
+    alice.fails("space repair --as alice", &repair);
+    fs::remove_file(replaced).unwrap();
 
     // The swap executes, but the command gets no further response.
     let mut is_cut = false;
@@ -225,7 +242,7 @@ fn a_new_key_from_another_machine_is_confirmed_and_an_interrupted_repair_continu
         is_cut |= path.starts_with("/v1/transactions");
         if is_cut { String::new() } else { text }
     });
-    let repair = "space repair --trust alice/shop --as alice";
+    let repair = &format!("{repair} --as alice");
     one.through(&[&front])
         .fails(&format!("{repair} --timeout 5"), "cannot repair");
     assert_eq!(alice.json(repair)["repaired"], json!([DEALS]));
@@ -236,4 +253,23 @@ fn a_new_key_from_another_machine_is_confirmed_and_an_interrupted_repair_continu
         "no grant for epoch 1",
     );
     alice.done(&format!("submit put {DEAL} again --as alice"));
+}
+
+#[test]
+fn a_repeated_revocation_spares_what_the_key_proposes_under_another_name() {
+    let two = Ledger::start(&["--names", "alice,bob"]);
+    let shell = two.shell();
+    for line in [
+        "client add till --as alice",
+        "client revoke till --as alice",
+        "client add cashier till --as alice",
+        "agreement propose --with bob put a 1 --key till",
+        "client revoke till --as alice",
+    ] {
+        shell.done(line);
+    }
+    assert_eq!(
+        shell.column("member pending bob", "kind"),
+        json!(["agreement"])
+    );
 }

@@ -21,7 +21,7 @@ use crate::cli::failure::Failure;
 use crate::cli::member::scopes;
 use crate::cli::next_step::{next, on_ledger, on_member};
 use crate::cli::output::say;
-use crate::cli::signing::local_keys;
+use crate::cli::signing::{REVOKED_PREFIX, local_keys};
 use crate::cli::target::Targets;
 use crate::client::Keystore;
 use crate::crypto::{Digest, PublicKey, SecretKey, Verifier, sha256};
@@ -220,7 +220,7 @@ impl Replacement<'_> {
                 member.revoke(targets, self.name).await?;
                 say(
                     "note: the old key is revoked. If you repeat this command, it gets its name \
-                     back, without scopes, until it has passed on its spaces",
+                     back and can write, until it has passed on its spaces",
                 );
                 return Err(failure);
             }
@@ -289,7 +289,7 @@ impl Replacement<'_> {
 
     /// Puts the new key into `file`. The old one is kept, because another ledger may use it.
     fn move_files(&self, plan: &Plan, file: &str) -> Result<(), Failure> {
-        let retired = format!("revoked-{:.12}", plan.old.to_string());
+        let retired = format!("{REVOKED_PREFIX}{:.12}", plan.old.to_string());
         let path = |name: &str| self.keystore.key_path(name);
         for (key, to) in [(&plan.old, path(&retired)), (&plan.new, path(file))] {
             if let Some((from, _)) = self.local(key) {
