@@ -17,10 +17,13 @@ from pathlib import Path
 
 from . import manual
 from .business import FEATURES, run_day
+from .expect import require
 from .founding import found
 from .machines import Site
 from .steps import STEPS, draw
 from .world import Life, Options
+
+STEPS_DEFAULT = 50
 
 
 @dataclass
@@ -43,7 +46,8 @@ def parse_arguments() -> argparse.Namespace:
     add = parser.add_argument
     add("--program", type=path, required=True, metavar="FILE", help="the program to test")
     add("--seed", type=int, default=1, metavar="N", help="the seed of all choices (default: 1)")
-    add("--steps", type=int, default=50, metavar="N", help="the number of steps (default: 50)")
+    steps = f"the number of steps (default: {STEPS_DEFAULT})"
+    add("--steps", type=int, default=STEPS_DEFAULT, metavar="N", help=steps)
     add("--only", nargs="*", choices=STEPS, metavar="STEP", help="take these steps, in this order")
     add("--without", nargs="+", choices=STEPS, default=[], metavar="STEP", help="never draw these")
     add("--old", type=path, metavar="FILE", help="an earlier release that one founder starts with")
@@ -84,6 +88,9 @@ def main() -> int:
     print(f"life: in {site.root}", file=sys.stderr)
     try:
         live(life, drawn if given.only is None else iter(given.only), facts)
+        is_whole = given.only is None and not given.without and given.steps >= STEPS_DEFAULT
+        if is_whole and life.options.favours_departures:
+            require(facts.steps_without_founders, "the ledger never outlived its founders")
     except (Exception, KeyboardInterrupt) as error:
         violations.append(str(error) or repr(error))
         traceback.print_exc()

@@ -150,6 +150,10 @@ class Key:
     def name(self) -> str:
         return f"{self.company.name}/{self.client}" if self.client else self.company.name
 
+    def public_key(self) -> str:
+        signers = self.company.ask("/v1/signers")["signers"]
+        return str(next(it["key"] for it in signers if it["name"] == self.name))
+
     def options(self) -> Arguments:
         company = self.company
         if not self.client:

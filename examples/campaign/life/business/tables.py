@@ -29,6 +29,8 @@ class Tables(Feature):
         self.copies = Server(life.site, "copies")
         self._source = f"host={self.primary.dir},{self.standby.dir} user=postgres dbname=postgres"
         self.trade: Trade | None = None
+        #: A trade whose supplier goes without ending it, and the rows that its customer keeps.
+        self._abandoned: tuple[Trade, str] | None = None
 
     def _begin(self) -> Trade:
         life, supplier = self.life, self.life.pick()
@@ -56,6 +58,10 @@ class Tables(Feature):
         return ["share", self._source, "--audience", trade.name, *signer]
 
     def work(self) -> None:
+        if self._abandoned:
+            self._compare(*self._abandoned)
+            self._stop_copying(self._abandoned[0])
+            self._abandoned = None
         self.trade = self.trade or self._begin()
         model = self.life.model
         shared, hidden, deleted = self.life.random.sample(range(ROWS), 3)
@@ -71,12 +77,14 @@ class Tables(Feature):
 
     def check(self) -> None:
         assert self.trade
-        rows = self.primary.sql(f"SELECT id, item FROM {self.trade.name} WHERE ours ORDER BY id")
-        eventually(self._compare, self.trade, rows)
+        eventually(self._compare, self.trade, self._shared_rows(self.trade))
+
+    def _shared_rows(self, trade: Trade) -> str:
+        return self.primary.sql(f"SELECT id, item FROM {trade.name} WHERE ours ORDER BY id")
 
     def _compare(self, trade: Trade, expected: str) -> None:
-        trade.supplier.services[SHARE].require_alive()
-        trade.customer.services[APPLY].require_alive()
+        for service in (*trade.supplier.matching(SHARE), trade.customer.services[APPLY]):
+            service.require_alive()
         table = f"{trade.supplier.name}_for_{trade.name}.{trade.name}"
         found = self.copies.sql(f"SELECT * FROM {table} ORDER BY id", trade.name)
         require(found == expected, f"{table} has {found.split()} instead of {expected.split()}")
@@ -85,18 +93,28 @@ class Tables(Feature):
         trade = self.trade
         if not trade or company not in (trade.supplier, trade.customer):
             return
+        self.trade = None
         trade.supplier.services[SHARE].remove()
-        trade.supplier.consortium(*self._share(trade), "--end").succeeded()
+        if company is trade.supplier and self.life.random.random() < 0.5:
+            eventually(self._drop_slots)
+            self._abandoned = (trade, self._shared_rows(trade))
+        else:
+            trade.supplier.consortium(*self._share(trade), "--end").succeeded()
+            self._stop_copying(trade)
+
+    def _stop_copying(self, trade: Trade) -> None:
         trade.customer.services[APPLY].remove()
         trade.customer.retire_job("apply")
         self.copies.sql(f"DROP DATABASE {trade.name} WITH (FORCE)")
-        self.trade = None
+
+    def _drop_slots(self) -> None:
+        self.primary.sql("SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots")
 
     def on_successor(self) -> None:
         assert self.trade
         supplier = self.trade.supplier
         share = supplier.services[SHARE]
-        self.primary.sql("SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots")
+        self._drop_slots()
         # The names in the filters are bound again, which the supplier has to confirm.
         question = supplier.run([*share.command(), "--again"])
         question.failed_with("--widen")

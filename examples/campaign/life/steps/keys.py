@@ -76,7 +76,7 @@ def replace_employee(life: Life) -> None:
     outcome = life.follow(REPLACE_REMOTE, key.company, NAME=str(key.client))
     life.follow_as(ANNOUNCE_AGAIN, key)
     life.await_level()
-    life.follow(REPAIR_OWN, key.company, READER=key.name)
+    life.follow(REPAIR_OWN, key.company, KEY=key.public_key())
     spaces.accept_new_key(life, key, outcome)
 
 

@@ -28,6 +28,9 @@ def _warned_owners(spaces: list[Space], cause: Outcome) -> list[Company]:
             require(space.prefix in pending.output, f"{space.prefix} is not pending: {pending}")
             is_named = space.prefix in cause.output + cause.messages
             require(is_named, f"{space.prefix} is blocked, but {cause}")
+            if is_modelled(space.prefix):
+                write = space.owner.run("submit", "put", f"{space.prefix}blocked", "1")
+                write.failed_with("has lost its name")
             owners.append(owner)
     return list(dict.fromkeys(owners))
 
@@ -61,10 +64,11 @@ def _take_over(life: Life, space: Space, heir: Key) -> None:
 
 def accept_new_key(life: Life, key: Key, cause: Outcome) -> None:
     """Lets the partners accept a replaced key. Its own company must have nothing left to do."""
-    spaces = read_by(life, [key])
+    spaces, public_key = read_by(life, [key]), key.public_key()
     foreign = [it for it in spaces if it.owner and it.owner.company is not key.company]
     for owner in _warned_owners(foreign, cause):
-        life.follow(REPAIR_AND_TRUST, owner, READER=key.name)
+        owner.operate("space", "repair").failed_with(f"--trust {public_key}")
+        life.follow(REPAIR_AND_TRUST, owner, KEY=public_key)
     life.await_level()
     for space in spaces:
         if not space.owner:
