@@ -1,6 +1,6 @@
 //! The messages between a member's threads, and the capacity of each queue.
 //!
-//! Each thread owns its data, and other threads reach it only through its bounded queue. `threads`
+//! Each thread owns its data, and other threads reach it only through its bounded queue. `start`
 //! creates the queues and starts the threads. The replica is the exception: while the ledger is
 //! quiet, a thread that queues an input for it also handles that input (`replica::driver::turns`).
 //!

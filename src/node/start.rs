@@ -7,7 +7,10 @@
 //! - No vote is sent before the consensus key is bound to its log.
 //! - The data is fully checked before the first of the member's threads starts.
 
+mod network;
+mod shared;
 mod threads;
+mod workers;
 
 use std::net::SocketAddr;
 use std::sync::mpsc::Receiver;

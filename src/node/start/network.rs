@@ -1,0 +1,107 @@
+//! Starts a member's network, and routes the frames that arrive.
+
+use std::sync::Arc;
+
+use consortium_committee::MemberId;
+use consortium_net::{self as net, Net};
+use consortium_replica::Command;
+
+use super::shared::Shared;
+use crate::config::Config;
+use crate::directory::Directory;
+use crate::error::NodeError;
+use crate::forgettable::{self, Holdings};
+use crate::intake::verifier::IntakeThreads;
+use crate::keys;
+use crate::member_files::{MemberFiles, Options};
+use crate::messages::ToReplica;
+use crate::peers::Peers;
+use crate::removal::frames::Mailbox;
+use crate::status::SharedStatus;
+use crate::wakeup::WakingSender;
+
+/// The maximum number of network threads. A member starts one thread for every two processors,
+/// because more threads would spend their time waking each other.
+const NET_THREADS_MAX: usize = 4;
+
+/// Passes each incoming frame to the component that handles it.
+pub(super) struct FrameRouter {
+    directory: Arc<Directory>,
+    mailbox: Arc<Mailbox>,
+    holdings: Option<Arc<Holdings>>,
+    shared_status: Arc<SharedStatus>,
+    verifier: IntakeThreads,
+}
+
+impl FrameRouter {
+    pub(super) fn new(shared: &Shared, verifier: IntakeThreads) -> Self {
+        Self {
+            directory: Arc::clone(&shared.directory),
+            mailbox: Arc::clone(&shared.mailbox),
+            holdings: shared.holdings.clone(),
+            shared_status: Arc::clone(&shared.status),
+            verifier,
+        }
+    }
+
+    fn route(&self, frame: net::Inbound) {
+        if self.mailbox.intercept(MemberId(frame.from), &frame.payload) {
+            return;
+        }
+        if self.directory.on_frame(frame.from, &frame.payload) {
+            return;
+        }
+        if let Some(holdings) = &self.holdings
+            && frame.payload.starts_with(&forgettable::MARK)
+        {
+            // A removed member must not send erasable (forgettable) values to other members. It no
+            // longer receives new blocks, so it cannot know whether a value has since been erased.
+            let is_removed = self.shared_status.removal().is_some();
+            if is_removed || holdings.inbox.on_frame(frame.from, &frame.payload) {
+                return;
+            }
+        }
+        self.verifier.on_frame(frame);
+    }
+}
+
+/// Starts the network. Frames go to `router`, and connection events go to the replica.
+pub(super) fn start(
+    files: &MemberFiles,
+    options: Options,
+    overlay: net::OverlayOptions,
+    is_on_demand: bool,
+    peers: &Peers,
+    router: FrameRouter,
+    to_replica: &WakingSender<ToReplica>,
+) -> Result<Net, NodeError> {
+    let Config { listen_p2p, .. } = options.config;
+    let listen = { options.p2p }.map_or(net::Listen::Address(listen_p2p), net::Listen::Bound);
+    let [a, b, c, d, e, f, g, h, ..] = keys::entropy().map_err(NodeError::no_entropy)?;
+    let processors = std::thread::available_parallelism().map_or(2, usize::from);
+    let options = net::Options {
+        identity: files.identity.clone(),
+        chain: files.genesis.chain(),
+        listen,
+        peers: peers.full(),
+        limits: net::Limits {
+            threads: (processors / 2).clamp(1, NET_THREADS_MAX),
+            ..net::Limits::default()
+        },
+        seed: u64::from_le_bytes([a, b, c, d, e, f, g, h]),
+    };
+    let to_replica = to_replica.clone();
+    let on_event = move |event| {
+        let command = match event {
+            net::Event::Up(peer) => Command::Connected(MemberId(peer)),
+            net::Event::Down(peer) => Command::Disconnected(MemberId(peer)),
+        };
+        // The replica may already have stopped during shutdown.
+        to_replica.send(ToReplica::Command(command)).ok();
+    };
+    let on_frame = move |frame| router.route(frame);
+    if is_on_demand {
+        return Ok(Net::start_on_demand(overlay, options, on_frame, on_event)?);
+    }
+    Ok(Net::start_for(overlay, options, on_frame, on_event)?)
+}

@@ -1,0 +1,130 @@
+//! Creates the state that several of a member's threads share.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use consortium_application::{Application, Service};
+use consortium_committee::MemberId;
+use consortium_net::Net;
+use consortium_replica::Consortium;
+
+use crate::clock::Clock;
+use crate::config::{Config, Observer};
+use crate::directory::Directory;
+use crate::forgettable::files::Files;
+use crate::forgettable::{self, Holdings};
+use crate::handle::{Counts, Handle, Parts};
+use crate::identity::MemberIdentity;
+use crate::intake::pending_replies::PendingReplies;
+use crate::intake::verifier::{Checks, DroppedFrames, SubmissionQueue};
+use crate::member_files::{MemberFiles, Options};
+use crate::messages::ToReplica;
+use crate::overlay::board::{Board, OverlayState};
+use crate::removal::frames::Mailbox;
+use crate::status::SharedStatus;
+use crate::status::latest::Latest;
+use crate::store::index::Index;
+use crate::sync::sync_server::SharedLeases;
+use crate::wakeup::{Wakeup, WakingSender};
+
+/// The settings and the shared state, which exist before any thread starts.
+pub(super) struct Shared {
+    pub(super) who: MemberIdentity,
+    pub(super) config: Config,
+    /// The member's directory.
+    pub(super) dir: PathBuf,
+    /// The data directory.
+    pub(super) data: PathBuf,
+    pub(super) clock: Clock,
+    /// Wakes the replica's thread.
+    pub(super) wakeup: Arc<Wakeup>,
+    pub(super) index: Arc<Index>,
+    pub(super) status: Arc<SharedStatus>,
+    pub(super) latest: Arc<Latest>,
+    pub(super) pending_replies: Arc<PendingReplies>,
+    pub(super) leases: SharedLeases,
+    pub(super) checks: Arc<Checks>,
+    pub(super) mailbox: Arc<Mailbox>,
+    pub(super) directory: Arc<Directory>,
+    pub(super) board: Arc<Board>,
+    /// `None` if the application has no forgettable values.
+    pub(super) holdings: Option<Arc<Holdings>>,
+    dropped: Arc<DroppedFrames>,
+    make_application: fn() -> Box<dyn Application>,
+}
+
+/// The ways in which a thread reaches the replica and the other members.
+pub(super) struct Senders {
+    pub(super) net: Arc<Net>,
+    pub(super) to_replica: WakingSender<ToReplica>,
+    pub(super) submissions: SubmissionQueue,
+}
+
+impl Shared {
+    pub(super) fn new(
+        files: &MemberFiles,
+        options: &Options,
+        replica: &Consortium,
+        status: Arc<SharedStatus>,
+        latest: Arc<Latest>,
+        index: Arc<Index>,
+        clock: Clock,
+    ) -> Self {
+        let (who, data) = (files.who(&options.config), files.store.dir().to_path_buf());
+        let validator = (files.plugin.make)();
+        let holdings = validator.offers(Service::ForgettableValues).then(|| {
+            let (files, latest) = (Files(data.join(forgettable::FOLDER)), Arc::clone(&latest));
+            Arc::new(Holdings::new(files, Box::new(move || latest.get())))
+        });
+        let (wakeup, dropped) = (Arc::<Wakeup>::default(), Arc::<DroppedFrames>::default());
+        let checks = Checks::new(replica.frame_checker(), validator, Arc::clone(&dropped));
+        let checks = Arc::new(checks.with_state(Arc::clone(&latest)));
+        checks.use_rules(replica.ledger().rules_in_effect());
+        let published = OverlayState::at(replica.hosted_overlay(), [].iter());
+        Self {
+            directory: Directory::open(&options.dir, &who, &status),
+            mailbox: Arc::new(Mailbox::new(Arc::clone(&wakeup))),
+            board: Arc::new(Board::new(published, Clock::wall())),
+            pending_replies: Arc::default(),
+            leases: SharedLeases::default(),
+            config: options.config.clone(),
+            dir: options.dir.clone(),
+            make_application: files.plugin.make,
+            who,
+            data,
+            clock,
+            wakeup,
+            index,
+            status,
+            latest,
+            checks,
+            holdings,
+            dropped,
+        }
+    }
+
+    /// Returns the handle through which the HTTP API and other callers use this state.
+    pub(super) fn into_handle(self, senders: &Senders, counts: Counts) -> Handle {
+        let name = |observer: &Observer| (MemberId::of(&observer.key), observer.name.clone());
+        Handle::new(Parts {
+            who: self.who,
+            data: self.data,
+            dir: self.dir,
+            submission_queue: senders.submissions.clone(),
+            to_replica: senders.to_replica.clone(),
+            index: self.index,
+            latest: self.latest,
+            pending_replies: self.pending_replies,
+            dropped: self.dropped,
+            net: Arc::downgrade(&senders.net),
+            shared_status: self.status,
+            application: (self.make_application)(),
+            held_states: Default::default(),
+            forgettable: self.holdings,
+            directory: self.directory,
+            counts,
+            overlay: self.board,
+            observers: self.config.neighbours.observers.iter().map(name).collect(),
+        })
+    }
+}
