@@ -119,6 +119,7 @@ impl Monitor {
         let Contents {
             checkpoints,
             gaps,
+            repaired,
             time_us,
             ..
         } = &done.contents;
@@ -142,7 +143,14 @@ impl Monitor {
                  them, run `archive` there to add them"
             )
         });
-        let warnings: Vec<String> = gaps.chain(problem).collect();
+        let repairs = (*repaired > 0).then(|| {
+            format!(
+                "damaged objects were found in the archive, and {repaired} have been replaced. \
+                 Check the store, and look for more with `consortium verify --genesis FILE \
+                 --archive URL`"
+            )
+        });
+        let warnings: Vec<String> = gaps.chain(repairs).chain(problem).collect();
         for warning in warnings.iter().filter(|it| !self.warnings.contains(it)) {
             say(format!("warning: {warning}"));
         }

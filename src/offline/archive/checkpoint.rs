@@ -91,16 +91,19 @@ pub(super) fn views_of(snapshot: &StoredSnapshot) -> impl Iterator<Item = ViewId
     (1..=proof.map_or(0, |proof| proof.certificate.ballot.view.0)).map(ViewId)
 }
 
+pub(super) fn decode_step(bytes: &Bytes) -> Result<Step, String> {
+    match sealed(bytes) {
+        Some((content, true)) => Step::from_bytes(&content).map_err(|error| error.to_string()),
+        Some((_, false)) | None => Err("its contents do not match its checksum".into()),
+    }
+}
+
 /// Returns the steps from genesis to the view that certified `snapshot`.
 pub(crate) fn read_steps(
     objects: &Objects,
     chain: &Digest,
     snapshot: &StoredSnapshot,
 ) -> Result<Vec<Step>, ReadError> {
-    let decode = |bytes: Bytes| match sealed(&bytes) {
-        Some((content, true)) => Step::from_bytes(&content).map_err(|error| error.to_string()),
-        Some((_, false)) | None => Err("its contents do not match its checksum".into()),
-    };
     let (mut views, mut steps) = (views_of(snapshot).peekable(), Vec::new());
     // The number of views has not been verified yet, so it must not determine an allocation.
     while views.peek().is_some() {
@@ -110,7 +113,7 @@ pub(crate) fn read_steps(
                 objects,
                 step_name(chain, *view),
                 ENCODED_BYTES_MAX as u64,
-                decode,
+                |bytes| decode_step(&bytes),
             )
         })?);
     }

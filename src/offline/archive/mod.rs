@@ -17,6 +17,7 @@ pub(super) mod forgettable;
 mod manifest;
 mod names;
 mod proof;
+mod read_back;
 mod schedule;
 mod tails;
 mod thinning;
@@ -180,4 +181,4 @@ impl ArchiveError {
 }
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

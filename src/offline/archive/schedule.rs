@@ -5,6 +5,10 @@
 //! checkpoint are as large as the changed segments. Blocks are uploaded twice, in a tail and in an
 //! extent, so the total stays within three times their size. One checkpoint a day is exempt, so
 //! that the time for a restore is bounded too.
+//!
+//! Reading back the objects that a checkpoint reuses costs a download of the whole state. Unless
+//! the state is small, a continuous archiver therefore does it only for the first checkpoint of
+//! each day. The days are those of the checkpoints, so several writers and restarts add no cost.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -18,8 +22,9 @@ use consortium_host::snapshots::StoredSnapshot;
 use consortium_node::store::snapshot_store::{SNAPSHOTS, parse_checkpoint};
 use consortium_storage::Objects;
 
-use super::checkpoint::{ReadError, read_checkpoint};
+use super::checkpoint::{ReadError, read_checkpoint, views_of};
 use super::names::Listing;
+use super::read_back::{ReadBack, SLICE_OBJECTS};
 use super::upload::Upload;
 use super::{ArchiveError, manifest, thinning};
 
@@ -41,11 +46,35 @@ pub(super) struct Schedule {
     /// The newest of the member's checkpoints that has been uploaded or skipped.
     handled: Option<Height>,
     upload: Option<Upload>,
+    pub(super) read_back: ReadBack,
     failure: Option<(Instant, ArchiveError)>,
 }
 
-fn is_due(changed_bytes: u64, block_bytes: u64, interval: Duration) -> bool {
-    changed_bytes <= block_bytes + ALLOWANCE_BYTES || interval >= INTERVAL_MAX
+/// What to do with one of the member's checkpoints.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Plan {
+    Skip,
+    /// Upload the objects that the archive lacks.
+    Upload,
+    /// Read back the objects that the archive has, and then upload the others.
+    Check,
+}
+
+/// Plans a checkpoint from the time `new`, if the last archived one is from the time `old`.
+fn plan_by_cost(changed_bytes: u64, block_bytes: u64, old: Duration, new: Duration) -> Plan {
+    let day = |time: Duration| time.as_secs() / INTERVAL_MAX.as_secs();
+    if changed_bytes > block_bytes + ALLOWANCE_BYTES && new.saturating_sub(old) < INTERVAL_MAX {
+        Plan::Skip
+    } else if day(old) == day(new) {
+        Plan::Upload
+    } else {
+        Plan::Check
+    }
+}
+
+/// Returns whether a checkpoint has so few objects that it is always read back.
+fn is_small(snapshot: &StoredSnapshot) -> bool {
+    snapshot.manifest.leaves().len() + views_of(snapshot).count() <= SLICE_OBJECTS
 }
 
 fn time_of(snapshot: &StoredSnapshot) -> Duration {
@@ -53,27 +82,27 @@ fn time_of(snapshot: &StoredSnapshot) -> Duration {
     Duration::from_micros(header.map_or(0, |it| it.timestamp_us))
 }
 
-fn is_worth_uploading(
+/// Plans a checkpoint that the archive does not have, for a continuous archiver.
+fn plan_continuous(
     objects: &Objects,
     chain: &Digest,
     listing: &Listing,
     end: Height,
     new: &StoredSnapshot,
-) -> Result<bool, ArchiveError> {
+) -> Result<Plan, ArchiveError> {
     let height = new.taken.height;
     // A stray marker with a great height must not prevent all further uploads.
     let Some(&last) = listing.checkpoints.range(..=end).next_back() else {
-        return Ok(true);
+        return Ok(Plan::Check);
     };
-    if last >= height {
-        // Uploading a checkpoint again replaces any of its objects that are missing.
-        return Ok(listing.checkpoints.contains(&height));
+    if last > height {
+        return Ok(Plan::Skip);
     }
     if listing.missing().iter().any(|(_, end)| *end > last) {
-        return Ok(true);
+        return Ok(Plan::Check);
     }
     let old = match read_checkpoint(objects, chain, last) {
-        Err(ReadError::Invalid { .. }) => return Ok(true),
+        Err(ReadError::Invalid { .. }) => return Ok(Plan::Check),
         other => other?,
     };
     let known: BTreeSet<Digest> = old.manifest.leaves().iter().map(|it| it.digest).collect();
@@ -87,10 +116,11 @@ fn is_worth_uploading(
         .extents
         .values()
         .filter(|it| last < it.last && it.last <= height);
-    Ok(is_due(
+    Ok(plan_by_cost(
         changed_bytes + manifest::encode(new).len() as u64,
         between.filter_map(|it| it.extent).sum(),
-        time_of(new).saturating_sub(time_of(&old)),
+        time_of(&old),
+        time_of(new),
     ))
 }
 
@@ -104,7 +134,7 @@ impl Schedule {
 
     /// Forgets which checkpoints have been handled, because the archive has changed.
     pub(super) fn reset(&mut self) {
-        self.handled = None;
+        (self.handled, self.upload) = (None, None);
     }
 
     /// Returns why a continuous archiver's last attempt has failed.
@@ -148,7 +178,7 @@ impl Schedule {
         bytes: &mut u64,
     ) -> Result<bool, ArchiveError> {
         let height = if let Some(mut upload) = self.upload.take() {
-            if upload.advance(objects, bytes)? {
+            if self.read_back.advance(objects, &upload, bytes)? || upload.advance(objects, bytes)? {
                 self.upload = Some(upload);
                 return Ok(true);
             }
@@ -158,9 +188,18 @@ impl Schedule {
                 return Ok(false);
             };
             listing.update_checkpoints(objects, chain)?;
-            if !self.is_continuous
-                || is_worth_uploading(objects, chain, listing, end, &upload.snapshot)?
-            {
+            let plan = if listing.checkpoints.contains(&upload.height()) {
+                // Uploading a checkpoint again replaces any of its objects that are missing.
+                Plan::Upload
+            } else if self.is_continuous {
+                plan_continuous(objects, chain, listing, end, &upload.snapshot)?
+            } else {
+                Plan::Check
+            };
+            if plan != Plan::Skip {
+                if plan == Plan::Check || is_small(&upload.snapshot) {
+                    self.read_back.begin(objects, &upload)?;
+                }
                 self.upload = Some(upload);
                 return Ok(true);
             }
@@ -200,20 +239,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_checkpoint_is_due_if_it_costs_no_more_than_its_blocks_or_a_day_has_passed() {
+    fn a_costly_checkpoint_waits_for_a_day_and_the_first_of_each_day_is_read_back() {
         for (changed_kib, block_kib, hours, want) in [
-            (256, 0, 0, true),
-            (257, 0, 23, false),
-            (9_000, 9_000, 0, true),
-            (9_000, 8_000, 23, false),
-            (9_000_000, 0, 24, true),
+            (256, 0, [1, 1], Plan::Upload),
+            (257, 0, [1, 24], Plan::Skip),
+            (9_000, 9_000, [0, 23], Plan::Upload),
+            (9_000, 9_000, [23, 24], Plan::Check),
+            (9_000, 8_000, [0, 23], Plan::Skip),
+            (9_000_000, 0, [1, 25], Plan::Check),
         ] {
-            let got = is_due(
-                changed_kib << 10,
-                block_kib << 10,
-                Duration::from_hours(hours),
-            );
-            assert_eq!(got, want, "{changed_kib} {block_kib} {hours}");
+            let [old, new] = hours.map(Duration::from_hours);
+            let got = plan_by_cost(changed_kib << 10, block_kib << 10, old, new);
+            assert_eq!(got, want, "{changed_kib} {block_kib} {hours:?}");
         }
     }
 }

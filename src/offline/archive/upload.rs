@@ -4,13 +4,13 @@
 //! interrupted upload resumes. The manifest is written first, so that `thinning` can tell which
 //! segments belong to an upload. Readers ignore it until the marker `H.complete` exists.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use consortium_checkpoint::Leaf;
-use consortium_committee::Height;
+use consortium_committee::{Height, ViewId};
 use consortium_crypto::Digest;
 use consortium_host::snapshots::{Catalog, Stock, StoredSnapshot};
 use consortium_node::store::snapshot_store::SnapshotStore;
@@ -28,7 +28,7 @@ const OPEN_TRIES: usize = 3;
 
 /// An upload of one checkpoint.
 pub(super) struct Upload {
-    chain: Digest,
+    pub(super) chain: Digest,
     /// The member's snapshots. Their files stay readable even if the member deletes them.
     store: SnapshotStore,
     pub(super) snapshot: Arc<StoredSnapshot>,
@@ -101,6 +101,27 @@ impl Upload {
         self.snapshot.taken.height
     }
 
+    /// Returns the distinct segments that the archive already has.
+    pub(super) fn reused(&self, objects: &Objects) -> Result<Vec<Leaf>, ObjectsError> {
+        let leaves = self.snapshot.manifest.leaves();
+        let lacking = lacking(objects, &self.chain, leaves)?;
+        let mut seen = BTreeSet::from_iter(lacking.iter().map(|leaf| leaf.digest));
+        let reused = leaves.iter().filter(|leaf| seen.insert(leaf.digest));
+        Ok(reused.copied().collect())
+    }
+
+    /// Reads a segment from the member's snapshot.
+    pub(super) fn segment(&self, leaf: &Leaf) -> Result<Bytes, ObjectsError> {
+        self.store.segment(leaf).map_err(unreadable)
+    }
+
+    /// Returns the object for the step that starts `view`.
+    pub(super) fn step(&self, view: ViewId) -> Result<Bytes, ObjectsError> {
+        let step = Stock::step(&self.store, view).map_err(unreadable)?;
+        let step = step.ok_or_else(|| unreadable(format!("view {view} is missing")))?;
+        Ok(seal(step.to_bytes()))
+    }
+
     /// Uploads the next slice, and adds its size to `bytes`. Returns whether more work remains.
     pub(super) fn advance(
         &mut self,
@@ -122,7 +143,7 @@ impl Upload {
         }
         let count = count_within(&self.lacking, SLICE_BYTES);
         let written = in_parallel(&self.lacking[..count], |leaf| {
-            let segment = self.store.segment(leaf).map_err(unreadable)?;
+            let segment = self.segment(leaf)?;
             create(objects, &names::segment_name(chain, &leaf.digest), segment)
         })?;
         *bytes += written.iter().sum::<u64>();
@@ -149,9 +170,7 @@ impl Upload {
             .filter(|(_, name)| listed.binary_search_by(|it| it.name.cmp(name)).is_err())
             .collect();
         let written = in_parallel(&steps, |(view, name)| {
-            let step = Stock::step(&self.store, *view).map_err(unreadable)?;
-            let step = step.ok_or_else(|| unreadable(format!("view {view} is missing")))?;
-            create(objects, name, seal(step.to_bytes()))
+            create(objects, name, self.step(*view)?)
         })?;
         Ok(written.iter().sum())
     }

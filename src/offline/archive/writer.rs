@@ -79,6 +79,8 @@ pub struct Contents {
     pub checkpoints: Vec<Height>,
     /// The blocks that the archive lacks.
     pub gaps: Vec<MissingBlocks>,
+    /// The number of damaged objects that the archiver has replaced.
+    pub repaired: u64,
     /// The time of the newest block, in microseconds since the Unix epoch.
     #[serde(skip)]
     pub time_us: Option<u64>,
@@ -217,6 +219,7 @@ impl Archiver {
             gaps: gaps
                 .map(|(first, last)| MissingBlocks { first, last })
                 .collect(),
+            repaired: self.schedule.read_back.repaired,
             time_us: self.time_us,
         }
     }
@@ -316,7 +319,11 @@ impl Archiver {
                 first: end.next(),
                 last: pruned,
             })?;
-            while upload.advance(&self.objects, &mut round.bytes)? {
+            let (objects, read_back) = (&self.objects, &mut self.schedule.read_back);
+            read_back.begin(objects, &upload)?;
+            while read_back.advance(objects, &upload, &mut round.bytes)?
+                || upload.advance(objects, &mut round.bytes)?
+            {
                 progress(0, self.follower.progress()?.1);
             }
             base = upload.height();

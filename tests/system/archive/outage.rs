@@ -225,6 +225,7 @@ fn survive_an_outage(stores: &[Store]) {
         assert_eq!(archive.thin().len(), 1);
     }
     every_remaining_segment_is_needed_and_can_be_repaired(&archives[0]);
+    a_new_checkpoint_inherits_no_damage(&ledger, &archives[0]);
     the_log_and_agreements_are_read(&ledger, &archives[0]);
 }
 
@@ -245,6 +246,26 @@ fn every_remaining_segment_is_needed_and_can_be_repaired(archive: &Archive<'_>) 
     if done["checkpoints"] == json!([height]) {
         assert_eq!(files(archive.place, "/segments/").len(), segments.len());
     }
+}
+
+fn a_new_checkpoint_inherits_no_damage(ledger: &Ledger, archive: &Archive<'_>) {
+    for part in ["/segments/", "/views/"] {
+        let shared = files(archive.place, part);
+        assert!(!shared.is_empty(), "{part}");
+        for path in shared {
+            let mut bytes = fs::read(&path).expect("a readable file");
+            bytes[0] ^= 1;
+            fs::write(path, bytes).expect("a writable file");
+        }
+    }
+    ledger.checkpoint();
+    // Thinning removes the damaged segments that only the old checkpoint uses.
+    let output = archive.run("archive --dir ledger/alice --keep-checkpoints 1");
+    assert!(err(&output).contains("have been replaced"), "{output:?}");
+    let done = serde_json::from_slice(&output.stdout).expect("JSON");
+    assert!(number(&done, "repaired") > 0, "{done}");
+    archive.verify(&done);
+    assert_eq!(archive.write("alice")["repaired"], 0);
 }
 
 fn the_log_and_agreements_are_read(ledger: &Ledger, archive: &Archive<'_>) {
