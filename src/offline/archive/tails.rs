@@ -66,7 +66,7 @@ pub(crate) fn read_tails(
     Ok(pieces)
 }
 
-/// Returns those of the pieces `names` that claim to start after `height`, without downloading
+/// Returns those of the pieces `names` that claim to end after `height`, without downloading
 /// them.
 pub(crate) fn pieces_after<'a>(
     objects: &Objects,
@@ -74,7 +74,7 @@ pub(crate) fn pieces_after<'a>(
     height: Height,
 ) -> Result<Vec<&'a String>, ObjectsError> {
     let found = in_parallel(names, |name| {
-        opening_of(objects, name).map(|it| it.is_some_and(|it| it.first > height).then_some(*name))
+        opening_of(objects, name).map(|it| it.is_some_and(|it| it.last > height).then_some(*name))
     })?;
     Ok(found.into_iter().flatten().collect())
 }

@@ -452,7 +452,7 @@ fn a_follower_writes_what_is_new_and_the_tail_goes_forward() {
 }
 
 /// The story up to the certificate of the block at `height`.
-fn up_to(story: &[Record], height: u64) -> usize {
+pub(crate) fn up_to(story: &[Record], height: u64) -> usize {
     let found = story.iter().position(
         |record| matches!(record, Record::Certificate(held) if held.ballot.height.0 == height),
     );

@@ -189,8 +189,11 @@ impl<'a> Walk<'a> {
         self.replay.inherit(self.source.context, self.on_bytes)
     }
 
-    /// Looks for blocks beyond a lost piece of the tail. Obsolete pieces stay in the archive, and
-    /// their damage is reported only if `checks_all` is set.
+    /// Looks for newer blocks in the pieces that the tail does not lead to.
+    ///
+    /// An earlier release knows no pieces, and can make `tail` end in the middle of one. We then
+    /// continue with that piece. Blocks that no piece leads to show that one has been lost. Obsolete
+    /// pieces stay in the archive, and their damage is reported only if `checks_all` is set.
     pub(super) fn unused_tails(&mut self, checks_all: bool) -> Result<(), VerifyError> {
         let Source {
             objects,
@@ -200,16 +203,14 @@ impl<'a> Walk<'a> {
             ..
         } = self.source;
         let used = BTreeSet::from_iter(tails.iter().map(|(name, _)| name));
-        let (most, want) = (
-            extent_bytes_max(&context.bounds),
-            self.last.header.height.next(),
-        );
+        let most = extent_bytes_max(&context.bounds);
         let mut unused = Vec::from_iter(listing.tails.iter().filter(|name| !used.contains(name)));
         if !checks_all {
-            unused = archive::pieces_after(objects, &unused, want)?;
+            unused = archive::pieces_after(objects, &unused, self.last.header.height)?;
         }
         let mut beyond = BTreeMap::new();
         for name in unused {
+            let want = self.last.header.height.next();
             match self
                 .read(name, want, most)?
                 .as_ref()
@@ -218,11 +219,18 @@ impl<'a> Walk<'a> {
                 Some(Ok((extent, _))) if extent.opening.first > want => {
                     beyond.insert(extent.opening.first, name);
                 }
+                Some(Ok((extent, proof))) if extent.opening.last >= want && !self.is_broken => {
+                    self.take(name, &extent);
+                    self.proof(name, &extent, &proof);
+                }
                 Some(Err(error)) if checks_all => self.wrong(name, want, error.what),
                 Some(_) | None => {}
             }
         }
-        if let Some((first, name)) = beyond.pop_first().filter(|_| !self.is_broken) {
+        let want = self.last.header.height.next();
+        if let Some((first, name)) = beyond.range(want.next()..).next()
+            && !self.is_broken
+        {
             // A running writer may have added it after we read the others.
             let again = archive::read_tails(objects, self.chain(), most)?;
             if again == *tails {

@@ -7,6 +7,7 @@ use consortium_node::Config;
 use consortium_storage::Objects;
 
 use super::*;
+use crate::archive::tests::up_to;
 use crate::archive::{Cut, Extent, Kind, name, tail};
 use crate::verify::archive::look;
 use crate::{ArchiveReader, Archiver, ReadArchiveError, VerifyArchive};
@@ -262,6 +263,34 @@ fn what_is_written_while_it_is_verified_is_no_fault() {
         assert_eq!(verdict.faults, [], "{:?}", verdict.notes);
         assert_eq!(verdict.height, end);
     }
+}
+
+#[test]
+fn no_block_is_lost_if_an_earlier_release_ends_the_tail_within_a_piece() {
+    let world = World::new();
+    let (story, name) = (world.story(12), tail(&world.genesis.chain()));
+    let (mut ours, mut theirs) = (Objects::in_memory(3), Objects::in_memory(2));
+    let mut logged = 0;
+    for (height, store) in [(4, ours.pop()), (8, theirs.pop()), (12, ours.pop())] {
+        world.write_log(&story[logged..up_to(&story, height)]);
+        logged = up_to(&story, height);
+        let archiver = Archiver::open(&world.member(), store.expect("a store"));
+        let round = archiver.expect("opened").round(&mut |_, _| {});
+        assert_eq!(round.expect("archived").height, Height(height));
+    }
+    let store = ours.remove(0);
+    let whole = theirs[0].get(&name, 1 << 30).expect("a tail");
+    store.replace(&name, whole).expect("replaced");
+    let verdict = verify_objects(&store, world.genesis.clone(), Cut::FORMAT).expect("a verdict");
+    assert_eq!((verdict.height, verdict.faults), (Height(12), vec![]));
+    let (verdict, _) = crate::newest_legacy(VerifyArchive {
+        objects: &store,
+        genesis: world.genesis.clone(),
+        document: Path::new("genesis.json"),
+        progress: &mut |_, _| {},
+    })
+    .expect("a verdict");
+    assert_eq!((verdict.height, verdict.faults), (Height(12), vec![]));
 }
 
 #[test]
