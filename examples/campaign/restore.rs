@@ -3,8 +3,9 @@
 //!
 //! The reference for memory is an ordinary member that has been restarted with that state and has
 //! then worked for a while. The report also has its peak directly after the restart, when its
-//! caches are empty. The ledger has one member, and the disk needs room for seven times `--mib`
-//! and twice `--history-mib`.
+//! caches are empty. Each figure is printed as soon as it is known, and the history comes last,
+//! because adding its blocks one by one takes longest. The ledger has one member, and the disk needs
+//! room for nine times `--mib` and twice `--history-mib`.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -39,6 +40,8 @@ const RATIO_MAX: f64 = 1.5;
 const HISTORY_FACTOR: u64 = 10;
 /// The size of each overwrite. They all go to one key, so the state does not grow.
 const OVERWRITE_BYTES: u64 = 64 << 10;
+/// The most MiB that the ordinary member overwrites after its restart, in as many blocks.
+const WORK_MIB_MAX: u64 = 256;
 /// The time between two samples of a process.
 const POLL: Duration = Duration::from_millis(20);
 /// How long a large state may take to be loaded or checkpointed.
@@ -56,6 +59,8 @@ struct Figure {
 struct Trial<'a> {
     program: &'a Path,
     dir: &'a Path,
+    /// The peak memory of the ordinary member.
+    member_mib: u64,
     figures: BTreeMap<&'static str, Figure>,
 }
 
@@ -72,34 +77,41 @@ pub(crate) fn run(plan: &Plan, arguments: &Arguments) -> Value {
     let mut trial = Trial {
         program: &plan.program,
         dir: folder.path(),
+        member_mib: 0,
         figures: BTreeMap::new(),
     };
     fs::copy(ledger.members.genesis(), trial.dir.join("genesis.json")).expect("copied");
     std::os::unix::fs::symlink(ledger.members.folder(0), trial.dir.join("old")).expect("linked");
     let count = (arguments.mib << 20) / arguments.value_bytes;
+    eprintln!("writing {count} values");
     ledger.write((0..count).map(|number| put(&key(number), arguments.value_bytes as usize)));
     let short = trial.archive(&ledger);
     ledger.members.end_one(0);
+    let restarted = start(&mut ledger.members);
+    let work_mib = arguments.mib.min(WORK_MIB_MAX);
+    lengthen(&ledger, work_mib, work_mib << 20);
+    let member_mib = ledger.members.peak_resident_mib(0).expect("it runs");
+    eprintln!("the ordinary member has used {member_mib} MiB for {short} blocks");
+    trial.member_mib = member_mib;
+    ledger.members.end_one(0);
+
     trial.restore("restore");
+    trial.start_successor(&key(count - 1), arguments.value_bytes);
     fs::remove_dir_all(trial.dir.join("new")).expect("removed");
     trial.measure("verify --dir", "verify --genesis genesis.json --dir old");
-    let restarted = start(&mut ledger.members);
+    trial.measure(
+        "verify --archive",
+        "verify --genesis genesis.json --archive archive",
+    );
 
+    start(&mut ledger.members);
     let history_mib = arguments
         .history_mib
         .unwrap_or((HISTORY_FACTOR - 1) * arguments.mib);
     lengthen(&ledger, (HISTORY_FACTOR - 1) * short, history_mib << 20);
     let long = trial.archive(&ledger);
-    let member_mib = ledger.members.peak_resident_mib(0).expect("it runs");
-    eprintln!("the member has used {member_mib} MiB for {long} blocks");
     drop(ledger);
-    trial.measure(
-        "verify --archive",
-        "verify --genesis genesis.json --archive archive",
-    );
     trial.restore("restore, long history");
-    fs::remove_dir_all(trial.dir.join("archive")).expect("removed");
-    trial.start_successor(&key(count - 1), arguments.value_bytes);
 
     let figures = trial.figures;
     let time_ratio =
@@ -117,7 +129,7 @@ pub(crate) fn run(plan: &Plan, arguments: &Arguments) -> Value {
     let facts = json!({
         "values_mib": arguments.mib,
         "blocks": [short, long],
-        "history_mib": [arguments.mib, arguments.mib + history_mib],
+        "history_mib": [arguments.mib, arguments.mib + work_mib + history_mib],
         "ordinary_member": { "restarted": restarted, "working_peak_mib": member_mib },
         "figures": figures,
         "ratios": ratios,
@@ -201,14 +213,20 @@ impl Trial<'_> {
             ));
             figure.peak_mib = members.peak_resident_mib(0).expect("it runs");
             members.end_one(0);
-            self.figures.insert(name, figure);
+            self.record(name, figure);
         }
         let line = "verify --genesis new/genesis.json --dir new/member-0";
         self.measure("verify --dir, successor", line);
     }
 
     fn measure(&mut self, name: &'static str, line: &str) {
-        self.figures.insert(name, self.run(line));
+        self.record(name, self.run(line));
+    }
+
+    fn record(&mut self, name: &'static str, figure: Figure) {
+        let ratio = figure.peak_mib as f64 / self.member_mib as f64;
+        eprintln!("{name} needs {ratio:.2} times the memory of the ordinary member");
+        self.figures.insert(name, figure);
     }
 
     /// Runs the program, and samples its peak memory and its processor time until it ends.
@@ -219,6 +237,8 @@ impl Trial<'_> {
         command
             .env("CONSORTIUM_HOME", self.dir.join("home"))
             .env("TMPDIR", self.dir);
+        let log = self.dir.join("command.log");
+        command.stderr(fs::File::create(&log).expect("a log file"));
         let mut child = command.stdout(Stdio::null()).spawn().expect("it starts");
         let (mut peak_kib, mut used_seconds) = (None, 0.0);
         while child.try_wait().expect("a process").is_none() {
@@ -226,7 +246,8 @@ impl Trial<'_> {
             used_seconds = processor_seconds(child.id());
             thread::park_timeout(POLL);
         }
-        assert!(child.wait().expect("it has ended").success(), "{line}");
+        let status = child.wait().expect("it has ended");
+        assert!(status.success(), "{line}: {:?}", fs::read_to_string(log));
         let figure = Figure {
             peak_mib: peak_kib.unwrap_or_default() >> 10,
             seconds: begun.elapsed().as_secs_f64(),
