@@ -7,6 +7,7 @@
 mod archive;
 #[doc(hidden)]
 pub mod forgettable_successor;
+mod log_files;
 mod verify;
 
 pub use self::archive::{ArchiveError, Archiver, Round, Tail};

@@ -2,6 +2,7 @@
 //! produce the same extents, and each extent is written once.
 
 use std::path::Path;
+use std::sync::Mutex;
 use std::thread;
 
 use bytes::Bytes;
@@ -534,6 +535,26 @@ fn a_log_that_begins_later_goes_on_with_an_archive_and_else_names_the_gap() {
     assert!(whole.extents_height > Height(15));
     let round = archive(&pruned, &world, stores.pop().expect("a store")).expect("archived");
     assert_eq!((round.written, round.height), (0, Height(40)));
+}
+
+#[test]
+fn a_log_file_that_is_pruned_while_it_is_read_does_not_fail_the_run() {
+    let world = World::new();
+    let positions = world.write_log(&world.story(80));
+    assert!(positions.last().is_some_and(|it| it.file > 1));
+    let mut stores = Objects::in_memory(2);
+    let (mut ours, theirs) = (stores.remove(0), stores.remove(0));
+    let other = Mutex::new(Some(open(&world.member(), &world, theirs).expect("opened")));
+    let oldest = world.member().join("data/log/00000001.log");
+    ours.tell_before(move |act, _| {
+        let mut other = other.lock().expect("no panic");
+        if let Some(mut other) = other.take_if(|_| act == "create") {
+            other.round(&mut |_, _| {}).expect("archived");
+            std::fs::remove_file(&oldest).expect("pruned");
+        }
+    });
+    let round = archive(&world.member(), &world, ours).expect("archived");
+    assert_eq!((round.height, round.written), (Height(80), 0));
 }
 
 #[test]

@@ -37,6 +37,7 @@ use super::proof::{self, PROOF_BYTES_MAX, Proof};
 use super::schedule::Schedule;
 use super::tails::Tails;
 use super::upload::Upload;
+use crate::log_files;
 
 /// The number of log bytes between two progress reports.
 const PROGRESS_BYTES: u64 = 4 << 20;
@@ -55,6 +56,8 @@ pub struct Archiver {
     chain: Digest,
     listing: Listing,
     log_dir: PathBuf,
+    /// The oldest file of the log when we started to read it.
+    oldest_file: Option<u64>,
     store: StoreId,
     follower: Follower,
     log: LogReader,
@@ -160,6 +163,7 @@ impl Archiver {
             follower: Follower::read_only(&folder, store),
             log: LogReader::read_only(&folder, store),
             log_dir: folder,
+            oldest_file: None,
             store,
             cutter: Cutter::new(&header, cut, &listing, None),
             listing,
@@ -199,7 +203,9 @@ impl Archiver {
         self.height = self.listing.head();
         self.schedule.reset();
         self.cutter = Cutter::new(&self.genesis, self.cut, &self.listing, link);
+        self.oldest_file = log_files::oldest(&self.log_dir);
         self.follower = Follower::read_only(&self.log_dir, self.store);
+        self.log = LogReader::read_only(&self.log_dir, self.store);
         Ok(bytes)
     }
 
@@ -266,14 +272,17 @@ impl Archiver {
         }
         let started = Instant::now();
         loop {
-            match self.extents(&mut round, progress) {
-                Err(ArchiveError::Gap { last, .. }) => {
-                    self.resume(last, &mut round, progress)?;
+            match self.blocks(&mut round, progress) {
+                // The member has deleted or reused files while we were reading them. Real damage
+                // is found again by the next pass.
+                Err(ArchiveError::Log(_) | ArchiveError::Batch { .. })
+                    if log_files::oldest(&self.log_dir) > self.oldest_file =>
+                {
+                    round.bytes += self.restart()?;
                     continue;
                 }
                 other => other?,
             }
-            self.tail(&mut round)?;
             let (objects, listing) = (&self.objects, &mut self.listing);
             let has_more = self.schedule.advance(
                 objects,
@@ -290,6 +299,21 @@ impl Archiver {
         round.extents_height = self.height;
         round.member_height = self.cutter.height();
         Ok(round)
+    }
+
+    /// Uploads the log's new blocks, after recording a gap if the member has pruned some of them.
+    fn blocks(
+        &mut self,
+        round: &mut Round,
+        progress: &mut dyn FnMut(u64, u64),
+    ) -> Result<(), ArchiveError> {
+        loop {
+            match self.extents(round, progress) {
+                Ok(()) => return self.tail(round),
+                Err(ArchiveError::Gap { last, .. }) => self.resume(last, round, progress)?,
+                Err(error) => return Err(error),
+            }
+        }
     }
 
     /// Moves the end of the archive past `pruned`, the last block that the member cannot supply.

@@ -125,12 +125,7 @@ pub(super) fn walk(
 
 /// Returns whether the first file of the log in `dir` is missing.
 pub(super) fn is_pruned(dir: &Path) -> bool {
-    let entries = std::fs::read_dir(dir).into_iter().flatten().flatten();
-    let numbers = entries.filter_map(|entry| {
-        let name = entry.file_name().into_string().ok()?;
-        name.strip_suffix(".log")?.parse::<u64>().ok()
-    });
-    numbers.min() > Some(1)
+    crate::log_files::oldest(dir) > Some(1)
 }
 
 /// Reports damaged frames. A torn write at the end of the log is only a note.
