@@ -15,6 +15,8 @@ use consortium_api::{JobReport, JobState};
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
+use crate::clock::Clock;
+
 /// The subdirectory of a member's directory that contains the reports.
 pub(crate) const FOLDER: &str = "databases";
 
@@ -151,6 +153,11 @@ impl Job {
     /// Returns what is wrong with the job itself, as the rest of a sentence about it.
     pub(crate) fn problem(&self) -> Option<String> {
         let (report, id) = (&self.report, &self.id);
+        let age = report.gauges.get("newest_block_timestamp_seconds");
+        let age = age.map_or_else(String::new, |time| {
+            let seconds = (Clock::wall().0 / 1_000_000).saturating_sub(*time);
+            format!(". The newest archived block is {seconds} s old")
+        });
         let has_finished = report.state == JobState::Finished && self.silence < FINISHED_MAX;
         if !self.is_running() && !has_finished {
             let slot = if report.command == "share" {
@@ -159,8 +166,8 @@ impl Job {
                 ""
             };
             return Some(format!(
-                "is not running{slot}. Start it, or if it is no longer needed, run: consortium \
-                 status --retire {id} --dir MEMBER_DIR"
+                "is not running{slot}{age}. Start the job, or if it is no longer needed, run: \
+                 consortium status --retire {id} --dir MEMBER_DIR"
             ));
         }
         let what = if let Some(problem) = &report.problem {
@@ -172,7 +179,7 @@ impl Job {
         } else {
             return None;
         };
-        Some(format!("{what}. See its log output"))
+        Some(format!("{what}{age}. See the job's log output"))
     }
 
     /// Returns the warnings for `status`. A paused partner or a table that cannot be shared may be
@@ -226,7 +233,7 @@ mod tests {
             (report.state, report.stalled_seconds, report.lag_seconds) = (state, stalled, lag);
             report.paused.push("mallory".into());
             report.gauges.insert("table_problems".into(), 1);
-            let job = Job {
+            let mut job = Job {
                 id: String::new(),
                 report,
                 silence: Duration::from_secs(silence),
@@ -234,6 +241,10 @@ mod tests {
             let problem = job.problem();
             assert_eq!(problem.as_ref().and_then(|it| it.split('.').next()), want);
             assert_eq!(job.lag_seconds(), lag + silence);
+            let newest = "newest_block_timestamp_seconds";
+            job.report.gauges.insert(newest.into(), u64::MAX);
+            let has_age = |it: String| it.contains("The newest archived block is 0 s old.");
+            assert_eq!(job.problem().map(has_age), want.map(|_| true));
         }
     }
 
