@@ -30,7 +30,7 @@
 //! cargo run --release --example campaign -- records
 //! cargo run --release --example campaign -- rules
 //! cargo run --release --example campaign -- export
-//! cargo run --release --example campaign -- restore --mib 5120 --history-mib 1024
+//! cargo run --release --example campaign -- restore --mib 5120 --history-mib 0
 //! cargo run --release --example campaign -- tables                     # PostgreSQL
 //! cargo run --release --example campaign -- table-kills --minutes 30   # PostgreSQL
 //! cargo run --release --example campaign -- table-changes --seeds 1000 # PostgreSQL

@@ -3,9 +3,8 @@
 //!
 //! The reference for memory is an ordinary member that has been restarted with that state and has
 //! then worked for a while. The report also has its peak directly after the restart, when its
-//! caches are empty. Each figure is printed as soon as it is known, and the history comes last,
-//! because adding its blocks one by one takes longest. The ledger has one member, and the disk needs
-//! room for nine times `--mib` and twice `--history-mib`.
+//! caches are empty. Each figure is printed as soon as it is known. The ledger has one member, and
+//! the disk needs room for six times `--mib` and twice `--history-mib`.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -30,7 +29,8 @@ pub(crate) struct Arguments {
     /// Size of one value
     #[arg(long, default_value_t = 16_384, value_parser = clap::value_parser!(u64).range(1..))]
     value_bytes: u64,
-    /// MiB of overwrites in the additional blocks (default: nine times --mib)
+    /// MiB of overwrites in the additional blocks (default: nine times --mib), or 0 to measure only
+    /// the memory
     #[arg(long)]
     history_mib: Option<u64>,
 }
@@ -38,6 +38,7 @@ pub(crate) struct Arguments {
 /// The highest acceptable ratio, for both memory and time.
 const RATIO_MAX: f64 = 1.5;
 const HISTORY_FACTOR: u64 = 10;
+const LONG_RESTORE: &str = "restore, long history";
 /// The size of each overwrite. They all go to one key, so the state does not grow.
 const OVERWRITE_BYTES: u64 = 64 << 10;
 /// The most MiB that the ordinary member overwrites after its restart, in as many blocks.
@@ -95,35 +96,40 @@ pub(crate) fn run(plan: &Plan, arguments: &Arguments) -> Value {
     trial.member_mib = member_mib;
     ledger.members.end_one(0);
 
-    trial.restore("restore");
-    trial.start_successor(&key(count - 1), arguments.value_bytes);
-    fs::remove_dir_all(trial.dir.join("new")).expect("removed");
     trial.measure("verify --dir", "verify --genesis genesis.json --dir old");
     trial.measure(
         "verify --archive",
         "verify --genesis genesis.json --archive archive",
     );
 
-    start(&mut ledger.members);
     let history_mib = arguments
         .history_mib
         .unwrap_or((HISTORY_FACTOR - 1) * arguments.mib);
-    lengthen(&ledger, (HISTORY_FACTOR - 1) * short, history_mib << 20);
-    let long = trial.archive(&ledger);
+    let (mut long, mut last_restore) = (None, "restore");
+    if history_mib > 0 {
+        trial.restore("restore");
+        fs::remove_dir_all(trial.dir.join("new")).expect("removed");
+        start(&mut ledger.members);
+        lengthen(&ledger, (HISTORY_FACTOR - 1) * short, history_mib << 20);
+        (long, last_restore) = (Some(trial.archive(&ledger)), LONG_RESTORE);
+    }
     drop(ledger);
-    trial.restore("restore, long history");
+    trial.restore(last_restore);
+    fs::remove_dir_all(trial.dir.join("archive")).expect("removed");
+    trial.start_successor(&key(count - 1), arguments.value_bytes);
 
     let figures = trial.figures;
-    let time_ratio =
-        figures["restore, long history"].processor_seconds / figures["restore"].processor_seconds;
+    let time_ratio = figures.get(LONG_RESTORE).map(|long| {
+        let ratio = long.processor_seconds / figures["restore"].processor_seconds;
+        ("processor time of restore".into(), ratio)
+    });
     let ratios = figures.iter().map(|(name, it)| {
         (
             format!("memory of {name}"),
             it.peak_mib as f64 / member_mib as f64,
         )
     });
-    let ratios =
-        BTreeMap::from_iter(ratios.chain([("processor time of restore".into(), time_ratio)]));
+    let ratios = BTreeMap::from_iter(ratios.chain(time_ratio));
     let violations = ratios.iter().filter(|(_, ratio)| **ratio > RATIO_MAX);
     let violations = Vec::from_iter(violations.map(|(name, _)| name));
     let facts = json!({

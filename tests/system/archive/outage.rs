@@ -199,11 +199,12 @@ fn survive_an_outage(stores: &[Store]) {
     ledger.json("alice", "forget people/17 --as alice");
 
     let status = ledger.fill("a warning", |it| warns(it, "will soon prune"));
-    assert_eq!(status["first_block"], 1);
+    let needs = "members keep recent blocks only if a tenth of the disk and 1 GiB are free";
+    assert_eq!(status["first_block"], 1, "{needs}");
     let log = place.path("ledger/alice/data/log/00000001.log");
     let status = ledger.fill("pruning", |it| warns(it, "has pruned") && !log.exists());
     let bob = ledger.status("bob");
-    assert_eq!(bob["first_block"], 1);
+    assert_eq!(bob["first_block"], 1, "{needs}");
     assert!(
         bob["first_block_time"].as_str().expect("a time")
             < status["first_block_time"].as_str().expect("a time")
