@@ -39,7 +39,7 @@ const CERTIFICATE_POLLS: u32 = 15;
 pub(crate) struct ArchiveArgs {
     /// A directory, file:///…, s3://bucket/prefix, gs://bucket/prefix or az://container/prefix.
     #[arg(value_name = "URL")]
-    url: String,
+    pub(super) url: String,
     /// Keep archiving new blocks until stopped.
     #[arg(long)]
     follow: bool,

@@ -58,8 +58,7 @@ pub(super) fn write_proof_of(
 ) -> Result<(), Failure> {
     let chance =
         genesis.and_then(|genesis| for_members(genesis, proof.members_count(genesis)).ok()?);
-    let written = std::fs::write(path, proof.to_json_with(chance));
-    written.map_err(|error| Failure::file(path, &error))
+    super::packaged::write_file(path, proof.to_json_with(chance))
 }
 
 /// Prints `value` as JSON, or the output of the `text` callback, with any error probability.

@@ -7,6 +7,7 @@
 #[cfg(feature = "postgres")]
 pub(super) mod remote;
 
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread;
@@ -19,6 +20,7 @@ use serde_json::{Map, Value};
 use super::args::Common;
 use super::failure::Failure;
 use super::output::say;
+use super::packaged;
 
 const REPORT_EVERY: Duration = Duration::from_secs(1);
 /// A measurement is out of date after this time.
@@ -173,8 +175,12 @@ impl State {
     }
 
     fn store(&mut self) {
-        if let Some(dir) = &self.dir
-            && let Err(error) = jobs::store(dir, &self.current(), self.details.clone())
+        let Some(dir) = &self.dir else {
+            return;
+        };
+        let store = || jobs::store(dir, &self.current(), self.details.clone());
+        let stored = packaged::as_owner(dir, store).map_err(|it| io::Error::other(it.what));
+        if let Err(error) = stored.flatten()
             && !std::mem::replace(&mut self.has_warned, true)
         {
             say(format!(

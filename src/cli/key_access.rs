@@ -260,7 +260,7 @@ fn save_certificates(path: &Path, greeting: &Greeting) -> Result<(), Failure> {
         }
         pem.extend(b"-----END CERTIFICATE-----\n");
     }
-    std::fs::write(path, pem).map_err(|error| {
+    super::packaged::as_owner(path, || std::fs::write(path, pem))?.map_err(|error| {
         let what = format!("cannot write {}: {error}", path.display());
         Failure::refused(
             what,

@@ -400,7 +400,7 @@ fn clients(keys: &[String]) -> Result<Clients, Failure> {
 
 /// Creates a file durably, and fails if it already exists.
 pub(crate) fn write_new(path: &Path, bytes: &[u8]) -> Result<(), Failure> {
-    create_file(path, bytes).map_err(|error| {
+    super::packaged::as_owner(path, || create_file(path, bytes))?.map_err(|error| {
         if error.kind() != std::io::ErrorKind::AlreadyExists {
             return Failure::file(path, &error);
         }

@@ -4,24 +4,20 @@
 //! the service cannot use files that root creates. Commands that act as a client therefore stay
 //! root, and commands that write the service's files become its user.
 //!
-//! A compromised member can leave links in its directory and any path in its settings. A command
-//! that followed them with root's rights would change root's files, or copy them to the member.
+//! Commands that stay root still become that user for the steps that use its files, see `rights`.
 //!
-//! Invariants:
-//! - The package's member is selected only if nothing else selects a ledger.
-//! - A command that has changed its user can write nothing that the service could not. It can read
-//!   more only inside [`reading`], which is for the paths that the administrator has chosen.
+//! Invariant: the package's member is selected only if nothing else selects a ledger.
 
-use std::os::unix::fs::MetadataExt;
+mod rights;
+
 use std::os::unix::process::CommandExt;
-use std::path::{self, Path};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::path::Path;
 use std::{env, fs, io, process};
 
 use consortium_admin::CLUSTER_FILE;
-use rustix::process::{Gid, Uid, geteuid};
-use rustix::thread::{self, CapabilitySet, CapabilitySets};
 
+use self::rights::{ServiceUser, cannot_switch, has_changed_user};
+pub(super) use self::rights::{as_owner, reading, writing};
 use super::access::TokenCommand;
 use super::args::{Cli, Command, Common, KeyAction};
 use super::checkpoint::CheckpointCommand;
@@ -37,12 +33,9 @@ const SERVICE_HOME: &str = "/var/lib/consortium";
 /// The directory of the member that the systemd units run.
 const MEMBER_DIR: &str = "/var/lib/consortium/member";
 
-/// Whether this process has become the service's user. `$HOME` then still names root's directory.
-static HAS_CHANGED_USER: AtomicBool = AtomicBool::new(false);
-
 /// Returns the keystore of the user as whom the command runs.
 pub(super) fn keystore() -> Result<Keystore, Failure> {
-    if HAS_CHANGED_USER.load(Ordering::Relaxed) {
+    if has_changed_user() {
         return Ok(Keystore::at(Path::new(SERVICE_HOME).join(".consortium")));
     }
     Ok(Keystore::from_environment()?)
@@ -114,6 +107,7 @@ fn role(cli: &Cli) -> Role {
         | Command::Tables(TablesCommand::Row(_))
         | Command::Token(TokenCommand::Sign(_)) => Role::Root,
         Command::Key(args) if args.key.is_none() => Role::Writer,
+        Command::Init(args) if args.founder.is_empty() => Role::Writer,
         Command::Status(args) if args.retire.is_some() => Role::Writer,
         Command::Certificate(_)
         | Command::Member(_)
@@ -121,75 +115,42 @@ fn role(cli: &Cli) -> Role {
         | Command::Rejoin(_)
         | Command::Token(_)
         | Command::Upgrade(_) => Role::Writer,
+        Command::Config(_) | Command::Dev(_) | Command::Start(_) => Role::Service,
         // Existing scripts give --dir and rely on root, for example to write an archive anywhere.
+        Command::Archive(args) if cli.common.is_packaged || is_services(&args.url) => Role::Service,
         #[cfg(feature = "postgres")]
         Command::Tables(_) if cli.common.is_packaged => Role::Service,
-        Command::Archive(_) | Command::Config(_) | Command::Start(_) if cli.common.is_packaged => {
-            Role::Service
-        }
         _ => Role::Root,
     }
 }
 
-/// Becomes the service's user if root runs a command that writes the service's files.
-///
-/// Linux keeps credentials for each thread, so call this before the command starts any.
+/// Returns whether the archive at `url` is a directory that the service controls.
+fn is_services(url: &str) -> bool {
+    let path = url.strip_prefix("file://").unwrap_or(url);
+    !path.contains("://") && ServiceUser::controlling(Path::new(path)).is_some()
+}
+
+/// Becomes the service's user if root runs a command that writes the service's files. Call this
+/// before the command starts a thread.
 pub(super) fn assume_service_user(cli: &Cli) -> Result<(), Failure> {
     let (role, dir) = (role(cli), cli.common.dir.as_deref());
     if role != Role::Root
-        && geteuid().is_root()
-        && let Ok(home) = fs::metadata(SERVICE_HOME)
-        && home.uid() != 0
-        && leads_through(dir.unwrap_or(Path::new(".")), |it| {
-            (it.dev(), it.ino()) == (home.dev(), home.ino())
-        })
+        && let Some(service) = ServiceUser::controlling(dir.unwrap_or(Path::new(".")))
     {
-        let failed = |error: io::Error| {
-            Failure::refused(
-                format!("cannot run as the user that owns {SERVICE_HOME}: {error}"),
-                "run the command as that user, with `sudo -u consortium`",
-            )
-        };
-        change_user(Uid::from_raw(home.uid()), Gid::from_raw(home.gid())).map_err(failed)?;
+        service.assume().map_err(cannot_switch)?;
         if role == Role::Service {
             // Executing a program drops the remaining capability.
-            let mut again = process::Command::new(env::current_exe().map_err(failed)?);
+            let mut again = process::Command::new(env::current_exe().map_err(cannot_switch)?);
             again.args(env::args_os().skip(1)).env("HOME", SERVICE_HOME);
-            return Err(failed(again.exec()));
+            return Err(cannot_switch(again.exec()));
         }
-        HAS_CHANGED_USER.store(true, Ordering::Relaxed);
     }
     Ok(())
 }
 
-/// Returns whether `path` or one of the directories above it `matches`.
-fn leads_through(path: &Path, matches: impl Fn(fs::Metadata) -> bool) -> bool {
-    let forms = [path::absolute(path), path.canonicalize()];
-    let steps = forms.iter().flatten().flat_map(|it| it.ancestors());
-    steps.flat_map(fs::metadata).any(matches)
-}
-
-/// Calls `read` with root's right to read, if the command has become the service's user.
-///
-/// `read` must open only `paths`, which must come from the command line or the environment. It
-/// gets no extra right if the service could have replaced one of them with a link.
-pub(super) fn reading<T>(
-    paths: impl IntoIterator<Item: AsRef<Path>>,
-    read: impl FnOnce() -> T,
-) -> T {
-    if !HAS_CHANGED_USER.load(Ordering::Relaxed) {
-        return read();
-    }
-    let set = |effective| set_capabilities(effective).expect("a thread can use its capabilities");
-    let is_services = |it: fs::Metadata| it.uid() == geteuid().as_raw();
-    set(CapabilitySet::DAC_READ_SEARCH);
-    let mut paths = paths.into_iter();
-    if paths.any(|it| leads_through(it.as_ref(), is_services)) {
-        set(CapabilitySet::empty());
-    }
-    let result = read();
-    set(CapabilitySet::empty());
-    result
+/// Creates or overwrites a file that the user has named, such as that of `--proof`.
+pub(super) fn write_file(path: &Path, bytes: impl AsRef<[u8]>) -> Result<(), Failure> {
+    as_owner(path, || fs::write(path, bytes))?.map_err(|error| Failure::file(path, &error))
 }
 
 /// Reads the file in `--genesis`, if that option was given.
@@ -202,35 +163,4 @@ pub(super) fn given_genesis(common: &Common) -> Result<Option<Genesis>, DirError
 pub(super) fn install_genesis(common: &Common, dir: &Path) -> Result<(), DirError> {
     let file = common.genesis.as_deref();
     reading(file, || member_dir::install_genesis(dir, file))
-}
-
-/// Returns the groups that systemd would give `user`, which may need them to reach an HSM. They can
-/// come from a directory service, so reading `/etc/group` would not be enough.
-fn groups_of(user: Uid) -> Vec<Gid> {
-    let mut id = process::Command::new("/usr/bin/id");
-    let output = id.args(["-G", &user.as_raw().to_string()]).output();
-    let output = output.map(|it| it.stdout).unwrap_or_default();
-    let text = String::from_utf8_lossy(&output);
-    let groups = text.split_whitespace().filter_map(|it| it.parse().ok());
-    groups.map(Gid::from_raw).collect()
-}
-
-fn change_user(user: Uid, group: Gid) -> io::Result<()> {
-    thread::set_keep_capabilities(true)?;
-    thread::set_thread_groups(&groups_of(user))?;
-    thread::set_thread_res_gid(group, group, group)?;
-    thread::set_thread_res_uid(user, user, user)?;
-    set_capabilities(CapabilitySet::empty())
-}
-
-/// Gives up every capability except the right to read, which is in force if it is in `effective`.
-fn set_capabilities(effective: CapabilitySet) -> io::Result<()> {
-    // In a container, even root lacks some capabilities.
-    let permitted = CapabilitySet::DAC_READ_SEARCH & thread::capabilities(None)?.permitted;
-    let sets = CapabilitySets {
-        effective: effective & permitted,
-        permitted,
-        inheritable: CapabilitySet::empty(),
-    };
-    Ok(thread::set_capabilities(None, sets)?)
 }

@@ -24,6 +24,7 @@ use super::failure::Failure;
 use super::keys::{self, CreatedMember};
 use super::member::FormerClients;
 use super::output::{Meter, Output, pairs, say};
+use super::packaged;
 use super::terminal;
 use super::verify::stored::Source;
 use crate::application::{Service, offers};
@@ -314,11 +315,13 @@ fn successor(
     if let Some(dir) = common.dir.as_deref().filter(|_| founders.is_empty()) {
         let (name, identity) = sole_founder(dir, register)?;
         losses = report_losses(&legacy, register, [(name.clone(), identity)]);
-        founders.push(if identity.is_none() || member_dir::is_from_backup(dir) {
-            keys::generate(dir, &name, "")?
-        } else {
-            keys::public(dir, &name, "")?
-        });
+        founders.push(packaged::as_owner(dir, || {
+            if identity.is_none() || member_dir::is_from_backup(dir) {
+                keys::generate(dir, &name, "")
+            } else {
+                keys::public(dir, &name, "")
+            }
+        })??);
     } else {
         // If two founders ask for one name, the first gets it.
         let named = founders
@@ -329,14 +332,16 @@ fn successor(
     }
     let name = args.name.as_ref().unwrap_or(&old.name);
     let genesis = new_genesis(founders, name, &legacy, register)?;
-    if let Some(folder) = out.parent().filter(|folder| !folder.as_os_str().is_empty()) {
-        std::fs::create_dir_all(folder).map_err(|error| Failure::file(folder, &error))?;
-    }
-    write_state(common, &legacy.carried, &state)?;
-    carry_forgettable(source, &legacy, &out)?;
     let clients = FormerClients::of(register);
-    clients.write(&PredecessorState::clients_path(&out))?;
-    keys::write_new(&out, genesis.to_json().as_bytes())?;
+    packaged::writing(&out, || {
+        if let Some(folder) = out.parent().filter(|folder| !folder.as_os_str().is_empty()) {
+            std::fs::create_dir_all(folder).map_err(|error| Failure::file(folder, &error))?;
+        }
+        write_state(common, &legacy.carried, &state)?;
+        carry_forgettable(source, &legacy, &out)?;
+        clients.write(&PredecessorState::clients_path(&out))?;
+        keys::write_new(&out, genesis.to_json().as_bytes())
+    })??;
     Ok(Restored {
         genesis: out,
         state,

@@ -178,7 +178,8 @@ pub(super) async fn note_unknown_signers(targets: &Targets, names: &[String]) {
 
 /// Reads the identity key of the member in `folder`.
 pub(super) fn identity(folder: &Path) -> Result<SecretKey, Failure> {
-    crate::node::keys::identity(folder).map_err(|error| Failure::from(error).about(folder))
+    let read = super::packaged::as_owner(folder, || crate::node::keys::identity(folder))?;
+    read.map_err(|error| Failure::from(error).about(folder))
 }
 
 /// Returns the name and directory of each member whose identity key is under `--dir`.

@@ -90,7 +90,7 @@ pub(crate) async fn run(common: &Common, command: &ConfidentialCommand) -> Resul
             );
             let reader = reader.required()?.of(common, &source, &key)?;
             let file = reader.disclose(&key, *version).await?;
-            std::fs::write(proof, file.to_json()).map_err(|error| Failure::file(proof, &error))?;
+            super::packaged::write_file(proof, file.to_json())?;
             say(format!(
                 "note: anyone who has {} can read this version of {}, and the unencrypted entries \
                  that the ledger stores next to it",

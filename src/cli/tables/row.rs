@@ -276,7 +276,7 @@ impl Reader<'_> {
         })?;
         if let Some(path) = &self.args.proof {
             let file = found.keyring.disclose(key.as_bytes(), Some(number)).await?;
-            std::fs::write(path, file.to_json()).map_err(|error| Failure::file(path, &error))?;
+            crate::cli::packaged::write_file(path, file.to_json())?;
             say(format!(
                 "note: anyone who has {} can read this version of the row",
                 path.display()
