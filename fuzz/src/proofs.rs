@@ -174,27 +174,17 @@ fn check_file(text: &[u8]) -> bool {
 static STATEMENTS: LazyLock<(PublicKey, [String; 4])> = LazyLock::new(|| {
     let (secret, chain) = (SecretKey::from_seed([1; 32]), Digest::ZERO);
     let (key, url) = (secret.public(), String::from("https://[::1]:7200/a"));
-    let address = ApiAddress {
-        url: Some(url.clone()),
-        serial: 1,
-    };
-    let grant = ClientGrant {
-        sub: key,
-        since: consortium::committee::Height(1),
-        scope: "read:a/".into(),
-        serial: 1,
-    };
-    let greeting = Greeting {
-        nonce: chain,
-        url,
-        certificates: vec!["AAAA".into()],
-        iat: 1,
-        view: consortium::committee::ViewId(1),
-    };
+    let (since, view) = (
+        consortium::committee::Height(1),
+        consortium::committee::ViewId(1),
+    );
+    let address = ApiAddress::new(Some(url.clone()), 1);
+    let grant = ClientGrant::new(key, since, "read:a/".into(), 1);
+    let greeting = Greeting::new(chain, url, vec!["AAAA".into()], 1, view);
     let texts = [
         address.sign(&secret, &chain),
         grant.sign(&secret, &chain),
-        KeyToken { aud: key, exp: 1 }.sign(&secret, &chain),
+        KeyToken::new(key, 1).sign(&secret, &chain),
         greeting.sign(&secret, &chain),
     ];
     (key, texts)

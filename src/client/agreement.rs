@@ -30,11 +30,12 @@ impl Members {
         question: impl Fn(Api) -> F,
         is_same: impl Fn(&T, &T) -> bool,
     ) -> Result<Vec<T>, AskError> {
-        let (start, listed) = (Instant::now(), self.apis.len());
+        let apis = self.current().apis;
+        let (start, listed) = (Instant::now(), apis.len());
         let needed = listed.min(faults.max(Sizes::of(listed.max(1)).f) + 1);
         loop {
             let limit = self.limit.saturating_sub(start.elapsed());
-            let ask = |member: usize, _| question(self.apis[member].clone());
+            let ask = |member: usize, _| question(apis[member].clone());
             let (mut answers, mut denials, mut other) = (Vec::new(), Denials::default(), None);
             let mut is_agreed = false;
             let rule = |response: Response<T>| {

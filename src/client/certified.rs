@@ -16,8 +16,9 @@ use tokio::time::Instant;
 
 use super::error::{malformed, timed_out, unproved};
 use super::freshness::{Proved, Read, State, read};
+use super::link::Link;
 use super::rules::{Shown, check_proof};
-use super::{AskError, Client, ClientError, Members, Shared};
+use super::{AskError, Client, ClientError, Members};
 
 /// The value of a key at a certified height, verified against the genesis file.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -107,12 +108,13 @@ impl Members {
         key: &[u8],
         genesis: &Genesis,
     ) -> Result<CertifiedValue, AskError> {
+        let members = &self.current();
         let prove = |member: usize, limit| async move {
-            let answer = self.apis[member].value(key, true, limit).await?;
+            let answer = members.apis[member].value(key, true, limit).await?;
             CertifiedValue::of(answer.proof, key, |proof| check_proof(proof, genesis))
         };
         let faults = Sizes::of(genesis.founders.len().max(1)).f;
-        self.read(faults, State::Newest(Height(0)), prove).await
+        members.read(faults, State::Newest(Height(0)), prove).await
     }
 
     /// Requests a proof from several members, and returns the newest verified answer.
@@ -137,7 +139,7 @@ impl Members {
     }
 }
 
-impl Shared {
+impl Link {
     async fn is_in_contact(&self, member: usize) -> bool {
         if let Some(api) = self.transport.doors().get(member) {
             return api.is_ready(CONTACT_LIMIT).await;
@@ -166,11 +168,9 @@ impl Client {
     /// file or no proof is valid, [`ClientError::Refused`] if f + 1 members reject the request or
     /// all deny access, and otherwise [`ClientError::TimedOut`] or [`ClientError::Unreachable`].
     pub async fn get(&self, key: &[u8]) -> Result<CertifiedValue, ClientError> {
-        let Shared {
-            transport, rules, ..
-        } = &*self.shared;
-        self.read_from(self.newest_state(), |member, limit| async move {
-            let answer = transport.value(member, key, true, limit).await?;
+        let (link, rules) = (&self.shared.link(), &self.shared.rules);
+        self.read_from(link, self.newest_state(), |member, limit| async move {
+            let answer = link.transport.value(member, key, true, limit).await?;
             CertifiedValue::of(answer.proof, key, |proof| rules.check_proof(proof))
         })
         .await
@@ -185,25 +185,24 @@ impl Client {
     ///
     /// Fails like [`Client::get`], at the first key that cannot be read.
     pub async fn get_many(&self, keys: &[Bytes]) -> Result<Vec<CertifiedValue>, ClientError> {
-        let Shared {
-            transport, rules, ..
-        } = &*self.shared;
+        let (link, rules) = (&self.shared.link(), &self.shared.rules);
         let (mut found, mut is_offered) = (Vec::with_capacity(keys.len()), true);
         while let keys @ [first, ..] = &keys[found.len()..] {
             if is_offered {
-                let several = self.read_from(self.newest_state(), |member, limit| async move {
-                    let proofs = transport.proofs(member, keys, limit).await?;
-                    let value = |(proof, key): (_, &Bytes)| {
-                        let check = |proof: &Proof| rules.check_proof(proof);
-                        CertifiedValue::of(Some(Proof::State(proof)), key, check)
-                    };
-                    let values = proofs.each(keys).zip(keys).map(value);
-                    let values = values.collect::<Result<Vec<_>, _>>()?;
-                    let none = || malformed("it contains no proof");
-                    (!values.is_empty())
-                        .then_some(Several(values))
-                        .ok_or_else(none)
-                });
+                let several =
+                    self.read_from(link, self.newest_state(), |member, limit| async move {
+                        let proofs = link.transport.proofs(member, keys, limit).await?;
+                        let value = |(proof, key): (_, &Bytes)| {
+                            let check = |proof: &Proof| rules.check_proof(proof);
+                            CertifiedValue::of(Some(Proof::State(proof)), key, check)
+                        };
+                        let values = proofs.each(keys).zip(keys).map(value);
+                        let values = values.collect::<Result<Vec<_>, _>>()?;
+                        let none = || malformed("it contains no proof");
+                        (!values.is_empty())
+                            .then_some(Several(values))
+                            .ok_or_else(none)
+                    });
                 match several.await {
                     Ok(Several(several)) => found.extend(several),
                     // Members of earlier releases can prove only one key per request.
@@ -223,6 +222,7 @@ impl Client {
     /// Requests a proof from several members, and returns the newest verified answer.
     pub(super) async fn read_from<T: Proved, F>(
         &self,
+        link: &Link,
         state: State,
         prove: impl Fn(usize, Duration) -> F,
     ) -> Result<T, ClientError>
@@ -238,12 +238,12 @@ impl Client {
         };
         shared.rules.genesis().ok_or_else(none)?;
         let options = Read {
-            hedge: &shared.hedge,
+            hedge: &link.hedge,
             limit: shared.options.limit,
             faults: shared.rules.faults(),
             state,
         };
-        let errors = match read(options, prove, |member| shared.is_in_contact(member)).await {
+        let errors = match read(options, prove, |member| link.is_in_contact(member)).await {
             Ok(found) => {
                 // Remember the height, so that later reads can detect an older state.
                 shared

@@ -455,6 +455,11 @@ impl EventVerifier {
         self.rules.faults().max(listed).max(1)
     }
 
+    /// Returns a verifier for the same ledger that asks other members.
+    pub(super) fn with_apis(&self, apis: Arc<[Api]>) -> Self {
+        Self::new(apis, self.rules.clone())
+    }
+
     fn note_events_count(&self, count: u64) {
         let mut memory = lock(&self.memory);
         memory.events_count = memory.events_count.max(count);
@@ -486,16 +491,17 @@ impl Members {
         height: u64,
         rules: &Rules,
     ) -> Result<CheckedBlock, AskError> {
-        let verifier = &EventVerifier::new(Arc::clone(&self.apis), rules.clone());
+        let Self { apis, hedge, .. } = &self.current();
+        let verifier = &EventVerifier::new(Arc::clone(apis), rules.clone());
         let fetch = |member: usize, limit| async move {
-            let block = self.apis[member].whole_block(height, limit).await?;
+            let block = apis[member].whole_block(height, limit).await?;
             if block.header.chain != *rules.chain() {
                 return Err(super::tail::other_ledger());
             }
             let is_verified = verifier.block(member, &block).await?;
             Ok(CheckedBlock { block, is_verified })
         };
-        Ok(self.hedge.first(self.limit, fetch).await?.1)
+        Ok(hedge.first(self.limit, fetch).await?.1)
     }
 }
 

@@ -200,7 +200,8 @@ impl Client {
     async fn upload(&self, salted: &Salted, height: Height) -> Result<(), ClientError> {
         let (shared, limit) = (&self.shared, self.shared.options.limit);
         let _permit = shared.uploads.acquire().await;
-        let apis = shared.transport.doors();
+        let link = shared.link();
+        let apis = link.transport.doors();
         let needed = apis.len().min(shared.rules.faults() + 1);
         let is_enough = watch::Sender::new(false);
         let upload = |member: usize, _| {
@@ -272,7 +273,7 @@ impl Client {
     }
 
     pub(super) fn members(&self) -> Result<Members, ClientError> {
-        let apis = self.shared.transport.doors().to_vec();
+        let apis = self.shared.link().transport.doors().to_vec();
         let reason =
             "this transport does not support forgettable values (values that can be erased \
              later)"

@@ -117,8 +117,9 @@ impl Shared {
             return Ok(transactions.next().map(|it| it.operation));
         }
         let name = (client, sequence_of(&client, id));
+        let link = &self.link();
         let look_up = |member, limit| async move {
-            let found = self.transport.transaction(member, name, limit).await?;
+            let found = link.transport.transaction(member, name, limit).await?;
             let shown = found.proof.map(|proof| self.rules.check_proof(&proof));
             if let Some(Ok(Shown::Transaction(proved))) = shown
                 && (proved.client, proved.transaction.sequence) == name
@@ -127,7 +128,7 @@ impl Shared {
             }
             Err(malformed("it has no valid proof of the transaction"))
         };
-        let found = self.hedge.first(self.options.limit, look_up).await;
+        let found = link.hedge.first(self.options.limit, look_up).await;
         Ok(found.ok().map(|(_, operation)| operation))
     }
 }

@@ -16,6 +16,7 @@ use tokio::time::{Instant, sleep};
 use super::denial::Denials;
 use super::error::timed_out;
 use super::gather::{Next, Patience, Plan, Response, gather};
+use super::link::Link;
 use super::liveness::is_healthy;
 use super::member_api::RATE_LIMITED;
 use super::{AskError, CertifiedValue, ClientError, Shared, views};
@@ -95,12 +96,13 @@ impl Shared {
     /// Updates the known height. The timeout counts from `start`.
     pub(super) async fn ask_height(&self, start: Instant) -> Result<(), ClientError> {
         loop {
-            let survey = self.survey(start).await;
-            self.stats.member_order().prefer_among(&survey.responsive);
+            let link = self.link();
+            let survey = self.survey(&link, start).await;
+            link.stats.member_order().prefer_among(&survey.responsive);
             if survey.heights.is_empty() {
                 return Err(survey.into_error());
             }
-            if let Some(height) = self.choose_height(&survey, start).await {
+            if let Some(height) = self.choose_height(&link, &survey, start).await {
                 self.note_height(height);
                 return Ok(());
             }
@@ -116,7 +118,7 @@ impl Shared {
         }
     }
 
-    async fn choose_height(&self, survey: &Survey, start: Instant) -> Option<Height> {
+    async fn choose_height(&self, link: &Link, survey: &Survey, start: Instant) -> Option<Height> {
         let (lowest, _) = *survey.heights.first()?;
         if survey.listed == 1 {
             return Some(lowest);
@@ -124,21 +126,21 @@ impl Shared {
         if let Some(height) = survey.confirmed() {
             return Some(height);
         }
-        let proved = self.proved_height(survey, start).await;
+        let proved = self.proved_height(link, survey, start).await;
         // A client that lists too few members and gets no proof has to rely on their word.
         let unconfirmed = survey.may_be_complete().then_some(lowest);
         proved.max(survey.reached()).or(unconfirmed)
     }
 
     /// Returns the greatest height that is proved by a member that claims to be ahead.
-    async fn proved_height(&self, survey: &Survey, start: Instant) -> Option<Height> {
+    async fn proved_height(&self, link: &Link, survey: &Survey, start: Instant) -> Option<Height> {
         self.rules.genesis()?;
         let mut ahead = survey.heights.clone();
         ahead.retain(|(height, _)| Some(*height) > survey.reached());
         let limit = self.time_left(start).min(PROOF_LIMIT);
         let plan = Plan::all(ahead.into_iter().map(|(_, member)| member), limit);
         let prove = |member, limit| async move {
-            let answer = self.transport.value(member, ANY_KEY, true, limit).await?;
+            let answer = link.transport.value(member, ANY_KEY, true, limit).await?;
             CertifiedValue::of(answer.proof, ANY_KEY, |proof| self.rules.check_proof(proof))
         };
         let mut greatest = None;
@@ -152,17 +154,17 @@ impl Shared {
 
     /// Asks all members for their status, until 2f + 1 have responded and the member that the
     /// client tries first is known to be alive.
-    async fn survey(&self, start: Instant) -> Survey {
-        let listed = self.transport.members_count();
+    async fn survey(&self, link: &Link, start: Instant) -> Survey {
+        let listed = link.transport.members_count();
         let ask = |member, _| async move {
             let asked = Instant::now();
-            let status = self.status_within_rate(member, start).await;
-            self.stats.liveness().note(member, asked, &status);
+            let status = self.status_within_rate(link, member, start).await;
+            link.stats.liveness().note(member, asked, &status);
             let status = status?;
             if self.rules.is_behind(status.order.view) {
                 // Catch up on the committee changes. If the member cannot prove them, carry on with
                 // the committee that we have already verified.
-                let _unproved = views::follow(&self.rules, &*self.transport, member).await;
+                let _unproved = views::follow(&self.rules, &*link.transport, member).await;
             }
             Ok(status)
         };
@@ -171,15 +173,23 @@ impl Shared {
             ..Survey::default()
         };
         let plan = Plan::all(0..listed, self.time_left(start));
-        gather(plan, ask, |response| self.on_status(response, &mut survey)).await;
+        gather(plan, ask, |response| {
+            self.on_status(link, response, &mut survey)
+        })
+        .await;
         survey
     }
 
     /// Asks `member` for its status. The request has a short timeout of its own, so it is repeated
     /// here if a rate limit lasts longer than that but ends within the client's timeout.
-    async fn status_within_rate(&self, member: usize, start: Instant) -> Result<Status, AskError> {
+    async fn status_within_rate(
+        &self,
+        link: &Link,
+        member: usize,
+        start: Instant,
+    ) -> Result<Status, AskError> {
         loop {
-            let status = self.transport.status(member).await;
+            let status = link.transport.status(member).await;
             if let Err(AskError::Problem(problem)) = &status
                 && problem.code == RATE_LIMITED
                 && let Some(pause) = problem.retry_after_ms.map(Duration::from_millis)
@@ -192,7 +202,7 @@ impl Shared {
         }
     }
 
-    fn on_status(&self, response: Response<Status>, survey: &mut Survey) -> Next {
+    fn on_status(&self, link: &Link, response: Response<Status>, survey: &mut Survey) -> Next {
         match response.result {
             Ok(status) if status.member.chain == *self.rules.chain() => {
                 survey.heights.push((status.tip.height, response.member));
@@ -216,12 +226,12 @@ impl Shared {
         }
         // The response may have revealed a larger committee.
         survey.faults = self.rules.faults().max(Sizes::of(survey.listed).f);
-        let first = self.stats.member_order().preferred();
+        let first = link.stats.member_order().preferred();
         if survey.heights.len() > 2 * survey.faults && survey.responsive.contains(&first) {
             return Next::Done;
         }
         Next::AskAll(match survey.confirmed() {
-            Some(_) => Patience::For(self.stats.liveness().patience()),
+            Some(_) => Patience::For(link.stats.liveness().patience()),
             None if survey.heights.is_empty() => Patience::Full,
             None if survey.may_be_complete() => Patience::Brief,
             None => Patience::Long,

@@ -69,6 +69,7 @@ mod ids;
 mod invisible;
 mod keystore;
 mod ledger_height;
+mod link;
 mod liveness;
 mod member_api;
 mod member_order;
@@ -132,11 +133,11 @@ pub use self::forgettable::Forgettable;
 pub use self::freshness::Proved;
 #[doc(hidden)]
 pub use self::guard::{NEAR_MISS_CODE, new_forgettable_space};
-use self::hedge::Hedge;
 #[doc(hidden)]
 pub use self::invisible::is_invisible;
 pub use self::invisible::printable;
 pub use self::keystore::{ID_BYTES_MAX, IDS_MAX, Kept, Keystore, sequence_of};
+use self::link::Link;
 pub use self::member_api::Api;
 #[doc(hidden)]
 pub use self::member_api::{StatusDetails, Surroundings};
@@ -147,7 +148,7 @@ pub use self::records::Page;
 pub use self::resend_timer::{TIMEOUT_MS_MAX, TIMEOUT_MS_MIN};
 use self::result_quorum::{ResultQuorum, TransactionResult};
 pub use self::roots::Roots;
-use self::route::{MemberStats, Submission, route};
+use self::route::{Submission, route};
 pub use self::rules::{Shown, TrustRoot, check_proof};
 #[doc(hidden)]
 pub use self::salting::{ForgettableSpace, needs_salt};
@@ -208,12 +209,9 @@ impl Default for Options {
 
 /// The state that a client's clones and its background task share.
 pub(crate) struct Shared {
-    transport: Arc<dyn Transport>,
+    link: Mutex<Arc<Link>>,
     rules: Rules,
     secret: SecretKey,
-    stats: MemberStats,
-    /// Chooses the members for reads.
-    hedge: Hedge,
     /// One permit for each forgettable value that is being uploaded.
     uploads: Semaphore,
     bounds: Bounds,
@@ -265,18 +263,10 @@ impl Client {
             Some(_) => ids::expiry_step_blocks(ahead_max),
             None => 1,
         };
-        // Choose the first member to contact from the client's public key, so that different
-        // clients start with different members.
-        let [a, b, c, d, e, f, g, h, ..] = *secret.public().as_bytes();
-        let seed = u64::from_le_bytes([a, b, c, d, e, f, g, h]);
-        let stats = MemberStats::new(Arc::clone(&transport), seed);
-        let hedge = Hedge::new(transport.members_count());
         let shared = Arc::new(Shared {
-            transport,
+            link: Mutex::new(Link::new(transport, &secret.public())),
             rules,
             secret,
-            stats,
-            hedge,
             uploads: Semaphore::new(forgettable::UPLOADS_MAX),
             bounds: parameters.bounds(),
             options,
@@ -436,9 +426,10 @@ impl Shared {
         submission: &Submission,
         sequences: impl IntoIterator<Item = u64>,
     ) -> Vec<TransactionResult> {
-        let (count, sequences) = (self.stats.member_order().len(), sequences.into_iter());
+        let link = self.link();
+        let (count, sequences) = (link.stats.member_order().len(), sequences.into_iter());
         let result_quorum = ResultQuorum::new(&self.rules, submission, sequences, count);
-        let results = route(&*self.transport, &self.stats, submission, result_quorum).await;
+        let results = route(&*link.transport, &link.stats, submission, result_quorum).await;
         let Some(height) = results.iter().flatten().map(|it| it.height).max() else {
             return results;
         };

@@ -80,7 +80,7 @@ pub struct StatusDetails {
 pub struct Api {
     pool: ConnectionPool,
     /// If it is set, requests use its sessions, and `pool` only names its first member.
-    slot: Option<Arc<Slot>>,
+    pub(super) slot: Option<Arc<Slot>>,
 }
 
 impl Api {

@@ -4,7 +4,7 @@
 //! responds. The `hedge` module decides when another member is asked.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use consortium_api::EventFilter;
@@ -14,7 +14,7 @@ use consortium_crypto::Digest;
 use super::events::EventStream;
 use super::hedge::Hedge;
 use super::tail::{Source, Tail};
-use super::{Api, AskError, Asked};
+use super::{Api, AskError, Asked, discovery, lock};
 
 /// A read-only client for several members of one ledger, with automatic failover.
 ///
@@ -37,6 +37,20 @@ pub struct Members {
     pub(super) apis: Arc<[Api]>,
     pub(super) hedge: Arc<Hedge>,
     pub(super) limit: Duration,
+    newest: Arc<Mutex<List>>,
+}
+
+#[derive(Clone, Debug)]
+struct List {
+    apis: Arc<[Api]>,
+    hedge: Arc<Hedge>,
+}
+
+impl List {
+    fn new(apis: Arc<[Api]>) -> Self {
+        let hedge = Arc::new(Hedge::new(apis.len()));
+        Self { apis, hedge }
+    }
 }
 
 impl Members {
@@ -47,11 +61,27 @@ impl Members {
         // compared.
         let mut seen = BTreeSet::new();
         let is_new = |api: &Api| seen.insert(api.base().to_owned());
-        let apis: Arc<[Api]> = apis.into_iter().filter(is_new).collect();
+        let list = List::new(apis.into_iter().filter(is_new).collect());
         Self {
-            hedge: Arc::new(Hedge::new(apis.len())),
-            apis,
+            newest: Arc::new(Mutex::new(list.clone())),
+            apis: list.apis,
+            hedge: list.hedge,
             limit,
+        }
+    }
+
+    /// Returns a clone for one operation. It has other members if they come from a discovery that
+    /// has since found a change.
+    pub(super) fn current(&self) -> Self {
+        let mut newest = lock(&self.newest);
+        if let Some(apis) = discovery::successors(&newest.apis) {
+            *newest = List::new(apis.into());
+        }
+        let List { apis, hedge } = newest.clone();
+        Self {
+            apis,
+            hedge,
+            ..self.clone()
         }
     }
 
@@ -68,13 +98,15 @@ impl Members {
     where
         F: Future<Output = Result<T, AskError>>,
     {
-        let asked = |member: usize, limit| question(self.apis[member].clone(), limit);
-        let (_, answer) = self.hedge.first(self.limit, asked).await?;
+        let Self { apis, hedge, .. } = self.current();
+        let asked = |member: usize, limit| question(apis[member].clone(), limit);
+        let (_, answer) = hedge.first(self.limit, asked).await?;
         Ok(answer)
     }
 
     /// Asks all members concurrently, and returns their responses in the order in which the members
     /// were listed. A member that takes much longer than the first gets [`AskError::Silent`].
+    /// There is one response for each listed member, even if the ledger has since grown or shrunk.
     pub async fn ask_all<T, F>(
         &self,
         question: impl Fn(Api, Duration) -> F,
@@ -145,5 +177,9 @@ impl Source for Members {
 
     fn apis(&self) -> &[Api] {
         &self.apis
+    }
+
+    fn successor(&self) -> Option<Members> {
+        Some(self.current()).filter(|it| !Arc::ptr_eq(&it.apis, &self.apis))
     }
 }

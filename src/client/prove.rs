@@ -37,8 +37,9 @@ impl Client {
         limit: Duration,
     ) -> Result<Proof, ClientError> {
         let (shared, name) = (&self.shared, (submitted.client, submitted.sequence));
-        let listed = shared.transport.members_count();
-        let first = shared.stats.member_order().preferred();
+        let link = &shared.link();
+        let listed = link.transport.members_count();
+        let first = link.stats.member_order().preferred();
         let plan = Plan {
             order: (first..listed).chain(0..first).collect(),
             in_flight: 1,
@@ -47,7 +48,7 @@ impl Client {
             limit,
         };
         let question = |member, limit| async move {
-            let found = shared.transport.transaction(member, name, limit).await?;
+            let found = link.transport.transaction(member, name, limit).await?;
             let none = || AskError::Broken("the response contains no proof".into());
             let proof = found.proof.ok_or_else(none)?;
             match check(&proof, genesis, submitted) {
@@ -69,7 +70,7 @@ impl Client {
             if outcome.is_ok() {
                 return Next::Done;
             }
-            shared.stats.member_order().pass_over(response.member);
+            link.stats.member_order().pass_over(response.member);
             Next::Ask(1, Patience::Full)
         };
         gather(plan, question, rule).await;

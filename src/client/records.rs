@@ -189,11 +189,13 @@ impl Members {
         request: &PageRequest,
         rules: &Rules,
     ) -> Result<Page, AskError> {
-        let path = &request.path();
+        let (members, path) = (&self.current(), &request.path());
         let prove = |member: usize, limit: Duration| async move {
-            Page::from_response(self.apis[member].get(path, limit).await?, request, rules)
+            Page::from_response(members.apis[member].get(path, limit).await?, request, rules)
         };
-        self.read(rules.faults(), request.state(known), prove).await
+        members
+            .read(rules.faults(), request.state(known), prove)
+            .await
     }
 }
 
@@ -341,10 +343,12 @@ impl Client {
 
     async fn page(&self, request: &PageRequest) -> Result<Page, ClientError> {
         let (shared, path) = (&self.shared, &request.path());
+        let link = &shared.link();
         self.read_from(
+            link,
             request.state(shared.known_height()),
             |member, limit| async move {
-                let records = shared.transport.records(member, path, limit).await?;
+                let records = link.transport.records(member, path, limit).await?;
                 Page::from_response(records, request, &shared.rules)
             },
         )

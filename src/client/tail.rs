@@ -66,6 +66,11 @@ pub(super) trait Source: Send + Sync {
 
     /// Returns the members' APIs, from which proofs are fetched.
     fn apis(&self) -> &[Api];
+
+    /// Returns the members to use from now on, if they have changed.
+    fn successor(&self) -> Option<super::Members> {
+        None
+    }
 }
 
 /// Executed transactions in ledger order, see [`Members::events`](super::Members::events).
@@ -253,6 +258,7 @@ impl Tail {
 
     /// Does the next piece of work: opens a stream, reads from it, or verifies what was read.
     async fn advance(&mut self) -> Result<(), AskError> {
+        self.follow_membership();
         let Some(current) = &mut self.current else {
             return self.open().await;
         };
@@ -291,6 +297,21 @@ impl Tail {
             Waited::Ahead(member) => self.change_to(member).await,
         }
         Ok(())
+    }
+
+    /// If the members have changed, drops everything that refers to them by their position.
+    fn follow_membership(&mut self) {
+        let Some(members) = self.source.successor() else {
+            return;
+        };
+        let count = members.apis.len();
+        (self.liars, self.unproved) = (vec![None; count], vec![false; count]);
+        (self.current, self.last_checked, self.failures) = (None, 0, 0);
+        if let Some(verifier) = &mut self.verifier {
+            *verifier = Arc::new(verifier.with_apis(Arc::clone(&members.apis)));
+        }
+        self.hedge = Arc::clone(&members.hedge);
+        self.source = Arc::new(members);
     }
 
     /// Opens a stream at the first member that provides one.

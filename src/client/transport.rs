@@ -1,6 +1,7 @@
 //! The [`Transport`] trait through which a client reaches the members, and its HTTP implementation.
 
 use std::pin::Pin;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -11,7 +12,7 @@ use consortium_committee::{MemberId, ViewId};
 use consortium_crypto::PublicKey;
 use consortium_membership::Liveness;
 
-use super::{Api, AskError};
+use super::{Api, AskError, discovery};
 
 /// The timeout of requests that a member answers from memory.
 const STATUS_LIMIT: Duration = Duration::from_secs(2);
@@ -117,6 +118,12 @@ pub trait Transport: Send + Sync + 'static {
         Box::pin(std::future::ready(Ok(Vec::new())))
     }
 
+    /// Returns the transport to use for later operations, if the members have changed. The number
+    /// of members of one transport must stay the same. The default returns `None`.
+    fn successor(&self) -> Option<Arc<dyn Transport>> {
+        None
+    }
+
     /// Returns the status of one member, which includes its height.
     fn status(&self, member: usize) -> Asked<'_, Status>;
 
@@ -140,6 +147,10 @@ impl Transport for HttpTransport {
 
     fn doors(&self) -> &[Api] {
         &self.0
+    }
+
+    fn successor(&self) -> Option<Arc<dyn Transport>> {
+        Some(Arc::new(Self(discovery::successors(&self.0)?)))
     }
 
     fn submit(

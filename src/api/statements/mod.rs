@@ -24,6 +24,7 @@ const URL_BYTES_MAX: usize = 400;
 
 /// A member's fresh statement of where its API is, and which certificates it presents there.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
 pub struct Greeting {
     /// The client's random challenge.
     pub nonce: Digest,
@@ -37,6 +38,25 @@ pub struct Greeting {
     pub view: ViewId,
 }
 
+impl Greeting {
+    /// Creates the claims of a greeting.
+    pub fn new(
+        nonce: Digest,
+        url: String,
+        certificates: Vec<String>,
+        iat: u64,
+        view: ViewId,
+    ) -> Self {
+        Self {
+            nonce,
+            url,
+            certificates,
+            iat,
+            view,
+        }
+    }
+}
+
 impl Statement for Greeting {
     const TYPE: &str = "consortium-greeting+jwt";
     const BYTES_MAX: usize = 64 << 10;
@@ -44,11 +64,19 @@ impl Statement for Greeting {
 
 /// A client's short-lived credential for one member.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
 pub struct KeyToken {
     /// The identity key of the member.
     pub aud: PublicKey,
     /// The end of its validity on the member's clock, in seconds since 1970.
     pub exp: u64,
+}
+
+impl KeyToken {
+    /// Creates the claims of a token.
+    pub fn new(aud: PublicKey, exp: u64) -> Self {
+        Self { aud, exp }
+    }
 }
 
 impl Statement for KeyToken {
@@ -58,11 +86,19 @@ impl Statement for KeyToken {
 
 /// The address at which a member accepts the ledger's keys.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
 pub struct ApiAddress {
     /// The URL, or `None` if the member has stopped accepting keys.
     pub url: Option<String>,
     /// A statement replaces those with a lower serial number.
     pub serial: u64,
+}
+
+impl ApiAddress {
+    /// Creates the claims of an address.
+    pub fn new(url: Option<String>, serial: u64) -> Self {
+        Self { url, serial }
+    }
 }
 
 impl Statement for ApiAddress {
@@ -72,6 +108,7 @@ impl Statement for ApiAddress {
 
 /// The scopes that a company gives to one of its named clients, at all members.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
 pub struct ClientGrant {
     /// The client's key.
     pub sub: PublicKey,
@@ -90,6 +127,16 @@ impl Statement for ClientGrant {
 }
 
 impl ClientGrant {
+    /// Creates the claims of a grant.
+    pub fn new(sub: PublicKey, since: Height, scope: String, serial: u64) -> Self {
+        Self {
+            sub,
+            since,
+            scope,
+            serial,
+        }
+    }
+
     /// Returns the scopes, if there are any. No company can grant `sign-as` at another's member.
     pub fn scopes(&self) -> Option<Scopes> {
         let scopes = self.scope.parse::<Scopes>().ok();
@@ -126,6 +173,7 @@ pub fn host_of(url: &str) -> Option<&str> {
 
 /// The response to `GET /v1/identity`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[non_exhaustive]
 pub struct SignedGreeting {
     /// A signed [`Greeting`].
     pub greeting: String,
@@ -133,6 +181,7 @@ pub struct SignedGreeting {
 
 /// The response to `GET /v1/access`, which lists the API addresses and the clients' scopes.
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[non_exhaustive]
 pub struct Directory {
     /// The height of the newest block that the member has executed.
     pub height: Height,
@@ -142,8 +191,24 @@ pub struct Directory {
     pub clients: Vec<DirectoryClient>,
 }
 
+impl Directory {
+    /// Creates a directory as of `height`.
+    pub fn new(
+        height: Height,
+        members: Vec<DirectoryMember>,
+        clients: Vec<DirectoryClient>,
+    ) -> Self {
+        Self {
+            height,
+            members,
+            clients,
+        }
+    }
+}
+
 /// One member in the [`Directory`].
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[non_exhaustive]
 pub struct DirectoryMember {
     /// Its name on the ledger.
     pub name: String,
@@ -157,8 +222,22 @@ pub struct DirectoryMember {
     pub is_in_sync: Option<bool>,
 }
 
+impl DirectoryMember {
+    /// Creates the entry of a member that has no address and is not connected.
+    pub fn new(name: String, identity: PublicKey) -> Self {
+        Self {
+            name,
+            identity,
+            url: None,
+            statement: None,
+            is_in_sync: None,
+        }
+    }
+}
+
 /// One named client in the [`Directory`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
 pub struct DirectoryClient {
     /// Its name, as `MEMBER/CLIENT`.
     pub name: String,
@@ -170,4 +249,17 @@ pub struct DirectoryClient {
     pub may: Option<Scopes>,
     /// The serial number of its grant, or 0 if it has none.
     pub serial: u64,
+}
+
+impl DirectoryClient {
+    /// Creates the entry of a client without a grant.
+    pub fn new(name: String, key: PublicKey, since: Height) -> Self {
+        Self {
+            name,
+            key,
+            since,
+            may: None,
+            serial: 0,
+        }
+    }
 }

@@ -147,12 +147,8 @@ pub(crate) async fn of(targets: &Targets, name: &str) -> Result<Option<Scopes>, 
 }
 
 fn claims(client: &DirectoryClient, scopes: Option<&Scopes>, serial: u64) -> ClientGrant {
-    ClientGrant {
-        sub: client.key,
-        since: client.since,
-        scope: scopes.map(ToString::to_string).unwrap_or_default(),
-        serial,
-    }
+    let scope = scopes.map(ToString::to_string).unwrap_or_default();
+    ClientGrant::new(client.key, client.since, scope, serial)
 }
 
 /// Saves the current grants of the member with `identity` in the directory of its next identity,
@@ -302,13 +298,9 @@ mod tests {
     use super::*;
 
     fn listing((serial, height): (u64, u64)) -> Listing {
-        let client = DirectoryClient {
-            name: "alice/billing".into(),
-            key: SecretKey::from_seed([1; 32]).public(),
-            since: Height(1),
-            may: None,
-            serial,
-        };
+        let key = SecretKey::from_seed([1; 32]).public();
+        let mut client = DirectoryClient::new("alice/billing".into(), key, Height(1));
+        client.serial = serial;
         Listing {
             clients: vec![client],
             height: Height(height),

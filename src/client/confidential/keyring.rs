@@ -263,7 +263,7 @@ impl Keyring {
         let shared = &self.client().shared;
         // A single member could show a state from a time when the ledger tolerated no fault.
         let faults = shared.rules.faults().max(1);
-        let is_agreed = !seen.is_stale && shared.transport.members_count() > faults;
+        let is_agreed = !seen.is_stale && shared.link().transport.members_count() > faults;
         let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
         let is_recent = now.abs_diff(Duration::from_micros(seen.time_us)) < SPACE_AGE;
         if (is_agreed || is_recent) && !self.0.pins.is_ahead_of(&seen.space) {

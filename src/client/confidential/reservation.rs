@@ -141,7 +141,7 @@ impl Client {
         // Signed replies are not enough, because the committee that this client knows may be an
         // earlier one. A custom transport may have nothing better, so replies count there, unless
         // one member alone could give them.
-        if !shared.transport.doors().is_empty() || shared.rules.faults() == 0 {
+        if !shared.link().transport.doors().is_empty() || shared.rules.faults() == 0 {
             let (genesis, limit) = (shared.rules.genesis(), shared.options.limit);
             self.prove(&submitted, genesis, limit).await?;
         }

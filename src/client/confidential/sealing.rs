@@ -225,7 +225,7 @@ impl Keyring {
     /// reject the write, but whoever has stolen that key could open the attempt.
     async fn check_names(&self, seen: &Seen) -> Result<(), ConfidentialError> {
         let (lists, shared) = (self.signers().await, &self.client().shared);
-        let enough = (shared.rules.faults() + 1).min(shared.transport.members_count());
+        let enough = (shared.rules.faults() + 1).min(shared.link().transport.members_count());
         for (key, reader) in &seen.space.readers {
             let name = reader.who.to_string();
             let lacks = |list: &&Signers| {

@@ -17,7 +17,7 @@ use consortium_crypto::{PublicKey, SecretKey};
 use tokio::time::{Instant, sleep};
 
 use self::session::{FALSE_GREETING, REQUEST_LIMIT, Session};
-pub(crate) use self::slots::Slot;
+pub(crate) use self::slots::{Slot, successors};
 use self::survey::{Extent, Survey, Surveyor};
 use crate::connect::parse_address;
 use crate::error::{timed_out, unproved};
@@ -98,6 +98,9 @@ impl Discovery {
     /// Returns a client for each member of the committee that accepts keys. One of `urls` must
     /// respond. The clients renew their tokens, and follow new certificates, addresses and members.
     ///
+    /// Pass the whole list to an [`HttpTransport`] or to [`Members`](crate::Members), which then
+    /// also use more or fewer members when the ledger grows or shrinks.
+    ///
     /// # Errors
     ///
     /// Fails if no address responds, if the key is rejected (see
@@ -108,8 +111,8 @@ impl Discovery {
             .listed
             .iter()
             .filter_map(|it| survey.greeted.get(it));
-        let first: Vec<_> = listed.map(|it| it.identity).collect();
-        Ok(slots::apis(surveyor, &first))
+        let first = listed.map(|it| it.identity).collect();
+        Ok(slots::apis(surveyor, first))
     }
 
     /// Returns the identity of the server at `url`, after it has accepted the key. The caller must
@@ -129,10 +132,8 @@ impl Discovery {
         let session = survey.greeted.get(&surveyor.listed[0]);
         let session = session.filter(|it| lock(&surveyor.known).is_seated(&it.identity));
         let session = session.ok_or_else(|| unproved("the server is not on the committee"))?;
-        let token = KeyToken {
-            aud: session.identity,
-            exp: session.greeting.iat.saturating_add(seconds),
-        };
+        let expiry = session.greeting.iat.saturating_add(seconds);
+        let token = KeyToken::new(session.identity, expiry);
         Ok((
             token.sign(&self.key, &surveyor.chain),
             session.greeting.clone(),

@@ -50,10 +50,7 @@ impl Session {
         roots: Option<&Roots>,
     ) -> Result<Self, AskError> {
         let (identity, greeting) = greet(url, chain).await?;
-        let token = KeyToken {
-            aud: identity,
-            exp: greeting.iat.saturating_add(TOKEN_SECONDS),
-        };
+        let token = KeyToken::new(identity, greeting.iat.saturating_add(TOKEN_SECONDS));
         let credentials = Credentials::default().with_token(&token.sign(key, chain));
         let tls = if greeting.certificates.is_empty() {
             roots.cloned().unwrap_or_else(Roots::system).config(None)
@@ -93,7 +90,7 @@ async fn greet(url: &str, chain: &Digest) -> Result<(PublicKey, Greeting), AskEr
         Api::of_pool(anonymous(url)?, None),
         format!("/v1/identity?nonce={nonce}"),
     );
-    let SignedGreeting { greeting } = api.get(&path, REQUEST_LIMIT).await?;
+    let SignedGreeting { greeting, .. } = api.get(&path, REQUEST_LIMIT).await?;
     let invalid = |error| {
         if error == StatementError::OtherChain {
             other_ledger()

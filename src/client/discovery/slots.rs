@@ -1,11 +1,15 @@
-//! Keeps a fixed list of [`Api`]s pointed at current members while the membership changes.
+//! Keeps a client's [`Api`]s pointed at current members while the membership changes.
 //!
-//! The rest of the client numbers its members once. Each number is a *slot*, which passes to a
-//! member without one when its own member leaves or fails. Surveys run in the background, so a
-//! request never waits for other members than its own.
+//! An operation knows the members by their position in a list. Each position is a *slot*, which
+//! passes to a member without one when its own member leaves or fails. A list never changes its
+//! length. When a survey confirms other members, later operations get a new list from
+//! [`successors`]. Surveys run in the background, so a request never waits for other members than
+//! its own.
 //!
-//! Invariant: a member cannot answer through two slots within one operation, in which it would
-//! count as two witnesses.
+//! Invariants:
+//! - A member cannot answer through two slots within one operation, in which it would count as two
+//!   witnesses.
+//! - Only a complete survey leads to a new list, so faulty members cannot shorten it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -17,6 +21,7 @@ use tokio::time::Instant;
 
 use super::session::{Session, anonymous};
 use super::survey::{Extent, Surveyor};
+use crate::connect::ConnectionPool;
 use crate::{Api, AskError, Asked, lock};
 
 /// The interval between surveys while the client is in use, and the time that one may take.
@@ -47,16 +52,31 @@ impl Holders {
     }
 }
 
+/// The members that accept keys, each with a pool that only serves to name it.
+type Roster = Arc<[(PublicKey, ConnectionPool)]>;
+
+/// What all lists of one discovery share.
 struct Table {
     surveyor: Surveyor,
-    holders: Mutex<Holders>,
+    /// The members that the user listed, which come first.
+    first: Vec<PublicKey>,
+    /// The result of the last complete survey.
+    confirmed: Mutex<Roster>,
     /// When the last survey ended. It is locked while one runs.
     surveyed: Arc<tokio::sync::Mutex<Instant>>,
+}
+
+/// One list of slots.
+struct List {
+    /// The members that it began with.
+    roster: Roster,
+    holders: Mutex<Holders>,
 }
 
 /// One position in a client's list of members.
 pub(crate) struct Slot {
     table: Arc<Table>,
+    list: Arc<List>,
     index: usize,
     /// Makes concurrent requests share one greeting.
     opening: tokio::sync::Mutex<()>,
@@ -69,38 +89,64 @@ impl fmt::Debug for Slot {
 }
 
 /// Returns a client for each member that accepts keys, beginning with those in `first`.
-pub(super) fn apis(surveyor: Surveyor, first: &[PublicKey]) -> Vec<Api> {
-    let pool = |(identity, url): (PublicKey, &String)| Some((identity, anonymous(url).ok()?));
-    let mut members: Vec<_> = lock(&surveyor.known).reachable().filter_map(pool).collect();
-    members.sort_by_key(|(identity, _)| !first.contains(identity));
+pub(super) fn apis(surveyor: Surveyor, first: Vec<PublicKey>) -> Vec<Api> {
     let table = Arc::new(Table {
         surveyor,
-        holders: Mutex::new(Holders {
-            current: members.iter().map(|(identity, _)| *identity).collect(),
-            ..Holders::default()
-        }),
+        first,
+        confirmed: Mutex::default(),
         surveyed: Arc::new(Instant::now().into()),
     });
-    let mut names = BTreeSet::new();
-    let apis = members
-        .into_iter()
-        .enumerate()
-        .map(|(index, (_, mut pool))| {
+    table.confirm();
+    table.new_list()
+}
+
+/// Returns the list that replaces `apis`, if they are a whole list whose members have changed.
+pub(crate) fn successors(apis: &[Api]) -> Option<Vec<Api>> {
+    let Slot { table, list, .. } = apis.first()?.slot.as_deref()?;
+    let is_in_list = |api: &Api| api.slot.iter().any(|it| Arc::ptr_eq(&it.list, list));
+    let is_outdated = !Arc::ptr_eq(&list.roster, &lock(&table.confirmed));
+    (is_outdated && apis.len() == list.roster.len() && apis.iter().all(is_in_list))
+        .then(|| table.new_list())
+}
+
+impl Table {
+    /// Records the known members after a complete survey.
+    fn confirm(&self) {
+        let pool = |(identity, url): (PublicKey, &String)| Some((identity, anonymous(url).ok()?));
+        let mut members = Vec::from_iter(lock(&self.surveyor.known).reachable().filter_map(pool));
+        members.sort_by_key(|(identity, _)| !self.first.contains(identity));
+        let mut names = BTreeSet::new();
+        for (index, (_, pool)) in members.iter_mut().enumerate() {
             // Callers drop duplicates, so a member could displace another by claiming its URL.
             if !names.insert(pool.base().to_owned()) {
                 pool.distinguish(index);
             }
-            let (table, opening) = (Arc::clone(&table), Default::default());
-            Api::of_pool(
-                pool,
-                Some(Arc::new(Slot {
-                    table,
-                    index,
-                    opening,
-                })),
-            )
+        }
+        let mut confirmed = lock(&self.confirmed);
+        let is_same = (members.iter().map(|it| it.0)).eq(confirmed.iter().map(|it| it.0));
+        if !is_same && !members.is_empty() {
+            *confirmed = members.into();
+        }
+    }
+
+    fn new_list(self: &Arc<Self>) -> Vec<Api> {
+        let roster = Arc::clone(&lock(&self.confirmed));
+        let holders = Mutex::new(Holders {
+            current: roster.iter().map(|(identity, _)| *identity).collect(),
+            ..Holders::default()
         });
-    apis.collect()
+        let list = Arc::new(List { roster, holders });
+        let api = |(index, (_, pool)): (usize, &(PublicKey, ConnectionPool))| {
+            let slot = Slot {
+                table: Arc::clone(self),
+                list: Arc::clone(&list),
+                index,
+                opening: Default::default(),
+            };
+            Api::of_pool(pool.clone(), Some(Arc::new(slot)))
+        };
+        list.roster.iter().enumerate().map(api).collect()
+    }
 }
 
 impl Slot {
@@ -138,7 +184,7 @@ impl Slot {
     }
 
     fn holder(&self) -> PublicKey {
-        lock(&self.table.holders).current[self.index]
+        lock(&self.list.holders).current[self.index]
     }
 
     async fn open(&self, identity: PublicKey) -> Result<Arc<Session>, AskError> {
@@ -165,7 +211,7 @@ impl Slot {
         self.survey_after(SURVEY_AFTER_FAILURE);
         let known = lock(&self.table.surveyor.known);
         let members = known.reachable().map(|(identity, _)| identity);
-        lock(&self.table.holders).pass_on(self.index, members, Instant::now());
+        lock(&self.list.holders).pass_on(self.index, members, Instant::now());
     }
 
     /// Starts a survey, unless one is running or has ended within `interval`.
@@ -174,10 +220,11 @@ impl Slot {
         if let Some(mut surveyed) = idle.filter(|it| it.elapsed() >= interval) {
             let table = Arc::clone(&self.table);
             tokio::spawn(async move {
-                table
-                    .surveyor
-                    .survey(Extent::All, Instant::now() + SURVEY_EVERY)
-                    .await;
+                let deadline = Instant::now() + SURVEY_EVERY;
+                let survey = table.surveyor.survey(Extent::All, deadline).await;
+                if survey.is_complete() {
+                    table.confirm();
+                }
                 *surveyed = Instant::now();
             });
         }
@@ -186,9 +233,44 @@ impl Slot {
 
 #[cfg(test)]
 mod tests {
+    use consortium_api::statements::{ApiAddress, Statement};
+    use consortium_blocks::{ViewChain, testing};
     use consortium_crypto::Digest;
 
     use super::*;
+    use crate::{Discovery, HttpTransport, Members, Transport};
+
+    /// Gives an address to the first `count` members, and withdraws those of the others.
+    fn publish(surveyor: &Surveyor, count: u8, serial: u64) {
+        for n in 0..4 {
+            let url = (n < count).then(|| format!("https://{n}.invalid"));
+            let text = ApiAddress::new(url, serial).sign(&testing::identity(n), &surveyor.chain);
+            lock(&surveyor.known).learn_address(&text).expect("valid");
+        }
+    }
+
+    #[test]
+    fn a_whole_list_grows_and_shrinks_after_a_complete_survey() {
+        let genesis = testing::full_genesis();
+        let views = ViewChain::of(&genesis).expect("a view");
+        let surveyor = Surveyor::new(Discovery::new(&genesis, testing::client()), views, vec![]);
+        publish(&surveyor, 2, 1);
+        let first = apis(surveyor, vec![]);
+        let table = &first[0].slot.as_ref().expect("a slot").table;
+        let members = Members::new(first.clone(), Duration::ZERO);
+        let mut transport: Arc<dyn Transport> = Arc::new(HttpTransport(first.clone()));
+        for (serial, count) in [(2, 4), (3, 1)] {
+            publish(&table.surveyor, count, serial);
+            assert!(transport.successor().is_none(), "it is not confirmed yet");
+            table.confirm();
+            transport = transport.successor().expect("another list");
+            assert_eq!(transport.members_count(), usize::from(count));
+            assert_eq!(members.current().apis.len(), usize::from(count));
+            table.confirm();
+            assert!(transport.successor().is_none(), "nothing has changed");
+            assert!(successors(&first[..1]).is_none(), "the caller chose one");
+        }
+    }
 
     #[test]
     fn a_member_that_lost_one_slot_does_not_get_another_at_once() {

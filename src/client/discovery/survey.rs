@@ -67,7 +67,7 @@ impl Known {
         }
     }
 
-    fn learn_address(&mut self, text: &str) -> Result<(), AskError> {
+    pub(super) fn learn_address(&mut self, text: &str) -> Result<(), AskError> {
         let invalid = |error| malformed(format!("an address {error}"));
         let new = Unverified::<ApiAddress>::parse(text, self.views.chain()).map_err(invalid)?;
         let old = self.addresses.get(&new.issuer);
@@ -92,7 +92,8 @@ impl Known {
         if is_seated {
             let serial = self.addresses.get(&identity).map_or(0, |it| it.serial);
             let url = Some(session.greeting.url.clone());
-            self.addresses.insert(identity, ApiAddress { url, serial });
+            self.addresses
+                .insert(identity, ApiAddress::new(url, serial));
             self.sessions.insert(identity, Arc::clone(session));
         }
         is_seated

@@ -238,7 +238,7 @@ impl Shared {
                 && is_known_to_pass(operation, check, spaces);
         }
         // A custom transport has no HTTP addresses, so it cannot look up spaces.
-        self.transport.doors().is_empty() || !is_possible(self.rules.genesis())
+        self.link().transport.doors().is_empty() || !is_possible(self.rules.genesis())
     }
 
     async fn inspect(
@@ -246,12 +246,11 @@ impl Shared {
         operation: &[u8],
         check: Check,
     ) -> Result<Vec<ForgettableSpace>, ClientError> {
-        let apis = self.transport.doors();
         let mut state = self.guard.state.lock().await;
         let State { spaces, creations } = &mut *state;
         let new = |members| Spaces::new(Ledger::new(members, &self.rules, self.known_height()));
-        let spaces =
-            spaces.get_or_insert_with(|| new(Members::new(apis.to_vec(), self.options.limit)));
+        let apis = || self.link().transport.doors().to_vec();
+        let spaces = spaces.get_or_insert_with(|| new(Members::new(apis(), self.options.limit)));
         if !spaces.source.serves(&check) || creations.concerns(operation) {
             *spaces = new(spaces.source.members.clone());
         }

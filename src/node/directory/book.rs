@@ -155,7 +155,7 @@ impl Book {
         let old = self.addresses.get(&identity.public()).map(|it| &it.claims);
         if old.and_then(|it| it.url.as_ref()) != url.as_ref() {
             let serial = next_serial(old.map_or(0, |it| it.serial), height);
-            let signed = Signed::new(ApiAddress { url, serial }, identity, &self.chain);
+            let signed = Signed::new(ApiAddress::new(url, serial), identity, &self.chain);
             self.addresses.insert(identity.public(), signed);
             self.version += 1;
         }
@@ -172,10 +172,8 @@ impl Book {
         let (me, mut kept) = (identity.public(), Vec::new());
         for grant in self.grants.values_mut() {
             if grant.issuer != me && roster.issuer_of(&grant.claims) == Some(me) {
-                let claims = ClientGrant {
-                    serial: 0,
-                    ..grant.claims.clone()
-                };
+                let mut claims = grant.claims.clone();
+                claims.serial = 0;
                 kept.push((
                     roster.clients[&claims.sub].name.clone(),
                     claims.scope.clone(),
@@ -204,17 +202,14 @@ impl Book {
 
     /// Returns every key in `roster` with its scopes.
     pub(super) fn keys(&self, roster: &Roster) -> Vec<LedgerKey> {
-        let members = roster.members.iter().map(|(key, member)| LedgerKey {
-            key: *key,
-            name: member.name.clone(),
-            company: member.number,
-            scopes: MEMBER_SCOPES.parse().ok(),
+        let members = roster.members.iter().map(|(key, member)| {
+            let scopes = MEMBER_SCOPES.parse().ok();
+            LedgerKey::new(*key, member.name.clone(), member.number, scopes)
         });
-        let clients = roster.clients.iter().map(|(key, client)| LedgerKey {
-            key: *key,
-            name: client.name.clone(),
-            company: roster.members[&client.member].number,
-            scopes: self.grant(key, client.since).and_then(ClientGrant::scopes),
+        let clients = roster.clients.iter().map(|(key, client)| {
+            let company = roster.members[&client.member].number;
+            let scopes = self.grant(key, client.since).and_then(ClientGrant::scopes);
+            LedgerKey::new(*key, client.name.clone(), company, scopes)
         });
         clients.chain(members).collect()
     }

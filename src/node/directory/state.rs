@@ -209,12 +209,7 @@ impl State {
         let Some(url) = url else {
             return gate.suspend_keys();
         };
-        let host = KeyHost {
-            identity: self.identity.clone(),
-            chain: self.chain,
-            view,
-            url,
-        };
+        let host = KeyHost::new(self.identity.clone(), self.chain, view, url);
         let rate = NonZeroU32::new(settings.api_company_rate);
         gate.admit_keys(host, self.book.keys(&self.roster), rate);
     }
@@ -252,31 +247,22 @@ impl State {
             let address = self.book.address(identity);
             let theirs = self.peers.get(&MemberId::of(identity).0);
             let is_me = *identity == self.identity.public();
-            DirectoryMember {
-                name: member.name.clone(),
-                identity: *identity,
-                url: address.and_then(|it| it.claims.url.clone()),
-                statement: address.map(|it| it.text.clone()),
-                is_in_sync: theirs.map(|(it, _)| *it == ours).or(is_me.then_some(true)),
-            }
+            let mut entry = DirectoryMember::new(member.name.clone(), *identity);
+            entry.url = address.and_then(|it| it.claims.url.clone());
+            entry.statement = address.map(|it| it.text.clone());
+            entry.is_in_sync = theirs.map(|(it, _)| *it == ours).or(is_me.then_some(true));
+            entry
         });
         let clients = self.roster.clients.iter().map(|(key, client)| {
             let grant = self.book.grant(key, client.since);
-            DirectoryClient {
-                name: client.name.clone(),
-                key: *key,
-                since: client.since,
-                may: grant.and_then(ClientGrant::scopes),
-                serial: grant.map_or(0, |it| it.serial),
-            }
+            let mut entry = DirectoryClient::new(client.name.clone(), *key, client.since);
+            entry.may = grant.and_then(ClientGrant::scopes);
+            entry.serial = grant.map_or(0, |it| it.serial);
+            entry
         });
         let (mut members, mut clients) = (Vec::from_iter(members), Vec::from_iter(clients));
         members.sort_by(|a, b| a.name.cmp(&b.name));
         clients.sort_by(|a, b| a.name.cmp(&b.name));
-        Directory {
-            height: self.roster.height,
-            members,
-            clients,
-        }
+        Directory::new(self.roster.height, members, clients)
     }
 }

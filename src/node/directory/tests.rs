@@ -45,13 +45,7 @@ fn roster(alice: u8, since: u64) -> Roster {
 
 fn grant(issuer: u8, scope: &str, serial: u64) -> String {
     let (sub, since, scope) = (key(BILLING).public(), Height(5), scope.into());
-    ClientGrant {
-        sub,
-        since,
-        scope,
-        serial,
-    }
-    .sign(&key(issuer), &CHAIN)
+    ClientGrant::new(sub, since, scope, serial).sign(&key(issuer), &CHAIN)
 }
 
 fn scopes(book: &Book, roster: &Roster) -> Option<String> {
@@ -153,10 +147,7 @@ fn an_address_is_a_plain_https_url_of_a_member() {
         (BOB, "https://:7200", malformed),
         (BILLING, "https://bob.example", Err(Rejected::Unauthorized)),
     ] {
-        let address = ApiAddress {
-            url: Some(url.into()),
-            serial: 1,
-        };
+        let address = ApiAddress::new(Some(url.into()), 1);
         let text = address.sign(&key(issuer), &CHAIN);
         assert_eq!(
             Book::load(CHAIN, &[]).add(&text, &roster(ALICE, 5)),

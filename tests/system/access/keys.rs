@@ -90,10 +90,7 @@ fn client_key(place: &Place, name: &str) -> SecretKey {
 /// Returns the claims of a token for `member` that expires in `seconds`.
 fn claims(place: &Place, member: &str, seconds: u64) -> KeyToken {
     let now = SystemTime::UNIX_EPOCH.elapsed().expect("a time");
-    KeyToken {
-        aud: identity(place, member).public(),
-        exp: now.as_secs() + seconds,
-    }
+    KeyToken::new(identity(place, member).public(), now.as_secs() + seconds)
 }
 
 fn client_at(place: &Place, client: &str, member: &str) -> Caller {

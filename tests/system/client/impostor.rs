@@ -74,12 +74,7 @@ impl Impostor {
     }
 
     fn greet(&self, nonce: Digest) -> String {
-        (self.sign)(Greeting {
-            nonce,
-            url: self.url.clone(),
-            certificates: vec![self.certificate.clone()],
-            iat: CLOCK,
-            view: ViewId(0),
-        })
+        let (url, certificates) = (self.url.clone(), vec![self.certificate.clone()]);
+        (self.sign)(Greeting::new(nonce, url, certificates, CLOCK, ViewId(0)))
     }
 }

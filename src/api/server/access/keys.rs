@@ -28,6 +28,7 @@ use crate::{Problem, Scopes};
 
 /// The member on whose behalf a gate admits keys.
 #[derive(Clone, Debug)]
+#[non_exhaustive]
 pub struct KeyHost {
     /// Its identity key.
     pub identity: SecretKey,
@@ -39,8 +40,21 @@ pub struct KeyHost {
     pub url: String,
 }
 
+impl KeyHost {
+    /// Describes a member as of its newest view.
+    pub fn new(identity: SecretKey, chain: Digest, view: ViewId, url: String) -> Self {
+        Self {
+            identity,
+            chain,
+            view,
+            url,
+        }
+    }
+}
+
 /// A key that the ledger knows.
 #[derive(Clone, Debug)]
+#[non_exhaustive]
 pub struct LedgerKey {
     /// The public key.
     pub key: PublicKey,
@@ -50,6 +64,18 @@ pub struct LedgerKey {
     pub company: u32,
     /// Its scopes, or `None` if its member has given it none.
     pub scopes: Option<Scopes>,
+}
+
+impl LedgerKey {
+    /// Describes a key of a member or of one of its clients.
+    pub fn new(key: PublicKey, name: String, company: u32, scopes: Option<Scopes>) -> Self {
+        Self {
+            key,
+            name,
+            company,
+            scopes,
+        }
+    }
 }
 
 /// The part of a gate's state that concerns the ledger's keys.

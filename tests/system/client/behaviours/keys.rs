@@ -112,6 +112,6 @@ fn one_member_alone_cannot_vouch_for_the_committee(scene: &mut Scene<'_>) {
         // Its token follows its own clock, and is valid nowhere else.
         let tokens = impostor.tokens.lock().expect("a lock");
         let token = Unverified::<KeyToken>::parse(&tokens[0], &chain).expect("a token");
-        assert_eq!(token.claims, KeyToken { aud, exp });
+        assert_eq!(token.claims, KeyToken::new(aud, exp));
     }
 }

@@ -6,7 +6,7 @@ use std::process::Command;
 
 use super::{failure_at, sign_up};
 use crate::access::keys::{command, configure, found, start_all, url};
-use crate::client::calls::{events, put, read};
+use crate::client::calls::{events, put, read, write};
 use crate::client::drivers::{self, NAMES};
 use crate::client::scene::Scene;
 use crate::support::{Place, Running};
@@ -114,6 +114,52 @@ fn admit(place: &Place, name: &str, members: &[&str]) -> Running {
     let running = start_all(place, name).remove(0);
     command(place, &join, name);
     running
+}
+
+/// Waits until each client asks exactly the members in `names`, which shows in their denials.
+fn until_all_ask(scenes: &mut [Scene<'_>], names: &[&str]) {
+    let place = scenes[0].place;
+    let urls = Vec::from_iter(names.iter().map(|name| url(place, name)));
+    // The clients look for changes once a minute, so they must all be in use at the same time.
+    place.until("the clients' lists", || {
+        let is_current = |scene: &mut Scene<'_>| {
+            let reply = scene.call(&read("get", "hr/1"));
+            let message = reply["message"].as_str().expect("a denial");
+            message.contains("has only read:") && urls.iter().all(|url| message.contains(url))
+        };
+        let current = Vec::from_iter(scenes.iter_mut().map(is_current));
+        current.iter().all(|it| *it).then_some(())
+    });
+}
+
+#[test]
+#[ignore = "long: waits for the clients' periodic surveys"]
+fn clients_follow_a_ledger_that_grows_and_shrinks() {
+    let mut names = vec!["alice"];
+    let place = found("alice");
+    let mut running = start_all(&place, "alice");
+    with_all_clients(&place, |scenes| {
+        for scene in &mut *scenes {
+            sign_up(scene, "alice");
+            scene.connect_only_to(url(&place, "alice"));
+        }
+        for newcomer in ["bob", "carol", "dave"] {
+            running.push(admit(&place, newcomer, &names));
+            names.push(newcomer);
+        }
+        until_all_ask(scenes, &names);
+        write_and_read(scenes, "four");
+        for leaver in ["dave", "carol", "bob"] {
+            command(&place, "member leave", leaver);
+            running.pop();
+        }
+        // A dry run has no proof, so a client that still counted four would need a second member.
+        for scene in &mut *scenes {
+            let call = write("dry_run", &scene.key("dry"), "1");
+            place.until("a dry run", || scene.call(&call).get("ok").cloned());
+        }
+        write_and_read(scenes, "one");
+    });
 }
 
 #[test]

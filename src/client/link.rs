@@ -1,0 +1,44 @@
+//! A client's list of members, together with what it has learned about each of them.
+//!
+//! Members are known by their position in the list, so an operation must use one [`Link`] from
+//! start to end. When the membership changes, later operations get a new one.
+
+use std::sync::Arc;
+
+use consortium_crypto::PublicKey;
+
+use crate::hedge::Hedge;
+use crate::route::MemberStats;
+use crate::{Shared, Transport, lock};
+
+pub(crate) struct Link {
+    pub(crate) transport: Arc<dyn Transport>,
+    /// Chooses the members for submissions.
+    pub(crate) stats: MemberStats,
+    /// Chooses the members for reads.
+    pub(crate) hedge: Hedge,
+}
+
+impl Link {
+    /// The key of the `client` selects the first member to submit to, which spreads the load.
+    pub(crate) fn new(transport: Arc<dyn Transport>, client: &PublicKey) -> Arc<Self> {
+        let [a, b, c, d, e, f, g, h, ..] = *client.as_bytes();
+        let seed = u64::from_le_bytes([a, b, c, d, e, f, g, h]);
+        Arc::new(Self {
+            stats: MemberStats::new(Arc::clone(&transport), seed),
+            hedge: Hedge::new(transport.members_count()),
+            transport,
+        })
+    }
+}
+
+impl Shared {
+    /// Returns the link to the current members.
+    pub(crate) fn link(&self) -> Arc<Link> {
+        let mut link = lock(&self.link);
+        if let Some(transport) = link.transport.successor() {
+            *link = Link::new(transport, &self.secret.public());
+        }
+        Arc::clone(&link)
+    }
+}
