@@ -38,6 +38,7 @@ export async function readNewest(members, seen, prove, mayBeAbsent) {
   for (let round = 0; ; round++) {
     const limitMs = Math.min(PATIENCE_MS * 2 ** round, Math.max(leftMs(), GRACE_MS));
     const { answers, faults } = await askRound(members, seen, prove, limitMs, failures);
+    for (const url of failures.keys()) if (!members.urls.includes(url)) failures.delete(url);
     const [newest] = answers.sort((a, b) => b.proved.certified.height - a.proved.certified.height);
     const isFresh = newest && newest.proved.certified.height >= seen.height;
     const withheld = withheldIn(failures, faults, members.urls.length);

@@ -179,8 +179,8 @@ export async function request(member, path, init) {
 
 /** The members that a client knows. */
 export class Members {
-  /** Who answered last, and is asked first. */
-  #first = 0;
+  /** Who answered last, and is asked first. @type {URL | undefined} */
+  #first;
 
   /**
    * @param {string | string[] | undefined} addresses @param {number} timeoutMs
@@ -193,12 +193,13 @@ export class Members {
 
   /** Returns the addresses in the order in which they should be asked. */
   inOrder() {
-    return [...this.urls.slice(this.#first), ...this.urls.slice(0, this.#first)];
+    const first = this.#first ? Math.max(this.urls.indexOf(this.#first), 0) : 0;
+    return [...this.urls.slice(first), ...this.urls.slice(0, first)];
   }
 
   /** Asks this member first from now on. @param {URL} url */
   prefer(url) {
-    this.#first = this.urls.indexOf(url);
+    this.#first = url;
   }
 
   /**
@@ -227,41 +228,44 @@ export class Members {
     const leftMs = () => Math.ceil(deadline - performance.now());
     /** What each member said last. @type {(LedgerError | ProofError)[]} */
     const failures = [];
+    /** The members of this call, which keep their places if the client's list shrinks. */
+    const urls = [...this.urls];
     for (let round = 0; leftMs() > 0; round++) {
-      const first = this.#first;
-      for (let step = 0; step < this.urls.length && leftMs() > 0; step++) {
-        const place = (first + step) % this.urls.length;
+      urls.push(...this.urls.filter((url) => !urls.includes(url)));
+      const first = Math.max(urls.indexOf(this.inOrder()[0]), 0);
+      for (let step = 0; step < urls.length && leftMs() > 0; step++) {
+        const place = (first + step) % urls.length;
         if (answers.has(place) || failures[place] instanceof AccessError) continue;
         /** @type {Ask} */
         const ask = (path, init) => {
           const ms = Math.max(1, Math.min(PATIENCE_MS * 2 ** round, leftMs()));
-          return request(this.urls[place], path, { ...init, signal: AbortSignal.timeout(ms) });
+          return request(urls[place], path, { ...init, signal: AbortSignal.timeout(ms) });
         };
         try {
           answers.set(place, await attempt(ask));
           delete failures[place];
-          if (answers.size === 1) this.#first = place;
+          if (answers.size === 1) this.#first = urls[place];
           if (answers.size < wanted) continue;
           return [...answers.values()];
         } catch (error) {
           if (!(error instanceof LedgerError || error instanceof ProofError)) throw error;
           failures[place] = error;
-          if (error instanceof AccessError) checkAccess(failures.flat(), this.urls.length, least);
+          if (error instanceof AccessError) checkAccess(failures.flat(), urls.length, least);
           if (!refusalsNeeded || !isRefusal(error)) continue;
           const alike = failures.filter((other) => isRefusal(other) && other.code === error.code);
-          if (alike.length >= Math.min(refusalsNeeded, this.urls.length)) throw error;
+          if (alike.length >= Math.min(refusalsNeeded, urls.length)) throw error;
         }
       }
       if (answers.size >= least) return [...answers.values()];
-      checkAccess(failures.flat(), this.urls.length, least);
+      checkAccess(failures.flat(), urls.length, least);
       const denied = failures.filter((error) => error instanceof AccessError);
-      const left = this.urls.length - denied.length;
+      const left = urls.length - denied.length;
       // The members that are left all refuse, but are too few to be believed.
       if (failures.filter(isRefusal).length === left && left < (refusalsNeeded ?? 0)) {
         if (denied.length > 0) throw denial(denied);
       }
       const lies = failures.filter((error) => error instanceof ProofError);
-      if (lies.length === (refusalsNeeded ? this.urls.length : left)) throw lies[0];
+      if (lies.length === (refusalsNeeded ? urls.length : left)) throw lies[0];
       const refusal = failures.find(isRefusal);
       if (refusal && !refusalsNeeded) throw refusal;
       const wishes = failures.map((error) =>
@@ -269,7 +273,7 @@ export class Members {
       );
       await pause(Math.min(backoffMs(round, Math.max(...wishes.flat())), leftMs()));
     }
-    const said = failures.flatMap((error, place) => `${this.urls[place].host}: ${error.message}`);
+    const said = failures.flatMap((error, place) => `${urls[place].host}: ${error.message}`);
     const got =
       answers.size > 0 ? `${answers.size} of ${least} required responses` : "no response";
     const message = `${got} within ${this.timeoutMs} ms (${said.join("; ")})`;

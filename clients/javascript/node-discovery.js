@@ -73,19 +73,23 @@ export class Slots {
     this.#urls = urls;
   }
 
-  /** Gives a slot to each member that accepts keys. Calls count by position, so none is removed. */
+  /** Gives a slot to each member that accepts keys, and lists the slots that are not vacant. */
   assign() {
     const vacant = this.#slots.filter(({ identity }) => !this.#surveyor.isSeated(identity));
+    // A slot that is still listed may be a newcomer's own, under its old identity.
+    const rank = (/** @type {Slot} */ { url }) => Number(this.#urls.includes(url));
+    vacant.sort((a, b) => rank(a) - rank(b));
     for (const [identity, address] of this.#surveyor.reachable()) {
-      const held = this.#slots.find((it) => it.identity === identity);
-      const slot = held ?? vacant.pop() ?? this.#add(identity, address);
+      const own = this.#slots.find((it) => it.identity === identity);
+      const slot = own ?? vacant.pop() ?? this.#add(identity, address);
       slot.identity = identity;
       slot.url.href = memberUrls(address)[0].href;
       // Errors are counted by name, and a member can claim the address of another.
       const isTaken = () => this.#slots.some((it) => it !== slot && it.url.href === slot.url.href);
       while (isTaken()) slot.url.href += `${identity.slice(0, 8)}/`;
     }
-    this.#urls.splice(0, Infinity, ...this.#slots.map(({ url }) => url));
+    const held = this.#slots.filter((slot) => !vacant.includes(slot));
+    this.#urls.splice(0, Infinity, ...held.map(({ url }) => url));
   }
 
   /** @param {string} identity @param {string} address */

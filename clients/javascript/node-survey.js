@@ -21,6 +21,11 @@ import { faultsOf, foundingView, nextView } from "./views.js";
 /** How long to repeat a survey. Members that have just started need a moment to find each other. */
 const PATIENCE_MS = 5000;
 const PAUSE_MS = 250;
+/**
+ * How long a survey that has enough confirmations still waits for the listed addresses. A removed
+ * member could otherwise hide the newer views just by responding first.
+ */
+const LISTED_GRACE_MS = 1000;
 
 /** The members of one ledger, as one key reaches them. */
 export class Surveyor {
@@ -102,8 +107,10 @@ export class Surveyor {
     };
     const end = () => started.forEach((controller) => controller.abort());
     const timer = setTimeout(end, Math.max(ms, 1));
+    /** @type {ReturnType<typeof setTimeout> | undefined} */
+    let grace;
     this.#listed.forEach(begin);
-    do {
+    for (;;) {
       for (const [identity, url] of this.#discovers ? this.reachable() : []) {
         // A member may have moved once, but it must not lead us from address to address.
         const count = tries.get(identity) ?? 0;
@@ -115,8 +122,13 @@ export class Surveyor {
       const visit = await Promise.race(pending.values());
       pending.delete(visit.url);
       visits.push(visit);
-    } while (!this.#discovers || this.failure(visits));
+      const isConfirmed = this.#discovers && !this.failure(visits);
+      if (isConfirmed && !this.#listed.some((url) => pending.has(url))) break;
+      if (!isConfirmed) clearTimeout(grace);
+      grace = isConfirmed ? (grace ?? setTimeout(end, LISTED_GRACE_MS)) : undefined;
+    }
     clearTimeout(timer);
+    clearTimeout(grace);
     end();
     return visits;
   }

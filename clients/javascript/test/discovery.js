@@ -5,6 +5,7 @@ import { test } from "node:test";
 
 import { memberUrls } from "../credentials.js";
 import { Key } from "../index.js";
+import { Members } from "../members.js";
 import { Slots } from "../node-discovery.js";
 import { Surveyor } from "../node-survey.js";
 
@@ -23,9 +24,9 @@ async function address(url, changed) {
   return { identity: key.public, statement: `${signed}.${signature}` };
 }
 
-/** Starts from A. All members list the same addresses, except the `failing` one. */
-function surveyorOf(members, failing) {
-  const surveyor = new Surveyor([A], genesis, { discover: true });
+/** All members list the same addresses, except the `failing` one. */
+function surveyorOf(members, failing, listed = [A]) {
+  const surveyor = new Surveyor(listed, genesis, { discover: true });
   surveyor.open = async (url) => {
     const fetch = async () => Response.json({ members }, { status: url === failing ? 500 : 200 });
     return { identity: keys.get(url).public, view: 0, url, member: memberUrls(url, { fetch })[0] };
@@ -46,7 +47,17 @@ test("a member that lists no addresses confirms nothing", async () => {
   assert.match(surveyor.failure(await surveyor.survey(60000)).message, /but 1 did/);
 });
 
-test("the list grows with the committee", async () => {
+test("a survey waits for a listed member that is slower than the others", async () => {
+  const surveyor = surveyorOf([], undefined, [A, B, C]);
+  const { open, failure } = surveyor;
+  const confirmed = new Promise((resolve) => {
+    surveyor.failure = (visits) => failure.call(surveyor, visits) ?? resolve();
+  });
+  surveyor.open = async (url) => (url === C ? confirmed.then(() => open(url)) : open(url));
+  assert.equal((await surveyor.survey(60000)).at(-1).url, C);
+});
+
+test("the list grows and shrinks with the committee", async () => {
   const [listed, urls] = [[], []];
   const surveyor = surveyorOf(listed);
   const slots = new Slots(surveyor, urls);
@@ -62,4 +73,17 @@ test("the list grows with the committee", async () => {
   await follow(A, B);
   // D takes the slot of C, because it may be the same company under a new identity.
   assert.equal(await follow(A, B, C), await follow(A, B, D));
+  await follow(A, B);
+});
+
+test("a member counts once in a call during which the list shrinks", async () => {
+  const fetch = async (href) => Response.json({ from: new URL(href).origin });
+  const members = new Members(URLS, 60000, { fetch });
+  members.prefer(members.urls[1]);
+  const attempt = async (ask) => {
+    const { json } = await ask("v1/status");
+    if (json.from === B) members.urls.shift();
+    return json.from;
+  };
+  assert.deepEqual(await members.several(3, attempt), [B, C, D]);
 });

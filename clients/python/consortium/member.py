@@ -12,6 +12,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from email.utils import parsedate_to_datetime
 from http.client import HTTPResponse
+from typing import NamedTuple
 from urllib.parse import unquote, urlsplit
 
 from .cancellation import sleep
@@ -28,6 +29,17 @@ DENIALS = {401: "unauthenticated", 403: "forbidden"}
 ACCESS_CODES = (*DENIALS.values(), "proof_withheld")
 RETRY_AFTER_MIN, RETRY_AFTER_DEFAULT, RETRY_AFTER_MAX = 0.05, 1.0, 300.0
 """Seconds to wait after a 429. The bounds keep an absurd header from doing lasting harm."""
+
+
+class Content(NamedTuple):
+    """The method of a request, its body, and the body's media type."""
+
+    method: str
+    body: bytes | None
+    media: str
+
+
+GET = Content("GET", None, OCTETS)
 
 
 class Member:
@@ -63,19 +75,13 @@ class Member:
         self._limited_until = 0.0
 
     @contextmanager
-    def open(
-        self,
-        path: str,
-        seconds: float,
-        method: str = "GET",
-        body: bytes | None = None,
-        media: str = OCTETS,
-    ) -> Iterator[HTTPResponse]:
+    def open(self, path: str, seconds: float, content: Content = GET) -> Iterator[HTTPResponse]:
         """Yields the response to a request, unless its status is 401, 403 or 429.
 
         A rate limit is waited out here, for up to `seconds`. If the caller started again instead,
         a call that needs more requests than the limit allows at once could never finish.
         """
+        method, body, media = content
         deadline, headers = time.monotonic() + seconds, {"content-type": media} | self._headers
         while True:
             self._wait_for_rate_limit(deadline)
@@ -143,7 +149,7 @@ class Member:
         media: str = OCTETS,
     ) -> Json:
         """Returns the JSON response. Raises on an error status, unless it comes with a proof."""
-        with self.open(path, seconds, method, body, media) as response:
+        with self.open(path, seconds, Content(method, body, media)) as response:
             answer = read(response, seconds)
         if response.status != 200 and "proof" not in answer:
             raise self.refusal(answer)

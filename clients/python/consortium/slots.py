@@ -14,7 +14,7 @@ from contextlib import ExitStack, contextmanager
 from http.client import HTTPException, HTTPResponse
 
 from .errors import AccessError
-from .member import OCTETS, Member
+from .member import GET, Content, Member
 from .members import FAILURES, Members
 from .sessions import Session, unverified_tls
 from .survey import Surveyor
@@ -98,14 +98,7 @@ class Slot(Member):
         self._table, self.identity, self.has_credentials = table, identity, True
 
     @contextmanager
-    def open(
-        self,
-        path: str,
-        seconds: float,
-        method: str = "GET",
-        body: bytes | None = None,
-        media: str = OCTETS,
-    ) -> Iterator[HTTPResponse]:
+    def open(self, path: str, seconds: float, content: Content = GET) -> Iterator[HTTPResponse]:
         start, sessions = time.monotonic(), self._table.surveyor.sessions
         with ExitStack() as stack:
             while True:
@@ -113,7 +106,7 @@ class Slot(Member):
                 self.url, self.host = session.url, session.host
                 self.connections = session.connections
                 try:
-                    response = stack.enter_context(session.open(path, seconds, method, body, media))
+                    response = stack.enter_context(session.open(path, seconds, content))
                     break
                 except (OSError, HTTPException):
                     sessions.pop(session.identity, None)

@@ -26,6 +26,9 @@ REQUEST_SECONDS = 5.0
 PATIENCE = 5.0
 """Seconds to repeat a survey. Members that have just started need a moment to find each other."""
 PAUSE = 0.25
+LISTED_GRACE = 1.0
+"""Seconds that a survey with enough confirmations still waits for the listed addresses. A removed
+member could otherwise hide the newer views just by responding first."""
 
 Visit = tuple[str, Session | None, Exception | None]
 
@@ -113,17 +116,21 @@ class Surveyor:
         survey, scope, tries = Survey(), Scope(), Counter[str]()
         visited: set[str] = set()
         results: SimpleQueue[Visit] = SimpleQueue()
+        until, is_confirmed = deadline, False
         try:
-            while time.monotonic() < deadline and not (survey.is_complete and self._discovers):
+            while time.monotonic() < until:
                 for url in self._unvisited(visited, tries):
                     visited.add(url)
                     arguments = (url, scope, results)
                     threading.Thread(target=self._visit, args=arguments, daemon=True).start()
-                if visited == survey.greeted.keys() | survey.errors.keys():
+                heard = survey.greeted.keys() | survey.errors.keys()
+                if heard >= (set(self.listed) if is_confirmed else visited):
                     break
                 check()
                 with suppress(Empty):
                     self._count(survey, results.get(timeout=PAUSE))
+                is_confirmed = survey.is_complete and self._discovers
+                until = min(until, time.monotonic() + LISTED_GRACE) if is_confirmed else deadline
         finally:
             scope.cancel()
         return survey

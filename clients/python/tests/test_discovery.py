@@ -14,7 +14,7 @@ from consortium.member import Member
 from consortium.members import Members
 from consortium.sessions import encode, header_of
 from consortium.slots import Table
-from consortium.survey import Surveyor
+from consortium.survey import Survey, Surveyor, Visit
 
 KEYS = {f"https://{name}.invalid": Key(name.encode() * 32) for name in "abcd"}
 A, B, C, D = KEYS
@@ -54,6 +54,25 @@ class Discovery(unittest.TestCase):
     def test_a_member_that_lists_no_addresses_confirms_nothing(self) -> None:
         with self.assertRaisesRegex(Unreachable, "must confirm the committee, but 1 did"):
             self.connect([address(B)], failing=B)
+
+    def test_a_survey_waits_for_a_listed_member_that_is_slower_than_the_others(self) -> None:
+        surveyor, confirmed = self.connect([address(B)]).surveyor, threading.Event()
+        greet, count = surveyor.open, surveyor._count
+
+        def greet_late(url: str, seconds: float) -> Any:
+            if url == C:
+                confirmed.wait()
+            return greet(url, seconds)
+
+        def count_and_release(survey: Survey, visit: Visit) -> None:
+            count(survey, visit)
+            if survey.is_complete:
+                confirmed.set()
+
+        surveyor.listed.append(C)
+        self.enterContext(patch("consortium.survey.LISTED_GRACE", 60))
+        with patch.multiple(surveyor, open=greet_late, _count=count_and_release):
+            self.assertIn(C, surveyor.survey(time.monotonic() + 60).greeted)
 
     def test_the_list_grows_and_shrinks_with_the_committee(self) -> None:
         listed = [address(B)]
