@@ -26,6 +26,7 @@ use super::member::MemberCommand;
 use super::tables::TablesCommand;
 use crate::blocks::Genesis;
 use crate::client::Keystore;
+use crate::node::PredecessorState;
 use crate::node::member_dir::{self, DirError, genesis_file, has_keys, has_settings};
 
 /// The directory that the package creates. Its owner is the service's user.
@@ -117,17 +118,22 @@ fn role(cli: &Cli) -> Role {
         | Command::Upgrade(_) => Role::Writer,
         Command::Config(_) | Command::Dev(_) | Command::Start(_) => Role::Service,
         // Existing scripts give --dir and rely on root, for example to write an archive anywhere.
-        Command::Archive(args) if cli.common.is_packaged || is_services(&args.url) => Role::Service,
+        Command::Archive(_) if cli.common.is_packaged || owner_of_archive(cli).is_some() => {
+            Role::Service
+        }
         #[cfg(feature = "postgres")]
         Command::Tables(_) if cli.common.is_packaged => Role::Service,
         _ => Role::Root,
     }
 }
 
-/// Returns whether the archive at `url` is a directory that the service controls.
-fn is_services(url: &str) -> bool {
-    let path = url.strip_prefix("file://").unwrap_or(url);
-    !path.contains("://") && ServiceUser::controlling(Path::new(path)).is_some()
+/// Returns the service's user if the command writes an archive to a directory that it controls.
+fn owner_of_archive(cli: &Cli) -> Option<ServiceUser> {
+    let Command::Archive(args) = &cli.command else {
+        return None;
+    };
+    let path = args.url.strip_prefix("file://").unwrap_or(&args.url);
+    ServiceUser::controlling(Path::new(path)).filter(|_| !path.contains("://"))
 }
 
 /// Becomes the service's user if root runs a command that writes the service's files. Call this
@@ -136,6 +142,7 @@ pub(super) fn assume_service_user(cli: &Cli) -> Result<(), Failure> {
     let (role, dir) = (role(cli), cli.common.dir.as_deref());
     if role != Role::Root
         && let Some(service) = ServiceUser::controlling(dir.unwrap_or(Path::new(".")))
+            .or_else(|| owner_of_archive(cli))
     {
         service.assume().map_err(cannot_switch)?;
         if role == Role::Service {
@@ -162,5 +169,15 @@ pub(super) fn given_genesis(common: &Common) -> Result<Option<Genesis>, DirError
 /// Copies the file in `--genesis` to the member in `dir` if it has none.
 pub(super) fn install_genesis(common: &Common, dir: &Path) -> Result<(), DirError> {
     let file = common.genesis.as_deref();
-    reading(file, || member_dir::install_genesis(dir, file))
+    // The files of a restored ledger are copied from beside it.
+    let copied = |file: &Path| {
+        [
+            file.to_owned(),
+            PredecessorState::path(file),
+            PredecessorState::clients_path(file),
+        ]
+    };
+    reading(file.into_iter().flat_map(copied), || {
+        member_dir::install_genesis(dir, file)
+    })
 }

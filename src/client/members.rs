@@ -118,7 +118,8 @@ impl Members {
         self.hedge.every(self.limit, asked).await
     }
 
-    /// Like [`Members::ask_all`], but returns as soon as all but f members have answered.
+    /// Like [`Members::ask_all`], but asks the current members, and returns as soon as all but f of
+    /// them have answered.
     #[doc(hidden)]
     pub async fn ask_most<T, F>(
         &self,
@@ -127,9 +128,10 @@ impl Members {
     where
         F: Future<Output = Result<T, AskError>>,
     {
-        let asked = |member: usize, limit| question(self.apis[member].clone(), limit);
-        let enough = self.apis.len() - Sizes::of(self.apis.len().max(1)).f;
-        self.hedge.until(enough, self.limit, asked).await
+        let Self { apis, hedge, .. } = self.current();
+        let asked = |member: usize, limit| question(apis[member].clone(), limit);
+        let enough = apis.len() - Sizes::of(apis.len().max(1)).f;
+        hedge.until(enough, self.limit, asked).await
     }
 
     /// Follows all past and future executed transactions from the sequence `from`, and switches to

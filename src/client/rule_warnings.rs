@@ -79,7 +79,7 @@ impl Members {
             .ask_most(|api: Api, limit| async move { api.signers(limit).await })
             .await;
         // One faulty member must not be able to vouch for a name.
-        let needed = Sizes::of(self.apis.len().max(1)).f + 1;
+        let needed = Sizes::of(answers.len().max(1)).f + 1;
         if answers.iter().flatten().count() < needed {
             return Err(answers
                 .into_iter()

@@ -153,7 +153,9 @@ fn is_in_roots_directory(path: &Path) -> bool {
         .find(|it| it.is_dir() || it.is_symlink());
     nearest.is_some_and(|dir| {
         dir.canonicalize().is_ok_and(|it| it == dir)
-            && dir.symlink_metadata().is_ok_and(|it| it.uid() == 0)
+            && dir
+                .symlink_metadata()
+                .is_ok_and(|it| it.is_dir() && it.uid() == 0)
     })
 }
 

@@ -22,6 +22,7 @@ use crate::cli::args::Common;
 use crate::cli::failure::Failure;
 use crate::cli::member::scopes::{self, May};
 use crate::cli::output::{Output, say, table};
+use crate::cli::packaged;
 use crate::cli::target::Targets;
 use crate::client::Keystore;
 use crate::crypto::{PublicKey, SecretKey};
@@ -106,7 +107,8 @@ pub(super) async fn run(
     let what = "'client restore' needs the member's directory";
     let dir = common.need_dir(what, "add --dir MEMBER_DIR")?;
     let path = PredecessorState::clients_path(&member_dir::genesis_file(dir)?);
-    let mut former = FormerClients::read(&path)?;
+    // The member's settings choose this path, so its directory decides whose rights are used.
+    let mut former = packaged::as_owner(dir, || FormerClients::read(&path))??;
     let member = Member::find(common, targets, None).await?;
     let (chain, prefix) = (*targets.rules().await?.chain(), format!("{}/", member.name));
     let named = member
@@ -139,7 +141,7 @@ pub(super) async fn run(
             done.restored.push(signer.clone());
         }
         former.0.remove(&signer);
-        former.write(&path)?;
+        packaged::as_owner(dir, || former.write(&path))??;
     }
     for (name, may) in &args.may {
         if let Some(key) = named.get(&format!("{prefix}{name}")) {
