@@ -85,7 +85,7 @@ impl ReadBack {
     }
 }
 
-/// Replaces the object `name` with `ours` if it is damaged, and returns the number of bytes written.
+/// Replaces the object `name` with `ours` if it is damaged, and returns the size written.
 fn repair(
     objects: &Objects,
     name: &str,

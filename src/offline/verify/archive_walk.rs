@@ -192,8 +192,9 @@ impl<'a> Walk<'a> {
     /// Looks for newer blocks in the pieces that the tail does not lead to.
     ///
     /// An earlier release knows no pieces, and can make `tail` end in the middle of one. We then
-    /// continue with that piece. Blocks that no piece leads to show that one has been lost. Obsolete
-    /// pieces stay in the archive, and their damage is reported only if `checks_all` is set.
+    /// continue with that piece. Blocks that no piece leads to show that one has been lost.
+    /// Obsolete pieces stay in the archive, and their damage is reported only if `checks_all` is
+    /// set.
     pub(super) fn unused_tails(&mut self, checks_all: bool) -> Result<(), VerifyError> {
         let Source {
             objects,
