@@ -6,7 +6,8 @@
 //! then connects the claim to a root in the header.
 //!
 //! Invariants:
-//! - A proof contains exactly the reconfiguration blocks up to the view of its header.
+//! - A proof verifies against genesis only if it contains exactly the reconfiguration blocks up to
+//!   the view of its header. A *short proof* lacks them, and needs a verifier that knows that view.
 //! - The JSON has one canonical form, and any other form is rejected.
 //! - Verification returns only facts to which the certified header commits.
 //!
@@ -14,7 +15,7 @@
 //! in `docs/reference/formats.md`.
 
 use bytes::Bytes;
-use consortium_committee::{Certificate, CertificateError, Height, Kind, ViewError, ViewId};
+use consortium_committee::{Certificate, CertificateError, Height, Kind, View, ViewError, ViewId};
 use consortium_crypto::internal::vouch;
 use consortium_crypto::{Digest, PublicKey, Verified, Verifier};
 use serde::{Deserialize, Serialize};
@@ -26,13 +27,13 @@ use super::outcome::Outcome;
 use super::proposal::FORMAT_VERSION;
 use super::receipts::{Receipt, ReceiptError, verify_inclusion};
 use super::transaction::{GroupError, SignedGroup, Transaction};
-use super::view_chain::{Step, ViewChain, ViewChainError};
+use super::view_chain::{STEPS_MAX, Step, ViewChain, ViewChainError};
 
-/// The maximum size of a proof file. It leaves room for the largest signed transaction group,
-/// written in hex, and for thousands of committee changes.
+/// The maximum size of a proof that is parsed at once. It leaves room for the largest signed
+/// transaction group, written in hex, and for thousands of committee changes.
 pub const PROOF_BYTES_MAX: usize = 64 << 20;
-/// The maximum total size of the encoded reconfiguration blocks in a proof. They take twice as much
-/// in the file, which stores them as hex.
+/// The maximum total size of the encoded reconfiguration blocks that a member puts into a proof.
+/// They take twice as much in JSON, which stores them as hex.
 pub const PROOF_STEPS_BYTES_MAX: usize = 24 << 20;
 
 /// A proof file. The JSON field `proof` identifies the kind of proof and its format version.
@@ -233,11 +234,32 @@ impl Proof {
     /// Returns the number of members in the view that certified the proof. Trust this number only
     /// after verifying the proof.
     pub fn members_count(&self, genesis: &Genesis) -> usize {
-        let opening = match self {
-            Self::Transaction(proof) => proof.views.last(),
-            Self::State(proof) => proof.views.last(),
-        };
+        let opening = self.views().last();
         opening.map_or(genesis.founders.len(), |step| step.body.members.len())
+    }
+
+    /// Returns the certified header.
+    pub fn header(&self) -> &Header {
+        match self {
+            Self::Transaction(proof) => &proof.header,
+            Self::State(proof) => &proof.header,
+        }
+    }
+
+    /// Returns the reconfiguration blocks that the proof contains.
+    pub fn views(&self) -> &[Step] {
+        match self {
+            Self::Transaction(proof) => &proof.views,
+            Self::State(proof) => &proof.views,
+        }
+    }
+
+    /// Returns the reconfiguration blocks, so that they can be removed or put back.
+    pub fn views_mut(&mut self) -> &mut Vec<Step> {
+        match self {
+            Self::Transaction(proof) => &mut proof.views,
+            Self::State(proof) => &mut proof.views,
+        }
     }
 }
 
@@ -248,13 +270,25 @@ impl TransactionProof {
         genesis: &Genesis,
         verifier: &Verifier,
     ) -> Result<Verified<Proved>, ProofError> {
-        let header = verify_header(
+        let view = walk(
             &self.header,
             &self.certificate,
             &self.views,
             genesis,
             verifier,
         )?;
+        self.verify_in(&view, genesis, verifier)
+    }
+
+    /// Like [`Self::verify`], but ignores the field `views`. The caller must have verified `view`.
+    #[doc(hidden)]
+    pub fn verify_in(
+        &self,
+        view: &View,
+        genesis: &Genesis,
+        verifier: &Verifier,
+    ) -> Result<Verified<Proved>, ProofError> {
+        let header = verify_header(&self.header, &self.certificate, view, verifier)?;
         let receipt = Receipt::from_bytes(&self.receipt)?;
         let log = &self.header.receipts;
         let (leaf, index) = (receipt.leaf(), receipt.sequence);
@@ -313,13 +347,24 @@ impl StateProof {
         genesis: &Genesis,
         verifier: &Verifier,
     ) -> Result<Verified<ProvedRoot>, ProofError> {
-        let header = verify_header(
+        let view = walk(
             &self.header,
             &self.certificate,
             &self.views,
             genesis,
             verifier,
         )?;
+        self.verify_in(&view, verifier)
+    }
+
+    /// Like [`Self::verify`], but ignores the field `views`. The caller must have verified `view`.
+    #[doc(hidden)]
+    pub fn verify_in(
+        &self,
+        view: &View,
+        verifier: &Verifier,
+    ) -> Result<Verified<ProvedRoot>, ProofError> {
+        let header = verify_header(&self.header, &self.certificate, view, verifier)?;
         let root = self.header.state.ok_or(ProofError::NoState)?;
         Ok(vouch(ProvedRoot {
             height: self.header.height,
@@ -330,19 +375,38 @@ impl StateProof {
 }
 
 /// Checks that the reconfiguration blocks in `steps` lead from genesis to the header's view
-/// (epoch), and that a quorum of that view certified the header. Returns the header's digest.
-fn verify_header(
+/// (epoch), and returns that view.
+fn walk(
     header: &Header,
     certificate: &Certificate,
     steps: &[Step],
     genesis: &Genesis,
     verifier: &Verifier,
-) -> Result<Digest, ProofError> {
+) -> Result<View, ProofError> {
     let mut chain = ViewChain::of(genesis)?;
-    if header.version != FORMAT_VERSION || header.chain != *chain.chain() {
+    match_header(
+        header,
+        certificate,
+        chain.chain(),
+        ViewId(steps.len() as u64),
+    )?;
+    for stretch in steps.chunks(STEPS_MAX) {
+        chain.walk(stretch, verifier)?;
+    }
+    Ok(chain.newest().view.clone())
+}
+
+/// Checks that `header` belongs to the view `shown` of `chain`, and that `certificate` is about
+/// that header. Returns the header's digest.
+fn match_header(
+    header: &Header,
+    certificate: &Certificate,
+    chain: &Digest,
+    shown: ViewId,
+) -> Result<Digest, ProofError> {
+    if header.version != FORMAT_VERSION || header.chain != *chain {
         return Err(ProofError::OtherChain);
     }
-    let shown = ViewId(steps.len() as u64);
     if header.view != shown {
         let view = header.view;
         return Err(ProofError::OtherView { view, shown });
@@ -352,9 +416,18 @@ fn verify_header(
     if ballot.kind != Kind::Persist || !names_header {
         return Err(ProofError::OtherHeader);
     }
-    chain.walk(steps, verifier)?;
-    let checks = certificate.checks(&chain.newest().view)?;
-    if !verifier.all_valid(&checks) {
+    Ok(digest)
+}
+
+/// Checks that a quorum of `view` certified the header, and returns the header's digest.
+fn verify_header(
+    header: &Header,
+    certificate: &Certificate,
+    view: &View,
+    verifier: &Verifier,
+) -> Result<Digest, ProofError> {
+    let digest = match_header(header, certificate, view.chain(), view.id())?;
+    if !verifier.all_valid(&certificate.checks(view)?) {
         return Err(CertificateError::BadSignature.into());
     }
     Ok(digest)

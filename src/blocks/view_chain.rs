@@ -7,7 +7,7 @@
 //!
 //! Invariants:
 //! - A view is accepted only if a quorum of the previous, already accepted view certified the block
-//!   that starts it.
+//!   that starts it. The exception is the view from which a chain is resumed.
 //! - A failed walk leaves the chain unchanged.
 //!
 //! The encoding is in `docs/reference/formats.md`.
@@ -66,6 +66,20 @@ impl Step {
             header,
             body,
             certificate,
+        })
+    }
+
+    /// Returns the view that this step starts, without verifying the step.
+    fn seated(&self) -> Result<Seated, ReconfigurationError> {
+        let opening = Opening {
+            height: self.header.height,
+            digest: self.header.digest(),
+        };
+        let members = self.body.seated();
+        let members = members.map(|listed| (listed.identity, listed.name.clone()));
+        Ok(Seated {
+            view: self.body.view(&self.header.chain, opening)?,
+            members: members.collect(),
         })
     }
 }
@@ -162,13 +176,14 @@ impl Seated {
     }
 }
 
-/// The verified views of a ledger, starting with view 0.
+/// The verified views of a ledger, starting with view 0 or with the view from which the chain was
+/// resumed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ViewChain {
     /// The genesis block. A header normally links to the latest reconfiguration block. View 0 has
     /// none, so its headers link to the genesis block instead.
     genesis: Link,
-    /// Indexed by view ID and never empty.
+    /// Consecutive views, and never none.
     seated: Vec<Seated>,
     /// The number of members in the newest view, including those outside the committee.
     members_count: usize,
@@ -199,16 +214,36 @@ impl ViewChain {
         })
     }
 
+    /// Creates a chain that contains only the view that `step` starts. The caller must have
+    /// verified `step` earlier, because its signatures are **not** checked. Returns `None` if the
+    /// step is damaged or belongs to another ledger.
+    #[doc(hidden)]
+    pub fn resume(genesis: &Genesis, step: &Step) -> Option<Self> {
+        let (header, body) = (&step.header, &step.body);
+        let is_intact = header.chain == genesis.chain()
+            && header.body == body.root()
+            && header.digest() == step.certificate.ballot.digest;
+        if !is_intact {
+            return None;
+        }
+        Some(Self {
+            seated: vec![step.seated().ok()?],
+            members_count: body.members.len(),
+            ..Self::of(genesis).ok()?
+        })
+    }
+
     /// Returns the newest verified view.
     pub fn newest(&self) -> &Seated {
         self.seated
             .last()
-            .expect("a view chain must always contain view 0")
+            .expect("a view chain must never be empty")
     }
 
     /// Returns view `id` if it has been verified.
     pub fn get(&self, id: ViewId) -> Option<&Seated> {
-        self.seated.get(usize::try_from(id.0).ok()?)
+        let index = id.0.checked_sub(self.seated[0].view.id().0)?;
+        self.seated.get(usize::try_from(index).ok()?)
     }
 
     /// Returns the view (epoch) with this `id`, if `height` belongs to that view. A view begins
@@ -330,23 +365,15 @@ impl ViewChain {
         if header.body != body.root() {
             return Err(StepError::OtherBody);
         }
-        let opening = Opening {
-            height: header.height,
-            digest: header.digest(),
-        };
         let ballot = &certificate.ballot;
-        let names_header = (ballot.height, ballot.digest) == (opening.height, opening.digest);
+        let names_header = (ballot.height, ballot.digest) == (header.height, header.digest());
         if ballot.kind != Kind::Persist || !names_header {
             return Err(StepError::OtherHeader);
         }
         let votes = certificate.checks(ending)?;
         body.check()?;
         let keys = body.checks(ending)?;
-        let view = body.view(ending.chain(), opening)?;
-        let members = body.seated();
-        let members = members.map(|listed| (listed.identity, listed.name.clone()));
-        let members = members.collect();
-        Ok((Seated { view, members }, StepChecks { votes, keys }))
+        Ok((step.seated()?, StepChecks { votes, keys }))
     }
 
     /// Returns the block that started view `id` (genesis for view 0), if that view has been

@@ -48,7 +48,7 @@ impl Builder {
     pub fn call(&self) -> Call {
         Call {
             next: self.view.id().next(),
-            assemble: fill(u8::try_from(self.view.id().0).expect("few")),
+            assemble: fill(self.view.id().0.to_le_bytes()[0]),
         }
     }
 
