@@ -28,7 +28,7 @@ pub struct StateProofs {
     /// The certificate of that header.
     pub certificate: Certificate,
     /// The committee changes from the genesis file to the committee that signed `certificate`, as
-    /// in [`StateProof`].
+    /// in [`StateProof`]. The list is empty if the request has `views=false`.
     pub views: Vec<Step>,
     /// The Merkle path ([`StateProof::map`]) of each key that the response covers.
     maps: Vec<Hex>,

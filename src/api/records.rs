@@ -1,7 +1,7 @@
 //! The read routes of the `records` application, such as `/v1/list` and `/v1/history`.
 //!
-//! The server interprets only the parameters `certified` and `state`, and passes all others to the
-//! application. Each response is one page of a query on a certified state.
+//! The server interprets only the parameters `certified`, `views` and `state`, and passes all
+//! others to the application. Each response is one page of a query on a certified state.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -26,6 +26,8 @@ pub struct RecordsQuery {
     pub state: Option<Height>,
     /// Whether to include a proof in the response.
     pub is_certified: bool,
+    /// Whether the proof must contain the view chain.
+    pub with_views: bool,
     /// The scopes of a caller that may not read everything. The host must leave out the spaces for
     /// which [`Scopes::sees_space`] is false, and the agreements that it may not see.
     #[doc(hidden)]

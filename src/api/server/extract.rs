@@ -74,6 +74,11 @@ pub(super) fn switch<'de, D: Deserializer<'de>>(deserializer: D) -> Result<bool,
     }
 }
 
+/// The default of a boolean query parameter that is true unless the request says otherwise.
+pub(super) fn on() -> bool {
+    true
+}
+
 /// The content type of a request body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Media {

@@ -192,6 +192,25 @@ pub trait Host: Send + Sync + 'static {
         })
     }
 
+    /// Like [`Host::transaction`] with a proof, but the proof need not contain the view chain.
+    fn transaction_without_views(
+        &self,
+        client: PublicKey,
+        sequence: u64,
+    ) -> Answer<'_, Transaction> {
+        self.transaction(client, sequence, true)
+    }
+
+    /// Like [`Host::value`] with a proof, but the proof need not contain the view chain.
+    fn value_without_views(&self, key: Bytes) -> Answer<'_, Value> {
+        self.value(key, true)
+    }
+
+    /// Like [`Host::proofs`], but the response need not contain the view chain.
+    fn proofs_without_views(&self, keys: Vec<Bytes>) -> Answer<'_, StateProofs> {
+        self.proofs(keys)
+    }
+
     /// Returns the names and public keys of the members and of their registered clients.
     fn signers(&self) -> Answer<'_, Signers> {
         let what = "a list of signers".into();

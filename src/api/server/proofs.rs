@@ -12,7 +12,7 @@ use consortium_crypto::{Digest, PublicKey, Signature};
 use serde::Deserialize;
 
 use super::access::{Need, Pass};
-use super::extract::{Ask, switch};
+use super::extract::{Ask, on, switch};
 use super::state::Member;
 use crate::{
     EventProof, PROOFS_KEYS_MAX, Problem, RECEIPTS_MAX, Records, RecordsQuery, StateProofs,
@@ -27,6 +27,8 @@ pub(super) const OTHER_APPLICATION: &str = "a proof from this ledger's applicati
 #[serde(deny_unknown_fields)]
 pub(super) struct KeysQuery {
     keys: String,
+    #[serde(default = "on", deserialize_with = "switch")]
+    views: bool,
 }
 
 #[derive(Deserialize)]
@@ -39,6 +41,8 @@ pub(super) struct SequencesQuery {
 pub(super) struct Parameters {
     #[serde(default, deserialize_with = "switch")]
     certified: bool,
+    #[serde(default = "on", deserialize_with = "switch")]
+    views: bool,
     state: Option<u64>,
     #[serde(flatten)]
     others: BTreeMap<String, String>,
@@ -57,14 +61,21 @@ pub(super) async fn keys(
         let message = format!("keys must be 1 to {PROOFS_KEYS_MAX} comma-separated keys in hex");
         Problem::malformed(message)
     })?;
+    let prove = |keys| {
+        if query.views {
+            member.host.proofs(keys)
+        } else {
+            member.host.proofs_without_views(keys)
+        }
+    };
     if pass.limited().is_none() {
-        return member.read_with_chance(member.host.proofs(keys)).await;
+        return member.read_with_chance(prove(keys)).await;
     }
     keys.iter().try_for_each(|key| pass.require_key(key))?;
     if !member.serves_prefix_tokens() {
         return Err(Problem::proof_withheld(OTHER_APPLICATION));
     }
-    let mut proofs = member.state.read(member.host.proofs(keys.clone())).await?;
+    let mut proofs = member.state.read(prove(keys.clone())).await?;
     let root = proofs.header.state.unwrap_or_default();
     let is_present = |at: usize, map: &[u8]| {
         let proof = MapProof::from_bytes(map);
@@ -157,6 +168,7 @@ pub(super) async fn records(
         parameters: parameters.others,
         state: parameters.state.map(Height),
         is_certified: parameters.certified,
+        with_views: parameters.views,
         scopes: pass.limited().cloned(),
     });
     let help = "Check the application in GET /v1/genesis and the height in GET /v1/status.";

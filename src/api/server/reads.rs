@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use super::access::{Need, Pass};
 use super::errors::respond;
-use super::extract::{Ask, Named, NoQuery, switch};
+use super::extract::{Ask, Named, NoQuery, on, switch};
 use super::proofs::{ABSENCE, OTHER_APPLICATION};
 use super::state::Member;
 use crate::{
@@ -55,6 +55,8 @@ pub(super) struct ViewsQuery {
 pub(super) struct ProofQuery {
     #[serde(default, deserialize_with = "switch")]
     proof: bool,
+    #[serde(default = "on", deserialize_with = "switch")]
+    views: bool,
 }
 
 #[derive(Deserialize)]
@@ -64,6 +66,8 @@ pub(super) struct ValueQuery {
     key: Option<String>,
     #[serde(default, deserialize_with = "switch")]
     certified: bool,
+    #[serde(default = "on", deserialize_with = "switch")]
+    views: bool,
     #[serde(default)]
     encoding: Encoding,
 }
@@ -113,7 +117,11 @@ pub(super) async fn transaction(
     let needs_operation = pass.limited().is_some() && !pass.has_submitted(client, sequence);
     let with_proof = query.proof || needs_operation;
     let ask = |with_proof| {
-        let found = member.host.transaction(client, sequence, with_proof);
+        let found = if with_proof && !(query.proof && query.views) {
+            member.host.transaction_without_views(client, sequence)
+        } else {
+            member.host.transaction(client, sequence, with_proof)
+        };
         member.state.read(found)
     };
     let was_behind = member.host.behind().is_some();
@@ -204,7 +212,11 @@ async fn value(
     if !query.certified {
         member.catch_up().await?;
     }
-    let value = member.host.value(Bytes::from(key), query.certified);
+    let value = if query.certified && !query.views {
+        member.host.value_without_views(Bytes::from(key))
+    } else {
+        member.host.value(Bytes::from(key), query.certified)
+    };
     let value = member.state.read(value).await?;
     if value.value.is_some() {
         return Ok(Json(member.with_chance(value)).into_response());

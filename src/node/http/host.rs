@@ -10,7 +10,8 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 use consortium_api::{self as api, Answer, Answers, ProvedAnswers, Refusal, Wait};
 use consortium_application::{Application, Reader};
-use consortium_blocks::{Chance, Genesis, SignedGroup};
+use consortium_blocks::proof::Proof;
+use consortium_blocks::{Chance, Genesis, Header, SignedGroup, Step};
 use consortium_committee::{Height, ViewId};
 use consortium_crypto::{PublicKey, SecretKey};
 use consortium_replica::Denied;
@@ -25,7 +26,7 @@ use super::values::{certified_value, present_value, state_proofs};
 use super::{metrics, overlay, peer_warnings, records, responses, retention};
 use crate::handle::{Handle, Parts};
 use crate::intake::pending_replies::{Promise, Refused, Response};
-use crate::store::proofs::LookupError;
+use crate::store::proofs::{self, LookupError};
 
 impl api::Host for Handle {
     fn about(&self) -> api::About {
@@ -139,34 +140,56 @@ impl api::Host for Handle {
         with_proof: bool,
     ) -> Answer<'_, api::Transaction> {
         Box::pin(async move {
-            let recalled = self.recall(client, sequence).await.map_err(refusal)?;
-            let executed = recalled.ok_or_else(|| Refusal::NotFound {
-                what: format!("transaction {sequence} of {client}"),
-            })?;
-            let read =
-                move |parts: &Parts| transaction(parts, client, sequence, &executed, with_proof);
-            if with_proof {
-                self.read_in_turn(&TRANSACTIONS, read).await
-            } else {
-                self.read(read).await
-            }
+            let mut found = self.look_up(client, sequence, with_proof).await?;
+            self.add_views(&mut found.proof).await?;
+            Ok(found)
         })
     }
 
+    fn transaction_without_views(
+        &self,
+        client: PublicKey,
+        sequence: u64,
+    ) -> Answer<'_, api::Transaction> {
+        Box::pin(self.look_up(client, sequence, true))
+    }
+
     fn value(&self, key: Bytes, is_certified: bool) -> Answer<'_, api::Value> {
-        if is_certified {
-            Box::pin(certified_value(self, key))
-        } else {
-            self.read(move |parts| present_value(parts, &key))
+        if !is_certified {
+            return self.read(move |parts| present_value(parts, &key));
         }
+        Box::pin(async move {
+            let mut value = certified_value(self, key).await?;
+            self.add_views(&mut value.proof).await?;
+            Ok(value)
+        })
+    }
+
+    fn value_without_views(&self, key: Bytes) -> Answer<'_, api::Value> {
+        Box::pin(certified_value(self, key))
     }
 
     fn proofs(&self, keys: Vec<Bytes>) -> Answer<'_, api::StateProofs> {
+        Box::pin(async move {
+            let mut proofs = state_proofs(self, keys).await?;
+            proofs.views = self.steps_to(&proofs.header).await?;
+            Ok(proofs)
+        })
+    }
+
+    fn proofs_without_views(&self, keys: Vec<Bytes>) -> Answer<'_, api::StateProofs> {
         Box::pin(state_proofs(self, keys))
     }
 
     fn records(&self, query: api::RecordsQuery) -> Answer<'_, api::Records> {
-        Box::pin(records::page(self, query))
+        Box::pin(async move {
+            let with_views = query.with_views;
+            let mut page = records::page(self, query).await?;
+            if with_views {
+                self.add_views(&mut page.proof).await?;
+            }
+            Ok(page)
+        })
     }
 
     fn application_and_state(&self) -> Option<(&dyn Application, Arc<dyn Reader>)> {
@@ -301,6 +324,48 @@ impl api::Host for Handle {
 }
 
 impl Handle {
+    /// Returns a transaction's result, with a proof without the view chain if `with_proof` is set.
+    async fn look_up(
+        &self,
+        client: PublicKey,
+        sequence: u64,
+        with_proof: bool,
+    ) -> Result<api::Transaction, Refusal> {
+        let recalled = self.recall(client, sequence).await.map_err(refusal)?;
+        let executed = recalled.ok_or_else(|| Refusal::NotFound {
+            what: format!("transaction {sequence} of {client}"),
+        })?;
+        let read = move |parts: &Parts| transaction(parts, client, sequence, &executed, with_proof);
+        if with_proof {
+            self.read_in_turn(&TRANSACTIONS, read).await
+        } else {
+            self.read(read).await
+        }
+    }
+
+    /// Adds the view chain to `proof`, if there is one.
+    async fn add_views(&self, proof: &mut Option<Proof>) -> Result<(), Refusal> {
+        if let Some(proof) = proof {
+            *proof.views_mut() = self.steps_to(proof.header()).await?;
+        }
+        Ok(())
+    }
+
+    /// Returns the view chain up to the view of `header`.
+    async fn steps_to(&self, header: &Header) -> Result<Vec<Step>, Refusal> {
+        if header.view == ViewId(0) {
+            return Ok(Vec::new());
+        }
+        let header = header.clone();
+        let steps = self.read(move |parts| proofs::steps(&parts.index, &header).map_err(not_found));
+        // With `NotFound`, a client could conclude that its transaction has not executed.
+        steps.await?.ok_or_else(|| Refusal::Malformed {
+            reason: "this ledger has had too many committee changes for one proof. Upgrade the \
+                     client, or add views=false and read them from GET /v1/views"
+                .into(),
+        })
+    }
+
     /// Like [`Handle::read`], for work that decodes a whole block to stream or prove its events.
     pub(crate) fn read_block_in_turn<T: Send + 'static>(
         &self,

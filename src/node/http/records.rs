@@ -13,7 +13,6 @@ use consortium_blocks::proof::Proof;
 use consortium_blocks::time;
 use consortium_committee::Height;
 
-use super::host::not_found;
 use super::values::{certified, provable, unanswered};
 use crate::handle::{Handle, Parts};
 use crate::held_states::{HELD_FOR, State};
@@ -72,7 +71,7 @@ pub(crate) async fn page(handle: &Handle, asked: RecordsQuery) -> Result<api::Re
                 format!("height {named} is above this member's newest certified height, {height}");
             return Err(Refusal::Invalid { reason });
         }
-        let (page, has_next) = read(parts, &state, &query, is_certified, scopes.as_deref())?;
+        let (page, has_next) = read(&state, &query, is_certified, scopes.as_deref())?;
         Ok((page, has_next && parts.held_states.hold(state)))
     };
     let (page, is_newly_held) = certified(handle, look).await?;
@@ -127,7 +126,6 @@ fn visible(state: &State, query: &Query, limit: u16, scopes: &Scopes) -> Result<
 /// Reads one page from a state, for a caller with `scopes` if it may not read everything. Also
 /// returns whether another page follows.
 fn read(
-    parts: &Parts,
     state: &State,
     query: &Query,
     is_certified: bool,
@@ -144,13 +142,13 @@ fn read(
     }
     let certified = &state.certified;
     let header = &certified.header;
-    let proof = is_certified.then(|| proofs::state(&parts.index, certified, &[], proof.to_vec()));
+    let proof = is_certified.then(|| proofs::state(certified, &[], proof.to_vec()));
     let page = api::Records {
         height: header.height,
         time: time::write(header.timestamp_us),
         sequence: header.receipts.size,
         page: answer.to_json(query),
-        proof: proof.transpose().map_err(not_found)?.map(Proof::State),
+        proof: proof.map(Proof::State),
     };
     Ok((page, answer.next.is_some()))
 }

@@ -17,7 +17,6 @@ use consortium_crypto::Digest;
 use consortium_membership::register::Operation;
 use tokio::time::timeout;
 
-use super::host::not_found;
 use super::responses;
 use crate::handle::{Handle, Parts};
 use crate::intake::pending_replies::Promise;
@@ -150,7 +149,7 @@ fn proved_keys(parts: &Parts, keys: &[Bytes]) -> Result<api::StateProofs, Refusa
         bytes += path.len();
         paths.push(path.into());
     }
-    let first = proofs::state(&parts.index, &newest, first, path).map_err(not_found)?;
+    let first = proofs::state(&newest, first, path);
     Ok(api::StateProofs::new(first, paths))
 }
 
@@ -161,7 +160,7 @@ fn proved_value(parts: &Parts, key: &[u8]) -> Result<api::Value, Refusal> {
     let value = value.map_err(|error| Refusal::Failed {
         reason: error.to_string(),
     })?;
-    let proof = proofs::state(&parts.index, &newest, key, path).map_err(not_found)?;
+    let proof = proofs::state(&newest, key, path);
     Ok(api::Value {
         state_root: Some(root),
         certified: true,

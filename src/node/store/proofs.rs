@@ -1,7 +1,8 @@
 //! Builds offline proofs of transactions and state from a member's stored data.
 //!
-//! Each proof includes the reconfiguration blocks since genesis (the view chain), so it can be
-//! verified with only the genesis file. `blocks::proof` defines the formats and verifies them.
+//! The proofs are built without the reconfiguration blocks since genesis (the view chain), which
+//! grow with the ledger's age. [`steps`] reads those for a caller that wants to verify a proof with
+//! only the genesis file. `blocks::proof` defines the formats and verifies them.
 
 use consortium_blocks::proof::{PROOF_STEPS_BYTES_MAX, StateProof, TransactionProof};
 use consortium_blocks::{
@@ -128,7 +129,7 @@ pub(crate) fn transaction(
     Ok(TransactionProof {
         header: certified.header.clone(),
         certificate: certified.certificate.clone(),
-        views: steps(index, certified)?,
+        views: Vec::new(),
         receipt: receipt.to_bytes().to_vec().into(),
         path,
         group: group.ok_or_else(|| LookupError::absent("its group"))?,
@@ -138,35 +139,25 @@ pub(crate) fn transaction(
 
 /// Builds a proof of the value of `key` in the state after a certified block, whose header must
 /// have a state root. `map` is the application's Merkle path for the key.
-pub(crate) fn state(
-    index: &Index,
-    certified: &Certified,
-    key: &[u8],
-    map: Vec<u8>,
-) -> Result<StateProof, LookupError> {
-    Ok(StateProof {
+pub(crate) fn state(certified: &Certified, key: &[u8], map: Vec<u8>) -> StateProof {
+    StateProof {
         header: certified.header.clone(),
         certificate: certified.certificate.clone(),
-        views: steps(index, certified)?,
+        views: Vec::new(),
         key: key.to_vec().into(),
         map: map.into(),
-    })
+    }
 }
 
-/// Returns the reconfiguration blocks that lead from genesis to the committee that signed the given
-/// certified block.
-fn steps(index: &Index, certified: &Certified) -> Result<Vec<Step>, LookupError> {
-    let opened = Opened::of(&certified.header);
-    let most = (STEPS_MAX, PROOF_STEPS_BYTES_MAX);
-    let steps = view_chain::steps(index, ViewId(1), opened, most)?;
-    if steps.len() as u64 == opened.view.0 {
-        Ok(steps)
-    } else {
-        Err(LookupError::absent(
-            "a single proof file for so many views (use the certificate with GET /v1/views \
-             instead)",
-        ))
+/// Returns the reconfiguration blocks that lead from genesis to the view of `header`, or `None` if
+/// they are too many for one response.
+pub(crate) fn steps(index: &Index, header: &Header) -> Result<Option<Vec<Step>>, LookupError> {
+    if header.view.0 > STEPS_MAX as u64 {
+        return Ok(None);
     }
+    let most = (STEPS_MAX, PROOF_STEPS_BYTES_MAX);
+    let steps = view_chain::steps(index, ViewId(1), Opened::of(header), most)?;
+    Ok((steps.len() as u64 == header.view.0).then_some(steps))
 }
 
 /// Returns the digest of the header at `height`.

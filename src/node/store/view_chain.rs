@@ -61,10 +61,9 @@ pub fn steps(
     most: (usize, usize),
 ) -> Result<Vec<Step>, LookupError> {
     let (most_steps, most_bytes) = most;
-    let first = usize::try_from(first.0.max(1) - 1).unwrap_or(usize::MAX);
     let (mut steps, mut bytes) = (Vec::new(), 0);
-    for height in heights(index, last)?.iter().skip(first).take(most_steps) {
-        let step = step(index, *height)?;
+    for height in heights(index, first, last, most_steps)? {
+        let step = step(index, height)?;
         bytes += step.to_bytes().len();
         if bytes > most_bytes && !steps.is_empty() {
             break;
@@ -81,14 +80,10 @@ pub(crate) fn opened(
     newest: Opened,
     view: ViewId,
 ) -> Result<Option<Digest>, LookupError> {
-    if view > newest.view {
+    if view > newest.view || view == ViewId(0) {
         return Ok(None);
     }
-    let place = view.0.checked_sub(1).map(usize::try_from);
-    let Some(Ok(place)) = place else {
-        return Ok(None);
-    };
-    let at = heights(index, newest)?.get(place).copied();
+    let at = heights(index, view, newest, 1)?.pop();
     let opening = at.map(|at| reconfiguration(index, at)).transpose()?;
     Ok(opening.map(|(header, _)| header.digest()))
 }
@@ -99,8 +94,15 @@ pub(crate) fn committee(index: &Index, opened: Opened) -> Result<Vec<MemberId>, 
     Ok(body.seats.iter().map(|seat| seat.member).collect())
 }
 
-/// Returns the heights of the blocks that started the views from 1 to `last`.
-fn heights(index: &Index, last: Opened) -> Result<Vec<Height>, LookupError> {
+/// Returns the heights of the blocks that started the views from `first` to `last`, but at most
+/// `count_max` of them.
+fn heights(
+    index: &Index,
+    first: ViewId,
+    last: Opened,
+    count_max: usize,
+) -> Result<Vec<Height>, LookupError> {
+    let skipped = usize::try_from(first.0.saturating_sub(1)).unwrap_or(usize::MAX);
     let count = usize::try_from(last.view.0).unwrap_or(usize::MAX);
     let trail = index.trail();
     let mut known = trail.0.lock().unwrap_or_else(PoisonError::into_inner);
@@ -111,7 +113,8 @@ fn heights(index: &Index, last: Opened) -> Result<Vec<Height>, LookupError> {
         at = header.reconfiguration.height;
     }
     known.extend(found.into_iter().rev());
-    Ok(known.iter().take(count).copied().collect())
+    let wanted = known[..count].iter().skip(skipped).take(count_max);
+    Ok(wanted.copied().collect())
 }
 
 /// Returns the reconfiguration block at `height` with its certificate.
