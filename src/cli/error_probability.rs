@@ -46,11 +46,17 @@ pub(super) async fn current(targets: &Targets) -> Option<Chance> {
 }
 
 /// Writes `proof` to `path`, including its error probability if the genesis file is available.
-pub(super) fn write_proof(path: &Path, proof: &Proof, targets: &Targets) -> Result<(), Failure> {
-    write_proof_of(path, proof, targets.genesis.as_ref())
+pub(super) async fn write_proof(
+    path: &Path,
+    proof: &Proof,
+    targets: &Targets,
+) -> Result<(), Failure> {
+    let mut proof = proof.clone();
+    targets.complete(&mut proof).await?;
+    write_proof_of(path, &proof, targets.genesis.as_ref())
 }
 
-/// Like [`write_proof`], for a command that contacts no member.
+/// Like [`write_proof`], for a complete proof and a command that contacts no member.
 pub(super) fn write_proof_of(
     path: &Path,
     proof: &Proof,

@@ -39,7 +39,7 @@ use crate::api::{DetailedBlock, DetailedTransaction, Encoding, Value};
 use crate::application::records::Moment;
 use crate::application::{QueryError, Registry};
 use crate::blocks::{Chance, Genesis, WithChance};
-use crate::client::{Api, AskError, Rules, Shown};
+use crate::client::{Api, AskError, Shown};
 use crate::committee::Sizes;
 use crate::crypto::Digest;
 
@@ -257,7 +257,8 @@ async fn certified(
     key: &[u8],
     args: &GetArgs,
 ) -> Result<Printed, Failure> {
-    let read = async || targets.asks().certified(key, genesis).await;
+    let trust = targets.trust()?;
+    let read = async || targets.asks().certified_by(key, trust).await;
     let mut found = progress.try_read(read).await;
     // A token that may read only a prefix gets no proof that a key is absent.
     if found.as_ref().is_err_and(AskError::is_proof_withheld) && !args.needs_proof() {
@@ -274,7 +275,7 @@ async fn certified(
     let found = found.map_err(|error| proved::failure(targets, &error))?;
     proved::note_stale(targets, found.height, found.stale_for);
     if let Some(path) = &args.proof {
-        error_probability::write_proof(path, &found.proof, targets)?;
+        error_probability::write_proof(path, &found.proof, targets).await?;
     }
     let written = found.value.map(|bytes| Encoding::write(&bytes));
     let (value, encoding) = written.unzip();
@@ -295,9 +296,11 @@ async fn certified(
 
 pub(crate) async fn block(common: &Common, args: &BlockArgs) -> Result<(), Failure> {
     let targets = Targets::find(common)?;
-    let block = if let Some(genesis) = &targets.genesis {
-        let rules = Rules::of(genesis)?;
-        let block = targets.asks().verified_block(args.height, &rules).await;
+    let block = if targets.genesis.is_some() {
+        let block = targets
+            .asks()
+            .verified_block(args.height, targets.trust()?)
+            .await;
         match block {
             Ok(checked) => {
                 if !checked.is_verified {

@@ -120,7 +120,7 @@ pub(crate) async fn run(common: &Common, args: &SubmitArgs) -> Result<ExitCode, 
         if genesis.is_none() {
             say("note: the proof was not verified, because --genesis was not given");
         }
-        error_probability::write_proof(path, &proof, &targets)?;
+        error_probability::write_proof(path, &proof, &targets).await?;
     }
     error_probability::print(common, &submitted, chance, || {
         table(Kind::of(&operation), &submitted)

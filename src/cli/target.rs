@@ -5,8 +5,9 @@
 //! file is available, the command detects this and reports an error.
 
 use std::collections::BTreeSet;
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use consortium_admin::{CLUSTER_FILE, Cluster, ClusterMember, LocalAccess};
@@ -18,9 +19,11 @@ use super::next_step::{NextStep, next, on_member};
 use super::terminal;
 use crate::api::{MemberName, Standing};
 use crate::application::records;
+use crate::blocks::proof::Proof;
 use crate::blocks::{Genesis, Parameters};
 use crate::client::{
-    Api, AskError, Client, Doors, Members, OTHER_LEDGER_CODE, Options, Rules, other_ledger,
+    Api, AskError, Client, Doors, Keystore, Members, OTHER_LEDGER_CODE, Options, Rules,
+    other_ledger,
 };
 use crate::crypto::SecretKey;
 use crate::node::member_dir::{has_settings, read_genesis};
@@ -55,6 +58,8 @@ pub(crate) struct Targets {
     pub(crate) limit: Duration,
     /// Sends the requests, and remembers which members respond.
     asks: Members,
+    /// The verified committees, once a command has needed them.
+    trust: OnceLock<Rules>,
     /// The advice to print if none of the members can be reached.
     if_down: NextStep,
 }
@@ -78,6 +83,7 @@ impl Targets {
             members,
             genesis,
             limit,
+            trust: OnceLock::new(),
             if_down,
         })
     }
@@ -206,11 +212,30 @@ impl Targets {
         self.members.iter().map(|m| m.api.clone()).collect()
     }
 
+    /// Returns the genesis file and the committees that this run and earlier runs have verified, or
+    /// a usage error if there is no genesis file.
+    pub(crate) fn trust(&self) -> Result<&Rules, Failure> {
+        if let Some(trust) = self.trust.get() {
+            return Ok(trust);
+        }
+        let trust = remembered(self.need_genesis()?)?;
+        Ok(self.trust.get_or_init(|| trust))
+    }
+
+    /// Adds the committee changes since genesis to a proof that is about to be saved.
+    pub(crate) async fn complete(&self, proof: &mut Proof) -> Result<(), Failure> {
+        if proof.views().len() as u64 == proof.header().view.0 {
+            return Ok(());
+        }
+        let completed = self.asks.complete(proof, self.trust()?).await;
+        completed.map_err(|error| self.request_failed(&error))
+    }
+
     /// Returns the chain id and keys to verify responses against. Without a genesis file,
     /// signatures cannot be verified, so this only checks that the members agree on the chain id.
     pub(crate) async fn rules(&self) -> Result<Rules, Failure> {
-        if let Some(genesis) = &self.genesis {
-            return Ok(Rules::of(genesis)?);
+        if self.genesis.is_some() {
+            return self.trust().cloned();
         }
         let answers = self.every(async |api, _| api.status(QUICK).await).await;
         let mut chain = None;
@@ -230,7 +255,7 @@ impl Targets {
             }
         }
         match chain {
-            Some(chain) => Ok(Rules::unchecked(chain, self.members.len())),
+            Some(chain) => Ok(Rules::unchecked(chain, self.members.len()).with_short_proofs()),
             None => Err(self.request_failed(&AskError::of_all(errors))),
         }
     }
@@ -393,6 +418,24 @@ impl Targets {
         let errors = answers.into_iter().filter_map(Result::err);
         Err(self.request_failed(&AskError::of_all(errors)))
     }
+}
+
+/// Returns a root of trust that resumes from the committees that earlier runs have verified. Its
+/// proofs are short, so they need [`Targets::complete`] before they are saved.
+pub(super) fn remembered(genesis: &Genesis) -> Result<Rules, Failure> {
+    let trust = Rules::of(genesis)?.with_short_proofs();
+    Ok(match super::packaged::keystore() {
+        Ok(keystore) if !is_foreign_to_root(&keystore) => trust.remembered_in(&keystore),
+        Ok(_) | Err(_) => trust,
+    })
+}
+
+/// Returns whether root would use another user's `keystore`, as after `sudo -E`. A read must then
+/// neither trust the files there, nor leave files that their user cannot replace.
+fn is_foreign_to_root(keystore: &Keystore) -> bool {
+    let mut folders = keystore.folder().ancestors();
+    let nearest = folders.find_map(|it| it.metadata().ok());
+    rustix::process::geteuid().is_root() && nearest.is_some_and(|it| it.uid() != 0)
 }
 
 /// Returns the median of values that members reported, which a lying minority cannot shift. Of two

@@ -10,14 +10,15 @@ use bytes::Bytes;
 use consortium_api::Condition;
 use consortium_blocks::Genesis;
 use consortium_blocks::proof::Proof;
-use consortium_committee::{Height, Sizes};
+use consortium_committee::Height;
 use consortium_crypto::Digest;
 use tokio::time::Instant;
 
 use super::error::{malformed, timed_out, unproved};
 use super::freshness::{Proved, Read, State, read};
 use super::link::Link;
-use super::rules::{Shown, check_proof};
+use super::prover::Prover;
+use super::rules::{Shown, TrustRoot};
 use super::{AskError, Client, ClientError, Members};
 
 /// The value of a key at a certified height, verified against the genesis file.
@@ -30,7 +31,9 @@ pub struct CertifiedValue {
     pub height: Height,
     /// The root of the application's Merkle map at that height.
     pub state_root: Digest,
-    /// The proof, which anyone who has the genesis file can verify offline with [`check_proof`].
+    /// The proof, which anyone who has the genesis file can verify offline with
+    /// [`check_proof`](super::check_proof), unless [short proofs](TrustRoot::with_short_proofs)
+    /// were asked for.
     pub proof: Proof,
     /// `None` if the value is known to be current. Otherwise the value may be out of date, and this
     /// is the age of the block that it was read from. That happens if the client has several
@@ -95,6 +98,19 @@ impl CertifiedValue {
     }
 }
 
+impl Prover {
+    /// Requests the value of `key` from one member, and verifies its proof.
+    pub(super) async fn certified(
+        &self,
+        member: usize,
+        key: &[u8],
+        limit: Duration,
+    ) -> Result<CertifiedValue, AskError> {
+        let proof = self.value(member, key, limit).await?;
+        CertifiedValue::of(proof, key, |proof| self.rules.check_proof(proof))
+    }
+}
+
 impl Members {
     /// Returns the value of `key` in the ledger of `genesis`. It collects proofs from f + 1 members
     /// and uses the newest. See [`CertifiedValue::stale_for`] for what happens if fewer answer.
@@ -108,13 +124,26 @@ impl Members {
         key: &[u8],
         genesis: &Genesis,
     ) -> Result<CertifiedValue, AskError> {
-        let members = &self.current();
-        let prove = |member: usize, limit| async move {
-            let answer = members.apis[member].value(key, true, limit).await?;
-            CertifiedValue::of(answer.proof, key, |proof| check_proof(proof, genesis))
-        };
-        let faults = Sizes::of(genesis.founders.len().max(1)).f;
-        members.read(faults, State::Newest(Height(0)), prove).await
+        let rules = TrustRoot::of(genesis).map_err(malformed)?;
+        self.certified_by(key, &rules).await
+    }
+
+    /// Like [`Members::certified`], but fetches only the committee changes that `rules` lacks.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`Members::certified`].
+    pub async fn certified_by(
+        &self,
+        key: &[u8],
+        rules: &TrustRoot,
+    ) -> Result<CertifiedValue, AskError> {
+        let members = self.current();
+        let prover = &Prover::of(&members.apis, rules.clone());
+        let prove = |member, limit| prover.certified(member, key, limit);
+        members
+            .read(rules.faults(), State::Newest(Height(0)), prove)
+            .await
     }
 
     /// Requests a proof from several members, and returns the newest verified answer.
@@ -168,12 +197,9 @@ impl Client {
     /// file or no proof is valid, [`ClientError::Refused`] if f + 1 members reject the request or
     /// all deny access, and otherwise [`ClientError::TimedOut`] or [`ClientError::Unreachable`].
     pub async fn get(&self, key: &[u8]) -> Result<CertifiedValue, ClientError> {
-        let (link, rules) = (&self.shared.link(), &self.shared.rules);
-        self.read_from(link, self.newest_state(), |member, limit| async move {
-            let answer = link.transport.value(member, key, true, limit).await?;
-            CertifiedValue::of(answer.proof, key, |proof| rules.check_proof(proof))
-        })
-        .await
+        let link = &self.shared.link();
+        let prove = |member, limit| link.prover.certified(member, key, limit);
+        self.read_from(link, self.newest_state(), prove).await
     }
 
     /// Reads several keys like [`Client::get`], and returns their values in the same order.
@@ -191,7 +217,7 @@ impl Client {
             if is_offered {
                 let several =
                     self.read_from(link, self.newest_state(), |member, limit| async move {
-                        let proofs = link.transport.proofs(member, keys, limit).await?;
+                        let proofs = link.prover.proofs(member, keys, limit).await?;
                         let value = |(proof, key): (_, &Bytes)| {
                             let check = |proof: &Proof| rules.check_proof(proof);
                             CertifiedValue::of(Some(Proof::State(proof)), key, check)

@@ -29,9 +29,11 @@ use super::error::malformed;
 use super::event_check::{CheckedEvent, EventChecker, Fact};
 use super::freshness::first_proof;
 use super::hedge::Hedge;
+use super::known_views::Goal;
 use super::lock;
+use super::prover::Prover;
 use super::witnesses::{Tally, Vote, contains, events_of, poll};
-use super::{Api, AskError, ClientError, Doors, Members, Rules, Shown, views};
+use super::{Api, AskError, ClientError, Members, Rules, Shown, views};
 
 /// The timeout of one request for evidence. A member waits up to 5 s for a certificate.
 const EVIDENCE_LIMIT: Duration = Duration::from_secs(10);
@@ -81,6 +83,7 @@ pub(super) struct EventVerifier {
     hedge: Hedge,
     rules: Rules,
     checker: EventChecker,
+    prover: Prover,
     memory: Mutex<Memory>,
 }
 
@@ -102,7 +105,9 @@ struct Name {
 
 impl EventVerifier {
     pub(super) fn new(apis: Arc<[Api]>, rules: Rules) -> Self {
+        let rules = rules.with_short_proofs();
         Self {
+            prover: Prover::of(&apis, rules.clone()),
             hedge: Hedge::new(apis.len()),
             checker: EventChecker::new(rules.clone()),
             memory: Mutex::default(),
@@ -196,9 +201,8 @@ impl EventVerifier {
     async fn batch_proof(&self, sequences: &[u64]) -> Result<Vec<Fact>, AskError> {
         let prove = |member: usize, limit| async move {
             let proof = self.apis[member].event_proof(sequences, limit).await?;
-            if self.rules.is_behind(proof.certificate.ballot.view) {
-                views::follow(&self.rules, &Doors(self.apis.to_vec()), member).await?;
-            }
+            let goal = Goal::View(proof.certificate.ballot.view);
+            views::reach(&self.rules, &*self.prover.transport, member, goal).await?;
             let facts = self.checker.facts(&proof, sequences).map_err(malformed)?;
             self.note_events_count(proof.headers.last().map_or(0, |it| it.receipts.size));
             Ok(facts)
@@ -246,9 +250,11 @@ impl EventVerifier {
     }
 
     async fn offline_proof(&self, member: usize, claim: &DetailedEvent) -> Result<Fact, AskError> {
-        let (api, event) = (&self.apis[member], &claim.event);
-        let found = api.transaction((&event.client, event.client_sequence), true, EVIDENCE_LIMIT);
-        let proof = found.await?.proof;
+        let name = (claim.event.client, claim.event.client_sequence);
+        let proof = self
+            .prover
+            .transaction(member, name, EVIDENCE_LIMIT)
+            .await?;
         let proof = proof.ok_or_else(|| malformed("the response contains no proof"))?;
         let shown = self.rules.check_proof(&proof).map_err(malformed)?;
         let (Proof::Transaction(proof), Shown::Transaction(proved)) = (proof, shown) else {
@@ -390,8 +396,8 @@ impl EventVerifier {
     /// Asks `member` to prove its newest certified state, and returns the number of events that had
     /// executed by then.
     async fn certified_events_count(&self, member: usize) -> Option<u64> {
-        let value = self.apis[member].value(b"any", true, CONFIRM_LIMIT);
-        let proof = value.await.ok()?.proof?;
+        let value = self.prover.value(member, b"any", CONFIRM_LIMIT);
+        let proof = value.await.ok()??;
         self.rules.check_proof(&proof).ok()?;
         match proof {
             Proof::State(proof) => Some(proof.header.receipts.size),

@@ -42,7 +42,7 @@ impl Client {
     }
 
     async fn try_again(&self, submitted: &Submitted) -> Option<DryRun> {
-        let proof = self.prove(submitted, self.shared.rules.genesis(), SEARCH_LIMIT);
+        let proof = self.short_proof(submitted, SEARCH_LIMIT);
         let Proof::Transaction(proof) = proof.await.ok()? else {
             return None;
         };

@@ -32,10 +32,7 @@ pub trait Proved {
 
     /// Returns the certified header of the state that was read.
     fn header(&self) -> &Header {
-        match self.proof() {
-            Proof::State(proof) => &proof.header,
-            Proof::Transaction(proof) => &proof.header,
-        }
+        self.proof().header()
     }
 }
 
@@ -82,10 +79,7 @@ impl<T: Proved> Freshest<T> {
         if self.height() >= Some(answer.header().height) {
             return false;
         }
-        let opening = match answer.proof() {
-            Proof::State(proof) => proof.views.last(),
-            Proof::Transaction(proof) => proof.views.last(),
-        };
+        let opening = answer.proof().views().last();
         let faults = |step: &Step| Sizes::of(step.body.seats.len().max(1)).f;
         self.view_faults = opening.map_or(self.view_faults, faults);
         self.newest = Some(answer);

@@ -118,9 +118,10 @@ impl Shared {
         }
         let name = (client, sequence_of(&client, id));
         let link = &self.link();
+        let prover = &link.prover.short();
         let look_up = |member, limit| async move {
-            let found = link.transport.transaction(member, name, limit).await?;
-            let shown = found.proof.map(|proof| self.rules.check_proof(&proof));
+            let proof = prover.transaction(member, name, limit).await?;
+            let shown = proof.map(|proof| prover.rules.check_proof(&proof));
             if let Some(Ok(Shown::Transaction(proved))) = shown
                 && (proved.client, proved.transaction.sequence) == name
             {

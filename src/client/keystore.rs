@@ -113,6 +113,11 @@ impl Keystore {
         read_key(&path)
     }
 
+    /// Returns the directory, which may not exist yet.
+    pub fn folder(&self) -> &Path {
+        &self.folder
+    }
+
     /// Returns the file of the key called `name`.
     #[doc(hidden)]
     pub fn key_path(&self, name: &str) -> PathBuf {
@@ -298,7 +303,7 @@ fn create_if_absent(path: &Path, bytes: &[u8]) -> Result<(), ClientError> {
 }
 
 /// Creates `folder` with access for its owner only. Fails if it exists with wider permissions.
-fn make_private(folder: &Path) -> Result<(), ClientError> {
+pub(super) fn make_private(folder: &Path) -> Result<(), ClientError> {
     let made = DirBuilder::new().recursive(true).mode(0o700).create(folder);
     made.map_err(failed(folder))?;
     let found = fs::metadata(folder).map_err(failed(folder))?;

@@ -139,10 +139,8 @@ impl Shared {
         ahead.retain(|(height, _)| Some(*height) > survey.reached());
         let limit = self.time_left(start).min(PROOF_LIMIT);
         let plan = Plan::all(ahead.into_iter().map(|(_, member)| member), limit);
-        let prove = |member, limit| async move {
-            let answer = link.transport.value(member, ANY_KEY, true, limit).await?;
-            CertifiedValue::of(answer.proof, ANY_KEY, |proof| self.rules.check_proof(proof))
-        };
+        let prover = link.prover.short();
+        let prove = |member, limit| prover.certified(member, ANY_KEY, limit);
         let mut greatest = None;
         let rule = |response: Response<CertifiedValue>| {
             greatest = greatest.max(response.result.ok().map(|value| value.height));

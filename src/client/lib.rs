@@ -68,6 +68,7 @@ mod hedge;
 mod ids;
 mod invisible;
 mod keystore;
+mod known_views;
 mod ledger_height;
 mod link;
 mod liveness;
@@ -78,6 +79,7 @@ mod missing_proofs;
 mod proof_file;
 mod proposals;
 mod prove;
+mod prover;
 mod records;
 mod resend_timer;
 mod result_quorum;
@@ -91,6 +93,7 @@ mod session;
 mod submit_response;
 mod tail;
 mod transport;
+mod view_file;
 mod views;
 mod witnesses;
 mod writes;
@@ -142,7 +145,7 @@ pub use self::member_api::Api;
 #[doc(hidden)]
 pub use self::member_api::{StatusDetails, Surroundings};
 pub use self::members::Members;
-pub use self::proof_file::check_proof_file;
+pub use self::proof_file::{ProofFile, check_proof_file};
 pub use self::proposals::{AgreementEvent, AgreementStep};
 pub use self::records::Page;
 pub use self::resend_timer::{TIMEOUT_MS_MAX, TIMEOUT_MS_MIN};
@@ -264,7 +267,7 @@ impl Client {
             None => 1,
         };
         let shared = Arc::new(Shared {
-            link: Mutex::new(Link::new(transport, &secret.public())),
+            link: Mutex::new(Link::new(transport, &rules, &secret.public())),
             rules,
             secret,
             uploads: Semaphore::new(forgettable::UPLOADS_MAX),
@@ -429,7 +432,13 @@ impl Shared {
         let link = self.link();
         let (count, sequences) = (link.stats.member_order().len(), sequences.into_iter());
         let result_quorum = ResultQuorum::new(&self.rules, submission, sequences, count);
-        let results = route(&*link.transport, &link.stats, submission, result_quorum).await;
+        let results = route(
+            &*link.prover.transport,
+            &link.stats,
+            submission,
+            result_quorum,
+        )
+        .await;
         let Some(height) = results.iter().flatten().map(|it| it.height).max() else {
             return results;
         };

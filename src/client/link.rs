@@ -8,11 +8,13 @@ use std::sync::Arc;
 use consortium_crypto::PublicKey;
 
 use crate::hedge::Hedge;
+use crate::prover::Prover;
 use crate::route::MemberStats;
-use crate::{Shared, Transport, lock};
+use crate::{Shared, Transport, TrustRoot, lock};
 
 pub(crate) struct Link {
     pub(crate) transport: Arc<dyn Transport>,
+    pub(crate) prover: Prover,
     /// Chooses the members for submissions.
     pub(crate) stats: MemberStats,
     /// Chooses the members for reads.
@@ -21,12 +23,17 @@ pub(crate) struct Link {
 
 impl Link {
     /// The key of the `client` selects the first member to submit to, which spreads the load.
-    pub(crate) fn new(transport: Arc<dyn Transport>, client: &PublicKey) -> Arc<Self> {
+    pub(crate) fn new(
+        transport: Arc<dyn Transport>,
+        rules: &TrustRoot,
+        client: &PublicKey,
+    ) -> Arc<Self> {
         let [a, b, c, d, e, f, g, h, ..] = *client.as_bytes();
         let seed = u64::from_le_bytes([a, b, c, d, e, f, g, h]);
         Arc::new(Self {
             stats: MemberStats::new(Arc::clone(&transport), seed),
             hedge: Hedge::new(transport.members_count()),
+            prover: Prover::new(Arc::clone(&transport), rules.clone()),
             transport,
         })
     }
@@ -37,7 +44,7 @@ impl Shared {
     pub(crate) fn link(&self) -> Arc<Link> {
         let mut link = lock(&self.link);
         if let Some(transport) = link.transport.successor() {
-            *link = Link::new(transport, &self.secret.public());
+            *link = Link::new(transport, &self.rules, &self.secret.public());
         }
         Arc::clone(&link)
     }

@@ -3,9 +3,10 @@
 //! The routes are described in `src/api/openapi.json`. Every response except an event stream is
 //! limited in size and time. Nothing here verifies a proof. A request is repeated only if a rate
 //! limit asks for that, or if its token was rejected and the token's file has changed.
-//! With one of the ledger's keys, it is also repeated if its session has become outdated.
+//! With one of the ledger's keys, it is also repeated if its session has become outdated. A request
+//! for a short proof is repeated as one for a complete proof if the member rejects it.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -31,7 +32,7 @@ use super::connect::{ConnectionPool, broken};
 use super::credentials::Token;
 use super::discovery::Slot;
 use super::error::malformed;
-use super::{AskError, ClientError, Credentials, EventStream, Roots, denial};
+use super::{AskError, ClientError, Credentials, EventStream, Roots, denial, lock};
 
 /// The maximum size of a response. It is large enough for one JSON page of the largest possible
 /// block.
@@ -50,6 +51,9 @@ const RATE_PAUSE_MIN: Duration = Duration::from_millis(10);
 const RATE_PAUSE: Duration = Duration::from_secs(1);
 /// How long a rate limit may delay the opening of an event stream.
 const STREAM_PATIENCE: Duration = Duration::from_secs(30);
+/// How long a member that has rejected `views=false` is asked without it. It may then have been
+/// upgraded.
+const OLD_RELEASE_FOR: Duration = Duration::from_secs(60);
 
 /// The status fields that are not in [`Status`]. Members of earlier releases omit them.
 #[derive(Clone, Debug, Default, serde::Deserialize)]
@@ -81,6 +85,10 @@ pub struct Api {
     pool: ConnectionPool,
     /// If it is set, requests use its sessions, and `pool` only names its first member.
     pub(super) slot: Option<Arc<Slot>>,
+    /// Whether to ask for proofs without the view chain.
+    wants_short_proofs: bool,
+    /// When the member last rejected such a request, as earlier releases do.
+    rejected_short_at: Arc<Mutex<Option<Instant>>>,
 }
 
 impl Api {
@@ -122,7 +130,20 @@ impl Api {
     }
 
     pub(super) fn of_pool(pool: ConnectionPool, slot: Option<Arc<Slot>>) -> Self {
-        Self { pool, slot }
+        Self {
+            pool,
+            slot,
+            wants_short_proofs: false,
+            rejected_short_at: Arc::default(),
+        }
+    }
+
+    /// Returns a clone that asks for proofs without the view chain.
+    pub(super) fn with_short_proofs(&self) -> Self {
+        Self {
+            wants_short_proofs: true,
+            ..self.clone()
+        }
     }
 
     fn may_be_scoped(&self) -> bool {
@@ -302,7 +323,7 @@ impl Api {
     ) -> Result<Transaction, AskError> {
         let (client, sequence) = name;
         let path = format!("/v1/transactions/{client}/{sequence}?proof={with_proof}");
-        self.get(&path, limit).await
+        self.get_proved(&path, with_proof, limit).await
     }
 
     /// Reads `key`, with a proof if `is_certified` is set (`GET /v1/kv/{key}`). A key that does not
@@ -315,7 +336,7 @@ impl Api {
     ) -> Result<Value, AskError> {
         let key = hex::encode(key);
         let path = format!("/v1/kv/{key}?encoding=hex&certified={is_certified}");
-        let (status, body) = self.fetch(&path, limit).await?;
+        let (status, body) = self.fetch_proved(&path, is_certified, limit).await?;
         if status == 404
             && let Ok(value) = serde_json::from_slice::<Value>(&body)
         {
@@ -335,7 +356,7 @@ impl Api {
             path.extend((index > 0).then_some(','));
             path.push_str(&const_hex::encode(key));
         }
-        self.get(&path, limit).await
+        self.get_proved(&path, true, limit).await
     }
 
     /// Requests a proof for the events with the given ascending sequence numbers
@@ -511,6 +532,40 @@ impl Api {
     ) -> Result<T, AskError> {
         let (status, body) = self.fetch(path, limit).await?;
         parse(status, &body)
+    }
+
+    /// Like [`Api::get`], for a `path` with a query that asks for a proof if `with_proof` is set.
+    pub(super) async fn get_proved<T: DeserializeOwned>(
+        &self,
+        path: &str,
+        with_proof: bool,
+        limit: Duration,
+    ) -> Result<T, AskError> {
+        let (status, body) = self.fetch_proved(path, with_proof, limit).await?;
+        parse(status, &body)
+    }
+
+    async fn fetch_proved(
+        &self,
+        path: &str,
+        with_proof: bool,
+        limit: Duration,
+    ) -> Result<(u16, Vec<u8>), AskError> {
+        let is_old = lock(&self.rejected_short_at).is_some_and(|at| at.elapsed() < OLD_RELEASE_FOR);
+        if !with_proof || !self.wants_short_proofs || is_old {
+            return self.fetch(path, limit).await;
+        }
+        let start = Instant::now();
+        let (status, body) = self.fetch(&format!("{path}&views=false"), limit).await?;
+        if status != 400 {
+            return Ok((status, body));
+        }
+        let left = limit.saturating_sub(start.elapsed());
+        let (status, body) = self.fetch(path, left).await?;
+        if matches!(status, 200 | 404) {
+            *lock(&self.rejected_short_at) = Some(start);
+        }
+        Ok((status, body))
     }
 
     async fn fetch(&self, path: &str, limit: Duration) -> Result<(u16, Vec<u8>), AskError> {

@@ -3,6 +3,7 @@
 //! Further members are asked after a delay that doubles, so a member that hangs or sends an invalid
 //! proof costs little time.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use consortium_api::{Outcome, Submitted};
@@ -14,7 +15,9 @@ use consortium_blocks::proof::{Proof, Proved};
 use super::denial::Denials;
 use super::error::{malformed, timed_out, unproved};
 use super::gather::{Next, Patience, Plan, Response, gather};
-use super::rules::{Shown, check_proof};
+use super::link::Link;
+use super::prover::Prover;
+use super::rules::{Shown, TrustRoot};
 use super::{AskError, Client, ClientError};
 
 /// The initial delay before another member is asked too.
@@ -36,10 +39,41 @@ impl Client {
         genesis: Option<&Genesis>,
         limit: Duration,
     ) -> Result<Proof, ClientError> {
-        let (shared, name) = (&self.shared, (submitted.client, submitted.sequence));
-        let link = &shared.link();
-        let listed = link.transport.members_count();
-        let first = link.stats.member_order().preferred();
+        let own = &self.shared.rules;
+        let rules = match genesis {
+            Some(genesis) if own.genesis() != Some(genesis) => TrustRoot::of(genesis)?,
+            Some(_) | None => own.clone().with_complete_proofs(),
+        };
+        let link = self.shared.link();
+        let prover = Prover::new(Arc::clone(&link.transport), rules);
+        link.prove(&prover, submitted, genesis.is_some(), limit)
+            .await
+    }
+
+    /// Like [`Client::prove`] with the client's own genesis file, but returns a short proof.
+    pub(super) async fn short_proof(
+        &self,
+        submitted: &Submitted,
+        limit: Duration,
+    ) -> Result<Proof, ClientError> {
+        let link = self.shared.link();
+        let prover = link.prover.short();
+        link.prove(&prover, submitted, prover.rules.is_checked(), limit)
+            .await
+    }
+}
+
+impl Link {
+    async fn prove(
+        &self,
+        prover: &Prover,
+        submitted: &Submitted,
+        must_verify: bool,
+        limit: Duration,
+    ) -> Result<Proof, ClientError> {
+        let name = (submitted.client, submitted.sequence);
+        let listed = self.transport.members_count();
+        let first = self.stats.member_order().preferred();
         let plan = Plan {
             order: (first..listed).chain(0..first).collect(),
             in_flight: 1,
@@ -48,10 +82,13 @@ impl Client {
             limit,
         };
         let question = |member, limit| async move {
-            let found = link.transport.transaction(member, name, limit).await?;
+            let proof = prover.transaction(member, name, limit).await?;
             let none = || AskError::Broken("the response contains no proof".into());
-            let proof = found.proof.ok_or_else(none)?;
-            match check(&proof, genesis, submitted) {
+            let proof = proof.ok_or_else(none)?;
+            if !must_verify {
+                return Ok(proof);
+            }
+            match check(&proof, &prover.rules, submitted) {
                 Ok(()) => Ok(proof),
                 Err(ClientError::Unproved { reason }) => Err(AskError::Malformed(reason)),
                 Err(error) => Err(malformed(error)),
@@ -70,7 +107,7 @@ impl Client {
             if outcome.is_ok() {
                 return Next::Done;
             }
-            link.stats.member_order().pass_over(response.member);
+            self.stats.member_order().pass_over(response.member);
             Next::Ask(1, Patience::Full)
         };
         gather(plan, question, rule).await;
@@ -83,16 +120,9 @@ impl Client {
     }
 }
 
-/// Checks that `proof` is valid for the submitted transaction. Without `genesis`, any proof passes.
-fn check(
-    proof: &Proof,
-    genesis: Option<&Genesis>,
-    submitted: &Submitted,
-) -> Result<(), ClientError> {
-    let Some(genesis) = genesis else {
-        return Ok(());
-    };
-    match check_proof(proof, genesis)? {
+/// Checks that `proof` is valid for the submitted transaction.
+fn check(proof: &Proof, rules: &TrustRoot, submitted: &Submitted) -> Result<(), ClientError> {
+    match rules.check_proof(proof)? {
         Shown::Transaction(proved)
             if proved.client == submitted.client
                 && proved.transaction.sequence == submitted.sequence

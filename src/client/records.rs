@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use consortium_api::{Records, Submitted};
+use consortium_api::Submitted;
 use consortium_application::records::{
     Answer, LIMIT, LIMIT_MAX, Moment, Operation, Query, Range, Transaction, check_answer,
 };
@@ -17,6 +17,7 @@ use consortium_crypto::{Digest, PublicKey};
 
 use super::error::{invalid, malformed, unproved};
 use super::freshness::{Proved, State};
+use super::prover::Prover;
 use super::{AskError, Client, ClientError, Members, Rules};
 
 /// One page of a query's result, with the proof that it was computed from.
@@ -34,7 +35,8 @@ pub struct Page {
     /// The sequence number of the first event after the state that was read. To keep a listing up
     /// to date, follow the events from the first page's `sequence`.
     pub sequence: u64,
-    /// The proof, which anyone who has the genesis file can verify offline.
+    /// The proof, which anyone who has the genesis file can verify offline, unless
+    /// [short proofs](Rules::with_short_proofs) were asked for.
     pub proof: Proof,
     /// The age of the state if it may be out of date, see
     /// [`CertifiedValue::stale_for`](super::CertifiedValue::stale_for).
@@ -80,13 +82,11 @@ impl Page {
 
     /// Verifies a member's response to `request`, and returns its page.
     fn from_response(
-        records: Records,
+        proof: Option<Proof>,
         request: &PageRequest,
         rules: &Rules,
     ) -> Result<Self, AskError> {
-        let proof = records
-            .proof
-            .ok_or_else(|| malformed("it contains no proof"))?;
+        let proof = proof.ok_or_else(|| malformed("it contains no proof"))?;
         let page = Self::of(proof, rules).map_err(malformed)?;
         let is_asked =
             page.query == request.query && request.state.is_none_or(|height| height == page.height);
@@ -189,9 +189,10 @@ impl Members {
         request: &PageRequest,
         rules: &Rules,
     ) -> Result<Page, AskError> {
-        let (members, path) = (&self.current(), &request.path());
+        let (members, path) = (self.current(), &request.path());
+        let prover = &Prover::of(&members.apis, rules.clone());
         let prove = |member: usize, limit: Duration| async move {
-            Page::from_response(members.apis[member].get(path, limit).await?, request, rules)
+            Page::from_response(prover.records(member, path, limit).await?, request, rules)
         };
         members
             .read(rules.faults(), request.state(known), prove)
@@ -348,8 +349,8 @@ impl Client {
             link,
             request.state(shared.known_height()),
             |member, limit| async move {
-                let records = link.transport.records(member, path, limit).await?;
-                Page::from_response(records, request, &shared.rules)
+                let proof = link.prover.records(member, path, limit).await?;
+                Page::from_response(proof, request, &shared.rules)
             },
         )
         .await

@@ -5,7 +5,8 @@
 //! only from members of the newest committee. Without a genesis file, it can only compare the
 //! responses of f + 1 members. The formats are in `docs/reference/formats.md`.
 
-use std::sync::{Arc, Mutex};
+use std::fmt::Display;
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use bytes::Bytes;
 use consortium_api::{Outcome, Submitted, Wait, reply_statement};
@@ -14,14 +15,16 @@ use consortium_blocks::OUTCOME_BYTES_MAX;
 use consortium_blocks::proof::{Proof, ProofError, Proved, StateProof, TransactionProof};
 use consortium_blocks::receipts::{Receipt, outcome_digest, verify_inclusion};
 use consortium_blocks::{Genesis, Header, Step, ViewChain, codec};
-use consortium_committee::{Certificate, Height, Kind, MemberId, Sizes, ViewId};
+use consortium_committee::{Certificate, Height, Kind, MemberId, Sizes, View, ViewId};
 use consortium_crypto::{Digest, Domain, Verifier};
 
 use super::checked::VerifiedCache;
-use super::error::unproved;
+use super::error::{malformed, unproved};
+use super::known_views::{Goal, KnownViews};
 use super::lock;
 use super::route::Submission;
-use super::{ClientError, Page};
+use super::view_file::{KEPT_STEPS, ViewFile};
+use super::{AskError, ClientError, Keystore, Page};
 
 /// A client's root of trust: the genesis file, and the later committees (views) that have been
 /// verified from it.
@@ -33,12 +36,17 @@ pub struct TrustRoot {
     trust: Trust,
     genesis: Option<Arc<Genesis>>,
     checked: VerifiedCache,
+    has_short_proofs: bool,
+    /// The file that keeps the newest views for the next run.
+    file: Option<Arc<ViewFile>>,
+    /// Whether views were loaded from that file.
+    is_resumed: bool,
 }
 
 #[derive(Clone, Debug)]
 enum Trust {
     /// The genesis file and every view that has been verified from it.
-    Proved(Arc<Mutex<ViewChain>>),
+    Proved(Arc<Mutex<KnownViews>>),
     /// There is no genesis file. Contains the number of faulty members to tolerate.
     Unchecked(usize),
 }
@@ -51,11 +59,11 @@ impl TrustRoot {
     /// [`ClientError::Unproved`] if `genesis` does not define a valid first view.
     pub fn of(genesis: &Genesis) -> Result<Self, ClientError> {
         let views = ViewChain::of(genesis).map_err(unproved)?;
+        let chain = *views.chain();
         Ok(Self {
-            chain: *views.chain(),
-            trust: Trust::Proved(Arc::new(Mutex::new(views))),
+            trust: Trust::Proved(Arc::new(Mutex::new(KnownViews::new(views)))),
             genesis: Some(Arc::new(genesis.clone())),
-            checked: VerifiedCache::default(),
+            ..Self::unchecked(chain, 1)
         })
     }
 
@@ -69,6 +77,106 @@ impl TrustRoot {
             trust: Trust::Unchecked(Sizes::of(members_count.max(1)).f),
             genesis: None,
             checked: VerifiedCache::default(),
+            has_short_proofs: false,
+            file: None,
+            is_resumed: false,
+        }
+    }
+
+    /// Makes reads return *short proofs*, which contain only the last committee change.
+    ///
+    /// By default, each read copies all committee changes since genesis into its proof, which takes
+    /// time and memory on a ledger with thousands of them. Only this root and its clones can verify
+    /// a short proof, so pass it to [`Members::complete`](super::Members::complete) before you save
+    /// it. [`Client::prove`](super::Client::prove) still returns a complete proof.
+    #[must_use]
+    pub fn with_short_proofs(mut self) -> Self {
+        self.has_short_proofs = true;
+        self
+    }
+
+    pub(super) fn with_complete_proofs(mut self) -> Self {
+        self.has_short_proofs = false;
+        self
+    }
+
+    pub(super) fn has_short_proofs(&self) -> bool {
+        self.has_short_proofs
+    }
+
+    /// Resumes from the newest committees that an earlier run has saved in `keystore`, and saves
+    /// later ones there. Together with [`TrustRoot::with_short_proofs`], this spares a program that
+    /// starts often from downloading all committee changes each time.
+    #[must_use]
+    pub fn remembered_in(mut self, keystore: &Keystore) -> Self {
+        let file = ViewFile::of(keystore, &self.chain);
+        self.is_resumed = file.load().is_some_and(|steps| self.resume(steps));
+        self.file = Some(Arc::new(file));
+        self
+    }
+
+    /// Continues after consecutive `steps` that were verified earlier. Returns whether it could.
+    pub(super) fn resume(&self, steps: Vec<Step>) -> bool {
+        let known = self.views().zip(self.genesis());
+        known.is_some_and(|(mut views, genesis)| views.resume(genesis, steps))
+    }
+
+    fn views(&self) -> Option<MutexGuard<'_, KnownViews>> {
+        match &self.trust {
+            Trust::Proved(views) => Some(lock(views)),
+            Trust::Unchecked(_) => None,
+        }
+    }
+
+    /// Returns which steps a proof from `view` must contain.
+    pub(super) fn goal(&self, view: ViewId) -> Goal {
+        if self.has_short_proofs {
+            Goal::View(view)
+        } else {
+            Goal::ChainTo(view)
+        }
+    }
+
+    /// Returns the view of the first step that must be fetched for `goal`, if any.
+    pub(super) fn first_missing(&self, goal: Goal) -> Option<ViewId> {
+        self.views()?.first_missing(goal)
+    }
+
+    /// Returns the steps that `goal` asks for, if they have been verified.
+    pub(super) fn steps(&self, goal: Goal) -> Option<Vec<Step>> {
+        self.views()?.steps(goal).map(<[Step]>::to_vec)
+    }
+
+    /// Verifies and adds a member's `steps`, the first of which should start the view `from`.
+    pub(super) fn add_steps(
+        &self,
+        goal: Goal,
+        from: ViewId,
+        steps: &[Step],
+    ) -> Result<(), AskError> {
+        let Some(mut views) = self.views() else {
+            return Ok(());
+        };
+        let before = views.newest().view.id();
+        let added = views.add(goal, from, steps);
+        added.map_err(|error| malformed(self.blame(error)))?;
+        if let Some(file) = &self.file
+            && views.newest().view.id() > before
+        {
+            file.save(views.last_steps(KEPT_STEPS));
+        }
+        Ok(())
+    }
+
+    /// Describes a conflict with the verified committees. It names their file, because no member
+    /// can satisfy a client that remembers views which the ledger has lost.
+    fn blame(&self, error: impl Display) -> String {
+        match self.file.as_ref().filter(|_| self.is_resumed) {
+            Some(file) => format!(
+                "{error} (if all members were reset to an earlier state, delete {})",
+                file.path().display()
+            ),
+            None => error.to_string(),
         }
     }
 
@@ -96,12 +204,10 @@ impl TrustRoot {
         self.genesis.as_deref()
     }
 
-    /// Returns the views that have been verified, or `None` without a genesis file.
+    /// Returns the views that have been verified, or `None` without a genesis file. After
+    /// [`TrustRoot::remembered_in`], the oldest views may be missing.
     pub fn proved(&self) -> Option<ViewChain> {
-        match &self.trust {
-            Trust::Proved(views) => Some(lock(views).clone()),
-            Trust::Unchecked(_) => None,
-        }
+        Some(self.views()?.chain().clone())
     }
 
     /// Replaces the verified history of committees if the given history ends with a newer
@@ -109,11 +215,8 @@ impl TrustRoot {
     /// [`TrustRoot::proved`].
     #[doc(hidden)]
     pub fn learn(&self, walked: ViewChain) {
-        if let Trust::Proved(views) = &self.trust {
-            let mut views = lock(views);
-            if walked.newest().view.id() > views.newest().view.id() {
-                *views = walked;
-            }
+        if let Some(mut views) = self.views() {
+            views.learn(walked);
         }
     }
 
@@ -152,29 +255,74 @@ impl TrustRoot {
         };
         let checks = {
             let views = lock(views);
-            if ballot.view > views.newest().view.id() {
+            if !views.has(ballot.view) {
                 let view = ballot.view;
                 return Err(unproved(format!(
                     "the committee of view {view} has not been verified by this client"
                 )));
             }
-            let certifier = views.certifier(ballot.view, ballot.height);
-            let other =
-                || unproved("the certificate is from the wrong committee for its block height");
-            let view = &certifier.ok_or_else(other)?.view;
+            let view = self.certifier(&views, ballot.view, ballot.height)?;
             certificate.checks(view).map_err(unproved)?
         };
         self.checked.once(certificate.digest(), || {
             if Verifier::ed25519().all_valid(&checks) {
                 Ok(())
             } else {
-                Err(unproved("its certificate has an invalid signature"))
+                Err(unproved(
+                    self.blame("its certificate has an invalid signature"),
+                ))
             }
         })
     }
 
-    /// Like [`check_proof`], but faster for many proofs of one state, because their certificate is
-    /// verified only once.
+    fn certifier<'a>(
+        &self,
+        views: &'a KnownViews,
+        view: ViewId,
+        height: Height,
+    ) -> Result<&'a View, ClientError> {
+        let other = "the certificate is from the wrong committee for its block height";
+        let seated = views.certifier(view, height);
+        Ok(&seated.ok_or_else(|| unproved(self.blame(other)))?.view)
+    }
+
+    /// Returns the committee that must have certified `header`, if `steps` are the ones that have
+    /// been verified for it. Otherwise the proof has to be verified from genesis.
+    fn committee(&self, header: &Header, steps: &[Step]) -> Result<Option<View>, ClientError> {
+        let Some(views) = self.views().filter(|_| header.chain == self.chain) else {
+            return Ok(None);
+        };
+        let view = header.view;
+        let is_known = match steps {
+            [last] if self.has_short_proofs => {
+                let shown = last.body.next;
+                if shown != view {
+                    return Err(unproved(ProofError::OtherView { view, shown }));
+                }
+                // Two members may have different certificates for the same block.
+                let is_same = |it: &Step| it.header == last.header && it.body == last.body;
+                views
+                    .steps(Goal::View(view))
+                    .is_some_and(|it| it.iter().any(is_same))
+            }
+            _ => views.steps(Goal::ChainTo(view)) == Some(steps),
+        };
+        if !is_known {
+            return Ok(None);
+        }
+        Ok(Some(self.certifier(&views, view, header.height)?.clone()))
+    }
+
+    fn rejected(&self, error: ProofError) -> ClientError {
+        if matches!(error, ProofError::Certificate(_)) {
+            unproved(self.blame(error))
+        } else {
+            unproved(error)
+        }
+    }
+
+    /// Like [`check_proof`], but faster for many proofs, because each certificate and each
+    /// committee change that a read has fetched is verified only once.
     ///
     /// # Errors
     ///
@@ -186,7 +334,7 @@ impl TrustRoot {
                  client with the result",
             )
         };
-        shown(proof, self.genesis().ok_or_else(none)?, &self.checked)
+        shown(proof, self.genesis().ok_or_else(none)?, self)
     }
 
     /// Verifies the certificate of `proof`, and returns the state root in its header.
@@ -194,7 +342,19 @@ impl TrustRoot {
         let genesis = self
             .genesis()
             .ok_or_else(|| unproved("no genesis document"))?;
-        certified_root(proof, genesis, &self.checked)
+        let (header, verifier) = (&proof.header, Verifier::ed25519());
+        let committee = self.committee(header, &proof.views)?;
+        let unverified = committee.is_none().then_some(&proof.views);
+        let name = codec::encode(&(header, &proof.certificate, unverified));
+        self.checked.once(Digest::of(Domain::Audit, &name), || {
+            let verified = match &committee {
+                Some(view) => proof.verify_in(view, &verifier),
+                None => proof.verify(genesis, &verifier),
+            };
+            verified.map_err(|error| self.rejected(error))?;
+            check_view_start(header, &proof.views, genesis)
+        })?;
+        header.state.ok_or_else(|| unproved(ProofError::NoState))
     }
 
     /// Checks that `proof` is for one of the transactions that this client sent (`submission`), and
@@ -378,19 +538,23 @@ pub enum Shown {
 /// [`ClientError::Unproved`] if the proof is invalid, or if it is a state proof for an application
 /// that this program does not contain.
 pub fn check_proof(proof: &Proof, genesis: &Genesis) -> Result<Shown, ClientError> {
-    shown(proof, genesis, &VerifiedCache::default())
+    shown(proof, genesis, &TrustRoot::of(genesis)?)
 }
 
-fn shown(proof: &Proof, genesis: &Genesis, checked: &VerifiedCache) -> Result<Shown, ClientError> {
+fn shown(proof: &Proof, genesis: &Genesis, trust: &TrustRoot) -> Result<Shown, ClientError> {
     match proof {
         Proof::Transaction(proof) => {
             let verifier = Verifier::ed25519();
-            let proved = proof.verify(genesis, &verifier).map_err(unproved)?;
+            let proved = match trust.committee(&proof.header, &proof.views)? {
+                Some(view) => proof.verify_in(&view, genesis, &verifier),
+                None => proof.verify(genesis, &verifier),
+            };
+            let proved = proved.map_err(|error| trust.rejected(error))?;
             check_view_start(&proof.header, &proof.views, genesis)?;
             Ok(Shown::Transaction(proved.into_inner()))
         }
         Proof::State(proof) => {
-            let (header, root) = (&proof.header, certified_root(proof, genesis, checked)?);
+            let (header, root) = (&proof.header, trust.certified_root(proof)?);
             let registry = Registry::standard().map_err(unproved)?;
             let plugin = registry.get(genesis.parameters.application_name());
             let plugin = plugin.map_err(unproved)?;
@@ -415,21 +579,6 @@ fn shown(proof: &Proof, genesis: &Genesis, checked: &VerifiedCache) -> Result<Sh
             })
         }
     }
-}
-
-fn certified_root(
-    proof: &StateProof,
-    genesis: &Genesis,
-    checked: &VerifiedCache,
-) -> Result<Digest, ClientError> {
-    let name = codec::encode(&(&proof.header, &proof.certificate, &proof.views));
-    checked.once(Digest::of(Domain::Audit, &name), || {
-        let verifier = Verifier::ed25519();
-        proof.verify(genesis, &verifier).map_err(unproved)?;
-        check_view_start(&proof.header, &proof.views, genesis)
-    })?;
-    let root = proof.header.state;
-    root.ok_or_else(|| unproved(ProofError::NoState))
 }
 
 /// Checks that `header` is above the block that opened its view, because a committee has no

@@ -3,6 +3,7 @@
 mod liars;
 mod once;
 mod slow;
+mod views;
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};

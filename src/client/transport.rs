@@ -106,6 +106,14 @@ pub trait Transport: Send + Sync + 'static {
         unsupported("queries of records")
     }
 
+    /// Returns a transport to the same members that asks them to leave the view chain out of their
+    /// proofs. The client then gets the committee changes from [`Transport::views`], and only once.
+    ///
+    /// The default returns `None`, so that every proof carries all committee changes.
+    fn with_short_proofs(&self) -> Option<Arc<dyn Transport>> {
+        None
+    }
+
     /// Returns the members' HTTP APIs. The client needs them to read and write erasable
     /// (forgettable) values, so an empty list disables that feature.
     fn doors(&self) -> &[Api] {
@@ -143,6 +151,11 @@ pub struct HttpTransport(pub Vec<Api>);
 impl Transport for HttpTransport {
     fn members_count(&self) -> usize {
         self.0.len()
+    }
+
+    fn with_short_proofs(&self) -> Option<Arc<dyn Transport>> {
+        let apis = self.0.iter().map(Api::with_short_proofs);
+        Some(Arc::new(Self(apis.collect())))
     }
 
     fn doors(&self) -> &[Api] {
@@ -203,7 +216,7 @@ impl Transport for HttpTransport {
     }
 
     fn records<'a>(&'a self, member: usize, path: &'a str, limit: Duration) -> Asked<'a, Records> {
-        Box::pin(self.0[member].get(path, limit))
+        Box::pin(self.0[member].get_proved(path, true, limit))
     }
 
     fn suspects(&self, member: usize) -> Asked<'_, Vec<MemberId>> {

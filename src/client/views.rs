@@ -2,14 +2,18 @@
 //! newer committee.
 //!
 //! Each page of the chain is verified before the next one is requested, so the client downloads at
-//! most one invalid page from a member that lies.
+//! most one invalid page from a member that lies. No lock is held while a member is awaited, and a
+//! request continues after the steps that other requests have added, so a slow member delays only
+//! the requests that were sent to it.
 
 use consortium_api::{ProvedAnswers, Settled};
 use consortium_blocks::{Step, ViewChain};
+use consortium_committee::ViewId;
 use consortium_crypto::Verifier;
 
 use super::denial::is_denial;
 use super::error::malformed;
+use super::known_views::Goal;
 use super::rules::TrustRoot;
 use super::{AskError, Transport};
 
@@ -25,22 +29,32 @@ pub async fn walk_views(
     member: usize,
 ) -> Result<(), AskError> {
     loop {
-        let next = chain.newest().view.id().next();
-        let page = transport.views(member, next).await?;
-        let steps: Vec<Step> = page.views.into_iter().map(|entry| entry.step).collect();
+        let steps = page(transport, member, chain.newest().view.id().next()).await?;
         if steps.is_empty() {
-            return if page.newest < next {
-                Ok(())
-            } else {
-                Err(AskError::Malformed(format!(
-                    "the member claims to be in view {} but provides no proof of view {next}",
-                    page.newest
-                )))
-            };
+            return Ok(());
         }
         let walked = chain.walk(&steps, &Verifier::ed25519());
         walked.map_err(malformed)?;
     }
+}
+
+/// Returns the unverified steps from the view `from`, or none if `member` is in an earlier view.
+async fn page(
+    transport: &dyn Transport,
+    member: usize,
+    from: ViewId,
+) -> Result<Vec<Step>, AskError> {
+    let page = transport.views(member, from).await?;
+    if page.views.is_empty() && page.newest >= from {
+        return Err(no_proof(page.newest, from));
+    }
+    Ok(page.views.into_iter().map(|entry| entry.step).collect())
+}
+
+fn no_proof(claimed: ViewId, missing: ViewId) -> AskError {
+    AskError::Malformed(format!(
+        "the member claims to be in view {claimed} but provides no proof of view {missing}"
+    ))
 }
 
 /// Adds the newer committees (views) that `member` can prove to `rules`. If an error occurs, the
@@ -50,20 +64,52 @@ pub(super) async fn follow(
     transport: &dyn Transport,
     member: usize,
 ) -> Result<(), AskError> {
-    let Some(mut chain) = rules.proved() else {
-        return Ok(());
-    };
-    let walked = walk_views(&mut chain, transport, member).await;
-    rules.learn(chain);
-    // The caller would mistake a `Problem` for a rejection of its submission. A member that is only
-    // busy, or denies access, has not lied, so it may be asked again.
-    walked.map_err(|error| match error {
+    let followed = approach(rules, transport, member, Goal::NEWEST).await;
+    followed.map(drop).map_err(as_failure)
+}
+
+/// Like [`follow`], but stops at `goal`, and fails if `member` cannot prove as much.
+pub(super) async fn reach(
+    rules: &TrustRoot,
+    transport: &dyn Transport,
+    member: usize,
+    goal: Goal,
+) -> Result<(), AskError> {
+    let missing = approach(rules, transport, member, goal).await;
+    match missing.map_err(as_failure)? {
+        Some(missing) => Err(no_proof(goal.view(), missing)),
+        None => Ok(()),
+    }
+}
+
+/// Converts the error of a request for steps, because the caller would mistake a `Problem` for a
+/// rejection of its own request. A member that is only busy, or denies access, has not lied, so it
+/// may be asked again.
+fn as_failure(error: AskError) -> AskError {
+    match error {
         AskError::Problem(problem) if problem.passes() || is_denial(&problem) => {
             AskError::Broken(problem.message)
         }
         AskError::Problem(problem) => AskError::Malformed(problem.message),
         AskError::Broken(_) | AskError::Silent | AskError::Malformed(_) => error,
-    })
+    }
+}
+
+/// Adds the steps that `member` has towards `goal`, and returns the first view that is missing.
+pub(super) async fn approach(
+    rules: &TrustRoot,
+    transport: &dyn Transport,
+    member: usize,
+    goal: Goal,
+) -> Result<Option<ViewId>, AskError> {
+    while let Some(from) = rules.first_missing(goal) {
+        let steps = page(transport, member, from).await?;
+        if steps.is_empty() {
+            return Ok(Some(from));
+        }
+        rules.add_steps(goal, from, &steps)?;
+    }
+    Ok(None)
 }
 
 /// Returns whether a member's response (`answers`) has a certificate or a reply from a newer

@@ -12,7 +12,8 @@ use std::path::Path;
 use std::process::Stdio;
 
 use crate::rotating::{Ledger, is_seated};
-use crate::support::{Place, Running, code, err};
+use crate::support::{Dev, Place, Running, code, err};
+use consortium::blocks::Step;
 use consortium::storage::write_sealed;
 use serde_json::Value;
 use sha2::{Digest as _, Sha512};
@@ -107,6 +108,36 @@ fn an_old_secret_is_in_no_memory_of_a_member_that_runs() {
             let is_old = before.any(|old| remembers(process, old) == Some(true));
             (remembers(process, &present)? && !is_old).then_some(())
         });
+}
+
+#[test]
+fn the_command_line_resumes_from_remembered_views_and_still_saves_complete_proofs() {
+    let place = Place::new();
+    let _dev = Dev::start(&place, &["--members", "1", "--rotation-blocks", "8"]);
+    let run = |line: &str| place.json(&Vec::from_iter(line.split(' ')));
+    let remembered = || {
+        let file = fs::read_dir(place.path("home/views")).ok()?.next()?.ok()?;
+        serde_json::from_slice::<Vec<Step>>(&fs::read(file.path()).ok()?).ok()
+    };
+    place.until("a file that no longer starts at view 1", || {
+        run("key rotate --dir ledger/member-0");
+        run("submit --dir ledger put order due");
+        remembered().filter(|steps| steps[0].body.next.0 > 1)
+    });
+    assert_eq!(run("get order --dir ledger")["certified"], true);
+    for command in [
+        "get order",
+        "list order",
+        "history order",
+        "submit put order paid",
+        "tail --from 0 --prefix order",
+    ] {
+        let line = format!("--dir ledger {command} --proof saved.proof");
+        place.done(&Vec::from_iter(line.split(' ')));
+        let report = run("verify --genesis ledger/genesis.json --proof saved.proof");
+        assert!(report["views"].as_u64() > Some(9), "{command}: {report}");
+        fs::remove_file(place.path("saved.proof")).expect("it was written");
+    }
 }
 
 #[test]

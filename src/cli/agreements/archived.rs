@@ -43,7 +43,7 @@ pub(super) async fn run(
                 "omit --proof, or prove its transactions with `consortium tail --proof`",
             ));
         }
-        source.write_proof(path, &page.proof)?;
+        source.write_proof(path, &page.proof).await?;
     }
     if let Some(name) = signing.name() {
         let opener = Opener::new(&source, chain, Some(signing.secret(common)?));

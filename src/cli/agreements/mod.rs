@@ -174,7 +174,7 @@ pub(crate) async fn run(common: &Common, command: &AgreementCommand) -> Result<(
             let reader = Reader::find(common, proof.is_some()).await?;
             let (page, mut agreement) = fetch(&reader, *agreement).await?;
             if let Some(path) = proof {
-                error_probability::write_proof(path, &page.proof, &reader.targets)?;
+                error_probability::write_proof(path, &page.proof, &reader.targets).await?;
             }
             if agreement.state_at(page.time_us) == AgreementState::Open {
                 note_obstacle(&reader, &agreement).await;

@@ -89,7 +89,8 @@ pub(crate) async fn run(common: &Common, command: &ConfidentialCommand) -> Resul
                 Source::find(common, source, true).await?,
             );
             let reader = reader.required()?.of(common, &source, &key)?;
-            let file = reader.disclose(&key, *version).await?;
+            let mut file = reader.disclose(&key, *version).await?;
+            source.complete(file.proof_mut()).await?;
             super::packaged::write_file(proof, file.to_json())?;
             say(format!(
                 "note: anyone who has {} can read this version of {}, and the unencrypted entries \

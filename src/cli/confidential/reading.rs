@@ -125,7 +125,7 @@ pub(in crate::cli) async fn get(
     }
     let page = decrypter.only(Query::Get(key.clone(), None)).await?;
     if let Some(path) = &args.proof {
-        source.write_proof(path, &page.proof)?;
+        source.write_proof(path, &page.proof).await?;
         say(
             "note: the proof shows only the encrypted value. The command 'disclose' proves its \
              content",

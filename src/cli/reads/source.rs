@@ -102,8 +102,18 @@ impl Source {
     }
 
     /// Writes `proof` to `path`.
-    pub(crate) fn write_proof(&self, path: &Path, proof: &Proof) -> Result<(), Failure> {
-        error_probability::write_proof_of(path, proof, self.genesis())
+    pub(crate) async fn write_proof(&self, path: &Path, proof: &Proof) -> Result<(), Failure> {
+        let mut proof = proof.clone();
+        self.complete(&mut proof).await?;
+        error_probability::write_proof_of(path, &proof, self.genesis())
+    }
+
+    /// Adds the committee changes since genesis to a proof that is about to be saved.
+    pub(crate) async fn complete(&self, proof: &mut Proof) -> Result<(), Failure> {
+        match self {
+            Self::Members(reader) => reader.targets.complete(proof).await,
+            Self::Archive(_) => Ok(()),
+        }
     }
 }
 

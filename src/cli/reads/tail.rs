@@ -32,7 +32,7 @@ use crate::api::{Chosen, DetailedEvent, EventFilter, Whose};
 use crate::application::records::{TABLES, Who};
 use crate::blocks::{Chance, Genesis};
 use crate::client::feed::Position;
-use crate::client::{Api, AskError, Rules, Shown, Tail, check_proof};
+use crate::client::{AskError, Shown, Tail};
 use crate::crypto::Digest;
 use crate::tables::{Part, row_events};
 
@@ -252,7 +252,7 @@ async fn of_changes(common: &Common, args: &TailArgs, prefix: Bytes) -> Result<(
         }
     };
     let secret = args.reader.secret(common, Some(genesis), &prefix)?;
-    let mut feed = targets.asks().changes(prefix, from, &Rules::of(genesis)?)?;
+    let mut feed = targets.asks().changes(prefix, from, targets.trust()?)?;
     if let Some(secret) = secret {
         feed = feed.read_as(secret);
     }
@@ -337,25 +337,24 @@ async fn prove_first(
     sequences: Range<u64>,
     path: &Path,
 ) -> Result<DetailedEvent, Failure> {
-    let genesis = targets.need_genesis()?;
+    let trust = targets.trust()?;
     let mut events = open(targets, filter, sequences.start)?;
     let detailed = next_event(targets, &mut events, sequences.end).await?;
     let detailed = detailed.ok_or_else(|| nothing_to_prove(sequences.start))?;
     let event = &detailed.event;
-    let ask = async |api: Api, limit| {
-        let name = (&event.client, event.client_sequence);
-        let proof = api.transaction(name, true, limit).await?.proof;
-        let is_asked =
-            |shown| matches!(shown, Shown::Transaction(it) if it.sequence == event.sequence);
-        let proof = proof.filter(|proof| check_proof(proof, genesis).is_ok_and(is_asked));
-        proof.ok_or_else(|| AskError::Malformed("it does not prove this transaction".into()))
-    };
-    let proof = targets.first(ask).await.map_err(|failure| {
+    let name = (event.client, event.client_sequence);
+    let is_asked = |shown| matches!(shown, Shown::Transaction(it) if it.sequence == event.sequence);
+    let proof = targets
+        .asks()
+        .transaction_proof(name, trust, is_asked)
+        .await;
+    let proof = proof.map_err(|error| {
+        let failure = targets.request_failed(&error);
         let next =
             "members prove a transaction only until it expires. After that, add --archive URL";
         Failure::new(failure.exit, failure.what, next)
     })?;
-    error_probability::write_proof(path, &proof, targets)?;
+    error_probability::write_proof(path, &proof, targets).await?;
     Ok(detailed)
 }
 
@@ -422,7 +421,7 @@ async fn last(
 fn open(targets: &Targets, filter: &EventFilter, from: u64) -> Result<Tail, Failure> {
     let events = targets.asks().events(from).only(filter.clone());
     Ok(match &targets.genesis {
-        Some(genesis) => events.verified(&Rules::of(genesis)?),
+        Some(_) => events.verified(targets.trust()?),
         None => events,
     })
 }

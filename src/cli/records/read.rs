@@ -63,7 +63,7 @@ async fn print_all(
 ) -> Result<usize, Failure> {
     let mut page = pages.first(query, how.limit).await?;
     if let Some(path) = &how.proof {
-        source.write_proof(path, &page.proof)?;
+        source.write_proof(path, &page.proof).await?;
     }
     let is_certified = source.genesis().is_some();
     let mut listing = Listing::new(Output::new(common), how.separator, &page, is_certified);
@@ -186,7 +186,7 @@ pub(crate) async fn get_at(common: &Common, args: &GetArgs, at: Moment) -> Resul
     let pages = args.reader.of(common, &source, &key)?;
     let page = pages.only(Query::Get(key.clone(), Some(at))).await?;
     if let Some(path) = &args.proof {
-        source.write_proof(path, &page.proof)?;
+        source.write_proof(path, &page.proof).await?;
     }
     let (output, entry) = (Output::new(common), page.answer.entries.first());
     let value = entry.and_then(|entry| entry.version.as_ref()?.value.as_ref());

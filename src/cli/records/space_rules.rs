@@ -40,7 +40,7 @@ pub(super) async fn list(common: &Common, range: Range, how: &Reading) -> Result
     for space in spaces {
         sets.extend(current(&source, &space.prefix, &page).await?);
     }
-    let mut listing = start(common, &source, &page, how)?;
+    let mut listing = start(common, &source, &page, how).await?;
     listing.add_field("rules", sets.iter().map(RuleVersion::to_json).collect());
     let output = Output::new(common);
     for set in sets.iter().filter(|_| !output.is_json()) {
@@ -95,7 +95,9 @@ pub(super) async fn print_past(
             next!["list the retained versions with ", on_ledger("history KEY")],
         ));
     }
-    start(common, &source, &page, how)?.finish(source.chance().await)?;
+    start(common, &source, &page, how)
+        .await?
+        .finish(source.chance().await)?;
     if page.answer.are_rules_dropped {
         let what = "the rules of that time were removed together with the account that set them";
         return Err(Failure::refused(what, "look for them in an archive"));
@@ -104,9 +106,14 @@ pub(super) async fn print_past(
 }
 
 /// Prints `page`, and writes its proof if `how` asks for that.
-fn start(common: &Common, source: &Source, page: &Page, how: &Reading) -> Result<Listing, Failure> {
+async fn start(
+    common: &Common,
+    source: &Source,
+    page: &Page,
+    how: &Reading,
+) -> Result<Listing, Failure> {
     if let Some(path) = &how.proof {
-        source.write_proof(path, &page.proof)?;
+        source.write_proof(path, &page.proof).await?;
     }
     let is_certified = source.genesis().is_some();
     let mut listing = Listing::new(Output::new(common), how.separator, page, is_certified);

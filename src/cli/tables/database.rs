@@ -25,7 +25,7 @@ use super::audience::AudienceArgs;
 use super::report::Reporter;
 use crate::application::records;
 use crate::client::confidential::Keyring;
-use crate::client::{Client, Options, Rules};
+use crate::client::{Client, Options};
 use crate::crypto::{PublicKey, SecretKey};
 use crate::node::member_dir;
 use crate::postgres::apply::{self, Checked};
@@ -347,7 +347,7 @@ impl DatabaseArgs {
 
 fn ledger(common: &Common) -> Result<(Targets, Ledger), Failure> {
     let targets = Targets::find(common)?;
-    let rules = Rules::of(targets.need_genesis()?)?;
+    let rules = targets.trust()?.clone();
     if targets.application() != records::PLUGIN.name {
         let what = format!(
             "this ledger runs {}, which does not support shared tables",

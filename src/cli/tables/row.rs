@@ -64,7 +64,7 @@ pub(super) async fn row(common: &Common, args: &RowArgs) -> Result<ExitCode, Fai
     let targets = Targets::find(common)?;
     let reader = Reader {
         args,
-        rules: Rules::of(targets.need_genesis()?)?,
+        rules: targets.trust()?.clone(),
         progress: proved::Progress::ask(&targets).await?,
         targets,
     };
@@ -240,7 +240,7 @@ impl Reader<'_> {
         };
         proved::note_stale(targets, page.height, page.stale_for);
         if let Some(path) = &self.args.proof {
-            error_probability::write_proof(path, &page.proof, targets)?;
+            error_probability::write_proof(path, &page.proof, targets).await?;
         }
         print(common, key, &named, &page)?;
         Ok(true)
@@ -275,7 +275,8 @@ impl Reader<'_> {
             Failure::refused("the stored value is not a valid row", next)
         })?;
         if let Some(path) = &self.args.proof {
-            let file = found.keyring.disclose(key.as_bytes(), Some(number)).await?;
+            let mut file = found.keyring.disclose(key.as_bytes(), Some(number)).await?;
+            self.targets.complete(file.proof_mut()).await?;
             crate::cli::packaged::write_file(path, file.to_json())?;
             say(format!(
                 "note: anyone who has {} can read this version of the row",

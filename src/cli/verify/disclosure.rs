@@ -8,14 +8,19 @@ use crate::api::Encoding;
 use crate::application::records::Query;
 use crate::blocks::{Genesis, time};
 use crate::client::confidential::{Disclosed, DisclosureFile};
-use crate::client::{ClientError, Proved, Rules};
+use crate::client::{ClientError, ProofFile, Proved};
 
 const CLAIMED_NAME: &str = " The name of the key is hidden from the ledger, so it is only the \
     signer's claim. Another entry may claim the same name, even in a write-once space.";
 
-/// Fills `report` from the disclosure `text`, which is the content of the file at `path`.
-pub(super) fn check(report: &mut Report, path: &Path, text: &str, genesis: &Genesis) {
-    if let Err(error) = fill(report, text, genesis) {
+/// Fills `report` from the disclosure `file`, which was read from `path`.
+pub(super) fn check(
+    report: &mut Report,
+    path: &Path,
+    file: Result<ProofFile, ClientError>,
+    genesis: &Genesis,
+) {
+    if let Err(error) = file.and_then(|file| fill(report, &file, genesis)) {
         report.next = Some(
             "do not trust this file; check that --genesis belongs to its ledger, and ask the \
              sender for an unmodified disclosure",
@@ -28,8 +33,8 @@ pub(super) fn check(report: &mut Report, path: &Path, text: &str, genesis: &Gene
     }
 }
 
-fn fill(report: &mut Report, text: &str, genesis: &Genesis) -> Result<(), ClientError> {
-    let rules = Rules::of(genesis)?;
+fn fill(report: &mut Report, file: &ProofFile, genesis: &Genesis) -> Result<(), ClientError> {
+    let rules = file.rules();
     let Disclosed {
         key,
         is_name_claimed,
@@ -37,9 +42,9 @@ fn fill(report: &mut Report, text: &str, genesis: &Genesis) -> Result<(), Client
         version,
         page,
         ..
-    } = DisclosureFile::from_json(text)?.verify(&rules)?;
+    } = DisclosureFile::from_json(file.short_text())?.verify(rules)?;
     report.members = Some(page.proof.members_count(genesis));
-    report.fill(&page.proof, rules.check_proof(&page.proof)?, genesis);
+    report.fill(file, &page.proof, rules.check_proof(&page.proof)?, genesis);
 
     // State the proved version as if its key and value had never been encrypted.
     let mut answer = page.answer.clone();

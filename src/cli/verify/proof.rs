@@ -1,7 +1,7 @@
 //! Reads and checks a proof file, and reports the facts that it proves.
 
 use std::fs::File;
-use std::io::Read;
+use std::io::{BufReader, Read};
 use std::path::Path;
 
 use serde::Serialize;
@@ -10,7 +10,7 @@ use super::{Found, Report, disclosure, statement};
 use crate::api::{Encoding, Outcome};
 use crate::application::records::check_answer;
 use crate::blocks::proof::{PROOF_BYTES_MAX, Proof, StateProof};
-use crate::blocks::{Genesis, Step, saved_text, time};
+use crate::blocks::{Genesis, saved_text, time};
 use crate::cli::documents::{self, Document, kind_of};
 use crate::cli::failure::Failure;
 use crate::cli::operation_words::Explainer;
@@ -18,7 +18,7 @@ use crate::cli::outcome::describe_ordered;
 use crate::cli::records::show;
 use crate::cli::terminal;
 use crate::client::confidential::DisclosureFile;
-use crate::client::{Shown, check_proof, check_proof_file};
+use crate::client::{ProofFile, Shown, check_proof};
 use crate::committee::Height;
 use crate::crypto::Digest;
 
@@ -78,27 +78,32 @@ pub(crate) enum ProofReport {
 }
 
 pub(super) fn of_proof(path: &Path, genesis: &Genesis) -> Result<Report, Failure> {
+    // The start of the file is kept, so that an invalid one can be diagnosed.
     let mut bytes = Vec::new();
-    let read = File::open(path).and_then(|file| {
+    let rest = File::open(path).and_then(|file| {
         let most = PROOF_BYTES_MAX as u64 + 1;
-        file.take(most).read_to_end(&mut bytes)
+        (&file).take(most).read_to_end(&mut bytes)?;
+        Ok(BufReader::new(file))
     });
-    read.map_err(|error| Failure::file(path, &error))?;
-    // Invalid UTF-8 is reported by the parser below, like any other malformed proof.
-    let text = String::from_utf8_lossy(&bytes);
+    let rest = rest.map_err(|error| Failure::file(path, &error))?;
+    let file = ProofFile::read(bytes.as_slice().chain(rest), genesis);
     let mut report = Report {
         finality: "certificate".into(),
         ..Report::default()
     };
-    if DisclosureFile::is_named_in(&text) {
-        disclosure::check(&mut report, path, &text, genesis);
+    let is_disclosure = match &file {
+        Ok(file) => DisclosureFile::is_named_in(file.short_text()),
+        Err(_) => DisclosureFile::is_named_in(&String::from_utf8_lossy(&bytes)),
+    };
+    if is_disclosure {
+        disclosure::check(&mut report, path, file, genesis);
         report.note_predecessor(genesis);
         return Ok(report);
     }
-    match check_proof_file(&text, genesis) {
-        Ok((proof, shown)) => {
+    match file.and_then(|file| Ok((file.check()?, file))) {
+        Ok(((proof, shown), file)) => {
             report.members = Some(proof.members_count(genesis));
-            report.fill(&proof, shown, genesis);
+            report.fill(&file, &proof, shown, genesis);
             report.note_predecessor(genesis);
         }
         Err(error) => {
@@ -134,10 +139,7 @@ fn diagnose_proof(bytes: &[u8], genesis: &Genesis, what: String) -> (String, &'s
         };
         return (documents::explain(Document::Proof, text, what), next);
     };
-    let header = match &proof {
-        Proof::Transaction(proof) => &proof.header,
-        Proof::State(proof) => &proof.header,
-    };
+    let header = proof.header();
     if header.chain != genesis.chain() {
         let (of, ours) = (header.chain, genesis.chain());
         let what = format!(
@@ -171,22 +173,23 @@ impl Report {
         }
     }
 
-    pub(super) fn fill(&mut self, proof: &Proof, shown: Shown, genesis: &Genesis) {
+    pub(super) fn fill(
+        &mut self,
+        file: &ProofFile,
+        proof: &Proof,
+        shown: Shown,
+        genesis: &Genesis,
+    ) {
         let (header, certificate, steps) = match proof {
             Proof::Transaction(proof) => (&proof.header, &proof.certificate, &proof.views),
             Proof::State(proof) => (&proof.header, &proof.certificate, &proof.views),
-        };
-        let in_step = |step: &Step| {
-            let fresh = step.body.seats.iter().filter(|seat| seat.fresh.is_some());
-            (step.certificate.signatures.len() + 2 * fresh.count()) as u64
         };
 
         self.ok = true;
         (self.height, self.digest) = (header.height, header.digest());
         self.time = Some(time::write(header.timestamp_us));
         (self.blocks, self.views) = (1, header.view.0 + 1);
-        self.signatures = certificate.signatures.len() as u64;
-        self.signatures += steps.iter().map(in_step).sum::<u64>();
+        self.signatures = certificate.signatures.len() as u64 + file.signatures();
         self.proof = Some(match shown {
             Shown::Transaction(proved) => {
                 self.signatures += 1;
@@ -197,8 +200,9 @@ impl Report {
                 let [_, outcome] = describe_ordered(&decoded, Some(&result));
                 let operation = explainer.words(&decoded, statement::CHARS_MAX);
                 let words = [operation.as_str(), &outcome];
+                let listed_as = file.name_of(&proved.client);
                 self.statement = Some(statement::transaction(
-                    &proved, header, genesis, steps, words,
+                    &proved, header, genesis, steps, listed_as, words,
                 ));
                 ProofReport::Transaction {
                     client: proved.client.to_string(),

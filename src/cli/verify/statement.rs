@@ -28,29 +28,25 @@ pub(super) fn founder_of(key: &PublicKey, genesis: &Genesis, steps: &[Step]) -> 
 }
 
 /// States that a transaction executed. `operation` and `result` are already in words.
+/// `listed_as` is the last name under which the signing key was a member.
 pub(super) fn transaction(
     proved: &Proved,
     header: &Header,
     genesis: &Genesis,
     steps: &[Step],
+    listed_as: Option<&str>,
     [operation, result]: [&str; 2],
 ) -> String {
     let key = &proved.client;
-    let founders = genesis.founders.iter().map(|it| (&it.identity, &it.name));
-    let later = steps.iter().flat_map(|step| &step.body.members);
-    let mut listed = founders.chain(later.map(|it| (&it.identity, &it.name)));
     let is_listed = |step: &Step| step.body.members.iter().any(|it| it.identity == *key);
-    let (signer, caveat) = match (
-        founder_of(key, genesis, steps),
-        listed.rfind(|it| it.0 == key),
-    ) {
+    let (signer, caveat) = match (founder_of(key, genesis, steps), listed_as) {
         (Some(name), _) => (format!("The member {}", self::name(&name)), ""),
-        (None, Some((_, name))) if !steps.last().is_none_or(is_listed) => (
+        (None, Some(name)) if !steps.last().is_none_or(is_listed) => (
             format!("The key {key}, once listed as {},", terminal::quoted(name)),
             " That key has left the list of members, and this file does not show that it signed \
              before it left.",
         ),
-        (None, Some((_, name))) => (
+        (None, Some(name)) => (
             format!(
                 "The key of the member {}, listed as {},",
                 MemberId::of(key),

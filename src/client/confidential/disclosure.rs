@@ -88,6 +88,12 @@ impl DisclosureFile {
         Ok(file)
     }
 
+    /// Returns the proof of the encrypted value. If the reader has asked for short proofs, pass it
+    /// to [`Members::complete`](crate::Members::complete) before you save the file.
+    pub fn proof_mut(&mut self) -> &mut Proof {
+        &mut self.state
+    }
+
     /// Returns the canonical JSON of the file.
     pub fn to_json(&self) -> String {
         let text = serde_json::to_string_pretty(&Fields {

@@ -142,8 +142,7 @@ impl Client {
         // earlier one. A custom transport may have nothing better, so replies count there, unless
         // one member alone could give them.
         if !shared.link().transport.doors().is_empty() || shared.rules.faults() == 0 {
-            let (genesis, limit) = (shared.rules.genesis(), shared.options.limit);
-            self.prove(&submitted, genesis, limit).await?;
+            self.short_proof(&submitted, shared.options.limit).await?;
         }
         let code = submitted.result.map(|result| result.code);
         Ok(code == Some(0) || code == Some(Code::Unmet as u16))

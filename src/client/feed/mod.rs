@@ -202,11 +202,8 @@ impl Feed {
 
     /// Moves to the newest certified state, after enough members have responded with `pruned`.
     async fn skip_pruned(&mut self, pruned: AskError) -> Result<(), AskError> {
-        let genesis = self
-            .rules
-            .genesis()
-            .expect("a feed must have a genesis file");
-        let any = self.members.certified(&[0], genesis).await?;
+        let rules = self.rules.clone().with_short_proofs();
+        let any = self.members.certified_by(&[0], &rules).await?;
         let (header, sequence) = (any.header(), self.position.sequence);
         if header.receipts.size <= sequence {
             return Err(pruned);
