@@ -83,4 +83,4 @@ pub use self::server::{
 };
 pub use self::startup::{BOOTSTRAPPING, Bootstrap, BootstrapStage, Standing, Starting};
 pub use self::upgrade::{UpgradeConsent, UpgradeMember, UpgradeStatus, UpgradeStep};
-pub use self::usage::{AccountUsage, ResourceUsage, Usage};
+pub use self::usage::{AccountUsage, ResourceUsage, ShareBallot, Usage};

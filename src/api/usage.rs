@@ -1,6 +1,9 @@
 //! The response of `GET /v1/usage`: how much of each shared resource the members use.
 
+use std::collections::BTreeMap;
+
 use consortium_committee::Height;
+use consortium_crypto::Digest;
 use serde::{Deserialize, Serialize};
 
 /// The use of the ledger's shared resources, as one member reports it. It comes without a proof.
@@ -17,6 +20,21 @@ pub struct Usage {
     pub removals: u64,
     /// The limits that are near, each with a remedy.
     pub warnings: Vec<String>,
+    /// The open ballots that would change shares.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub share_ballots: Vec<ShareBallot>,
+}
+
+/// An open ballot on the shares of one account.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct ShareBallot {
+    /// The ID by which votes refer to the ballot.
+    pub id: Digest,
+    /// The member's name, or `None` for the keys without a name.
+    pub member: Option<String>,
+    /// The proposed share of each resource that changes, or `None` for the default share.
+    pub shares: BTreeMap<String, Option<u64>>,
 }
 
 /// The use of one resource.
@@ -36,6 +54,10 @@ pub struct ResourceUsage {
     /// The unnamed keys, the voting members, and the former members that still use some of the
     /// resource.
     pub accounts: Vec<AccountUsage>,
+    /// The day (`YYYY-MM-DD`, in UTC) on which the room runs out if the recent growth continues.
+    /// It is `None` if the use does not grow steadily, or the member has not seen enough of it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub runs_out: Option<String>,
 }
 
 /// One account's use of a resource.

@@ -33,6 +33,7 @@ use super::status::{SharedStatus, Tip};
 use super::store::index::Index;
 use super::store::proofs::Certified;
 use super::sync::request_queue::Missed;
+use super::usage_history::UsageHistory;
 use super::wakeup::WakingSender;
 
 /// The counters that are kept outside the replica.
@@ -83,6 +84,7 @@ pub(crate) struct Parts {
     pub(crate) shared_status: Arc<SharedStatus>,
     pub(crate) application: Box<dyn Application>,
     pub(crate) held_states: HeldStates,
+    pub(crate) usage_history: Arc<UsageHistory>,
     /// `None` if the application has no forgettable values.
     pub(crate) forgettable: Option<Arc<Holdings>>,
     pub(crate) directory: Arc<Directory>,

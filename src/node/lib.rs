@@ -85,6 +85,7 @@ pub mod trusted_time;
 mod unverified_vote;
 #[doc(hidden)]
 pub mod upgrade_files;
+mod usage_history;
 mod wakeup;
 
 pub use self::compat::HttpSettings;

@@ -46,6 +46,78 @@ fn put(key: usize, value: &str) -> Value {
 }
 
 #[test]
+fn steady_growth_is_reported_a_month_before_the_room_runs_out() {
+    let place = Place::new();
+    place.done(&["init", "--members", "1", "--dir", "ledger"]);
+    let now_us = std::time::UNIX_EPOCH
+        .elapsed()
+        .expect("a clock")
+        .as_micros() as u64;
+    let sample = |day: u64| {
+        let used = json!({"spaces": 600 * day, "key_bytes": 0});
+        json!({"time_us": now_us - (3 - day) * 86_400_000_000, "used": used})
+    };
+    let samples = json!([0, 1, 2].map(sample)).to_string();
+    std::fs::write(place.path("ledger/member-0/usage.json"), samples).expect("it is ours");
+    let _dev = Dev::start(&place, &["--members", "1"]);
+    let check = ["status", "--check", "--dir", "ledger"];
+    place.until("a healthy ledger", || {
+        place.run(&check).status.success().then_some(())
+    });
+
+    let space = |it| json!({"create_space": {"prefix": format!("{it}/"), "writers": ["member-0"]}});
+    let results = submit_all(&place, &["--as", "member-0"], (0..1_800).map(space));
+    assert!(results.iter().all(|it| it["result"]["code"] == 0));
+    let warning = "the room for spaces runs out around 2";
+    let checked = place.until("the warning", || {
+        Some(place.run(&check)).filter(|it| !it.status.success())
+    });
+    let said = err(&checked) + &String::from_utf8_lossy(&checked.stdout);
+    assert!(said.contains(warning), "{said}");
+    let usage = place.json(&["quota", "--dir", "ledger"]);
+    let resources = usage["resources"].as_array().expect("a list").iter();
+    let dated = resources.filter(|it| it["runs_out"].is_string());
+    assert_eq!(Vec::from_iter(dated.map(|it| &it["resource"])), ["spaces"]);
+}
+
+#[test]
+fn a_vote_on_shares_first_says_what_it_takes_from_the_others() {
+    let place = Place::new();
+    let _dev = Dev::start(&place, &["--names", "alice,bob"]);
+    let run = |line: &str| {
+        let output = place.run(&Vec::from_iter(line.split(' ')));
+        assert!(output.status.success(), "{}", err(&output));
+        err(&output)
+    };
+    let proposed = run("quota share alice --spaces 14000 --key-bytes 5GiB --dir ledger/alice");
+    let id = place.until("the ballot", || {
+        let list = place.json(&["ballot", "list", "--dir", "ledger/bob"]);
+        list["ballots"][0]["id"].as_str().map(str::to_owned)
+    });
+    for said in [
+        proposed,
+        run(&format!("ballot approve {id} --dir ledger/bob")),
+    ] {
+        for effect in [
+            "common room for spaces from 12289 to 109",
+            "spaces of keys without a name from 12744 to 564, bob from 14109 to 1929",
+            "key_bytes would add up to 5.6 GiB, which exceeds the limit of 4.0 GiB",
+        ] {
+            assert!(said.contains(effect), "{effect}: {said}");
+        }
+    }
+    place.until("the predicted room", || {
+        let usage = place.json(&["quota", "--dir", "ledger/bob"]);
+        let mut resources = usage["resources"].as_array()?.iter();
+        let spaces = resources.find(|it| it["resource"] == "spaces")?;
+        (spaces["accounts"][2]["available"] == 1929).then_some(())
+    });
+    let said = run("quota share alice --spaces default --dir ledger/bob");
+    assert!(said.contains("spaces from 109 to 12289"), "{said}");
+    assert!(!said.contains("reduces"), "{said}");
+}
+
+#[test]
 fn deletions_that_exceed_the_work_of_a_block_all_execute_in_order() {
     let place = Place::new();
     let _dev = Dev::start(&place, &["--members", "1"]);

@@ -48,6 +48,7 @@ pub(crate) async fn move_shares(common: &Common, change: ShareChange) -> Result<
 
 /// Approves the application ballot `id`.
 pub(super) async fn approve(common: &Common, targets: &Targets, id: Digest) -> Result<(), Failure> {
+    crate::cli::records::share_effects::note_ballot(targets, id).await;
     let approval = Operation::Approve(id);
     vote(common, targets, approval.name(), approval.to_bytes(), id).await
 }

@@ -2,6 +2,7 @@
 
 pub(super) mod quota;
 pub(super) mod read;
+pub(super) mod share_effects;
 pub(super) mod show;
 mod space;
 mod space_rules;

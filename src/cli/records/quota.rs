@@ -13,6 +13,7 @@ use super::super::next_step::{next, on_ledger};
 use super::super::output::{Output, say, table};
 use super::super::signing::Signing;
 use super::super::target::Targets;
+use super::super::terminal;
 use crate::api::{Usage, Wait};
 use crate::application::kv;
 use crate::application::records::Operation;
@@ -127,7 +128,9 @@ pub(super) async fn run(common: &Common, command: Option<&QuotaCommand>) -> Resu
                 return Err(Failure::usage("no share was specified", next));
             }
             let change = ShareChange::new(account.known_in(&usage)?, shares);
-            move_shares(&signing.of_member(common)?, change).await
+            let common = signing.of_member(common)?;
+            super::share_effects::note(&usage, &change);
+            move_shares(&common, change).await
         }
         Some(QuotaCommand::RemoveData { account, signing }) => {
             let operation = Operation::RemoveAccount(account.known_in(&usage)?).to_bytes();
@@ -225,7 +228,7 @@ fn shown(usage: &Usage) -> String {
     )
 }
 
-fn amount(amount: u64, is_bytes: bool) -> String {
+pub(super) fn amount(amount: u64, is_bytes: bool) -> String {
     match UNITS
         .iter()
         .find(|(_, power)| is_bytes && amount >> power > 0)
@@ -245,6 +248,14 @@ fn notes(usage: &Usage) {
  `consortium quota finish` completes them",
             usage.removals
         ));
+    }
+    for report in &usage.resources {
+        if let Some(day) = &report.runs_out {
+            let (resource, day) = (terminal::line(&report.resource), terminal::line(day));
+            say(format!(
+                "note: at its recent growth, the room for {resource} lasts until about {day}"
+            ));
+        }
     }
     for warning in &usage.warnings {
         say(format!("warning: {warning}"));

@@ -2,9 +2,10 @@
 //!
 //! Each entry shows the whole operation, so that members see what they are voting on.
 
-use consortium_api::BallotEntry;
+use consortium_api::{BallotEntry, ShareBallot};
 use consortium_application::Application;
 use consortium_application::words::readable_json;
+use consortium_blocks::quota::UNNAMED;
 use consortium_committee::Height;
 use consortium_membership::register::{Act, Register, words};
 
@@ -31,6 +32,26 @@ pub(super) fn of_application(
         }
     });
     entries.collect()
+}
+
+/// Returns the changes of shares that members are still voting on at `height`.
+pub(super) fn of_shares(register: &Register, height: Height) -> Vec<ShareBallot> {
+    let mut found = Vec::new();
+    for (id, ballot) in register.application_ballots() {
+        if !ballot.is_over(height)
+            && let Ok(Act::MoveShares(change)) = Act::from_bytes(&ballot.operation)
+        {
+            let mut entry = ShareBallot::default();
+            entry.id = *id;
+            entry.member = Some(change.account).filter(|it| it != UNNAMED);
+            let shares = change.shares.into_iter();
+            entry.shares = shares
+                .map(|(it, share)| (it.name().into(), share))
+                .collect();
+            found.push(entry);
+        }
+    }
+    found
 }
 
 /// Describes what happens if the ballot on `operation` passes.

@@ -259,7 +259,10 @@ impl api::Host for Handle {
     }
 
     fn usage(&self) -> api::Usage {
-        super::usage::usage(&self.parts)
+        let mut usage = super::usage::usage(&self.parts);
+        let (height, register) = self.parts.shared_status.register();
+        usage.share_ballots = super::ballots::of_shares(&register, height);
+        usage
     }
 
     fn replication(&self) -> Answer<'_, api::Replication> {

@@ -9,16 +9,26 @@ use std::sync::atomic::AtomicU64;
 
 use consortium_api::{AccountUsage, ResourceUsage, Usage};
 use consortium_blocks::quota::{Division, Resource, UNNAMED};
+use consortium_blocks::time;
 use consortium_crypto::PublicKey;
 use consortium_membership::register::Charge;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 
+use crate::clock::Clock;
 use crate::handle::Parts;
+use crate::usage_history::DAY_US;
 
 /// A warning appears when the free room falls below the total room divided by this number.
 const WARNING_PARTS: u64 = 5;
+/// A warning also appears this long before a resource is expected to run out, which leaves time
+/// for a vote.
+const WARNING_DAYS: f64 = 30.0;
+/// No date is given beyond a century.
+const FORECAST_DAYS_MAX: f64 = 36_525.0;
+const STORAGE_REMEDY: &str =
+    "free some, or vote with `consortium quota share` or `consortium quota remove-data`";
 
 /// Returns the use of all resources in the newest state.
 pub(super) fn usage(parts: &Parts) -> Usage {
@@ -51,8 +61,12 @@ pub(super) fn usage(parts: &Parts) -> Usage {
         let division = Division::new(limit, &members).voted(&shares, resource);
         let division = usage.has_shares.then_some(division);
         let names = members.iter().map(|name| &**name).chain([UNNAMED]);
-        let report = report(resource, limit, division, names.collect(), used, departed);
+        let mut report = report(resource, limit, division, names.collect(), used, departed);
         usage.warnings.extend(warnings(&report));
+        let (history, now_us) = (&parts.usage_history, Clock::wall().0);
+        if let Some(growth) = history.daily_growth(resource.name(), now_us, report.used) {
+            usage.warnings.extend(forecast(&mut report, now_us, growth));
+        }
         usage.resources.push(report);
     }
     usage
@@ -116,6 +130,28 @@ fn report<'a>(
     report
 }
 
+/// Sets the day on which the resource runs out, and returns a warning if that is soon. All growth
+/// is attributed to the largest account, which is usually the first whose writes are rejected.
+fn forecast(report: &mut ResourceUsage, now_us: u64, daily_growth: f64) -> Option<String> {
+    let current = report
+        .accounts
+        .iter()
+        .filter(|it| it.share > 0 || it.available > 0);
+    let largest = current.max_by_key(|it| it.used);
+    let days = largest.map_or(0, |it| it.available) as f64 / daily_growth;
+    if days > FORECAST_DAYS_MAX {
+        return None;
+    }
+    let mut day = time::write(now_us + (days * DAY_US as f64) as u64);
+    day.truncate("YYYY-MM-DD".len());
+    let warning = format!(
+        "at its recent growth, the room for {} runs out around {day}: {STORAGE_REMEDY}",
+        report.resource
+    );
+    report.runs_out = Some(day);
+    (days <= WARNING_DAYS).then_some(warning)
+}
+
 /// Warns if the common room is nearly full, and names the accounts that have little left.
 fn warnings(report: &ResourceUsage) -> Vec<String> {
     let name = |account: &AccountUsage| match &account.member {
@@ -126,7 +162,7 @@ fn warnings(report: &ResourceUsage) -> Vec<String> {
     let remedy = if resource == Resource::Transactions.name() {
         "sign with an earlier expiry, or vote for a larger share with `consortium quota share`"
     } else {
-        "free some, or vote with `consortium quota share` or `consortium quota remove-data`"
+        STORAGE_REMEDY
     };
     let mut warnings = Vec::new();
     let largest = report
@@ -231,6 +267,27 @@ mod tests {
             assert_eq!(has_room(&report, None, true), is_left);
             assert!(has_room(&report, None, false));
             assert!(has_room(&report, Some("alice"), true));
+        }
+    }
+
+    #[test]
+    fn a_warning_comes_a_month_before_the_largest_account_runs_out() {
+        let members: BTreeSet<Arc<str>> = ["alice".into(), "bob".into()].into();
+        let (used, none) = ([("bob".to_owned(), 1_600)].into(), BTreeMap::new());
+        let now_us = time::read("2030-01-01").unwrap();
+        for (growth, day, is_soon) in [
+            (50.0, Some("2030-01-31"), true),
+            (25.0, Some("2030-03-02"), false),
+            (0.01, None, false),
+        ] {
+            let (division, names) = (Division::new(3_600, &members), ["alice", "bob"].into());
+            let mut report = report(Resource::Spaces, 3_600, Some(division), names, &used, &none);
+            let warning = forecast(&mut report, now_us, growth);
+            assert_eq!(report.runs_out.as_deref(), day);
+            assert_eq!(
+                warning.is_some_and(|it| it.contains("around 2030-")),
+                is_soon
+            );
         }
     }
 

@@ -135,8 +135,9 @@ pub(crate) fn fits_checkpoints(index: &Index, tip: &Header) -> Result<(), NodeEr
 }
 
 impl Checkpointer {
-    /// Processes work until all senders have stopped.
-    pub(crate) fn run(mut self, works: &Receiver<CheckpointWork>) {
+    /// Processes work until all senders have stopped. Calls `after_turn` after each round of work,
+    /// and periodically while there is none.
+    pub(crate) fn run(mut self, works: &Receiver<CheckpointWork>, after_turn: impl Fn()) {
         self.resume();
         loop {
             match works.recv_timeout(scrubber::PAUSE) {
@@ -150,6 +151,7 @@ impl Checkpointer {
             }
             self.scrubber
                 .report(self.index.snapshot_store(), &self.shared_status);
+            after_turn();
         }
     }
 

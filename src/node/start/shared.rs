@@ -25,6 +25,7 @@ use crate::status::SharedStatus;
 use crate::status::latest::Latest;
 use crate::store::index::Index;
 use crate::sync::sync_server::SharedLeases;
+use crate::usage_history::UsageHistory;
 use crate::wakeup::{Wakeup, WakingSender};
 
 /// The settings and the shared state, which exist before any thread starts.
@@ -47,6 +48,7 @@ pub(super) struct Shared {
     pub(super) mailbox: Arc<Mailbox>,
     pub(super) directory: Arc<Directory>,
     pub(super) board: Arc<Board>,
+    pub(super) usage_history: Arc<UsageHistory>,
     /// `None` if the application has no forgettable values.
     pub(super) holdings: Option<Arc<Holdings>>,
     dropped: Arc<DroppedFrames>,
@@ -85,6 +87,7 @@ impl Shared {
             directory: Directory::open(&options.dir, &who, &status),
             mailbox: Arc::new(Mailbox::new(Arc::clone(&wakeup))),
             board: Arc::new(Board::new(published, Clock::wall())),
+            usage_history: Arc::new(UsageHistory::open(&options.dir)),
             pending_replies: Arc::default(),
             leases: SharedLeases::default(),
             config: options.config.clone(),
@@ -120,6 +123,7 @@ impl Shared {
             shared_status: self.status,
             application: (self.make_application)(),
             held_states: Default::default(),
+            usage_history: self.usage_history,
             forgettable: self.holdings,
             directory: self.directory,
             counts,

@@ -16,6 +16,7 @@ use consortium_replica::PrefetchedBlocks;
 use consortium_replica::hosted::Job;
 
 use super::shared::{Senders, Shared};
+use crate::clock::Clock;
 use crate::error::NodeError;
 use crate::forgettable::files::Files;
 use crate::forgettable::{self, Watch, successor};
@@ -88,7 +89,12 @@ impl Workers<'_> {
             last: None,
         };
         let (checkpointer, queue) = sync_channel(CHECKPOINT_WORK_MAX);
-        let work = move || worker.run(&queue);
+        let (history, state) = (
+            Arc::clone(&shared.usage_history),
+            Arc::clone(&shared.latest),
+        );
+        let observe = move || history.observe(Clock::wall().0, &*state.get());
+        let work = move || worker.run(&queue, observe);
         self.threads.start_background("checkpointer", work)?;
         Ok(Writers {
             notes,

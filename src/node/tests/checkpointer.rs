@@ -122,7 +122,7 @@ impl Ground {
         // Nothing waits in it: who takes the first is done with what a start does.
         let (works, waiting) = sync_channel(0);
         thread::scope(|scope| {
-            scope.spawn(move || checkpointer.run(&waiting));
+            scope.spawn(move || checkpointer.run(&waiting, || ()));
             works.send(CheckpointWork::Resaved).expect("it runs");
             let Certified {
                 header,

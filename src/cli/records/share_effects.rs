@@ -1,0 +1,111 @@
+//! Says what a change of shares takes from the other accounts, before a member votes on it.
+//!
+//! A larger share comes out of the common room, so the ballot's own numbers do not show that other
+//! accounts could lose all the room that they have beyond their shares.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use super::quota::amount;
+use crate::api::{AccountUsage, ResourceUsage, Usage};
+use crate::blocks::quota::{Division, Resource, UNNAMED};
+use crate::cli::output::say;
+use crate::cli::target::{QUICK, Targets};
+use crate::cli::terminal;
+use crate::crypto::Digest;
+use crate::membership::register::ShareChange;
+
+/// Prints the effects of the ballot `id`, if it is about shares and a member reports the usage.
+pub(in crate::cli) async fn note_ballot(targets: &Targets, id: Digest) {
+    let usage = targets.first(async |api, limit| api.usage(limit.min(QUICK)).await);
+    let Ok(usage) = usage.await else {
+        return;
+    };
+    if let Some(ballot) = usage.share_ballots.iter().find(|it| it.id == id) {
+        let share = |it: &Resource| Some((*it, *ballot.shares.get(it.name())?));
+        let shares = Resource::ALL.iter().filter_map(share).collect();
+        let account = ballot.member.clone().unwrap_or_else(|| UNNAMED.into());
+        note(&usage, &ShareChange::new(account, shares));
+    }
+}
+
+/// Prints the effects of `change`.
+pub(super) fn note(usage: &Usage, change: &ShareChange) {
+    for (resource, share) in &change.shares {
+        let mut reports = usage.resources.iter();
+        if let Some(report) = reports.find(|it| it.resource == resource.name()) {
+            let lines = effects(*resource, report, &change.account, *share);
+            lines.iter().for_each(|line| say(terminal::line(line)));
+        }
+    }
+}
+
+fn name(account: &AccountUsage) -> &str {
+    account.member.as_deref().unwrap_or(UNNAMED)
+}
+
+/// Describes what happens if `account` gets `share`, or its default share.
+fn effects(
+    resource: Resource,
+    report: &ResourceUsage,
+    account: &str,
+    share: Option<u64>,
+) -> Vec<String> {
+    // Former members are listed without a share and without room.
+    let is_current = |it: &&AccountUsage| it.share > 0 || it.available > 0 || name(it) == account;
+    let current = report.accounts.iter().filter(is_current);
+    let members: BTreeSet<Arc<str>> = current
+        .clone()
+        .flat_map(|it| &it.member)
+        .map(|it| it.as_str().into())
+        .collect();
+    let share = share.unwrap_or_else(|| Division::new(report.limit, &members).share(account));
+    let share_of = |it: &AccountUsage| if name(it) == account { share } else { it.share };
+    let shares = report
+        .accounts
+        .iter()
+        .map(share_of)
+        .fold(0, u64::saturating_add);
+    let beyond = report
+        .accounts
+        .iter()
+        .map(|it| it.used.saturating_sub(share_of(it)));
+    let common = report.limit.saturating_sub(shares);
+    let free = common.saturating_sub(beyond.fold(0, u64::saturating_add));
+
+    let (what, shown) = (resource.name(), |it| amount(it, resource.is_bytes()));
+    let mut lines = vec![format!(
+        "note: this changes the free common room for {what} from {} to {}",
+        shown(report.common_free),
+        shown(free)
+    )];
+    let mut losses = Vec::new();
+    for other in current.filter(|it| name(it) != account) {
+        let open = |free: u64, common| free.saturating_sub(resource.held_back(name(other), common));
+        let lost = open(report.common_free, report.common).saturating_sub(open(free, common));
+        if lost > 0 {
+            let who = other.member.as_deref().unwrap_or("keys without a name");
+            let left = other.available.saturating_sub(lost);
+            losses.push(format!(
+                "{who} from {} to {}",
+                shown(other.available),
+                shown(left)
+            ));
+        }
+    }
+    if !losses.is_empty() {
+        lines.push(format!(
+            "note: it reduces the available {what} of {}",
+            losses.join(", ")
+        ));
+    }
+    if shares > report.limit {
+        lines.push(format!(
+            "warning: the shares of {what} would add up to {}, which exceeds the limit of {}. \
+             Check that every member has the memory and the disk for that",
+            shown(shares),
+            shown(report.limit)
+        ));
+    }
+    lines
+}
