@@ -79,6 +79,7 @@ pages! {
     operate_configure: "docs/operate/configure.md",
     operate_access: "docs/operate/access.md",
     operate_members: "docs/operate/members.md",
+    operate_limits: "docs/operate/limits.md",
     operate_quotas: "docs/operate/quotas.md",
     operate_overlay: "docs/operate/overlay.md",
     operate_checkpoints: "docs/operate/checkpoints.md",
