@@ -105,6 +105,7 @@ fn key(common: &Common) -> Result<SecretKey, Failure> {
 fn discovery(common: &Common, genesis: &Genesis, key: SecretKey) -> Result<Discovery, Failure> {
     let mut discovery =
         Discovery::new(genesis, key).with_limit(seconds(common.timeout, "--timeout")?);
+    discovery = discovery.with_trust(super::target::remembered(genesis)?);
     if common.ca.is_some() {
         discovery = discovery.with_roots(Connections::of(common)?.roots()?.clone());
     }

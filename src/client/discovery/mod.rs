@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use consortium_api::statements::{Greeting, KeyToken, Statement};
 use consortium_api::{BOOTSTRAPPING, Problem};
-use consortium_blocks::{Genesis, ViewChain};
+use consortium_blocks::Genesis;
 use consortium_crypto::{PublicKey, SecretKey};
 use tokio::time::{Instant, sleep};
 
@@ -57,6 +57,7 @@ pub struct Discovery {
     genesis: Arc<Genesis>,
     key: SecretKey,
     roots: Option<Roots>,
+    trust: Option<TrustRoot>,
     is_only_listed: bool,
     limit: Duration,
 }
@@ -68,6 +69,7 @@ impl Discovery {
             genesis: Arc::new(genesis.clone()),
             key,
             roots: None,
+            trust: None,
             is_only_listed: false,
             limit: Options::default().limit,
         }
@@ -77,6 +79,14 @@ impl Discovery {
     #[must_use]
     pub fn with_roots(mut self, roots: Roots) -> Self {
         self.roots = Some(roots);
+        self
+    }
+
+    /// Starts from the committees that `trust` has verified, and adds later ones to it. It is
+    /// ignored unless it has the same genesis file.
+    #[must_use]
+    pub fn with_trust(mut self, trust: TrustRoot) -> Self {
+        self.trust = (trust.genesis() == Some(&self.genesis)).then_some(trust);
         self
     }
 
@@ -142,8 +152,9 @@ impl Discovery {
 
     async fn survey(&self, urls: &[impl AsRef<str>]) -> Result<(Surveyor, Survey), ClientError> {
         let listed = urls.iter().map(|it| checked(it.as_ref()));
-        let views = ViewChain::of(&self.genesis).map_err(unproved)?;
-        let surveyor = Surveyor::new(self.clone(), views, listed.collect::<Result<_, _>>()?);
+        let trust = self.trust.clone();
+        let trust = trust.map_or_else(|| TrustRoot::of(&self.genesis), Ok)?;
+        let surveyor = Surveyor::new(self.clone(), trust, listed.collect::<Result<_, _>>()?);
         let start = Instant::now();
         let deadline = start + self.limit.min(LIMIT_MAX);
         loop {
@@ -254,9 +265,10 @@ impl Client {
         key: SecretKey,
         options: Options,
     ) -> Result<Self, ClientError> {
-        let discovery = Discovery::new(genesis, key.clone()).with_limit(options.limit);
-        let members = Arc::new(HttpTransport(discovery.connect(urls).await?));
         let trust = TrustRoot::of(genesis)?;
+        let discovery = Discovery::new(genesis, key.clone()).with_limit(options.limit);
+        let discovery = discovery.with_trust(trust.clone());
+        let members = Arc::new(HttpTransport(discovery.connect(urls).await?));
         Ok(Self::new(members, trust, &genesis.parameters, key, options))
     }
 }

@@ -234,11 +234,11 @@ impl Slot {
 #[cfg(test)]
 mod tests {
     use consortium_api::statements::{ApiAddress, Statement};
-    use consortium_blocks::{ViewChain, testing};
+    use consortium_blocks::testing;
     use consortium_crypto::Digest;
 
     use super::*;
-    use crate::{Discovery, HttpTransport, Members, Transport};
+    use crate::{Discovery, HttpTransport, Members, Transport, TrustRoot};
 
     /// Gives an address to the first `count` members, and withdraws those of the others.
     fn publish(surveyor: &Surveyor, count: u8, serial: u64) {
@@ -252,8 +252,8 @@ mod tests {
     #[test]
     fn a_whole_list_grows_and_shrinks_after_a_complete_survey() {
         let genesis = testing::full_genesis();
-        let views = ViewChain::of(&genesis).expect("a view");
-        let surveyor = Surveyor::new(Discovery::new(&genesis, testing::client()), views, vec![]);
+        let trust = TrustRoot::of(&genesis).expect("a view");
+        let surveyor = Surveyor::new(Discovery::new(&genesis, testing::client()), trust, vec![]);
         publish(&surveyor, 2, 1);
         let first = apis(surveyor, vec![]);
         let table = &first[0].slot.as_ref().expect("a slot").table;

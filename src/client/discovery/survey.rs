@@ -17,7 +17,9 @@ use tokio::time::{Instant, timeout_at};
 use super::Discovery;
 use super::session::{REQUEST_LIMIT, Session};
 use crate::error::malformed;
-use crate::{AskError, HttpTransport, lock, walk_views};
+use crate::known_views::Goal;
+use crate::views::approach;
+use crate::{AskError, HttpTransport, TrustRoot, lock};
 
 /// How long a new client that has enough confirmations still waits for its listed addresses. A
 /// removed member could otherwise hide the newer views just by responding first.
@@ -100,6 +102,10 @@ impl Known {
     }
 }
 
+fn verified(trust: &TrustRoot) -> ViewChain {
+    trust.proved().expect("a discovery has a genesis file")
+}
+
 /// The result of one survey.
 #[derive(Debug, Default)]
 pub(super) struct Survey {
@@ -127,15 +133,18 @@ impl Survey {
 #[derive(Debug)]
 pub(super) struct Surveyor {
     pub(super) options: Discovery,
+    trust: TrustRoot,
     pub(super) chain: Digest,
     pub(super) listed: Vec<String>,
     pub(super) known: Mutex<Known>,
 }
 
 impl Surveyor {
-    pub(super) fn new(options: Discovery, views: ViewChain, listed: Vec<String>) -> Self {
+    pub(super) fn new(options: Discovery, trust: TrustRoot, listed: Vec<String>) -> Self {
+        let views = verified(&trust);
         Self {
             options,
+            trust,
             chain: *views.chain(),
             listed,
             known: Mutex::new(Known {
@@ -227,9 +236,9 @@ impl Surveyor {
 
     async fn learn_from(&self, session: &Arc<Session>) -> Result<(), AskError> {
         if session.greeting.view > lock(&self.known).views.newest().view.id() {
-            let mut views = lock(&self.known).views.clone();
-            let walked = walk_views(&mut views, &HttpTransport(vec![session.api.clone()]), 0).await;
-            lock(&self.known).learn_views(views);
+            let member = HttpTransport(vec![session.api.clone()]);
+            let walked = approach(&self.trust, &member, 0, Goal::NEWEST).await;
+            lock(&self.known).learn_views(verified(&self.trust));
             walked?;
         }
         let directory = session.api.access(REQUEST_LIMIT).await?;
