@@ -111,6 +111,43 @@ fn an_old_secret_is_in_no_memory_of_a_member_that_runs() {
 }
 
 #[test]
+fn a_route_with_a_proof_can_leave_out_the_views_and_nothing_else() {
+    let place = Place::new();
+    let _dev = Dev::start(&place, &["--members", "1"]);
+    place.done(&["key", "rotate", "--dir", "ledger/member-0"]);
+    let settings = place.json(&["config", "print", "--dir", "ledger/member-0"]);
+    let address = settings["listen_api"].as_str().expect("an address");
+    let runtime = tokio::runtime::Runtime::new().expect("a runtime");
+    let http = reqwest::Client::builder().no_proxy().build().expect("HTTP");
+    let get = |path: &str| {
+        let request = http.get(format!("http://{address}/v1/{path}"));
+        let body = runtime.block_on(async { request.send().await?.json::<Value>().await });
+        body.expect("a JSON response")
+    };
+    let put = place.json(&["submit", "--dir", "ledger", "put", "order", "due"]);
+    let client = put["client"].as_str().expect("a key");
+    let sequence = put["sequence"].to_string().replace('"', "");
+    for path in [
+        "kv/order?certified",
+        "kv?key=absent&certified",
+        "proofs?keys=00,01",
+        "list?certified",
+        &format!("transactions/{client}/{sequence}?proof"),
+    ] {
+        // Two responses are equal only if no block is certified between them.
+        place.until(path, || {
+            place.done(&["submit", "--dir", "ledger", "put", "other", "1"]);
+            let mut expected = get(path);
+            let steps = match expected.get_mut("proof") {
+                Some(proof) => proof.as_object_mut()?.remove("views")?,
+                None => std::mem::replace(expected.get_mut("views")?, Value::Array(vec![])),
+            };
+            (steps[0].is_string() && get(&format!("{path}&views=false")) == expected).then_some(())
+        });
+    }
+}
+
+#[test]
 fn the_command_line_resumes_from_remembered_views_and_still_saves_complete_proofs() {
     let place = Place::new();
     let _dev = Dev::start(&place, &["--members", "1", "--rotation-blocks", "8"]);
