@@ -21,6 +21,9 @@ use super::known_views::Goal;
 use super::views::reach;
 use super::{Api, AskError, HttpTransport, Members, Transport, TrustRoot};
 
+/// The number of steps that are verified without a pause, which is as many as a page has.
+const STEPS_AT_ONCE: usize = 100;
+
 /// Requests proofs from the members of one ledger.
 pub(crate) struct Prover {
     /// A transport that asks for short proofs, if that is possible.
@@ -128,8 +131,18 @@ impl Prover {
             return Ok(sent);
         }
         let goal = self.rules.goal(header.view);
-        self.rules.add_steps(goal, ViewId(1), &sent)?;
-        let reached = reach(&self.rules, &*self.transport, member, goal);
+        let reached = async {
+            let needed = usize::try_from(header.view.0).map_or(sent.len(), |it| it.min(sent.len()));
+            // Verifying holds a lock that all requests share, so let them run in between.
+            let firsts = (1..).step_by(STEPS_AT_ONCE).map(ViewId);
+            for (steps, first) in sent[..needed].chunks(STEPS_AT_ONCE).zip(firsts) {
+                if first > ViewId(1) {
+                    tokio::task::yield_now().await;
+                }
+                self.rules.add_steps(goal, first, steps)?;
+            }
+            reach(&self.rules, &*self.transport, member, goal).await
+        };
         match start.checked_add(limit) {
             Some(end) => timeout_at(end, reached).await.or(Err(AskError::Silent))??,
             None => reached.await?,

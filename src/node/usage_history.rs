@@ -30,8 +30,12 @@ const PERIODS_COUNT: usize = 3;
 #[derive(Debug, Serialize, Deserialize)]
 struct Sample {
     time_us: u64,
-    /// The total use of each resource, by its name.
+    /// The use of each resource by each account, under the keys that [`key`] returns.
     used: BTreeMap<String, u64>,
+}
+
+fn key(resource: &str, account: &str) -> String {
+    format!("{resource}/{account}")
 }
 
 /// The samples of one member, oldest first.
@@ -53,9 +57,13 @@ impl UsageHistory {
     /// Takes a sample of `state` if one is due.
     pub(crate) fn observe(&self, now_us: u64, state: &dyn Reader) {
         self.add(now_us, || {
-            let resources = state.usage().resources.into_iter();
-            let used = resources.map(|it| (it.resource.name().into(), it.accounts.values().sum()));
-            used.collect()
+            let mut used = BTreeMap::new();
+            for stored in state.usage().resources {
+                for (account, amount) in stored.accounts.iter() {
+                    used.insert(key(stored.resource.name(), account), *amount);
+                }
+            }
+            used
         });
     }
 
@@ -78,16 +86,22 @@ impl UsageHistory {
         }
     }
 
-    /// Returns the steady growth of `resource` in one day, given that `used` is its use at
-    /// `now_us`. Returns `None` if it does not grow, or if there are too few samples.
-    pub(crate) fn daily_growth(&self, resource: &str, now_us: u64, used: u64) -> Option<f64> {
-        let samples = self.samples();
+    /// Returns by how much the use of `resource` by `account` steadily grows in a day, given that it
+    /// is `used` at `now_us`. Returns `None` if it does not grow, or if there are too few samples.
+    pub(crate) fn daily_growth(
+        &self,
+        resource: &str,
+        account: &str,
+        now_us: u64,
+        used: u64,
+    ) -> Option<f64> {
+        let (samples, key) = (self.samples(), key(resource, account));
         let slowest = |period_us: u64| {
             let (mut end_us, mut at_end, mut slowest) = (now_us, used, f64::INFINITY);
             for _ in 0..PERIODS_COUNT {
                 let latest_us = end_us.checked_sub(period_us)?;
                 let start = samples.iter().rfind(|it| it.time_us <= latest_us)?;
-                let at_start = *start.used.get(resource)?;
+                let at_start = start.used.get(&key).copied().unwrap_or(0);
                 let days = (end_us - start.time_us) as f64 / DAY_US as f64;
                 slowest = slowest.min(at_end.saturating_sub(at_start) as f64 / days);
                 (end_us, at_end) = (start.time_us, at_start);
@@ -119,9 +133,9 @@ mod tests {
                 history = UsageHistory::open(dir.path());
             }
             used += written(hour);
-            history.add(hour * HOUR_US, || [("spaces".into(), used)].into());
+            history.add(hour * HOUR_US, || [(key("spaces", "bob"), used)].into());
             assert!(history.samples().len() <= SAMPLES_MAX);
-            let growth = history.daily_growth("spaces", hour * HOUR_US, used);
+            let growth = history.daily_growth("spaces", "bob", hour * HOUR_US, used);
             growth.map_or(0, |it| it.round() as u64)
         };
         (0..24 * days).map(estimate).collect()
@@ -152,9 +166,12 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let history = UsageHistory::open(dir.path());
         for day in [1, 900, 2, 3] {
-            history.add(day * DAY_US, || [("spaces".into(), day)].into());
+            history.add(day * DAY_US, || [(key("spaces", "bob"), day)].into());
         }
-        assert_eq!(history.daily_growth("spaces", 4 * DAY_US, 4), Some(1.0));
+        assert_eq!(
+            history.daily_growth("spaces", "bob", 4 * DAY_US, 4),
+            Some(1.0)
+        );
         assert_eq!(history.samples().len(), 3);
     }
 }

@@ -54,7 +54,7 @@ fn steady_growth_is_reported_a_month_before_the_room_runs_out() {
         .expect("a clock")
         .as_micros() as u64;
     let sample = |day: u64| {
-        let used = json!({"spaces": 600 * day, "key_bytes": 0});
+        let used = json!({"spaces/member-0": 600 * day});
         json!({"time_us": now_us - (3 - day) * 86_400_000_000, "used": used})
     };
     let samples = json!([0, 1, 2].map(sample)).to_string();

@@ -64,9 +64,13 @@ pub(super) fn usage(parts: &Parts) -> Usage {
         let mut report = report(resource, limit, division, names.collect(), used, departed);
         usage.warnings.extend(warnings(&report));
         let (history, now_us) = (&parts.usage_history, Clock::wall().0);
-        if let Some(growth) = history.daily_growth(resource.name(), now_us, report.used) {
-            usage.warnings.extend(forecast(&mut report, now_us, growth));
-        }
+        let daily_growth = |it: &AccountUsage| {
+            let account = it.member.as_deref().unwrap_or(UNNAMED);
+            history.daily_growth(resource.name(), account, now_us, it.used)
+        };
+        usage
+            .warnings
+            .extend(forecast(&mut report, now_us, daily_growth));
         usage.resources.push(report);
     }
     usage
@@ -130,15 +134,30 @@ fn report<'a>(
     report
 }
 
-/// Sets the day on which the resource runs out, and returns a warning if that is soon. All growth
-/// is attributed to the largest account, which is usually the first whose writes are rejected.
-fn forecast(report: &mut ResourceUsage, now_us: u64, daily_growth: f64) -> Option<String> {
-    let current = report
+/// Sets the day on which the first account runs out of the resource, and returns a warning if that
+/// is soon.
+fn forecast(
+    report: &mut ResourceUsage,
+    now_us: u64,
+    daily_growth: impl Fn(&AccountUsage) -> Option<f64>,
+) -> Option<String> {
+    let (mut days, mut joint_room, mut joint_growth) = (f64::INFINITY, report.common_free, 0.0);
+    for account in report
         .accounts
         .iter()
-        .filter(|it| it.share > 0 || it.available > 0);
-    let largest = current.max_by_key(|it| it.used);
-    let days = largest.map_or(0, |it| it.available) as f64 / daily_growth;
+        .filter(|it| it.share > 0 || it.available > 0)
+    {
+        let Some(growth) = daily_growth(account) else {
+            continue;
+        };
+        days = days.min(account.available as f64 / growth);
+        // Accounts that grow together compete for the common room.
+        joint_room = joint_room.saturating_add(account.share.saturating_sub(account.used));
+        joint_growth += growth;
+    }
+    if joint_growth > 0.0 {
+        days = days.min(joint_room as f64 / joint_growth);
+    }
     if days > FORECAST_DAYS_MAX {
         return None;
     }
@@ -271,7 +290,7 @@ mod tests {
     }
 
     #[test]
-    fn a_warning_comes_a_month_before_the_largest_account_runs_out() {
+    fn a_warning_comes_a_month_before_a_growing_account_runs_out() {
         let members: BTreeSet<Arc<str>> = ["alice".into(), "bob".into()].into();
         let (used, none) = ([("bob".to_owned(), 1_600)].into(), BTreeMap::new());
         let now_us = time::read("2030-01-01").unwrap();
@@ -282,12 +301,41 @@ mod tests {
         ] {
             let (division, names) = (Division::new(3_600, &members), ["alice", "bob"].into());
             let mut report = report(Resource::Spaces, 3_600, Some(division), names, &used, &none);
-            let warning = forecast(&mut report, now_us, growth);
+            let warning = forecast(&mut report, now_us, |it| (it.used > 0).then_some(growth));
             assert_eq!(report.runs_out.as_deref(), day);
             assert_eq!(
                 warning.is_some_and(|it| it.contains("around 2030-")),
                 is_soon
             );
+        }
+    }
+
+    #[test]
+    fn the_forecast_charges_growth_only_to_the_accounts_that_grow() {
+        let account = |name: &str, used, share, available| {
+            let mut account = AccountUsage::default();
+            account.member = Some(name.into());
+            (account.used, account.share, account.available) = (used, share, available);
+            account
+        };
+        let now_us = time::read("2030-01-01").unwrap();
+        // With 100 of common room, Alice has 100 left, and Bob has 900 of his share as well.
+        for (alice, bob, day) in [
+            (None, None, None),
+            (None, Some(10.0), Some("2030-04-11")),
+            (Some(10.0), None, Some("2030-01-11")),
+            (Some(10.0), Some(190.0), Some("2030-01-06")),
+        ] {
+            let mut report = ResourceUsage::default();
+            report.common_free = 100;
+            report.accounts = vec![
+                account("alice", 500, 400, 100),
+                account("bob", 100, 1_000, 1_000),
+            ];
+            forecast(&mut report, now_us, |it| {
+                if it.used == 500 { alice } else { bob }
+            });
+            assert_eq!(report.runs_out.as_deref(), day);
         }
     }
 
