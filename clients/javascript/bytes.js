@@ -12,6 +12,9 @@ const DECODER = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
 /** The end of the year 9999 in microseconds. Members write every later time as this one. */
 const LAST_US = 253402300799999999n;
 const DIGITS = Array.from({ length: 256 }, (_, byte) => byte.toString(16).padStart(2, "0"));
+const DIGIT_CODES = ENCODER.encode("0123456789abcdef");
+/** Up to this length, converting hex digit by digit is quicker than calling the platform. */
+const SHORT_BYTES = 64;
 
 /** The bytes of `data`. @param {Data} data @returns {Uint8Array} */
 export function bytes(data) {
@@ -33,10 +36,21 @@ export function text(data) {
 
 /** Lower-case hex digits. @param {Uint8Array} data */
 export function hex(data) {
-  let digits = "";
-  for (const byte of data) digits += DIGITS[byte];
-  return digits;
+  if (data.length <= SHORT_BYTES) {
+    let digits = "";
+    for (let i = 0; i < data.length; i++) digits += DIGITS[data[i]];
+    return digits;
+  }
+  const codes = new Uint8Array(2 * data.length);
+  for (let i = 0; i < data.length; i++) {
+    codes[2 * i] = DIGIT_CODES[data[i] >> 4];
+    codes[2 * i + 1] = DIGIT_CODES[data[i] & 15];
+  }
+  return DECODER.decode(codes);
 }
+
+/** The value of a lower-case hex digit's code. @param {number} code */
+const digitOf = (code) => (code & 15) + 9 * (code >> 6);
 
 /** The bytes of lower-case hex digits. @param {string} digits @param {number} [length] */
 export function unhex(digits, length) {
@@ -46,8 +60,16 @@ export function unhex(digits, length) {
     length === undefined || digits.length === 2 * length,
     "a key or digest has the wrong length",
   );
-  const digit = (/** @type {number} */ at) => (digits.charCodeAt(at) - 9) % 39;
-  return new Uint8Array(digits.length / 2).map((_, i) => 16 * digit(2 * i) + digit(2 * i + 1));
+  const data = new Uint8Array(digits.length / 2);
+  // Node.js decodes many times faster. It would ignore invalid digits, but there are none.
+  if (data.length > SHORT_BYTES && globalThis.Buffer) {
+    globalThis.Buffer.from(data.buffer).write(digits, "hex");
+    return data;
+  }
+  for (let i = 0; i < data.length; i++) {
+    data[i] = 16 * digitOf(digits.charCodeAt(2 * i)) + digitOf(digits.charCodeAt(2 * i + 1));
+  }
+  return data;
 }
 
 /** One after the other. @param {ArrayLike<number>[]} parts */
@@ -83,11 +105,16 @@ export const startsWith = (data, prefix) => same(data.subarray(0, prefix.length)
  * @param {number | bigint} number
  */
 export function uint(bits, number) {
-  const isWhole = typeof number === "bigint" || Number.isSafeInteger(number);
-  if (!isWhole || BigInt.asUintN(bits, BigInt(number)) !== BigInt(number)) {
+  const isBig = typeof number === "bigint";
+  if (!(isBig || Number.isSafeInteger(number)) || number < 0 || number >= 2 ** bits) {
     throw new RangeError(`${number} is not an unsigned ${bits}-bit integer`);
   }
-  return new Uint8Array(bits / 8).map((_, i) => Number((BigInt(number) >> BigInt(8 * i)) & 255n));
+  const data = new Uint8Array(bits / 8);
+  for (let [i, rest] = [0, number]; rest > 0; i++) {
+    data[i] = isBig ? Number(rest & 255n) : rest % 256;
+    rest = isBig ? rest >> 8n : Math.floor(rest / 256);
+  }
+  return data;
 }
 
 /** The number of little-endian bytes. @param {Uint8Array} data */
@@ -186,10 +213,11 @@ export function parseExactly(json) {
     if (token === "{") objects.push(new Set());
     else if (token === "}") objects.pop();
     else if (string && colon) {
-      const name = JSON.parse(string);
+      const name = string.includes("\\") ? JSON.parse(string) : string.slice(1, -1);
       if (objects.at(-1)?.has(name)) throw new SyntaxError(`the JSON repeats the field ${string}`);
       objects.at(-1)?.add(name);
     }
+    if (string) return token;
     return /^[1-9]\d+$/.test(token) && !Number.isSafeInteger(Number(token)) ? `"${token}"` : token;
   };
   try {

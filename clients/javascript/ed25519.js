@@ -55,9 +55,51 @@ const negated = ([x, y, z, t]) => [-x, y, z, -t];
 
 const BASE = /** @type {Point} */ (decode(uint(256, reduced(4n * power(5n, P - 2n)))));
 
+/** Node.js has a verifier that needs no `await`. Bundlers skip a name in a variable. */
+const NODE = "node:crypto";
+/** @type {typeof import("node:crypto") | undefined} */
+let platform = globalThis.process?.getBuiltinModule?.(NODE);
+if (!platform && globalThis.process?.versions?.node) {
+  // Before Node.js 20.16, the code in this file verifies until the module has loaded.
+  import(NODE).then(
+    (module) => (platform = module),
+    () => {},
+  );
+}
+/** The most public keys that are kept in the platform's form. A full cache is emptied. */
+const KEYS_MAX = 1024;
+/** @type {Map<string, import("node:crypto").KeyObject>} */
+const KEYS = new Map();
+
 /** @param {Uint8Array} key @param {Uint8Array} signature @param {Uint8Array} message */
+function isAcceptedByPlatform(key, signature, message) {
+  if (!platform) return false;
+  try {
+    const x = Buffer.from(key).toString("base64url");
+    if (!KEYS.has(x)) {
+      if (KEYS.size >= KEYS_MAX) KEYS.clear();
+      const jwk = { kty: "OKP", crv: "Ed25519", x };
+      KEYS.set(x, platform.createPublicKey({ key: jwk, format: "jwk" }));
+    }
+    return platform.verify(null, message, KEYS.get(x), signature);
+  } catch {
+    return false;
+  }
+}
+
+/**
+ * Returns whether members would accept this signature. ZIP-215 accepts whatever RFC 8032 does, and
+ * more, so only the platform's rejections are checked again.
+ * @param {Uint8Array} key @param {Uint8Array} signature @param {Uint8Array} message
+ */
 export function isSigned(key, signature, message) {
   if (key.length !== 32 || signature.length !== 64) return false;
+  if (littleEndian(signature.subarray(32)) >= ORDER) return false;
+  return isAcceptedByPlatform(key, signature, message) || isSignedByZip215(key, signature, message);
+}
+
+/** @param {Uint8Array} key @param {Uint8Array} signature @param {Uint8Array} message */
+export function isSignedByZip215(key, signature, message) {
   const first = signature.subarray(0, 32);
   const [a, r, s] = [decode(key), decode(first), littleEndian(signature.subarray(32))];
   if (!a || !r || s >= ORDER) return false;

@@ -5,7 +5,7 @@
 // before it is delivered (receipts.js).
 
 import { AccessError, denial } from "./access.js";
-import { bytes, hex, parseExactly } from "./bytes.js";
+import { bytes, hex, join, parseExactly } from "./bytes.js";
 import { LedgerError, need, ProofError } from "./errors.js";
 import { backoffMs, isRefusal, open, pause, refusalOf, textOf, unreachable } from "./members.js";
 
@@ -36,6 +36,10 @@ const OPENING_MS = 5000;
 const EVENT_LENGTH_MAX = 16 << 20;
 /** Events that one message passes over, at most: they are of one block. */
 const PASSED_MAX = 1 << 20;
+/** A member sends pieces of this size only if further events are ready. */
+const BUSY_PIECE_BYTES = 16 << 10;
+/** A proof costs a request and contains whole groups, so it should cover many such pieces. */
+const BATCH_BYTES_MAX = 512 << 10;
 
 /**
  * Goes on until `signal`, or until every member refuses, as when the events are pruned. Throws a
@@ -177,6 +181,31 @@ export function eventOf(data) {
 }
 
 /**
+ * Returns a `read` that adds the pieces that have arrived behind the first one.
+ * @param {ReadableStreamDefaultReader<Uint8Array>} reader
+ */
+function gathering(reader) {
+  /** A read that has not been used yet. */
+  let next;
+  return async () => {
+    const first = await (next ?? reader.read());
+    next = undefined;
+    if (first.done) return first;
+    const pieces = [first.value];
+    for (let size = first.value.length; size >= BUSY_PIECE_BYTES && size < BATCH_BYTES_MAX; ) {
+      next = reader.read();
+      // The next call reports the end of the stream, or its failure.
+      const more = await Promise.race([next, pause(0)]).catch(() => {});
+      if (!more || more.done) break;
+      next = undefined;
+      pieces.push(more.value);
+      size += more.value.length;
+    }
+    return { done: false, value: join(pieces) };
+  };
+}
+
+/**
  * The messages of one stream, as their fields; a comment is the field without a name. Messages that
  * arrive together are yielded together, so that one proof can cover all of them.
  * @param {URL} url @param {string} path @param {AbortSignal} [signal]
@@ -201,11 +230,11 @@ export async function* messages(url, path, signal) {
     if (!response.ok || !response.body) {
       throw refusalOf(response.status, await within(OPENING_MS, textOf(response)), url);
     }
-    const [reader, decoder] = [response.body.getReader(), new TextDecoder()];
+    const [read, decoder] = [gathering(response.body.getReader()), new TextDecoder()];
     // Only a whole message is a sign of life, or a member could stall a reader with single bytes.
     let deadline = performance.now() + SILENCE_MS;
     for (let held = ""; held.length <= EVENT_LENGTH_MAX && performance.now() < deadline; ) {
-      const { done, value } = await within(deadline - performance.now(), reader.read());
+      const { done, value } = await within(deadline - performance.now(), read());
       if (done) return;
       const whole = (held + decoder.decode(value, { stream: true })).split("\n\n");
       held = whole.pop() ?? "";

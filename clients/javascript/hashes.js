@@ -1,7 +1,7 @@
 // BLAKE3 in key derivation mode, SHA-256 and SHA-512, for pages that have no `crypto.subtle`.
 //
-// Source: the BLAKE3 specification, section 2; FIPS 180-4. Holds: BLAKE3 takes megabytes and works
-// on 32-bit words; SHA-2 takes receipts and statements, and is written for reading.
+// Source: the BLAKE3 specification, section 2; FIPS 180-4. BLAKE3 and SHA-256 work on 32-bit words,
+// because every result and event needs them. SHA-512 is rarely needed, and is written for reading.
 
 import { bytes, join, uint } from "./bytes.js";
 
@@ -21,59 +21,83 @@ function fractionOfRoot(n, degree) {
 const INITIAL = PRIMES.slice(0, 8).map((prime) => fractionOfRoot(prime, 2n));
 const CONSTANTS = PRIMES.map((prime) => fractionOfRoot(prime, 3n));
 
-/**
- * The member of the family with words of `bits`; `turns` are those of σ0, σ1, Σ0 and Σ1.
- * @param {number} bits @param {number} rounds @param {number[][]} turns
- */
-function sha2(bits, rounds, turns) {
-  const [width, size] = [BigInt(bits), bits / 8];
-  const mask = (1n << width) - 1n;
-  const upper = (/** @type {bigint} */ word) => word >> (64n - width);
-  const constants = CONSTANTS.map(upper);
-  /** @type {(x: bigint, by: bigint) => bigint} */
-  const rotate = (x, by) => ((x >> by) | (x << (width - by))) & mask;
-  const [s0, s1, S0, S1] = turns.map((three, i) => {
-    const [a, b, c] = three.map(BigInt);
-    return (/** @type {bigint} */ x) =>
-      rotate(x, a) ^ rotate(x, b) ^ (i < 2 ? x >> c : rotate(x, c));
-  });
-  return (/** @type {Uint8Array} */ data) => {
-    const block = 16 * size;
-    const zeros = new Uint8Array((block - ((data.length + 1 + 2 * size) % block)) % block);
-    const padded = join([data, [0x80], zeros, uint(2 * bits, 8 * data.length).reverse()]);
-    let state = INITIAL.map(upper);
-    for (let at = 0; at < padded.length; ) {
-      const w = [];
-      for (; w.length < 16; at += size) {
-        w.push(
-          padded.subarray(at, at + size).reduce((sum, byte) => (sum << 8n) | BigInt(byte), 0n),
-        );
-      }
-      let [a, b, c, d, e, f, g, h] = state;
-      for (let t = 0; t < rounds; t++) {
-        if (t >= 16) w[t] = (s1(w[t - 2]) + w[t - 7] + s0(w[t - 15]) + w[t - 16]) & mask;
-        const t1 = h + S1(e) + ((e & f) ^ (~e & g)) + constants[t] + w[t];
-        const t2 = S0(a) + ((a & b) ^ (a & c) ^ (b & c));
-        [a, b, c, d, e, f, g, h] = [(t1 + t2) & mask, a, b, c, (d + t1) & mask, e, f, g];
-      }
-      state = [a, b, c, d, e, f, g, h].map((word, i) => (word + state[i]) & mask);
+const MASK = (1n << 64n) - 1n;
+/** @type {(x: bigint, by: bigint) => bigint} */
+const rotate = (x, by) => ((x >> by) | (x << (64n - by))) & MASK;
+
+/** Only signatures that the platform has not accepted need this. @param {Uint8Array} data */
+export function sha512(data) {
+  const words = padded(data, 128);
+  let state = INITIAL;
+  for (let at = 0; at < words.byteLength; at += 128) {
+    const w = Array.from({ length: 16 }, (_, t) => words.getBigUint64(at + 8 * t));
+    for (let t = 16; t < 80; t++) {
+      const [x, y] = [w[t - 15], w[t - 2]];
+      const s0 = rotate(x, 1n) ^ rotate(x, 8n) ^ (x >> 7n);
+      const s1 = rotate(y, 19n) ^ rotate(y, 61n) ^ (y >> 6n);
+      w[t] = (s1 + w[t - 7] + s0 + w[t - 16]) & MASK;
     }
-    return join(state.map((word) => uint(bits, word).reverse()));
-  };
+    let [a, b, c, d, e, f, g, h] = state;
+    for (let t = 0; t < 80; t++) {
+      const s0 = rotate(a, 28n) ^ rotate(a, 34n) ^ rotate(a, 39n);
+      const s1 = rotate(e, 14n) ^ rotate(e, 18n) ^ rotate(e, 41n);
+      const t1 = h + s1 + ((e & f) ^ (~e & g)) + CONSTANTS[t] + w[t];
+      const t2 = s0 + ((a & b) ^ (a & c) ^ (b & c));
+      [a, b, c, d, e, f, g, h] = [(t1 + t2) & MASK, a, b, c, (d + t1) & MASK, e, f, g];
+    }
+    state = [a, b, c, d, e, f, g, h].map((word, i) => (word + state[i]) & MASK);
+  }
+  return join(state.map((word) => uint(64, word).reverse()));
 }
 
-export const sha256 = sha2(32, 64, [
-  [7, 18, 3],
-  [17, 19, 10],
-  [2, 13, 22],
-  [6, 11, 25],
-]);
-export const sha512 = sha2(64, 80, [
-  [1, 8, 7],
-  [19, 61, 6],
-  [28, 34, 39],
-  [14, 18, 41],
-]);
+/** Appends SHA-2's end mark and length. @param {Uint8Array} data @param {number} blockBytes */
+function padded(data, blockBytes) {
+  const length = Math.ceil((data.length + 1 + blockBytes / 8) / blockBytes) * blockBytes;
+  const all = length <= SHORT.length ? SHORT.fill(0, data.length, length) : new Uint8Array(length);
+  all.set(data);
+  all[data.length] = 0x80;
+  const words = new DataView(all.buffer, 0, length);
+  words.setUint32(length - 8, data.length / 2 ** 29);
+  words.setUint32(length - 4, 8 * data.length);
+  return words;
+}
+
+/** The space in which short inputs are padded, because allocating it takes longer than hashing. */
+const SHORT = new Uint8Array(256);
+const CONSTANTS_256 = Int32Array.from(CONSTANTS.slice(0, 64), (word) => Number(word >> 32n));
+const EXPANDED = new Int32Array(64);
+
+/** @param {Uint8Array} data */
+export function sha256(data) {
+  const [words, state, w] = [padded(data, 64), IV.slice(), EXPANDED];
+  for (let at = 0; at < words.byteLength; at += 64) {
+    for (let t = 0; t < 16; t++) w[t] = words.getInt32(at + 4 * t);
+    for (let t = 16; t < 64; t++) {
+      const s0 = turn(w[t - 15], 7) ^ turn(w[t - 15], 18) ^ (w[t - 15] >>> 3);
+      const s1 = turn(w[t - 2], 17) ^ turn(w[t - 2], 19) ^ (w[t - 2] >>> 10);
+      w[t] = s1 + w[t - 7] + s0 + w[t - 16];
+    }
+    let [a, b, c, d] = [state[0], state[1], state[2], state[3]];
+    let [e, f, g, h] = [state[4], state[5], state[6], state[7]];
+    for (let t = 0; t < 64; t++) {
+      const s1 = turn(e, 6) ^ turn(e, 11) ^ turn(e, 25);
+      const t1 = (h + s1 + ((e & f) ^ (~e & g)) + CONSTANTS_256[t] + w[t]) | 0;
+      const t2 = (turn(a, 2) ^ turn(a, 13) ^ turn(a, 22)) + ((a & b) ^ (a & c) ^ (b & c));
+      h = g;
+      g = f;
+      f = e;
+      e = (d + t1) | 0;
+      d = c;
+      c = b;
+      b = a;
+      a = (t1 + t2) | 0;
+    }
+    [a, b, c, d, e, f, g, h].forEach((word, i) => (state[i] += word));
+  }
+  const digest = new Uint8Array(32);
+  for (let i = 0; i < 32; i++) digest[i] = state[i >> 2] >>> (24 - 8 * (i & 3));
+  return digest;
+}
 
 const IV = Int32Array.from(INITIAL, (word) => Number(word >> 32n));
 const [CHUNK_START, CHUNK_END, PARENT, ROOT, CONTEXT, MATERIAL] = [1, 2, 4, 8, 32, 64];
@@ -91,14 +115,15 @@ const turn = (word, by) => (word >>> by) | (word << (32 - by));
 
 /** @type {(a: number, b: number, c: number, d: number, x: number, y: number) => void} */
 const mix = (a, b, c, d, x, y) => {
-  v[a] += v[b] + m[x];
-  v[d] = turn(v[d] ^ v[a], 16);
-  v[c] += v[d];
-  v[b] = turn(v[b] ^ v[c], 12);
-  v[a] += v[b] + m[y];
-  v[d] = turn(v[d] ^ v[a], 8);
-  v[c] += v[d];
-  v[b] = turn(v[b] ^ v[c], 7);
+  // Local variables stay in registers, which makes hashing about twice as fast.
+  let p = (v[a] + v[b] + m[x]) | 0;
+  let s = turn(v[d] ^ p, 16);
+  let r = (v[c] + s) | 0;
+  const q = turn(v[b] ^ r, 12);
+  v[a] = p = (p + q + m[y]) | 0;
+  v[d] = s = turn(s ^ p, 8);
+  v[c] = r = (r + s) | 0;
+  v[b] = turn(q ^ r, 7);
 };
 
 /**
@@ -106,9 +131,14 @@ const mix = (a, b, c, d, x, y) => {
  * @param {Int32Array} value @param {number} chunk @param {number} length @param {number} flags
  */
 function compress(value, chunk, length, flags) {
-  v.set(value);
-  v.set([IV[0], IV[1], IV[2], IV[3], chunk, 0, length, flags], 8);
-  for (const s of SCHEDULE) {
+  for (let i = 0; i < 8; i++) v[i] = value[i];
+  for (let i = 0; i < 4; i++) v[8 + i] = IV[i];
+  v[12] = chunk;
+  v[13] = 0;
+  v[14] = length;
+  v[15] = flags;
+  for (let round = 0; round < SCHEDULE.length; round++) {
+    const s = SCHEDULE[round];
     mix(0, 4, 8, 12, s[0], s[1]);
     mix(1, 5, 9, 13, s[2], s[3]);
     mix(2, 6, 10, 14, s[4], s[5]);
@@ -139,18 +169,31 @@ function subtree(key, data, chunk, flags) {
   }
   for (let at = 0; at === 0 || at < data.length; at += 64) {
     const length = Math.min(64, data.length - at);
-    m.fill(0);
-    for (let i = 0; i < length; i++) m[i >> 2] |= data[at + i] << (8 * (i & 3));
+    if (length === 64) {
+      for (let i = 0, j = at; i < 16; i++, j += 4) {
+        m[i] = data[j] | (data[j + 1] << 8) | (data[j + 2] << 16) | (data[j + 3] << 24);
+      }
+    } else {
+      m.fill(0);
+      for (let i = 0; i < length; i++) m[i >> 2] |= data[at + i] << (8 * (i & 3));
+    }
     const last = at + 64 >= data.length ? flags | CHUNK_END : inner;
     compress(value, chunk, length, last | (at === 0 ? CHUNK_START : 0));
   }
   return value;
 }
 
+/** @param {Int32Array} words */
+function bytesOf(words) {
+  const digest = new Uint8Array(32);
+  for (let i = 0; i < 32; i++) digest[i] = words[i >> 2] >>> (8 * (i & 3));
+  return digest;
+}
+
 /** BLAKE3 without a key, which covers the pieces of a large row. @param {Uint8Array} data */
 export function blake3(data) {
   const words = subtree(IV, data, 0, ROOT);
-  return new Uint8Array(32).map((_, i) => words[i >> 2] >>> (8 * (i & 3)));
+  return bytesOf(words);
 }
 
 /** The key of each domain that was used. @type {Map<string, Int32Array>} */
@@ -161,5 +204,5 @@ export function hash(domain, ...parts) {
   const key = KEYS.get(domain) ?? subtree(IV, bytes(`consortium 1 ${domain}`), 0, CONTEXT | ROOT);
   KEYS.set(domain, key);
   const words = subtree(key, join(parts), 0, MATERIAL | ROOT);
-  return new Uint8Array(32).map((_, i) => words[i >> 2] >>> (8 * (i & 3)));
+  return bytesOf(words);
 }

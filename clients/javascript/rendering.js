@@ -86,6 +86,7 @@ export function renderResult(data) {
  * @param {unknown} a @param {unknown} b
  */
 export function sameJson(a, b) {
+  if (JSON.stringify(a) === JSON.stringify(b)) return true;
   /** @type {(name: string, value: any) => unknown} */
   const ordered = (name, value) => {
     if (Array.isArray(value)) return WRITER_FIELDS.includes(name) ? [...value].sort() : value;

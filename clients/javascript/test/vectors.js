@@ -1,12 +1,13 @@
 // The checking, against the vectors of tests/golden and against the platform. No member runs.
 
 import assert from "node:assert/strict";
-import { createHash, randomBytes } from "node:crypto";
+import crypto, { createHash, randomBytes } from "node:crypto";
 import { readFileSync } from "node:fs";
+import { syncBuiltinESMExports } from "node:module";
 import { test } from "node:test";
 
 import { bytes, hex, join, parseExactly, Reader, text, uint, unhex } from "../bytes.js";
-import { isSigned } from "../ed25519.js";
+import { isSigned, isSignedByZip215 } from "../ed25519.js";
 import { headerDigest, statement } from "../genesis.js";
 import { hash, sha256, sha512 } from "../hashes.js";
 import { Key, ProofError, Verifier } from "../index.js";
@@ -79,6 +80,8 @@ test("signatures hold where ZIP-215 says so", () => {
       verdict === "holds",
       signature,
     );
+    const parts = [key, signature, message].map((digits) => unhex(digits));
+    assert.equal(isSignedByZip215(...parts), verdict === "holds", signature);
   }
 });
 
@@ -88,11 +91,22 @@ test("what the platform signs holds, and with any part changed it does not", asy
     const key = await Key.fromText(await (await Key.generate()).toText());
     const message = randomBytes(1 + draw(300));
     const parts = [unhex(key.public), await key.sign(message), message];
-    assert.ok(isSigned(...parts));
+    assert.ok(isSigned(...parts) && isSignedByZip215(...parts));
     parts[round % 3][draw(parts[round % 3].length)] ^= 1 << draw(8);
     assert.ok(!isSigned(...parts));
   }
   await assert.rejects(Key.fromText("secret 00"), TypeError);
+});
+
+test("the platform verifies a valid signature", async (t) => {
+  const key = await Key.generate();
+  const [message, verify] = [randomBytes(8), t.mock.method(crypto, "verify")];
+  syncBuiltinESMExports();
+  assert.ok(isSigned(unhex(key.public), await key.sign(message), message));
+  assert.deepEqual(
+    verify.mock.calls.map(({ result }) => result),
+    [true],
+  );
 });
 
 test("a frozen proof holds, and no changed one does", () => {

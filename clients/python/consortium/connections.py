@@ -1,4 +1,4 @@
-"""Opens HTTP connections to one address, and reuses those that needed a TLS handshake.
+"""Opens HTTP connections to one address, and reuses them.
 
 Connections go straight to the address. Proxy settings in the environment are ignored, and redirects
 are not followed, so a request's headers reach no other host.
@@ -34,11 +34,14 @@ class TimedReader(io.RawIOBase):
 
     def __init__(self, source: io.RawIOBase) -> None:
         self._source, self.deadline = source, 0.0
+        self.may_wait = True
 
     def readable(self) -> bool:
         return True
 
     def readinto(self, buffer: Any) -> int | None:
+        if not self.may_wait and is_quiet(self._source):
+            return None
         if time.monotonic() > self.deadline:
             raise TimeoutError("timed out")
         return self._source.readinto(buffer)
@@ -63,6 +66,15 @@ class TimedResponse(HTTPResponse):
     def read1(self, n: int = -1) -> bytes:
         self._reader.deadline = time.monotonic() + self._seconds
         return super().read1(n)
+
+    def has_more(self) -> bool:
+        """Returns whether more of the body has begun to arrive, without waiting for it."""
+        self._reader.may_wait = False
+        try:
+            # A chunk ends with a line break, which is read together with the next one.
+            return not self.isclosed() and len(self.fp.peek()) > len(b"\r\n")
+        finally:
+            self._reader.may_wait = True
 
 
 class Connections:
@@ -92,7 +104,7 @@ class Connections:
                 line.request(method, self._address.path + path, body, headers)
                 with line.getresponse() as response:
                     yield response
-            if self._tls and line.sock and response.length == 0 and len(self._idle) < IDLE_MAX:
+            if line.sock and response.length == 0 and len(self._idle) < IDLE_MAX:
                 self._idle.append((line.sock, os.getpid(), time.monotonic()))
                 line.sock = None
         finally:
@@ -136,8 +148,8 @@ class Connections:
         raise failure
 
 
-def is_quiet(idle: socket.socket) -> bool:
-    """Returns False if the other side has closed an idle connection, or has sent something."""
+def is_quiet(idle: socket.socket | io.RawIOBase) -> bool:
+    """Returns False if the other side has closed a connection, or has sent something."""
     with selectors.DefaultSelector() as selector:
         selector.register(idle, selectors.EVENT_READ)
         return not selector.select(0)

@@ -5,10 +5,11 @@ docs/reference/formats.md.
 """
 
 import json
+from collections import Counter
 from datetime import UTC, datetime, timedelta
 from typing import Any
 
-from .errors import need
+from .errors import ProofError, need
 
 Text = str | bytes
 """A key or a value: arbitrary bytes, or a string that is encoded as UTF-8."""
@@ -25,7 +26,7 @@ def raw(data: Text) -> bytes:
 
 def u(bits: int, *numbers: int) -> bytes:
     """Encodes unsigned integers of `bits` bits each."""
-    return b"".join(number.to_bytes(bits // 8, "little") for number in numbers)
+    return b"".join([number.to_bytes(bits // 8, "little") for number in numbers])
 
 
 def part(data: Text, bits: int = 32) -> bytes:
@@ -34,18 +35,22 @@ def part(data: Text, bits: int = 32) -> bytes:
     return u(bits, len(data)) + data
 
 
+def without_repeats(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
+    fields = dict(pairs)
+    if len(fields) < len(pairs):
+        [(name, _)] = Counter(name for name, _ in pairs).most_common(1)
+        raise ValueError(f"the JSON repeats the field {name!r}")
+    return fields
+
+
+DECODER = json.JSONDecoder(object_pairs_hook=without_repeats)
+
+
 def parse_json(text: Text | bytearray) -> Any:
     """Parses JSON and rejects a repeated field, because parsers disagree about which one counts."""
-
-    def without_repeats(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
-        fields: dict[str, Any] = {}
-        for name, value in pairs:
-            if name in fields:
-                raise ValueError(f"the JSON repeats the field {name!r}")
-            fields[name] = value
-        return fields
-
-    return json.loads(text, object_pairs_hook=without_repeats)
+    if not isinstance(text, str):
+        text = text.decode(json.detect_encoding(text), "surrogatepass")
+    return DECODER.decode(text)
 
 
 def decode(text: str, encoding: str) -> bytes:
@@ -81,9 +86,11 @@ class Reader:
         return len(self._data) - self._at
 
     def take(self, size: int) -> bytes:
-        need(size <= self.left, "the data is truncated")
-        self._at += size
-        return self._data[self._at - size : self._at]
+        start, end = self._at, self._at + size
+        if end > len(self._data):
+            raise ProofError("the data is truncated")
+        self._at = end
+        return self._data[start:end]
 
     def u(self, bits: int) -> int:
         return int.from_bytes(self.take(bits // 8), "little")
@@ -94,7 +101,7 @@ class Reader:
         return flag == 1
 
     def part(self, bits: int = 32) -> bytes:
-        return self.take(self.u(bits))
+        return self.take(int.from_bytes(self.take(bits // 8), "little"))
 
     def end(self) -> None:
         need(not self.left, "the data has trailing bytes")

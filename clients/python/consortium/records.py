@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass, field
 from datetime import datetime, timedelta
+from functools import lru_cache
 from typing import Any, NamedTuple, Self
 
 from .crypto import digest
@@ -237,6 +238,15 @@ class Missing(ProofError):
     """The query needs a page of the tree that the proof does not contain."""
 
 
+# Consecutive reads mostly pass through the same pages, and so do the responses of two members.
+@lru_cache(maxsize=32)
+def read_rows(data: bytes) -> list[tuple[bytes, bytes]]:
+    r, rows = Reader(data), []
+    while r.left:
+        rows.append((r.part(16), r.part()))
+    return rows
+
+
 class Tree:
     """The part of the ordered Merkle tree that a proof contains."""
 
@@ -251,11 +261,9 @@ class Tree:
             raise Missing("the proof lacks a page that is needed")
         if name not in self.opened:
             r = Reader(self.pages[name])
-            kind, rows = r.u(8), []
+            kind = r.u(8)
             need(kind in (LEAF, INNER), "a page of the proof is of an unknown kind")
-            while r.left:
-                rows.append((r.part(16), r.part()))
-            self.opened[name] = kind, rows
+            self.opened[name] = kind, read_rows(r.take(r.left))
         return self.opened[name]
 
     def leaves(self, name: bytes, start: bytes) -> Iterator[list[tuple[bytes, bytes]]]:
