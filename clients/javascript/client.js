@@ -3,22 +3,10 @@
 // Source: docs/use/write-a-client.md. Holds: one write is one signed group, whoever is asked and
 // however often; no read is of an older state than one that this client has seen.
 
-import { AccessError, chainOf, isWithheld } from "./access.js";
+import { AccessError, isWithheld } from "./access.js";
 import { agreed, isAbsent } from "./agreement.js";
 import { checkCall, checkNoSurplus, checkOptions } from "./arguments.js";
-import {
-  bytes,
-  hex,
-  join,
-  littleEndian,
-  part,
-  Reader,
-  same,
-  text,
-  timeOf,
-  uint,
-  unhex,
-} from "./bytes.js";
+import { bytes, hex, littleEndian, part, Reader, same, timeOf, unhex } from "./bytes.js";
 import { followChanges } from "./changes.js";
 import { isBare } from "./credentials.js";
 import { isEnvelope } from "./disclosure.js";
@@ -30,6 +18,7 @@ import { deriveSalt, fetchValue, handOver } from "./forgettable.js";
 import * as format3 from "./format3.js";
 import { readNewest } from "./freshness.js";
 import { statement } from "./genesis.js";
+import { Deliveries, signGroup, unlessRejected } from "./groups.js";
 import { Guard } from "./guard.js";
 import { hash } from "./hashes.js";
 import { roundExpiry, submitUntilRemembered } from "./ids.js";
@@ -41,6 +30,7 @@ import * as operations from "./operations.js";
 import { Pins } from "./pins.js";
 import { Verifier } from "./proofs.js";
 import { Agreements } from "./proposals.js";
+import { PutQueue } from "./put-queue.js";
 import { momentOf, pathOf, rangeOf, writeQuery } from "./queries.js";
 import { Confidential, createConfidential } from "./readers.js";
 import { EventVerifier } from "./receipts.js";
@@ -60,8 +50,6 @@ import { faultsOf } from "./views.js";
 
 const EXPIRY_BLOCKS = 5000;
 const ID_BYTES_MAX = 128;
-/** The codes of `records` whose result says why, in words. */
-const [WORDS_FROM, WORDS_TO] = [6, 19];
 
 export class Client {
   #members;
@@ -72,13 +60,16 @@ export class Client {
   #warnedAt = -1;
   /** Whether the members have said that the credentials may not read every key. */
   #isScoped = false;
+  /** Whether members have proved the height, which they do not for a narrow token. */
+  #hasProvedHeight = false;
   #connection;
   #keyring;
   #opener;
   #sealer;
+  #puts;
 
   /** Take `connect`. @param {Members} members @param {Verifier} verifier @param {Key} [key] */
-  constructor(members, verifier, key, pins = new Map(), allowNearMiss = false) {
+  constructor(members, verifier, key, pins = new Map(), allowNearMiss = false, grouping = "auto") {
     const [settings, warned] = [{ allowNearMiss, creations: new Map() }, new Map()];
     this.#members = members;
     this.#key = key;
@@ -103,6 +94,12 @@ export class Client {
         (globalThis.process?.emitWarning ?? console.warn)(printable(warning), "SigningWarning");
       },
       present: () => this.#present(),
+      presentPage: (query) => this.#presentPage(query),
+      expiryAfter: (height) => this.#expiryAfter(height),
+      checkSize: (operation) => this.#checkSize(operation),
+      convincing: () => this.#convincing(),
+      saw: (proved) => this.#saw(proved),
+      transaction: (ask, client, sequence) => this.#transaction(ask, client, sequence),
       isScoped: () => this.#isScoped,
       reached: (height) => this.#saw({ certified: { ...this.#seen, height } }),
       lookUp: (id) => this.#lookUp(id),
@@ -113,6 +110,7 @@ export class Client {
     this.#keyring = new Keyring(ledger, new Pins(pins, verifier.genesis.chain));
     this.#opener = new Opener(ledger, this.#keyring);
     this.#sealer = new Sealer(ledger, this.#keyring, this.#opener);
+    this.#puts = new PutQueue(ledger, grouping, (operation) => this.#sealer.submit(operation));
     this.rules = new BusinessRules(ledger, this.#sealer, this.#opener);
     this.agreements = new Agreements(ledger, this.#sealer, this.#opener, this.#keyring);
     this.confidential = new Confidential(ledger, this.#keyring, this.#opener);
@@ -131,9 +129,10 @@ export class Client {
    * @param {Access["fetch"]} [options.fetch] Replaces the global `fetch`.
    * @param {import("./pins.js").PinStore} [options.pins] Remembers confidential spaces.
    * @param {boolean} [options.allowNearMiss] Permits keys that nearly match a protected space.
+   * @param {import("./put-queue.js").Grouping} [options.grouping] Which puts may share a proof.
    */
   static async connect(options, ...surplus) {
-    const known = ["members", "genesis", "chain", "key", "timeoutMs", "allowNearMiss"];
+    const known = ["members", "genesis", "chain", "key", "timeoutMs", "allowNearMiss", "grouping"];
     checkCall("connect(", [...known, "credentials", "headers", "fetch", "pins"], options, surplus);
     const { members: addresses, genesis, chain, key, pins, timeoutMs = 30000 } = options ?? {};
     if (key && typeof key.sign !== "function") {
@@ -144,7 +143,7 @@ export class Client {
     if (!(timeoutMs > 0)) throw new RangeError("timeoutMs must be a positive number");
     const members = new Members(addresses, timeoutMs, options);
     const create = (verifier) =>
-      new Client(members, verifier, key, pins, options.allowNearMiss === true);
+      new Client(members, verifier, key, pins, options.allowNearMiss === true, options.grouping);
     if (genesis !== undefined) return create(new Verifier(genesis, chain));
     if (!/^[0-9a-f]{64}$/.test(chain ?? "")) {
       throw new TypeError("pass the content of genesis.json as genesis, or the chain id as chain");
@@ -170,7 +169,17 @@ export class Client {
   /** @param {Data} key @param {Data} value @param {Once} [once] */
   async put(key, value, once, ...surplus) {
     checkCall("put(key, value", ["id"], once, surplus);
+    if (once?.id === undefined) return this.#puts.put(key, value);
     return this.#sealer.submit(operations.put(key, value), once);
+  }
+
+  /**
+   * Sets many keys with few signatures. Each put succeeds or fails by itself, in any order.
+   * @param {Iterable<[Data, Data]>} entries
+   */
+  async putMany(entries, ...surplus) {
+    checkNoSurplus("putMany(entries)", surplus);
+    return this.#puts.putMany(entries);
   }
 
   /** Throws `absent` where nothing is there. @param {Data} key @param {Once} [once] */
@@ -294,15 +303,7 @@ export class Client {
     checkCall("sign(operation", ["id"], once, surplus);
     if (!(operation instanceof Uint8Array)) throw new TypeError("an operation is a Uint8Array");
     const key = this.#ownKey();
-    const { transactionBytesMax } = this.verifier.genesis;
-    if (operation.length > transactionBytesMax) {
-      const message =
-        `the operation has ${operation.length} bytes, but this ledger accepts at most ` +
-        `${transactionBytesMax}; nothing was sent`;
-      const room = transactionBytesMax - operations.PUT_OVERHEAD_BYTES;
-      const help = `The key and the value of a put can have ${room} bytes together.`;
-      throw Object.assign(new LedgerError("too_large", message, help), { status: 413 });
-    }
+    this.#checkSize(operation);
     const sequence = await sequenceOf(unhex(key.public), once.id);
     const guard = this.#connection.guard();
     await guard.check(operation);
@@ -316,19 +317,28 @@ export class Client {
    */
   async #sign(key, operation, height, sequence) {
     const { chain, expiryBlocksMax } = this.verifier.genesis;
-    const client = unhex(key.public);
-    const ahead = Math.min(EXPIRY_BLOCKS, Math.ceil(0.9 * expiryBlocksMax));
-    const expiry =
-      sequence === undefined ? height + ahead : roundExpiry(height + ahead, expiryBlocksMax);
-    sequence ??= await sequenceOf(client);
-    const group = join([
-      uint(64, 1),
-      uint(64, sequence),
-      uint(64, expiry),
-      part(operation, 64),
-    ]);
-    const signature = await key.sign(statement("group", chain, [client, hash("group", group)]));
-    return join([client, part(group, 64), signature]);
+    const usual = this.#expiryAfter(height);
+    const expiry = sequence === undefined ? usual : roundExpiry(usual, expiryBlocksMax);
+    sequence ??= await sequenceOf(unhex(key.public));
+    return (await signGroup(key, chain, [{ sequence, expiry, operation }])).encoded;
+  }
+
+  /** @param {number} height */
+  #expiryAfter(height) {
+    return height + Math.min(EXPIRY_BLOCKS, Math.ceil(0.9 * this.verifier.genesis.expiryBlocksMax));
+  }
+
+  /** @param {Uint8Array} operation */
+  #checkSize(operation) {
+    const { transactionBytesMax } = this.verifier.genesis;
+    if (operation.length > transactionBytesMax) {
+      const message =
+        `the operation has ${operation.length} bytes, but this ledger accepts at most ` +
+        `${transactionBytesMax}; nothing was sent`;
+      const room = transactionBytesMax - operations.PUT_OVERHEAD_BYTES;
+      const help = `The key and the value of a put can have ${room} bytes together.`;
+      throw Object.assign(new LedgerError("too_large", message, help), { status: 413 });
+    }
   }
 
   /**
@@ -347,38 +357,17 @@ export class Client {
   /** @param {Uint8Array<ArrayBuffer>} signed */
   async #send(signed) {
     const { client, sequence, expiry, operation } = readSigned(signed);
-    const headers = { "content-type": "application/octet-stream" };
-    /** The number of times that a member accepted the transaction, or may have. */
-    let deliveries = 0;
+    const deliveries = new Deliveries();
     const submit = async (/** @type {Ask} */ ask) => {
-      deliveries++;
-      const init = { method: "POST", headers, body: signed };
-      await ask("v1/transactions?wait=durable", init).catch((error) => {
-        const isUnsent = chainOf(error.cause).some(({ code }) => code === "ECONNREFUSED");
-        if (isUnsent || error instanceof AccessError) deliveries--;
-        throw error;
-      });
+      await deliveries.post(ask, signed);
       return this.#transaction(ask, client, sequence);
     };
     const submitted = submitUntilRemembered(this.#members, this.#convincing(), expiry, submit);
-    const proved = await submitted.catch((cause) => {
-      if (!(cause instanceof AccessError) || deliveries === 0) throw cause;
-      const message = `the write may have executed, but has no proof yet (${cause.message})`;
-      const help = "Fix the credentials. Then retry it with the same id, or send the same bytes.";
-      throw new LedgerError("timed_out", message, help, { cause });
-    });
+    const proved = await submitted.catch((cause) => Promise.reject(deliveries.explain(cause)));
     if (!same(proved.operation, operation)) {
       throw new LedgerError("conflict", "this id was used for another operation", "Use a new id.");
     }
-    if (proved.code === 0) return proved;
-    const isFull = proved.codeName === "full";
-    const hasWords = isFull || (proved.code >= WORDS_FROM && proved.code <= WORDS_TO);
-    const reason = (hasWords && text(proved.result)) || "nothing changed";
-    const help = "The rejection is recorded in the ledger. To try again, use a new id.";
-    throw Object.assign(new LedgerError(proved.codeName, `${proved.codeName}: ${reason}`, help), {
-      proved,
-      rule: format3.ruleIn(proved.codeName, reason),
-    });
+    return unlessRejected(this.#puts.watched(proved));
   }
 
   /**
@@ -572,7 +561,14 @@ export class Client {
   async #page(query, state) {
     // Refuses what is out of bounds before anybody is asked.
     writeQuery(query);
-    const prove = async (/** @type {Ask} */ ask) => {
+    const prove = this.#prover(query, state);
+    // If the height is fixed, one valid proof is enough.
+    return state === undefined ? this.#newest(prove) : this.#members.any(prove);
+  }
+
+  /** @param {Query} query @param {number} [state] */
+  #prover(query, state) {
+    return async (/** @type {Ask} */ ask) => {
       const page = this.verifier.page((await ask(pathOf(query, state))).json.proof, query);
       need(
         state === undefined || page.certified.height === state,
@@ -580,17 +576,30 @@ export class Client {
       );
       return page;
     };
-    // If the height is fixed, one valid proof is enough.
-    return state === undefined ? this.#newest(prove) : this.#members.any(prove);
+  }
+
+  /** Returns a page whose height may stand for `#present`, or null. @param {Query} query */
+  async #presentPage(query) {
+    if (this.#isScoped || !this.#hasProvedHeight) return null;
+    try {
+      return await this.#newest(this.#prover(query), false, true);
+    } catch (error) {
+      if (isWithheld(error) || (error instanceof AccessError && error.code === "forbidden")) {
+        return null;
+      }
+      throw error;
+    }
   }
 
   /**
    * Returns the newest of f + 1 verified responses, and warns if it may be out of date.
    * @template {Proved} T @param {(ask: Ask) => Promise<T>} prove
-   * @param {boolean} [mayBeAbsent]
+   * @param {boolean} [mayBeAbsent] @param {boolean} [mustConvince]
    */
-  async #newest(prove, mayBeAbsent) {
-    const proved = this.#saw(await readNewest(this.#members, this.#seen, prove, mayBeAbsent));
+  async #newest(prove, mayBeAbsent, mustConvince) {
+    const proved = await readNewest(this.#members, this.#seen, prove, mayBeAbsent, mustConvince);
+    if (!proved) return null;
+    this.#saw(proved);
     if (proved.stale && proved.certified.height !== this.#warnedAt) {
       this.#warnedAt = proved.certified.height;
       globalThis.process?.emitWarning?.(proved.stale, "StaleWarning");
@@ -637,6 +646,7 @@ export class Client {
       };
       try {
         await this.#members.several(convincing, prove, convincing);
+        this.#hasProvedHeight = true;
         return this.#seen.height;
       } catch (error) {
         if (!(error instanceof AccessError && error.code === "forbidden")) throw error;

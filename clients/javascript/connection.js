@@ -4,6 +4,7 @@
 /** @import { Question } from "./agreement.js" */
 /** @import { Event, Following } from "./events.js" */
 /** @import { Key } from "./key.js" */
+/** @import { Ask } from "./members.js" */
 /** @import { ProvedPage, ProvedTransaction, Verifier } from "./proofs.js" */
 /** @import { Query } from "./queries.js" */
 /**
@@ -21,6 +22,14 @@
  * @property {() => import("./guard.js").Guard} guard Returns the check for one call.
  * @property {(warning: string) => void} warn Emits a `SigningWarning`, unless it is a repeat.
  * @property {() => Promise<number>} present Returns the current height.
+ * @property {(query: Query) => Promise<ProvedPage | null>} presentPage Returns a page whose height
+ *   may stand for `present`, if there is one.
+ * @property {(height: number) => number} expiryAfter
+ * @property {(operation: Uint8Array) => void} checkSize
+ * @property {() => number} convincing The number of members that includes a correct one.
+ * @property {(proved: ProvedTransaction) => ProvedTransaction} saw Like `reached`.
+ * @property {(ask: Ask, client: string, sequence: bigint) => Promise<ProvedTransaction>}
+ *   transaction Fetches and verifies one member's proof of a transaction.
  * @property {() => boolean} isScoped Whether the credentials may not read every key.
  * @property {(height: number) => void} reached Makes later reads at least this new.
  * @property {(id?: string) => Promise<ProvedTransaction | undefined>} lookUp

@@ -34,6 +34,8 @@ export class LedgerError extends Error {
   rule;
   /** The key at which a transaction or an agreement failed. @type {Uint8Array | undefined} */
   key;
+  /** The outcome of each put of a `putMany` that failed. @type {unknown[] | undefined} */
+  results;
   /** The HTTP status, where a member refused. @type {number | undefined} */
   status;
   /** How long that member wants to be left alone. */

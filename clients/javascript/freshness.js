@@ -28,9 +28,10 @@ const STATUS_MS = 2000;
  * @param {(ask: Ask) => Promise<T>} prove Fetches a member's response and verifies it.
  * @param {boolean} [mayBeAbsent] Members withhold their proof because the key is absent. If f + 1
  *   of them do, a value that fewer members prove is probably an old one, so it is not returned.
+ * @param {boolean} [mustConvince] Returns null unless f + 1 members, or all listed ones, respond.
  * @returns {Promise<T & {stale?: string}>}
  */
-export async function readNewest(members, seen, prove, mayBeAbsent) {
+export async function readNewest(members, seen, prove, mayBeAbsent, mustConvince) {
   const deadline = performance.now() + members.timeoutMs;
   const leftMs = () => deadline - performance.now();
   /** @type {Map<URL, LedgerError | ProofError>} */
@@ -43,7 +44,9 @@ export async function readNewest(members, seen, prove, mayBeAbsent) {
     const isFresh = newest && newest.proved.certified.height >= seen.height;
     const withheld = withheldIn(failures, faults, members.urls.length);
     if (withheld && (!isFresh || (mayBeAbsent && answers.length <= faults))) throw withheld;
+    const least = mustConvince ? Math.min(faults + 1, members.urls.length) : 1;
     if (isFresh) {
+      if (answers.length < least) return null;
       const why = await doubt(members.urls.length, answers.length, faults, newest.url);
       return why
         ? { ...newest.proved, stale: staleness(newest.proved.certified, why) }
@@ -54,7 +57,7 @@ export async function readNewest(members, seen, prove, mayBeAbsent) {
       failures.set(url, new LedgerError("behind", message, "Ask another member."));
     }
     const errors = [...failures.values()];
-    checkAccess(errors, members.urls.length, 1);
+    checkAccess(errors, members.urls.length, least);
     const left = members.urls.length - errors.filter((it) => it instanceof AccessError).length;
     const lies = errors.filter((error) => error instanceof ProofError);
     if (lies.length === left || (lies.length > 0 && leftMs() <= 0)) throw lies[0];

@@ -20,6 +20,7 @@ import { hash, sha256 } from "./hashes.js";
  * @property {string} application
  * @property {number} expiryBlocksMax
  * @property {number} transactionBytesMax
+ * @property {number} batchBytesMax
  * @property {{name: string, identity: string, key: string | null}[]} founders
  * @property {Link} block The block at height 0.
  */
@@ -81,6 +82,7 @@ export function readGenesis(json) {
     application: parameters.application,
     expiryBlocksMax: parameters.expiry_blocks_max,
     transactionBytesMax: parameters.transaction_bytes_max,
+    batchBytesMax: parameters.batch_bytes_max,
     founders: document.founders.map((/** @type {any} */ { name, identity, consensus }) => {
       return { name, identity, key: consensus ? consensus.key : null };
     }),

@@ -7,7 +7,7 @@
 // Invariant: no space is cached between calls, because it can be removed and created again.
 
 import { AccessError } from "./access.js";
-import { hex, join, same, text } from "./bytes.js";
+import { bytes, hex, join, same, text } from "./bytes.js";
 import { ConfidentialError, isEnvelope, isPrivate, PRIVATE, shown } from "./disclosure.js";
 import { LedgerError } from "./errors.js";
 import { describeOperation, stepsOf } from "./format3.js";
@@ -16,7 +16,7 @@ import { asPrivate, looksPrivate, matches, search } from "./near-miss.js";
 import { digestIn, readOperation } from "./operations.js";
 import { keepOutPrivateValues } from "./reservation.js";
 import { ruleWarnings } from "./rule-warnings.js";
-import { firstSegment, Spaces } from "./space-search.js";
+import { firstSegment, pageQuery, Spaces } from "./space-search.js";
 
 /** @import { Connection } from "./connection.js" */
 /** @import { Step, Steps } from "./format3.js" */
@@ -37,7 +37,7 @@ const CREATION_MS = 600000;
 /** What the ledger stores in place of a hidden name. */
 const TAG = /^[0-9a-f]{64}$/;
 
-/** Checks the operation of one call. */
+/** Checks the operation of one call, or of several calls that were all made before it. */
 export class Guard {
   #ledger;
   #keyring;
@@ -59,6 +59,12 @@ export class Guard {
   /** Returns the current height. Later reads are at least this new, so they show every space. */
   height() {
     return (this.#height ??= this.#ledger.present());
+  }
+
+  /** Reads what the check of any put needs. */
+  async prepare() {
+    if (this.#ledger.verifier.genesis.application === "records") await this.#spaces();
+    await this.height();
   }
 
   /** Throws if the encoded operation would publish a secret. @param {Uint8Array} data */
@@ -142,8 +148,12 @@ export class Guard {
   }
 
   async #spaces() {
+    if (this.#found) return this.#found;
+    // The proof of the first page also gives the height, if enough members have answered.
+    const page = this.#height ? null : await this.#ledger.presentPage(pageQuery(bytes("")));
+    if (page) this.#height = Promise.resolve(page.certified.height);
     await this.height();
-    return (this.#found ??= new Spaces(this.#ledger));
+    return (this.#found = new Spaces(this.#ledger, page));
   }
 
   /** @param {Uint8Array} key */

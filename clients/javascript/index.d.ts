@@ -55,6 +55,11 @@ interface ConnectBase {
   pins?: PinStore;
   /** Permits keys that nearly match a confidential or forgettable space. */
   allowNearMiss?: boolean;
+  /**
+   * Which puts may be signed together, and so appear in each other's proofs. The default, `auto`,
+   * is like `directory` until the program reads such a proof.
+   */
+  grouping?: "auto" | "directory" | "any" | "none";
 }
 
 /** For example a `Map`, or `pinFiles()` from `consortium-client/node`. */
@@ -172,6 +177,8 @@ export interface ProvedTransaction extends Proved {
   code: number;
   codeName: string;
   result: Uint8Array;
+  /** The number of other transactions that were signed with it, and that its proof shows too. */
+  neighbours: number;
 }
 
 export interface ProvedValue extends Proved {
@@ -594,6 +601,11 @@ export class Client {
   /** Returns the text that `member` needs for `consortium client add NAME TEXT`. */
   consent(member: string, name: string): Promise<string>;
   put(key: Data, value: Data, options?: WriteOptions): Promise<ProvedTransaction>;
+  /**
+   * Sets many keys with few signatures. Each put succeeds or fails by itself, in any order. If any
+   * fails, it throws the code `incomplete`.
+   */
+  putMany(entries: Iterable<readonly [Data, Data]>): Promise<ProvedTransaction[]>;
   /** Throws the code `absent` if the key has no value. */
   delete(key: Data, options?: WriteOptions): Promise<ProvedTransaction>;
   /** Sets `key` if its value is `old`, or if it is absent and `old` is null. */
@@ -665,6 +677,7 @@ export interface Genesis {
   application: string;
   expiryBlocksMax: number;
   transactionBytesMax: number;
+  batchBytesMax: number;
   founders: { name: string; identity: string; key: string | null }[];
   /** The block at height 0. */
   block: Link;
@@ -740,6 +753,8 @@ export class LedgerError extends Error {
   rule: string | undefined;
   /** The key at which a transaction or an agreement failed, if it could be found out. */
   key?: Uint8Array;
+  /** The result or the error of each put, if `code` is `incomplete`. */
+  results?: (ProvedTransaction | Error)[];
   /** The HTTP status, if a member rejected the request. */
   status: number | undefined;
   /** How long that member asked the client to wait. */

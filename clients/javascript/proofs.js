@@ -37,7 +37,7 @@ import { certifiers, foundingView, nextView } from "./views.js";
 /**
  * @typedef {Proved & {kind: "transaction", client: string, clientSequence: bigint, sequence:
  *   number, height: number, operation: Uint8Array, code: number, codeName: string, result:
- *   Uint8Array} } ProvedTransaction
+ *   Uint8Array, neighbours: number} } ProvedTransaction
  */
 /** @typedef {Proved & {kind: "value", key: Uint8Array, value: Uint8Array | null}} ProvedValue */
 /** @typedef {Proved & {kind: "page"} & import("./records.js").Answer} ProvedPage */
@@ -209,7 +209,7 @@ export class Verifier {
  * @param {string} what
  * @param {() => T} read
  */
-function refusing(what, read) {
+export function refusing(what, read) {
   try {
     return read();
   } catch (cause) {
@@ -225,11 +225,31 @@ function canonical(given) {
   const proof = isFile ? parseExactly(given) : given;
   const form = proof.proof === DISCLOSURE ? disclosureForm(proof) : formOf(proof);
   const json = `${JSON.stringify(form, null, 2)}\n`;
-  const file = json.replace(/("timestamp_us": )"(\d+)"/, (quoted, field, digits) =>
-    isWide(digits) ? field + digits : quoted,
-  );
+  const file = withWideTime(json);
   need(!isFile || given === file, "the formatting of the file is not as the ledger writes it");
   return { file, fields: JSON.parse(json) };
+}
+
+/** Writes a time beyond 2^53 as a number again. @param {string} json */
+const withWideTime = (json) =>
+  json.replace(/("timestamp_us": )"(\d+)"/, (quoted, field, digits) =>
+    isWide(digits) ? field + digits : quoted,
+  );
+
+/** Returns the lines that a file has for these fields. @param {object} fields */
+const linesOf = (fields) => JSON.stringify(fields, null, 2).slice("{\n".length, -"\n}".length);
+
+/**
+ * Returns a function that writes the proof file of any transaction of `group`. The files share
+ * their long parts, which the engine copies only when a file is used.
+ * @param {{header: object, certificate: object, views: string[]}} block @param {object} group
+ * @returns {(receipt: string, path: string[], outcome: object) => string}
+ */
+export function transactionFiles(block, group) {
+  const head = withWideTime(linesOf(headOf({ proof: TRANSACTION, ...block })));
+  const signed = linesOf({ group });
+  return (receipt, path, outcome) =>
+    `{\n${head},\n${linesOf({ receipt, path })},\n${signed},\n${linesOf({ outcome })}\n}\n`;
 }
 
 /** @type {(from: any, names: string) => any} */
@@ -267,14 +287,10 @@ function disclosed(file, page) {
   return { kind, key, isNameClaimed, storedKey, value, provenance, certified: page.certified };
 }
 
-/** The fields of a proof, in the order of its file. @param {any} proof */
-function formOf(proof) {
-  need([TRANSACTION, STATE].includes(proof.proof), "the proof is of an unknown kind");
-  const { header, certificate } = proof;
-  const hasChance = proof.finality !== undefined || proof.chance !== undefined;
-  need(!hasChance || proof.finality === "probabilistic", "the proof states an unknown finality");
+/** The first fields of a proof file, which certify its block. @param {any} proof */
+function headOf({ proof, header, certificate, views }) {
   return {
-    proof: proof.proof,
+    proof,
     header: {
       ...pick(header, "version chain height view previous body"),
       receipts: pick(header.receipts, "size root"),
@@ -287,7 +303,17 @@ function formOf(proof) {
       signers: certificate.signers,
       signatures: [...certificate.signatures],
     },
-    views: proof.views?.length ? [...proof.views] : undefined,
+    views: views?.length ? [...views] : undefined,
+  };
+}
+
+/** The fields of a proof, in the order of its file. @param {any} proof */
+function formOf(proof) {
+  need([TRANSACTION, STATE].includes(proof.proof), "the proof is of an unknown kind");
+  const hasChance = proof.finality !== undefined || proof.chance !== undefined;
+  need(!hasChance || proof.finality === "probabilistic", "the proof states an unknown finality");
+  return {
+    ...headOf(proof),
     ...(proof.proof === STATE
       ? pick(proof, "key map")
       : {
@@ -338,6 +364,7 @@ function transactionIn({ receipt: written, path, group, outcome }, header, appli
     sequence,
     height,
     ...told,
+    neighbours: all.length - 1,
   };
 }
 

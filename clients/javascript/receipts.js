@@ -10,24 +10,16 @@
 // member gains nothing by pretending to be old.
 
 import { AccessError, deniedBy } from "./access.js";
-import {
-  bytes,
-  hex,
-  join,
-  parseExactly,
-  Reader,
-  startsWith,
-  timeOf,
-  uint,
-  unhex,
-} from "./bytes.js";
+import { bytes, hex, parseExactly, Reader, startsWith, timeOf, uint, unhex } from "./bytes.js";
 import { isBare } from "./credentials.js";
 import { LedgerError, need, ProofError } from "./errors.js";
 import { headerDigest } from "./genesis.js";
-import { hash, sha256 } from "./hashes.js";
+import { hash } from "./hashes.js";
 import { pause, request } from "./members.js";
 import { codeName, hasKeys } from "./operations.js";
+import { checkReceipts, linkedHeaders } from "./receipt-log.js";
 import { renderOperation, renderResult, sameJson } from "./rendering.js";
+import { stepsTo } from "./view-chain.js";
 import { faultsOf } from "./views.js";
 import { Witnesses } from "./witnesses.js";
 
@@ -72,8 +64,6 @@ export class EventVerifier {
   #seats;
   /** The number of events that a certified header has shown to exist. */
   #size = 0;
-  /** The view chain, as far as it has been verified. @type {string[]} */
-  #steps = [];
   /** Verified headers by height. @type {Map<number, Header>} */
   #headers = new Map();
   /** The last confirmed name of each key. @type {Map<string, {signer: unknown, time: string}>} */
@@ -180,28 +170,17 @@ export class EventVerifier {
    */
   async #receipts(url, sequences) {
     const proof = await this.#ask(url, `v1/receipts?sequences=${ranges(sequences)}`);
-    /** @type {Header[]} */
-    const headers = [...proof.headers];
-    for (const [i, header] of headers.slice(1).entries()) {
-      const isLinked = header.previous === headerDigest(headers[i]);
-      need(isLinked, "the headers of the events are not a chain");
-    }
-    const last = headers[headers.length - 1];
-    const steps = await this.#stepsTo(url, last.view);
+    const { headers, last } = linkedHeaders(proof.headers);
+    const ask = async (/** @type {string} */ path) => ({ json: await this.#ask(url, path) });
+    const steps = await stepsTo(ask, this.#verifier, last.view);
     this.#note(this.#verifier.certified(last, proof.certificate, steps));
 
     /** @type {Uint8Array[]} */
     const written = proof.receipts.map((/** @type {string} */ digits) => unhex(digits, 125));
     const isCounted = written.length > 0 && written.length <= sequences.length;
     need(isCounted, "the proof has the wrong number of receipts");
-    const leaves = written.map((receipt, i) => {
-      return { place: sequences[i], hash: sha256(join([[0], receipt])) };
-    });
-    const path = proof.path.map((/** @type {string} */ digits) => unhex(digits, 32)).reverse();
-    const { size, root } = last.receipts;
-    const isInLog =
-      sequences[written.length - 1] < size && hex(fold(0, size, leaves, path)) === root;
-    need(isInLog && path.length === 0, "the receipts are not in the certified log");
+    const leaves = written.map((receipt, i) => ({ place: sequences[i], receipt }));
+    checkReceipts(last.receipts, leaves, proof.path);
 
     const groups = new Map(proof.groups.map(readGroup));
     const times = new Map(headers.map((header) => [header.height, timeOf(header.timestamp_us)]));
@@ -215,18 +194,6 @@ export class EventVerifier {
       need(operation && time, `the proof lacks the operation or the block of event ${sequence}`);
       return { sequence, height, client, clientSequence, outcome, operation, time };
     });
-  }
-
-  /** Returns the view chain up to `view`. @param {URL} url @param {number} view */
-  async #stepsTo(url, view) {
-    while (this.#steps.length < view) {
-      const { views } = await this.#ask(url, `v1/views?from=${this.#steps.length + 1}`);
-      const steps = this.#steps.concat(views.map((/** @type {any} */ { step }) => step));
-      need(steps.length > this.#steps.length, `the member does not show the steps to view ${view}`);
-      this.#verifier.walk(steps);
-      this.#steps = steps;
-    }
-    return this.#steps.slice(0, view);
   }
 
   /** @param {URL} url @param {Event} claim @param {LedgerError} refusal */
@@ -412,25 +379,4 @@ function ranges(sequences) {
     else runs.push([sequence, sequence]);
   }
   return runs.map(([low, high]) => (low < high ? `${low}-${high}` : low)).join(",");
-}
-
-/**
- * Returns the Merkle root (RFC 9162) of the receipts from `low` up to `high`. The hash of each
- * subtree that contains none of `leaves` is popped from `path`, from left to right.
- * @param {number} low @param {number} high @param {{place: number, hash: Uint8Array}[]} leaves
- * @param {Uint8Array[]} path @returns {Uint8Array}
- */
-function fold(low, high, leaves, path) {
-  if (leaves.length === 0) {
-    const subtree = path.pop();
-    need(subtree, "the Merkle path is too short");
-    return subtree;
-  }
-  if (high - low === 1) return leaves[0].hash;
-  let half = 1;
-  while (2 * half < high - low) half *= 2;
-  const middle = low + half;
-  const lower = leaves.filter(({ place }) => place < middle);
-  const left = fold(low, middle, lower, path);
-  return sha256(join([[1], left, fold(middle, high, leaves.slice(lower.length), path)]));
 }

@@ -16,6 +16,7 @@ import { need } from "./errors.js";
 /** @import { Question } from "./agreement.js" */
 /** @import { Connection } from "./connection.js" */
 /** @typedef {{prefix: Uint8Array, mode: string, forgettable: boolean}} Found */
+/** @typedef {{spaces: Found[], next: unknown}} Page */
 
 /** The size of a page. It is small because the proof of one space can have several KiB. */
 export const PAGE_SPACES = 16;
@@ -40,6 +41,11 @@ export function resume(key, until) {
 /** Returns `key` up to and including its first slash. @param {Uint8Array} key */
 export const firstSegment = (key) => key.subarray(0, key.indexOf(SLASH) + 1 || key.length);
 
+/** @type {(from: Uint8Array) => import("./queries.js").Query} */
+export const pageQuery = (from) => {
+  return { name: "spaces", prefix: bytes(""), from, limit: PAGE_SPACES };
+};
+
 /** The spaces that one call has read. With a narrow token, only forgettable ones are found. */
 export class Spaces {
   #ledger;
@@ -48,10 +54,11 @@ export class Spaces {
   /** @type {Found[]} */
   known = [];
 
-  /** @param {Connection} ledger */
-  constructor(ledger) {
+  /** @param {Connection} ledger @param {Page | null} [first] The first page, if it is at hand. */
+  constructor(ledger, first) {
     this.#ledger = ledger;
     this.isScoped = ledger.isScoped();
+    if (first) this.#add(bytes(""), bytes(""), first);
   }
 
   /** Returns the space that contains `key`. @param {Uint8Array} key */
@@ -92,9 +99,14 @@ export class Spaces {
   /** Reads the page that begins at `from`. @param {Uint8Array} from */
   async read(from) {
     const prefix = this.#isNarrow() ? from : bytes("");
-    const { spaces, next } = this.isScoped
+    const page = this.isScoped
       ? (await this.#ledger.agreed(forgettablePage(prefix, from))).answer
-      : await this.#ledger.page({ name: "spaces", prefix, from, limit: PAGE_SPACES });
+      : await this.#ledger.page(pageQuery(from));
+    this.#add(prefix, from, page);
+  }
+
+  /** @param {Uint8Array} prefix @param {Uint8Array} from @param {Page} page */
+  #add(prefix, from, { spaces, next }) {
     this.known.push(...spaces);
     this.#parts.push({ prefix, from, until: next instanceof Uint8Array ? next : null });
   }

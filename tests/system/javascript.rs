@@ -34,6 +34,13 @@ fn it_writes_reads_and_follows_real_members() {
 }
 
 #[test]
+fn it_signs_concurrent_puts_together() {
+    if has_node("groups in the JavaScript client") {
+        run(&[], "clients/javascript/test/groups.js");
+    }
+}
+
+#[test]
 fn it_uses_rules_agreements_and_confidential_spaces() {
     if has_node("format 3 in the JavaScript client") {
         run(&[], "clients/javascript/test/format3.js");

@@ -326,14 +326,32 @@ test("a token, a password and headers go only to their member", async () => {
 });
 
 test("a write that may have been accepted is not reported as rejected", async () => {
-  const proxy = await front(({ url }, forward) =>
-    url.startsWith("/v1/transactions/") ? problem(401, "unauthenticated") : forward(),
-  );
+  const proxy = await front(async ({ url }, forward) => {
+    if (url.startsWith("/v1/transactions/")) return problem(401, "unauthenticated");
+    const told = await forward();
+    // Without this proof, the client has to ask for the result.
+    const isSubmission = url.startsWith("/v1/transactions?");
+    return isSubmission ? { ...told, body: told.body.replace('"proof"', '"other"') } : told;
+  });
   const client = await connect(through(proxy).slice(0, 1));
-  const error = await client.put("uncertain", "1").catch((error) => error);
-  assert.deepEqual([error.code, error.cause.name], ["timed_out", "AccessError"]);
-  assert.match(error.message, /may have executed.*unauthenticated/);
+  for (const id of [undefined, "uncertain"]) {
+    const error = await client.put("uncertain", "1", { id }).catch((error) => error);
+    assert.deepEqual([error.code, error.cause.name], ["timed_out", "AccessError"]);
+    assert.match(error.message, /may have executed.*unauthenticated/);
+  }
   await until("the write", async () => (await owner.get("uncertain")).value);
+});
+
+test("a prefix token can follow puts that were made together with others", async () => {
+  const narrow = await connect(credentials("narrow"));
+  const keys = ["mine/together 1", "theirs/together 1", "mine/together 2", "theirs/together 2"];
+  for (const writer of [narrow, owner]) {
+    const results = await Promise.all(keys.map((key) => writer.put(key, "1")));
+    assert.ok(results.every(({ neighbours }) => neighbours === 1));
+    const events = narrow.events({ from: results[0].sequence, prefix: "mine/" });
+    for (const i of [0, 2]) assert.equal((await events.next()).value.sequence, results[i].sequence);
+    await events.return();
+  }
 });
 
 test("a rate limit delays a call, and nothing is sent before Retry-After has passed", async () => {

@@ -1,8 +1,9 @@
 """The client for `asyncio` programs.
 
-Each call runs the blocking client's method in a thread of its own. Both clients therefore verify
-and retry in exactly the same way, and neither checking proofs nor writing an id to disk stalls the
-event loop. Cancelling a call shuts down its sockets (see cancellation.py), which ends the thread.
+Each call runs the blocking client's method in a thread of its own, except that puts share the
+threads of put_queue.py. Both clients therefore verify and retry in exactly the same way, and
+neither checking proofs nor writing an id to disk stalls the event loop. Cancelling a call shuts
+down its sockets (see cancellation.py), which ends the thread.
 """
 
 import asyncio
@@ -14,17 +15,20 @@ from contextlib import suppress
 from functools import partial, wraps
 from typing import Any, Concatenate, Generic, ParamSpec, Protocol, Self, TypeVar
 
+from . import sealing
 from .cancellation import Cancelled, Scope
 from .client import Client, Listing
 from .credentials import Credentials, File
 from .effects import Change
-from .encoding import Text
+from .encoding import Text, raw
 from .errors import Error, Unreachable
 from .event_proofs import Event
 from .events import Events
 from .feed import Feed
 from .keys import Key
-from .proofs import Genesis, Page
+from .operations import encode_put
+from .proofs import Genesis, Page, Result
+from .put_queue import Grouping, Outcome, check_grouping, settle
 
 P = ParamSpec("P")
 R = TypeVar("R")
@@ -34,6 +38,7 @@ Position_co = TypeVar("Position_co", covariant=True)
 
 CALLS_MAX = 64
 """The most calls of one client that run at once. A member accepts 256 connections in total."""
+CLOSED = "the client was closed; a write may still execute"
 
 
 def in_thread(scope: Scope, work: Callable[[], R]) -> "asyncio.Future[R]":
@@ -41,7 +46,7 @@ def in_thread(scope: Scope, work: Callable[[], R]) -> "asyncio.Future[R]":
     loop = asyncio.get_running_loop()
     future: asyncio.Future[R] = loop.create_future()
 
-    def settle(finish: Callable[[], object]) -> None:
+    def deliver(finish: Callable[[], object]) -> None:
         if not future.done():
             finish()
 
@@ -52,13 +57,12 @@ def in_thread(scope: Scope, work: Callable[[], R]) -> "asyncio.Future[R]":
                 finish = partial(future.set_result, work())
         except Cancelled:
             # The caller's task was not cancelled, or nobody would be waiting for this future.
-            closed = Unreachable("the client was closed; a write may still execute")
-            finish = partial(future.set_exception, closed)
+            finish = partial(future.set_exception, Unreachable(CLOSED))
         except Exception as error:
             finish = partial(future.set_exception, error)
         # The loop may have been closed since the call was cancelled.
         with suppress(RuntimeError):
-            loop.call_soon_threadsafe(settle, finish)
+            loop.call_soon_threadsafe(deliver, finish)
 
     # The loop's own executor has so few threads that calls would wait for each other.
     threading.Thread(target=run, name="consortium", daemon=True).start()
@@ -111,15 +115,17 @@ class AsyncClient:
         tls: ssl.SSLContext | None = None,
         credentials: Credentials | Iterable[Credentials] | File = (),
         allow_near_miss: bool = False,
+        grouping: Grouping = "auto",
     ) -> None:
         self._client = Client.__new__(Client)
-        self._client._configure(urls, key, timeout, tls, credentials, allow_near_miss)
+        self._client._configure(urls, key, timeout, tls, credentials, allow_near_miss, grouping)
         # Fetching the genesis document would block, so it waits until the first call.
         self._chain = None if isinstance(genesis, Genesis) else genesis
         if isinstance(genesis, Genesis):
             self._client.genesis = genesis
         self._slots = asyncio.Semaphore(CALLS_MAX)
         self._calls: set[Scope] = set()
+        self._puts: set[Outcome] = set()
         self._streams: weakref.WeakSet[AsyncEvents | AsyncFeed] = weakref.WeakSet()
         # Counts the calls of `close`, which also ends the calls that wait for a slot.
         self._closings = 0
@@ -135,9 +141,11 @@ class AsyncClient:
         discover: bool = True,
         tls: ssl.SSLContext | None = None,
         allow_near_miss: bool = False,
+        grouping: Grouping = "auto",
     ) -> Self:
         """Like `Client.connect`."""
         client = cls(urls, genesis, key, timeout=timeout, tls=tls, allow_near_miss=allow_near_miss)
+        client._client._grouping = check_grouping(grouping)
         await client._run(lambda: client._client._discover(genesis, key, tls, discover))
         return client
 
@@ -164,6 +172,8 @@ class AsyncClient:
         self._closings += 1
         for scope in self._calls:
             scope.cancel()
+        for outcome in self._puts:
+            settle(outcome, Unreachable(CLOSED))
         for stream in [*self._streams]:
             await stream.close()
         self._client.close()
@@ -189,7 +199,24 @@ class AsyncClient:
             finally:
                 self._calls.remove(scope)
 
-    put = awaited(Client.put)
+    async def put(self, key: Text, value: Text, *, id: str | None = None) -> Result:
+        """Like `Client.put`. It needs no thread of its own, so any number of puts can wait."""
+        client, key, value = await self._connected(), raw(key), raw(value)
+        if id is None:
+            queue = client._queue()
+            outcome = queue.add(key, value)
+            # The other tasks that are ready to run can still join this round.
+            asyncio.get_running_loop().call_soon(queue.start)
+            self._puts.add(outcome)
+            try:
+                if result := await asyncio.wrap_future(outcome):
+                    return result
+            finally:
+                outcome.cancel()
+                self._puts.remove(outcome)
+        return await self._run(lambda: sealing.submit(client, encode_put(key, value), id))
+
+    put_many = awaited(Client.put_many)
     delete = awaited(Client.delete)
     cas = awaited(Client.cas)
     transact = awaited(Client.transact)

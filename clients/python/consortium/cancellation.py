@@ -8,7 +8,7 @@ scope shuts those sockets down and wakes those pauses. The interrupted code then
 import socket
 import threading
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from contextvars import ContextVar
 
@@ -24,14 +24,14 @@ class Scope:
         self.cancelled = threading.Event()
         # Reentrant, because a signal handler may cancel the scope of the thread that it runs in.
         self._lock = threading.RLock()
-        self._sockets: set[socket.socket] = set()
+        self._interrupts: set[Callable[[], object]] = set()
 
     def cancel(self) -> None:
         with self._lock:
             self.cancelled.set()
-            for each in self._sockets:
+            for interrupt in [*self._interrupts]:
                 with suppress(OSError):
-                    each.shutdown(socket.SHUT_RDWR)
+                    interrupt()
 
     @contextmanager
     def entered(self) -> Iterator[None]:
@@ -43,17 +43,25 @@ class Scope:
             CURRENT.reset(before)
 
     @contextmanager
+    def calling(self, interrupt: Callable[[], object]) -> Iterator[None]:
+        """Calls `interrupt` if this scope is cancelled meanwhile."""
+        with self._lock:
+            self._interrupts.add(interrupt)
+        try:
+            yield
+        finally:
+            with self._lock:
+                self._interrupts.remove(interrupt)
+
+    @contextmanager
     def watching(self, watched: socket.socket) -> Iterator[None]:
         # The owner may close its descriptor at any moment, and the system then reuses the number.
         # A duplicate always refers to the same connection.
-        with socket.fromfd(watched.fileno(), watched.family, watched.type) as duplicate:
-            with self._lock:
-                self._sockets.add(duplicate)
-            try:
-                yield
-            finally:
-                with self._lock:
-                    self._sockets.remove(duplicate)
+        with (
+            socket.fromfd(watched.fileno(), watched.family, watched.type) as duplicate,
+            self.calling(lambda: duplicate.shutdown(socket.SHUT_RDWR)),
+        ):
+            yield
 
 
 CURRENT: ContextVar[Scope | None] = ContextVar("consortium_scope", default=None)

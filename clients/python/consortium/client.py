@@ -1,10 +1,11 @@
 """The client that writes to a ledger, reads from it and follows its events.
 
 The client trusts only the genesis document. It takes every result from a verified proof, and checks
-that the proof answers the request that was made. A write is signed once and the same bytes are sent
-on every retry, to any member, so that it never executes twice.
+that the proof answers the request that was made. A write keeps its sequence number on every retry,
+to any member, so that it never executes twice.
 """
 
+import builtins
 import os
 import re
 import secrets
@@ -26,7 +27,18 @@ from .changes import Changes
 from .credentials import Credentials, File
 from .disclosure import is_envelope
 from .encoding import Text, decode, part, raw, u
-from .errors import AccessError, Error, Forgotten, Refused, Rejected, Unreachable, need
+from .errors import (
+    AccessError,
+    Error,
+    Forgotten,
+    Refused,
+    Rejected,
+    SharedProofWarning,
+    Unreachable,
+    maybe_executed,
+    need,
+    warn_caller,
+)
 from .event_proofs import Event as Event
 from .events import Events
 from .failed_key import naming_the_key
@@ -35,11 +47,13 @@ from .guard import Guard
 from .keyring import Cache
 from .keys import Key
 from .listing import Listing as Listing
+from .many_puts import put_many
 from .member import Member
 from .members import PAUSE, Members
 from .opening import Opener
-from .operations import STAND_IN
+from .operations import STAND_IN, encode_put
 from .proofs import Genesis, Json, Page, Result, Value, read_group
+from .put_queue import Grouping, PutQueue, check_grouping, waiting_for
 from .readers import create_confidential
 from .reads import Read
 from .records import MODES, Difference, Entry, Moment, Query, Space, stand_in
@@ -52,6 +66,11 @@ EXPIRY_BLOCKS = 5000
 FORGETTABLE_BYTES_MAX = 128 << 10
 PUT_OVERHEAD_BYTES = 9
 """The bytes that a put needs in addition to its key and value: a tag and two lengths."""
+SHARED_PROOF = (
+    "this proof also shows the keys and values of the concurrent puts that were signed with this "
+    "one, so the client signs each put alone from now on. Create it with grouping='none' if you "
+    "pass proofs on, or with grouping='directory' if their recipients may see those puts"
+)
 
 
 class Client:
@@ -65,6 +84,8 @@ class Client:
     `credentials` are the members' `Credentials`, or the path of a credentials file. If `urls` is
     None, they also list the members. `tls` applies to members without their own CA or certificate.
     `allow_near_miss` permits keys that nearly match a confidential or forgettable space.
+    `grouping` says which puts may be signed together, and so appear in each other's proofs: those
+    of one `directory`, `any` or `none`. With `auto`, it is `directory` until such a proof is read.
     """
 
     def __init__(
@@ -77,8 +98,9 @@ class Client:
         tls: ssl.SSLContext | None = None,
         credentials: Credentials | Iterable[Credentials] | File = (),
         allow_near_miss: bool = False,
+        grouping: Grouping = "auto",
     ) -> None:
-        self._configure(urls, key, timeout, tls, credentials, allow_near_miss)
+        self._configure(urls, key, timeout, tls, credentials, allow_near_miss, grouping)
         self.genesis = genesis if isinstance(genesis, Genesis) else self._fetch(genesis)
 
     @classmethod
@@ -92,6 +114,7 @@ class Client:
         discover: bool = True,
         tls: ssl.SSLContext | None = None,
         allow_near_miss: bool = False,
+        grouping: Grouping = "auto",
     ) -> Self:
         """Returns a client that authenticates with `key`, and needs no token or certificate.
 
@@ -99,6 +122,7 @@ class Client:
         only to members with `api_proxy_certificate = "ca"`.
         """
         client = cls(urls, genesis, key, timeout=timeout, tls=tls, allow_near_miss=allow_near_miss)
+        client._grouping = check_grouping(grouping)
         client._discover(genesis, key, tls, discover)
         return client
 
@@ -118,6 +142,7 @@ class Client:
         tls: ssl.SSLContext | None,
         credentials: Credentials | Iterable[Credentials] | File,
         allow_near_miss: bool,
+        grouping: Grouping,
     ) -> None:
         """The part of the constructor that uses no network, which `AsyncClient` shares."""
         if isinstance(credentials, str | os.PathLike):
@@ -131,7 +156,13 @@ class Client:
         self._seen = 0
         # Whether the members have said that the credentials may not read every key.
         self._is_scoped = False
+        # Whether members have proved the height, which they do not for a narrow token.
+        self._has_proved_height = False
         self._allows_near_misses = allow_near_miss
+        self._grouping: str = check_grouping(grouping)
+        # Whether the program has read a proof that shows other calls' puts, without expecting them.
+        self._has_shown_neighbours = False
+        self._puts = PutQueue(self)
         # Until when this client expects each forgettable space that it has asked for.
         self._creations: dict[bytes, float] = {}
         self._caches: dict[str | None, Cache] = {}
@@ -175,8 +206,41 @@ class Client:
     # --- Writes. With an `id`, a write executes once, even if several processes repeat it. ---
 
     def put(self, key: Text, value: Text, *, id: str | None = None) -> Result:
-        """Sets `key` to `value`."""
-        return sealing.submit(self, b"\1" + part(key) + part(value), id)
+        """Sets `key` to `value`. Concurrent puts without an id may be signed together."""
+        key, value = raw(key), raw(value)
+        if id is None:
+            queue = self._queue()
+            with waiting_for([queue.add(key, value)], queue) as [outcome]:
+                if result := outcome.result():
+                    return result
+        return sealing.submit(self, encode_put(key, value), id)
+
+    def put_many(
+        self, entries: Mapping[Any, Text] | Iterable[tuple[Text, Text]]
+    ) -> builtins.list[Result]:
+        """Sets many keys with few signatures. Each put succeeds or fails by itself, in any order.
+
+        Returns the results in the order of `entries`. If any put fails, raises `Incomplete`.
+        """
+        return put_many(self, self._queue(), entries)
+
+    def _queue(self) -> PutQueue:
+        with self._lock:
+            # A forked process must not send its parent's puts, or wait for its parent's threads.
+            if self._puts.process != os.getpid():
+                self._puts = PutQueue(self)
+            return self._puts
+
+    def _watched(self, result: Result) -> Result:
+        """Returns a result that warns before it gives out a proof with other calls' puts."""
+
+        def on_read() -> None:
+            self._has_shown_neighbours = True
+            warn_caller(SHARED_PROOF, SharedProofWarning)
+
+        return (
+            result._watched(on_read) if result.neighbours and self._grouping == "auto" else result
+        )
 
     def delete(self, key: Text, *, id: str | None = None) -> Result:
         """Deletes `key`. Raises `Rejected` with the code `absent` if it has no value."""
@@ -272,7 +336,7 @@ class Client:
         held = stand_in(key, salt, value)
         try:
             # `put` would seal the stand-in if the key is confidential after all, and succeed.
-            result = self.submit(b"\1" + part(key) + part(held), id=id)
+            result = self.submit(encode_put(key, held), id=id)
         except Rejected as error:
             # The first attempt may have stored the stand-in and stopped before the delivery.
             if is_once and error.code == "fixed" and self._is_wanted(key, held):
@@ -332,13 +396,8 @@ class Client:
     def sign(self, operation: bytes, *, id: str | None = None) -> bytes:
         """Returns a signed transaction for `send`. It expires after about 5,000 blocks."""
         operation = raw(operation)
-        key, most = self._own_key(), self.genesis.parameters["transaction_bytes_max"]
-        if len(operation) > most:
-            why = (
-                f"the operation has {len(operation)} bytes, but this ledger accepts at most {most}"
-            )
-            room = f"the key and value of a put can have {most - PUT_OVERHEAD_BYTES} together"
-            raise Refused(413, "too_large", f"{why} ({room}); nothing was sent")
+        key = self._own_key()
+        self._check_size(operation)
         guard = Guard(self)
         guard.check(operation)
         present = guard.height
@@ -346,6 +405,15 @@ class Client:
         if id is not None:
             ahead = ids.round_expiry(self.genesis, present + ahead) - present
         return key.sign(self.genesis.chain, operation, present, ahead, id)
+
+    def _check_size(self, operation: bytes) -> None:
+        most = self.genesis.parameters["transaction_bytes_max"]
+        if len(operation) > most:
+            why = (
+                f"the operation has {len(operation)} bytes, but this ledger accepts at most {most}"
+            )
+            room = f"the key and value of a put can have {most - PUT_OVERHEAD_BYTES} together"
+            raise Refused(413, "too_large", f"{why} ({room}); nothing was sent")
 
     def _expiry_blocks(self) -> int:
         most: int = self.genesis.parameters["expiry_blocks_max"]
@@ -371,7 +439,9 @@ class Client:
             # No member can prove a future block, and one of f + 1 proves its newest honestly.
             wanted = min(faulty + 1, named)
             try:
-                return self._saw(max(members.ask(prove, wanted, wanted)))
+                height = self._saw(max(members.ask(prove, wanted, wanted)))
+                self._has_proved_height = True
+                return height
             except AccessError as error:
                 if error.code != "forbidden" or not any(it.has_credentials for it in members.order):
                     raise
@@ -387,6 +457,20 @@ class Client:
         return (
             self._saw(height) if has_keys and wanted > 2 * faulty > 0 else max(height, self._seen)
         )
+
+    def _present_page(self, query: Query) -> Page[Any] | None:
+        """Returns a page whose height may stand for `_present`, or None if there is none."""
+        if self._is_scoped or not self._has_proved_height:
+            return None
+        prove = self._prover(*asking(query, None))
+        try:
+            page = Read(self._members, self.genesis, prove, self._seen, False).present()
+        except AccessError as error:
+            if error.code not in ("forbidden", "proof_withheld"):
+                raise
+            return None
+        self._saw(page.height if page else 0)
+        return page
 
     def send(self, signed: bytes) -> Result:
         """Sends a transaction from `sign` and verifies its result. Sending it again is safe."""
@@ -407,12 +491,9 @@ class Client:
 
         def submit(member: Member, seconds: float) -> Result:
             nonlocal deliveries
-            path = (
-                f"/v1/transactions?wait=durable&timeout_ms={min(int(seconds * 1000) + 1, 120_000)}"
-            )
             deliveries += 1
             try:
-                member.ask(path, seconds, "POST", signed)
+                member.submit(signed, seconds)
             except (AccessError, ConnectionRefusedError):
                 deliveries -= 1
                 raise
@@ -431,13 +512,12 @@ class Client:
             error.signed = signed
             if not deliveries:
                 raise
-            unknown = Unreachable(f"the write may have executed, but has no proof yet ({error})")
-            unknown.signed = signed
-            raise unknown from error
+            raise maybe_executed(error) from error
         except Unreachable as error:
             error.signed = signed
             raise
         self._saw(result.height)
+        result = self._watched(result)
         if result.code != 0:
             raise Rejected(result)
         return result

@@ -87,6 +87,15 @@ class Unreachable(Error):
     signed: bytes | None = None
 
 
+class Incomplete(Error):
+    """Some puts of `put_many` failed. `results` has each put's result or error, in order."""
+
+    def __init__(self, results: list[Result | Error]) -> None:
+        errors = [it for it in results if isinstance(it, Error)]
+        super().__init__(f"{len(errors)} of {len(results)} puts failed, the first with {errors[0]}")
+        self.results = results
+
+
 class Forgotten(Error):
     """The owner of the space has erased this value."""
 
@@ -103,12 +112,27 @@ class SigningWarning(UserWarning):
     """An operation that is about to be signed may not do what it seems to do."""
 
 
+class SharedProofWarning(UserWarning):
+    """The proof of a put also shows the other puts that were signed with it."""
+
+
+def maybe_executed(cause: AccessError) -> Unreachable:
+    """Returns the error for a write that lost access after a member may have accepted it."""
+    error = Unreachable(f"the write may have executed, but has no proof yet ({cause})")
+    error.signed, error.__cause__ = cause.signed, cause
+    return error
+
+
 def warn_signer(message: str) -> None:
-    """Issues a `SigningWarning` for the line that has called into this package."""
+    warn_caller(message, SigningWarning)
+
+
+def warn_caller(message: str, category: type[Warning]) -> None:
+    """Issues a warning for the line that has called into this package."""
     frame, level = inspect.currentframe(), 1
     while frame and frame.f_globals.get("__package__") == __package__:
         frame, level = frame.f_back, level + 1
-    warnings.warn(message, SigningWarning, level)
+    warnings.warn(message, category, level)
 
 
 def rule_in(code: str, result: bytes) -> str | None:

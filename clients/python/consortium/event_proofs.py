@@ -10,13 +10,11 @@ agree, or else if the transaction's offline proof is valid. There is no unverifi
 gains nothing by pretending to be old.
 """
 
-import hashlib
 import json
 import time
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, replace
 from datetime import datetime
-from itertools import pairwise
 from typing import Any, TypeVar
 
 from .answers import Unreadable
@@ -27,8 +25,10 @@ from .errors import AccessError, ProofError, Refused, Unreachable, need
 from .event_stream import batches
 from .member import Member, read
 from .members import FAILURES, PATIENCE, PAUSE, Members, denial
-from .operations import keys_of, read_operation, to_json
-from .proofs import CODES, Genesis, Header, Json, Result, header_of, read_group
+from .operations import Operation, keys_of, read_operation, to_json
+from .proofs import CODES, Genesis, Header, Json, Result, header_of, linked_headers, read_group
+from .receipt_log import check_receipts
+from .view_chain import steps_to
 
 T = TypeVar("T")
 
@@ -125,7 +125,6 @@ class EventVerifier:
         self._members, self._genesis, self._prefix, self._signer = members, genesis, prefix, signer
         self._application = genesis.parameters["application"]
         self._witnesses = Witnesses(members, genesis)
-        self._steps: list[str] = []
         self._headers: dict[int, Header] = {}
         self._names: dict[str, Event] = {}
         # The number of events that a certified header has shown to exist.
@@ -179,25 +178,19 @@ class EventVerifier:
     def _receipts(self, member: Member, sequences: list[int]) -> list[Receipt]:
         """Fetches and verifies the receipts of a non-empty prefix of `sequences`."""
         proof = member.ask(f"/v1/receipts?sequences={ranges(sequences)}", PROOF_PATIENCE)
-        headers = [header_of(it) for it in proof["headers"]]
-        for before, header in pairwise(headers):
-            need(header.previous == before.digest, "the headers of the events are not a chain")
+        headers = linked_headers(proof["headers"])
         last = headers[-1]
         self._genesis.certified(
             {
                 "header": proof["headers"][-1],
                 "certificate": proof["certificate"],
-                "views": self._steps_to(member, last.view),
+                "views": steps_to(member, PROOF_PATIENCE, self._genesis, last.view),
             }
         )
         written = [fixed(it, 125) for it in proof["receipts"]]
         need(0 < len(written) <= len(sequences), "the proof has the wrong number of receipts")
-        leaves = [hashlib.sha256(b"\0" + it).digest() for it in written]
-        size, root = last.receipts
-        path, pairs = map(fixed, proof["path"]), list(zip(sequences, leaves, strict=False))
-        is_in_log = pairs[-1][0] < size and fold(0, size, pairs, path) == root
-        need(is_in_log and not list(path), "the receipts are not in the certified log")
-        self._size = max(self._size, size)
+        check_receipts(last.receipts, sequences[: len(written)], written, proof["path"])
+        self._size = max(self._size, last.receipts[0])
 
         sent = {digest("group", it): it for it in map(bytes.fromhex, proof["groups"])}
         times = {header.height: time_of(header.time_us) for header in headers}
@@ -213,16 +206,6 @@ class EventVerifier:
             who = client.hex(), client_sequence
             receipts.append(Receipt(sequence, height, *who, outcome, operation, times[height]))
         return receipts
-
-    def _steps_to(self, member: Member, view: int) -> list[str]:
-        """Returns the view chain up to `view`, fetching and verifying what is not known yet."""
-        while len(self._steps) < view:
-            page = member.ask(f"/v1/views?from={len(self._steps) + 1}", PROOF_PATIENCE)["views"]
-            need(page, f"the member does not show the steps to view {view}")
-            steps = self._steps + [entry["step"] for entry in page]
-            self._genesis.walk(steps)
-            self._steps = steps
-        return self._steps[:view]
 
     def _without_receipts(self, member: Member, claim: Event, refusal: Refused) -> Event:
         if self._witnesses.compare(member, claim).is_confirmed:
@@ -268,7 +251,9 @@ class EventVerifier:
             need(getattr(claim, name) == getattr(receipt, name), differs)
         need(digest("outcome", u(16, claim.code) + claim.value) == receipt.outcome, differs)
         need(claim.time in (None, receipt.time), differs)
-        event, digits = replace(claim, time=receipt.time), receipt.operation.hex()
+        # An equal time may still be in another time zone.
+        is_as_proved = claim.time and claim.time.tzinfo is receipt.time.tzinfo
+        event = claim if is_as_proved else replace(claim, time=receipt.time)
         # Members show an invalid operation in hex unless they can decode it, and they are stricter.
         is_undecoded = claim.code == INVALID and isinstance(claim.operation, str)
         operation = None if is_undecoded else read_operation(receipt.operation, self._application)
@@ -276,16 +261,16 @@ class EventVerifier:
         if receipt.operation.startswith(b"\0"):
             # An operation of the ledger itself, which may change the name of any key.
             fields = claim.operation if isinstance(claim.operation, dict) else {}
-            need(fields.get("bytes") == digits and isinstance(fields.get("ledger"), str), differs)
-            need(fields.keys() <= LEDGER_FIELDS, differs)
+            need(fields.get("bytes") == receipt.operation.hex(), differs)
+            need(isinstance(fields.get("ledger"), str) and fields.keys() <= LEDGER_FIELDS, differs)
             self._names.clear()
             is_proved = False
         elif self._application not in ("kv", "records"):
             is_proved = False
         elif operation is None or claim.code == CODES.index("malformed"):
-            need(claim.operation == digits, differs)
+            need(claim.operation == receipt.operation.hex(), differs)
         else:
-            need(normalized(claim.operation) == normalized(to_json(operation)), differs)
+            need(is_same(claim.operation, to_json(operation)), differs)
         if not (is_proved and self._is_known_name(event)):
             verdict = self._witnesses.compare(member, event)
             is_accepted = verdict.is_confirmed or not verdict.is_contradicted
@@ -438,6 +423,14 @@ def eventually(attempt: Callable[[], T]) -> T:
     return result
 
 
+def is_same(claimed: Any, operation: Operation) -> bool:
+    """Returns whether a member has shown `operation`, which is in the form of its JSON."""
+    if "put" in operation:
+        # It has only strings. For numbers, `==` would also accept `true` and `1.0` for 1.
+        return bool(claimed == operation)
+    return normalized(claimed) == normalized(operation)
+
+
 def normalized(operation: Any) -> str:
     """Returns JSON that is equal for equal operations. Writers are a set, so they are sorted."""
 
@@ -460,19 +453,3 @@ def ranges(sequences: list[int]) -> str:
         else:
             runs.append([sequence, sequence])
     return ",".join(f"{low}-{high}" if low < high else str(low) for low, high in runs)
-
-
-def fold(low: int, high: int, leaves: list[tuple[int, bytes]], path: Iterator[bytes]) -> bytes:
-    """Returns the Merkle root (RFC 9162) of the receipts from `low` up to `high`.
-
-    `path` supplies the hash of each subtree that contains none of `leaves`, from left to right.
-    """
-    if not leaves:
-        return next(path, b"")
-    if high - low == 1:
-        return leaves[0][1]
-    middle = low + (1 << (high - low - 1).bit_length() - 1)
-    left = fold(low, middle, [it for it in leaves if it[0] < middle], path)
-    right = fold(middle, high, [it for it in leaves if it[0] >= middle], path)
-    need(left and right, "the Merkle path is too short")
-    return hashlib.sha256(b"\1" + left + right).digest()

@@ -8,6 +8,7 @@ Invariant: no space is cached between calls, because it can be removed and creat
 
 import re
 import time
+from collections.abc import Callable
 from functools import cached_property
 
 from . import format3
@@ -24,7 +25,7 @@ from .records import Query
 from .reservation import keep_out_private_values
 from .rule_warnings import rule_warnings
 from .space_cache import remember
-from .space_search import Found, Spaces
+from .space_search import Found, Spaces, page_query
 
 CLAIM_SPACE = b"\x15"
 """The tag of `create_space` with `evict`, which has the same fields."""
@@ -50,10 +51,10 @@ def is_plain(step: Step) -> bool:
 
 
 class Guard:
-    """Checks the operation of one call."""
+    """Checks the operation of one call, or of several calls that were all made before it."""
 
-    def __init__(self, client: ClientInterface) -> None:
-        self._client = client
+    def __init__(self, client: ClientInterface, warn: Callable[[str], None] = warn_signer) -> None:
+        self._client, self._warn = client, warn
         self._has_spaces = client.genesis.parameters["application"] == "records"
         self._lists: dict[tuple[str, str | None], bool] = {}
 
@@ -64,8 +65,14 @@ class Guard:
 
     @cached_property
     def _spaces(self) -> Spaces:
-        _ = self.height
-        return Spaces(self._client)
+        # The proof of the first page also gives the height, if enough members have answered.
+        page = None if "height" in vars(self) else self._client._present_page(page_query(b""))
+        self.height = self._client._seen if page else self.height
+        return Spaces(self._client, page)
+
+    def prepare(self) -> None:
+        """Reads what the check of any put needs."""
+        _ = self._spaces if self._has_spaces else self.height
 
     def check(self, data: bytes) -> None:
         """Raises if the encoded operation would publish a secret."""
@@ -92,7 +99,7 @@ class Guard:
             if fields.get("rules"):
                 _ = self.height
                 for warning in rule_warnings(self._client, fields):
-                    warn_signer(warning)
+                    self._warn(warning)
             if fields.get("forgettable"):
                 remember(self._client._creations, prefix, time.monotonic() + CREATION_SECONDS)
             elif name == "remove_space":
@@ -132,7 +139,7 @@ class Guard:
             near = f"nearly matches the {kind} space {quoted(space.prefix)}"
             if not (space.forgettable and (own or self._is_in_use(key, found))):
                 return mistyped(key, near, space.prefix + key[len(found.typed) :])
-            warn_signer(f"{typed} {near}, but values under {typed} cannot be erased")
+            self._warn(f"{typed} {near}, but values under {typed} cannot be erased")
         # The rest of the key may be mistyped too, and a narrow token sees no confidential space.
         meant = as_private(key)
         if meant and (self._spaces.is_scoped or self._spaces.continues(PRIVATE)):
@@ -226,7 +233,7 @@ class Guard:
     def _agreement(self, transaction: Transaction, accepted: str | None) -> None:
         """Warns if an agreement can execute on other terms than its parties see."""
         if any(it.key.startswith(PRIVATE) for it in transaction.steps):
-            warn_signer(
+            self._warn(
                 "an agreement can execute even if its confidential space is replaced while it is "
                 "open, and its values are then unreadable. The owner can replace a space that has "
                 "never had an entry, and a vote can replace any"
@@ -248,7 +255,7 @@ class Guard:
                     for agreement in agreements
                 )
             if not is_safe:
-                warn_signer(
+                self._warn(
                     f"version {step.version} of {quoted(step.key)} may not be the value that the "
                     "proposer saw, because version numbers can start again outside a space. Use a "
                     "condition on the value instead"

@@ -12,7 +12,7 @@ import secrets
 import tempfile
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, Self
+from typing import TYPE_CHECKING, NamedTuple, Self
 
 from . import expiry_index
 from .crypto import digest
@@ -27,6 +27,14 @@ HEADS = ("consortium client key 1", "consortium identity key 1")
 FILE_BYTES_MAX = 17 << 10
 IDS_MAX = expiry_index.BUCKETS * expiry_index.BUCKET_IDS
 """From about this many ids per chain, each new id replaces one that has expired."""
+
+
+class Unsigned(NamedTuple):
+    """One transaction of a group."""
+
+    sequence: int
+    expiry: int
+    operation: bytes
 
 
 class Key:
@@ -86,13 +94,13 @@ class Key:
     ) -> bytes:
         """Returns a signed group of one transaction that expires `ahead` blocks after `height`."""
         if id is None:
-            return self._group(chain, secrets.randbits(64), height + ahead, operation)
+            return self._group(chain, [Unsigned(secrets.randbits(64), height + ahead, operation)])
         path, what = self._id_path(chain, id), digest("operation", operation).hex()
         if not path.exists():
             sequence, expiry = self._sequence(id), height + ahead
             index = home_of(self._home) / "ids-by-expiry" / chain.hex()
             expiry_index.add(index, path, expiry, height)
-            sent = self._group(chain, sequence, expiry, operation)
+            sent = self._group(chain, [Unsigned(sequence, expiry, operation)])
             group = {"client": self.public, "bytes": sent[40:-64].hex()}
             group["signature"] = sent[-64:].hex()
             fresh = {"id": id, "sequence": sequence, "expiry": expiry, "operation": what}
@@ -146,8 +154,9 @@ class Key:
         parts = b"".join(part(it, 64) for it in (id, key, value))
         return digest("operation", b"salt\0" + self._secret.private_bytes_raw() + chain + parts)
 
-    def _group(self, chain: bytes, sequence: int, expiry: int, operation: bytes) -> bytes:
-        group = u(64, 1, sequence, expiry) + part(operation, 64)
+    def _group(self, chain: bytes, transactions: list[Unsigned]) -> bytes:
+        each = (u(64, it.sequence, it.expiry) + part(it.operation, 64) for it in transactions)
+        group = u(64, len(transactions)) + b"".join(each)
         said = statement("group", chain, self._public, digest("group", group))
         return self._public + part(group, 64) + self._secret.sign(said)
 

@@ -23,6 +23,7 @@ from .errors import AccessError, Refused, Unreachable, need
 from .proofs import MALFORMED, Json
 
 ANSWER_BYTES_MAX = 64 << 20
+WAIT_MS_MAX = 120_000
 OCTETS = "application/octet-stream"
 DENIALS = {401: "unauthenticated", 403: "forbidden"}
 """The code of an `AccessError` for each status that a proxy may respond with."""
@@ -154,6 +155,12 @@ class Member:
         if response.status != 200 and "proof" not in answer:
             raise self.refusal(answer)
         return answer
+
+    def submit(self, signed: bytes, seconds: float) -> Json:
+        """Sends a signed group, and returns the response once its results are durable."""
+        timeout_ms = min(int(seconds * 1000) + 1, WAIT_MS_MAX)
+        path = f"/v1/transactions?wait=durable&timeout_ms={timeout_ms}"
+        return self.ask(path, seconds, "POST", signed)
 
     def status(self, chain: bytes, seconds: float) -> Json:
         """Returns the member's status, after checking that it serves the ledger `chain`."""

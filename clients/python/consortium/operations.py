@@ -8,7 +8,7 @@ import re
 from collections.abc import Callable
 from typing import Any
 
-from .encoding import Reader
+from .encoding import Reader, Text, part
 from .errors import ProofError, need
 from .records import MODES
 
@@ -18,6 +18,10 @@ STAND_IN = re.compile(b"forgettable:([0-9a-f]{64})")
 
 Operation = dict[str, dict[str, Any]]
 """An operation in the shape of its JSON, but with keys and values as bytes."""
+
+
+def encode_put(key: Text, value: Text) -> bytes:
+    return bytes([PUT]) + part(key) + part(value)
 
 
 def read_operation(data: bytes, application: str) -> Operation | None:

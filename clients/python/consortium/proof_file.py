@@ -37,17 +37,18 @@ CERTIFICATE = {
     "signers": HEX,
     "signatures": [HEX],
 }
+STATE, DISCLOSURE = "consortium state 1", "consortium disclosure 1"
+TRANSACTION = "consortium transaction 1"
 KINDS: dict[str, dict[str, object]] = {
-    "consortium transaction 1": {
+    TRANSACTION: {
         "receipt": HEX,
         "path": [HEX],
         "group": {"client": HEX, "bytes": HEX, "signature": HEX},
         "outcome": {"code": int, "bytes": HEX},
     },
-    "consortium state 1": {"key": HEX, "map": HEX},
+    STATE: {"key": HEX, "map": HEX},
 }
 CHANCE = {"finality": re.compile("probabilistic"), "chance": {"error_bits": int, "members": int}}
-STATE, DISCLOSURE = "consortium state 1", "consortium disclosure 1"
 CONTENT = {"opening": HEX, "name_secret": HEX, "name": HEX, "value": HEX}
 NULLABLE = ("state", "name_secret")
 """An application may have no state root, and a visible name has no secret."""

@@ -11,6 +11,7 @@ import os
 import threading
 from dataclasses import dataclass, field
 from datetime import datetime
+from itertools import pairwise
 from typing import Any, Generic, NamedTuple, Self, TypeVar
 
 from .answers import Provenance, answer
@@ -19,7 +20,7 @@ from .disclosure import ConfidentialError, Disclosure
 from .encoding import Reader, Text, fixed, parse_json, part, statement, time_of, u
 from .errors import ProofError, need
 from .finality import is_guaranteed
-from .proof_file import DISCLOSURE, disclosure_file, read_proof
+from .proof_file import DISCLOSURE, HEX, TRANSACTION, disclosure_file, pick, read_proof
 from .records import NAMES, Next, Query, Reads, Tree
 from .results import CODES as CODES
 from .results import RECORDS_CODES as RECORDS_CODES
@@ -164,7 +165,7 @@ class Genesis:
                 "chance" not in proof or is_guaranteed(proof["chance"], engine, members),
                 "the stated error probability is not the one that the ledger's engine guarantees",
             )
-            if proof["proof"] == "consortium transaction 1":
+            if proof["proof"] == TRANSACTION:
                 return check_transaction(proof, header)
             key, path = bytes.fromhex(proof["key"]), bytes.fromhex(proof["map"])
             if not key and self.parameters["application"] != "kv":
@@ -205,6 +206,15 @@ class Genesis:
                     # Two members may have certificates with different signers for the same block.
                     other = follow(self.chain, number, views[number - 1], step)
                     need(other.opened == views[number].opened, "the view chain has forked")
+
+    def _extend(self, first: int, steps: list[str]) -> None:
+        """Verifies and remembers the new ones among `steps`, which begin at the view `first`."""
+        while (number := len(self._views)) < first + len(steps):
+            # The lock is released between steps, so that a long chain holds up no other call.
+            with self._lock:
+                if number == len(self._views):
+                    step = steps[number - first]
+                    self._views.append(follow(self.chain, number, self._views[-1], step))
 
     def certified(self, proof: Json) -> Header:
         """Returns the `header` of a proof after verifying its `certificate` and `views`."""
@@ -295,6 +305,14 @@ def header_of(given: Json) -> Header:
     return read_header(Reader(out))
 
 
+def linked_headers(given: list[Json]) -> list[Header]:
+    """Parses consecutive headers. A certificate for the last one then covers them all."""
+    headers = [header_of(it) for it in given]
+    for before, header in pairwise(headers):
+        need(header.previous == before.digest, "the headers are not a chain")
+    return headers
+
+
 def read_header(r: Reader) -> Header:
     need(r.u(8) == 1, "the block header has an unknown format")
     chain, height, view, previous, body = r.take(32), r.u(64), r.u(64), r.take(32), r.take(32)
@@ -330,7 +348,8 @@ def check_votes(header: Header, view: View, bits: bytes, signatures: list[bytes]
 
 def follow(chain: bytes, number: int, ending: View, step: str) -> View:
     """Verifies one step of the view chain, and returns the view that succeeds `ending`."""
-    r = Reader(bytes.fromhex(step))
+    # The client puts its steps into proof files, which allow only one spelling.
+    r = Reader(bytes.fromhex(pick("step", step, HEX)))
     header = read_header(r)
     makes, height, assemble, count = r.u(64), r.u(64), r.take(32), r.u(64)
     body = [b"\1\3", u(64, makes, height), assemble, u(64, count)]
@@ -401,12 +420,14 @@ def check_transaction(proof: Json, header: Header) -> Result:
     need(digest("group", sent) == group, "the signed transactions do not match the receipt")
     said = statement("group", header.chain, client, group)
     need(is_signed(client, signature, said), "the client's signature is invalid")
-    named, _, operation = read_group(sent)[index]
+    transactions = read_group(sent)
+    named, _, operation = transactions[index]
     need(named == sequence, "the receipt is for another transaction")
     code, value = proof["outcome"]["code"], bytes.fromhex(proof["outcome"]["bytes"])
     need(digest("outcome", u(16, code) + value) == outcome, "the result does not match the receipt")
     by = time_of(header.time_us)
-    return Result(client.hex(), sequence, operation, height, place, code, value, by, proof)
+    fields = client.hex(), sequence, operation, height, place, code, value, by, proof
+    return Result(*fields, neighbours=len(transactions) - 1)
 
 
 def read_group(data: bytes) -> list[tuple[int, int, bytes]]:

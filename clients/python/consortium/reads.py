@@ -61,6 +61,20 @@ class Read(Generic[T]):
 
     def newest(self) -> T:
         """Returns the newest response, which is never from below the height `floor`."""
+        newest = self._collect(1)
+        self._warn_if_stale()
+        return newest
+
+    def present(self) -> T | None:
+        """Like `newest`, but returns None unless f + 1 members, or all that are listed, respond."""
+        newest = self._collect(self._members.convincing(self._genesis.seats))
+        if len(self._answers) < self._members.convincing(self._genesis.seats):
+            return None
+        self._warn_if_stale()
+        return newest
+
+    def _collect(self, least: int) -> T:
+        """Gives up as soon as fewer than `least` members accept the credentials."""
         members = self._members
         deadline, patience = time.monotonic() + members.timeout, READ_PATIENCE
         while True:
@@ -69,13 +83,12 @@ class Read(Generic[T]):
             if (withheld := self._withheld()) and (is_outvoted or not self._has_fresh_answer()):
                 raise withheld
             if self._has_fresh_answer():
-                self._warn_if_stale()
                 return max(self._answers.values(), key=lambda answer: answer.height)
             for member, answer in self._answers.items():
                 why = f"the member is at height {answer.height}, behind {self._floor}"
                 self._errors[member] = Unreachable(why)
             self._answers.clear()
-            members.check_access(self._errors)
+            members.check_access(self._errors, least)
             members.judge(self._errors, time.monotonic() >= deadline, is_read=True)
             members.pause(self._errors, deadline)
             patience *= 2

@@ -17,7 +17,8 @@ from .encoding import decode
 from .errors import AccessError, Unreachable
 from .interface import ClientInterface
 from .member import Member
-from .records import Query
+from .proofs import Page
+from .records import Query, Space
 
 T = TypeVar("T")
 
@@ -55,14 +56,26 @@ def resume(key: bytes, until: object) -> bytes | None:
     return next(key[:length] for length in range(len(key) + 1) if key[:length] >= until)
 
 
+def page_query(start: bytes) -> Query:
+    return Query("spaces", b"", start, PAGE_SPACES)
+
+
+def contents(page: Page[Space]) -> tuple[list[Found], bytes | None]:
+    """Returns the spaces of a page, and the start of the next one."""
+    spaces = [Found(it.prefix, it.mode, it.forgettable) for it in page.items]
+    return spaces, page.next if isinstance(page.next, bytes) else None
+
+
 class Spaces:
     """The spaces that one call has read. With a narrow token, only forgettable ones are found."""
 
-    def __init__(self, client: ClientInterface) -> None:
+    def __init__(self, client: ClientInterface, first: Page[Space] | None = None) -> None:
         self._client = client
         self._parts: list[Part] = []
         self.is_scoped = client._is_scoped
         self.known: dict[bytes, Found] = {}
+        if first:
+            self._add(b"", b"", *contents(first))
 
     def covering(self, key: bytes) -> Found | None:
         """Returns the space that contains `key`."""
@@ -97,9 +110,10 @@ class Spaces:
         if self.is_scoped:
             spaces, until = self.agreed(forgettable_page(prefix, start))
         else:
-            page = self._client.page(Query("spaces", b"", start, PAGE_SPACES))
-            spaces = [Found(it.prefix, it.mode, it.forgettable) for it in page.items]
-            until = page.next if isinstance(page.next, bytes) else None
+            spaces, until = contents(self._client.page(page_query(start)))
+        self._add(prefix, start, spaces, until)
+
+    def _add(self, prefix: bytes, start: bytes, spaces: list[Found], until: bytes | None) -> None:
         self.known |= {it.prefix: it for it in spaces}
         self._parts.append(Part(prefix, start, until))
 

@@ -233,10 +233,16 @@ class Access(Guarded):
 
     def test_a_write_that_may_have_been_accepted_is_not_reported_as_rejected(self) -> None:
         def accept_then_reject(request: Request, forward: Forward) -> Reply:
-            is_result = request.path.startswith("/v1/transactions/")
-            return problem(401, "unauthenticated") if is_result else forward()
+            if request.path.startswith("/v1/transactions/"):
+                return problem(401, "unauthenticated")
+            status, headers, body = forward()
+            # Without this proof, the client has to ask for the result.
+            is_submission = request.path.startswith("/v1/transactions?")
+            return status, headers, body.replace(b'"proof"', b'"other"') if is_submission else body
 
         ledger = self.connect(self.through(self.front(accept_then_reject))[:1])
+        with self.assertRaisesRegex(Unreachable, "may have executed.*unauthenticated"):
+            ledger.put("uncertain with id", "1", id="uncertain")
         with self.assertRaisesRegex(Unreachable, "may have executed.*unauthenticated") as caught:
             ledger.put("uncertain", "1")
         self.assertIsInstance(caught.exception.__cause__, AccessError)
@@ -256,6 +262,16 @@ class Access(Guarded):
             self.assertRaisesRegex(Unreachable, "rate_limited", alone.get, "any")
         self.assertEqual(len(front.seen), 1)
         self.connect(self.through(front)).put("elsewhere", "1")
+
+    def test_a_prefix_token_can_follow_puts_that_were_made_together_with_others(self) -> None:
+        narrow = self.connect(self.credentials("narrow"))
+        keys = ["mine/together 1", "theirs/together 1", "mine/together 2", "theirs/together 2"]
+        for writer in (narrow, self.connect(self.credentials())):
+            results = writer.put_many(dict.fromkeys(keys, "1"))
+            self.assertEqual([it.neighbours for it in results], [1] * 4)
+            due = sorted(it.event for it in results[::2])
+            events = narrow.events(min(it.event for it in results), due[-1] + 1, prefix="mine/")
+            self.assertEqual([it.sequence for it in events], due)
 
     def test_a_prefix_token_writes_reads_and_follows_its_keys(self) -> None:
         ledger, alice = self.connect(self.credentials("narrow")), self.alice()

@@ -88,7 +88,7 @@ class Proofs(Ledger):
         self.assertRaisesRegex(ProofError, "something else", fooled.get, "r/001")
         self.assertRaisesRegex(ProofError, "another query", fooled.list, "r/0")
         self.assertRaisesRegex(ProofError, "another query", fooled.history, "r/001")
-        self.assertRaisesRegex(ProofError, "something else", fooled.put, "mine", "x")
+        self.assertRaisesRegex(ProofError, "something else", fooled.put, "mine", "x", id="mine")
         self.assertEqual(safe.list("r/0").first.items[0].key, b"r/000")
 
     def test_no_read_goes_back_behind_a_write(self) -> None:

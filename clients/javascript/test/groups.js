@@ -1,0 +1,197 @@
+// Puts that share a signature: what they cost, and that each behaves as if it were alone.
+
+import assert from "node:assert/strict";
+import { once } from "node:events";
+import { writeFileSync } from "node:fs";
+import { join } from "node:path";
+import { after, before, test } from "node:test";
+
+import { bytes, hex } from "../bytes.js";
+import { ProofError, text, Verifier } from "../index.js";
+import { all, changing, Front, Ledger, until } from "./support.js";
+
+const SUBMIT = "/v1/transactions?";
+
+let ledger, owner;
+const fronts = [];
+
+before(async () => {
+  ledger = await Ledger.start("--names", "alice,bob,carol,dave");
+  owner = await ledger.named(0, "owner");
+});
+
+after(async () => {
+  for (const front of fronts) front.stop();
+  await ledger?.stop();
+});
+
+/** Returns a client whose `count` members are proxies for the first one, and their requests. */
+async function behind(count, meddle, options) {
+  const made = await Promise.all(Array.from({ length: count }, () => Front.before(ledger.apis[0])));
+  const seen = [];
+  for (const front of made) fronts.push(Object.assign(front, { meddle, seen }));
+  return { seen, client: await ledger.client({ members: made.map(({ url }) => url), ...options }) };
+}
+
+/** Returns a `meddle` that changes the responses to submissions. */
+const submissions = (change) =>
+  changing((body, path) => {
+    if (!path.startsWith(SUBMIT)) return body;
+    const response = JSON.parse(body);
+    change(response);
+    return JSON.stringify(response);
+  });
+
+const entriesOf = (keys, value = "1") => keys.map((key) => [key, value]);
+const groupOf = ({ proof }) => JSON.parse(proof).group;
+
+async function outcomesOf(client, entries) {
+  const error = await client.putMany(entries).catch((error) => error);
+  assert.equal(error.code, "incomplete");
+  return error.results;
+}
+
+async function assertWrittenOnce(keys) {
+  const [{ entries }] = await all((await ledger.client()).list(keys[0].slice(0, -1)));
+  const versions = entries.map(({ key, version }) => [text(key), version]);
+  assert.deepEqual(versions, entriesOf(keys, 1));
+}
+
+test("concurrent puts share requests and signatures, and each has its proof", async () => {
+  const { client, seen } = await behind(4, null, { grouping: "directory" });
+  const puts = Array.from({ length: 300 }, (_, i) => client.put(`many/${i}`, String(i)));
+  const [results, verifier] = [await Promise.all(puts), new Verifier(ledger.genesis)];
+  assert.equal(new Set(results.map((it) => groupOf(it).signature)).size, 2);
+  // On a busy machine, the client asks further members, and repeats slow requests.
+  assert.ok(seen.length <= 30, `${seen.length} requests`);
+  for (const [i, result] of results.entries()) {
+    assert.deepEqual(verifier.check(result.proof), result);
+    assert.ok(text(result.operation).includes(`many/${i}`));
+  }
+  writeFileSync(join(ledger.folder, "one.proof"), results[7].proof);
+  await ledger.run("verify", "--genesis", "ledger/genesis.json", "--proof", "one.proof");
+});
+
+test("a lone put needs no request for its height or its proof", async () => {
+  const { client, seen } = await behind(4);
+  await client.put("lone", "first");
+  seen.length = 0;
+  const result = await client.put("lone", "1");
+  const routes = new Set(seen.map(({ url }) => url.split("?")[0]));
+  assert.deepEqual(routes, new Set(["/v1/spaces", "/v1/transactions"]));
+  assert.deepEqual([client.verifier.check(result.proof), result.neighbours], [result, 0]);
+});
+
+test("one member's page of spaces does not stand for the height", async () => {
+  const { client, seen } = await behind(4, null, { timeoutMs: 5000 });
+  await until("a height", () => client.sign(bytes("any")).catch(() => null));
+  for (const front of fronts.slice(-3)) front.meddle = () => null;
+  await assert.rejects(client.put("unconfirmed", "1"), { code: "timed_out" });
+  assert.ok(!seen.some(({ url }) => url.startsWith(SUBMIT)));
+});
+
+test("a put that fails does not fail its neighbours", async () => {
+  const writers = ["alice"];
+  await owner.createSpace("mixed/once", { writers, mode: "once" });
+  await owner.createSpace("mixed/people", { writers, forgettable: true });
+  await owner.createSpace("_private/alice/mixed/", { writers, readers: [] });
+  await owner.put("mixed/once", "first");
+  const cases = [
+    ["mixed/1", "1", 0],
+    ["mixed/once", "second", "fixed"],
+    ["mixed/large", "v".repeat(131070), "too_large"],
+    ["mixed/people1", "Ann", "forgettable"],
+    ["mixed/People1", "Ann", "near_miss"],
+    ["_private/alice/mixed/1", "Ann", 0],
+    ["mixed/2", "1", 0],
+  ];
+  const entries = cases.map(([key, value]) => [key, value]);
+  for (const [i, outcome] of (await outcomesOf(owner, entries)).entries()) {
+    assert.equal(outcome.code, cases[i][2]);
+    assert.ok(!outcome.proof?.includes(hex(bytes("Ann"))));
+  }
+  assert.equal(text((await owner.get("_private/alice/mixed/1")).value), "Ann");
+  await assert.rejects(owner.putMany(entriesOf(["a", bytes("a")])), /twice/);
+  await assert.rejects(owner.putMany(["ab"]), TypeError);
+  assert.deepEqual(await owner.putMany(new Map()), []);
+});
+
+test("a group that members refuse is split until the cause is alone", async () => {
+  for (const [status, code] of [
+    [422, "invalid"],
+    [403, "forbidden"],
+  ]) {
+    const { client, seen } = await behind(4, (path, forward) => {
+      const isBad = path.startsWith(SUBMIT) && seen.at(-1).body.includes("/5");
+      return isBad ? { status, body: JSON.stringify({ status, code }) } : forward();
+    });
+    const keys = Array.from({ length: 8 }, (_, i) => `${code}/${i}`);
+    const outcomes = await outcomesOf(client, entriesOf(keys));
+    assert.deepEqual(
+      outcomes.map((it) => it.cause?.code ?? it.code),
+      [0, 0, 0, 0, 0, code, 0, 0],
+    );
+    await assertWrittenOnce(keys.filter((_, i) => i !== 5));
+  }
+});
+
+test("a group has one directory and a bounded size", async () => {
+  const keys = ["a/1", "a/2", "a/b/1", "b/1", "1", "2"];
+  for (const [grouping, value, expected] of [
+    ["auto", "1", [1, 1, 0, 0, 1, 1]],
+    ["any", "1", [5, 5, 5, 5, 5, 5]],
+    ["any", "v".repeat(30000), [3, 3, 3, 3, 1, 1]],
+    ["none", "1", [0, 0, 0, 0, 0, 0]],
+  ]) {
+    const results = await (await ledger.client({ grouping })).putMany(entriesOf(keys, value));
+    assert.deepEqual(
+      results.map(({ neighbours }) => neighbours),
+      expected,
+    );
+  }
+  await assert.rejects(ledger.client({ grouping: false }), RangeError);
+});
+
+test("reading a shared proof warns and ends the sharing", async () => {
+  const client = await ledger.client();
+  const pair = () => Promise.all([client.put("shared/1", "1"), client.put("shared/2", "2")]);
+  const others = [client.put("shared/3", "3", { id: "3" }), client.putMany([["shared/4", ""]])];
+  const [[first], named, [own]] = await Promise.all([pair(), ...others]);
+  assert.deepEqual([first.neighbours, named.neighbours, own.neighbours], [1, 0, 0]);
+  const warning = once(process, "warning");
+  assert.equal(client.verifier.check(first.proof).neighbours, 1);
+  assert.equal((await warning)[0].name, "SharedProofWarning");
+  for (const { neighbours } of await pair()) assert.equal(neighbours, 0);
+});
+
+test("no false result is accepted", async () => {
+  for (const lie of [
+    ({ transactions }) => (transactions[1].result.code = 6),
+    ({ transactions }) => (transactions[1].result.code = "0"),
+    ({ transactions }) => (transactions[1].result.value = "x"),
+    ({ transactions }) => (transactions[1].index = transactions[0].index),
+    ({ transactions }) => transactions.reverse(),
+    ({ transactions }) => transactions.pop(),
+    ({ proof }) => proof.path.push("00".repeat(32)),
+    ({ proof }) => (proof.headers[0].timestamp_us = 1),
+    ({ proof }) => (proof.headers = null),
+    ({ certificate }) => certificate.signatures.reverse(),
+  ]) {
+    const { client } = await behind(1, submissions(lie));
+    for (const outcome of await outcomesOf(client, entriesOf(["l/1", "l/2"]))) {
+      assert.ok(outcome instanceof ProofError, String(lie));
+    }
+  }
+});
+
+test("results that a response does not prove are fetched or sent again", async () => {
+  const postponements = [{ status: 503, code: "busy" }];
+  const postpone = (response) => {
+    delete response.proof;
+    if (postponements.length > 0) response.transactions[1] = { error: postponements.pop() };
+  };
+  const keys = ["postponed/1", "postponed/2", "postponed/3"];
+  await (await behind(1, submissions(postpone))).client.putMany(entriesOf(keys));
+  assert.deepEqual(postponements, []);
+  await assertWrittenOnce(keys);
+});

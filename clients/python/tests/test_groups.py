@@ -1,0 +1,264 @@
+"""Puts that share a signature: what they cost, and that each behaves as if it were alone."""
+
+import asyncio
+import json
+import pickle
+import threading
+import warnings
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from typing import Any
+from unittest.mock import patch
+
+from consortium import (
+    AsyncClient,
+    Client,
+    Error,
+    Incomplete,
+    ProofError,
+    Result,
+    SharedProofWarning,
+    SigningWarning,
+    Unreachable,
+)
+from consortium.proofs import read_group
+
+from .ledger import TIMEOUT, Ledger
+
+SUBMIT = "/v1/transactions?"
+
+
+def shown_by(result: Result) -> list[bytes]:
+    """Returns the operations that a result's proof shows."""
+    return [it[2] for it in read_group(bytes.fromhex(result.proof["group"]["bytes"]))]
+
+
+class Groups(Ledger):
+    def watching(self) -> tuple[list[str], list[str]]:
+        """Returns four addresses, and the list of the paths that are requested from them."""
+        seen: list[str] = []
+
+        def note(path: str) -> str:
+            seen.append(path)
+            return path
+
+        return [self.liar(note) for _ in range(4)], seen
+
+    def changing(self, change: Callable[[dict[str, Any]], object]) -> str:
+        """Returns a member that changes its responses to submissions."""
+
+        def tell(path: str, told: bytes) -> bytes:
+            if not path.startswith(SUBMIT):
+                return told
+            response = json.loads(told)
+            change(response)
+            return json.dumps(response).encode()
+
+        return self.liar(tell=tell)
+
+    def asynchronous(self, urls: list[str] | None = None, **options: Any) -> AsyncClient:
+        key = self.client().key
+        return AsyncClient(urls or self.urls, self.genesis(), key, timeout=TIMEOUT, **options)
+
+    def outcomes(self, ledger: Client, entries: dict[Any, str]) -> list[Result | Error]:
+        with self.assertRaises(Incomplete) as caught:
+            ledger.put_many(entries)
+        return caught.exception.results
+
+    def assert_written_once(self, keys: list[str]) -> None:
+        versions = {it.key.decode(): it.version for it in self.client().list(keys[0][:-1])}
+        self.assertEqual(versions, dict.fromkeys(keys, 1))
+
+    def test_concurrent_puts_share_requests_and_signatures_and_each_has_its_proof(self) -> None:
+        async def run() -> list[Result]:
+            async with self.asynchronous(urls, grouping="directory") as ledger:
+                return await asyncio.gather(*(ledger.put(f"many/{n}", str(n)) for n in range(300)))
+
+        urls, seen = self.watching()
+        results, genesis = asyncio.run(run()), self.genesis()
+        self.assertEqual(len({it.proof["group"]["signature"] for it in results}), 2)
+        # On a busy machine, the client asks further members, and repeats slow requests.
+        self.assertLessEqual(len(seen), 30, seen)
+        for number, result in enumerate(results):
+            self.assertEqual(genesis.check(result.proof), result)
+            self.assertIn(b"many/%d" % number, result.operation)
+        (self.folder / "one.proof").write_text(json.dumps(results[7].proof, indent=2) + "\n")
+        self.verb("verify", "--genesis", "ledger/genesis.json", "--proof", "one.proof")
+
+    def test_a_lone_put_needs_no_request_for_its_height_or_its_proof(self) -> None:
+        urls, seen = self.watching()
+        ledger = self.client(urls)
+        ledger.put("lone", "first")
+        seen.clear()
+        result = ledger.put("lone", "1")
+        self.assertEqual({it.partition("?")[0] for it in seen}, {"/v1/spaces", "/v1/transactions"})
+        self.assertEqual((self.genesis().check(result.proof), result.neighbours), (result, 0))
+
+    def test_one_stale_page_of_spaces_does_not_stand_for_the_height(self) -> None:
+        old: dict[str, bytes] = {}
+        stale = self.liar(tell=lambda at, it: old.setdefault(at, it) if "certified" in at else it)
+        is_silent = threading.Event()
+        others = [self.liar(tell=lambda _, it: b"" if is_silent.is_set() else it) for _ in "abc"]
+        self.client([stale]).sign(b"\1\1\0\0\0k\0\0\0\0")
+        ledger = self.client([stale, *others])
+        ledger.sign(b"any")
+        self.member(0).create_space("since/", ["alice"], forgettable=True)
+        is_silent.set()
+        with patch.object(ledger._members, "timeout", 2), self.assertRaises(Unreachable) as caught:
+            ledger.put("since/1", "Ann")
+        self.assertIsNone(caught.exception.signed)
+        is_silent.clear()
+        self.assertRaisesRegex(Error, "nothing was sent", ledger.put, "since/1", "Ann")
+
+    def test_threads_that_wait_for_a_check_share_the_next_one(self) -> None:
+        def hold(path: str) -> str:
+            checking.set()
+            queued.wait(TIMEOUT)
+            return path
+
+        checking, queued = threading.Event(), threading.Event()
+        ledger = self.client([self.liar(hold) for _ in range(4)])
+        with ThreadPoolExecutor(9) as pool:
+            first = pool.submit(ledger.put, "threads/first", "1")
+            checking.wait(TIMEOUT)
+            rest = [pool.submit(ledger.put, f"threads/{n}", "1") for n in range(8)]
+            while ledger._puts._count < 9:
+                queued.wait(0.01)
+            queued.set()
+        self.assertEqual([it.result().neighbours for it in (first, *rest)], [0] + [7] * 8)
+
+    def test_a_put_that_fails_does_not_fail_its_neighbours(self) -> None:
+        alice = self.member(0)
+        alice.create_space("mixed/once", ["alice"], mode="once")
+        alice.create_space("mixed/people", ["alice"], forgettable=True)
+        alice.create_space("_private/alice/mixed/", ["alice"], readers=[])
+        alice.put("mixed/once", "first")
+        cases = [
+            ("mixed/1", "1", "done"),
+            ("mixed/once", "second", "fixed"),
+            ("mixed/" + "k" * 2000, "1", "invalid"),
+            ("mixed/large", "v" * 200_000, "too_large"),
+            ("mixed/people1", "Ann", "nothing was sent"),
+            ("mixed/People1", "Ann", "near_miss"),
+            ("_private/alice/mixed/1", "Ann", "done"),
+            ("mixed/2", "1", "done"),
+        ]
+        outcomes = self.outcomes(alice, {key: value for key, value, _ in cases})
+        for outcome, (_, _, expected) in zip(outcomes, cases, strict=True):
+            if isinstance(outcome, Result):
+                self.assertNotIn(b"Ann", b"".join(shown_by(outcome)))
+            self.assertIn(expected, getattr(outcome, "code_name", str(outcome)))
+        self.assertEqual([alice.get(f"mixed/{n}").value for n in "12"], [b"1", b"1"])
+        self.assertEqual(alice.get("_private/alice/mixed/1").value, b"Ann")
+        self.assertRaisesRegex(ValueError, "twice", alice.put_many, [("a", "1"), (b"a", "2")])
+        self.assertEqual(alice.put_many({}), [])
+
+    def test_a_warning_names_the_callers_line_and_can_stop_the_put(self) -> None:
+        alice = self.member(0)
+        alice.create_space("staff/", ["alice"], forgettable=True)
+        alice.create_space("Staff/", ["alice"])
+        with warnings.catch_warnings(action="error", category=SigningWarning):
+            self.assertRaises(SigningWarning, alice.put, "Staff/1", "Ann")
+        self.assertIsNone(alice.get("Staff/1").value)
+        with self.assertWarns(SigningWarning) as caught:
+            alice.put("Staff/1", "Ann")
+        self.assertEqual(caught.filename, __file__)
+
+    def test_a_group_has_one_directory_and_a_bounded_size(self) -> None:
+        keys, key = ["a/1", "a/2", "a/b/1", "b/1", "1", "2"], self.client().key
+        cases: list[tuple[Any, str, list[int]]] = [
+            ("auto", "1", [1, 1, 0, 0, 1, 1]),
+            ("any", "1", [5] * 6),
+            ("any", "v" * 30_000, [3, 3, 3, 3, 1, 1]),
+            ("none", "1", [0] * 6),
+        ]
+        for grouping, value, neighbours in cases:
+            ledger = Client(self.urls, self.genesis(), key, timeout=TIMEOUT, grouping=grouping)
+            results = ledger.put_many(dict.fromkeys(keys, value))
+            self.assertEqual([it.neighbours for it in results], neighbours)
+
+    def test_reading_a_shared_proof_warns_and_ends_the_sharing(self) -> None:
+        async def run() -> None:
+            async with self.asynchronous() as ledger:
+                puts = ledger.put("shared/1", "1"), ledger.put("shared/2", "2")
+                named, many = ledger.put("shared/3", "3", id="3"), ledger.put_many({"shared/4": ""})
+                first, _, alone, [own] = await asyncio.gather(*puts, named, many)
+                with warnings.catch_warnings(action="error", category=SharedProofWarning):
+                    self.assertEqual([len(shown_by(it)) for it in (alone, own)], [1, 1])
+                    for show in (shown_by, pickle.dumps):
+                        self.assertRaises(SharedProofWarning, show, first)
+                with self.assertWarns(SharedProofWarning):
+                    self.assertEqual(len(shown_by(first)), 2)
+                self.assertEqual(pickle.loads(pickle.dumps(first)), first)
+                later = await asyncio.gather(*(ledger.put(f"shared/{n}", "") for n in range(3)))
+                self.assertEqual([len(shown_by(it)) for it in later], [1, 1, 1])
+
+        asyncio.run(run())
+
+    def test_no_false_result_is_accepted(self) -> None:
+        lies: list[Callable[[dict[str, Any]], object]] = [
+            lambda it: it["transactions"][1]["result"].update(code=6),
+            lambda it: it["transactions"][1]["result"].update(code=False),
+            lambda it: it["transactions"][1]["result"].update(value="x"),
+            lambda it: it["transactions"][1].update(index=it["transactions"][0]["index"]),
+            lambda it: it["transactions"].reverse(),
+            lambda it: it["transactions"].pop(),
+            lambda it: it["proof"]["path"].append("00" * 32),
+            lambda it: it["proof"]["headers"][0].update(timestamp_us=1),
+            lambda it: it["certificate"]["signatures"].reverse(),
+        ]
+        for number, lie in enumerate(lies):
+            with self.subTest(number):
+                outcomes = self.outcomes(self.client([self.changing(lie)]), {"l/1": "", "l/2": ""})
+                self.assertEqual([type(it) for it in outcomes], [ProofError] * 2)
+        keys = ["despite/1", "despite/2"]
+        self.client([self.changing(lies[0]), *self.urls[1:]]).put_many(dict.fromkeys(keys, "1"))
+        self.assert_written_once(keys)
+
+    def test_results_that_a_response_does_not_prove_are_fetched_or_sent_again(self) -> None:
+        def postpone(response: dict[str, Any]) -> None:
+            del response["proof"]
+            if postponements:
+                response["transactions"][1] = {"error": postponements.pop()}
+
+        postponements = [{"status": 503, "code": "busy", "message": "later"}]
+        keys = ["postponed/1", "postponed/2", "postponed/3"]
+        results = self.client([self.changing(postpone)]).put_many(dict.fromkeys(keys, "1"))
+        self.assertEqual(([it.code for it in results], postponements), ([0, 0, 0], []))
+        self.assert_written_once(keys)
+
+    def test_each_put_of_a_lost_response_can_be_sent_again_by_itself(self) -> None:
+        mute = self.liar(tell=lambda path, told: b"" if path.startswith(SUBMIT) else told)
+        keys = ["lost/1", "lost/2"]
+        outcomes = self.outcomes(self.client([mute], timeout=3), dict.fromkeys(keys, "1"))
+        for key, error in zip(keys, outcomes, strict=True):
+            assert isinstance(error, Unreachable) and error.signed
+            self.assertIn(key.encode(), self.client().send(error.signed).operation)
+        self.assert_written_once(keys)
+
+    def test_a_cancelled_put_is_not_signed_and_does_not_disturb_its_neighbours(self) -> None:
+        def hold(path: str) -> str:
+            arrived, released = stages[path.startswith(SUBMIT)]
+            arrived.set()
+            released.wait(TIMEOUT)
+            return path
+
+        async def run() -> Result:
+            async with self.asynchronous([self.liar(hold) for _ in range(4)]) as ledger:
+                puts = [asyncio.create_task(ledger.put(f"cancel/{n}", "1")) for n in range(3)]
+                for put, (arrived, released) in zip(puts, stages, strict=False):
+                    await asyncio.to_thread(arrived.wait, TIMEOUT)
+                    put.cancel()
+                    await asyncio.wait([put])
+                    released.set()
+                return await puts[2]
+
+        stages = [(threading.Event(), threading.Event()) for _ in ("check", "submission")]
+        self.assertEqual(asyncio.run(run()).neighbours, 1)
+        self.assert_written_once(["cancel/1", "cancel/2"])
+
+    def test_a_stream_that_arrives_in_many_chunks_is_complete(self) -> None:
+        results = self.client().put_many({f"events/{n}": "v" * 512 for n in range(200)})
+        due = sorted(it.event for it in results)
+        events = self.client().events(due[0], due[-1] + 1)
+        self.assertEqual([it.sequence for it in events], due)
