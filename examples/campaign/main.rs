@@ -25,6 +25,7 @@
 //! cargo run --release --example campaign -- large --members 100
 //! cargo run --release --example campaign -- links --most 100
 //! cargo run --release --example campaign -- bench                      # etcd
+//! cargo run --release --example campaign -- clients                    # Node.js, cryptography
 //! cargo run --release --example campaign -- pieces
 //! cargo run --release --example campaign -- growth --transactions 10000000
 //! cargo run --release --example campaign -- records
@@ -55,12 +56,12 @@ mod full;
 mod growth;
 mod kills;
 mod large;
-mod life;
 mod links;
 mod neighbours;
 mod overlay;
 mod pieces;
 mod power;
+mod python;
 mod records;
 mod restart;
 mod restore;
@@ -145,7 +146,9 @@ enum Campaign {
     /// Replace an earlier release member by member under load, and upgrade the ledger's format
     Upgrade(upgrade::Arguments),
     /// Take a production ledger through the manual's procedures in random order
-    Life(life::Arguments),
+    Life(python::Arguments),
+    /// Measure the puts and events of the Python and JavaScript clients
+    Clients(python::Arguments),
     /// Run many observers on an overlay with packet loss, and then kill a third of them
     Overlay(overlay::Words),
     /// Run a very large committee through a view change and the recovery of a wiped member
@@ -202,7 +205,8 @@ fn main() -> ExitCode {
         Campaign::Steady(words) => steady::run(&plan, &words),
         Campaign::Neighbours(words) => neighbours::run(&plan, &words),
         Campaign::Upgrade(arguments) => upgrade::run(&plan, &arguments),
-        Campaign::Life(arguments) => return life::run(&plan, &arguments),
+        Campaign::Life(arguments) => return python::run("life", &plan, &arguments),
+        Campaign::Clients(arguments) => return python::run("clients", &plan, &arguments),
         Campaign::Overlay(words) => Ok(overlay::run(&plan, &words)),
         Campaign::Large(words) => Ok(large::run(&plan, &words)),
         Campaign::Links(arguments) => Ok(links::run(&plan, &arguments)),

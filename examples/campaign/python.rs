@@ -1,4 +1,4 @@
-//! Starts the life campaign, which only runs commands and is therefore a Python package in `life/`.
+//! Starts the campaigns that only run commands, and are therefore Python packages.
 
 use std::os::unix::process::CommandExt;
 use std::process::{Command, ExitCode};
@@ -10,17 +10,17 @@ use super::Plan;
 #[derive(Args)]
 #[command(disable_help_flag = true)]
 pub(crate) struct Arguments {
-    /// The campaign's options, which `campaign life --help` lists
+    /// The campaign's options, which its `--help` lists
     #[arg(allow_hyphen_values = true)]
     options: Vec<String>,
 }
 
 /// Replaces this process, so that signals reach the campaign. Returns only if that fails.
-pub(crate) fn run(plan: &Plan, arguments: &Arguments) -> ExitCode {
+pub(crate) fn run(package: &str, plan: &Plan, arguments: &Arguments) -> ExitCode {
     let packages = concat!(env!("CARGO_MANIFEST_DIR"), "/examples/campaign");
     let error = Command::new("python3")
         .env("PYTHONPATH", packages)
-        .args(["-B", "-m", "life", "--program"])
+        .args(["-B", "-m", package, "--program"])
         .arg(&plan.program)
         .args(&arguments.options)
         .exec();

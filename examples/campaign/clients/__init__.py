@@ -1,0 +1,1 @@
+"""Measures the Python and JavaScript clients against four members."""
