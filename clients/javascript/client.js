@@ -36,6 +36,7 @@ import { Confidential, createConfidential } from "./readers.js";
 import { EventVerifier } from "./receipts.js";
 import { BusinessRules } from "./rules.js";
 import { Sealer } from "./sealing.js";
+import { fetchProof } from "./view-chain.js";
 import { faultsOf } from "./views.js";
 
 /** @import { Data } from "./bytes.js" */
@@ -404,7 +405,7 @@ export class Client {
   async #storedValue(key) {
     const path = `v1/kv?certified=true&encoding=hex&key=${hex(bytes(key))}`;
     const prove = async (/** @type {Ask} */ ask) =>
-      this.verifier.value((await ask(path)).json.proof, key);
+      this.verifier.value(await fetchProof(ask, this.verifier, path), key);
     const deadline = performance.now() + this.#members.timeoutMs;
     // If the members say that the key is present after all, it will have a proof in a moment.
     for (; ; await pause(backoffMs(0))) {
@@ -533,8 +534,9 @@ export class Client {
 
   /** @param {Ask} ask @param {string} client @param {bigint} sequence */
   async #transaction(ask, client, sequence) {
-    const { json } = await ask(`v1/transactions/${client}/${sequence}?proof=true`);
-    return this.#saw(this.verifier.transaction(json.proof, client, sequence));
+    const path = `v1/transactions/${client}/${sequence}?proof=true`;
+    const proof = await fetchProof(ask, this.verifier, path);
+    return this.#saw(this.verifier.transaction(proof, client, sequence));
   }
 
   /** @param {Query} query @returns {AsyncGenerator<ProvedPage>} */
@@ -569,7 +571,8 @@ export class Client {
   /** @param {Query} query @param {number} [state] */
   #prover(query, state) {
     return async (/** @type {Ask} */ ask) => {
-      const page = this.verifier.page((await ask(pathOf(query, state))).json.proof, query);
+      const proof = await fetchProof(ask, this.verifier, pathOf(query, state));
+      const page = this.verifier.page(proof, query);
       need(
         state === undefined || page.certified.height === state,
         "the page is from another state",
@@ -641,8 +644,8 @@ export class Client {
     if (operations.hasKeys(application) && !this.#isScoped) {
       // Any proof will do: none is of a block to come, and a correct member gives its newest.
       const prove = async (/** @type {Ask} */ ask) => {
-        const { json } = await ask("v1/kv?certified=true&encoding=hex&key=00");
-        this.#saw(this.verifier.check(json.proof));
+        const path = "v1/kv?certified=true&encoding=hex&key=00";
+        this.#saw(this.verifier.check(await fetchProof(ask, this.verifier, path)));
       };
       try {
         await this.#members.several(convincing, prove, convincing);

@@ -18,7 +18,7 @@ import { checkReceipts, linkedHeaders } from "./receipt-log.js";
 /**
  * Returns the results that the response to `group` proves.
  * @param {Verifier} verifier @param {Group} group @param {any} response
- * @param {string[]} views The view chain up to the view of the response's certificate.
+ * @param {import("./views.js").KnownSteps} views The steps to the view of its certificate.
  * @returns {ProvedTransaction[]}
  */
 export function checkGroup(verifier, group, { certificate, transactions, proof }, views) {
@@ -27,7 +27,7 @@ export function checkGroup(verifier, group, { certificate, transactions, proof }
   const sizes = new Map(headers.map(({ height, receipts }) => [height, receipts.size]));
   const [client, others] = [unhex(group.client), new Set(proof.others)];
   const found = [];
-  for (const [index, { sequence, operation }] of group.transactions.entries()) {
+  for (const [index, { sequence, expiry, operation }] of group.transactions.entries()) {
     const { error, height, index: offset, result: told } = transactions[index];
     if (error || others.has(index)) continue;
     const place = (sizes.get(height - 1) ?? NaN) + offset;
@@ -36,14 +36,14 @@ export function checkGroup(verifier, group, { certificate, transactions, proof }
     const who = [client, uint(64, sequence), group.digest, uint(32, index)];
     const outcome = hash("outcome", uint(16, code), result);
     const receipt = join([[1], uint(64, place), uint(64, height), ...who, outcome]);
-    found.push({ place, receipt, sequence, height, operation, code, result });
+    found.push({ place, receipt, sequence, expiry, height, operation, code, result });
   }
   found.sort((a, b) => a.place - b.place);
   const paths = checkReceipts(header.receipts, found, proof.path);
 
   const signed = { client: group.client, bytes: hex(group.bytes), signature: hex(group.signature) };
   const fileOf = transactionFiles({ header, certificate, views }, signed);
-  return found.map(({ place, receipt, sequence, height, operation, code, result }, i) => ({
+  return found.map(({ place, receipt, sequence, expiry, height, operation, code, result }, i) => ({
     kind: "transaction",
     client: group.client,
     clientSequence: sequence,
@@ -53,6 +53,7 @@ export function checkGroup(verifier, group, { certificate, transactions, proof }
     code,
     codeName: codeName(verifier.genesis.application, code),
     result,
+    expiry: BigInt(expiry),
     neighbours: group.transactions.length - 1,
     certified,
     proof: fileOf(hex(receipt), paths[i], { code, bytes: hex(result) }),

@@ -6,8 +6,6 @@
 // All clients therefore compute the same expiry, which rises in large steps, and an attempt that
 // outlives the executed one must reach f + 1 members. See docs/use/write-a-client.md.
 
-import { Reader, unhex } from "./bytes.js";
-
 /** @import { Ask, Members } from "./members.js" */
 /** @import { ProvedTransaction } from "./proofs.js" */
 
@@ -32,15 +30,8 @@ export function roundExpiry(expiry, expiryBlocksMax) {
  */
 export async function submitUntilRemembered(members, needed, expiry, submit) {
   const proved = await members.any(submit, needed);
-  if (needed === 1 || !expiresBefore(proved, expiry)) return proved;
+  if (needed === 1 || proved.expiry >= expiry) return proved;
   const results = await members.several(needed, submit, needed);
   // A faulty member can still prove a use of the id that the ledger has forgotten.
   return results.reduce((a, b) => (b.height > a.height ? b : a));
-}
-
-/** @param {ProvedTransaction} proved @param {bigint} expiry */
-function expiresBefore({ proof, clientSequence }, expiry) {
-  const group = new Reader(unhex(JSON.parse(proof).group.bytes));
-  const read = () => ({ sequence: group.big(), expiry: group.big(), operation: group.part(64) });
-  return group.list(64, read).some((it) => it.sequence === clientSequence && it.expiry < expiry);
 }

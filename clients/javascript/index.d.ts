@@ -177,6 +177,8 @@ export interface ProvedTransaction extends Proved {
   code: number;
   codeName: string;
   result: Uint8Array;
+  /** The last height at which it could have executed. The ledger remembers it until then. */
+  expiry: bigint;
   /** The number of other transactions that were signed with it, and that its proof shows too. */
   neighbours: number;
 }

@@ -16,9 +16,8 @@ import { codeName } from "./operations.js";
 import { writeQuery } from "./queries.js";
 import { checkAnswer } from "./records.js";
 import { logRoot, mapValue } from "./trees.js";
-import { certifiers, foundingView, nextView } from "./views.js";
+import { certifiers, KnownSteps, ViewChain } from "./views.js";
 
-/** @import { View } from "./views.js" */
 /** @typedef {string | object} Proof The text of a file, or `proof` of a member's answer. */
 /**
  * @typedef {object} Certified The block that a proof ends in.
@@ -37,7 +36,7 @@ import { certifiers, foundingView, nextView } from "./views.js";
 /**
  * @typedef {Proved & {kind: "transaction", client: string, clientSequence: bigint, sequence:
  *   number, height: number, operation: Uint8Array, code: number, codeName: string, result:
- *   Uint8Array, neighbours: number} } ProvedTransaction
+ *   Uint8Array, expiry: bigint, neighbours: number} } ProvedTransaction
  */
 /** @typedef {Proved & {kind: "value", key: Uint8Array, value: Uint8Array | null}} ProvedValue */
 /** @typedef {Proved & {kind: "page"} & import("./records.js").Answer} ProvedPage */
@@ -49,26 +48,23 @@ import { certifiers, foundingView, nextView } from "./views.js";
 
 const [TRANSACTION, STATE] = ["consortium transaction 1", "consortium state 1"];
 const DISCLOSURE = "consortium disclosure 1";
+/** The limit for a file without its view chain, which grows with the ledger's age. */
 const PROOF_BYTES_MAX = 64 << 20;
-/** Steps that are remembered as checked, at most; when full, they are checked anew. */
-const STEPS_MAX = 65536;
 /** The most certificates that are remembered as valid. A full cache is emptied. */
 const CERTIFICATES_MAX = 32;
 
+/** @type {WeakMap<Verifier, ViewChain>} */
+const CHAINS = new WeakMap();
+
+/** Returns the views that `verifier` knows. @param {Verifier} verifier @returns {ViewChain} */
+export function viewChainOf(verifier) {
+  if (!CHAINS.has(verifier)) CHAINS.set(verifier, new ViewChain(verifier.genesis));
+  return CHAINS.get(verifier);
+}
+
 /** Checks the proofs of one ledger. */
 export class Verifier {
-  #founding;
   #groupEngine;
-  /**
-   * The view that each step made, and the block that it followed.
-   * @type {Map<string, {after: string, view: View}>}
-   */
-  #steps = new Map();
-  /**
-   * The last block of each view that is known to have ended, by the view's number.
-   * @type {import("./genesis.js").Link[]}
-   */
-  #ends = [];
   /** The signers of certificates that were found valid. @type {Map<string, string[]>} */
   #signers = new Map();
 
@@ -86,7 +82,6 @@ export class Verifier {
       isThat,
       `the genesis document is that of another ledger, with chain id ${this.genesis.chain}`,
     );
-    this.#founding = foundingView(this.genesis);
     const { version, successor_of, parameters } = parseExactly(json.replace(/^\uFEFF/, ""));
     this.#groupEngine = parameters?.group_engine ?? "certified";
     /** The format with which the ledger was founded. */
@@ -160,14 +155,14 @@ export class Verifier {
    * Verifies that a quorum of the view that `views` lead to has certified `header`.
    * @param {import("./genesis.js").Header} header
    * @param {import("./views.js").Certificate} certificate
-   * @param {string[]} views
+   * @param {string[] | KnownSteps} views
    * @returns {Certified}
    */
   certified(header, certificate, views) {
     need(header.chain === this.genesis.chain, "the proof is from another ledger");
     need(views.length === header.view, "the view chain leads to another view than the block's");
     const view = this.walk(views);
-    const end = this.#ends.at(view.number);
+    const end = viewChainOf(this).stepsTo(view.number + 1)?.view.opened;
     need(!end || header.height <= end.height, "the block's height is above the end of its view");
     // Responses from the same block carry the same certificate, and signatures are slow to check.
     const name = JSON.stringify([headerDigest(header), view.opened, certificate]);
@@ -190,16 +185,7 @@ export class Verifier {
    * @param {string[]} steps
    */
   walk(steps) {
-    if (this.#steps.size >= STEPS_MAX) this.#steps.clear();
-    return steps.reduce((view, step) => {
-      const [known, after] = [this.#steps.get(step), view.opened.digest];
-      if (known?.after === after) return known.view;
-      const next = nextView(view, step);
-      this.#ends[view.number] ??= next.opened;
-      need(this.#ends[view.number].digest === next.opened.digest, "the view chain has forked");
-      this.#steps.set(step, { after, view: next });
-      return next;
-    }, this.#founding);
+    return viewChainOf(this).walk(steps);
   }
 }
 
@@ -221,11 +207,16 @@ export function refusing(what, read) {
 /** The one form that a proof has as a file; a file in another is refused. @param {any} given */
 function canonical(given) {
   const isFile = typeof given === "string";
-  need(!isFile || given.length <= PROOF_BYTES_MAX, "the proof file is too long");
+  if (given.views instanceof KnownSteps) {
+    const { file, fields } = canonical(formOf({ ...given, views: undefined }));
+    return { file: withSteps(file, given.views), fields: { ...fields, views: given.views } };
+  }
   const proof = isFile ? parseExactly(given) : given;
   const form = proof.proof === DISCLOSURE ? disclosureForm(proof) : formOf(proof);
   const json = `${JSON.stringify(form, null, 2)}\n`;
   const file = withWideTime(json);
+  const stepsLength = (form.state ?? form).views?.reduce((sum, step) => sum + step.length, 0) ?? 0;
+  need(!isFile || given.length - stepsLength <= PROOF_BYTES_MAX, "the proof file is too long");
   need(!isFile || given === file, "the formatting of the file is not as the ledger writes it");
   return { file, fields: JSON.parse(json) };
 }
@@ -236,17 +227,27 @@ const withWideTime = (json) =>
     isWide(digits) ? field + digits : quoted,
   );
 
+/**
+ * Puts steps after the certificate in the text of a file, without copying them.
+ * @param {string} text @param {KnownSteps} steps
+ */
+function withSteps(text, { length, lines }) {
+  if (length === 0) return text;
+  const end = text.indexOf("\n  }", text.indexOf('\n  "certificate": {')) + "\n  }".length;
+  return `${text.slice(0, end)},\n  "views": [\n${lines}\n  ]${text.slice(end)}`;
+}
+
 /** Returns the lines that a file has for these fields. @param {object} fields */
 const linesOf = (fields) => JSON.stringify(fields, null, 2).slice("{\n".length, -"\n}".length);
 
 /**
  * Returns a function that writes the proof file of any transaction of `group`. The files share
  * their long parts, which the engine copies only when a file is used.
- * @param {{header: object, certificate: object, views: string[]}} block @param {object} group
+ * @param {{header: object, certificate: object, views: KnownSteps}} block @param {object} group
  * @returns {(receipt: string, path: string[], outcome: object) => string}
  */
-export function transactionFiles(block, group) {
-  const head = withWideTime(linesOf(headOf({ proof: TRANSACTION, ...block })));
+export function transactionFiles({ views, ...block }, group) {
+  const head = withSteps(withWideTime(linesOf(headOf({ proof: TRANSACTION, ...block }))), views);
   const signed = linesOf({ group });
   return (receipt, path, outcome) =>
     `{\n${head},\n${linesOf({ receipt, path })},\n${signed},\n${linesOf({ outcome })}\n}\n`;
@@ -364,6 +365,7 @@ function transactionIn({ receipt: written, path, group, outcome }, header, appli
     sequence,
     height,
     ...told,
+    expiry: all[index].expiry,
     neighbours: all.length - 1,
   };
 }

@@ -10,7 +10,7 @@
 // member gains nothing by pretending to be old.
 
 import { AccessError, deniedBy } from "./access.js";
-import { bytes, hex, parseExactly, Reader, startsWith, timeOf, uint, unhex } from "./bytes.js";
+import { bytes, hex, Reader, startsWith, timeOf, uint, unhex } from "./bytes.js";
 import { isBare } from "./credentials.js";
 import { LedgerError, need, ProofError } from "./errors.js";
 import { headerDigest } from "./genesis.js";
@@ -19,7 +19,7 @@ import { pause, request } from "./members.js";
 import { codeName, hasKeys } from "./operations.js";
 import { checkReceipts, linkedHeaders } from "./receipt-log.js";
 import { renderOperation, renderResult, sameJson } from "./rendering.js";
-import { stepsTo } from "./view-chain.js";
+import { fetchProof, stepsTo } from "./view-chain.js";
 import { faultsOf } from "./views.js";
 import { Witnesses } from "./witnesses.js";
 
@@ -135,7 +135,7 @@ export class EventVerifier {
   async verifyExists(url, sequence) {
     if (this.#withholding.has(url)) return this.#confirmExists(url, sequence);
     const readSize = async () => {
-      const { proof } = await this.#ask(url, "v1/kv?certified=true&encoding=hex&key=00");
+      const proof = await this.#proof(url, "v1/kv?certified=true&encoding=hex&key=00");
       this.#note(this.#verifier.check(proof).certified);
       return sequence < this.#size;
     };
@@ -171,8 +171,7 @@ export class EventVerifier {
   async #receipts(url, sequences) {
     const proof = await this.#ask(url, `v1/receipts?sequences=${ranges(sequences)}`);
     const { headers, last } = linkedHeaders(proof.headers);
-    const ask = async (/** @type {string} */ path) => ({ json: await this.#ask(url, path) });
-    const steps = await stepsTo(ask, this.#verifier, last.view);
+    const steps = await stepsTo(this.#asker(url), this.#verifier, last.view, PROOF_MS);
     this.#note(this.#verifier.certified(last, proof.certificate, steps));
 
     /** @type {Uint8Array[]} */
@@ -201,7 +200,7 @@ export class EventVerifier {
     if ((await this.#askWitnesses(url, claim)).isConfirmed) return this.#matching(claim, []);
     const client = hex(unhex(claim.client, 32));
     const answer = await this.#eventually(() =>
-      this.#ask(url, `v1/transactions/${client}/${claim.clientSequence}?proof=true`).catch(
+      this.#proof(url, `v1/transactions/${client}/${claim.clientSequence}?proof=true`).catch(
         (error) => {
           if (error.code !== "not_found") throw error;
         },
@@ -210,9 +209,9 @@ export class EventVerifier {
     const why = `the member cannot prove event ${claim.sequence}`;
     if (!answer && refusal.code !== "unknown_path") throw unproved(`${why}: ${refusal.message}`);
     need(answer, `${why}: list more members, or upgrade this one`);
-    const proved = this.#verifier.transaction(answer.proof, client, claim.clientSequence);
+    const proved = this.#verifier.transaction(answer, client, claim.clientSequence);
     this.#note(proved.certified);
-    const header = await this.#headerBelow(url, parseExactly(proved.proof).header, proved.height);
+    const header = await this.#headerBelow(url, answer.header, proved.height);
     const outcome = outcomeDigest(proved.code, proved.result);
     return this.#compare(url, claim, { ...proved, outcome, time: timeOf(header.timestamp_us) });
   }
@@ -319,6 +318,16 @@ export class EventVerifier {
       const result = await attempt();
       if (result || performance.now() >= deadline) return result;
     }
+  }
+
+  /** @param {URL} url @param {string} path */
+  #proof(url, path) {
+    return fetchProof(this.#asker(url), this.#verifier, path, PROOF_MS);
+  }
+
+  /** @param {URL} url */
+  #asker(url) {
+    return async (/** @type {string} */ path) => ({ json: await this.#ask(url, path) });
   }
 
   /** @param {URL} url @param {string} path */

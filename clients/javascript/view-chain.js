@@ -1,34 +1,78 @@
 // @ts-check
-// Fetches the steps of the view chain that this client has not verified yet.
+// Fetches proofs without their view chain, and only the steps that this client does not know.
+//
+// A complete proof has one step for each past committee, so it grows with the ledger's age. The
+// verifier remembers the steps that it has verified, and they are put back into every proof that a
+// caller sees.
+//
+// Invariant: a proof that is returned has only steps that this client has verified.
 
 import { LedgerError, need } from "./errors.js";
-import { isRefusal } from "./members.js";
+import { isRefusal, pause, WITHOUT_STEPS } from "./members.js";
+import { refusing, viewChainOf } from "./proofs.js";
 
-/** @import { Ask } from "./members.js" */
 /** @import { Verifier } from "./proofs.js" */
+/** @import { KnownSteps } from "./views.js" */
+/** @typedef {(path: string) => Promise<{json: any}>} Ask Asks one member. */
 
-/** @type {WeakMap<Verifier, string[]>} */
-const STEPS = new WeakMap();
+/** The time for all pages, so that a member cannot hold a call by sending one step at a time. */
+const PAGES_MS = 4000;
+/** How long steps are verified without a pause, in which a page or a server can respond. */
+const BUSY_MS = 50;
 
 /**
- * Returns the verified steps up to `view`, which the member claims to have reached.
+ * Returns the proof that a member has at `path`, for the verifier's methods. Only its steps have
+ * been verified.
+ * @param {Ask} ask @param {Verifier} verifier @param {string} path It must have a query string.
+ * @returns {Promise<any>}
+ */
+export async function fetchProof(ask, verifier, path, limitMs = PAGES_MS) {
+  const { proof } = (await ask(path + WITHOUT_STEPS)).json;
+  need(proof?.header instanceof Object, "the proof is malformed or missing");
+  need(proof.header.chain === verifier.genesis.chain, "the proof is from another ledger");
+  const { view } = proof.header;
+  if (Array.isArray(proof.views)) await learn(verifier, 1, proof.views, view);
+  return { ...proof, views: await stepsTo(ask, verifier, view, limitMs) };
+}
+
+/**
+ * Returns the verified steps up to `view`, which the member claims to have reached. The steps that
+ * were verified stay known after a failure, so that a long download resumes.
  * @param {Ask} ask @param {Verifier} verifier @param {number} view
  */
-export async function stepsTo(ask, verifier, view) {
-  let steps = STEPS.get(verifier) ?? [];
-  while (steps.length < view) {
-    const first = steps.length + 1;
+export async function stepsTo(ask, verifier, view, limitMs = PAGES_MS) {
+  need(Number.isSafeInteger(view) && view >= 0, "the proof is malformed: it names no view");
+  const [chain, deadline] = [viewChainOf(verifier), performance.now() + limitMs];
+  while (chain.newest < view) {
+    const first = chain.newest + 1;
+    if (performance.now() > deadline) {
+      const message = `the client has verified ${chain.newest} of ${view} past committees`;
+      throw new LedgerError("behind", `${message}, and continues from there`, "Repeat the call.");
+    }
     const { json } = await ask(`v1/views?from=${first}`).catch((cause) => {
       if (!isRefusal(cause)) throw cause;
       // This must not count as the ledger's rejection of the caller's request.
       const message = `the member does not show view ${first} (${cause.message})`;
       throw new LedgerError("unreachable", message, "Ask another member.", { cause });
     });
-    need(Array.isArray(json.views), "the page of views is malformed");
-    steps = steps.concat(json.views.map((/** @type {any} */ it) => it?.step));
-    need(steps.length >= first, `the member does not show the steps to view ${view}`);
-    verifier.walk(steps);
-    STEPS.set(verifier, steps);
+    const read = () => json.views.map((/** @type {{step: string}} */ { step }) => step);
+    await learn(verifier, first, refusing("the page of views is malformed", read), view);
+    need(chain.newest >= first, `the member does not show the steps to view ${view}`);
   }
-  return steps.slice(0, view);
+  return /** @type {KnownSteps} */ (chain.stepsTo(view));
+}
+
+/**
+ * Verifies the new ones among `steps`, which begin at the view `first`, up to the view `last`.
+ * @param {Verifier} verifier @param {number} first @param {string[]} steps @param {number} last
+ */
+async function learn(verifier, first, steps, last) {
+  const chain = viewChainOf(verifier);
+  // Another call may verify some of them during a pause.
+  for (let start = performance.now(); chain.newest < Math.min(last, first + steps.length - 1); ) {
+    refusing("a view change is malformed", () => chain.append(steps[chain.newest + 1 - first]));
+    if (performance.now() - start < BUSY_MS) continue;
+    await pause(0);
+    start = performance.now();
+  }
 }

@@ -119,6 +119,58 @@ export function nextView(view, step) {
   return { number: body.makes, chain, seats, opened: opening, members: body.members.size };
 }
 
+/** The verified steps up to one view. No JSON can pass for an instance. */
+export class KnownSteps {
+  /** @param {View} view @param {string} step The last one. @param {KnownSteps} [before] */
+  constructor(view, step, before) {
+    this.view = view;
+    this.step = step;
+    this.length = view.number;
+    /** Their lines in a proof file. The engine shares the text of the earlier ones. */
+    this.lines = before ? `${before.lines}${before.length > 0 ? ",\n" : ""}    "${step}"` : "";
+  }
+}
+
+/** The views of one ledger that have been verified. The list only grows. */
+export class ViewChain {
+  #known;
+
+  /** @param {Genesis} genesis */
+  constructor(genesis) {
+    this.#known = [new KnownSteps(foundingView(genesis), "")];
+  }
+
+  /** The number of the last view. */
+  get newest() {
+    return this.#known.length - 1;
+  }
+
+  /** @param {number} view @returns {KnownSteps | undefined} */
+  stepsTo(view) {
+    return this.#known[view];
+  }
+
+  /** Verifies and remembers the step after the last view. @param {string} step */
+  append(step) {
+    const last = this.#known[this.newest];
+    this.#known.push(new KnownSteps(nextView(last.view, step), step, last));
+  }
+
+  /** Returns the view that `steps` lead to. @param {string[] | KnownSteps} steps */
+  walk(steps) {
+    if (steps === this.#known[steps.length]) return steps.view;
+    for (const [i, step] of steps.entries()) {
+      if (i === this.newest) this.append(step);
+      const known = this.#known[i + 1];
+      if (step === known.step) continue;
+      // Two members may have certificates with different signers for the same block.
+      const { opened } = nextView(this.#known[i].view, step);
+      need(opened.digest === known.view.opened.digest, "the view chain has forked");
+    }
+    return this.#known[steps.length].view;
+  }
+}
+
 /** @param {Reader} reader @returns {Header} */
 export function readHeader(reader) {
   const link = () => ({ height: reader.uint(64), digest: reader.digest() });

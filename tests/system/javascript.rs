@@ -41,6 +41,13 @@ fn it_signs_concurrent_puts_together() {
 }
 
 #[test]
+fn it_fetches_each_past_committee_once() {
+    if has_node("views in the JavaScript client") {
+        run(&[], "clients/javascript/test/views.js");
+    }
+}
+
+#[test]
 fn it_uses_rules_agreements_and_confidential_spaces() {
     if has_node("format 3 in the JavaScript client") {
         run(&[], "clients/javascript/test/format3.js");

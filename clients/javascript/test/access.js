@@ -388,7 +388,7 @@ test("a prefix token writes, reads and follows its keys", async () => {
 test("one member cannot mislead a prefix token", async () => {
   let old;
   const proxy = await front(async ({ url }, forward) => {
-    const [isProof, isKey] = [url.includes("certified"), (key) => url.endsWith(hex(bytes(key)))];
+    const [isProof, isKey] = [url.includes("certified"), (key) => url.includes(hex(bytes(key)))];
     if (url.startsWith("/v1/spaces") && !isProof) {
       return { status: 200, body: '{"height": 999999, "spaces": [], "next": null}' };
     }
@@ -423,7 +423,7 @@ test("one member cannot mislead a prefix token", async () => {
 test("a lone member cannot talk a client out of proofs, or raise its floor", async () => {
   const absent = { status: 404, code: "absent", height: 2 ** 50 };
   const proxy = await front(({ url }, forward) => {
-    if (!url.endsWith(hex(bytes("denied")))) return forward();
+    if (!url.includes(hex(bytes("denied")))) return forward();
     if (url.includes("certified")) return problem(403, "proof_withheld");
     return { status: 404, body: JSON.stringify(absent) };
   });

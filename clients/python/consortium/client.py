@@ -59,6 +59,7 @@ from .reads import Read
 from .records import MODES, Difference, Entry, Moment, Query, Space, stand_in
 from .slots import Table
 from .survey import Surveyor
+from .view_chain import fetch_proof
 
 Proved = TypeVar("Proved", Value, Page[Any])
 
@@ -428,8 +429,8 @@ class Client:
         faulty = members.faults(self.genesis.seats)
 
         def prove(member: Member, seconds: float) -> int:
-            told = member.ask("/v1/kv/00?certified=true&encoding=hex", seconds)
-            return self.genesis.check(told["proof"]).height
+            path = "/v1/kv/00?certified=true&encoding=hex"
+            return fetch_proof(member, seconds, self.genesis, path).height
 
         def tell(member: Member, seconds: float) -> int:
             return int(member.status(self.genesis.chain, seconds)["height"])
@@ -636,7 +637,7 @@ class Client:
         self, path: str, check: Callable[[object], Proved]
     ) -> Callable[[Member, float], Proved]:
         def prove(member: Member, seconds: float) -> Proved:
-            return check(self.genesis.check(member.ask(path, seconds).get("proof", {})))
+            return check(fetch_proof(member, seconds, self.genesis, path))
 
         return prove
 

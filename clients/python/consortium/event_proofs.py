@@ -28,7 +28,7 @@ from .members import FAILURES, PATIENCE, PAUSE, Members, denial
 from .operations import Operation, keys_of, read_operation, to_json
 from .proofs import CODES, Genesis, Header, Json, Result, header_of, linked_headers, read_group
 from .receipt_log import check_receipts
-from .view_chain import steps_to
+from .view_chain import fetch_proof, learn_views
 
 T = TypeVar("T")
 
@@ -151,8 +151,8 @@ class EventVerifier:
         """Checks that an event exists, so that a member cannot skip a reader into the future."""
 
         def read_size() -> bool:
-            told = member.ask("/v1/kv/00?certified=true&encoding=hex", PROOF_PATIENCE)
-            proof = self._genesis.check(told["proof"]).proof
+            path = "/v1/kv/00?certified=true&encoding=hex"
+            proof = fetch_proof(member, PROOF_PATIENCE, self._genesis, path).proof
             self._size = max(self._size, proof["header"]["receipts"]["size"])
             return sequence < self._size
 
@@ -180,13 +180,9 @@ class EventVerifier:
         proof = member.ask(f"/v1/receipts?sequences={ranges(sequences)}", PROOF_PATIENCE)
         headers = linked_headers(proof["headers"])
         last = headers[-1]
-        self._genesis.certified(
-            {
-                "header": proof["headers"][-1],
-                "certificate": proof["certificate"],
-                "views": steps_to(member, PROOF_PATIENCE, self._genesis, last.view),
-            }
-        )
+        learn_views(member, PROOF_PATIENCE, self._genesis, last.view)
+        block = {"header": proof["headers"][-1], "certificate": proof["certificate"]}
+        self._genesis._certified_without_steps(block)
         written = [fixed(it, 125) for it in proof["receipts"]]
         need(0 < len(written) <= len(sequences), "the proof has the wrong number of receipts")
         check_receipts(last.receipts, sequences[: len(written)], written, proof["path"])
@@ -211,20 +207,19 @@ class EventVerifier:
         if self._witnesses.compare(member, claim).is_confirmed:
             return self._matching(claim, [])
 
-        def prove() -> Json | None:
+        def prove() -> object:
             path = f"/v1/transactions/{fixed(claim.client).hex()}/{claim.client_sequence}"
             try:
-                return member.ask(f"{path}?proof=true", PROOF_PATIENCE).get("proof")
+                return fetch_proof(member, PROOF_PATIENCE, self._genesis, f"{path}?proof=true")
             except Refused as error:
                 if error.code != "not_found":
                     raise
                 return None
 
-        proof = eventually(prove)
-        if not proof and refusal.code != "unknown_path":
+        result = eventually(prove)
+        if not result and refusal.code != "unknown_path":
             raise Unreachable(f"the member cannot prove event {claim.sequence}: {refusal}")
         advice = "list more members, or upgrade this one"
-        result = self._genesis.check(proof) if proof else None
         if not isinstance(result, Result):
             raise ProofError(f"the member cannot prove event {claim.sequence}: {advice}")
         header = header_of(result.proof["header"])

@@ -14,10 +14,10 @@ from .receipt_log import check_receipts
 from .results import Result
 
 
-def check_group(genesis: Genesis, signed: bytes, response: Json, steps: list[str]) -> list[Result]:
+def check_group(genesis: Genesis, signed: bytes, response: Json) -> list[Result]:
     """Returns the results that the response to the group `signed` proves.
 
-    `steps` is the view chain up to the view of the response's certificate.
+    `genesis` must know the view of the response's certificate.
     """
     client, sent, proof = signed[:32], signed[40:-64], response["proof"]
     headers = {it.height: it for it in linked_headers(proof["headers"])}
@@ -25,8 +25,9 @@ def check_group(genesis: Genesis, signed: bytes, response: Json, steps: list[str
         "proof": TRANSACTION,
         "header": pick("header", proof["headers"][-1], HEADER),
         "certificate": pick("certificate", response["certificate"], CERTIFICATE),
-    } | ({"views": steps} if steps else {})
-    certified, others = genesis.certified(shared), set(proof.get("others", []))
+    }
+    certified, others = genesis._certified_without_steps(shared), set(proof.get("others", []))
+    shared = genesis._with_steps(shared)
     transactions, name = read_group(sent), digest("group", sent)
     found = []
     for index, told in enumerate(response["transactions"]):

@@ -12,14 +12,14 @@ import time
 from collections.abc import Callable
 
 from . import ids
-from .errors import AccessError, Error, ProofError, Refused, Unreachable, maybe_executed, need
+from .errors import AccessError, Error, Refused, Unreachable, maybe_executed, need
 from .group_proof import check_group
 from .interface import ClientInterface
 from .keys import Key, Unsigned
 from .member import Member
-from .proofs import MALFORMED, Json
+from .proofs import Json, malformed_is_invalid
 from .results import Result
-from .view_chain import steps_to
+from .view_chain import learn_views
 
 
 class Submission:
@@ -69,11 +69,11 @@ class Submission:
         need(len(answers) == len(transactions), "the response has the wrong number of results")
         genesis, deadline = self._client.genesis, time.monotonic() + seconds
         if proof := response.get("proof"):
-            steps = steps_to(member, seconds, genesis, proof["headers"][-1]["view"])
-            try:
-                results = check_group(genesis, signed, response, steps)
-            except MALFORMED as error:
-                raise ProofError(f"the proof is malformed: {error!r}") from error
+            with malformed_is_invalid():
+                view = int(proof["headers"][-1]["view"])
+            learn_views(member, seconds, genesis, view)
+            with malformed_is_invalid():
+                results = check_group(genesis, signed, response)
             for result in results:
                 self._finish(result)
         refusal = None

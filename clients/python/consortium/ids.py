@@ -13,6 +13,7 @@ from .member import Member
 from .members import Members
 from .proofs import Genesis, read_group
 from .results import Result
+from .view_chain import fetch_proof
 
 EXPIRY_STEP_BLOCKS = 1000
 
@@ -32,8 +33,8 @@ def remembered_until(result: Result) -> int:
 
 def prove(member: Member, seconds: float, genesis: Genesis, client: str, sequence: int) -> Result:
     """Fetches the proof of a transaction from one member, and verifies it."""
-    told = member.ask(f"/v1/transactions/{client}/{sequence}?proof=true", seconds)
-    shown = genesis.check(told["proof"])
+    path = f"/v1/transactions/{client}/{sequence}?proof=true"
+    shown = fetch_proof(member, seconds, genesis, path)
     is_ours = isinstance(shown, Result) and (shown.client, shown.sequence) == (client, sequence)
     need(is_ours, "the proof is about something else")
     return cast(Result, shown)

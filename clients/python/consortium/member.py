@@ -46,6 +46,9 @@ GET = Content("GET", None, OCTETS)
 class Member:
     """One member's address. It may include a path, and a user name and password for a proxy."""
 
+    is_old_until = 0.0
+    """Until this time, the member is not asked for proofs without their view chain."""
+
     def __init__(
         self, url: str, tls: ssl.SSLContext | None, credentials: Credentials | None
     ) -> None:

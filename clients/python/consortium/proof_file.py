@@ -14,6 +14,7 @@ from .encoding import Text, parse_json, raw
 from .errors import need
 
 PROOF_BYTES_MAX = 64 << 20
+"""The limit for a file without its view chain, which grows with the ledger's age."""
 
 # A form is a type, a pattern for a string, a list with the form of its items, or a dictionary with
 # the forms of its fields in the order of the file.
@@ -57,12 +58,13 @@ NULLABLE = ("state", "name_secret")
 def read_proof(given: dict[str, Any] | Text) -> dict[str, Any]:
     """Returns the fields of a proof, given either the content of its file or its parsed JSON."""
     file = raw(given) if isinstance(given, str | bytes) else None
-    need(len(file or b"") <= PROOF_BYTES_MAX, f"the file has more than {PROOF_BYTES_MAX} bytes")
     proof = given if file is None else parse_json(file)
     need(isinstance(proof, dict) and proof, "the proof is missing")
     fields = cast(dict[str, Any], proof)
     known = pick("proof", fields, form_of(fields))
     if file is not None:
+        size = len(file) - sum(map(len, known.get("state", known).get("views", [])))
+        need(size <= PROOF_BYTES_MAX, f"the file has more than {PROOF_BYTES_MAX} bytes")
         need(file == write(known).encode(), "the file is not formatted as the ledger writes it")
     return fields
 

@@ -9,6 +9,8 @@ The formats are specified in docs/reference/formats.md, and records.py replays q
 import hashlib
 import os
 import threading
+from collections.abc import Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass, field
 from datetime import datetime
 from itertools import pairwise
@@ -34,6 +36,15 @@ T_co = TypeVar("T_co", covariant=True)
 
 MALFORMED = (ArithmeticError, AttributeError, LookupError, RecursionError, TypeError, ValueError)
 """The exceptions that reading JSON of an unexpected shape can raise."""
+
+
+@contextmanager
+def malformed_is_invalid() -> Iterator[None]:
+    """Raises `ProofError` in place of the exceptions in `MALFORMED`."""
+    try:
+        yield
+    except MALFORMED as error:
+        raise ProofError(f"the proof is malformed: {error!r}") from error
 
 
 @dataclass(frozen=True)
@@ -156,24 +167,37 @@ class Genesis:
         `proof` is the content of a proof file, or its parsed JSON. A file must be formatted exactly
         as the ledger writes it. Check that the result is about the key or query that you expect.
         """
-        try:
+        with malformed_is_invalid():
             proof = read_proof(proof)
             need(proof["proof"] != DISCLOSURE, "this is a disclosure: use check_disclosure")
-            header = self.certified(proof)
-            engine, members = self.parameters["group_engine"], self._views[header.view].member_count
-            need(
-                "chance" not in proof or is_guaranteed(proof["chance"], engine, members),
-                "the stated error probability is not the one that the ledger's engine guarantees",
-            )
-            if proof["proof"] == TRANSACTION:
-                return check_transaction(proof, header)
-            key, path = bytes.fromhex(proof["key"]), bytes.fromhex(proof["map"])
-            if not key and self.parameters["application"] != "kv":
-                return check_page(proof, header, path)
-            value = check_path(key, path, header.state)
-            return Value(key, value, header.height, time_of(header.time_us), proof)
-        except MALFORMED as error:
-            raise ProofError(f"the proof is malformed: {error!r}") from error
+            return self._shown(proof, self.certified(proof))
+
+    def _check_without_steps(self, short: Json) -> Result | Value | Page[Any]:
+        """Like `check`, for a well-formed proof that lacks its steps, all of which are known."""
+        with malformed_is_invalid():
+            header = self._certified_without_steps(short)
+            return self._shown(self._with_steps(short), header)
+
+    def _with_steps(self, short: Json) -> Json:
+        """Returns a proof with the known steps to its view, at their place in a proof file."""
+        steps = [it.step for it in self._views[1 : short["header"]["view"] + 1]]
+        head = {name: short[name] for name in ("proof", "header", "certificate")}
+        return head | ({"views": steps} if steps else {}) | short
+
+    def _shown(self, proof: Json, header: Header) -> Result | Value | Page[Any]:
+        """Returns what a proof shows, given its certified header."""
+        engine, members = self.parameters["group_engine"], self._views[header.view].member_count
+        need(
+            "chance" not in proof or is_guaranteed(proof["chance"], engine, members),
+            "the stated error probability is not the one that the ledger's engine guarantees",
+        )
+        if proof["proof"] == TRANSACTION:
+            return check_transaction(proof, header)
+        key, path = bytes.fromhex(proof["key"]), bytes.fromhex(proof["map"])
+        if not key and self.parameters["application"] != "kv":
+            return check_page(proof, header, path)
+        value = check_path(key, path, header.state)
+        return Value(key, value, header.height, time_of(header.time_us), proof)
 
     def check_disclosure(self, proof: Json | Text) -> Disclosed:
         """Like `check`, but for a file from `Client.disclose` or `consortium disclose`."""
@@ -222,6 +246,12 @@ class Genesis:
         need(header.chain == self.chain, "the proof is from another ledger")
         need(len(steps) == header.view, "the view chain leads to another view than the block's")
         self.walk(steps)
+        return self._certified_without_steps(proof)
+
+    def _certified_without_steps(self, proof: Json) -> Header:
+        """Like `certified`, for a proof whose view is known."""
+        header = header_of(proof["header"])
+        need(header.chain == self.chain, "the proof is from another ledger")
         view, *later = self._views[header.view : header.view + 2]
         need(header.height > view.opened[0], "the block is from before the start of its view")
         need(

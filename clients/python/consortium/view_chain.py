@@ -1,26 +1,75 @@
-"""Fetches the steps of the view chain that this client has not verified yet."""
+"""Fetches proofs without their view chain, and only the steps that this client does not know.
+
+A complete proof has one step for each past committee, so it grows with the ledger's age. `Genesis`
+remembers the steps that it has verified, and they are put back into every proof that a caller sees.
+
+Invariant: a proof that is returned has only steps that this client has verified.
+"""
 
 import time
+from typing import Any
 
 from .errors import Refused, Unreachable, need
 from .member import Member
-from .proofs import Genesis
+from .proof_file import read_proof
+from .proofs import Genesis, Json, Page, Result, Value, malformed_is_invalid
+
+OLD_MEMBER_SECONDS = 60.0
+"""How long a member that has refused `views=false` is asked without it. It may be upgraded."""
 
 
-def steps_to(member: Member, seconds: float, genesis: Genesis, view: int) -> list[str]:
-    """Returns the verified steps up to `view`, which `member` claims to have reached.
+def fetch_proof(
+    member: Member, seconds: float, genesis: Genesis, path: str
+) -> Result | Value | Page[Any]:
+    """Verifies the proof that `member` has at `path`, which must include a query string."""
+    proof = ask_without_steps(member, seconds, path).get("proof")
+    with malformed_is_invalid():
+        need(isinstance(proof, dict) and proof, "the proof is missing")
+        short: Json = dict(proof or {})
+        steps = short.pop("views", [])
+        header = read_proof(short)["header"]
+        need(header["chain"] == genesis.chain.hex(), "the proof is from another ledger")
+        genesis._extend(1, steps[: header["view"]])
+    learn_views(member, seconds, genesis, header["view"])
+    return genesis._check_without_steps(short)
 
+
+def ask_without_steps(member: Member, seconds: float, path: str) -> Json:
+    """Asks for a proof without its steps. Earlier releases refuse that with the status 400."""
+    if time.monotonic() < member.is_old_until:
+        return member.ask(path, seconds)
+    try:
+        return member.ask(f"{path}&views=false", seconds)
+    except Refused as error:
+        if error.status != 400:
+            raise
+    until = time.monotonic() + OLD_MEMBER_SECONDS
+    try:
+        response = member.ask(path, seconds)
+    except Refused as error:
+        if error.status == 404:
+            member.is_old_until = until
+        raise
+    member.is_old_until = until
+    return response
+
+
+def learn_views(member: Member, seconds: float, genesis: Genesis, view: int) -> None:
+    """Verifies the steps up to `view`, which `member` claims to have reached.
+
+    `seconds` covers all pages, so that a member cannot hold a call by sending one step at a time.
     The steps that were verified stay known after a failure, so that a long download resumes.
     """
     deadline = time.monotonic() + seconds
     while (first := len(genesis._views)) <= view:
         if (left := deadline - time.monotonic()) <= 0:
-            raise Unreachable(f"the client has verified only {first - 1} of {view} views so far")
+            done = f"the client has verified {first - 1} of {view} past committees"
+            raise Unreachable(f"{done}, and continues from there")
         try:
-            page = member.ask(f"/v1/views?from={first}", left)["views"]
+            page = member.ask(f"/v1/views?from={first}", left)
         except Refused as error:
             # This must not count as the ledger's rejection of the caller's request.
             raise Unreachable(f"the member does not show view {first} ({error})") from error
-        genesis._extend(first, [it["step"] for it in page])
+        with malformed_is_invalid():
+            genesis._extend(first, [it["step"] for it in page["views"]])
         need(len(genesis._views) > first, f"the member does not show the steps to view {view}")
-    return [it.step for it in genesis._views[1 : view + 1]]

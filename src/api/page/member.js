@@ -4,10 +4,11 @@
 // reader has left asks nothing more. Elsewhere: what is believed (trust.js).
 
 import { ProofError } from "./errors.js";
-import { pause, request } from "./members.js";
+import { request } from "./members.js";
 import { Verifier } from "./proofs.js";
 import { pathOf } from "./queries.js";
 import { authorizedMember } from "./token.js";
+import { fetchProof } from "./view-chain.js";
 
 /** Where the member is. */
 export const BASE = new URL("..", import.meta.url);
@@ -67,18 +68,8 @@ export class Member {
 
   /** The proof in its answer. @param {string} path @returns {Promise<object>} */
   async proof(path) {
-    const { proof } = await this.said(path);
-    if (!(proof instanceof Object)) throw new ProofError("the response contains no proof");
-    // A long chain of views takes seconds the first time: the page stays awake meanwhile.
-    const steps = Array.isArray(proof.views) ? proof.views : [];
-    for (let walked = 1, awake = performance.now(); walked < steps.length; walked++) {
-      this.verifier.walk(steps.slice(0, walked));
-      if (performance.now() - awake < 50) continue;
-      await pause(0);
-      this.signal.throwIfAborted();
-      awake = performance.now();
-    }
-    return proof;
+    // There is no other member to ask, so a long chain of views may take any time.
+    return fetchProof((it) => ask(it, this.signal), this.verifier, path, Infinity);
   }
 
   /** @param {import("./queries.js").Query} query @param {number} [state] */
