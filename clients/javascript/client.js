@@ -70,7 +70,7 @@ export class Client {
   #puts;
 
   /** Take `connect`. @param {Members} members @param {Verifier} verifier @param {Key} [key] */
-  constructor(members, verifier, key, pins = new Map(), allowNearMiss = false, grouping = "auto") {
+  constructor(members, verifier, key, pins = new Map(), allowNearMiss = false, grouping) {
     const [settings, warned] = [{ allowNearMiss, creations: new Map() }, new Map()];
     this.#members = members;
     this.#key = key;
@@ -130,7 +130,7 @@ export class Client {
    * @param {Access["fetch"]} [options.fetch] Replaces the global `fetch`.
    * @param {import("./pins.js").PinStore} [options.pins] Remembers confidential spaces.
    * @param {boolean} [options.allowNearMiss] Permits keys that nearly match a protected space.
-   * @param {import("./put-queue.js").Grouping} [options.grouping] Which puts may share a proof.
+   * @param {import("./put-queue.js").Grouping} [options.grouping] Lets puts share a proof.
    */
   static async connect(options, ...surplus) {
     const known = ["members", "genesis", "chain", "key", "timeoutMs", "allowNearMiss", "grouping"];
@@ -368,7 +368,7 @@ export class Client {
     if (!same(proved.operation, operation)) {
       throw new LedgerError("conflict", "this id was used for another operation", "Use a new id.");
     }
-    return unlessRejected(this.#puts.watched(proved));
+    return unlessRejected(proved);
   }
 
   /**

@@ -7,7 +7,7 @@
 
 import { AccessError, checkAccess, denial, isWithheld } from "./access.js";
 import { LedgerError, ProofError } from "./errors.js";
-import { backoffMs, isRefusal, open, pause, request, unreachable } from "./members.js";
+import { attemptWith, backoffMs, isRefusal, open, pause, request, unreachable } from "./members.js";
 import { faultsOf } from "./views.js";
 
 /** @import { Ask, Members } from "./members.js" */
@@ -117,7 +117,7 @@ async function askRound(members, seen, prove, limitMs, failures) {
       }
       const count = isHedging ? listed : Math.max(missing, 1) - waiting.size;
       for (const url of unasked.splice(0, count)) {
-        const proving = prove((path) => request(url, path, { signal }));
+        const proving = attemptWith(prove, (path) => request(url, path, { signal }));
         waiting.set(
           url,
           proving.then(

@@ -109,7 +109,8 @@ export async function submitTogether(ledger, transactions) {
     const isCounted = answers?.length === group.transactions.length;
     need(isCounted, "the response has the wrong number of results");
     if (proof) {
-      const views = await stepsTo(ask, verifier, proof.headers?.at?.(-1)?.view);
+      const view = refusing("the proof is malformed", () => proof.headers.at(-1).view);
+      const views = await stepsTo(ask, verifier, view);
       const check = () => checkGroup(verifier, group, response, views);
       refusing("the proof is malformed", check).forEach(finish);
     }

@@ -56,10 +56,10 @@ interface ConnectBase {
   /** Permits keys that nearly match a confidential or forgettable space. */
   allowNearMiss?: boolean;
   /**
-   * Which puts may be signed together, and so appear in each other's proofs. The default, `auto`,
-   * is like `directory` until the program reads such a proof.
+   * Signs concurrent puts together: those of one `directory`, or `any`. The proof of such a put
+   * shows the keys and values of its whole group. Without this option, `put` signs alone.
    */
-  grouping?: "auto" | "directory" | "any" | "none";
+  grouping?: "directory" | "any";
 }
 
 /** For example a `Map`, or `pinFiles()` from `consortium-client/node`. */
@@ -605,7 +605,7 @@ export class Client {
   put(key: Data, value: Data, options?: WriteOptions): Promise<ProvedTransaction>;
   /**
    * Sets many keys with few signatures. Each put succeeds or fails by itself, in any order. If any
-   * fails, it throws the code `incomplete`.
+   * fails, it throws the code `incomplete`. The proof of each shows the others of its group.
    */
   putMany(entries: Iterable<readonly [Data, Data]>): Promise<ProvedTransaction[]>;
   /** Throws the code `absent` if the key has no value. */

@@ -202,6 +202,26 @@ async function requestOnce(member, path, init) {
  * @typedef {(path: string, init?: RequestInit) => ReturnType<typeof request>} Ask Of one member.
  */
 
+/**
+ * Runs `attempt` with one member. A response of an unexpected shape can cause any error, such as a
+ * `TypeError`, which becomes a `ProofError` so that the caller asks another member. An error before
+ * the first request comes from the caller's arguments, and is thrown as it is.
+ * @template T
+ * @param {(ask: Ask) => Promise<T>} attempt @param {Ask} ask
+ */
+export async function attemptWith(attempt, ask) {
+  let hasAsked = false;
+  try {
+    return await attempt((path, init) => {
+      hasAsked = true;
+      return ask(path, init);
+    });
+  } catch (cause) {
+    if (!hasAsked || cause instanceof LedgerError || cause instanceof ProofError) throw cause;
+    throw new ProofError(`the response is malformed: ${cause.message}`, { cause });
+  }
+}
+
 /** The members that a client knows. */
 export class Members {
   /** Who answered last, and is asked first. @type {URL | undefined} */
@@ -267,7 +287,7 @@ export class Members {
           return request(urls[place], path, { ...init, signal: AbortSignal.timeout(ms) });
         };
         try {
-          answers.set(place, await attempt(ask));
+          answers.set(place, await attemptWith(attempt, ask));
           delete failures[place];
           if (answers.size === 1) this.#first = urls[place];
           if (answers.size < wanted) continue;

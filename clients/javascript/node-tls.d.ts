@@ -16,6 +16,7 @@ export interface KeyAccessOptions {
   timeoutMs?: number;
   pins?: PinStore;
   allowNearMiss?: boolean;
+  grouping?: "directory" | "any";
 }
 
 /** Returns a client that authenticates with its key, and needs no token or certificate. */

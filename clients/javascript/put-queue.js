@@ -6,11 +6,13 @@
 // the groups of several rounds are in flight together.
 //
 // Whoever may see the proof of a put sees its whole group, and a member proves an event to a token
-// for a prefix only if the whole group is within that prefix. By default, a group therefore has
-// keys of only one directory, which is a key's part up to its last slash.
+// for a prefix only if the whole group is within that prefix. Different calls therefore share a
+// group only if the client has the option `grouping`. Unless that is `any`, a group has keys of
+// only one directory, which is a key's part up to its last slash.
 //
 // Invariant: a put is checked against spaces that were read after it was queued.
 
+import { AccessError } from "./access.js";
 import { bytes, hex } from "./bytes.js";
 import { isPrivate } from "./disclosure.js";
 import { LedgerError, ProofError } from "./errors.js";
@@ -21,7 +23,7 @@ import { put as encodePut } from "./operations.js";
 /** @import { Data } from "./bytes.js" */
 /** @import { Connection } from "./connection.js" */
 /** @import { ProvedTransaction } from "./proofs.js" */
-/** @typedef {"auto" | "directory" | "any" | "none"} Grouping */
+/** @typedef {"directory" | "any" | undefined} Grouping */
 /** @typedef {(operation: Uint8Array) => Promise<ProvedTransaction>} SubmitAlone */
 /**
  * @typedef {object} Put
@@ -31,7 +33,7 @@ import { put as encodePut } from "./operations.js";
  * @property {(error: unknown) => void} reject
  */
 
-const GROUPINGS = ["auto", "directory", "any", "none"];
+const GROUPINGS = ["directory", "any"];
 /** The ledger's limit. */
 const GROUP_PUTS_MAX = 256;
 /** Each proof contains the whole group, so a group is no larger than one operation may be. */
@@ -41,10 +43,6 @@ const [TRANSACTION_OVERHEAD_BYTES, BATCH_OVERHEAD_BYTES] = [24, 136];
 /** The most groups that are in flight. A member accepts 256 connections in total. */
 const GROUPS_MAX = 32;
 const SLASH = 0x2f;
-const SHARED_PROOF =
-  "this proof also shows the keys and values of the concurrent puts that were signed with this " +
-  "one, so the client signs each put alone from now on. Connect with grouping: 'none' if you " +
-  "pass proofs on, or with grouping: 'directory' if their recipients may see those puts";
 
 export class PutQueue {
   #ledger;
@@ -56,13 +54,11 @@ export class PutQueue {
   #calls = 0;
   #inFlight = 0;
   #isChecking = false;
-  /** Whether the program has read a proof with other calls' puts, without expecting them. */
-  #hasShownNeighbours = false;
 
   /** @param {Connection} ledger @param {Grouping} grouping @param {SubmitAlone} submitAlone */
   constructor(ledger, grouping, submitAlone) {
-    if (!GROUPINGS.includes(grouping)) {
-      throw new RangeError(`grouping must be one of ${GROUPINGS.join(", ")}`);
+    if (grouping !== undefined && !GROUPINGS.includes(grouping)) {
+      throw new RangeError(`grouping must be ${GROUPINGS.join(" or ")}, or be left out`);
     }
     this.#ledger = ledger;
     this.#grouping = grouping;
@@ -72,8 +68,9 @@ export class PutQueue {
   /** @param {Data} key @param {Data} value */
   async put(key, value) {
     const operation = encodePut(key, value);
-    if (this.#hasShownNeighbours || this.#isAlone(bytes(key))) return this.#submitAlone(operation);
-    return unlessRejected(this.watched(await this.#add(bytes(key), operation, 0)));
+    if (isPrivate(bytes(key))) return this.#submitAlone(operation);
+    const call = this.#grouping ? 0 : ++this.#calls;
+    return unlessRejected(await this.#add(bytes(key), operation, call));
   }
 
   /** Implements `Client.putMany`. @param {Iterable<[Data, Data]>} entries */
@@ -90,7 +87,7 @@ export class PutQueue {
     this.#ledger.ownKey();
     const call = ++this.#calls;
     const queued = puts.map(({ key, operation }) => {
-      if (this.#isAlone(key)) return null;
+      if (isPrivate(key)) return null;
       return caught(this.#add(key, operation, call).then(unlessRejected));
     });
     const results = [];
@@ -110,32 +107,8 @@ export class PutQueue {
   }
 
   /**
-   * Makes a result warn before it gives out a proof with other calls' puts.
-   * @param {ProvedTransaction} proved
-   */
-  watched(proved) {
-    if (!proved.neighbours || this.#grouping !== "auto") return proved;
-    const { proof } = proved;
-    const get = () => {
-      if (!this.#hasShownNeighbours) {
-        (globalThis.process?.emitWarning ?? console.warn)(SHARED_PROOF, "SharedProofWarning");
-      }
-      this.#hasShownNeighbours = true;
-      return proof;
-    };
-    const set = (/** @type {unknown} */ value) =>
-      Object.defineProperty(proved, "proof", { value, writable: true });
-    return Object.defineProperty(proved, "proof", { get, set });
-  }
-
-  /** @param {Uint8Array} key */
-  #isAlone(key) {
-    return this.#grouping === "none" || isPrivate(key);
-  }
-
-  /**
    * @param {Uint8Array} key @param {Uint8Array} operation
-   * @param {number} call Stands for one call of `putMany`, and is 0 for `put`.
+   * @param {number} call Stands for one call, and is 0 for the calls of `put` that share groups.
    * @returns {Promise<ProvedTransaction>}
    */
   #add(key, operation, call) {
@@ -225,15 +198,31 @@ export class PutQueue {
   /** @param {Put[]} puts @param {number} expiry */
   async #send(puts, expiry) {
     if (puts.length === 0) return;
+    const count = this.#count;
+    let hasTimedOut = false;
     const sequences = new BigUint64Array((await randomBytes(8 * puts.length)).buffer);
-    const transactions = puts.map((put, i) => ({ ...put, sequence: sequences[i], expiry }));
+    const transactions = puts.map((put, i) => {
+      const reject = (/** @type {unknown} */ error) => {
+        hasTimedOut ||= isUnanswered(error);
+        put.reject(error);
+      };
+      return { ...put, sequence: sequences[i], expiry, reject };
+    });
     await submitTogether(this.#ledger, transactions);
+    // The puts that were already waiting then have also used up their time.
+    if (hasTimedOut) this.#rejectBefore(count, notSent());
   }
 }
 
 /** Returns whether the members have given no valid response in time. @param {unknown} error */
 const isTimeout = (error) =>
   error instanceof ProofError || (error instanceof LedgerError && error.code === "timed_out");
+
+/** Returns whether a submission has waited for its whole timeout. @param {unknown} error */
+const isUnanswered = (error) =>
+  error instanceof LedgerError &&
+  error.code === "timed_out" &&
+  !(error.cause instanceof AccessError);
 
 /** @param {Promise<ProvedTransaction>} result @returns {Promise<ProvedTransaction | Error>} */
 const caught = (result) => result.catch((error) => error);

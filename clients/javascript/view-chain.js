@@ -31,6 +31,7 @@ export async function fetchProof(ask, verifier, path, limitMs = PAGES_MS) {
   need(proof?.header instanceof Object, "the proof is malformed or missing");
   need(proof.header.chain === verifier.genesis.chain, "the proof is from another ledger");
   const { view } = proof.header;
+  checkView(view);
   if (Array.isArray(proof.views)) await learn(verifier, 1, proof.views, view);
   return { ...proof, views: await stepsTo(ask, verifier, view, limitMs) };
 }
@@ -41,7 +42,7 @@ export async function fetchProof(ask, verifier, path, limitMs = PAGES_MS) {
  * @param {Ask} ask @param {Verifier} verifier @param {number} view
  */
 export async function stepsTo(ask, verifier, view, limitMs = PAGES_MS) {
-  need(Number.isSafeInteger(view) && view >= 0, "the proof is malformed: it names no view");
+  checkView(view);
   const [chain, deadline] = [viewChainOf(verifier), performance.now() + limitMs];
   while (chain.newest < view) {
     const first = chain.newest + 1;
@@ -60,6 +61,11 @@ export async function stepsTo(ask, verifier, view, limitMs = PAGES_MS) {
     need(chain.newest >= first, `the member does not show the steps to view ${view}`);
   }
   return /** @type {KnownSteps} */ (chain.stepsTo(view));
+}
+
+/** @param {number} view */
+function checkView(view) {
+  need(Number.isSafeInteger(view) && view >= 0, "the proof is malformed: it names no view");
 }
 
 /**

@@ -345,7 +345,8 @@ test("a write that may have been accepted is not reported as rejected", async ()
 test("a prefix token can follow puts that were made together with others", async () => {
   const narrow = await connect(credentials("narrow"));
   const keys = ["mine/together 1", "theirs/together 1", "mine/together 2", "theirs/together 2"];
-  for (const writer of [narrow, owner]) {
+  for (const entries of [credentials("narrow"), credentials()]) {
+    const writer = await connect(entries, { grouping: "directory" });
     const results = await Promise.all(keys.map((key) => writer.put(key, "1")));
     assert.ok(results.every(({ neighbours }) => neighbours === 1));
     const events = narrow.events({ from: results[0].sequence, prefix: "mine/" });

@@ -1,13 +1,14 @@
 // Puts that share a signature: what they cost, and that each behaves as if it were alone.
 
 import assert from "node:assert/strict";
-import { once } from "node:events";
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { after, before, test } from "node:test";
 
 import { bytes, hex } from "../bytes.js";
-import { ProofError, text, Verifier } from "../index.js";
+import { Key, LedgerError, ProofError, text, Verifier } from "../index.js";
+import { Members } from "../members.js";
+import { PutQueue } from "../put-queue.js";
 import { all, changing, Front, Ledger, until } from "./support.js";
 
 const SUBMIT = "/v1/transactions?";
@@ -138,10 +139,10 @@ test("a group that members refuse is split until the cause is alone", async () =
 test("a group has one directory and a bounded size", async () => {
   const keys = ["a/1", "a/2", "a/b/1", "b/1", "1", "2"];
   for (const [grouping, value, expected] of [
-    ["auto", "1", [1, 1, 0, 0, 1, 1]],
+    [undefined, "1", [1, 1, 0, 0, 1, 1]],
+    ["directory", "1", [1, 1, 0, 0, 1, 1]],
     ["any", "1", [5, 5, 5, 5, 5, 5]],
     ["any", "v".repeat(30000), [3, 3, 3, 3, 1, 1]],
-    ["none", "1", [0, 0, 0, 0, 0, 0]],
   ]) {
     const results = await (await ledger.client({ grouping })).putMany(entriesOf(keys, value));
     assert.deepEqual(
@@ -152,16 +153,54 @@ test("a group has one directory and a bounded size", async () => {
   await assert.rejects(ledger.client({ grouping: false }), RangeError);
 });
 
-test("reading a shared proof warns and ends the sharing", async () => {
-  const client = await ledger.client();
-  const pair = () => Promise.all([client.put("shared/1", "1"), client.put("shared/2", "2")]);
-  const others = [client.put("shared/3", "3", { id: "3" }), client.putMany([["shared/4", ""]])];
-  const [[first], named, [own]] = await Promise.all([pair(), ...others]);
-  assert.deepEqual([first.neighbours, named.neighbours, own.neighbours], [1, 0, 0]);
-  const warning = once(process, "warning");
-  assert.equal(client.verifier.check(first.proof).neighbours, 1);
-  assert.equal((await warning)[0].name, "SharedProofWarning");
-  for (const { neighbours } of await pair()) assert.equal(neighbours, 0);
+test("calls share a proof only if the client opts in", async () => {
+  for (const [grouping, expected] of [
+    [undefined, [0, 0, 0, 0]],
+    ["directory", [1, 1, 0, 0]],
+  ]) {
+    const client = await ledger.client({ grouping });
+    const results = await Promise.all([
+      client.put("shared/1", "1"),
+      client.put("shared/2", "2"),
+      client.put("shared/3", "3", { id: `shared ${grouping}` }),
+      client.putMany([["shared/4", ""]]),
+    ]);
+    const neighbours = results.flat().map(({ proof }) => client.verifier.check(proof).neighbours);
+    assert.deepEqual(neighbours, expected);
+  }
+});
+
+test("a submission that times out ends the puts that waited for it", async () => {
+  const key = await Key.generate();
+  const connection = {
+    members: { any: () => Promise.reject(new LedgerError("timed_out", "no response", "")) },
+    verifier: owner.verifier,
+    guard: () => ({ prepare() {}, check() {}, height: () => 0 }),
+    ownKey: () => key,
+    checkSize() {},
+    expiryAfter: () => 1,
+    convincing: () => 1,
+  };
+  const queue = new PutQueue(connection);
+  const puts = Array.from({ length: 100 }, (_, i) => queue.put(`late/${i}`, "1"));
+  const errors = (await Promise.allSettled(puts)).map(({ reason }) => reason);
+  assert.ok(errors.every(({ code }) => code === "timed_out"));
+  assert.equal(errors.filter(({ message }) => message.includes("nothing was sent")).length, 68);
+});
+
+test("any error that a response causes fails only its member", async () => {
+  const fetch = async (url) => new Response(String(url).includes("odd") ? "{}" : '{"a": {"b": 1}}');
+  const among = (...names) =>
+    new Members(
+      names.map((name) => `${ledger.apis[0]}/${name}`),
+      60000,
+      { fetch },
+    );
+  const read = async (ask) => (await ask("v1/status")).json.a.b;
+  assert.equal(await among("odd", "honest").any(read), 1);
+  await assert.rejects(among("odd").any(read), ProofError);
+  const withBadArgument = (ask) => ask(`v1/blocks/${BigInt("no number")}`);
+  await assert.rejects(among("honest").any(withBadArgument), SyntaxError);
 });
 
 test("no false result is accepted", async () => {
@@ -175,6 +214,7 @@ test("no false result is accepted", async () => {
     ({ proof }) => proof.path.push("00".repeat(32)),
     ({ proof }) => (proof.headers[0].timestamp_us = 1),
     ({ proof }) => (proof.headers = null),
+    ({ proof }) => (proof.headers = { at: 1 }),
     ({ certificate }) => certificate.signatures.reverse(),
   ]) {
     const { client } = await behind(1, submissions(lie));

@@ -82,6 +82,17 @@ test("a false page fails only its member", async () => {
   }
 });
 
+test("a view that is not a number fails only its member", async () => {
+  const meddle = changing((body) => {
+    const header = { chain: new Verifier(ledger.genesis).genesis.chain, view: { toString: 1 } };
+    return JSON.parse(body).proof ? JSON.stringify({ proof: { header, views: [] } }) : body;
+  });
+  await assert.rejects((await behind(meddle)).get("turn"), /names no view/);
+  const safe = await behind(meddle, { members: [front.url, ...ledger.apis.slice(1)] });
+  assert.equal((await safe.put("despite", "1")).code, 0);
+  assert.equal(text((await safe.get("despite")).value), "1");
+});
+
 test("a refused page is not a refused read", async () => {
   const meddle = (path, forward) => forward(path.replace("/v1/views", "/v1/nothing"));
   const client = await behind(meddle, { timeoutMs: 1000 });

@@ -115,7 +115,7 @@ class AsyncClient:
         tls: ssl.SSLContext | None = None,
         credentials: Credentials | Iterable[Credentials] | File = (),
         allow_near_miss: bool = False,
-        grouping: Grouping = "auto",
+        grouping: Grouping | None = None,
     ) -> None:
         self._client = Client.__new__(Client)
         self._client._configure(urls, key, timeout, tls, credentials, allow_near_miss, grouping)
@@ -141,7 +141,7 @@ class AsyncClient:
         discover: bool = True,
         tls: ssl.SSLContext | None = None,
         allow_near_miss: bool = False,
-        grouping: Grouping = "auto",
+        grouping: Grouping | None = None,
     ) -> Self:
         """Like `Client.connect`."""
         client = cls(urls, genesis, key, timeout=timeout, tls=tls, allow_near_miss=allow_near_miss)

@@ -33,11 +33,9 @@ from .errors import (
     Forgotten,
     Refused,
     Rejected,
-    SharedProofWarning,
     Unreachable,
     maybe_executed,
     need,
-    warn_caller,
 )
 from .event_proofs import Event as Event
 from .events import Events
@@ -67,11 +65,6 @@ EXPIRY_BLOCKS = 5000
 FORGETTABLE_BYTES_MAX = 128 << 10
 PUT_OVERHEAD_BYTES = 9
 """The bytes that a put needs in addition to its key and value: a tag and two lengths."""
-SHARED_PROOF = (
-    "this proof also shows the keys and values of the concurrent puts that were signed with this "
-    "one, so the client signs each put alone from now on. Create it with grouping='none' if you "
-    "pass proofs on, or with grouping='directory' if their recipients may see those puts"
-)
 
 
 class Client:
@@ -85,8 +78,8 @@ class Client:
     `credentials` are the members' `Credentials`, or the path of a credentials file. If `urls` is
     None, they also list the members. `tls` applies to members without their own CA or certificate.
     `allow_near_miss` permits keys that nearly match a confidential or forgettable space.
-    `grouping` says which puts may be signed together, and so appear in each other's proofs: those
-    of one `directory`, `any` or `none`. With `auto`, it is `directory` until such a proof is read.
+    `grouping` signs concurrent puts together: those of one `directory`, or `any`. The proof of such
+    a put shows the keys and values of its whole group. Without it, `put` signs alone.
     """
 
     def __init__(
@@ -99,7 +92,7 @@ class Client:
         tls: ssl.SSLContext | None = None,
         credentials: Credentials | Iterable[Credentials] | File = (),
         allow_near_miss: bool = False,
-        grouping: Grouping = "auto",
+        grouping: Grouping | None = None,
     ) -> None:
         self._configure(urls, key, timeout, tls, credentials, allow_near_miss, grouping)
         self.genesis = genesis if isinstance(genesis, Genesis) else self._fetch(genesis)
@@ -115,7 +108,7 @@ class Client:
         discover: bool = True,
         tls: ssl.SSLContext | None = None,
         allow_near_miss: bool = False,
-        grouping: Grouping = "auto",
+        grouping: Grouping | None = None,
     ) -> Self:
         """Returns a client that authenticates with `key`, and needs no token or certificate.
 
@@ -143,7 +136,7 @@ class Client:
         tls: ssl.SSLContext | None,
         credentials: Credentials | Iterable[Credentials] | File,
         allow_near_miss: bool,
-        grouping: Grouping,
+        grouping: Grouping | None,
     ) -> None:
         """The part of the constructor that uses no network, which `AsyncClient` shares."""
         if isinstance(credentials, str | os.PathLike):
@@ -160,9 +153,7 @@ class Client:
         # Whether members have proved the height, which they do not for a narrow token.
         self._has_proved_height = False
         self._allows_near_misses = allow_near_miss
-        self._grouping: str = check_grouping(grouping)
-        # Whether the program has read a proof that shows other calls' puts, without expecting them.
-        self._has_shown_neighbours = False
+        self._grouping: str | None = check_grouping(grouping)
         self._puts = PutQueue(self)
         # Until when this client expects each forgettable space that it has asked for.
         self._creations: dict[bytes, float] = {}
@@ -207,7 +198,7 @@ class Client:
     # --- Writes. With an `id`, a write executes once, even if several processes repeat it. ---
 
     def put(self, key: Text, value: Text, *, id: str | None = None) -> Result:
-        """Sets `key` to `value`. Concurrent puts without an id may be signed together."""
+        """Sets `key` to `value`. With `grouping`, concurrent puts without an id share a proof."""
         key, value = raw(key), raw(value)
         if id is None:
             queue = self._queue()
@@ -222,6 +213,7 @@ class Client:
         """Sets many keys with few signatures. Each put succeeds or fails by itself, in any order.
 
         Returns the results in the order of `entries`. If any put fails, raises `Incomplete`.
+        The proof of each put shows the others of its group.
         """
         return put_many(self, self._queue(), entries)
 
@@ -231,17 +223,6 @@ class Client:
             if self._puts.process != os.getpid():
                 self._puts = PutQueue(self)
             return self._puts
-
-    def _watched(self, result: Result) -> Result:
-        """Returns a result that warns before it gives out a proof with other calls' puts."""
-
-        def on_read() -> None:
-            self._has_shown_neighbours = True
-            warn_caller(SHARED_PROOF, SharedProofWarning)
-
-        return (
-            result._watched(on_read) if result.neighbours and self._grouping == "auto" else result
-        )
 
     def delete(self, key: Text, *, id: str | None = None) -> Result:
         """Deletes `key`. Raises `Rejected` with the code `absent` if it has no value."""
@@ -518,7 +499,6 @@ class Client:
             error.signed = signed
             raise
         self._saw(result.height)
-        result = self._watched(result)
         if result.code != 0:
             raise Rejected(result)
         return result

@@ -112,10 +112,6 @@ class SigningWarning(UserWarning):
     """An operation that is about to be signed may not do what it seems to do."""
 
 
-class SharedProofWarning(UserWarning):
-    """The proof of a put also shows the other puts that were signed with it."""
-
-
 def maybe_executed(cause: AccessError) -> Unreachable:
     """Returns the error for a write that lost access after a member may have accepted it."""
     error = Unreachable(f"the write may have executed, but has no proof yet ({cause})")
@@ -124,15 +120,11 @@ def maybe_executed(cause: AccessError) -> Unreachable:
 
 
 def warn_signer(message: str) -> None:
-    warn_caller(message, SigningWarning)
-
-
-def warn_caller(message: str, category: type[Warning]) -> None:
-    """Issues a warning for the line that has called into this package."""
+    """Issues a `SigningWarning` for the line that has called into this package."""
     frame, level = inspect.currentframe(), 1
     while frame and frame.f_globals.get("__package__") == __package__:
         frame, level = frame.f_back, level + 1
-    warnings.warn(message, category, level)
+    warnings.warn(message, SigningWarning, level)
 
 
 def rule_in(code: str, result: bytes) -> str | None:

@@ -9,7 +9,7 @@ from .encoding import Text, raw
 from .errors import Error, Incomplete, Unreachable
 from .interface import ClientInterface
 from .operations import encode_put
-from .put_queue import PutQueue, waiting_for
+from .put_queue import NOT_SENT, PutQueue, waiting_for
 from .results import Result
 
 
@@ -31,7 +31,7 @@ def put_many(
             try:
                 result = outcome.result()
                 if not result and is_cut_off:
-                    raise Unreachable("an earlier put has timed out, so nothing was sent")
+                    raise Unreachable(NOT_SENT)
                 results.append(result or sealing.submit(client, encode_put(key, value), None))
             except Error as error:
                 is_cut_off |= isinstance(error, Unreachable)

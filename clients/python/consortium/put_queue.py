@@ -5,8 +5,9 @@ checks it form the next round. One round at a time reads the height and the spac
 of several rounds are in flight together.
 
 Whoever may see the proof of a put sees its whole group, and a member proves an event to a token for
-a prefix only if the whole group is within that prefix. By default, a group therefore has keys of
-only one directory, which is a key's part up to its last slash.
+a prefix only if the whole group is within that prefix. Different calls therefore share a group only
+if the client has the option `grouping`. Unless that is `any`, a group has keys of only one
+directory, which is a key's part up to its last slash.
 
 Invariants:
 - A put is checked against spaces that were read after it was queued.
@@ -27,7 +28,7 @@ from typing import Literal, NamedTuple, TypeVar, get_args
 
 from .cancellation import CURRENT, Cancelled, Scope, check
 from .disclosure import PRIVATE
-from .errors import Error, ProofError, Rejected, Unreachable
+from .errors import AccessError, Error, ProofError, Rejected, Unreachable
 from .groups import Submission, own_copy
 from .guard import Guard
 from .interface import ClientInterface
@@ -36,7 +37,7 @@ from .operations import encode_put
 from .results import Result
 
 T = TypeVar("T")
-Grouping = Literal["auto", "directory", "any", "none"]
+Grouping = Literal["directory", "any"]
 Outcome = Future[Result | None]
 """Its result is None if the caller must submit the put by itself. Nothing was sent in that case."""
 
@@ -48,6 +49,7 @@ TRANSACTION_OVERHEAD_BYTES, BATCH_OVERHEAD_BYTES = 24, 136
 """What a group adds to each operation, and what a block's batch adds to a group's transactions."""
 GROUPS_MAX = 32
 """The most groups that are in flight. A member accepts 256 connections in total."""
+NOT_SENT = "an earlier put has timed out, so nothing was sent"
 
 
 class Put(NamedTuple):
@@ -63,7 +65,7 @@ class Label(NamedTuple):
     signer: Key
     directory: bytes
     call: object
-    """Stands for one call of `put_many`, and is None for `put`."""
+    """Stands for one call, and is None for the calls of `put` that share groups."""
 
 
 class Group(NamedTuple):
@@ -79,9 +81,9 @@ def hand_back(_: str) -> None:
     raise NeedsCaller
 
 
-def check_grouping(grouping: Grouping) -> Grouping:
-    if grouping not in get_args(Grouping):
-        raise ValueError(f"grouping must be one of {', '.join(get_args(Grouping))}")
+def check_grouping(grouping: Grouping | None) -> Grouping | None:
+    if grouping is not None and grouping not in get_args(Grouping):
+        raise ValueError(f"grouping must be {' or '.join(get_args(Grouping))}, or be left out")
     return grouping
 
 
@@ -98,10 +100,11 @@ class PutQueue:
     def add(self, key: bytes, value: bytes, call: object = None) -> Outcome:
         """Queues a put, which waits at least until `start` is called."""
         client, outcome = self._client, Outcome()
-        is_alone = client._grouping == "none" or (call is None and client._has_shown_neighbours)
-        if is_alone or key.startswith(PRIVATE):
+        if key.startswith(PRIVATE):
             outcome.set_result(None)
             return outcome
+        if call is None and client._grouping is None:
+            call = object()
         directory = b"" if client._grouping == "any" else key[: key.rfind(b"/") + 1]
         label, operation = Label(client._own_key(), directory, call), encode_put(key, value)
         with self._lock:
@@ -172,27 +175,36 @@ class PutQueue:
                     settle(put.outcome, error)
         except (Unreachable, ProofError) as error:
             # Otherwise each round of a long queue would wait for a timeout of its own.
-            with self._lock:
-                late = [it for each in self._waiting.values() for it in each if it.number < count]
-            for put in late:
-                settle(put.outcome, own_copy(error))
+            self._fail_before(count, error)
             raise
         return guard.height + client._expiry_blocks()
 
+    def _fail_before(self, count: int, error: Error) -> None:
+        """Fails the waiting puts among the first `count` that were queued."""
+        with self._lock:
+            late = [it for each in self._waiting.values() for it in each if it.number < count]
+        for put in late:
+            settle(put.outcome, own_copy(error))
+
     def _send(self, group: Group, expiry: int | None) -> None:
         puts = {secrets.randbits(64): it for it in group.puts if not it.outcome.done()}
+        count, has_timed_out = self._count, False
 
         def report(sequence: int, outcome: Result | Error) -> None:
+            nonlocal has_timed_out
             if isinstance(outcome, Result):
-                if outcome.neighbours and group.label.call is None:
-                    outcome = self._client._watched(outcome)
                 outcome = Rejected(outcome) if outcome.code else outcome
+            elif isinstance(outcome, Unreachable):
+                has_timed_out |= not isinstance(outcome.__cause__, AccessError)
             settle(puts[sequence].outcome, outcome)
 
         if puts and expiry is not None:
             unsigned = [Unsigned(number, expiry, it.operation) for number, it in puts.items()]
             submission = Submission(self._client, group.label.signer, report)
             serve([*puts.values()], lambda: submission.run(unsigned))
+        if has_timed_out:
+            # The puts that were already waiting then have also used up their time.
+            self._fail_before(count, Unreachable(NOT_SENT))
         self._release(1)
 
 

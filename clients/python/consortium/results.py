@@ -1,9 +1,8 @@
 """The result of a transaction, and the names of the result codes."""
 
-from collections.abc import Callable
-from dataclasses import dataclass, field, fields
+from dataclasses import dataclass, field
 from datetime import datetime
-from typing import TYPE_CHECKING, Any, Self
+from typing import Any
 
 CODES = ("done", "absent", "mismatch", "full", "malformed", "raw", "denied", "fixed", "unmet")
 RECORDS_CODES = (
@@ -50,24 +49,3 @@ class Result:
     def code_name(self) -> str:
         """The name of the result code in the applications `kv` and `records`."""
         return code_name(self.code)
-
-    def _watched(self, on_read: Callable[[], None]) -> Self:
-        """Returns a copy that calls `on_read` before it first gives out its proof."""
-        copy = object.__new__(type(self))
-        vars(copy).update(vars(self))
-        vars(copy)["_unread"] = vars(copy).pop("proof"), on_read
-        return copy
-
-    def __getstate__(self) -> dict[str, Any]:
-        return {it.name: getattr(self, it.name) for it in fields(self)}
-
-    # Type checkers would accept any attribute of a class with this method.
-    if not TYPE_CHECKING:
-
-        def __getattr__(self, name):
-            if name != "proof" or "_unread" not in vars(self):
-                return object.__getattribute__(self, name)
-            proof, on_read = self._unread
-            on_read()
-            vars(self)["proof"] = proof
-            return proof

@@ -11,7 +11,7 @@ from typing import Any
 
 from .errors import Refused, Unreachable, need
 from .member import Member
-from .proof_file import read_proof
+from .proof_file import DISCLOSURE, read_proof
 from .proofs import Genesis, Json, Page, Result, Value, malformed_is_invalid
 
 OLD_MEMBER_SECONDS = 60.0
@@ -27,6 +27,7 @@ def fetch_proof(
         need(isinstance(proof, dict) and proof, "the proof is missing")
         short: Json = dict(proof or {})
         steps = short.pop("views", [])
+        need(short["proof"] != DISCLOSURE, "the proof is of an unknown kind")
         header = read_proof(short)["header"]
         need(header["chain"] == genesis.chain.hex(), "the proof is from another ledger")
         genesis._extend(1, steps[: header["view"]])

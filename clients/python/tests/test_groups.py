@@ -2,7 +2,6 @@
 
 import asyncio
 import json
-import pickle
 import threading
 import warnings
 from collections.abc import Callable
@@ -17,7 +16,6 @@ from consortium import (
     Incomplete,
     ProofError,
     Result,
-    SharedProofWarning,
     SigningWarning,
     Unreachable,
 )
@@ -117,7 +115,8 @@ class Groups(Ledger):
             return path
 
         checking, queued = threading.Event(), threading.Event()
-        ledger = self.client([self.liar(hold) for _ in range(4)])
+        urls, key = [self.liar(hold) for _ in range(4)], self.client().key
+        ledger = Client(urls, self.genesis(), key, timeout=TIMEOUT, grouping="directory")
         with ThreadPoolExecutor(9) as pool:
             first = pool.submit(ledger.put, "threads/first", "1")
             checking.wait(TIMEOUT)
@@ -167,33 +166,28 @@ class Groups(Ledger):
     def test_a_group_has_one_directory_and_a_bounded_size(self) -> None:
         keys, key = ["a/1", "a/2", "a/b/1", "b/1", "1", "2"], self.client().key
         cases: list[tuple[Any, str, list[int]]] = [
-            ("auto", "1", [1, 1, 0, 0, 1, 1]),
+            (None, "1", [1, 1, 0, 0, 1, 1]),
+            ("directory", "1", [1, 1, 0, 0, 1, 1]),
             ("any", "1", [5] * 6),
             ("any", "v" * 30_000, [3, 3, 3, 3, 1, 1]),
-            ("none", "1", [0] * 6),
         ]
         for grouping, value, neighbours in cases:
             ledger = Client(self.urls, self.genesis(), key, timeout=TIMEOUT, grouping=grouping)
             results = ledger.put_many(dict.fromkeys(keys, value))
             self.assertEqual([it.neighbours for it in results], neighbours)
 
-    def test_reading_a_shared_proof_warns_and_ends_the_sharing(self) -> None:
-        async def run() -> None:
-            async with self.asynchronous() as ledger:
+    def test_calls_share_a_proof_only_if_the_client_opts_in(self) -> None:
+        async def run(grouping: str | None) -> list[int]:
+            async with self.asynchronous(grouping=grouping) as ledger:
                 puts = ledger.put("shared/1", "1"), ledger.put("shared/2", "2")
-                named, many = ledger.put("shared/3", "3", id="3"), ledger.put_many({"shared/4": ""})
-                first, _, alone, [own] = await asyncio.gather(*puts, named, many)
-                with warnings.catch_warnings(action="error", category=SharedProofWarning):
-                    self.assertEqual([len(shown_by(it)) for it in (alone, own)], [1, 1])
-                    for show in (shown_by, pickle.dumps):
-                        self.assertRaises(SharedProofWarning, show, first)
-                with self.assertWarns(SharedProofWarning):
-                    self.assertEqual(len(shown_by(first)), 2)
-                self.assertEqual(pickle.loads(pickle.dumps(first)), first)
-                later = await asyncio.gather(*(ledger.put(f"shared/{n}", "") for n in range(3)))
-                self.assertEqual([len(shown_by(it)) for it in later], [1, 1, 1])
+                named = ledger.put("shared/3", "3", id=f"shared {grouping}")
+                many = ledger.put_many({"shared/4": ""})
+                first, second, alone, [own] = await asyncio.gather(*puts, named, many)
+                return [len(shown_by(it)) for it in (first, second, alone, own)]
 
-        asyncio.run(run())
+        self.assertEqual(asyncio.run(run(None)), [1, 1, 1, 1])
+        self.assertEqual(asyncio.run(run("directory")), [2, 2, 1, 1])
+        self.assertRaisesRegex(ValueError, "grouping", self.asynchronous, grouping="all")
 
     def test_no_false_result_is_accepted(self) -> None:
         lies: list[Callable[[dict[str, Any]], object]] = [
@@ -205,6 +199,7 @@ class Groups(Ledger):
             lambda it: it["transactions"].pop(),
             lambda it: it["proof"]["path"].append("00" * 32),
             lambda it: it["proof"]["headers"][0].update(timestamp_us=1),
+            lambda it: it["proof"].update(headers={"at": 1}),
             lambda it: it["certificate"]["signatures"].reverse(),
         ]
         for number, lie in enumerate(lies):
@@ -212,7 +207,12 @@ class Groups(Ledger):
                 outcomes = self.outcomes(self.client([self.changing(lie)]), {"l/1": "", "l/2": ""})
                 self.assertEqual([type(it) for it in outcomes], [ProofError] * 2)
         keys = ["despite/1", "despite/2"]
-        self.client([self.changing(lies[0]), *self.urls[1:]]).put_many(dict.fromkeys(keys, "1"))
+        liars = [
+            self.changing(lies[0]),
+            self.changing(lambda it: it.update(transactions=None)),
+            self.changing(lambda it: it.update(proof=None, transactions=[{"error": 1}] * 2)),
+        ]
+        self.client([*liars, *self.urls[1:]]).put_many(dict.fromkeys(keys, "1"))
         self.assert_written_once(keys)
 
     def test_results_that_a_response_does_not_prove_are_fetched_or_sent_again(self) -> None:
@@ -227,10 +227,28 @@ class Groups(Ledger):
         self.assertEqual(([it.code for it in results], postponements), ([0, 0, 0], []))
         self.assert_written_once(keys)
 
+    def losing_submissions(self) -> Client:
+        """Returns a client whose submissions get no response, and time out soon."""
+
+        def tell(path: str, told: bytes) -> bytes:
+            # The checks before signing have already begun, so they keep the normal timeout.
+            if path.startswith("/v1/spaces"):
+                ledger._members.timeout = 3
+            return b"" if path.startswith(SUBMIT) else told
+
+        ledger = self.client([self.liar(tell=tell)])
+        return ledger
+
+    def test_a_submission_that_times_out_ends_the_puts_that_waited_for_it(self) -> None:
+        entries = {f"late/{n}/name": "1" for n in range(3)}
+        with patch("consortium.put_queue.GROUPS_MAX", 1):
+            outcomes = self.outcomes(self.losing_submissions(), entries)
+        self.assertEqual([type(it) for it in outcomes], [Unreachable] * 3)
+        self.assertEqual(["nothing was sent" in str(it) for it in outcomes], [False, True, True])
+
     def test_each_put_of_a_lost_response_can_be_sent_again_by_itself(self) -> None:
-        mute = self.liar(tell=lambda path, told: b"" if path.startswith(SUBMIT) else told)
         keys = ["lost/1", "lost/2"]
-        outcomes = self.outcomes(self.client([mute], timeout=3), dict.fromkeys(keys, "1"))
+        outcomes = self.outcomes(self.losing_submissions(), dict.fromkeys(keys, "1"))
         for key, error in zip(keys, outcomes, strict=True):
             assert isinstance(error, Unreachable) and error.signed
             self.assertIn(key.encode(), self.client().send(error.signed).operation)
@@ -244,7 +262,8 @@ class Groups(Ledger):
             return path
 
         async def run() -> Result:
-            async with self.asynchronous([self.liar(hold) for _ in range(4)]) as ledger:
+            urls = [self.liar(hold) for _ in range(4)]
+            async with self.asynchronous(urls, grouping="directory") as ledger:
                 puts = [asyncio.create_task(ledger.put(f"cancel/{n}", "1")) for n in range(3)]
                 for put, (arrived, released) in zip(puts, stages, strict=False):
                     await asyncio.to_thread(arrived.wait, TIMEOUT)

@@ -80,6 +80,18 @@ class Views(Ledger):
                 self.assertEqual(len(alone.genesis._views) - 1, kept)
                 self.assertEqual(self.client([liar, *self.urls[1:]]).get("turn").value, b"x")
 
+    def test_a_proof_that_is_labelled_as_a_disclosure_is_rejected(self) -> None:
+        def relabel(_: str, told: bytes) -> bytes:
+            response = json.loads(told)
+            if proof := response.get("proof"):
+                content = {"opening": "00" * 32, "name_secret": None, "name": "00", "value": "00"}
+                label = {"proof": "consortium disclosure 1", "state": proof}
+                response["proof"] = proof | content | label
+            return json.dumps(response).encode()
+
+        ledger = self.client([self.liar(tell=relabel)])
+        self.assertRaisesRegex(ProofError, "unknown kind", ledger.get, "turn")
+
     def test_a_refused_page_is_not_a_refused_read(self) -> None:
         liar = self.liar(lambda path: path.replace("/v1/views", "/v1/nothing"))
         self.assertRaises(Unreachable, self.client([liar], timeout=1).get, "turn")

@@ -9,7 +9,10 @@ const settings = JSON.parse(process.argv[2]);
 const { Client, Key } = await import(settings.library);
 const [genesis, key] = [readFileSync(settings.genesis), await Key.generate()];
 const timeoutMs = 1000 * settings.timeout_seconds;
-const client = await Client.connect({ members: settings.members, genesis, key, timeoutMs });
+const options = { members: settings.members, genesis, key, timeoutMs };
+// Releases without `putMany` reject the option.
+const grouping = "putMany" in Client.prototype ? { grouping: "directory" } : {};
+const client = await Client.connect({ ...options, ...grouping });
 const put = () => client.put(`load/${randomUUID().slice(-16)}`, settings.value);
 
 await put();

@@ -25,8 +25,12 @@ def run(client: Client, settings: dict[str, Any], seconds: float) -> int:
             count += 1
 
     async def write_concurrently() -> None:
-        members, timeout = settings["members"], settings["timeout_seconds"]
-        async with AsyncClient(members, client.genesis, client.key, timeout=timeout) as shared:
+        options: dict[str, Any] = {"timeout": settings["timeout_seconds"]}
+        # Releases without `put_many` reject the option.
+        if hasattr(AsyncClient, "put_many"):
+            options["grouping"] = "directory"
+        members = settings["members"]
+        async with AsyncClient(members, client.genesis, client.key, **options) as shared:
             await asyncio.gather(*(write(shared) for _ in range(settings["in_flight"])))
 
     if settings["load"] == "concurrent":
