@@ -38,7 +38,7 @@ from consortium.changes import write
 from consortium.crypto import digest
 from consortium.disclosure import Header
 from consortium.encoding import Reader, part, statement, u
-from consortium.member import Member
+from consortium.member import GET, Content, Member
 from consortium.opening import Opener
 from consortium.proofs import MALFORMED, read_group
 from consortium.sealing import Sealer
@@ -54,11 +54,11 @@ def watching(before: Callable[[str, bytes], object] = lambda *_: None) -> Iterat
     seen: list[Request] = []
     send = Member.open
 
-    def record(member: Member, path: str, seconds: float, *rest: Any) -> Any:
-        body = rest[1] if len(rest) > 1 and rest[1] else b""
+    def record(member: Member, path: str, seconds: float, content: Content = GET) -> Any:
+        body = content.body or b""
         seen.append((path, body))
         before(path, body)
-        return send(member, path, seconds, *rest)
+        return send(member, path, seconds, content)
 
     with patch.object(Member, "open", record):
         yield seen
