@@ -86,8 +86,8 @@ impl UsageHistory {
         }
     }
 
-    /// Returns by how much the use of `resource` by `account` steadily grows in a day, given that it
-    /// is `used` at `now_us`. Returns `None` if it does not grow, or if there are too few samples.
+    /// Returns by how much the use of `resource` by `account` steadily grows in a day, if it is
+    /// `used` at `now_us`. Returns `None` if it does not grow, or if there are too few samples.
     pub(crate) fn daily_growth(
         &self,
         resource: &str,
