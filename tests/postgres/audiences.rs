@@ -443,7 +443,7 @@ fn an_audience_that_cannot_be_read_is_paused_alone_and_readers_can_change() {
         "0"
     );
 
-    // Nobody can end that pause once the owner has left, so it no longer calls for a person.
+    // The pause cannot end once the owner has left, so it is no longer reported as a problem.
     let rows = rig.local("SELECT count(*) FROM alice_for_shop.item");
     rig.kill("share");
     rig.kill("second share");

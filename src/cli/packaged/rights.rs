@@ -73,7 +73,7 @@ impl ServiceUser {
         Ok(result)
     }
 
-    /// Gives this thread the user's ids. It can later return only to the user `saved`.
+    /// Switches this thread to the user's ids. It can later return only to the user `saved`.
     fn switch(self, saved: Uid) -> io::Result<()> {
         static GROUPS: OnceLock<Vec<Gid>> = OnceLock::new();
         thread::set_thread_groups(GROUPS.get_or_init(|| groups_of(self.user)))?;

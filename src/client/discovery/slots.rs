@@ -240,7 +240,7 @@ mod tests {
     use super::*;
     use crate::{Discovery, HttpTransport, Members, Transport, TrustRoot};
 
-    /// Gives an address to the first `count` members, and withdraws those of the others.
+    /// Assigns an address to the first `count` members, and withdraws those of the others.
     fn publish(surveyor: &Surveyor, count: u8, serial: u64) {
         for n in 0..4 {
             let url = (n < count).then(|| format!("https://{n}.invalid"));

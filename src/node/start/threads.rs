@@ -167,7 +167,7 @@ fn sparse_links(
     Ok(target.map(|target| SparseLinks::new(Links::new(target, seed))))
 }
 
-/// What the member's files say about the other members, and about its own removal.
+/// The saved information about the other members, and about this member's own removal.
 struct KnownMembers {
     peers: Peers,
     contacts: ContactBook,

@@ -69,7 +69,7 @@ impl ReadBack {
                 |stored| leaf.is_of(stored),
                 || upload.segment(leaf),
             ),
-            // Members can have different certificates for a step, so ours is no reference.
+            // We cannot compare with our copy, because members' certificates for a step can differ.
             Part::Step(view) => repair(
                 objects,
                 &step_name(&upload.chain, *view),

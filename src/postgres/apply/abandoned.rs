@@ -1,7 +1,7 @@
 //! Ends the copies of a paused audience whose member has left the ledger.
 //!
 //! Only the owner can make an unreadable audience readable again. Once it has left, the pause would
-//! last for ever, and `status --check` would call for a person who can do nothing. A departure is
+//! never end, and `status --check` would report a problem that no operator can fix. A departure is
 //! not an event of the audience's space, so the members are asked at intervals.
 
 use std::time::Duration;
