@@ -24,11 +24,12 @@ use super::transaction::{GROUP_OVERHEAD_BYTES, GROUP_TRANSACTIONS_MAX};
 use super::view_rules::{ViewRules, ViewRulesError};
 
 /// The genesis version of new ledgers. Version 2 adds named clients and member votes on application
-/// operations. Version 3 adds quotas, business rules, confidential spaces and agreements. All
-/// versions use [`FORMAT_VERSION`] for headers and frames.
+/// operations. Version 3 adds quotas, business rules, confidential spaces and agreements. Version 4
+/// adds closed books and lifetimes that are measured in time. All versions use [`FORMAT_VERSION`]
+/// for headers and frames.
 ///
 /// Versions 1 to 3 are frozen, so a change to what a ledger computes must raise this number.
-pub const GENESIS_VERSION: u8 = 3;
+pub const GENESIS_VERSION: u8 = 4;
 
 /// The upper limit for the parameter `ahead_max`. A lagging member must receive all blocks up to
 /// the next certified block in a single catch-up response. The limit is low enough that those

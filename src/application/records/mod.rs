@@ -229,6 +229,8 @@ impl Application for Records {
     fn check_under(&self, rules: LedgerRules, operation: &[u8]) -> Result<(), CheckError> {
         if !rules.has_quotas() && Operation::has_format_3_tag(operation) {
             Err(check_error("this operation requires a ledger of format 3"))
+        } else if !rules.has_format_4() && Operation::has_format_4_tag(operation) {
+            Err(check_error("this operation requires a ledger of format 4"))
         } else if rules.has_quotas() && Transaction::count_keys(operation) > Some(KEYS_MAX) {
             Err(check_error(format!(
                 "a transaction can have at most {KEYS_MAX} conditions and changes together, \
@@ -369,11 +371,11 @@ impl Application for Records {
         Ok(Some(Bytes::copy_from_slice(&tree.0)))
     }
 
-    /// The operations that format 3 added are shown in hex. That is how older clients see them, and
-    /// they reject an event that is shown in any other way.
+    /// The operations that formats 3 and 4 added are shown in hex. That is how older clients see
+    /// them, and they reject an event that is shown in any other way.
     fn operation_to_json(&self, operation: &[u8]) -> Value {
         match Operation::from_bytes(operation) {
-            Ok(_) if Operation::has_format_3_tag(operation) => hex::encode(operation).into(),
+            Ok(_) if Operation::has_later_tag(operation) => hex::encode(operation).into(),
             Ok(operation) => json::operation(&operation),
             Err(_) => Kv::new().operation_to_json(operation),
         }
@@ -383,10 +385,10 @@ impl Application for Records {
         json::parse(operation).unwrap_or_else(|| Kv::new().operation_from_json(operation))
     }
 
-    /// Of the operations that format 3 added, only those of agreements have keys, because a
+    /// Of the operations that formats 3 and 4 added, only those of agreements have keys, because a
     /// follower must not miss their writes.
     fn keys(&self, operation: &[u8]) -> Vec<Bytes> {
-        if Operation::has_format_3_tag(operation) && !Operation::has_agreement_tag(operation) {
+        if Operation::has_later_tag(operation) && !Operation::has_agreement_tag(operation) {
             return Vec::new();
         }
         let read = Operation::from_bytes(operation);

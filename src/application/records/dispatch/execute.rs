@@ -16,7 +16,9 @@ impl Step<'_, '_> {
             Some(Err(Outcome::postponed()))
         } else if self.has_quotas() && Transaction::count_keys(bytes) > Some(KEYS_MAX) {
             Some(Err(costly()))
-        } else if !self.has_quotas() && Operation::has_format_3_tag(bytes) {
+        } else if !self.has_quotas() && Operation::has_format_3_tag(bytes)
+            || !self.has_format_4() && Operation::has_format_4_tag(bytes)
+        {
             None
         } else if Operation::has_records_tag(bytes) {
             let read = Operation::from_bytes(bytes).ok();

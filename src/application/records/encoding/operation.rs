@@ -149,6 +149,16 @@ impl Operation {
         matches!(bytes.first(), Some(CLAIM_SPACE..=REJECT))
     }
 
+    /// Returns whether `bytes` has one of the tags that are reserved for format 4.
+    pub(crate) fn has_format_4_tag(bytes: &[u8]) -> bool {
+        matches!(bytes.first(), Some(0x30..=0x3f))
+    }
+
+    /// Returns whether `bytes` has a tag that clients of format 2 do not know.
+    pub(crate) fn has_later_tag(bytes: &[u8]) -> bool {
+        Self::has_format_3_tag(bytes) || Self::has_format_4_tag(bytes)
+    }
+
     /// Returns whether `bytes` has the tag of a proposal, an acceptance or a rejection.
     #[doc(hidden)]
     pub fn has_agreement_tag(bytes: &[u8]) -> bool {

@@ -35,7 +35,7 @@ pub fn private_key_with_value(operation: &[u8]) -> Option<Bytes> {
 /// Returns whether `operation` is of a kind that exists only from format 3.
 #[doc(hidden)]
 pub fn is_new_in_format_3(operation: &[u8]) -> bool {
-    Operation::has_format_3_tag(operation)
+    Operation::has_later_tag(operation)
 }
 
 /// Returns whether `operation` must be signed by a reader's own client. A member that signed it

@@ -70,6 +70,10 @@ impl Step<'_, '_> {
         self.signers.rules().has_quotas()
     }
 
+    pub(crate) fn has_format_4(&self) -> bool {
+        self.signers.rules().has_format_4()
+    }
+
     /// Returns whether `key` belongs to a shared table, which only transactions may write.
     pub(crate) fn is_table_key(&self, key: &[u8]) -> bool {
         key.first() == Some(&b'_')
