@@ -197,7 +197,7 @@ impl Objects {
             path: path.into(),
             source,
         };
-        if access == Access::Write && !path.exists() {
+        if access == Access::Write && !path.try_exists().map_err(failed)? {
             std::fs::create_dir_all(path).map_err(failed)?;
         }
         let is_folder = std::fs::metadata(path).map_err(failed)?.is_dir();

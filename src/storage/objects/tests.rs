@@ -156,6 +156,19 @@ fn what_an_upload_that_died_leaves_in_a_folder_is_not_listed() {
 }
 
 #[test]
+fn a_link_that_cannot_be_followed_is_reported_with_its_cause() {
+    let folder = tempfile::tempdir().expect("a temporary folder");
+    let link = folder.path().join("loop");
+    std::os::unix::fs::symlink(&link, &link).expect("a link");
+    let cause = std::fs::metadata(&link).expect_err("the link leads to itself");
+    let opened = Objects::open(link.to_str().expect("text"), Access::Write);
+    let Err(ObjectsError::Folder { source, .. }) = opened.map(drop) else {
+        panic!("the link must be refused");
+    };
+    assert_eq!(source.raw_os_error(), cause.raw_os_error());
+}
+
+#[test]
 fn a_folder_is_found_by_any_address_of_a_file() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let root = folder.path().to_str().expect("text");
