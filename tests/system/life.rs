@@ -21,7 +21,9 @@ fn live(options: &str, variables: &Settings) {
 
 #[test]
 fn a_business_survives_the_procedures_of_the_manual() {
-    let steps = tiered("--only replace-identity lose-disk", "--steps 25");
+    // The seed 3 founds a ledger of format 3.
+    let quick = "--seed 3 --only switch replace-identity lose-disk";
+    let steps = tiered(quick, "--steps 25");
     live(steps, &[]);
 }
 

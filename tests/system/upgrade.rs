@@ -7,7 +7,7 @@ use std::fs;
 use std::sync::Arc;
 
 use consortium::api::Wait;
-use consortium::blocks::{Genesis, LedgerRules};
+use consortium::blocks::{GENESIS_VERSION, Genesis, LedgerRules};
 use consortium::client::{Api, Client, Doors, Options, Rules};
 use consortium::committee::MemberId;
 use consortium::membership::register::Register;
@@ -161,7 +161,8 @@ async fn a_member_that_lacks_the_new_format_certifies_the_switch_and_says_what_t
             let note = member["note"].as_str()?.to_owned();
             (member["state"] == "paused").then_some(note)
         });
-        assert!(note.contains("uses format 4 from block 2"), "{note}");
+        let says = format!("uses format {} from block 2", GENESIS_VERSION + 1);
+        assert!(note.contains(&says), "{note}");
         assert_refused(
             &place,
             "submit --dir ledger/alice --timeout 1 put a b",

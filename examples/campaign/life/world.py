@@ -31,6 +31,11 @@ class Options:
         """Every twentieth life replaces all its founders, which rarely happens by chance."""
         return self.seed % 20 == 0
 
+    @property
+    def founding_format(self) -> int:
+        """Every third life begins with format 3, as does one with an earlier release."""
+        return 3 if self.old or self.seed % 3 == 0 else 4
+
 
 class Feature:
     """A part of the business. The life calls these methods, and most features need only two."""
@@ -88,6 +93,9 @@ class Life:
 
     def upgraded(self) -> list[Company]:
         return [it for it in self.companies if not it.old_program]
+
+    def format(self) -> int:
+        return int(self.upgraded()[0].ask("/v1/upgrade")["rules"]["format"])
 
     def partners(self, company: Company) -> list[Company]:
         return [it for it in self.companies if it is not company]

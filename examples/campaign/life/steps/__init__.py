@@ -5,7 +5,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 
 from ..world import Life
-from . import clocks, credentials, databases, keys, members, storage, successor
+from . import clocks, credentials, databases, formats, keys, members, storage, successor
 
 
 @dataclass
@@ -38,6 +38,7 @@ STEPS = {
     "replace-identity": Step(members.replace_identity),
     "lose-disk": Step(members.lose_disk),
     "upgrade": Step(members.upgrade, lambda life: not _is_upgraded(life)),
+    "switch": Step(formats.switch, lambda life: _is_upgraded(life) and life.format() < 4),
     "add-key": Step(keys.add),
     "revoke-key": Step(keys.revoke, lambda life: bool(keys.employees(life))),
     "replace-key": Step(keys.replace_application),
