@@ -5,7 +5,7 @@
 //! must refuse to start on that member's data. The old program also keeps working as a client.
 //!
 //! ```text
-//! git worktree add ../earlier f9668fb
+//! git worktree add ../earlier ecc340d7
 //! cargo build --release --bin consortium --manifest-path ../earlier/Cargo.toml
 //! cargo run --release --example campaign -- upgrade --old ../earlier/target/release/consortium
 //! ```
@@ -22,7 +22,7 @@ use super::{Lacking, Plan, Run, report};
 
 #[derive(Args)]
 pub(crate) struct Arguments {
-    /// Path of a binary that founds ledgers of format 2
+    /// Path of an earlier release, whose ledger moves to the next format
     #[arg(long, value_name = "FILE")]
     old: PathBuf,
 }
@@ -43,15 +43,20 @@ pub(crate) fn run(plan: &Plan, Arguments { old }: &Arguments) -> Result<Value, L
         }
     });
     run.load.wait_for(plan.enough());
-    let mut status = Value::Null;
+    let (mut status, mut founded) = (Value::Null, None);
     for number in 0..plan.members {
         eprintln!("member {number} gets the new release and consents");
         assert_eq!(run.members.end_one(number), Some(0));
         run.members.set_program(number, None);
         back(&mut run, plan, number);
-        status = of_member(&run, number, &["upgrade", "consent", "--format", "3"]);
+        let from = *founded.get_or_insert_with(|| {
+            let status = of_member(&run, number, &["upgrade", "status"]);
+            status["rules"]["format"].as_u64().expect("a format")
+        });
+        let to = (from + 1).to_string();
+        status = of_member(&run, number, &["upgrade", "consent", "--format", &to]);
         let is_last = number + 1 == plan.members;
-        assert_eq!(status["rules"]["format"], if is_last { 3 } else { 2 });
+        assert_eq!(status["rules"]["format"], from + u64::from(is_last));
         // A member whose snapshot differs halts, which the final check of the history finds.
         of_member(&run, number, &["checkpoint", "now"]);
         assert_excluded(&mut run, old, number);

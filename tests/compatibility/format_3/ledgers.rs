@@ -59,6 +59,34 @@ fn a_ledger_that_was_upgraded_to_format_3_replays_identically() {
 fn a_ledger_of_format_3_resumes_with_its_rules_readers_and_open_ballots() {
     let place = unpack(FOUNDED);
     let (dev, expected) = resume(&place);
+    goes_on(&place, &expected);
+    stop(&place, dev);
+}
+
+#[test]
+fn a_ledger_of_format_3_moves_to_format_4_with_everything_intact() {
+    let place = unpack(FOUNDED);
+    let (dev, expected) = resume(&place);
+    // The first new block expires old history in any format, so the comparison starts after it.
+    run(&place, "submit --as bob put bob/today 1");
+    let read_all = || -> Vec<_> {
+        place.agree(&["--dir", "ledger"], founders(&place).len());
+        let reads = expected["reads"].as_array().expect("a list").iter();
+        let commands = reads.map(|read| read["command"].as_str().expect("a command"));
+        let outputs = commands.map(|it| (it, place.run(&words(&format!("{it} --dir ledger")))));
+        let texts = outputs.map(|(it, output)| (it, code(&output), output.stdout));
+        texts.collect()
+    };
+    let before = read_all();
+    let status = place.json(&words("upgrade consent --format 4 --dir ledger"));
+    assert_eq!(status["rules"], json!({"format": 4, "revision": 0}));
+    assert_eq!(read_all(), before);
+    goes_on(&place, &expected);
+    stop(&place, dev);
+}
+
+/// Uses the ids, rules, agreements, ballots, readers, tokens and tables of the ledger `FOUNDED`.
+fn goes_on(place: &Place, expected: &Value) {
     let text = |field: &str| expected[field].as_str().expect("an id");
 
     // The client's stored id still refers to the transaction that has executed.
@@ -67,30 +95,30 @@ fn a_ledger_of_format_3_resumes_with_its_rules_readers_and_open_ballots() {
 
     let invoice = r#"put invoices/1 {"order":"17","status":"due","cents":500}"#;
     let rule = "only the bank marks an invoice paid";
-    fails(&place, &format!("submit --as alice {invoice}"), rule);
-    fails(&place, "submit --key unknown put a b", "not listed");
+    fails(place, &format!("submit --as alice {invoice}"), rule);
+    fails(place, "submit --key unknown put a b", "not listed");
 
     // The agreement was open in the last stored block, and its deadline has passed since.
     let accept = format!("accept {} --as carol", text("open_agreement"));
-    fails(&place, &accept, "agreement");
-    fails(&place, "get contracts/2", "");
+    fails(place, &accept, "agreement");
+    fails(place, "get contracts/2", "");
 
     // Bob has asked for this change of a joint space, and two members have voted for dave's share.
-    run(&place, "space change joint/ --add-writers carol --as alice");
-    run(&place, "submit --as carol put joint/1 x");
+    run(place, "space change joint/ --add-writers carol --as alice");
+    run(place, "submit --as carol put joint/1 x");
     let create = "space create dave/s/ --writers dave --as dave";
-    fails(&place, create, "dave has used its share of spaces (0)");
+    fails(place, create, "dave has used its share of spaces (0)");
     let approve = format!("member approve {} --dir ledger/alice", text("open_ballot"));
     place.done(&words(&approve));
-    run(&place, create);
+    run(place, create);
 
     // The stored keys, grants and remembered spaces also work for new values.
-    run(&place, "submit --as bob put _private/alice/deals/5 today");
+    run(place, "submit --as bob put _private/alice/deals/5 today");
     assert_eq!(
-        run(&place, "get _private/alice/deals/5 --key shop"),
+        run(place, "get _private/alice/deals/5 --key shop"),
         "today\n"
     );
-    fails(&place, "get _private/alice/deals/5 --as carol", "");
+    fails(place, "get _private/alice/deals/5 --as carol", "");
 
     let dave = place.json(&["config", "print", "--dir", "ledger/dave"]);
     let api = format!(
@@ -98,13 +126,12 @@ fn a_ledger_of_format_3_resumes_with_its_rules_readers_and_open_ballots() {
         dave["listen_api"].as_str().expect("an address")
     );
     let get = format!("get greeting --api {api} --genesis ledger/genesis.json");
-    assert_eq!(code(&place.run(&words(&get))), 1, "dave requires a token");
+    assert_eq!(code(place.run(&words(&get))), 1, "dave requires a token");
     let get = format!("{get} --token-file auditor.token");
     assert_eq!(place.done(&words(&get)), "hello\n");
 
     #[cfg(feature = "postgres")]
-    applies_the_tables(&place);
-    stop(&place, dev);
+    applies_the_tables(place);
 }
 
 #[test]
