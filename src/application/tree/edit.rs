@@ -91,7 +91,7 @@ impl<'a> Editor<'a, '_> {
                 self.unhashed.retire(leaf);
                 return self.cut_rows(low.into());
             }
-            Node::Missing => unreachable!("a member's own tree must have no missing page"),
+            Node::Dropped(_) | Node::Missing => unreachable!("an edited page must be present"),
         };
         let (start, mut is_split, mut next) = (self.stack.len(), false, 0);
         while let Some(child) = self.route.next(inner.level - 1, visit.edits.end) {
@@ -179,7 +179,11 @@ impl<'a> Editor<'a, '_> {
 
 fn fit_one([left, right]: [&Node; 2]) -> bool {
     if let [Node::Inner(left), Node::Inner(right)] = [left, right] {
-        return usize::from(left.width) + usize::from(right.width) <= CHILDREN_JOINED;
+        let width = usize::from(left.width) + usize::from(right.width);
+        return width <= CHILDREN_JOINED && !left.is_pinned && !right.is_pinned;
+    }
+    if left.is_dropped() || right.is_dropped() {
+        return false;
     }
     let (one, other) = (left.bytes(), right.bytes());
     one + other <= LEAF_BYTES_JOINED || one == 0 || other == 0

@@ -4,7 +4,8 @@
 //! Unlike the shape of the map, the page boundaries depend on the history of edits, so they are
 //! part of the state. Each page that is not the first on its level is recorded as a *fence*. A
 //! fence is stored as an entry whose key is `!`, the level (0 for leaves) and the page's lower
-//! bound. Row keys must sort after `!`.
+//! bound. Row keys must sort after `!`. Its body is empty, unless the page is pinned or dropped
+//! (see `pins`).
 //!
 //! Invariants:
 //! - The same batches of edits give the same pages on every member.
@@ -19,6 +20,7 @@ mod load;
 mod node;
 mod page;
 mod pieces;
+mod pins;
 mod route;
 mod saved;
 mod unhashed;
@@ -36,10 +38,13 @@ use consortium_lanes::Region;
 pub(crate) use self::cache::Cache;
 pub(crate) use self::edit::LEAF_BYTES_MAX;
 pub(crate) use self::load::Loader;
+pub use self::node::PageId;
 use self::node::{Child, Leaf, Node};
 pub(crate) use self::page::{BODY, Page, read_row, write_row};
 pub use self::pieces::Piece;
+pub(crate) use self::pins::Pin;
 pub(crate) use self::saved::{Directory, NODE};
+pub use self::walk::Fetch;
 pub(crate) use self::walk::{Missing, Walk};
 use super::Change;
 
@@ -67,29 +72,33 @@ pub(crate) struct Place {
 
 /// The result of looking for a key, before its leaf is read.
 pub(crate) struct Found<'a> {
-    leaf: &'a Arc<Leaf>,
+    /// The leaf, or `None` if it has been dropped.
+    leaf: Option<&'a Arc<Leaf>>,
     key: &'a [u8],
 }
 
 impl Found<'_> {
     /// Describes the leaf without reading it.
     pub(crate) fn place(&self) -> Place {
-        let hash = self.leaf.hash.get();
+        let leaf = self.leaf.expect("a dropped row must not be accessed");
+        let hash = leaf.hash.get();
         Place {
             hash: *hash.expect("a leaf in a tree must have been hashed"),
-            bytes: self.leaf.bytes.into(),
-            is_long: self.leaf.long_key().is_some(),
-            is_long_row: self.leaf.long_key() == Some(self.key),
+            bytes: leaf.bytes.into(),
+            is_long: leaf.long_key().is_some(),
+            is_long_row: leaf.long_key() == Some(self.key),
         }
     }
 
     /// Returns the row's body, and keeps its leaf in `cache` for the change that usually follows.
     pub(crate) fn load(&self, cache: &mut Cache) -> Option<Bytes> {
-        self.may_exist().then(|| cache.load(self.leaf, self.key))?
+        cache.load(self.leaf_to_read()?, self.key)
     }
 
-    fn may_exist(&self) -> bool {
-        self.leaf.long_key().is_none_or(|only| only == self.key)
+    /// Returns the leaf, unless it is known not to contain the key.
+    fn leaf_to_read(&self) -> Option<&Arc<Leaf>> {
+        self.leaf
+            .filter(|leaf| leaf.long_key().is_none_or(|only| only == self.key))
     }
 }
 
@@ -107,6 +116,18 @@ impl Default for Tree {
 }
 
 impl Tree {
+    /// Creates a tree of which only the root's digest is known. A [`Walk`] can fetch its pages.
+    pub(crate) fn dropped(digest: Digest, level: u8) -> Self {
+        let low = Bytes::new();
+        let root = Node::Dropped(Arc::new(PageId { digest, level, low }));
+        Self { root }
+    }
+
+    /// Returns the level of the root.
+    pub(crate) fn level(&self) -> u8 {
+        self.root.level()
+    }
+
     /// Returns the root digest, which covers all rows and page boundaries.
     pub(crate) fn root(&self) -> Digest {
         self.root.hash()
@@ -117,24 +138,29 @@ impl Tree {
         self.root.bytes()
     }
 
-    /// Returns the body of the row with this `key`.
+    /// Returns the body of the row with this `key`. A dropped row is not found.
     pub(crate) fn get(&self, key: &[u8]) -> Option<Bytes> {
         let found = self.find(key);
-        found
-            .may_exist()
-            .then(|| found.leaf.with_page(|page| page.get(key)))?
+        found.leaf_to_read()?.with_page(|page| page.get(key))
+    }
+
+    /// Returns whether the leaf in which `key` belongs has been dropped.
+    pub(crate) fn is_dropped(&self, key: &[u8]) -> bool {
+        self.find(key).leaf.is_none()
     }
 
     /// Finds the leaf in which `key` belongs, without reading it.
     pub(crate) fn find<'a>(&'a self, key: &'a [u8]) -> Found<'a> {
         let mut node = &self.root;
-        loop {
+        let leaf = loop {
             match node {
                 Node::Inner(inner) => node = &inner.below[inner.bounds.child_of(key)],
-                Node::Leaf(leaf) => return Found { leaf, key },
+                Node::Leaf(leaf) => break Some(leaf),
+                Node::Dropped(_) => break None,
                 Node::Missing => unreachable!("a member's own tree must have no missing page"),
             }
-        }
+        };
+        Found { leaf, key }
     }
 
     /// Loads the nodes that lead to a few dozen `keys` into the processor's cache, and returns the
@@ -161,7 +187,7 @@ impl Tree {
         }
         let region = |(node, _): (&Node, _)| match node {
             Node::Leaf(leaf) => leaf.page_region(),
-            Node::Inner(_) | Node::Missing => Region::default(),
+            Node::Inner(_) | Node::Dropped(_) | Node::Missing => Region::default(),
         };
         walks.into_iter().map(region).collect()
     }
@@ -170,7 +196,7 @@ impl Tree {
     /// for a normal leaf gets an oversized leaf of its own. Returns the size of the leaf in which
     /// `key` belongs if that leaf is oversized, and 0 otherwise.
     pub(crate) fn long_row_bytes(&self, key: &[u8]) -> usize {
-        let bytes = self.find(key).leaf.bytes as usize;
+        let bytes = self.find(key).leaf.map_or(0, |leaf| leaf.bytes as usize);
         if bytes > LEAF_BYTES_MAX { bytes } else { 0 }
     }
 
@@ -188,6 +214,7 @@ impl Tree {
     }
 
     /// Passes the rows under a key prefix to a closure, in order, until the closure returns false.
+    /// Dropped rows are skipped.
     pub(crate) fn scan(&self, prefix: &[u8], each: impl FnMut(Bytes, Bytes) -> bool) {
         self.scan_from(prefix, prefix, each);
     }
@@ -215,7 +242,7 @@ impl Tree {
 
     /// Returns the page boundaries and then the rows, in key order, as a [`Loader`] expects them.
     pub(crate) fn entries(&self) -> impl Iterator<Item = (Bytes, Bytes)> + Send + use<> {
-        let fences = self.fences().into_iter().map(|key| (key, Bytes::new()));
+        let fences = self.fences().into_iter();
         fences.chain(leaves(vec![self.root.clone()]).flat_map(|page| {
             let rows = page
                 .rows()
@@ -224,11 +251,12 @@ impl Tree {
         }))
     }
 
-    fn fences(&self) -> Vec<Bytes> {
+    fn fences(&self) -> Vec<(Bytes, Bytes)> {
         let (mut levels, mut nodes) = (Vec::new(), vec![self.root.clone()]);
         for level in (0..self.root.level()).rev() {
             let below: Vec<Child> = nodes.iter().flat_map(Node::children).collect();
-            let lows = below[1..].iter().map(|child| fence(level, &child.low));
+            let later = below.iter().skip(1);
+            let lows = later.map(|child| (fence(level, &child.low), child.node.mark()));
             levels.push(lows.collect::<Vec<_>>());
             nodes = below.into_iter().map(|child| child.node).collect();
         }
@@ -238,6 +266,9 @@ impl Tree {
 
 /// Scans the rows from `from` below `node`, and returns false if `each` has stopped the scan.
 fn scan(node: &Node, from: &[u8], each: &mut dyn FnMut(Bytes, Bytes) -> bool) -> bool {
+    if node.bytes() == 0 {
+        return true;
+    }
     if let Node::Inner(inner) = node {
         let children = &inner.below[inner.bounds.child_of(from)..];
         return children.iter().all(|child| scan(child, from, each));
@@ -262,14 +293,15 @@ fn add_scan_bytes(node: &Node, prefix: &[u8], most: u64, bytes: &mut u64) -> boo
     })
 }
 
-/// Returns the leaf pages below `nodes` in order, reading each only when it is needed.
+/// Returns the leaf pages below `nodes` in order, except for dropped ones. Each is read only when
+/// it is needed.
 fn leaves(mut nodes: Vec<Node>) -> impl Iterator<Item = Page> + Send {
     nodes.reverse();
     std::iter::from_fn(move || {
         loop {
             let node = nodes.pop()?;
-            if node.level() == 0 {
-                return Some(node.whole_page());
+            if let Node::Leaf(leaf) = &node {
+                return Some(leaf.page());
             }
             nodes.extend(node.below().iter().rev().cloned());
         }

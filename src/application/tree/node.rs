@@ -21,6 +21,10 @@ use super::walk::Missing;
 /// rewritten.
 const SUMMARY_BYTES: usize = 48;
 
+/// The first byte of the [`Node::mark`] of a pin, and of a dropped node.
+pub(super) const PINNED: u8 = 1;
+pub(super) const DROPPED: u8 = 2;
+
 /// The children of an inner node. Only a node from a forged proof or snapshot has too many to be
 /// stored inline.
 pub(super) type Below = SmallVec<[Node; CHILDREN_MAX]>;
@@ -30,8 +34,22 @@ pub(super) type Below = SmallVec<[Node; CHILDREN_MAX]>;
 pub(super) enum Node {
     Leaf(Arc<Leaf>),
     Inner(Arc<Inner>),
+    /// A subtree whose pages the member no longer has. See `pins`.
+    Dropped(Arc<PageId>),
     /// A subtree that a proof omits.
     Missing,
+}
+
+/// Identifies a page of the ordered tree. No two pages of a tree have the same `level` and `low`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct PageId {
+    /// The digest of the page.
+    pub digest: Digest,
+    /// Its height above the leaves, which are level 0.
+    pub level: u8,
+    /// The lowest row key that it can contain.
+    pub low: Bytes,
 }
 
 /// A node with the lower bound of its keys.
@@ -53,6 +71,8 @@ pub(super) struct Inner {
     pub(super) level: u8,
     /// The number of children, up to 255.
     pub(super) width: u8,
+    /// Whether the node is a pin. See `pins`.
+    pub(super) is_pinned: bool,
     pub(super) bounds: Bounds,
     /// The page as a proof contains it. Such a node has no bounds, and is read through this page.
     proved: Option<Box<Page>>,
@@ -68,10 +88,18 @@ impl Inner {
             hash: OnceLock::new(),
             level: below.first().map_or(0, Node::level).saturating_add(1),
             width: below.len().try_into().unwrap_or(u8::MAX),
+            is_pinned: false,
             below,
             bounds,
             proved: None,
         }
+    }
+
+    /// Returns a node with the same page. The children `below` must have the same digests.
+    pub(super) fn with(&self, below: Below, is_pinned: bool) -> Node {
+        let mut inner = Self::unhashed(self.bounds.clone(), below);
+        (inner.hash, inner.is_pinned) = (self.hash.clone(), is_pinned);
+        Node::Inner(Arc::new(inner))
     }
 
     /// Appends the node's page to `out`. Its children must have been hashed.
@@ -118,7 +146,7 @@ impl Node {
         match self {
             Self::Leaf(leaf) => Region::of(&**leaf),
             Self::Inner(inner) => Region::of(&**inner),
-            Self::Missing => Region::default(),
+            Self::Dropped(_) | Self::Missing => Region::default(),
         }
     }
 
@@ -141,7 +169,7 @@ impl Node {
                 inner.bounds.prefetch();
                 inner.below.iter().for_each(Node::prefetch_summary);
             }
-            Self::Missing => {}
+            Self::Dropped(_) | Self::Missing => {}
         }
     }
 
@@ -150,18 +178,42 @@ impl Node {
         let hash = match self {
             Self::Leaf(leaf) => leaf.hash.get(),
             Self::Inner(inner) => inner.hash.get(),
+            Self::Dropped(id) => Some(&id.digest),
             Self::Missing => Some(&Digest::ZERO),
         };
         *hash.expect("a node must be hashed before its parent")
     }
 
-    /// Returns the total size of the rows in the subtree.
+    /// Returns the total size of the rows in the subtree, without those that have been dropped.
     #[inline]
     pub(super) fn bytes(&self) -> u64 {
         match self {
             Self::Leaf(leaf) => leaf.bytes.into(),
             Self::Inner(inner) => inner.bytes,
-            Self::Missing => 0,
+            Self::Dropped(_) | Self::Missing => 0,
+        }
+    }
+
+    /// Returns whether the node is a pin or has been dropped.
+    #[inline]
+    pub(super) fn is_pinned(&self) -> bool {
+        match self {
+            Self::Inner(inner) => inner.is_pinned,
+            Self::Dropped(_) => true,
+            Self::Leaf(_) | Self::Missing => false,
+        }
+    }
+
+    pub(super) fn is_dropped(&self) -> bool {
+        matches!(self, Self::Dropped(_))
+    }
+
+    /// Returns the body of the node's fence: [`PINNED`], or [`DROPPED`] and the digest, or nothing.
+    pub(super) fn mark(&self) -> Bytes {
+        match self {
+            Self::Inner(inner) if inner.is_pinned => Bytes::from_static(&[PINNED]),
+            Self::Dropped(id) => [&[DROPPED], &id.digest.0[..]].concat().into(),
+            Self::Leaf(_) | Self::Inner(_) | Self::Missing => Bytes::new(),
         }
     }
 
@@ -169,7 +221,7 @@ impl Node {
     pub(super) fn long_key(&self) -> Option<&[u8]> {
         match self {
             Self::Leaf(leaf) => leaf.long_key(),
-            Self::Inner(_) | Self::Missing => None,
+            Self::Inner(_) | Self::Dropped(_) | Self::Missing => None,
         }
     }
 
@@ -178,6 +230,7 @@ impl Node {
     pub(super) fn level(&self) -> u8 {
         match self {
             Self::Inner(inner) => inner.level,
+            Self::Dropped(id) => id.level,
             Self::Leaf(_) | Self::Missing => 0,
         }
     }
@@ -187,7 +240,7 @@ impl Node {
     pub(super) fn below(&self) -> &[Node] {
         match self {
             Self::Inner(inner) => &inner.below,
-            Self::Leaf(_) | Self::Missing => &[],
+            Self::Leaf(_) | Self::Dropped(_) | Self::Missing => &[],
         }
     }
 
@@ -209,7 +262,7 @@ impl Node {
         match self {
             Self::Leaf(leaf) => Ok(leaf.page()),
             Self::Inner(inner) => Ok(inner.page()),
-            Self::Missing => Err(Missing),
+            Self::Dropped(_) | Self::Missing => Err(Missing),
         }
     }
 

@@ -36,7 +36,9 @@ impl Piece {
         };
         let mut hasher = Hasher::new(Domain::Map);
         for node in nodes {
+            // Dropping rows changes only the size of a subtree, and not its digest.
             hasher.update(node.hash().as_bytes());
+            hasher.update(&node.bytes().to_le_bytes());
         }
         Some(hasher.finish())
     }
@@ -73,13 +75,13 @@ impl Tree {
 
     fn fence_pieces(&self, most: usize) -> Vec<Vec<u8>> {
         let mut pieces: Vec<Vec<u8>> = Vec::new();
-        for key in self.fences() {
-            let has_room = |piece: &Vec<u8>| piece.len() + key.len() + 6 <= most;
+        for (key, mark) in self.fences() {
+            let has_room = |piece: &Vec<u8>| piece.len() + key.len() + mark.len() + 6 <= most;
             if !pieces.last().is_some_and(has_room) {
                 pieces.push(Vec::new());
             }
             let piece = pieces.last_mut().expect("the list must not be empty");
-            write_row(&key, &[], piece);
+            write_row(&key, &mark, piece);
         }
         pieces
     }

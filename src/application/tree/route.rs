@@ -65,6 +65,7 @@ fn next_level<'a>(visits: &[Visit<'a>], edits: &[Change]) -> Vec<Visit<'a>> {
         if let Some(Node::Inner(soon)) = visits.get(step + STEPS_AHEAD).map(|it| it.node) {
             soon.bounds.prefetch();
         }
+        assert!(!visit.node.is_pinned(), "pinned rows must not change");
         let Node::Inner(inner) = visit.node else {
             unreachable!("all leaves must be on the lowest level")
         };

@@ -1,15 +1,15 @@
 //! Saves the ordered tree in a durable store, and reopens it without reading any leaf.
 //!
 //! The leaves are written to the store, and each node has one small entry in a *directory*. The
-//! entry's key is [`NODE`], the node's level and its lower bound. The value is empty for an inner
-//! node, whose page follows from its children. For a leaf, it is the digest, the size of the rows
-//! (u32), the address in the store, and the key of its row if the leaf is oversized.
+//! entry's key is [`NODE`], the node's level and its lower bound. For a leaf, the value is the
+//! digest, the size of the rows (u32), the address in the store, and the key of its row if the leaf
+//! is oversized. For an inner node, whose page follows from its children, and for a dropped node,
+//! the value is the body of its fence.
 //!
 //! Trees share their unchanged subtrees, so comparing two of them by pointer finds the changed
 //! entries in time proportional to their number.
 
 use std::cmp::Ordering;
-use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::sync::Arc;
 
@@ -19,7 +19,7 @@ use consortium_crypto::Digest;
 use super::super::read::{ReadError, cursor_over};
 use super::super::{PutEntry, RestoreError, Store};
 use super::Tree;
-use super::load::root_of;
+use super::load::{Fences, dropped_digest, root_of};
 use super::node::{Child, Leaf, Node};
 
 /// The first byte of the key of a directory entry.
@@ -102,8 +102,9 @@ fn compare(old: Vec<Child>, new: Vec<Child>) -> (Vec<Changed>, Vec<Child>, Vec<C
         old_below.extend(before.iter().flat_map(|it| it.node.children()));
         new_below.extend(after.iter().flat_map(|it| it.node.children()));
         match (before, after) {
-            // The entry of an inner node records only that it exists.
-            (Some(_), Some(after)) if after.node.level() > 0 => {}
+            // The entry of an inner node does not depend on its children.
+            (Some(before), Some(after))
+                if after.node.level() > 0 && before.node.mark() == after.node.mark() => {}
             (_, Some(after)) => changes.push((after.low, Some(after.node))),
             (before, None) => changes.extend(before.map(|it| (it.low, None))),
         }
@@ -115,20 +116,22 @@ fn is_shared(one: &Node, other: &Node) -> bool {
     match (one, other) {
         (Node::Leaf(one), Node::Leaf(other)) => Arc::ptr_eq(one, other),
         (Node::Inner(one), Node::Inner(other)) => Arc::ptr_eq(one, other),
-        (Node::Leaf(_) | Node::Inner(_) | Node::Missing, _) => false,
+        (Node::Dropped(one), Node::Dropped(other)) => Arc::ptr_eq(one, other),
+        (Node::Leaf(_) | Node::Inner(_) | Node::Dropped(_) | Node::Missing, _) => false,
     }
 }
 
 fn leaf_of(node: &Node) -> Option<&Leaf> {
     match node {
         Node::Leaf(leaf) => Some(leaf),
-        Node::Inner(_) | Node::Missing => None,
+        Node::Inner(_) | Node::Dropped(_) | Node::Missing => None,
     }
 }
 
 /// Appends the value of a node's directory entry to `out`.
 fn describe(node: &Node, out: &mut Vec<u8>) -> io::Result<()> {
     let Some(leaf) = leaf_of(node) else {
+        out.extend_from_slice(&node.mark());
         return Ok(());
     };
     let address = leaf.handle().and_then(|handle| handle.address());
@@ -149,8 +152,8 @@ fn not_durable() -> io::Error {
 #[derive(Default)]
 pub(crate) struct Directory {
     leaves: Vec<Child>,
-    /// For each inner level, the lower bounds of all nodes except the first.
-    fences: BTreeMap<u8, VecDeque<Bytes>>,
+    /// The boundaries of the inner nodes and of the dropped leaves.
+    fences: Fences,
 }
 
 impl Directory {
@@ -163,7 +166,7 @@ impl Directory {
     ) -> Result<(), RestoreError> {
         let (&level, low) = key.split_first().ok_or(ReadError::Short)?;
         let low = Bytes::copy_from_slice(low);
-        if level == 0 {
+        if level == 0 && dropped_digest(value).is_none() {
             let mut cursor = cursor_over(value);
             let (hash, bytes) = (Digest(cursor.array()?), cursor.u32()? as usize);
             let handle = store.claim(cursor.array()?).ok_or_else(not_durable)?;
@@ -171,7 +174,7 @@ impl Directory {
             let node = Node::Leaf(Leaf::stored(hash, bytes, long_key, handle));
             self.leaves.push(Child { low, node });
         } else if !low.is_empty() {
-            self.fences.entry(level).or_default().push_back(low);
+            self.fences.add(level, low, value);
         }
         Ok(())
     }

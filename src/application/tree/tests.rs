@@ -1,5 +1,6 @@
 //! The ordered tree beside a plain map: in memory, in a store, stored and loaded again.
 
+mod pins;
 mod previous;
 
 use std::collections::BTreeMap;
@@ -358,7 +359,7 @@ fn a_replaced_leaf_leaves_memory_once_it_is_stored_unless_a_temporary_copy_repla
         };
         subject.apply([set(7, 500)]);
         let (before, wanted) = (subject.tree.clone(), key(7));
-        let leaf = before.find(&wanted).leaf;
+        let leaf = before.find(&wanted).leaf.expect("it is not dropped");
         let write = || Leaf::store_all([&**leaf].into_iter(), &*store).expect("it has room");
         if is_stored_first {
             write();

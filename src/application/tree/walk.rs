@@ -1,16 +1,18 @@
 //! Reads the ordered tree and records the pages that it opens, which then serve as the proof.
 //!
 //! Repeating the same reads on the recorded pages gives the same rows. A scan opens every page in
-//! its range, so a prover cannot omit a row.
+//! its range, so a prover cannot omit a row. A dropped page is fetched from the caller, and then
+//! appears in the proof like any other.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use consortium_crypto::Digest;
 
 use super::Tree;
-use super::node::{Leaf, Node};
+use super::node::{Leaf, Node, PageId};
 use super::page::Page;
 
 /// The maximum depth of the tree in a proof. No real tree is even half as deep.
@@ -20,9 +22,15 @@ const LEVELS_MAX: u8 = 32;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Missing;
 
+/// Returns the bytes of a dropped page, if they are available. They need not be trustworthy.
+pub type Fetch<'a> = &'a dyn Fn(&PageId) -> Option<Bytes>;
+
 /// A sequence of reads on one tree, with the pages that they have opened.
-pub(crate) struct Walk {
+pub(crate) struct Walk<'a> {
     root: Node,
+    fetch: Fetch<'a>,
+    /// The first dropped page that could not be fetched.
+    lacking: RefCell<Option<PageId>>,
     pages: RefCell<BTreeMap<Digest, Page>>,
     /// The total size of the tree pages that have been recorded for the proof.
     bytes: Cell<usize>,
@@ -33,7 +41,7 @@ pub(crate) struct Walk {
     has_answer: Cell<bool>,
 }
 
-impl Walk {
+impl<'a> Walk<'a> {
     /// Starts a sequence of reads on `tree` that records at most about `bytes_max` bytes of pages.
     pub(crate) fn of_tree(tree: &Tree, bytes_max: usize) -> Self {
         Self::new(tree.root.clone(), bytes_max)
@@ -44,9 +52,16 @@ impl Walk {
         Self::new(link(&root.0, &mut pages, LEVELS_MAX), usize::MAX)
     }
 
+    /// Sets the source of dropped pages.
+    pub(crate) fn fetching(self, fetch: Fetch<'a>) -> Self {
+        Self { fetch, ..self }
+    }
+
     fn new(root: Node, bytes_max: usize) -> Self {
         Self {
             root,
+            fetch: &|_| None,
+            lacking: RefCell::default(),
             pages: RefCell::default(),
             bytes: Cell::new(0),
             bytes_max,
@@ -89,6 +104,53 @@ impl Walk {
         scan(&self.root, from, &|node| self.open(node), &mut noted).map(drop)
     }
 
+    /// Opens the pages on the path to the node at `level` that starts at `low`, except its own.
+    pub(crate) fn open_above(&self, low: &[u8], level: u8) -> Result<(), Missing> {
+        self.node_at(low, level).map(drop)
+    }
+
+    /// Visits the pages of the subtree at `level` that starts at `low`, parents first, and skips
+    /// those that end before the key `from`. `is_wanted` is asked before each page is opened.
+    /// Returns the lower bound of the first page that was not wanted.
+    pub(crate) fn each_page(
+        &self,
+        low: &Bytes,
+        level: u8,
+        from: &[u8],
+        is_wanted: impl Fn() -> bool,
+        mut each: impl FnMut(PageId, Page),
+    ) -> Result<Option<Bytes>, Missing> {
+        let mut stack = vec![(low.clone(), self.node_at(low, level)?)];
+        while let Some((low, node)) = stack.pop() {
+            if !is_wanted() {
+                return Ok(Some(low));
+            }
+            let (page, digest, level) = (self.open(&node)?, node.hash(), node.level());
+            if !page.is_leaf() {
+                let rows = Vec::from_iter(page.rows().enumerate().skip(page.child_of(from)));
+                for (index, (low, _)) in rows.into_iter().rev() {
+                    stack.push((page.slice_ref(low), child(&node, &page, index)?));
+                }
+            }
+            each(PageId { digest, level, low }, page);
+        }
+        Ok(None)
+    }
+
+    fn node_at(&self, low: &[u8], level: u8) -> Result<Node, Missing> {
+        let mut node = self.root.clone();
+        while node.level() > level {
+            let page = self.open(&node)?;
+            node = child(&node, &page, page.child_of(low))?;
+        }
+        Ok(node)
+    }
+
+    /// Returns the first dropped page that a read needed and could not fetch.
+    pub(crate) fn lacking(&self) -> Option<PageId> {
+        self.lacking.borrow().clone()
+    }
+
     /// Returns the opened pages by digest.
     pub(crate) fn into_pages(self) -> BTreeMap<Digest, Page> {
         self.pages.into_inner()
@@ -102,11 +164,36 @@ impl Walk {
         if self.has_answer.get() && self.bytes.get() > self.bytes_max {
             return Err(Missing);
         }
-        let page = node.page()?;
+        let page = match node {
+            Node::Dropped(id) => self.fetched(id)?,
+            Node::Leaf(_) | Node::Inner(_) | Node::Missing => node.page()?,
+        };
         self.bytes.update(|bytes| bytes + page.bytes().len());
         pages.insert(node.hash(), page.clone());
         Ok(page)
     }
+
+    fn fetched(&self, id: &PageId) -> Result<Page, Missing> {
+        let page = (self.fetch)(id).and_then(|bytes| Page::from_bytes(bytes).ok());
+        let page = page.filter(|it| it.hash() == id.digest && it.is_leaf() == (id.level == 0));
+        page.ok_or_else(|| {
+            self.lacking.borrow_mut().get_or_insert_with(|| id.clone());
+            Missing
+        })
+    }
+}
+
+/// Returns the child at `index` of the inner `node`, whose page is `page`.
+fn child(node: &Node, page: &Page, index: usize) -> Result<Node, Missing> {
+    let Node::Dropped(parent) = node else {
+        return node.below().get(index).cloned().ok_or(Missing);
+    };
+    let (low, digest) = page.rows().nth(index).ok_or(Missing)?;
+    Ok(Node::Dropped(Arc::new(PageId {
+        digest: Digest(digest.try_into().or(Err(Missing))?),
+        level: parent.level.checked_sub(1).ok_or(Missing)?,
+        low: page.slice_ref(low),
+    })))
 }
 
 /// Builds the subtree with the digest `hash` from `pages`. Each page may appear in the tree only
@@ -129,16 +216,17 @@ fn link(hash: &[u8], pages: &mut BTreeMap<Digest, Page>, levels: u8) -> Node {
 }
 
 fn get(
-    mut node: &Node,
+    root: &Node,
     key: &[u8],
     open: impl Fn(&Node) -> Result<Page, Missing>,
 ) -> Result<Option<Bytes>, Missing> {
+    let mut node = root.clone();
     loop {
-        let page = open(node)?;
+        let page = open(&node)?;
         if page.is_leaf() {
             return Ok(page.get(key));
         }
-        node = node.below().get(page.child_of(key)).ok_or(Missing)?;
+        node = child(&node, &page, page.child_of(key))?;
     }
 }
 
@@ -158,8 +246,8 @@ fn scan(
         }
         return Ok(true);
     }
-    for child in node.below().iter().skip(page.child_of(from)) {
-        if !scan(child, from, open, each)? {
+    for index in page.child_of(from)..page.rows().count() {
+        if !scan(&child(node, &page, index)?, from, open, each)? {
             return Ok(false);
         }
     }
