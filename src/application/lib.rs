@@ -180,6 +180,12 @@ pub trait Reader: Send + Sync {
         })
     }
 
+    /// Returns access to the closed data of `records`. Call it through `Source::of`.
+    #[doc(hidden)]
+    fn closed_source(&self) -> Option<records::closed::Source> {
+        None
+    }
+
     /// Returns each account's use of the resources that the application divides between the
     /// members. It is called for every scrape of the metrics, so it should not read the disk.
     fn usage(&self) -> Usage {

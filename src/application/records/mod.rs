@@ -12,6 +12,7 @@
 //!                                 h key number  -> earlier version
 //!                                 s prefix      -> space
 //!                                 x time key    -> (check this key for expiry)
+//!                                 z prefix      -> closing
 //! ```
 //!
 //! The source has five layers, each of which imports only from those before it: `encoding`,
@@ -43,6 +44,9 @@ use self::dispatch::view::{Sealed, View};
 pub use self::encoding::agreement::{
     Agreement, AgreementState, PARTIES_MAX, PROPOSAL_SECONDS_MAX, Party, Proposal,
 };
+pub use self::encoding::closing::{
+    CLOSING_WAIT_SECONDS, Closing, Confirmation, Consent, Erasure, LOCATION_BYTES_MAX, Phase,
+};
 pub use self::encoding::code::{Code, code_name};
 pub use self::encoding::forgettable::{digest_in, stand_in};
 pub use self::encoding::form::FormError;
@@ -65,13 +69,14 @@ pub use self::encoding::transaction::{Condition, KEYS_MAX, Transaction};
 use self::encoding::{json, private, rows};
 use self::features::budget::{Budget, Limits, Meter};
 pub use self::features::budget::{OPERATION_WORK, WORK_PER_BYTE};
+use self::features::closer::{self, Closer};
 use self::features::removals::Remover;
 pub use self::features::reserved::{Effect, TABLES};
 use self::features::step::Step;
 use self::queries::proof;
 pub use self::queries::proof::check_answer;
 #[doc(hidden)]
-pub use self::queries::{catalog, wanted};
+pub use self::queries::{catalog, closed, wanted};
 use self::state::counters::{Counters, Tally};
 pub use self::state::draft::ROWS_BYTES_MAX;
 use self::state::draft::{Draft, State};
@@ -258,6 +263,7 @@ impl Application for Records {
         if self.height == 0 && draft.state.tree.bytes() > 0 {
             let time = Bytes::copy_from_slice(&block.timestamp_us.to_le_bytes());
             draft.set(rows::SUCCEEDED.into(), Some(time));
+            closer::clear_confirmations(draft, spaces);
         }
         let (has_quotas, count) = (signers.rules().has_quotas(), block.operations.len());
         let work_max = EXPIRY_WORK_MAX.min(EXPIRY_WORK + EXPIRY_WORK_PER_OPERATION * count as u64);
@@ -269,6 +275,7 @@ impl Application for Records {
             block.timestamp_us,
             count,
             has_quotas.then_some(work_max),
+            &spaces.closings,
             |key| spaces.of(key),
         );
         let mut budget = has_quotas.then(|| Budget::new(self.limits, self.tallies(), signers));
@@ -312,6 +319,8 @@ impl Application for Records {
             work: 0,
         };
         self.work = remover.run() + budget.map_or(0, |budget| budget.work);
+        let closer = Closer::new(&mut self.draft, &mut self.spaces, block, self.limits);
+        self.work += closer.run(&self.removals, signers);
         self.draft.apply();
         self.height = block.height;
         Executed {

@@ -1,6 +1,7 @@
 //! `records` as its signers, readers and hosts see it.
 
 mod agreements;
+mod closings;
 mod confidential;
 mod costs;
 mod forms;
@@ -145,6 +146,8 @@ impl Ledger {
             all.entries.append(&mut page.entries);
             all.differences.append(&mut page.differences);
             all.spaces.append(&mut page.spaces);
+            all.closings.append(&mut page.closings);
+            all.erasures.append(&mut page.erasures);
             all.grants.append(&mut page.grants);
             all.reading_keys.append(&mut page.reading_keys);
             all.agreements.append(&mut page.agreements);

@@ -50,6 +50,12 @@ impl Step<'_, '_> {
             }
             Operation::RemoveSpace(prefix) => return self.remove_space(&prefix, bytes),
             Operation::ClearSpace(prefix) => self.clear_space(&prefix)?,
+            Operation::Close(prefix) => return self.close(prefix, bytes),
+            Operation::ConfirmClosing {
+                prefix,
+                content,
+                location,
+            } => self.confirm_closing(&prefix, content, location)?,
             Operation::RemoveAccount(account) => self.remove_account(&account)?,
             Operation::CreateSpaceWith(space) => self.create_space_with(*space)?,
             Operation::SetRules {

@@ -14,7 +14,8 @@ use crate::records::encoding::operation::Operation;
 use crate::records::encoding::query::Query;
 use crate::records::encoding::rows::{self, ENTRY, Head};
 use crate::records::encoding::transaction::Transaction;
-use crate::records::queries::{proof, wanted};
+use crate::records::queries::closed::{Source, describe_missing};
+use crate::records::queries::wanted;
 use crate::records::state::draft::State;
 use crate::{Block, Outcome, QueryError, Reader, Signer, Signers, Tried, Usage, kv};
 
@@ -38,6 +39,11 @@ impl View {
         let (height, (_, state)) = newest_first.find(|(_, (sealed, _))| sealed == root)?;
         Some((*height, state))
     }
+
+    fn source(&self) -> Source {
+        let closings = self.derived.as_ref().map(|it| it.spaces.closings.clone());
+        Source::new(self.state.clone(), closings)
+    }
 }
 
 impl Reader for View {
@@ -52,16 +58,17 @@ impl Reader for View {
             return Ok(rows);
         }
         if Query::has_records_tag(request) {
-            return proof::prove(&self.state, request).map_err(malformed);
+            let query = Query::from_bytes(request).map_err(malformed)?;
+            return self.source().prove(&query, &|_| None).map_err(malformed);
         }
-        let value = value(&self.state, requested_key(request)?);
+        let value = value(&self.state, requested_key(request)?)?;
         Ok(value.map_or(vec![0], |value| [&[1], &value[..]].concat()))
     }
 
     fn prove(&self, key: &[u8], root: &Digest) -> Result<Vec<u8>, QueryError> {
         KEY.check(key.len()).map_err(malformed)?;
         let (_, state) = self.under(root).ok_or(QueryError::Root { root: *root })?;
-        let proof = state.map.prove_with(key, value(state, key)).to_bytes();
+        let proof = state.map.prove_with(key, value(state, key)?).to_bytes();
         Ok(proof.expect("a stored value must be within the size limit"))
     }
 
@@ -109,6 +116,10 @@ impl Reader for View {
         self.derived.as_ref()?.dry_run(&self.state, block, signers)
     }
 
+    fn closed_source(&self) -> Option<Source> {
+        Some(self.source())
+    }
+
     fn usage(&self) -> Usage {
         self.usage.clone()
     }
@@ -126,7 +137,14 @@ impl Reader for View {
     }
 }
 
-fn value(state: &State, key: &[u8]) -> Option<Bytes> {
-    let body = state.tree.get(&rows::row(ENTRY, key))?;
-    Head::from_body(&body).ok()?.version.value
+/// Returns the value of `key`. Fails for a dropped key, which the map would prove absent.
+fn value(state: &State, key: &[u8]) -> Result<Option<Bytes>, QueryError> {
+    let row = rows::row(ENTRY, key);
+    let body = state.tree.get(&row);
+    if body.is_none() && state.tree.is_dropped(&row) {
+        let closing = Source::new(state.clone(), None).closing_of(key);
+        let prefix = closing.as_ref().map(|closing| &closing.prefix[..]);
+        return Err(malformed(describe_missing(prefix)));
+    }
+    Ok(body.and_then(|body| Head::from_body(&body).ok()?.version.value))
 }

@@ -45,9 +45,12 @@ pub enum Code {
     StaleEpoch = 18,
     /// The agreement is invalid, does not exist, or is no longer open.
     Agreement = 19,
+    /// The key or prefix is closed, so it cannot be written again. Once the members have begun to
+    /// drop it, operations cannot read it either.
+    Closed = 20,
 }
 
-const CODES: [(Code, &str); 14] = [
+const CODES: [(Code, &str); 15] = [
     (Code::Denied, "denied"),
     (Code::Fixed, "fixed"),
     (Code::Unmet, "unmet"),
@@ -62,6 +65,7 @@ const CODES: [(Code, &str); 14] = [
     (Code::Confidential, "confidential"),
     (Code::StaleEpoch, "stale_epoch"),
     (Code::Agreement, "agreement"),
+    (Code::Closed, "closed"),
 ];
 
 impl TryFrom<u16> for Code {
@@ -84,6 +88,11 @@ pub(crate) fn refused(code: Code, why: impl Into<Bytes>) -> Outcome {
         code: code as u16,
         bytes: why.into(),
     }
+}
+
+/// Returns the rejection of an operation that touches the closed `prefix`.
+pub(crate) fn closed(prefix: &[u8]) -> Outcome {
+    refused(Code::Closed, [b"prefix ", prefix, b" is closed"].concat())
 }
 
 impl Space {

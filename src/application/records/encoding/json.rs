@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
 use super::agreement::{Agreement, Proposal};
+use super::closing::{Closing, Erasure};
 use super::code::code_name;
 use super::json_format_3::{ConfidentialForm, GrantForm, ReaderForm, RuleSetForm};
 use super::json_transaction::TransactForm;
@@ -27,13 +28,15 @@ use crate::kv::json::{Encoding, check_error};
 use crate::{CheckError, Outcome};
 
 /// The JSON tags of the variants of [`Form`].
-const NAMES: [&str; 13] = [
+const NAMES: [&str; 15] = [
     "transact",
     "create_space",
     "change_space",
     "remove_space",
     "forget",
     "clear_space",
+    "close",
+    "confirm_closing",
     "remove_account",
     "set_rules",
     "announce_reading_key",
@@ -94,6 +97,19 @@ enum Form {
         #[serde(default, skip_serializing_if = "Encoding::is_utf8")]
         encoding: Encoding,
     },
+    Close {
+        prefix: String,
+        #[serde(default, skip_serializing_if = "Encoding::is_utf8")]
+        encoding: Encoding,
+    },
+    ConfirmClosing {
+        prefix: String,
+        content: Digest,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        location: Option<String>,
+        #[serde(default, skip_serializing_if = "Encoding::is_utf8")]
+        encoding: Encoding,
+    },
     RemoveAccount {
         account: String,
     },
@@ -147,6 +163,23 @@ pub(crate) fn operation(operation: &Operation) -> Value {
         Operation::ClearSpace(prefix) => {
             let (prefix, encoding) = named(&prefix);
             Form::ClearSpace { prefix, encoding }
+        }
+        Operation::Close(prefix) => {
+            let (prefix, encoding) = named(&prefix);
+            Form::Close { prefix, encoding }
+        }
+        Operation::ConfirmClosing {
+            prefix,
+            content,
+            location,
+        } => {
+            let (prefix, encoding) = named(&prefix);
+            Form::ConfirmClosing {
+                prefix,
+                content,
+                location,
+                encoding,
+            }
         }
         Operation::RemoveAccount(account) => Form::RemoveAccount { account },
         Operation::CreateSpace(prefix, rules) => create_space(NewSpace::new(prefix, rules), false),
@@ -300,6 +333,17 @@ fn read(form: Form) -> Result<Operation, CheckError> {
         }
         Form::RemoveSpace { prefix, encoding } => Operation::RemoveSpace(bytes(encoding, prefix)?),
         Form::ClearSpace { prefix, encoding } => Operation::ClearSpace(bytes(encoding, prefix)?),
+        Form::Close { prefix, encoding } => Operation::Close(bytes(encoding, prefix)?),
+        Form::ConfirmClosing {
+            prefix,
+            content,
+            location,
+            encoding,
+        } => Operation::ConfirmClosing {
+            prefix: bytes(encoding, prefix)?,
+            content,
+            location,
+        },
         Form::RemoveAccount { account } => Operation::RemoveAccount(account),
         Form::Forget { key, encoding } => Operation::Forget(bytes(encoding, key)?),
         Form::SetRules {
@@ -367,6 +411,14 @@ impl Answer {
                 ("entries", self.entries.iter().map(Entry::to_json).collect())
             }
             Query::Spaces(_) => ("spaces", self.spaces.iter().map(Space::to_json).collect()),
+            Query::Closings(_) => {
+                let closings = self.closings.iter().map(Closing::to_json);
+                ("closings", closings.collect())
+            }
+            Query::Erasures(_) => {
+                let erasures = self.erasures.iter().map(Erasure::to_json);
+                ("erasures", erasures.collect())
+            }
             Query::Rules(..) => {
                 page.insert("rules_dropped".into(), self.are_rules_dropped.into());
                 (

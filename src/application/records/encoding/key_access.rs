@@ -30,6 +30,8 @@ impl Operation {
             | Self::ChangeSpace(prefix, _)
             | Self::RemoveSpace(prefix)
             | Self::ClearSpace(prefix)
+            | Self::Close(prefix)
+            | Self::ConfirmClosing { prefix, .. }
             | Self::ChangeReaders(prefix, _)
             | Self::Forget(prefix) => of_management(prefix, None),
             // These name no key, and their results do not depend on any.

@@ -2,6 +2,7 @@
 //! layer reads the state.
 
 pub(super) mod agreement;
+pub(super) mod closing;
 pub(super) mod code;
 pub(super) mod forgettable;
 pub(super) mod form;

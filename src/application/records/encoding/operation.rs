@@ -9,6 +9,7 @@ use consortium_confidential::ReadingKey;
 use consortium_crypto::Digest;
 
 use super::agreement::{Proposal, read_agreed, write_agreed};
+use super::closing::{read_location, write_location};
 use super::form::{FormError, copy, read_some, write_some};
 use super::reader_operations::{NewSpace, ReaderChange, read_reading_key};
 use super::rule_rows::RULE_SET;
@@ -31,6 +32,8 @@ const CHANGE_READERS: u8 = 0x1b;
 const PROPOSE: u8 = 0x1c;
 const ACCEPT: u8 = 0x1d;
 const REJECT: u8 = 0x1e;
+const CLOSE: u8 = 0x30;
+const CONFIRM_CLOSING: u8 = 0x31;
 
 const ACCOUNT: Bound = Bound {
     field: "account",
@@ -92,6 +95,19 @@ pub enum Operation {
     Accept(Digest, Transaction),
     /// Rejects or withdraws the open agreement with this id.
     Reject(Digest),
+    /// Freezes a space, or a prefix inside one, for ever. Its entries leave the members' state once
+    /// the members have confirmed their copies. It requires the owner and format 4.
+    Close(Bytes),
+    /// Agrees to a closing, in place of the member's earlier confirmation. The signer must be a
+    /// voting member's identity key. It requires format 4.
+    ConfirmClosing {
+        /// The closed prefix.
+        prefix: Bytes,
+        /// The closing's [content digest](super::closing::Closing::content).
+        content: Digest,
+        /// Where the member has verified a copy of its own, if it has one.
+        location: Option<String>,
+    },
 }
 
 /// The changes to make to a space. The default changes nothing.
@@ -192,6 +208,8 @@ impl Operation {
             | Self::RemoveSpace(key)
             | Self::ClaimSpace(key, _)
             | Self::ClearSpace(key)
+            | Self::Close(key)
+            | Self::ConfirmClosing { prefix: key, .. }
             | Self::SetRules { prefix: key, .. }
             | Self::ChangeReaders(key, _) => vec![key.clone()],
             Self::RemoveAccount(_) | Self::AnnounceReadingKey(_) | Self::Reject(_) => Vec::new(),
@@ -232,6 +250,20 @@ impl Operation {
             Self::ClearSpace(prefix) => {
                 out.push(CLEAR_SPACE);
                 PREFIX.write(prefix, &mut out)?;
+            }
+            Self::Close(prefix) => {
+                out.push(CLOSE);
+                PREFIX.write(prefix, &mut out)?;
+            }
+            Self::ConfirmClosing {
+                prefix,
+                content,
+                location,
+            } => {
+                out.push(CONFIRM_CLOSING);
+                PREFIX.write(prefix, &mut out)?;
+                out.extend_from_slice(content.as_bytes());
+                write_location(location.as_deref(), &mut out)?;
             }
             Self::RemoveAccount(account) => {
                 out.push(REMOVE_ACCOUNT);
@@ -296,6 +328,12 @@ impl Operation {
             FORGET => Self::Forget(copy(cursor, KEY)?),
             CLAIM_SPACE => Self::ClaimSpace(copy(cursor, PREFIX)?, Rules::read(cursor)?),
             CLEAR_SPACE => Self::ClearSpace(copy(cursor, PREFIX)?),
+            CLOSE => Self::Close(copy(cursor, PREFIX)?),
+            CONFIRM_CLOSING => Self::ConfirmClosing {
+                prefix: copy(cursor, PREFIX)?,
+                content: Digest(cursor.array()?),
+                location: read_location(cursor)?,
+            },
             REMOVE_ACCOUNT => {
                 let name = str::from_utf8(ACCOUNT.read(cursor)?).ok();
                 let name = name.filter(|it| it.is_empty() || consortium_blocks::is_name(it));

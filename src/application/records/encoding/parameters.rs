@@ -28,6 +28,8 @@ impl Query {
             Self::Get(it, at) => ("record", key(it), [moment("at", at), None]),
             Self::List(it, at) => ("list", range(it), [moment("at", at), None]),
             Self::Spaces(it) => ("spaces", range(it), [None, None]),
+            Self::Closings(it) => ("closings", range(it), [None, None]),
+            Self::Erasures(it) => ("erasures", range(it), [None, None]),
             Self::Diff(it, since, until) => {
                 let moments = [moment("since", &Some(*since)), moment("until", until)];
                 ("diff", range(it), moments)
@@ -108,6 +110,8 @@ impl Query {
             "record" => Self::Get(given.bytes("key")?, given.parsed("at")?),
             "list" => Self::List(given.range()?, given.parsed("at")?),
             "spaces" => Self::Spaces(given.range()?),
+            "closings" => Self::Closings(given.range()?),
+            "erasures" => Self::Erasures(given.range()?),
             "diff" => Self::Diff(
                 given.range()?,
                 given.parsed("since")?.ok_or("since is missing")?,

@@ -10,6 +10,7 @@ use consortium_blocks::{NAME_BYTES_MAX, time};
 use consortium_crypto::{Digest, PublicKey};
 
 use super::agreement::Agreement;
+use super::closing::{Closing, Erasure};
 use super::form::{FormError, copy, read_key, read_some, require};
 use super::reader_operations::READERS_MAX;
 use super::reader_rows::{AnnouncedKey, ConfidentialSpace, StoredGrant};
@@ -36,6 +37,8 @@ const READING_KEYS: u8 = 0x27;
 const AGREEMENT: u8 = 0x28;
 const AGREEMENTS: u8 = 0x29;
 const PROVENANCE: u8 = 0x2a;
+const CLOSINGS: u8 = 0x2b;
+const ERASURES: u8 = 0x2c;
 
 const PREFIX: Bound = Bound {
     field: "prefix",
@@ -152,6 +155,10 @@ pub enum Query {
     Diff(Range, Moment, Option<Moment>),
     /// The spaces that overlap the prefix.
     Spaces(Range),
+    /// The closings that overlap the prefix.
+    Closings(Range),
+    /// The frozen keys under the prefix whose values have been erased since they were frozen.
+    Erasures(Range),
     /// The business rules that the space with exactly this prefix had at a point in history.
     Rules(Bytes, Option<Moment>),
     /// The confidential space that contains a key, with one reader's grants.
@@ -199,6 +206,8 @@ impl Query {
             Self::Diff(_, since, until) => [Some(*since), *until],
             Self::History { .. }
             | Self::Spaces(_)
+            | Self::Closings(_)
+            | Self::Erasures(_)
             | Self::Confidential { .. }
             | Self::ReadingKeys(_)
             | Self::Agreement(_)
@@ -229,6 +238,7 @@ impl Query {
             Self::List(range, _) | Self::Diff(range, ..) | Self::Spaces(range) => {
                 range.limit = most
             }
+            Self::Closings(range) | Self::Erasures(range) => range.limit = most,
             Self::History { limit, .. }
             | Self::Confidential { limit, .. }
             | Self::Agreements { limit, .. } => *limit = most,
@@ -252,6 +262,7 @@ impl Query {
             ) => {
                 range.from = key;
             }
+            (Self::Closings(range) | Self::Erasures(range), Next::Key(key)) => range.from = key,
             (Self::Confidential { from, .. }, Next::Version(epoch)) => {
                 *from = epoch.try_into().ok()?;
             }
@@ -298,6 +309,14 @@ impl Query {
             }
             Self::Spaces(range) => {
                 out.push(SPACES);
+                range.write(&mut out)?;
+            }
+            Self::Closings(range) => {
+                out.push(CLOSINGS);
+                range.write(&mut out)?;
+            }
+            Self::Erasures(range) => {
+                out.push(ERASURES);
                 range.write(&mut out)?;
             }
             Self::Rules(prefix, at) => {
@@ -367,6 +386,8 @@ impl Query {
                 read_moment(cursor)?,
             ),
             SPACES => Self::Spaces(Range::read(cursor)?),
+            CLOSINGS => Self::Closings(Range::read(cursor)?),
+            ERASURES => Self::Erasures(Range::read(cursor)?),
             RULES => Self::Rules(copy(cursor, space::PREFIX)?, read_moment(cursor)?),
             CONFIDENTIAL => Self::Confidential {
                 key: copy(cursor, KEY)?,
@@ -440,6 +461,10 @@ pub struct Answer {
     pub differences: Vec<Difference>,
     /// The results of a spaces query, or the key's space for a provenance query.
     pub spaces: Vec<Space>,
+    /// The results of a query for closings.
+    pub closings: Vec<Closing>,
+    /// The results of a query for erasures.
+    pub erasures: Vec<Erasure>,
     /// The rule set that a rules or provenance query has found.
     pub rules: Option<RuleVersion>,
     /// Whether `rules` is `None` because the rule set is no longer retained.

@@ -22,6 +22,10 @@ pub(crate) const PAYER: u8 = b'c';
 /// The first byte of the row for a key that a vote removed from a forgettable space. The key
 /// follows, and the body is its last version number (u64). Members erase the values up to it.
 pub(crate) const ERASED: u8 = b'f';
+/// The first byte of the row for a closing. Its prefix follows.
+pub(crate) const CLOSING: u8 = b'z';
+/// The first byte of the paid row that erases the values of a frozen key. The key follows.
+pub(crate) const ERASURE: u8 = b'q';
 /// The first byte of the row for a removal in progress. See `removals`.
 pub(crate) const REMOVAL: u8 = b'j';
 /// The first byte of the row with the changes that the joint owners of a space have asked for. The
@@ -29,7 +33,7 @@ pub(crate) const REMOVAL: u8 = b'j';
 pub(crate) const APPROVALS: u8 = b'p';
 /// The first byte of the row for an earlier version. It is followed by the key's length (u16), the
 /// key, and the bitwise inverse of the version number (u64), with big-endian integers. The body is
-/// the version.
+/// the version. The first closing also writes an empty row whose key is only this byte.
 pub(crate) const EARLIER: u8 = b'h';
 /// The key of a row that stores the time of this ledger's first block. The row exists only if this
 /// ledger was restored from an earlier ledger. In versions written before that time, block heights

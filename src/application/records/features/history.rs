@@ -8,6 +8,7 @@ use bytes::Bytes;
 
 use crate::records::encoding::rows::{self, CHARGE, DUE, ENTRY, Head, Version};
 use crate::records::encoding::space::{Keep, Space};
+use crate::records::state::closings::Closings;
 use crate::records::state::counters::version_charge;
 use crate::records::state::draft::{DROPPED_MAX, Draft, after, keep};
 
@@ -27,6 +28,7 @@ impl Draft {
         now_us: u64,
         operations: usize,
         mut work_max: Option<u64>,
+        closings: &Closings,
         space_of: impl Fn(&[u8]) -> Option<&'a Space>,
     ) {
         let mut due = Vec::new();
@@ -42,6 +44,9 @@ impl Draft {
             let (_, key) =
                 rows::read_due(&row).expect("an expiry row that parsed once must parse again");
             self.set(row.clone(), None);
+            if closings.of(key).is_some() {
+                continue;
+            }
             let head = self.head(key);
             if let Some(left) = &mut work_max {
                 let numbers = head

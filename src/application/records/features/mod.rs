@@ -5,6 +5,8 @@
 
 mod agreements;
 pub(super) mod budget;
+pub(super) mod closer;
+mod closings;
 mod confidential;
 mod history;
 pub(super) mod removals;

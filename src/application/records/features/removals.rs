@@ -7,6 +7,8 @@
 //! Invariants:
 //! - Between any two blocks, each key has an unbroken history, so that every query can be proved.
 //! - A forgettable space is removed only after its last entry.
+//! - Frozen keys are skipped. A vote first cancels the closings that it affects, if they have not
+//!   begun to drop.
 //! - The constants determine the state after each block, so they must not change.
 
 use std::sync::Arc;
@@ -14,10 +16,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 use consortium_crypto::{Digest, PublicKey};
 
-use super::{confidential, rules};
+use super::{closer, confidential, rules};
 use crate::records::encoding::paid::{PAID_KINDS, Paid, Stamp};
 use crate::records::encoding::rows::{
-    self, AGREEMENT, EARLIER, ENTRY, ERASED, Head, RULE_SET, SPACE, Version,
+    self, AGREEMENT, EARLIER, ENTRY, ERASED, ERASURE, Head, RULE_SET, SPACE, Version,
 };
 use crate::records::encoding::space::Space;
 use crate::records::state::draft::Draft;
@@ -51,6 +53,7 @@ impl Remover<'_> {
     /// Advances the removals. The one that goes first changes with each block, so that a large
     /// removal cannot hold up the others. Returns the work that was done.
     pub(crate) fn run(mut self) -> u64 {
+        self.cancel_closings();
         let all = Arc::clone(self.removals.rows());
         let first = self.block.height.checked_rem(all.len() as u64).unwrap_or(0);
         for (row, body) in all.iter().cycle().skip(first as usize).take(all.len()) {
@@ -68,7 +71,7 @@ impl Remover<'_> {
             let done = match kind {
                 Kind::Account => self.remove_account(&String::from_utf8_lossy(target), body),
                 Kind::Claim => self.claim(target, body),
-                Kind::Space => self.remove_space(target),
+                Kind::Space => self.remove_space(target, body),
                 Kind::Trim => self.trim(target, body),
             };
             match (done, kind) {
@@ -76,11 +79,28 @@ impl Remover<'_> {
                 (Err(Paused(from)), Kind::Account | Kind::Claim | Kind::Trim) => {
                     self.removals.set(self.draft, kind, target, Some(from));
                 }
+                (Err(Paused(from)), Kind::Space)
+                    if self.spaces.closings.overlapping(target).is_some() =>
+                {
+                    self.removals.set(self.draft, kind, target, Some(from));
+                }
                 // The rows that were handled are gone, so the removal can resume at the prefix.
                 (Err(_), Kind::Space) => {}
             }
         }
         self.work
+    }
+
+    /// Cancels the closings that votes have ended. If any is left, the block has no work left.
+    fn cancel_closings(&mut self) {
+        if self.removals.rows().is_empty() {
+            return;
+        }
+        for closing in Arc::clone(self.spaces.closings.unfinished()).values() {
+            if self.work < BLOCK_WORK && closer::is_cancelled(closing, self.spaces, self.removals) {
+                self.work += closer::cancel(closing, self.draft, self.spaces, self.removals);
+            }
+        }
     }
 
     fn claim(&mut self, prefix: &[u8], body: &[u8]) -> Result<(), Paused> {
@@ -111,8 +131,13 @@ impl Remover<'_> {
         Ok(())
     }
 
-    fn remove_space(&mut self, prefix: &[u8]) -> Result<(), Paused> {
-        self.each_head(prefix, &[], |this, key, head| {
+    fn remove_space(&mut self, prefix: &[u8], from: &[u8]) -> Result<(), Paused> {
+        // Members notice that they must erase a dropped key's values only while its space exists.
+        let mut unfinished = self.spaces.closings.unfinished().keys();
+        if unfinished.any(|closed| closed.starts_with(prefix)) {
+            return Err(Paused(Bytes::new()));
+        }
+        self.each_head(prefix, from, |this, key, head| {
             this.remove_key(key, head).map(|()| true)
         })?;
         let stamp = Stamp::new(self.block, &Signer::Vote);
@@ -152,6 +177,10 @@ impl Remover<'_> {
         }
         if from.first().is_some_and(|kind| PAID_KINDS.contains(kind)) {
             self.remove_paid_rows(account, from)?;
+            from = &[ERASURE];
+        }
+        if from.first() == Some(&ERASURE) {
+            self.remove_erasures(account, from)?;
             from = &[ENTRY];
         }
         let has_more = |this: &Self| this.draft.counters.stored_bytes.of(account) > 0;
@@ -200,6 +229,30 @@ impl Remover<'_> {
             })?;
         }
         Ok(())
+    }
+
+    /// Removes the erasures that the account pays for, except those in spaces that stay.
+    fn remove_erasures(&mut self, account: &str, from: &[u8]) -> Result<(), Paused> {
+        // A ledger of format 3 has no such rows, and must not count any work for them.
+        let mut has_any = false;
+        self.draft.state.tree.scan(&[ERASURE], |_, _| {
+            has_any = true;
+            false
+        });
+        if !has_any {
+            return Ok(());
+        }
+        let scanned = self.each_row(&[ERASURE], from, |this, row, body| {
+            let space = this.spaces.of(&row[1..]);
+            if space.is_none_or(|space| this.removals.has(Kind::Space, &space.prefix))
+                && Paid::read(row, body).is_ok_and(|it| it.account == account && it.amount > 0)
+            {
+                this.work += this.draft.row_work(row);
+                this.draft.remove_paid(row);
+            }
+            Ok(true)
+        });
+        scanned.map(drop)
     }
 
     fn remove_spaces_of(&mut self, account: &str, from: &[u8]) -> Result<(), Paused> {
@@ -315,6 +368,11 @@ impl Remover<'_> {
             let (row, number) = (rows::row(ERASED, key), head.version.number.to_le_bytes());
             self.work += self.draft.row_work(&row);
             self.draft.set(row, Some(Bytes::copy_from_slice(&number)));
+            // That row replaces an erasure from a closing that was cancelled.
+            let erasure = rows::row(ERASURE, key);
+            if self.draft.paid(&erasure).is_some() {
+                self.draft.remove_paid(&erasure);
+            }
         }
         self.work += self.draft.row_work(&rows::row(ENTRY, key));
         self.draft.purge(key, head);
@@ -378,7 +436,7 @@ impl Remover<'_> {
 
     /// Calls `each` for the rows under `prefix`, starting at the row key `from`, until it returns
     /// false. Returns whether it reached the end. Rows are read in batches, so `each` does not see
-    /// changes that were made since the batch was read.
+    /// changes that were made since the batch was read. The versions of frozen keys are skipped.
     fn each_row(
         &mut self,
         prefix: &[u8],
@@ -398,12 +456,16 @@ impl Remover<'_> {
             self.work += BATCH_WORK + bytes;
             for (row, body) in &batch {
                 self.pause_at(row)?;
-                if !each(self, row, body)? {
+                let is_frozen = self.spaces.closings.frozen_until(row).is_some();
+                if !is_frozen && !each(self, row, body)? {
                     return Ok(false);
                 }
             }
             match batch.last().filter(|_| bytes >= BATCH_BYTES) {
-                Some((last, _)) => from = [last, &[0][..]].concat().into(),
+                Some((last, _)) => {
+                    let end = self.spaces.closings.frozen_until(last);
+                    from = end.unwrap_or_else(|| [last, &[0][..]].concat().into());
+                }
                 None => return Ok(true),
             }
         }

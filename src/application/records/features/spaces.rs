@@ -8,7 +8,7 @@ use consortium_blocks::quota::Resource;
 
 use super::reserved;
 use super::step::Step;
-use crate::records::encoding::code::{Code, refused};
+use crate::records::encoding::code::{Code, closed, refused};
 use crate::records::encoding::operation::SpaceChange;
 use crate::records::encoding::paid::Paid;
 use crate::records::encoding::reader_operations::NewSpace;
@@ -204,6 +204,10 @@ impl Step<'_, '_> {
         let space = self
             .spaces
             .created(prefix, rules, self.signer, self.signers)?;
+        // The closed versions would otherwise appear to have been written in the new space.
+        if let Some(prefix) = self.spaces.closings.overlapping(&space.prefix) {
+            return Err(closed(prefix));
+        }
         if self.has_quotas() {
             reserved::check_member_space(&space.prefix, self.signer, self.signers)?;
             self.check_private_prefix(&space.prefix, is_confidential)?;

@@ -13,7 +13,8 @@ use consortium_crypto::{Digest, Domain};
 use super::budget::Meter;
 use super::reserved::{self, is_reserved};
 use crate::read::cursor_over;
-use crate::records::encoding::code::{Code, refused};
+use crate::records::encoding::closing::Phase;
+use crate::records::encoding::code::{Code, closed, refused};
 use crate::records::encoding::paid::{Paid, Stamp};
 use crate::records::encoding::rows::{self, APPROVALS, Head};
 use crate::records::encoding::space::Space;
@@ -81,7 +82,15 @@ impl Step<'_, '_> {
     }
 
     /// Returns the newest version of `key`, after counting the work of reading or changing it.
+    ///
+    /// A frozen key can be read until the members agree to drop it. An owner alone could otherwise
+    /// block all writes whose rules read its keys.
     pub(crate) fn head(&mut self, key: &[u8], is_written: bool) -> Result<Option<Head>, Outcome> {
+        if let Some((prefix, phase)) = self.spaces.closings.of(key)
+            && (is_written || phase >= Phase::Dropping)
+        {
+            return Err(closed(prefix));
+        }
         let (meter, applications) = (&mut self.meter, self.draft.applications);
         self.draft.metered_head(key, |place, buffered| {
             meter.touch_at(applications, place, buffered, is_written)

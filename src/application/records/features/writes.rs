@@ -160,6 +160,9 @@ impl Step<'_, '_> {
     /// Marks all values of `key` as erased.
     pub(crate) fn forget(&mut self, key: &[u8]) -> Result<(), Outcome> {
         self.spaces.check_forget(key, self.signer)?;
+        if let Some((prefix, _)) = self.spaces.closings.of(key) {
+            return self.forget_frozen(key, &prefix.clone());
+        }
         let head = self.head(key, true)?;
         self.draft
             .forget(key, head.ok_or(bare_outcome(kv::Code::Absent))?);

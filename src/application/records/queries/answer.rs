@@ -10,9 +10,13 @@ use bytes::Bytes;
 use super::answer_format_3 as format_3;
 use super::scan::{each_row, head, read_head};
 use crate::read::cursor_over;
+use crate::records::encoding::closing::{Closing, Erasure};
+use crate::records::encoding::form::FormError;
 use crate::records::encoding::paid::Stamp;
 use crate::records::encoding::query::{Answer, Difference, Entry, Moment, Next, Query, Range};
-use crate::records::encoding::rows::{self, ENTRY, Head, SPACE, SUCCEEDED, Version};
+use crate::records::encoding::rows::{
+    self, CLOSING, ENTRY, ERASURE, Head, SPACE, SUCCEEDED, Version,
+};
 use crate::records::encoding::space::Space;
 use crate::tree::{Missing, Walk};
 
@@ -46,7 +50,17 @@ pub(crate) fn answer(walk: &Walk, query: &Query) -> Result<Answer, Missing> {
             }
             Ok(page.differences.len())
         })?,
-        Query::Spaces(range) => spaces(walk, range, &mut page.spaces)?,
+        Query::Spaces(range) => {
+            overlapping(walk, SPACE, range, Space::from_body, &mut page.spaces)?
+        }
+        Query::Closings(range) => {
+            overlapping(walk, CLOSING, range, Closing::read, &mut page.closings)?
+        }
+        Query::Erasures(range) => each_row(walk, ERASURE, range, |key, body| {
+            page.erasures
+                .push(Erasure::read(key, &body).or(Err(Missing))?);
+            Ok(page.erasures.len())
+        })?,
         Query::History { key, from, limit } => {
             history(walk, key, *from, *limit, &mut page.entries)?
         }
@@ -91,19 +105,25 @@ pub(crate) fn answer(walk: &Walk, query: &Query) -> Result<Answer, Missing> {
     Ok(page)
 }
 
-fn spaces(walk: &Walk, range: &Range, found: &mut Vec<Space>) -> Result<Option<Next>, Missing> {
-    let space = |prefix: &[u8], body: &[u8]| Space::from_body(prefix, body).or(Err(Missing));
+/// Lists the spaces or the closings that overlap the prefix of `range`.
+fn overlapping<T>(
+    walk: &Walk,
+    kind: u8,
+    range: &Range,
+    read: fn(&[u8], &[u8]) -> Result<T, FormError>,
+    found: &mut Vec<T>,
+) -> Result<Option<Next>, Missing> {
     for length in 1..range.prefix.len() {
         let shorter = &range.prefix[..length];
-        if let Some(body) = walk.get(&rows::row(SPACE, shorter))? {
-            // Spaces (owned key prefixes) do not overlap. If the queried prefix lies inside one
-            // space, no other space can match.
-            found.push(space(shorter, &body)?);
+        if let Some(body) = walk.get(&rows::row(kind, shorter))? {
+            // Prefixes of one kind do not overlap. If the queried prefix lies inside one of them,
+            // no other can match.
+            found.push(read(shorter, &body).or(Err(Missing))?);
             return Ok(None);
         }
     }
-    each_row(walk, SPACE, range, |prefix, body| {
-        found.push(space(&prefix, &body)?);
+    each_row(walk, kind, range, |prefix, body| {
+        found.push(read(&prefix, &body).or(Err(Missing))?);
         Ok(found.len())
     })
 }
@@ -152,7 +172,7 @@ fn succeeded_us(walk: &Walk) -> Result<Option<u64>, Missing> {
 
 /// Looks up the version that a key had at a given moment.
 struct Past<'a> {
-    walk: &'a Walk,
+    walk: &'a Walk<'a>,
     /// The time of this ledger's first block, if the ledger was restored from an earlier ledger. A
     /// version of a key that was written before that time records a block height of the earlier
     /// ledger. Heights of the two ledgers cannot be compared, so a query by height treats such a
@@ -161,7 +181,7 @@ struct Past<'a> {
 }
 
 impl<'a> Past<'a> {
-    fn new(walk: &'a Walk, query: &Query) -> Result<Self, Missing> {
+    fn new(walk: &'a Walk<'a>, query: &Query) -> Result<Self, Missing> {
         let time = query.height().map(|_| succeeded_us(walk)).transpose()?;
         let succeeded_us = time.flatten().unwrap_or(0);
         Ok(Self { walk, succeeded_us })

@@ -16,7 +16,7 @@ use consortium_crypto::{Digest, Domain};
 use super::answer::answer;
 use crate::VerifyError;
 use crate::map::MapProof;
-use crate::read::{Bound, cursor_over, unknown};
+use crate::read::{Bound, Cursor, cursor_over, unknown};
 use crate::records::encoding::form::{FormError, require};
 use crate::records::encoding::query::{Answer, Query};
 use crate::records::state::draft::State;
@@ -27,34 +27,54 @@ const VERSION: u8 = 2;
 
 /// When the tree pages in a proof exceed this total size, the result ends early, even if it has
 /// fewer items than the query asked for.
-const PAGES_BYTES: usize = if cfg!(test) { 32 << 10 } else { 1 << 20 };
+pub(super) const PAGES_BYTES: usize = if cfg!(test) { 32 << 10 } else { 1 << 20 };
 
-const PART: Bound = Bound {
+pub(super) const PART: Bound = Bound {
     field: "part of a proof",
     min: 1,
     max: 1 << 20,
 };
 
-/// Returns the proof for the encoded `query` on `state`. Fails if the query is invalid.
-pub(crate) fn prove(state: &State, query: &[u8]) -> Result<Vec<u8>, FormError> {
-    let walk = Walk::of_tree(&state.tree, PAGES_BYTES);
-    // Running the query records the tree pages that it reads. It can fail if this ledger inherited
-    // malformed rows from a faulty earlier ledger. In that case, return the proof anyway and let
-    // the verifier reject it.
-    answer(&walk, &Query::from_bytes(query)?).ok();
+/// Returns the map's proof of the root of the ordered tree.
+pub(super) fn way(state: &State) -> Vec<u8> {
     let root = Bytes::copy_from_slice(&state.tree.root().0);
     let way = state.map.prove_with(&[], Some(root)).to_bytes();
+    way.expect("the tree's root must fit in a map proof")
+}
+
+/// Returns the proof for the encoded `query`, which has run on `walk`.
+pub(super) fn encode(query: &[u8], way: &[u8], walk: Walk<'_>) -> Result<Vec<u8>, FormError> {
     let mut out = vec![VERSION];
     out.extend_from_slice(query_digest(query).as_bytes());
     PART.write(query, &mut out)?;
-    PART.write(
-        &way.expect("the tree's root must fit in a map proof"),
-        &mut out,
-    )?;
-    for page in walk.into_pages().values() {
-        PART.write(page.bytes(), &mut out)?;
-    }
+    write_parts(way, walk, &mut out)?;
     Ok(out)
+}
+
+/// Appends the result of [`way`], and the pages that `walk` has opened.
+pub(super) fn write_parts(way: &[u8], walk: Walk<'_>, out: &mut Vec<u8>) -> Result<(), FormError> {
+    PART.write(way, out)?;
+    for page in walk.into_pages().values() {
+        PART.write(page.bytes(), out)?;
+    }
+    Ok(())
+}
+
+/// Reads the pages that make up the rest of `bytes`.
+pub(super) fn read_pages(bytes: &Bytes, cursor: &mut Cursor<'_>) -> Result<Vec<Page>, FormError> {
+    let mut pages = Vec::new();
+    while !cursor.is_empty() {
+        pages.push(Page::from_bytes(bytes.slice_ref(PART.read(cursor)?))?);
+    }
+    Ok(pages)
+}
+
+/// Verifies the result of [`way`] against the state root `root`, and returns the tree's root.
+pub(super) fn tree_root(root: &Digest, way: &[u8]) -> Result<Digest, VerifyError> {
+    let way = MapProof::from_bytes(way).map_err(refused)?;
+    let tree = way.verify(root, &[]).map_err(refused)?;
+    let tree = tree.and_then(|value| value[..].try_into().ok()).map(Digest);
+    tree.ok_or_else(|| refused("the state does not belong to the records application"))
 }
 
 /// Verifies `proof` against the state root `root`, and returns the query that it contains with its
@@ -70,11 +90,7 @@ pub fn check_answer(root: &Digest, proof: &Bytes) -> Result<(Query, Answer), Ver
 /// Like [`check_answer`], but also returns the root of the ordered tree.
 pub(crate) fn check(root: &Digest, proof: &Bytes) -> Result<(Digest, Query, Answer), VerifyError> {
     let (query, way, pages) = parts(proof).map_err(refused)?;
-    let way = MapProof::from_bytes(way).map_err(refused)?;
-    let tree = way.verify(root, &[]).map_err(refused)?;
-    let tree = tree.and_then(|value| value[..].try_into().ok()).map(Digest);
-    let tree =
-        tree.ok_or_else(|| refused("the state does not belong to the records application"))?;
+    let tree = tree_root(root, way)?;
     let hashes: Vec<Digest> = pages.iter().map(Page::hash).collect();
     let pages: BTreeMap<Digest, Page> = hashes.iter().copied().zip(pages).collect();
     let walk = Walk::of_pages(&tree, pages);
@@ -102,22 +118,15 @@ fn parts(proof: &Bytes) -> Result<(Query, &[u8], Vec<Page>), FormError> {
         digest == query_digest(query),
         "the query does not match its digest",
     )?;
-    let (query, way, mut pages) = (
-        Query::from_bytes(query)?,
-        PART.read(&mut cursor)?,
-        Vec::new(),
-    );
-    while !cursor.is_empty() {
-        pages.push(Page::from_bytes(proof.slice_ref(PART.read(&mut cursor)?))?);
-    }
-    Ok((query, way, pages))
+    let (query, way) = (Query::from_bytes(query)?, PART.read(&mut cursor)?);
+    Ok((query, way, read_pages(proof, &mut cursor)?))
 }
 
 fn query_digest(query: &[u8]) -> Digest {
     Digest::of(Domain::Map, &[&[7], query].concat())
 }
 
-fn refused(reason: impl ToString) -> VerifyError {
+pub(super) fn refused(reason: impl ToString) -> VerifyError {
     let reason = reason.to_string();
     VerifyError { reason }
 }

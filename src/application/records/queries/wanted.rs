@@ -13,10 +13,12 @@ use std::ops::RangeInclusive;
 use bytes::Bytes;
 use consortium_crypto::{Digest, PublicKey};
 
+use super::closed::Source;
 use crate::read::cursor_over;
+use crate::records::encoding::closing::{Erasure, marker};
 use crate::records::encoding::forgettable::digest_in;
 use crate::records::encoding::operation::Operation;
-use crate::records::encoding::rows::{self, ENTRY, ERASED, Head, SPACE, Version};
+use crate::records::encoding::rows::{self, CLOSING, ENTRY, ERASED, ERASURE, Head, SPACE, Version};
 use crate::records::encoding::space::Space;
 use crate::records::encoding::transaction::Condition;
 use crate::tree::{Tree, read_row, write_row};
@@ -84,6 +86,13 @@ pub fn forgettable_space<'a>(reader: &dyn Reader, key: &'a [u8]) -> Option<&'a [
     None
 }
 
+/// Returns whether `key` lies under a closed prefix that the members have begun to drop. A member
+/// then deletes the key's values, which the archives keep. They do not count as erased.
+#[doc(hidden)]
+pub fn is_released(reader: &dyn Reader, key: &[u8]) -> bool {
+    Source::of(reader).is_some_and(|source| source.is_released(key))
+}
+
 fn is_forgettable(prefix: &[u8], body: &[u8]) -> bool {
     Space::from_body(prefix, body).is_ok_and(|space| space.rules.is_forgettable)
 }
@@ -148,7 +157,9 @@ impl Prefixes {
         for (row, body) in of_kind(SPACE) {
             self.note(row, body.as_deref().unwrap_or_default());
         }
-        let keys = of_kind(ENTRY).take_while(|_| !self.0.is_empty());
+        // The key that equals a closed prefix is released without any change to its own row.
+        let keys = [ENTRY, ERASURE, CLOSING].into_iter().flat_map(of_kind);
+        let keys = keys.take_while(|_| !self.0.is_empty());
         let keys = keys
             .map(|(row, _)| &row[1..])
             .filter(|key| self.around(key).is_some());
@@ -222,17 +233,26 @@ pub struct StandIns<'a> {
 
 impl<'a> StandIns<'a> {
     /// Looks up `key`. Returns `None` if it has no version or its values are not erasable. A key
-    /// that a vote has removed from a forgettable space appears as deleted and forgotten.
+    /// that a vote has removed from a forgettable space appears as deleted and forgotten. A key
+    /// that [is released](is_released) has no version.
     pub fn of(reader: &'a dyn Reader, key: &'a [u8]) -> Option<Self> {
+        if is_released(reader, key) {
+            return None;
+        }
         let body =
             forgettable_space(reader, key).and_then(|_| read_body(reader, &rows::row(ENTRY, key)));
-        let head = match body {
-            Some(body) => Head::from_body(&body).ok()?,
+        let head = body.map(|body| Head::from_body(&body)).transpose().ok()?;
+        let mut head = match head.filter(|head| *head != marker()) {
+            Some(head) => head,
             None => erased(rows::read_erased(&read_body(
                 reader,
                 &rows::row(ERASED, key),
             )?)?),
         };
+        if let Some(body) = read_body(reader, &rows::row(ERASURE, key)) {
+            let erasure = Erasure::read(Bytes::copy_from_slice(key), &body).ok()?;
+            head.forgotten = head.forgotten.max(erasure.version);
+        }
         Some(Self { reader, key, head })
     }
 

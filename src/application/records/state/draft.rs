@@ -5,10 +5,11 @@
 //! module also moves replaced versions into the history. The features decide whether a change is
 //! allowed.
 //!
-//! Invariant: the map contains the digest of each current value in the tree, and the tree's root
-//! under the empty key. It contains nothing else.
+//! Invariant: the map contains the digest of each current value in the tree, except for those in
+//! dropped pages, and the tree's root under the empty key. It contains nothing else.
 
 use std::mem;
+use std::ops::Range;
 
 use bytes::Bytes;
 use consortium_crypto::Digest;
@@ -22,7 +23,7 @@ use crate::map::{Edit, Map};
 use crate::records::encoding::paid::Paid;
 use crate::records::encoding::rows::{self, ENTRY, ERASED, Head, Version};
 use crate::records::encoding::space::{Keep, Space};
-use crate::tree::{Cache, Place, Tree};
+use crate::tree::{Cache, Pin, Place, Tree};
 
 /// The limit on the total size of all rows, including history. Above it, a put fails with `Full`.
 /// Results depend on this limit, so it must not change.
@@ -240,6 +241,35 @@ impl Draft {
         }
         self.counters.remove_newest(key, &head.version);
         self.set(rows::row(ENTRY, key), None);
+    }
+
+    /// Pins the rows in `range`, none of which may be buffered. Like [`Draft::unpin`] and
+    /// [`Draft::drop_leaves`], this changes the tree at once. The map follows with the next row.
+    pub(crate) fn pin(&mut self, range: &Range<Bytes>) -> Pin {
+        let tree = &mut self.state.tree;
+        tree.pin(range, &mut self.cache, &mut self.changes)
+    }
+
+    pub(crate) fn unpin(&mut self, low: &[u8]) {
+        self.state.tree.unpin(low, &mut self.changes);
+    }
+
+    /// See [`Tree::drop_leaves`]. The caller must refund the returned rows.
+    pub(crate) fn drop_leaves(&mut self, low: &[u8], bytes_min: u64) -> Vec<(Bytes, Bytes)> {
+        let tree = &mut self.state.tree;
+        let rows = tree.drop_leaves(low, bytes_min, &self.cache, &mut self.changes);
+        for (row, _) in &rows {
+            self.changes.push((self.buffer.concat(&[row]), None));
+        }
+        rows
+    }
+
+    /// Refunds the newest `version` of a dropped key, and removes the key from the map.
+    pub(crate) fn release_newest(&mut self, key: &[u8], version: &Version) {
+        if version.value.is_some() {
+            self.edits.push((self.buffer.concat(&[key]), None));
+        }
+        self.counters.remove_newest(key, version);
     }
 
     /// Returns the size of the buffered body of `row`, if a change to it is buffered.

@@ -19,7 +19,8 @@ pub(crate) enum Kind {
     /// Checks that a prefix has only strangers' entries, removes them, and then creates a space
     /// there. The body comes from [`claim_body`].
     Claim = b'c',
-    /// Removes the entries of a space, and then the space. The body is empty.
+    /// Removes the entries of a space, and then the space. The body is empty, unless the space has
+    /// closed keys. It is then the row key at which to continue.
     Space = b's',
     /// Drops the versions that a space no longer retains. The body is the row key at which to
     /// continue.

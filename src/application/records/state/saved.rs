@@ -19,6 +19,7 @@ use std::io;
 use bytes::Bytes;
 use consortium_crypto::Digest;
 
+use super::closings::Closings;
 use super::counters::{COUNTING_VERSION, Counters, Tally};
 use super::draft::{ChangedDigest, Draft, State};
 use super::removals::Removals;
@@ -245,6 +246,7 @@ fn read_spaces(tree: &Tree) -> Result<Spaces, ReadError> {
         let payer = payers.get(&row[1..]);
         spaces.insert(space, payer.map(|it| String::from_utf8_lossy(it).into()));
     }
+    spaces.closings = Closings::load(tree, |_| ())?;
     Ok(spaces)
 }
 

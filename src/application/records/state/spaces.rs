@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use super::closings::Closings;
 use super::counters::Tally;
 use super::draft::Draft;
 use super::readers::ConfidentialSpaces;
@@ -27,6 +28,7 @@ pub(crate) struct Spaces {
     /// accept them. Otherwise a member could use up another member's share with unwanted spaces.
     payers: Arc<BTreeMap<Bytes, Arc<str>>>,
     pub(crate) counts: Tally,
+    pub(crate) closings: Closings,
     pub(crate) ruled: RuleSets,
     pub(crate) confidential: ConfidentialSpaces,
 }

@@ -11,6 +11,7 @@ use std::io;
 
 use bytes::{Buf, Bytes, BytesMut};
 
+use super::closings::Closings;
 use super::counters::Counters;
 use super::draft::State;
 use super::removals::Removals;
@@ -20,7 +21,7 @@ use crate::map::{self, Edit, KEY};
 use crate::read::{Cursor, ReadError, check_end, cursor_over, unknown};
 use crate::records::encoding::paid::{PAID_KINDS, Paid};
 use crate::records::encoding::rows::{
-    self, CHARGE, EARLIER, ENTRY, Head, PAYER, REMOVAL, SPACE, Version,
+    self, CHARGE, EARLIER, ENTRY, ERASURE, Head, PAYER, REMOVAL, SPACE, Version,
 };
 use crate::records::encoding::space::Space;
 use crate::tree::{BODY, Cache, Loader, Piece, read_row, write_row};
@@ -78,7 +79,7 @@ pub(crate) fn restore(
         builder.add(key, body)?;
     }
     stream.end()?;
-    Ok((height, builder.finish()))
+    Ok((height, builder.finish()?))
 }
 
 /// Rebuilds the state from `entries`. Sorted input, which the local database provides, is streamed.
@@ -96,11 +97,11 @@ pub(crate) fn load(entries: TableEntries<'_>, cache: &mut Cache) -> Result<Loade
             let mut builder = StateBuilder::new(cache);
             all.into_iter()
                 .try_for_each(|(key, body)| builder.add(key, body))?;
-            return Ok(builder.finish());
+            return builder.finish();
         }
         builder.add(key, body)?;
     }
-    Ok(builder.finish())
+    builder.finish()
 }
 
 /// Builds the state from entries in ascending key order.
@@ -109,7 +110,7 @@ struct StateBuilder<'a> {
     /// The tree's page boundaries (fences) that have been read so far. They are kept so that
     /// loading can start over if the input turns out to be unsorted. This is cheap, because there
     /// are far fewer boundaries than rows.
-    fences: Vec<Bytes>,
+    fences: Vec<(Bytes, Bytes)>,
     map: map::Builder,
     /// The size of the keys and digests in the map.
     map_bytes: u64,
@@ -169,7 +170,7 @@ impl<'a> StateBuilder<'a> {
                 self.spaces
                     .insert(space.or(Err(unknown("row", SPACE)))?, payer);
             }
-            [EARLIER, ..] => {
+            [EARLIER, _, ..] => {
                 let name = rows::key_in_earlier(&key).unwrap_or_default();
                 let forgotten = self.forgotten.get(name).copied().unwrap_or(0);
                 self.counters
@@ -184,6 +185,10 @@ impl<'a> StateBuilder<'a> {
                     rows::read_charge(&key, &body).ok_or(unknown("row", CHARGE))?;
                 self.counters.stored_bytes.add(account, amount);
             }
+            [ERASURE, ..] => {
+                let paid = Paid::read(&key, &body)?;
+                self.counters.stored_bytes.add(&paid.account, paid.amount);
+            }
             [REMOVAL, _, ..] => {
                 self.removals
                     .load(Bytes::copy_from_slice(&key), Bytes::copy_from_slice(&body));
@@ -196,7 +201,9 @@ impl<'a> StateBuilder<'a> {
                     loaded.or(Err(unknown("row", *kind)))?;
                 }
             }
-            key_of_fence if Loader::is_fence(key_of_fence) => self.fences.push(key.clone()),
+            key_of_fence if Loader::is_fence(key_of_fence) => {
+                self.fences.push((key.clone(), body.clone()));
+            }
             _ => {}
         }
         if self.values.len() == BUFFERED_ENTRIES_MAX {
@@ -219,21 +226,22 @@ impl<'a> StateBuilder<'a> {
     fn into_entries(self) -> Vec<(Bytes, Bytes)> {
         let rows = self.loader.finish().entries();
         let rows = rows.filter(|(key, _)| !Loader::is_fence(key));
-        let fences = self.fences.into_iter().map(|key| (key, Bytes::new()));
-        fences.chain(rows).collect()
+        self.fences.into_iter().chain(rows).collect()
     }
 
-    fn finish(mut self) -> Loaded {
+    fn finish(mut self) -> Result<Loaded, RestoreError> {
         self.hash_values();
         for (account, amount) in self.spaces.ruled.charges() {
             self.counters.key_bytes.add(account, amount);
         }
-        Loaded {
-            state: State::new(self.map.finish(self.map_bytes), self.loader.finish()),
+        let (tree, used) = (self.loader.finish(), &mut self.counters.key_bytes);
+        self.spaces.closings = Closings::load(&tree, |it| used.add(&it.account, it.charge()))?;
+        Ok(Loaded {
+            state: State::new(self.map.finish(self.map_bytes), tree),
             spaces: self.spaces,
             counters: self.counters,
             removals: self.removals,
-        }
+        })
     }
 }
 

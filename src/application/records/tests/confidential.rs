@@ -71,6 +71,31 @@ fn deals(records: Records) -> Ledger {
     ledger
 }
 
+#[test]
+fn grants_are_read_without_an_archive_after_closing_and_are_part_of_the_anchor() {
+    let mut ledger = deals(Records::new());
+    ledger.format = 4;
+    for _ in 0..2 {
+        assert_eq!(ledger.tries("bob", &sealed(1)), "done");
+    }
+    // The grants of one reader are the last rows before the dropped earlier versions.
+    let queries = ["alice", "bob"].map(|reader| Query::Confidential {
+        key: DEAL.into(),
+        reader: Some(key_of(reader)),
+        from: 0,
+        limit: LIMIT,
+    });
+    let before = queries.clone().map(|query| ledger.ask(query));
+    ledger.close_and_confirm(DEALS);
+    assert!(ledger.source().is_dropped(DEAL.as_bytes()));
+    for (query, before) in queries.into_iter().zip(before) {
+        assert_eq!(before.grants.len(), 1);
+        let anchored = ledger.anchor(DEALS.as_bytes()).answer(&query, &|_| None);
+        assert_eq!(anchored.as_ref(), Ok(&before));
+        assert_eq!(ledger.ask(query), before);
+    }
+}
+
 impl Ledger {
     fn outcome_of(&mut self, who: &str, operation: &Operation) -> Outcome {
         let (before, bytes) = (self.root(), operation.to_bytes().expect("within bounds"));

@@ -47,6 +47,8 @@ fn queries() -> Vec<Query> {
         Query::List(range.clone(), Some(time)),
         Query::Diff(range.clone(), height, Some(time)),
         Query::Diff(Range::of("p"), time, None),
+        Query::Closings(range.clone()),
+        Query::Erasures(range.clone()),
         Query::Spaces(range),
         history(None),
         history(Some(0)),

@@ -57,21 +57,21 @@ impl SavedEntries for btree_map::Iter<'_, Vec<u8>, Vec<u8>> {
 
 /// The data that a member keeps between restarts.
 #[derive(Default)]
-struct Disk {
+pub(super) struct Disk {
     pages: Arc<Pages>,
     entries: BTreeMap<Vec<u8>, Vec<u8>>,
-    image: Option<Image>,
+    pub(super) image: Option<Image>,
 }
 
 impl Disk {
-    fn empty_records(&self) -> Records {
+    pub(super) fn empty_records(&self) -> Records {
         let mut records = Records::new();
         records.use_pages(self.pages.clone());
         records
     }
 
     /// Saves `image`, and returns the number of entries that it wrote.
-    fn save(&mut self, mut image: Image) -> usize {
+    pub(super) fn save(&mut self, mut image: Image) -> usize {
         let mut keys = Vec::new();
         let saved = image.save(self.image.as_ref(), &*self.pages, &mut |key, value| {
             keys.push(key.to_vec());
@@ -86,7 +86,7 @@ impl Disk {
         keys.len()
     }
 
-    fn reopen(&self, height: u64) -> Records {
+    pub(super) fn reopen(&self, height: u64) -> Records {
         let mut records = self.empty_records();
         let reopened = records.reopen(&mut self.entries.iter(), height);
         reopened.expect("the image is intact");
@@ -109,7 +109,7 @@ pub(super) fn assert_reopens(records: &Records) {
     assert_same(&disk.reopen(records.height), records);
 }
 
-fn assert_same(one: &Records, other: &Records) {
+pub(super) fn assert_same(one: &Records, other: &Records) {
     assert_eq!(one.state_digest(), other.state_digest());
     assert_eq!(one.counters_digest(), other.counters_digest());
     assert_eq!(one.draft.counters, other.draft.counters);
@@ -192,8 +192,8 @@ fn reopening_reads_no_values_and_saving_writes_only_what_has_changed() {
     let (reads, written) = disk.counts();
     ledger.records = disk.reopen(1);
     disk.image = ledger.records.image();
-    // Reopening reads up to three pages, to look for spaces, their payers and removals.
-    assert!(written > 200 && disk.counts().0 <= reads + 3);
+    // Reopening reads up to four pages, to look for spaces, their payers, removals and closings.
+    assert!(written > 200 && disk.counts().0 <= reads + 4);
     assert_eq!(disk.counts().1, written);
     ledger.block(&[put("1000", &[8; 400])]);
     let entries = disk.save(ledger.records.image().expect("it has pages"));

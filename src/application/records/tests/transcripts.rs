@@ -90,6 +90,10 @@ impl Scenario {
         for (name, digits) in &self.variables {
             command = command.replace(name, digits);
         }
+        for closing in self.ledger.ask(Query::Closings(Range::of(""))).closings {
+            let name = format!("<content-{}>", closing.prefix.escape_ascii());
+            command = command.replace(&name, &closing.content.unwrap_or_default().to_string());
+        }
         let mut output = self.run(&command);
         for line in &mut output {
             for (name, digits) in &self.variables {
@@ -161,6 +165,9 @@ impl Scenario {
             (name.to_owned(), value.to_owned())
         });
         let query = Query::from_parameters(name, parameters.collect()).expect("a valid query");
+        if let Err(error) = (self.ledger.records).query(&query.to_bytes().expect("in bounds")) {
+            return vec![error.to_string()];
+        }
         let page = self.ledger.ask(query.clone()).to_json(&query);
         let items = page.values().flat_map(|value| {
             value
