@@ -84,7 +84,7 @@ pub struct Options {
     /// The protocol by which the committee orders blocks. It is named as in a genesis file, and
     /// `None` selects the default.
     pub committee_engine: Option<String>,
-    /// If true, the ledger uses format 3 and runs the `records` application, which has access
+    /// If true, the ledger uses format 4 and runs the `records` application, which has access
     /// control and voting. If false, it uses format 1 and runs the `kv` application.
     pub records: bool,
     /// The gossip protocols (overlays), named as in a member's settings. They are assigned to the
@@ -93,8 +93,8 @@ pub struct Options {
     /// The number of machines that follow the ledger without being members. With `None` the seed
     /// chooses 0 or 1.
     pub observers: Option<u32>,
-    /// Whether the operators upgrade the ledger to a made-up format 4 and a new revision of its
-    /// application. The ledger is then founded with format 2 or 3.
+    /// Whether the operators upgrade the ledger to a made-up format 5 and a new revision of its
+    /// application. The ledger is then founded with format 2, 3 or 4.
     pub upgrade: bool,
     /// A bug to inject into the members, to test the oracles. It needs the feature `plants`.
     pub plant: Option<Mutant>,

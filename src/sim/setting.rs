@@ -240,6 +240,7 @@ impl Setting {
         let genesis = Genesis {
             version: match (options.upgrade, options.records) {
                 (true, _) if self.seed.is_multiple_of(3) => 2,
+                (true, _) if self.seed % 3 == 1 => 3,
                 (false, false) => 1,
                 (true, _) | (false, true) => GENESIS_VERSION,
             },

@@ -2,6 +2,7 @@
 
 mod abuse;
 mod checkpoints;
+mod closings;
 mod engines;
 mod exhaustion;
 mod forgotten;

@@ -20,6 +20,7 @@ use consortium_replica::{Command, FrameChecker};
 use super::actors::abuser::Abuser;
 use super::actors::checkpoint_hints::Hints;
 use super::actors::clients::{Clients, Submission};
+use super::actors::closings::Bookkeepers;
 use super::actors::member::{Fate, Member, Running};
 use super::actors::membership_plan::MembershipPlan;
 use super::actors::newcomers::NewcomerGroup;
@@ -32,6 +33,7 @@ use super::faults::ambush::Ambushes;
 use super::faults::newcomer_crashes::NewcomerCrashes;
 use super::faults::schedule::FaultSchedule;
 use super::links::Net;
+use super::oracles::closings::Books;
 use super::oracles::ledger::{Oracle, faulty_max};
 use super::oracles::promises::Promises;
 use super::rng::Rng;
@@ -125,6 +127,8 @@ pub(crate) struct World {
     pub(crate) abuser: Option<Abuser>,
     pub(crate) readers: Option<Readers>,
     pub(crate) upgrade_plan: UpgradePlan,
+    pub(crate) bookkeepers: Bookkeepers,
+    pub(crate) books: Books,
     /// Whether the membership changes in this run.
     pub(crate) has_membership_plan: bool,
     pub(crate) membership_plan: MembershipPlan,
@@ -181,6 +185,8 @@ impl World {
             readers: (setting.member_with(VillainKind::LIAR))
                 .map(|liar| Readers::new(genesis, liar, rng(23))),
             upgrade_plan: UpgradePlan::new(rng(31)),
+            bookkeepers: Bookkeepers::new(rng(53)),
+            books: Books::default(),
             has_membership_plan: setting.newcomers > 0,
             membership_plan: MembershipPlan::new(options, genesis, ground.by_id.clone()),
             next_act: 0,
@@ -407,6 +413,7 @@ impl World {
                 spaces.business.observe(&operation, &outcome);
             }
         }
+        self.keep_books();
         let submission: Submission = self.clients.submit(self.oracle.height());
         let member = self.rng.index(self.ground.options.members);
         self.input(member, Input::Command(Command::Submit(submission)));

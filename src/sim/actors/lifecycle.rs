@@ -543,6 +543,7 @@ impl World {
             outcome.code ^= 1;
         }
         self.judge_results(index, block, &execution);
+        self.judge_closings(index, block);
         let each = self.ground.setting.execute_each_us * block.operations.len() as u64;
         let after = self.rng.delay(self.ground.setting.execute_us) + each;
         self.command_later(after, index, Command::Executed(execution));

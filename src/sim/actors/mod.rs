@@ -6,6 +6,7 @@ pub(super) mod caught_up;
 pub(super) mod checkpoint_hints;
 mod checkpoints;
 pub(super) mod clients;
+pub(super) mod closings;
 pub(super) mod lifecycle;
 pub(super) mod member;
 pub(super) mod membership_plan;

@@ -1,4 +1,4 @@
-//! Runs in which the ledger moves to a made-up format 4 and a new revision of its application.
+//! Runs in which the ledger moves to a made-up format 5 and a new revision of its application.
 
 use super::*;
 use crate::actors::upgrades::NEWEST;
@@ -33,10 +33,10 @@ fn an_outdated_member_certifies_the_switch_pauses_and_continues_from_its_disk() 
     let stopped = paused(&world).expect("the late member pauses");
     let history = &world.upgrade_plan.history;
     let formats: Vec<u8> = history.values().map(|rules| rules.format()).collect();
-    assert_eq!(formats, [3, 4]);
+    assert_eq!(formats, [3, 4, 5]);
     assert_eq!(history.keys().last(), Some(&stopped.height.next()));
 
-    world.run_until(u64::MAX, |world| world.upgrade_plan.history.len() == 3);
+    world.run_until(u64::MAX, |world| world.upgrade_plan.history.len() == 4);
     assert_settles(&mut world);
     for member in &world.members {
         let ledger = member.running.as_ref().expect("it runs").replica.ledger();

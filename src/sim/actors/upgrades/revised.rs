@@ -7,12 +7,13 @@ use consortium_application::{
     Application, Block, Change, CheckError, Chunks, Executed, LedgerRules, Reader, RestoreError,
     Signers, Snapshot, TableEntries, VerifyError,
 };
+use consortium_blocks::GENESIS_VERSION;
 use consortium_crypto::Digest;
 
 /// The maximum length of a result that is changed. Longer ones share their buffers.
 const CHANGED_BYTES_MAX: usize = 16;
 
-/// Appends the rules in effect to the short results of another application, from format 4. Members
+/// Appends the rules in effect to the short results of another application, from format 5. Members
 /// that disagree on the rules of a block thus get different headers.
 pub(crate) struct Revised(pub(crate) Box<dyn Application>);
 
@@ -21,7 +22,7 @@ impl Application for Revised {
         let (mut executed, rules) = (self.0.execute_signed(block, signers), signers.rules());
         let suffix = [rules.format(), rules.revision().to_le_bytes()[0]];
         for result in &mut executed.results {
-            if rules.format() >= 4 && result.bytes.len() <= CHANGED_BYTES_MAX {
+            if rules.format() > GENESIS_VERSION && result.bytes.len() <= CHANGED_BYTES_MAX {
                 result.bytes = [&result.bytes[..], &suffix].concat().into();
             }
         }

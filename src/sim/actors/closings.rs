@@ -1,0 +1,111 @@
+//! Bookkeepers that fill and close one prefix after another, in runs that use `records`.
+//!
+//! The first founder owns the space. Any machine writes to it, also under prefixes that are already
+//! closed, and confirms the closings that it sees. Some only agree, and some share a location.
+
+use bytes::Bytes;
+use consortium_application::records::closed::Source;
+use consortium_application::records::{self, Keep, Operation, Phase, Query, Range, Rules, Who};
+use consortium_blocks::Transaction;
+use consortium_replica::Command;
+
+use super::clients::signed;
+use super::spaces::bytes_of;
+use crate::rng::Rng;
+use crate::world::World;
+
+const SPACE: &str = "books/";
+/// How many of a thousand turns of the clients are also a turn of a bookkeeper.
+const TURNS_PER_MILLE: u64 = 400;
+/// The number of keys under one prefix. Their names have two different lengths.
+const KEYS: u64 = 16;
+
+/// The bookkeepers' state.
+pub(crate) struct Bookkeepers {
+    rng: Rng,
+    /// The number of the prefix that is being filled.
+    period: u64,
+    /// The last sequence number. It is far above those that the founders use as clients.
+    sequence: u64,
+}
+
+impl Bookkeepers {
+    pub(crate) fn new(rng: Rng) -> Self {
+        Self {
+            rng,
+            period: 0,
+            sequence: 1 << 40,
+        }
+    }
+
+    /// Returns the next operation of the machine `index`, whose state is `source`.
+    fn operation(&mut self, index: usize, source: &Source) -> Option<Operation> {
+        let spaces = source.answer(&Query::Spaces(Range::of(SPACE)), &|_| None);
+        if spaces.ok()?.spaces.is_empty() {
+            let rules = Rules {
+                writers: [Who::Everybody].into(),
+                keep: Keep {
+                    versions: 3,
+                    seconds: 60,
+                },
+                ..Rules::default()
+            };
+            return (index == 0).then(|| Operation::CreateSpace(SPACE.into(), rules));
+        }
+        if source.closing_of(&prefix(self.period)).is_some() {
+            self.period += 1;
+        }
+        let unfinished = source.unfinished();
+        let waiting = unfinished.iter().find(|it| it.phase == Phase::Copying);
+        if let Some(closing) = waiting.filter(|_| self.rng.per_mille(700)) {
+            let place = [None, Some(0), Some(index), Some(index)][self.rng.index(4)];
+            return Some(Operation::ConfirmClosing {
+                prefix: closing.prefix.clone(),
+                content: closing.content?,
+                location: place.map(|place| format!("bucket-{place}")),
+            });
+        }
+        if index == 0 && unfinished.is_empty() && self.rng.per_mille(400) {
+            return Some(Operation::Close(prefix(self.period)));
+        }
+        let is_late = self.rng.per_mille(150);
+        let prefix = prefix(self.period.saturating_sub(is_late.into()));
+        let (mut transaction, first) = (records::Transaction::default(), self.rng.below(KEYS));
+        for number in first..first + 4 {
+            let key = [&prefix[..], (number % KEYS).to_string().as_bytes()].concat();
+            let value = vec![self.rng.next() as u8; self.rng.index(600)];
+            transaction = transaction.put(key, value);
+        }
+        Some(Operation::Transact(transaction))
+    }
+}
+
+fn prefix(period: u64) -> Bytes {
+    format!("{SPACE}{period}/").into()
+}
+
+impl World {
+    /// Sometimes lets a machine submit an operation of the bookkeepers.
+    pub(crate) fn keep_books(&mut self) {
+        let keepers = &mut self.bookkeepers;
+        if !self.ground.options.records || !keepers.rng.per_mille(TURNS_PER_MILLE) {
+            return;
+        }
+        let index = keepers.rng.index(self.newcomer_group.present);
+        let (member, genesis) = (&self.members[index], &self.ground.genesis);
+        let running = member.running.as_ref();
+        let source = running.and_then(|running| Source::of(&*running.app.reader()));
+        let Some(operation) = source.and_then(|source| keepers.operation(index, &source)) else {
+            return;
+        };
+        keepers.sequence += 1;
+        let blocks = u64::from(genesis.parameters.expiry_blocks_max) / 2;
+        let transaction = Transaction {
+            sequence: keepers.sequence,
+            expiry: self.oracle.height().plus(blocks),
+            operation: bytes_of(&operation),
+        };
+        let submission = signed(&genesis.chain(), &member.identity, vec![transaction]);
+        self.command_later(1, index, Command::Submit(submission));
+    }
+}

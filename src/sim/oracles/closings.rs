@@ -1,0 +1,127 @@
+//! The oracle `closing`, which checks that closed data is never changed or lost.
+//!
+//! When a correct member has first sealed a closing, the oracle copies its pages and notes its
+//! entries. From then on, each correct member must prove exactly those entries with the copy, and
+//! must never prove one absent. No member may drop rows before f + 1 copies have been confirmed.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use consortium_application::records::closed::{PageId, Source};
+use consortium_application::records::{Closing, Entry, Phase, Query, Range};
+use consortium_application::{Reader, Signers, kv};
+use consortium_crypto::Digest;
+use consortium_replica::Execute;
+
+use super::ledger::faulty_max;
+use crate::world::World;
+
+/// What the oracle knows about one closing.
+struct Book {
+    content: Option<Digest>,
+    entries: Vec<Entry>,
+    /// Whether any member has begun to drop it.
+    is_dropped: bool,
+}
+
+/// The closings by their prefixes and the heights at which they began, and a copy of their pages.
+#[derive(Default)]
+pub(crate) struct Books {
+    books: BTreeMap<(Bytes, u64), Book>,
+    pages: BTreeMap<Digest, Bytes>,
+}
+
+impl Books {
+    /// Checks one sealed closing in the state of `reader`. Returns whether it is the first state in
+    /// which that closing drops rows.
+    fn judge(
+        &mut self,
+        reader: &dyn Reader,
+        source: &Source,
+        closing: &Closing,
+        signers: &Signers,
+    ) -> Result<bool, String> {
+        let name = (closing.prefix.clone(), closing.closed_by.height);
+        if !self.books.contains_key(&name) {
+            let batch = source.pages(&closing.prefix, &[], usize::MAX, &|_| None);
+            let pages = batch.map_err(|error| format!("cannot be copied: {error}"))?;
+            let pages = pages.pages.into_iter();
+            self.pages.extend(pages.map(|it| (it.id.digest, it.bytes)));
+        }
+        let fetch = |id: &PageId| self.pages.get(&id.digest).cloned();
+        let answer = source.answer(&Query::List(Range::of(name.0.clone()), None), &fetch);
+        let entries = answer.map_err(|error| format!("is lost: {error}"))?.entries;
+        let book = self.books.entry(name).or_insert_with(|| Book {
+            content: closing.content,
+            entries: entries.clone(),
+            is_dropped: false,
+        });
+        if (book.content, &book.entries) != (closing.content, &entries) {
+            return Err("has changed".into());
+        }
+        for entry in &entries {
+            let read = kv::Operation::Get { key: &entry.key }.to_bytes();
+            let read = read.expect("a stored key must be within the size limit");
+            if reader.query(&read).is_ok_and(|value| value == [0]) {
+                return Err(format!("lets {:?} read as absent", entry.key));
+            }
+        }
+        if closing.phase < Phase::Dropping || book.is_dropped {
+            return Ok(false);
+        }
+        book.is_dropped = true;
+        let confirmed = closing.confirmations.iter();
+        let confirmed = Vec::from_iter(confirmed.filter(|it| signers.is_member(&it.member)));
+        let copies = BTreeSet::from_iter(confirmed.iter().flat_map(|it| &it.location));
+        // No run lasts long enough for a closing to stop waiting for a member.
+        let voters = signers.members().len();
+        if copies.len() <= faulty_max(voters) || confirmed.len() < voters {
+            return Err(format!("is dropped after only {confirmed:?}"));
+        }
+        Ok(true)
+    }
+
+    /// Returns whether no member has been seen dropping `closing`.
+    fn is_waiting(&self, closing: &Closing) -> bool {
+        let name = (closing.prefix.clone(), closing.closed_by.height);
+        (self.books.get(&name)).is_none_or(|book| !book.is_dropped)
+    }
+}
+
+impl World {
+    /// Checks the closings of the member `index`, which has just executed `block`.
+    pub(crate) fn judge_closings(&mut self, index: usize, block: &Execute) {
+        let is_judged = self.ground.options.records && !self.oracle.is_faulty(index);
+        let running = self.members[index].running.as_ref().filter(|_| is_judged);
+        let Some(reader) = running.map(|running| running.app.reader()) else {
+            return;
+        };
+        let source = Source::of(&*reader).expect("the application must be records");
+        let all = source.answer(&Query::Closings(Range::of("")), &|_| None);
+        let all = all.expect("the records of closings are never dropped");
+        // Finished closings take turns.
+        let turn = (block.height.0 as usize).checked_rem(all.closings.len());
+        for (place, closing) in all.closings.iter().enumerate() {
+            let is_due = match closing.phase {
+                Phase::Sealing => false,
+                Phase::Closed => Some(place) == turn || self.books.is_waiting(closing),
+                Phase::Copying | Phase::Dropping | _ => true,
+            };
+            if closing.phase == Phase::Dropping {
+                self.count("blocks that leave a closing partly dropped");
+            }
+            if !is_due {
+                continue;
+            }
+            match self.books.judge(&*reader, &source, closing, &block.signers) {
+                Ok(true) => self.count("closings dropped"),
+                Ok(false) => {}
+                Err(why) => {
+                    let (prefix, height) = (&closing.prefix, block.height);
+                    let what = format!("{prefix:?} {why} at member {index} in block {height}");
+                    self.breaks("closing", what);
+                }
+            }
+        }
+    }
+}
