@@ -186,6 +186,13 @@ impl Files {
         failed.into_iter().chain(shards.into_iter().flat_map(below))
     }
 
+    /// Lists the directories whose hashes start with the byte `shard`.
+    pub(super) fn places_in(&self, shard: u8) -> io::Result<Vec<Place>> {
+        let names = listed(&self.0.join(format!("{shard:02x}")))?;
+        let place = |name: &String| Place::parse(&format!("{shard:02x}/{name}"));
+        Ok(names.iter().filter_map(place).collect())
+    }
+
     /// Returns the names of all files in a key's directory, including unrecognised ones.
     pub fn texts(&self, place: &Place) -> io::Result<Vec<String>> {
         listed(&self.folder(place))
@@ -250,6 +257,21 @@ impl Files {
         }
         sync_dir(&self.folder(place))?;
         Ok(gone.next().is_none())
+    }
+
+    /// Deletes up to `ERASED_AT_ONCE` of a key's values without recording them as erased, and then
+    /// its directory if that is empty. A floor stays, because an archive may not have seen it yet.
+    /// Returns whether no value is left.
+    pub(super) fn release(&self, place: &Place) -> io::Result<bool> {
+        let mut names = self.names(place)?;
+        names.retain(|name| !matches!(name, Name::Floor(_)));
+        for name in names.iter().take(ERASED_AT_ONCE) {
+            self.erase(place, *name)?;
+        }
+        match unless_absent(fs::remove_dir(self.folder(place))) {
+            Err(error) if error.kind() != io::ErrorKind::DirectoryNotEmpty => Err(error),
+            Ok(_) | Err(_) => Ok(names.len() <= ERASED_AT_ONCE),
+        }
     }
 
     /// Overwrites a file with zeros, syncs it and unlinks it.

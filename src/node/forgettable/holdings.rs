@@ -16,7 +16,7 @@ use std::{fs, io};
 
 use bytes::Bytes;
 use consortium_application::Reader;
-use consortium_application::records::wanted::StandIns;
+use consortium_application::records::wanted::{StandIns, is_released};
 use consortium_crypto::Digest;
 
 use super::fetcher::SOUGHT_MAX;
@@ -136,6 +136,9 @@ impl Holdings {
         let place = Place::of(key);
         let _lock = self.lock(&place);
         let state = self.state();
+        if is_released(&*state, key) && !self.files.release(&place)? {
+            self.inbox.touch([Bytes::copy_from_slice(key)]);
+        }
         let Some(stand_ins) = StandIns::of(&*state, key) else {
             return Ok(Vec::new());
         };
@@ -185,6 +188,30 @@ impl Holdings {
         lacking.sort_unstable_by_key(|(number, _)| Reverse(*number));
         self.raise(key, floor, &names)?;
         Ok(lacking)
+    }
+
+    /// Settles the key whose files are in `place`, if the members have dropped that key.
+    pub(super) fn release_place(&self, place: &Place) -> io::Result<()> {
+        let lock = self.lock(place);
+        for name in self.files.names(place)? {
+            if let Name::Value(number, digest) = name {
+                // A damaged file does not say whose it is, and is erased.
+                let Some(salted) = self.checked(place, number, digest)? else {
+                    continue;
+                };
+                drop(lock);
+                if is_released(&*self.state(), &salted.key) {
+                    self.settle(&salted.key)?;
+                }
+                return Ok(());
+            }
+        }
+        // An interrupted release can leave a temporary file or an empty directory.
+        self.files.release(place).map(drop)
+    }
+
+    pub(super) fn files(&self) -> &Files {
+        &self.files
     }
 
     /// Erases some of the files of versions below `floor`, and queues `key` again if more remain.

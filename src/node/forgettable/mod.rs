@@ -11,6 +11,7 @@ pub mod files;
 mod frame;
 mod holdings;
 mod inbox;
+mod released;
 pub mod successor;
 mod worker;
 

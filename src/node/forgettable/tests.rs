@@ -7,9 +7,11 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use consortium_application::records::closed::Source;
 use consortium_application::records::wanted::Prefixes;
 use consortium_application::records::{Keep, Operation, Records, Rules, Who, stand_in};
 use consortium_application::{Application, Block, QueryError, Reader, Signer, Signers, kv};
+use consortium_blocks::LedgerRules;
 use consortium_crypto::{Digest, PublicKey};
 use rand::rngs::ChaCha8Rng;
 use rand::{RngExt, SeedableRng};
@@ -17,6 +19,7 @@ use rand::{RngExt, SeedableRng};
 use super::fetcher::{ANSWER_LIMIT, FIRST_PAUSE, Fetcher, Lacking, OPEN_MAX, SOUGHT_MAX};
 use super::files::{ERASED_AT_ONCE, Files, Name, Place};
 use super::frame::{Frame, MARK};
+use super::released::ReleaseScan;
 use super::{Found, Holdings, Salted, Watch};
 use crate::messages::{FORGETTABLE_FRAMES_OF_ONE_MAX, FORGETTABLE_KEYS_MAX};
 
@@ -64,6 +67,25 @@ impl Member {
     }
 
     fn execute(&mut self, operation: &[u8]) {
+        self.execute_under(LedgerRules::default(), operation);
+    }
+
+    /// Closes `prefix`, and confirms the closing as the only member.
+    fn close(&mut self, prefix: &'static str) {
+        let (rules, prefix) = (LedgerRules::new(4, 0), Bytes::from(prefix));
+        let close = Operation::Close(prefix.clone());
+        self.execute_under(rules, &close.to_bytes().expect("short"));
+        let source = Source::of(&*self.application.reader()).expect("records");
+        let content = source.closing_of(&prefix).and_then(|it| it.content);
+        let confirm = Operation::ConfirmClosing {
+            prefix,
+            content: content.expect("it is sealed"),
+            location: Some("here".into()),
+        };
+        self.execute_under(rules, &confirm.to_bytes().expect("short"));
+    }
+
+    fn execute_under(&mut self, rules: LedgerRules, operation: &[u8]) {
         let (height, member) = (self.application.height() + 1, Arc::<str>::from("alice"));
         let block = Block {
             height,
@@ -73,7 +95,9 @@ impl Member {
         };
         let (members, key) = (BTreeSet::from([member.clone()]), PublicKey(Digest::ZERO));
         let signers = Signers::new(vec![Signer::Member { key, member }], members.into());
-        let executed = self.application.execute_signed(&block, &signers);
+        let executed = self
+            .application
+            .execute_signed(&block, &signers.under(rules));
         assert_eq!(executed.results[0].code, 0);
         *self.state.lock().expect("a state") = self.application.reader();
         self.watch.changed(&self.application.drain_changes());
@@ -129,6 +153,35 @@ fn salted(key: impl Into<Bytes>, number: u8) -> Salted {
         salt: [number; 32],
         value: format!("value {number}").into(),
     }
+}
+
+#[test]
+fn the_values_of_dropped_keys_are_deleted_without_counting_as_erased() {
+    let mut member = Member::new(0);
+    for key in ["p/a/1", "p/a/2", "p/b/1", "p/open"] {
+        member.put_and_take(&salted(key, 1));
+    }
+    member.forget("p/a/2");
+    member.settle();
+    assert!(ReleaseScan::start(&member.holdings).is_none());
+    member.close("p/a/");
+    member.settle();
+    assert_eq!(member.names("p/a/2"), [Name::Floor(2)].into());
+    assert_eq!(member.files().places().count(), 3, "p/a/1 has no directory");
+
+    // The member misses this drop, as if it had restored a snapshot.
+    member.close("p/b/");
+    member.holdings.inbox.next(Duration::ZERO);
+    let mut scan = ReleaseScan::start(&member.holdings).expect("values are released");
+    while scan.advance(&member.holdings).expect("a disk") {}
+    assert_eq!(member.files().places().count(), 2);
+    let open = salted("p/open", 1);
+    assert_eq!(member.read(&open), Found::Held(open));
+
+    // A floor makes the archives erase their copies of the value.
+    member.forget("p/a/1");
+    member.settle();
+    assert_eq!(member.names("p/a/1"), [Name::Floor(u64::MAX)].into());
 }
 
 #[test]

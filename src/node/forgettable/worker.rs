@@ -26,6 +26,7 @@ use super::files::Files;
 use super::frame::Frame;
 use super::holdings::{Found, Holdings};
 use super::inbox::KeyQueue;
+use super::released::ReleaseScan;
 use super::successor;
 use crate::status::SharedStatus;
 
@@ -75,6 +76,7 @@ struct Running {
     /// their owners asked to forget have already been erased.
     unsettled: KeyQueue,
     sweep: Option<Sweep>,
+    release_scan: Option<ReleaseScan>,
     /// When the last scan of all keys ended, or `None` if the next one may start immediately.
     swept: Option<Instant>,
     /// Whether changed keys may have been missed. All keys must then be scanned immediately.
@@ -108,6 +110,7 @@ impl Worker {
             fetcher: Fetcher::default(),
             unsettled: KeyQueue::default(),
             sweep: None,
+            release_scan: None,
             swept: None,
             has_lost_keys: true,
             has_failed: false,
@@ -124,7 +127,8 @@ impl Worker {
 
 impl Running {
     fn step(&mut self) {
-        let is_busy = self.sweep_on() || !self.unsettled.is_empty();
+        let is_releasing = self.release_on();
+        let is_busy = self.sweep_on() || is_releasing || !self.unsettled.is_empty();
         let limit = if is_busy { Duration::ZERO } else { TICK };
         let mut mail = self.worker.holdings.inbox.next(limit);
         self.has_lost_keys |= mail.has_lost_keys;
@@ -151,6 +155,18 @@ impl Running {
         self.ask();
     }
 
+    /// Looks for the values of dropped keys in a few more files. Returns whether it made progress.
+    fn release_on(&mut self) -> bool {
+        let Some(scan) = &mut self.release_scan else {
+            return false;
+        };
+        let advanced = scan.advance(&self.worker.holdings);
+        if self.unless_failed(advanced) == Some(false) {
+            self.release_scan = None;
+        }
+        true
+    }
+
     /// Starts a scan of all keys if one is needed, and checks the next few keys for obsolete or
     /// missing values. Returns whether it made progress.
     fn sweep_on(&mut self) -> bool {
@@ -161,6 +177,9 @@ impl Running {
             None => is_urgent || self.fetcher.has_left_out && is_late,
         };
         let holdings = &self.worker.holdings;
+        if begins && is_urgent {
+            self.release_scan = ReleaseScan::start(holdings);
+        }
         if begins {
             (self.has_lost_keys, self.has_failed) = (false, false);
             self.fetcher.has_left_out = false;

@@ -2,9 +2,7 @@
 //!
 //! `restore` uses these lists to find out what depends on the names and keys of a ledger.
 
-use bytes::Bytes;
-
-use super::wanted::{PAGE_ROWS, read_rows};
+use super::wanted::rows_of_kind;
 use crate::Reader;
 use crate::records::encoding::agreement::{Agreement, AgreementState};
 use crate::records::encoding::paid::Paid;
@@ -14,7 +12,7 @@ use crate::records::encoding::space::Space;
 
 /// Iterates over all spaces.
 pub fn spaces(state: &dyn Reader) -> impl Iterator<Item = Space> {
-    rows(state, SPACE).filter_map(|(row, body)| Space::from_body(&row[1..], &body).ok())
+    rows_of_kind(state, SPACE).filter_map(|(row, body)| Space::from_body(&row[1..], &body).ok())
 }
 
 /// Iterates over the confidential spaces, including those that have been removed.
@@ -29,15 +27,5 @@ pub fn open_agreements(state: &dyn Reader) -> impl Iterator<Item = Agreement> {
 }
 
 fn paid(state: &dyn Reader, kind: u8) -> impl Iterator<Item = Paid> {
-    rows(state, kind).filter_map(|(row, body)| Paid::read(&row, &body).ok())
-}
-
-fn rows(state: &dyn Reader, kind: u8) -> impl Iterator<Item = (Bytes, Bytes)> {
-    let mut from = vec![kind];
-    let pages = std::iter::from_fn(move || {
-        let page = read_rows(state, &from, 1, PAGE_ROWS);
-        from = [&page.last()?.0[..], &[0]].concat();
-        Some(page)
-    });
-    pages.flatten()
+    rows_of_kind(state, kind).filter_map(|(row, body)| Paid::read(&row, &body).ok())
 }

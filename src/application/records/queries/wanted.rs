@@ -15,7 +15,7 @@ use consortium_crypto::{Digest, PublicKey};
 
 use super::closed::Source;
 use crate::read::cursor_over;
-use crate::records::encoding::closing::{Erasure, marker};
+use crate::records::encoding::closing::{Closing, Erasure, Phase, marker};
 use crate::records::encoding::forgettable::digest_in;
 use crate::records::encoding::operation::Operation;
 use crate::records::encoding::rows::{self, CLOSING, ENTRY, ERASED, ERASURE, Head, SPACE, Version};
@@ -29,7 +29,7 @@ use crate::{Change, Reader, kv};
 /// whose keys have the same first n bytes as the start key.
 const ROWS: u8 = 0x1f;
 /// How many rows are read per request.
-pub(super) const PAGE_ROWS: u8 = 64;
+const PAGE_ROWS: u8 = 64;
 
 /// Responds to a request for raw rows. Returns `None` for any other request.
 pub(crate) fn answer(tree: &Tree, request: &[u8]) -> Option<Vec<u8>> {
@@ -50,12 +50,7 @@ pub(crate) fn answer(tree: &Tree, request: &[u8]) -> Option<Vec<u8>> {
 
 /// Reads up to `count` rows, starting at the key `from`. It stops at the first key that differs
 /// from `from` within the first `shared` bytes.
-pub(super) fn read_rows(
-    reader: &dyn Reader,
-    from: &[u8],
-    shared: usize,
-    count: u8,
-) -> Vec<(Bytes, Bytes)> {
+fn read_rows(reader: &dyn Reader, from: &[u8], shared: usize, count: u8) -> Vec<(Bytes, Bytes)> {
     let shared = u16::try_from(shared).unwrap_or(u16::MAX).to_le_bytes();
     let request = [&[ROWS, count], &shared[..], from].concat();
     let answer = Bytes::from(reader.query(&request).unwrap_or_default());
@@ -63,6 +58,17 @@ pub(super) fn read_rows(
     let rows = std::iter::from_fn(|| read_row(&mut cursor).ok());
     let rows = rows.map(|(key, body)| (answer.slice_ref(key), answer.slice_ref(body)));
     rows.collect()
+}
+
+/// Iterates over all rows of one kind.
+pub(super) fn rows_of_kind(reader: &dyn Reader, kind: u8) -> impl Iterator<Item = (Bytes, Bytes)> {
+    let mut from = vec![kind];
+    let pages = std::iter::from_fn(move || {
+        let page = read_rows(reader, &from, 1, PAGE_ROWS);
+        from = [&page.last()?.0[..], &[0]].concat();
+        Some(page)
+    });
+    pages.flatten()
 }
 
 fn read_body(reader: &dyn Reader, row: &[u8]) -> Option<Bytes> {
@@ -91,6 +97,14 @@ pub fn forgettable_space<'a>(reader: &dyn Reader, key: &'a [u8]) -> Option<&'a [
 #[doc(hidden)]
 pub fn is_released(reader: &dyn Reader, key: &[u8]) -> bool {
     Source::of(reader).is_some_and(|source| source.is_released(key))
+}
+
+/// Returns whether the values of any key [are released](is_released).
+#[doc(hidden)]
+pub fn has_released(reader: &dyn Reader) -> bool {
+    let closings = rows_of_kind(reader, CLOSING);
+    let mut closings = closings.filter_map(|(row, body)| Closing::read(&row[1..], &body).ok());
+    closings.any(|closing| closing.is_forgettable && closing.phase >= Phase::Dropping)
 }
 
 fn is_forgettable(prefix: &[u8], body: &[u8]) -> bool {
@@ -168,7 +182,8 @@ impl Prefixes {
     }
 
     /// Returns the next page of keys in these spaces, including deleted ones and those that a vote
-    /// has removed, starting at the key `from`. The page is empty at the end.
+    /// has removed or that were erased after closing, starting at the key `from`. The page is empty
+    /// at the end.
     pub fn keys(&self, reader: &dyn Reader, from: &[u8]) -> Vec<Bytes> {
         let later = self.0.range::<[u8], _>((Excluded(from), Unbounded));
         let mut pages = self.around(from).into_iter().chain(later).map(|prefix| {
@@ -179,8 +194,9 @@ impl Prefixes {
         let pages = [
             rows,
             read_rows(reader, &rows::row(ERASED, from), 1, PAGE_ROWS),
+            read_rows(reader, &rows::row(ERASURE, from), 1, PAGE_ROWS),
         ];
-        // Stop where the first of the two pages ends, because it may omit later keys.
+        // Stop where the first of the pages ends, because it may omit later keys.
         let end = pages
             .iter()
             .filter_map(|page| Some(&page.last()?.0[1..]))
@@ -234,10 +250,15 @@ pub struct StandIns<'a> {
 impl<'a> StandIns<'a> {
     /// Looks up `key`. Returns `None` if it has no version or its values are not erasable. A key
     /// that a vote has removed from a forgettable space appears as deleted and forgotten. A key
-    /// that [is released](is_released) has no version.
+    /// that [is released](is_released) does so too if it has been erased, and otherwise has none.
     pub fn of(reader: &'a dyn Reader, key: &'a [u8]) -> Option<Self> {
+        let erasure = read_body(reader, &rows::row(ERASURE, key));
+        let erasure = erasure.and_then(|body| Erasure::read(Bytes::new(), &body).ok());
+        // The floor is one higher, and must fit into a number too.
+        let erasure = erasure.map(|erasure| erasure.version.min(u64::MAX - 1));
         if is_released(reader, key) {
-            return None;
+            let head = erased(erasure?);
+            return Some(Self { reader, key, head });
         }
         let body =
             forgettable_space(reader, key).and_then(|_| read_body(reader, &rows::row(ENTRY, key)));
@@ -249,10 +270,7 @@ impl<'a> StandIns<'a> {
                 &rows::row(ERASED, key),
             )?)?),
         };
-        if let Some(body) = read_body(reader, &rows::row(ERASURE, key)) {
-            let erasure = Erasure::read(Bytes::copy_from_slice(key), &body).ok()?;
-            head.forgotten = head.forgotten.max(erasure.version);
-        }
+        head.forgotten = head.forgotten.max(erasure.unwrap_or(0));
         Some(Self { reader, key, head })
     }
 

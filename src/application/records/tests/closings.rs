@@ -281,6 +281,13 @@ fn members_erase_the_values_of_frozen_keys_and_release_those_of_dropped_ones() {
     ledger.block(&["alice", "bob"].map(|it| (it, ledger.confirmation(b"f/", Some(it)))));
     assert_eq!(touched(&mut ledger), ["f/1", "f/2", "f/"]);
     assert_eq!(status(&ledger, b"f/2"), (None, true));
+    ledger.does("alice", json!({"forget": {"key": "f/2"}}));
+    assert_eq!(touched(&mut ledger), ["f/2"]);
+    assert_eq!(status(&ledger, b"f/1"), (Some(3), true));
+    assert_eq!(status(&ledger, b"f/2"), (Some(u64::MAX), true));
+    // A member that has missed these erasures finds them by scanning.
+    let keys = prefixes.keys(&*ledger.records.reader(), b"f/0");
+    assert_eq!(keys, ["f/1", "f/2"]);
     assert_eq!(ledger.used(Resource::StoredBytes, "bob"), 0);
 }
 
@@ -322,6 +329,17 @@ fn an_account_has_at_most_64_unfinished_closings() {
     let outcomes = ledger.block(&Vec::from_iter(operations));
     let codes = Vec::from_iter(outcomes.iter().filter_map(|it| code_name(it.code)));
     assert_eq!(codes, [&["done"; 64][..], &["full"]].concat());
+}
+
+#[test]
+fn the_content_digest_is_what_the_reference_says() {
+    let mut ledger = filled(Records::new(), 0, json!({}));
+    ledger.does("alice", close("a/"));
+    let hash = |parts: &[&[u8]]| Digest::of(Domain::Map, &parts.concat());
+    // The only range is an inner page with one empty leaf.
+    let pin = hash(&[&[6, 4, 0], b"ea/\0", &[32, 0, 0, 0], &hash(&[&[5]]).0]);
+    let content = hash(&[b"closing\0", &pin.0]);
+    assert_eq!(ledger.closing(b"a/").content, Some(content));
 }
 
 #[test]
