@@ -335,7 +335,7 @@ fn seeds() -> Vec<Vec<u8>> {
 }
 
 /// Returns one query of each kind about `key`.
-pub(crate) fn queries(key: &'static [u8]) -> [Query; 11] {
+pub(crate) fn queries(key: &'static [u8]) -> [Query; 13] {
     [
         Query::Get(key.into(), Some(Moment::Height(1))),
         Query::List(Range::of(key), None),
@@ -346,6 +346,8 @@ pub(crate) fn queries(key: &'static [u8]) -> [Query; 11] {
         },
         Query::Diff(Range::of(key), Moment::Time(1), None),
         Query::Spaces(Range::of("")),
+        Query::Closings(Range::of(key)),
+        Query::Erasures(Range::of(key)),
         Query::Rules(key.into(), Some(Moment::Height(1))),
         Query::Confidential {
             key: key.into(),

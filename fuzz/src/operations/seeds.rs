@@ -10,7 +10,7 @@ use consortium::blocks::ViewRules;
 use consortium::blocks::codec;
 use consortium::blocks::evidence::Evidence;
 use consortium::committee::{Height, Regency, Voter};
-use consortium::crypto::Digest;
+use consortium::crypto::{Digest, Domain};
 use consortium::membership::register::{self, Act, Consent, Motion, Request};
 use consortium_rules::RuleSet;
 use serde_json::{Value, json};
@@ -21,7 +21,7 @@ use crate::{input, proofs};
 
 pub(super) fn all() -> Vec<Vec<u8>> {
     let mut seeds = vec![large_reads(), spaces(), forgetting(), tables(), clients()];
-    seeds.extend([agreements(), readers()]);
+    seeds.extend([agreements(), readers(), closing()]);
     seeds.extend([0, USES_KV].map(values));
     for flags in [0, USES_KV | USES_FORMAT_1] {
         seeds.extend([joining(flags), conviction(flags)]);
@@ -212,6 +212,31 @@ fn forgetting() -> Vec<u8> {
         .by(0, &put(b"f/1", &stand_in(b"f/1", &[1; 32], b"v")))
         .records(0, Operation::Forget("f/1".into()))
         .queries(b"f/1")
+        .0
+}
+
+/// Returns an input that closes and drops an empty prefix. Its only range consists of an inner page
+/// above an empty leaf, so its content digest does not depend on the blocks' times.
+fn closing() -> Vec<u8> {
+    let hash = |parts: &[&[u8]]| Digest::of(Domain::Map, &parts.concat());
+    let leaf = hash(&[&[5]]);
+    let pin = hash(&[&[6, 6, 0], b"ef/a/\0", &[32, 0, 0, 0], &leaf.0]);
+    let confirm = |member: usize| Operation::ConfirmClosing {
+        prefix: "f/a/".into(),
+        content: hash(&[b"closing\0", &pin.0]),
+        location: (member < 2).then(|| format!("bucket-{member}")),
+    };
+    let rules = Rules {
+        is_forgettable: true,
+        ..rules()
+    };
+    let seed = Seed::new(0)
+        .records(0, Operation::CreateSpace("f/".into(), rules))
+        .records(0, Operation::Close("f/a/".into()));
+    (0..4)
+        .fold(seed, |seed, member| seed.records(member, confirm(member)))
+        .records(0, Operation::Forget("f/a/1".into()))
+        .queries(b"f/a/1")
         .0
 }
 
