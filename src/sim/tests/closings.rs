@@ -40,7 +40,7 @@ fn members_that_crash_or_fetch_a_snapshot_keep_closed_data_provable() {
 }
 
 #[test]
-fn entries_from_format_3_are_closed_after_the_switch_to_format_4() {
+fn prefixes_are_closed_after_the_switch_from_format_3_to_4() {
     // These seeds found the ledger with format 3.
     let options = |seed| Options {
         upgrade: true,
