@@ -255,8 +255,9 @@ impl Source {
         fetch: Fetch<'_>,
     ) -> Result<Batch, ClosedError> {
         let closing = self.sealed(prefix)?;
-        let (bytes, has_leaf) = (Cell::new(0), Cell::new(false));
-        let is_wanted = || !has_leaf.get() || bytes.get() < bytes_max;
+        let (bytes, is_after_leaf) = (Cell::new(0), Cell::new(false));
+        // A batch ends after a leaf. The next one would otherwise repeat a page with its own bound.
+        let is_wanted = || !is_after_leaf.get() || bytes.get() < bytes_max;
         self.walk(usize::MAX, fetch, |walk| {
             let mut batch = Batch::default();
             for pinned in &closing.ranges {
@@ -266,7 +267,7 @@ impl Source {
                 }
                 let add = |id: PageId, page: Page| {
                     bytes.update(|bytes| bytes + page.bytes().len());
-                    has_leaf.update(|has_leaf| has_leaf || id.level == 0);
+                    is_after_leaf.set(id.level == 0);
                     let bytes = page.bytes().clone();
                     batch.pages.push(ClosedPage { id, bytes });
                 };
