@@ -7,9 +7,10 @@
 
 const TOKEN = /\/\/[^\n]*|[rR]('''|"""|'|")(.*?)\1|('''|"""|'|")((?:\\.|[^\\])*?)\3|\w+|\S/gs;
 const ESCAPE = /\\([xX][\da-fA-F]{2}|u[\da-fA-F]{4}|U[\da-fA-F]{8}|[0-3][0-7]{2}|.)/g;
-const SIGNER = /\bsigned \( ("\d+") \)/g;
-const LOOP = /\[([^[\]]*)\] \. (?:all|exists) \( (\w+) ,/g;
+const SIGNER = /\bsigned \( ("\d+") \)|(?:^|[^+] )("\d+") in signers\b/g;
+const LOOP = /\[([^[\]]*)\] \. (?:all|exists|exists_one|filter|map) \( (\w+) ,/g;
 const READ = /\b(?:get|after) \( ("\d+"(?: \+ "\d+")*)/g;
+const CHANGES = /(?:^|[^.] )changes\b/;
 const NOT_A_NAME = /\b(?:get|after) \( key \)|\. key\b/g;
 const CODE_POINT_MAX = 0x10ffff;
 
@@ -27,18 +28,21 @@ export function mentions(expression) {
   const literals = (/** @type {string[]} */ items) =>
     items.flatMap((it) => strings[Number(/^ ?"(\d+)" ?$/.exec(it)?.[1])] ?? []);
 
-  const signers = Array.from(shape.matchAll(SIGNER), (it) => it[1]);
+  const signers = Array.from(shape.matchAll(SIGNER), (it) => it[1] ?? it[2]);
   for (const loop of shape.matchAll(LOOP)) {
     const body = untilClosed(shape.slice(loop.index + loop[0].length));
-    if (body.includes(`signed ( ${loop[2]} )`)) signers.push(...loop[1].split(","));
+    const tests = [`signed ( ${loop[2]} )`, ` ${loop[2]} in signers `];
+    if (tests.some((it) => body.includes(it))) signers.push(...loop[1].split(","));
   }
   return {
-    /** The names in `signed("a")` and in `["a", "b"].all(name, signed(name))`. */
+    /** The names in `signed("a")`, `"a" in signers` and `["a", "b"].all(name, signed(name))`. */
     signers: [...new Set(literals(signers))].sort(),
     /** The literal starts of the keys that `get` and `after` read. */
     reads: Array.from(shape.matchAll(READ), (it) => literals(it[1].split("+")).join("")),
     /** Whether the rule does more with `key` than pass it to `get` or `after`. */
-    usesKeyName: shape.replace(NOT_A_NAME, "").split(" ").includes("key"),
+    usesKeyName:
+      shape.replace(NOT_A_NAME, "").split(" ").includes("key") ||
+      (CHANGES.test(shape) && `${shape} `.includes(". key ")),
   };
 }
 

@@ -1,7 +1,7 @@
 //! Fuzzes the language of rules. The input is a rule file or a stored set of rules, optionally
 //! followed by `ff` and a new value, and by `ff` and an old value. UTF-8 never contains that byte.
 
-use consortium_rules::{Example, RuleSet, Scratch, read_cases};
+use consortium_rules::{Example, Reason, Revision, RuleSet, Scratch, read_cases};
 
 use crate::budget::{Allowance, Budget};
 use crate::{Run, Target};
@@ -32,20 +32,26 @@ fn compile_and_check(input: &[u8]) -> Run {
     let source = parts.next().unwrap_or_default();
     let text = String::from_utf8_lossy(source);
     let is_cases = read_cases(&text).is_ok();
-    let rules = RuleSet::from_bytes(source).or_else(|| RuleSet::from_file(&text).ok());
+    let rules = RuleSet::from_bytes_in(source, Revision::NEWEST)
+        .or_else(|| RuleSet::from_file_in(&text, Revision::NEWEST).ok());
     let Some(rules) = rules.filter(|rules| !rules.rules().is_empty()) else {
         return Run::accepted_if(is_cases);
     };
     assert_eq!(
-        RuleSet::from_bytes(&rules.to_bytes()).as_ref(),
+        RuleSet::from_bytes_in(&rules.to_bytes(), Revision::NEWEST).as_ref(),
         Some(&rules)
     );
-    assert_eq!(RuleSet::from_file(&rules.to_file()).as_ref(), Ok(&rules));
+    assert_eq!(
+        RuleSet::from_file_in(&rules.to_file(), Revision::NEWEST).as_ref(),
+        Ok(&rules)
+    );
     rules.reads(b"a/");
+    rules.revealed(b"a/");
 
     let mut example = Example::default();
     let mut values = parts.map(|value| String::from_utf8_lossy(value).into_owned());
     (example.key, example.new, example.old) = ("a/1".to_owned(), values.next(), values.next());
+    example.forgetting = rules.rules()[0].is_for_forget().then_some(0);
     let scratch = &mut Scratch::default();
     let [first, second] = [(); 2].map(|()| {
         let mut steps = example.steps();
@@ -55,31 +61,55 @@ fn compile_and_check(input: &[u8]) -> Run {
         first, second,
         "a result must not depend on an earlier check"
     );
+    let mut steps = first.1.used();
+    if let Some(earlier) = RuleSet::from_bytes(&rules.to_bytes()) {
+        let (before, now) = (earlier.try_example(&example), rules.try_example(&example));
+        steps += before.steps.used() + now.steps.used();
+        for (before, now) in before.results.iter().zip(&now.results) {
+            let has_value = matches!(before, Ok(()) | Err(Reason::False));
+            // The rules share their budget, and a rule that no longer fails can use all of it.
+            let has_run_out = matches!(now, Err(Reason::OutOfSteps | Reason::OutOfMemory));
+            assert!(
+                !has_value || has_run_out || before == now,
+                "the second revision must keep the results of the first"
+            );
+        }
+    }
     Run {
         is_accepted: first.0.is_ok(),
         // Rules may do work in proportion to their steps, however short they are.
         allowance: Allowance {
-            generated_bytes: 2 * first.1.used(),
+            generated_bytes: first.1.used() + steps,
             ..Allowance::default()
         },
     }
 }
 
 fn seeds() -> Vec<Vec<u8>> {
-    let value = br#"{"s": "due\u00e9\n", "n": -12, "p": 1.50, "l": [1, {"a": null}, true]}"#;
+    let value = br#"{"s": "due\u00e9\n", "n": -12, "p": 1.50, "l": [1, {"a": null}, true],
+        "t": "2024-02-29T23:59:59.25-01:30", "d": "30d1h2m3.5s4ms"}"#;
     let expressions = [
         r#"old == null || new.s == old.s && !signed("bank") && has(new.n)"#,
         r#"new.l.exists(x, x in [1] + [0x2]) && new.all(k, size(k) < 2) // comment"#,
         r#"decimal(new.p, 2) * 2 / 3 % 7 - int("1") >= -new.n ? false : now <= height"#,
         r#"after("a/" + string(1)).l[1] == {"a": null} && get(key) != null"#,
         r#"key.startsWith(r"a") && key.endsWith("""\x31""") && dyn(key).contains("\057")"#,
+        r#"new.p * 1.5e-2 + .5 - [new.p, new.n].sum() > 0 && string(-new.p) != string(int(1e3))"#,
+        r#"new.s.matches(r"^(?:d|[^a-c\d-]u?){1,3}\w*.+?\s$") || key.matches("(a*)*\\.|")"#,
+        r#"timestamp(new.t) - timestamp("2024-02-29") < duration(new.d) + duration("-1d0.5s")"#,
+        r#"string(timestamp(new.t) + duration(new.d)) != string(timestamp(now).getDate())"#,
+        r#"key.split("/").map(x, x != "", x.substring(0, 1)).distinct().exists_one(x, x == "a")"#,
+        r#"changes.filter(c, c.old == c.new && !(c.key in signers)) != []"#,
+        r#"onForget(written.getDayOfWeek() == 4)"#,
     ];
     let files = expressions.map(|expression| format!("\"a rule\" = '{expression}'"));
     let stored = RuleSet::from_file(&files[0])
         .expect("the seed compiles")
         .to_bytes();
     let sources = files.map(String::into_bytes).into_iter().chain([stored]);
-    let cases = b"[[case]]\nname = 'a'\nnew = '1'\nsigned = ['bank']\naccepted = true".to_vec();
+    let cases =
+        b"[[case]]\nname = 'a'\nnew = '1'\nsigned = ['bank']\nnow = 2027-01-31\naccepted = true"
+            .to_vec();
     let checks = sources.map(|source| [&source[..], value, value].join(&0xff));
     checks.chain([cases]).collect()
 }

@@ -11,6 +11,7 @@ use clap::Args;
 use super::args::Common;
 use super::error_probability;
 use super::failure::Failure;
+use super::member::move_application;
 use super::next_step::{next, on_ledger};
 use super::outcome::Kind;
 use super::output::say;
@@ -33,6 +34,9 @@ pub(crate) struct ForgetArgs {
     /// Read KEY as hexadecimal.
     #[arg(long)]
     hex: bool,
+    /// Put the erasure to a vote of the members, which the space's rules cannot forbid.
+    #[arg(long)]
+    vote: bool,
     #[command(flatten)]
     signing: Signing,
     #[command(flatten)]
@@ -45,6 +49,17 @@ pub(crate) async fn forget(common: &Common, args: &ForgetArgs) -> Result<(), Fai
         limit: targets.limit,
         ..Options::default()
     };
+    if args.vote {
+        // The ballot publishes the key, so it must pass the checks of a direct erasure.
+        let operation = Operation::Forget(key).to_bytes();
+        let operation = Bytes::from(operation.map_err(|why| Failure::usage(why, ""))?);
+        let client = targets.client_of(args.signing.or_member(common, None)?, options);
+        args.near_miss
+            .apply(client.await?)
+            .inspect(&operation)
+            .await?;
+        return move_application(&args.signing.of_member(common)?, operation).await;
+    }
     let secret = args.signing.secret(common)?;
     let client = targets.client_of(secret, options).await?;
     let client = args.near_miss.apply(client);

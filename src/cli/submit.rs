@@ -110,6 +110,7 @@ pub(crate) async fn run(common: &Common, args: &SubmitArgs) -> Result<ExitCode, 
         args.wait.into()
     };
     let spaces = client.inspect(&operation).await?;
+    super::rules::revision::warn_of_fractions(&targets, &operation).await;
     let named = keystore.as_ref().zip(args.id.as_deref());
     let submitted = sealing
         .submit(&spaces, named, operation.clone(), wait)

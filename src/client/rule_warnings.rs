@@ -31,7 +31,7 @@ impl Shared {
         } else {
             return;
         };
-        let Some(set) = stored.and_then(|bytes| RuleSet::from_bytes(bytes)) else {
+        let Some(set) = stored.and_then(|bytes| RuleSet::from_any_bytes(bytes)) else {
             return;
         };
         let found = members.rule_warnings(&set, prefix, hides_names, &self.rules);

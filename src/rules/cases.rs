@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use serde::Deserialize;
-use toml::Spanned;
+use toml::{Spanned, Value};
 
 use crate::example::Example;
 use crate::file::toml_problem;
@@ -11,6 +11,7 @@ use crate::rejection::{Reason, Rejection};
 use crate::set::RuleSet;
 use crate::source::SourceErrorKind::Syntax;
 use crate::source::{Problem, SourceError, is_deceptive};
+use crate::time::Timestamp;
 use crate::value::Scratch;
 
 /// An example write with its expected outcome.
@@ -61,6 +62,8 @@ impl Case {
 #[serde(deny_unknown_fields)]
 struct File {
     #[serde(default)]
+    space: String,
+    #[serde(default)]
     state: BTreeMap<String, String>,
     case: Vec<Spanned<Entry>>,
 }
@@ -74,8 +77,9 @@ struct Entry {
     new: Option<String>,
     hidden: bool,
     signed: Vec<String>,
-    now: i64,
-    height: i64,
+    now: Option<Spanned<Value>>,
+    height: Option<i64>,
+    forget_written: Option<Spanned<Value>>,
     state: BTreeMap<String, String>,
     puts: BTreeMap<String, String>,
     deletes: Vec<String>,
@@ -84,20 +88,46 @@ struct Entry {
     error: bool,
 }
 
-/// Reads the text of a file of cases, as `docs/reference/rules.md` describes it.
+/// Like [`read_cases_at`], with 0 for the time and the height.
 ///
 /// # Errors
 ///
 /// Returns the first [`SourceError`], with its line and column in the file.
 pub fn read_cases(text: &str) -> Result<Vec<Case>, SourceError> {
+    read_cases_at(text, 0, 0)
+}
+
+/// Reads the text of a file of cases, as `docs/reference/rules.md` describes it. `now` and `height`
+/// apply to the cases that do not have their own.
+///
+/// # Errors
+///
+/// Returns the first [`SourceError`], with its line and column in the file.
+pub fn read_cases_at(text: &str, now: i64, height: i64) -> Result<Vec<Case>, SourceError> {
     let file: File = toml::from_str(text).map_err(|error| toml_problem(&error).locate(text))?;
-    let cases = file.case.into_iter().map(|entry| case(entry, &file.state));
+    let shared = Example {
+        now,
+        height,
+        state: file.state,
+        space: file.space,
+        ..Example::default()
+    };
+    let cases = file.case.into_iter().map(|entry| case(entry, &shared));
     cases
         .collect::<Result<_, _>>()
         .map_err(|problem| problem.locate(text))
 }
 
-fn case(entry: Spanned<Entry>, shared: &BTreeMap<String, String>) -> Result<Case, Problem> {
+/// Reads a TOML date, a time with its offset, or the seconds since 1970.
+fn seconds(time: Spanned<Value>) -> Result<i64, Problem> {
+    let text = time.get_ref().as_datetime().map(ToString::to_string);
+    let read = text.and_then(|text| Timestamp::read(text.as_bytes()));
+    let seconds = read.map(Timestamp::seconds).or(time.get_ref().as_integer());
+    let message = "write a time without quotes, as 2027-01-31 or 2027-01-31T12:00:00Z";
+    seconds.ok_or_else(|| Syntax.at(time.span().start, message))
+}
+
+fn case(entry: Spanned<Entry>, shared: &Example) -> Result<Case, Problem> {
     let offset = entry.span().start;
     let entry = entry.into_inner();
     if entry.name.is_empty() {
@@ -123,9 +153,16 @@ fn case(entry: Spanned<Entry>, shared: &BTreeMap<String, String>) -> Result<Case
             new: entry.new,
             is_hidden: entry.hidden,
             signers: entry.signed,
-            now: entry.now,
-            height: entry.height,
-            state: shared.clone().into_iter().chain(entry.state).collect(),
+            now: entry.now.map_or(Ok(shared.now), seconds)?,
+            height: entry.height.unwrap_or(shared.height),
+            space: shared.space.clone(),
+            forgetting: entry.forget_written.map(seconds).transpose()?,
+            state: shared
+                .state
+                .clone()
+                .into_iter()
+                .chain(entry.state)
+                .collect(),
             changes: puts
                 .chain(entry.deletes.into_iter().map(|key| (key, None)))
                 .collect(),

@@ -13,6 +13,16 @@ pub enum Stored<'a> {
     Hidden,
 }
 
+impl Stored<'_> {
+    /// Returns the length of a value that rules can read.
+    pub(crate) fn bytes(self) -> usize {
+        match self {
+            Self::Plain(value) => value.len(),
+            Self::Absent | Self::Hidden => 0,
+        }
+    }
+}
+
 impl<'a> From<Option<&'a [u8]>> for Stored<'a> {
     fn from(value: Option<&'a [u8]>) -> Self {
         value.map_or(Self::Absent, Self::Plain)
@@ -23,6 +33,9 @@ impl<'a> From<Option<&'a [u8]>> for Stored<'a> {
 /// ends with [`Reason::Stopped`](crate::Reason::Stopped), and the ledger reports its own reason.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Stopped;
+
+/// Receives a key with its old and its new value, and returns whether it wants the next change.
+pub type ChangeVisitor<'a> = dyn FnMut(&[u8], Stored<'_>, Stored<'_>) -> bool + 'a;
 
 /// One change to one key, and the state around it. Every member must give the same answers.
 pub trait Context {
@@ -58,6 +71,27 @@ pub trait Context {
     ///
     /// Returns [`Stopped`] to end the check.
     fn after(&mut self, key: &[u8]) -> Result<Stored<'_>, Stopped>;
+
+    /// Returns the names of the signers, in any order.
+    fn signers(&self) -> Vec<String> {
+        Vec::new()
+    }
+
+    /// Passes the transaction's changes in this key's space to `visit`, in the order of their keys.
+    fn changes(&mut self, visit: &mut ChangeVisitor<'_>) {
+        visit(self.key(), self.old_value(), self.new_value());
+    }
+
+    /// Returns whether an earlier change of this transaction has met the same rules.
+    fn is_repeated(&self) -> bool {
+        false
+    }
+
+    /// If the key is being erased instead of changed, returns when it was last written, in seconds
+    /// since the Unix epoch.
+    fn forgetting(&self) -> Option<i64> {
+        None
+    }
 }
 
 /// Returns whether `signed(name)` holds for a signer that is called `signer`.

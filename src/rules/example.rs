@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::context::{Context, Stopped, Stored, names_signer};
+use crate::context::{ChangeVisitor, Context, Stopped, Stored, names_signer};
 use crate::evaluate::Evaluator;
 use crate::rejection::Reason;
 use crate::set::RuleSet;
@@ -31,6 +31,11 @@ pub struct Example {
     pub state: BTreeMap<String, String>,
     /// The transaction's changes to other keys. `None` deletes a key.
     pub changes: BTreeMap<String, Option<String>>,
+    /// The prefix of the rules' space. Rules see only the changes under it in their list `changes`.
+    pub space: String,
+    /// If the key is erased instead of written, when it was last written, in seconds since the Unix
+    /// epoch.
+    pub forgetting: Option<i64>,
 }
 
 impl Example {
@@ -98,13 +103,34 @@ impl Context for Example {
                 .map_or(self.state.get(key), Option::as_ref),
         ))
     }
+
+    fn signers(&self) -> Vec<String> {
+        self.signers.clone()
+    }
+
+    fn changes(&mut self, visit: &mut ChangeVisitor<'_>) {
+        let others = self.changes.iter();
+        let others = others.filter(|(key, _)| key.starts_with(&self.space));
+        let others = others.map(|(key, new)| (key, [self.state.get(key), new.as_ref()]));
+        let own = (&self.key, [self.old.as_ref(), self.new.as_ref()]);
+        for (key, [old, new]) in BTreeMap::from_iter(others.chain([own])) {
+            if !visit(key.as_bytes(), self.own(old), self.own(new)) {
+                return;
+            }
+        }
+    }
+
+    fn forgetting(&self) -> Option<i64> {
+        self.forgetting
+    }
 }
 
 /// What each rule says about an [`Example`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Trial {
-    /// The result of each rule, in order. The ledger would report the first error.
+    /// The result of each rule, in order. The ledger would report the first error. A rule about
+    /// erasure is met by any write, and the other way round.
     pub results: Vec<Result<(), Reason>>,
     /// The budget after all the rules.
     pub steps: Steps,
@@ -114,9 +140,13 @@ impl RuleSet {
     /// Evaluates every rule for `example`. Unlike [`RuleSet::check`], it continues after a rule
     /// that is not true.
     pub fn try_example(&self, example: &Example) -> Trial {
-        let (mut context, mut steps) = (example.clone(), example.steps());
-        let Scratch(heap) = &mut Scratch::default();
-        let mut evaluator = Evaluator::new(&self.literals, &mut context, &mut steps, heap);
+        self.try_in(&mut example.clone(), example.steps())
+    }
+
+    /// Like [`RuleSet::try_example`], for any context and budget.
+    pub fn try_in(&self, context: &mut dyn Context, mut steps: Steps) -> Trial {
+        let (Scratch(heap), revision) = (&mut Scratch::default(), self.revision());
+        let mut evaluator = Evaluator::new(&self.literals, revision, context, &mut steps, heap);
         let results = self
             .rules()
             .iter()

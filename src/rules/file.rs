@@ -4,18 +4,28 @@
 
 use toml::de::DeTable;
 
+use crate::revision::Revision;
 use crate::set::RuleSet;
 use crate::source::SourceErrorKind::Syntax;
 use crate::source::{Problem, SourceError};
 
 impl RuleSet {
-    /// Compiles the text of a rule file. The rules keep the order of the file.
+    /// Like [`RuleSet::from_file_in`], for the first revision.
     ///
     /// # Errors
     ///
     /// Returns the first [`SourceError`], with its line and column in the file.
     pub fn from_file(text: &str) -> Result<Self, SourceError> {
-        read(text).map_err(|problem| problem.locate(text))
+        Self::from_file_in(text, Revision::First)
+    }
+
+    /// Compiles the text of a rule file. The rules keep the order of the file.
+    ///
+    /// # Errors
+    ///
+    /// Returns the first [`SourceError`], with its line and column in the file.
+    pub fn from_file_in(text: &str, revision: Revision) -> Result<Self, SourceError> {
+        read(text, revision).map_err(|problem| problem.locate(text))
     }
 }
 
@@ -23,11 +33,11 @@ pub(crate) fn toml_problem(error: &toml::de::Error) -> Problem {
     Syntax.at(error.span().map_or(0, |span| span.start), error.message())
 }
 
-fn read(text: &str) -> Result<RuleSet, Problem> {
+fn read(text: &str, revision: Revision) -> Result<RuleSet, Problem> {
     let table = DeTable::parse(text).map_err(|error| toml_problem(&error))?;
     let mut entries = Vec::from_iter(table.get_ref());
     entries.sort_by_key(|(message, _)| message.span().start);
-    let mut set = RuleSet::default();
+    let mut set = RuleSet::new(revision);
     for (message, value) in entries {
         let offset = message.span().start;
         let Some(expression) = value.get_ref().as_str() else {

@@ -3,19 +3,24 @@
 use std::cmp::Ordering;
 use std::iter;
 
+use crate::additions;
 use crate::evaluate::Evaluated;
 use crate::json::integer_of;
 use crate::rejection::Failure;
-use crate::steps::Steps;
+use crate::revision::Revision;
+use crate::steps::{CONVERSION, Steps};
 use crate::tree::{Binary, Unary};
 use crate::value::{Heap, Span, Value};
 
 /// The most decimal places, because 10^18 is the highest power of ten in a 64-bit integer.
 const PLACES_MAX: i64 = 18;
-/// The cost of converting between a number and its text.
-const CONVERSION: u64 = 4;
 
 pub(crate) fn unary(function: Unary, a: Value, heap: &mut Heap, steps: &mut Steps) -> Evaluated {
+    if heap.revision >= Revision::Second
+        && let Some(result) = additions::unary(function, a, heap, steps)?
+    {
+        return Ok(result);
+    }
     Ok(match (function, a) {
         (Unary::Not, Value::Bool(a)) => Value::Bool(!a),
         (Unary::Negate, Value::Int(a)) => Value::Int(a.checked_neg().ok_or(Failure::Overflow)?),
@@ -25,7 +30,9 @@ pub(crate) fn unary(function: Unary, a: Value, heap: &mut Heap, steps: &mut Step
         }
         (Unary::Size, Value::List(items)) => Value::Int(items.len() as i64),
         (Unary::Size, Value::Map(items)) => Value::Int(items.len() as i64 / 2),
-        (Unary::Dyn, _) | (Unary::Int, Value::Int(_)) | (Unary::String, Value::String(_)) => a,
+        (Unary::Dyn | Unary::OnForget, _)
+        | (Unary::Int, Value::Int(_))
+        | (Unary::String, Value::String(_)) => a,
         (Unary::Int, Value::String(text)) => {
             steps.spend(CONVERSION + text.len() as u64)?;
             Value::Int(heap.str(text).parse().or(Err(Failure::BadNumber))?)
@@ -47,6 +54,11 @@ pub(crate) fn binary(
     heap: &mut Heap,
     steps: &mut Steps,
 ) -> Evaluated {
+    if heap.revision >= Revision::Second
+        && let Some(result) = additions::binary(function, a, b, heap, steps)?
+    {
+        return Ok(result);
+    }
     let checked = |result: Option<i64>| result.map(Value::Int).ok_or(Failure::Overflow);
     let mut ordered = |test: fn(Ordering) -> bool| {
         let order = order(a, b, heap, steps)?.ok_or_else(|| mismatch(function, a, b))?;
@@ -126,6 +138,7 @@ fn order(a: Value, b: Value, heap: &Heap, steps: &mut Steps) -> Result<Option<Or
             steps.spend_bytes(a.len().min(b.len()))?;
             Some(heap.bytes(a).cmp(heap.bytes(b)))
         }
+        _ if heap.revision >= Revision::Second => additions::order(a, b, heap, steps)?,
         _ => None,
     })
 }
@@ -192,6 +205,7 @@ fn mismatch(function: Binary, a: Value, b: Value) -> Failure {
         Binary::EndsWith => (&"endsWith()", is_string),
         Binary::Contains => (&"contains()", is_string),
         Binary::Decimal => (&"decimal()", true),
+        Binary::Split => (&"split()", is_string),
     };
     Failure::unfit(name, if is_left_fit { b } else { a })
 }
@@ -207,5 +221,15 @@ fn unary_name(function: Unary) -> &'static &'static str {
         Unary::Signed => &"signed()",
         Unary::Get => &"get()",
         Unary::After => &"after()",
+        Unary::Timestamp => &"timestamp()",
+        Unary::Duration => &"duration()",
+        Unary::Year => &"getFullYear()",
+        Unary::Month => &"getMonth()",
+        Unary::Date => &"getDate()",
+        Unary::Weekday => &"getDayOfWeek()",
+        Unary::Hours => &"getHours()",
+        Unary::Sum => &"sum()",
+        Unary::Distinct => &"distinct()",
+        Unary::OnForget => &"onForget()",
     }
 }

@@ -7,7 +7,9 @@
 
 use std::fmt;
 
+use crate::number;
 use crate::rejection::{Failure, Origin};
+use crate::revision::Revision;
 use crate::steps::{MAP_ENTRY, Steps};
 use crate::value::{Heap, Span, Value};
 
@@ -187,6 +189,10 @@ impl Reader<'_> {
         }
         let integer = integer_of(is_negative, digits.iter()).filter(|_| self.at == integer_end);
         let text = Span::new(self.copy + start, self.at - start);
+        if integer.is_none() && self.heap.revision >= Revision::Second {
+            number::spend(text.len(), self.steps)?;
+            return Ok(number::value_of(&self.input[start..self.at], text));
+        }
         Ok(integer.map_or(Value::Number(text), Value::Int))
     }
 

@@ -1,5 +1,6 @@
 //! Splits an expression into tokens, following the lexis of the CEL language definition.
 
+use crate::revision::Revision;
 use crate::source::SourceErrorKind::{Limit, Syntax, Unsupported};
 use crate::source::{Problem, is_deceptive};
 
@@ -18,17 +19,23 @@ pub(crate) enum Token<'a> {
     Name(&'a str),
     /// An integer without its sign.
     Magnitude(u64),
+    /// A number with a point or an exponent, without its sign.
+    Fraction(&'a str),
     String(String),
     End,
 }
 
 /// Returns the tokens with their offsets. The last one is [`Token::End`].
-pub(crate) fn tokens(source: &str) -> Result<Vec<(usize, Token<'_>)>, Problem> {
+pub(crate) fn tokens(source: &str, revision: Revision) -> Result<Vec<(usize, Token<'_>)>, Problem> {
     if let Some(offset) = source.find(|it| is_deceptive(it) && !matches!(it, '\n' | '\t')) {
         let message = "invisible characters are not allowed: in a string, use an escape like \\r";
         return Err(Unsupported.at(offset, message));
     }
-    let mut lexer = Lexer { source, at: 0 };
+    let mut lexer = Lexer {
+        source,
+        revision,
+        at: 0,
+    };
     let mut tokens = Vec::new();
     loop {
         lexer.take_while(|it| matches!(it, ' ' | '\n' | '\t'));
@@ -45,6 +52,7 @@ pub(crate) fn tokens(source: &str) -> Result<Vec<(usize, Token<'_>)>, Problem> {
 
 struct Lexer<'a> {
     source: &'a str,
+    revision: Revision,
     at: usize,
 }
 
@@ -110,7 +118,11 @@ impl<'a> Lexer<'a> {
         let start = self.at;
         let radix = if self.eat("0x") { 16 } else { 10 };
         let digits = self.take_while(|it| it.is_digit(radix));
-        if self.is_at_fraction() || self.rest().starts_with(['e', 'E']) {
+        let is_fraction = self.is_at_fraction() || self.rest().starts_with(['e', 'E']);
+        if is_fraction && radix == 10 && self.revision >= Revision::Second {
+            return self.fraction(start);
+        }
+        if is_fraction {
             let message = "rules have no fractions: count in cents, or use decimal(\"1.50\", 2)";
             return Err(Unsupported.at(start, message));
         }
@@ -127,6 +139,22 @@ impl<'a> Lexer<'a> {
         magnitude
             .map(Token::Magnitude)
             .map_err(|_| Limit.at(start, INTEGER_TOO_LARGE))
+    }
+
+    /// Reads the rest of a number that began at `start`, from its point or exponent on.
+    fn fraction(&mut self, start: usize) -> Result<Token<'a>, Problem> {
+        let mut is_valid = true;
+        if self.eat(".") {
+            self.take_while(|it| it.is_ascii_digit());
+        }
+        if self.eat("e") || self.eat("E") {
+            self.at += usize::from(self.rest().starts_with(['+', '-']));
+            is_valid = !self.take_while(|it| it.is_ascii_digit()).is_empty();
+        }
+        if !is_valid || self.rest().starts_with(is_in_name) {
+            return Err(Syntax.at(start, "this is not a valid number"));
+        }
+        Ok(Token::Fraction(&self.source[start..self.at]))
     }
 
     fn string(&mut self, start: usize, is_raw: bool) -> Result<Token<'a>, Problem> {

@@ -5,14 +5,16 @@
 //! The ledger describes the write through a [`Context`], and limits the work with [`Steps`].
 //!
 //! Every member must reach the same result in every release. Everything that a result depends on
-//! is therefore frozen: which rules compile, what they evaluate to, how many steps they take, and
-//! the text of a [`Rejection`]. None of it depends on another crate. The text of a [`SourceError`]
-//! is advice for the author of a rule, which may improve and must not become part of a result.
+//! is therefore frozen for each [`Revision`]: which rules compile, what they evaluate to, how many
+//! steps they take, and the text of a [`Rejection`]. None of it depends on another crate or on the
+//! tables of Unicode. The text of a [`SourceError`] is advice for the author of a rule, which may
+//! improve and must not become part of a result.
 //!
 //! Invariants:
 //! - No rule and no value can cause a panic.
 //! - The time and memory of a check are proportional to its steps, and its recursion is bounded.
 
+mod additions;
 #[cfg(feature = "files")]
 mod cases;
 mod context;
@@ -21,30 +23,37 @@ mod example;
 #[cfg(feature = "files")]
 mod file;
 mod functions;
+mod inputs;
 mod json;
 mod lexer;
 mod mentions;
+mod number;
+mod operands;
 mod parser;
+mod pattern;
 mod reads;
 mod rejection;
 mod revealed;
+mod revision;
 mod set;
 mod source;
 mod steps;
 #[cfg(test)]
 mod tests;
+mod time;
 mod tree;
 mod value;
 
 #[cfg(feature = "files")]
-pub use self::cases::{Case, read_cases};
-pub use self::context::{Context, Stopped, Stored, names_signer};
+pub use self::cases::{Case, read_cases, read_cases_at};
+pub use self::context::{ChangeVisitor, Context, Stopped, Stored, names_signer};
 pub use self::example::{Example, Trial};
 pub use self::json::JsonProblem;
 pub use self::reads::Read;
 pub use self::rejection::{Origin, Reason, Rejection};
 #[doc(hidden)]
 pub use self::revealed::Revealed;
+pub use self::revision::Revision;
 pub use self::set::{Expression, RULES_BYTES_MAX, RULES_MAX, Rule, RuleSet};
 pub use self::source::{SourceError, SourceErrorKind};
 pub use self::steps::{OPERATION_STEPS_MAX, Steps};

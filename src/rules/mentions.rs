@@ -3,7 +3,7 @@
 //! The ledger accepts a rule with a misspelt signer, or one that tests a name which it cannot see.
 //! Correcting such a rule takes a vote, so clients warn before they sign it.
 
-use crate::tree::{Input, Node, Unary};
+use crate::tree::{Binary, Input, Node, Unary};
 use crate::value::Value;
 
 /// Returns whether the expression does more with `key` than pass it to `get` or `after`.
@@ -13,17 +13,25 @@ pub(crate) fn uses_key_name(node: &Node) -> bool {
     is_key(node) || !is_lookup && node.children().iter().any(uses_key_name)
 }
 
-/// Adds the names in `signed("a")` and in `["a", "b"].all(name, signed(name))`. `loops` has the
-/// collections of the enclosing loops, starting with the outermost one.
+/// Returns the name whose signature `node` tests, in `signed(name)` or in `name in signers`.
+fn tested_name(node: &Node) -> Option<&Node> {
+    let is_test = matches!(node, Node::Unary(Unary::Signed, _))
+        || matches!(node, Node::Binary(Binary::In, parts)
+            if matches!(parts[1], Node::Input(Input::Signers)));
+    node.children().first().filter(|_| is_test)
+}
+
+/// Adds the names in `signed("a")`, `"a" in signers` and `["a", "b"].all(name, signed(name))`.
+/// `loops` has the collections of the enclosing loops, starting with the outermost one.
 pub(crate) fn collect_signers<'a>(
     node: &'a Node,
     literals: &'a str,
     loops: &mut Vec<&'a Node>,
     names: &mut Vec<&'a str>,
 ) {
-    if let Node::Unary(Unary::Signed, argument) = node {
-        let mut candidates = node.children();
-        if let Node::Variable(index) = **argument
+    if let Some(argument) = tested_name(node) {
+        let mut candidates = std::slice::from_ref(argument);
+        if let Node::Variable(index, _) = *argument
             && let Some(Node::List(items)) = loops.get(index).copied()
         {
             candidates = items;

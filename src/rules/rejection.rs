@@ -61,7 +61,12 @@ pub enum Reason {
         /// The type that it was given.
         found: &'static str,
     },
-    /// The rule used a number that is not a 64-bit integer.
+    /// An operator or function of the second revision cannot use its operands.
+    WrongValue {
+        /// What is wrong. It names the operands as the rule does, but not their contents.
+        description: String,
+    },
+    /// A rule of the first revision used a number that is not a 64-bit integer.
     NotInteger,
     /// The rule used the content of a confidential or forgettable value.
     Hidden,
@@ -116,6 +121,7 @@ impl fmt::Display for Reason {
             Self::WrongType { operation, found } => {
                 return write!(f, "{operation} cannot be applied to {found}");
             }
+            Self::WrongValue { description } => description,
             Self::False => "the result is false",
             Self::NotInteger => "a number is not a 64-bit integer",
             Self::Hidden => "the content of a confidential or forgettable value cannot be read",
@@ -140,6 +146,12 @@ pub(crate) enum Failure {
     NotJson(Origin, JsonProblem, u32),
     NoField(Value),
     WrongType(&'static &'static str, Value),
+    /// A string is not a valid value of this kind.
+    Invalid(&'static &'static str),
+    /// A failure with this description.
+    Stated(&'static &'static str),
+    TooManyDigits,
+    TimeRange,
     NotInteger,
     Hidden,
     Overflow,
@@ -159,8 +171,6 @@ impl Failure {
     pub(crate) fn unfit(operation: &'static &'static str, value: Value) -> Self {
         if matches!(value, Value::Hidden) {
             Self::Hidden
-        } else if matches!(value, Value::Number(_)) {
-            Self::NotInteger
         } else {
             Self::WrongType(operation, value)
         }
@@ -172,6 +182,9 @@ impl Failure {
     }
 
     pub(crate) fn explain(self, heap: &Heap) -> Reason {
+        let stated = |text: &str| Reason::WrongValue {
+            description: text.to_owned(),
+        };
         match self {
             Self::NotJson(origin, problem, offset) => Reason::NotJson {
                 origin,
@@ -183,6 +196,11 @@ impl Failure {
                 heap.show(key, QUOTED_CHARACTERS_MAX, &mut field);
                 Reason::NoField { field }
             }
+            Self::Invalid(kind) => stated(&format!("a string is not a valid {kind}")),
+            Self::Stated(text) => stated(text),
+            Self::TooManyDigits => stated("a calculation needs more than 38 digits"),
+            Self::TimeRange => stated("a timestamp or duration is out of range"),
+            Self::WrongType(_, Value::Number(_)) => Reason::NotInteger,
             Self::WrongType(operation, value) => Reason::WrongType {
                 operation,
                 found: value.type_name(),

@@ -14,7 +14,7 @@ use crate::tree::{Binary, Input, Node, Unary};
 #[derive(Debug, Default)]
 #[non_exhaustive]
 pub struct Revealed {
-    /// Whether they can quote the old value of the key that is written.
+    /// Whether they can quote the old values of the keys that are written in the space.
     pub has_old_value: bool,
     /// The prefixes of the other keys. An empty prefix stands for all keys.
     pub prefixes: BTreeSet<Vec<u8>>,
@@ -51,8 +51,8 @@ impl Revealed {
                 let is_quoted = variables.pop() == Some(true);
                 return self.add_quoted(analysis, &parts[0], is_quoted, variables);
             }
-            (Node::Variable(index), true) => variables[*index] = true,
-            (Node::Input(Input::Old), true) => self.has_old_value = true,
+            (Node::Variable(index, _), true) => variables[*index] = true,
+            (Node::Input(Input::Old | Input::Changes), true) => self.has_old_value = true,
             (Node::Unary(Unary::Get | Unary::After, key), true) => {
                 let mut reads = Vec::new();
                 analysis.collect_key(key, true, &mut reads);

@@ -9,10 +9,11 @@ use crate::parser::parse;
 use crate::reads::{Analysis, Read};
 use crate::rejection::{Reason, Rejection};
 use crate::revealed::Revealed;
+use crate::revision::Revision;
 use crate::source::SourceErrorKind::{Limit, Syntax};
 use crate::source::{Problem, SourceError, is_deceptive};
 use crate::steps::Steps;
-use crate::tree::{Input, Node};
+use crate::tree::{Input, Node, Unary};
 use crate::value::Scratch;
 
 /// The most rules that one space can have.
@@ -20,7 +21,8 @@ pub const RULES_MAX: usize = 32;
 /// The maximum size of the stored form of a [`RuleSet`].
 pub const RULES_BYTES_MAX: usize = 4096;
 
-/// The first byte of the stored form, which identifies the version of the language.
+/// The first byte of the stored form. It is the same in all revisions, because released clients
+/// reject the proof of a set with any other.
 const LANGUAGE: u8 = 1;
 const MESSAGE_BYTES_MAX: usize = 200;
 /// The white space that is removed from both ends of an expression.
@@ -33,6 +35,10 @@ pub struct Rule {
     expression: String,
     root: Node,
     uses_values: bool,
+    /// Whether the result can differ between the keys of one transaction.
+    depends_on_key: bool,
+    uses_contents: bool,
+    uses_key_name: bool,
 }
 
 impl Rule {
@@ -46,7 +52,7 @@ impl Rule {
         &self.expression
     }
 
-    /// Returns whether the rule mentions `old` or `new`.
+    /// Returns whether the rule mentions `old`, `new` or `changes`.
     pub fn uses_values(&self) -> bool {
         self.uses_values
     }
@@ -54,26 +60,49 @@ impl Rule {
     /// Returns whether the rule does more with `old` or `new` than compare it with `null`, which
     /// fails if the value is hidden.
     pub fn uses_contents(&self) -> bool {
-        self.root.uses_contents()
+        self.uses_contents
     }
 
     /// Returns whether the rule examines `key`, which ends in a hash if the space hides its names.
     #[doc(hidden)]
     pub fn uses_key_name(&self) -> bool {
-        uses_key_name(&self.root)
+        self.uses_key_name
     }
 
-    pub(crate) fn check(&self, evaluator: &mut Evaluator<'_>) -> Result<(), Reason> {
+    /// Returns whether the rule examines the old value, the transaction's other changes or the list
+    /// of signers. It can then be false for one write of a value, and true for another.
+    #[doc(hidden)]
+    pub fn depends_on_transaction(&self) -> bool {
+        self.root.uses_contents(&[Input::Old])
+            || self.root.mentions(&[Input::Changes, Input::Signers])
+    }
+
+    /// Returns whether the rule has the form `onForget(...)`, so that it applies to the erasure of
+    /// a key and not to writes.
+    pub fn is_for_forget(&self) -> bool {
+        matches!(self.root, Node::Unary(Unary::OnForget, _))
+    }
+
+    pub(crate) fn check<'a>(&'a self, evaluator: &mut Evaluator<'a>) -> Result<(), Reason> {
+        if self.is_for_forget() != evaluator.context.forgetting().is_some() {
+            return Ok(());
+        }
         // Read the new value even if this write does not need it. Otherwise `old == null || …`
         // would admit a first value that is not JSON, and fail on every later change of it.
         let read = self
             .uses_values
             .then(|| evaluator.input(Input::New))
             .transpose();
-        match read.and_then(|_| evaluator.condition(&self.root, &"the test for true")) {
+        // A rule about the whole transaction would otherwise take quadratic time.
+        let is_known = evaluator.heap.revision >= Revision::Second
+            && !self.depends_on_key
+            && evaluator.context.is_repeated();
+        match read
+            .and_then(|_| Ok(is_known || evaluator.condition(&self.root, &"the test for true")?))
+        {
             Ok(true) => Ok(()),
             Ok(false) => Err(Reason::False),
-            Err(failure) => Err(failure.explain(evaluator.heap)),
+            Err(failure) => Err(evaluator.explain(failure)),
         }
     }
 }
@@ -86,14 +115,34 @@ impl PartialEq for Rule {
 
 impl Eq for Rule {}
 
-/// The compiled rules of a space, in the order in which they are checked. The default has none.
+/// The compiled rules of a space, in the order in which they are checked. The default has none,
+/// and is of the first revision.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RuleSet {
     rules: Vec<Rule>,
     pub(crate) literals: String,
+    revision: Revision,
 }
 
 impl RuleSet {
+    /// Returns a set without rules, to which rules of this revision can be added.
+    pub fn new(revision: Revision) -> Self {
+        Self {
+            revision,
+            ..Self::default()
+        }
+    }
+
+    /// Returns the revision in which the rules are evaluated.
+    pub fn revision(&self) -> Revision {
+        self.revision
+    }
+
+    /// Moves the rules to `revision`, unless they already have a later one.
+    pub fn raise_to(&mut self, revision: Revision) {
+        self.revision = self.revision.max(revision);
+    }
+
     /// Compiles a rule and appends it.
     ///
     /// # Errors
@@ -129,12 +178,19 @@ impl RuleSet {
             return Err(Limit.at(0, "the rules of a space can have at most 4,096 bytes"));
         }
         let length = self.literals.len();
-        let root =
-            parse(source, &mut self.literals).inspect_err(|_| self.literals.truncate(length))?;
+        let root = parse(source, self.revision, &mut self.literals);
+        let root = root.inspect_err(|_| self.literals.truncate(length))?;
+        let in_changes = |fields: &[&str]| {
+            root.mentions(&[Input::Changes]) && root.uses_field(fields, &self.literals)
+        };
         self.rules.push(Rule {
             message: message.to_owned(),
             expression: expression.to_owned(),
-            uses_values: root.uses_values(),
+            uses_values: root.mentions(&[Input::Old, Input::New, Input::Changes]),
+            depends_on_key: root.mentions(&[Input::Key, Input::Old, Input::New]),
+            uses_contents: root.uses_contents(&[Input::Old, Input::New])
+                || in_changes(&["old", "new"]),
+            uses_key_name: uses_key_name(&root) || in_changes(&["key"]),
             root,
         });
         Ok(())
@@ -195,7 +251,7 @@ impl RuleSet {
         })
     }
 
-    /// Checks one write. Use the same `steps` for all the writes of an operation.
+    /// Checks one write or erasure. Use the same `steps` for all the writes of an operation.
     ///
     /// # Errors
     ///
@@ -206,7 +262,8 @@ impl RuleSet {
         steps: &mut Steps,
         scratch: &mut Scratch,
     ) -> Result<(), Rejection> {
-        let mut evaluator = Evaluator::new(&self.literals, context, steps, &mut scratch.0);
+        let heap = &mut scratch.0;
+        let mut evaluator = Evaluator::new(&self.literals, self.revision, context, steps, heap);
         self.rules.iter().enumerate().try_for_each(|(index, rule)| {
             rule.check(&mut evaluator).map_err(|reason| Rejection {
                 index,
@@ -228,10 +285,21 @@ impl RuleSet {
         out
     }
 
-    /// Compiles the stored form. Returns `None` unless [`RuleSet::to_bytes`] could have written it.
+    /// Like [`RuleSet::from_bytes_in`], for the first revision.
     pub fn from_bytes(bytes: &[u8]) -> Option<Self> {
+        Self::from_bytes_in(bytes, Revision::First)
+    }
+
+    /// Compiles the stored form in the earliest revision that accepts it, for a reader who does not
+    /// know the revision. Whatever is true in that revision is also true in the actual one.
+    pub fn from_any_bytes(bytes: &[u8]) -> Option<Self> {
+        Self::from_bytes(bytes).or_else(|| Self::from_bytes_in(bytes, Revision::Second))
+    }
+
+    /// Compiles the stored form. Returns `None` unless [`RuleSet::to_bytes`] could have written it.
+    pub fn from_bytes_in(bytes: &[u8], revision: Revision) -> Option<Self> {
         let (&count, mut rest) = bytes.strip_prefix(&[LANGUAGE])?.split_first()?;
-        let mut set = Self::default();
+        let mut set = Self::new(revision);
         for _ in 0..count {
             let length = *rest.split_off_first()?;
             let message = str::from_utf8(rest.split_off(..usize::from(length))?).ok()?;
@@ -271,23 +339,38 @@ impl RuleSet {
 pub struct Expression {
     root: Node,
     literals: String,
+    revision: Revision,
 }
 
 impl Expression {
-    /// Compiles an expression.
+    /// Like [`Expression::compile_in`], for the first revision.
     ///
     /// # Errors
     ///
     /// Returns [`SourceError`] if the expression is invalid or longer than a rule can be.
     pub fn compile(source: &str) -> Result<Self, SourceError> {
+        Self::compile_in(source, Revision::First)
+    }
+
+    /// Compiles an expression.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`SourceError`] if the expression is invalid or longer than a rule can be.
+    pub fn compile_in(source: &str, revision: Revision) -> Result<Self, SourceError> {
         if source.len() > RULES_BYTES_MAX {
             return Err(Limit
                 .at(0, "an expression can have at most 4,096 bytes")
                 .locate(source));
         }
         let mut literals = String::new();
-        let root = parse(source, &mut literals).map_err(|problem| problem.locate(source))?;
-        Ok(Self { root, literals })
+        let root =
+            parse(source, revision, &mut literals).map_err(|problem| problem.locate(source))?;
+        Ok(Self {
+            root,
+            literals,
+            revision,
+        })
     }
 
     /// Returns the value as a literal in printable ASCII. A long value is shortened.
@@ -297,13 +380,11 @@ impl Expression {
     /// Returns the [`Reason`] for which the expression has no value.
     pub fn evaluate(&self, context: &mut dyn Context, steps: &mut Steps) -> Result<String, Reason> {
         let Scratch(heap) = &mut Scratch::default();
-        let value = Evaluator::new(&self.literals, context, steps, heap).evaluate(&self.root);
+        let mut evaluator = Evaluator::new(&self.literals, self.revision, context, steps, heap);
+        let value = evaluator.evaluate(&self.root);
+        let value = value.map_err(|failure| evaluator.explain(failure))?;
         let mut text = String::new();
-        heap.show(
-            value.map_err(|it| it.explain(heap))?,
-            RULES_BYTES_MAX,
-            &mut text,
-        );
+        evaluator.heap.show(value, RULES_BYTES_MAX, &mut text);
         Ok(text)
     }
 }

@@ -8,6 +8,12 @@ const PER_OPERATION: u64 = 10_000;
 const PER_OPERATION_BYTE: u64 = 4;
 /// The steps that each checked key adds, so that a batch of writes passes if each is ordinary.
 const PER_WRITE: u64 = 1_000;
+/// The steps that each checked key adds instead in the second revision, so that a rule can compare
+/// all pairs of about a hundred elements.
+const PER_WRITE_SECOND: u64 = 50_000;
+/// The steps that each byte of a stored value adds in the second revision, so that a rule can read
+/// the value and loop over it a few times.
+const PER_STORED_BYTE: u64 = 4;
 /// The most steps of one operation beyond one for each of its bytes, however many keys it changes.
 /// The ledger gives each account this many in every block, so that any operation fits into a block.
 pub const OPERATION_STEPS_MAX: u64 = 1 << 20;
@@ -15,6 +21,10 @@ pub const OPERATION_STEPS_MAX: u64 = 1 << 20;
 const BYTES_PER_STEP: usize = 32;
 /// The cost of `get` and `after`, without reading the value as JSON.
 pub(crate) const LOOKUP: u64 = 100;
+/// The cost of `get` and `after` in the second revision, if the check has already read the key.
+pub(crate) const REPEATED_LOOKUP: u64 = 4;
+/// The cost of converting between a number and its text, and of other small allocations.
+pub(crate) const CONVERSION: u64 = 4;
 /// The cost of sorting one entry into a map.
 pub(crate) const MAP_ENTRY: u64 = 2;
 
@@ -52,8 +62,22 @@ impl Steps {
     /// Adds the allowance for one key. It covers reading the old value, because a writer
     /// could otherwise store a value so long that no short operation can replace it.
     pub(crate) fn allow_write(&mut self, old_bytes: usize) {
-        let raised = self.limit.saturating_add(PER_WRITE + old_bytes as u64);
-        self.limit = raised.min(self.limit_max);
+        self.allow(PER_WRITE + old_bytes as u64);
+    }
+
+    /// Like [`Steps::allow_write`], for the second revision.
+    pub(crate) fn allow_second_write(&mut self, old_bytes: usize) {
+        self.allow(PER_WRITE_SECOND);
+        self.allow_reading(old_bytes);
+    }
+
+    /// Adds the allowance for a stored value that a rule of the second revision reads.
+    pub(crate) fn allow_reading(&mut self, bytes: usize) {
+        self.allow(PER_STORED_BYTE * bytes as u64);
+    }
+
+    fn allow(&mut self, steps: u64) {
+        self.limit = self.limit.saturating_add(steps).min(self.limit_max);
     }
 
     pub(crate) fn spend(&mut self, steps: u64) -> Result<(), Failure> {

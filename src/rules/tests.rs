@@ -5,7 +5,10 @@ use super::*;
 #[cfg(feature = "files")]
 mod files;
 mod language;
+#[cfg(feature = "files")]
+mod manual;
 mod properties;
+mod second;
 mod sets;
 
 const INVOICES: [(&str, &str); 3] = [
@@ -32,6 +35,20 @@ fn compile(rules: &[(&str, &str)]) -> RuleSet {
     set
 }
 
+/// Returns the two sides of each line of the form `INPUT => EXPECTED`.
+fn table(lines: &str) -> impl Iterator<Item = (&str, &str)> {
+    lines
+        .trim()
+        .lines()
+        .map(|line| line.trim().split_once(" => ").unwrap())
+}
+
+fn second(expression: &str) -> RuleSet {
+    let mut set = RuleSet::new(Revision::Second);
+    set.add("a", expression).unwrap();
+    set
+}
+
 fn write(old: Option<&str>, new: Option<&str>, signer: &str) -> Example {
     Example {
         key: "invoices/1".to_owned(),
@@ -47,8 +64,12 @@ fn write(old: Option<&str>, new: Option<&str>, signer: &str) -> Example {
 
 /// Returns the value of `source` as a literal, or the reason why it has none.
 fn evaluate(source: &str, example: &Example) -> String {
-    let expression =
-        Expression::compile(source).unwrap_or_else(|error| panic!("{source}: {error}"));
+    evaluate_in(Revision::First, source, example)
+}
+
+fn evaluate_in(revision: Revision, source: &str, example: &Example) -> String {
+    let expression = Expression::compile_in(source, revision)
+        .unwrap_or_else(|error| panic!("{source}: {error}"));
     let value = expression.evaluate(&mut example.clone(), &mut example.steps());
     value.unwrap_or_else(|reason| format!("error: {reason}"))
 }

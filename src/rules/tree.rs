@@ -6,20 +6,26 @@ use crate::value::{Span, Value};
 pub(crate) enum Node {
     /// A scalar. A string refers to the literals of its rule set.
     Literal(Value),
+    /// A number that is written with a point or an exponent, even if it is whole.
+    Fraction(Value),
     Input(Input),
-    /// The variable of an enclosing `all` or `exists`, counted from the outermost one.
-    Variable(usize),
+    /// The variable of an enclosing loop, counted from the outermost one, and its name.
+    Variable(usize, Box<str>),
     List(Vec<Node>),
     /// Keys and values in turn.
     Map(Vec<Node>),
     Field(Box<Node>, Span),
     Has(Box<Node>, Span),
+    /// A text, and a pattern that is known to compile.
+    Matches(Box<Node>, Span),
+    /// A text, a start and optionally an end.
+    Substring(Vec<Node>),
     Unary(Unary, Box<Node>),
     Binary(Binary, Box<[Node; 2]>),
     /// A chain of `&&` or of `||`.
     Chain(Logic, Vec<Node>),
-    /// `all` or `exists`, with the collection and the condition.
-    Loop(Logic, Box<[Node; 2]>),
+    /// A collection, and the expression for each of its elements.
+    Loop(Macro, Box<[Node; 2]>),
     Conditional(Box<[Node; 3]>),
 }
 
@@ -30,6 +36,44 @@ pub(crate) enum Input {
     New,
     Now,
     Height,
+    Signers,
+    Changes,
+    Written,
+}
+
+impl Input {
+    pub(crate) const ALL: [Self; 8] = [
+        Self::Key,
+        Self::Old,
+        Self::New,
+        Self::Now,
+        Self::Height,
+        Self::Signers,
+        Self::Changes,
+        Self::Written,
+    ];
+
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::Key => "key",
+            Self::Old => "old",
+            Self::New => "new",
+            Self::Now => "now",
+            Self::Height => "height",
+            Self::Signers => "signers",
+            Self::Changes => "changes",
+            Self::Written => "written",
+        }
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Macro {
+    All,
+    Exists,
+    ExistsOne,
+    Filter,
+    Map,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -49,6 +93,17 @@ pub(crate) enum Unary {
     Signed,
     Get,
     After,
+    Timestamp,
+    Duration,
+    Year,
+    Month,
+    Date,
+    Weekday,
+    Hours,
+    Sum,
+    Distinct,
+    /// The root of a rule about erasure. Its value is that of its operand.
+    OnForget,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -70,16 +125,21 @@ pub(crate) enum Binary {
     EndsWith,
     Contains,
     Decimal,
+    Split,
 }
 
 impl Node {
     pub(crate) fn children(&self) -> &[Self] {
         match self {
-            Self::Literal(_) | Self::Input(_) | Self::Variable(_) => &[],
-            Self::List(nodes) | Self::Map(nodes) | Self::Chain(_, nodes) => nodes,
-            Self::Field(node, _) | Self::Has(node, _) | Self::Unary(_, node) => {
-                std::slice::from_ref(node)
-            }
+            Self::Literal(_) | Self::Fraction(_) | Self::Input(_) | Self::Variable(..) => &[],
+            Self::List(nodes)
+            | Self::Map(nodes)
+            | Self::Chain(_, nodes)
+            | Self::Substring(nodes) => nodes,
+            Self::Field(node, _)
+            | Self::Has(node, _)
+            | Self::Matches(node, _)
+            | Self::Unary(_, node) => std::slice::from_ref(node),
             Self::Binary(_, nodes) | Self::Loop(_, nodes) => &nodes[..],
             Self::Conditional(nodes) => &nodes[..],
         }
@@ -98,16 +158,34 @@ impl Node {
             && self.children().iter().any(is_null)
     }
 
-    /// Returns whether the expression does more with `old` or `new` than compare it with `null`.
-    pub(crate) fn uses_contents(&self) -> bool {
+    /// Returns whether the expression does more with one of `inputs` than compare it with `null`.
+    pub(crate) fn uses_contents(&self, inputs: &[Input]) -> bool {
         let is_only_tested = |child: &Self| self.is_null_test() && matches!(child, Self::Input(_));
-        matches!(self, Self::Input(Input::Old | Input::New))
-            || (self.children().iter()).any(|child| !is_only_tested(child) && child.uses_contents())
+        matches!(self, Self::Input(input) if inputs.contains(input))
+            || (self.children().iter())
+                .any(|child| !is_only_tested(child) && child.uses_contents(inputs))
     }
 
-    /// Returns whether the expression mentions `old` or `new`.
-    pub(crate) fn uses_values(&self) -> bool {
-        matches!(self, Self::Input(Input::Old | Input::New))
-            || self.children().iter().any(Self::uses_values)
+    /// Returns whether the expression mentions one of `inputs`.
+    pub(crate) fn mentions(&self, inputs: &[Input]) -> bool {
+        matches!(self, Self::Input(input) if inputs.contains(input))
+            || self.children().iter().any(|child| child.mentions(inputs))
+    }
+
+    /// Returns whether the expression does more with a field that has one of these `names` than
+    /// compare it with `null`.
+    pub(crate) fn uses_field(&self, names: &[&str], literals: &str) -> bool {
+        let operands = self.children().iter().flat_map(|child| {
+            let is_only_tested = self.is_null_test() && matches!(child, Self::Field(..));
+            if is_only_tested {
+                child.children()
+            } else {
+                std::slice::from_ref(child)
+            }
+        });
+        matches!(self, Self::Field(_, name) if names.contains(&&literals[name.range()])) || {
+            operands
+        }
+        .any(|child| child.uses_field(names, literals))
     }
 }

@@ -1,8 +1,8 @@
 //! The values of the language, and the memory in which they live.
 //!
 //! A [`Value`] is a small handle into a [`Heap`] of two vectors, which is emptied before each
-//! check. Once these vectors have grown, a check allocates nothing. JSON and literals have the same
-//! representation, so each operator is written once.
+//! check. Once these vectors have grown, the common operations allocate nothing. JSON and literals
+//! have the same representation, so each operator is written once.
 //!
 //! Invariants:
 //! - The bytes of a string are valid UTF-8.
@@ -12,8 +12,11 @@
 use std::cmp::Ordering;
 use std::ops::Range;
 
+use crate::number;
 use crate::rejection::{Failure, quote};
+use crate::revision::Revision;
 use crate::steps::Steps;
+use crate::time::{Timestamp, duration_text};
 
 /// The memory that one check may use. It is enough for an old and a new value of the maximum size
 /// in their most expensive form, with as much again to spare.
@@ -45,6 +48,10 @@ impl Span {
         self.length as usize
     }
 
+    pub(crate) fn part(self, offset: usize, length: usize) -> Self {
+        Self::new(self.start as usize + offset, length)
+    }
+
     pub(crate) fn range(self) -> Range<usize> {
         self.start as usize..self.start as usize + self.len()
     }
@@ -58,11 +65,16 @@ pub(crate) enum Value {
     String(Span),
     List(Span),
     Map(Span),
-    /// The text of a JSON number that is not a 64-bit integer.
+    /// The text of a number that is not a 64-bit integer.
     Number(Span),
+    Timestamp(Timestamp),
+    /// A duration in nanoseconds.
+    Duration(i64),
     /// A value that exists but cannot be read.
     Hidden,
 }
+
+const _: () = assert!(size_of::<Value>() <= ITEM_BYTES);
 
 impl Value {
     pub(crate) fn type_name(self) -> &'static str {
@@ -73,7 +85,9 @@ impl Value {
             Self::String(_) => "a string",
             Self::List(_) => "a list",
             Self::Map(_) => "a map",
-            Self::Number(_) => "a number",
+            Self::Number(_) => "a decimal number",
+            Self::Timestamp(_) => "a timestamp",
+            Self::Duration(_) => "a duration",
             Self::Hidden => "a hidden value",
         }
     }
@@ -102,13 +116,18 @@ pub(crate) struct Heap {
     pub(crate) items: Vec<Value>,
     /// The items of the lists and maps that are still being built.
     pub(crate) pending: Vec<Value>,
-    /// The variables of the enclosing `all` and `exists`, outermost first.
+    /// The variables of the enclosing loops, outermost first.
     pub(crate) variables: Vec<Value>,
+    /// The revision of the rules that are being checked.
+    pub(crate) revision: Revision,
+    /// The memory of the evaluator's caches, which counts towards the same limit.
+    cached_bytes: usize,
 }
 
 impl Heap {
     /// Empties the heap, and puts the rules' string literals where their spans expect them.
-    pub(crate) fn reset(&mut self, literals: &str) {
+    pub(crate) fn reset(&mut self, literals: &str, revision: Revision) {
+        (self.revision, self.cached_bytes) = (revision, 0);
         self.text.clear();
         self.items.clear();
         self.pending.clear();
@@ -127,7 +146,7 @@ impl Heap {
     /// Checks that the heap may grow by this many bytes and items.
     pub(crate) fn check_room(&self, bytes: usize, items: usize) -> Result<(), Failure> {
         let total = self.text.len() + bytes + ITEM_BYTES * (self.items.len() + items);
-        (total <= MEMORY_BYTES_MAX)
+        (total + self.cached_bytes <= MEMORY_BYTES_MAX)
             .then_some(())
             .ok_or(Failure::OutOfMemory)
     }
@@ -137,6 +156,19 @@ impl Heap {
         self.check_room(text.len(), 0)?;
         self.text.extend_from_slice(text);
         Ok(Span::new(self.text.len() - text.len(), text.len()))
+    }
+
+    /// Counts memory that is kept outside the heap until the check ends.
+    pub(crate) fn add_cached(&mut self, bytes: usize) -> Result<(), Failure> {
+        self.cached_bytes += bytes;
+        self.check_room(0, 0)
+    }
+
+    pub(crate) fn add_list(&mut self, items: Vec<Value>) -> Result<Value, Failure> {
+        self.check_room(0, items.len())?;
+        let span = Span::new(self.items.len(), items.len());
+        self.items.extend(items);
+        Ok(Value::List(span))
     }
 
     /// Moves the pending items from position `first` on into the heap.
@@ -176,7 +208,38 @@ impl Heap {
     }
 
     /// Compares two values as `==` does. Values of different types are unequal.
-    pub(crate) fn equal(&self, a: Value, b: Value, steps: &mut Steps) -> Result<bool, Failure> {
+    ///
+    /// It does not recurse, because a chain of `map` can nest lists about a thousand levels deep.
+    pub(crate) fn equal(
+        &self,
+        mut a: Value,
+        mut b: Value,
+        steps: &mut Steps,
+    ) -> Result<bool, Failure> {
+        let (mut remaining, mut outer) = ((0..0).zip(0..0), Vec::new());
+        loop {
+            if let (Value::List(a), Value::List(b)) | (Value::Map(a), Value::Map(b)) = (a, b) {
+                if a.len() != b.len() {
+                    return Ok(false);
+                }
+                let interrupted = std::mem::replace(&mut remaining, a.range().zip(b.range()));
+                outer.extend((interrupted.len() > 0).then_some(interrupted));
+            } else if !self.equal_scalars(a, b, steps)? {
+                return Ok(false);
+            }
+            let next = remaining.next().or_else(|| {
+                remaining = outer.pop()?;
+                remaining.next()
+            });
+            let Some(next) = next else {
+                return Ok(true);
+            };
+            steps.spend(1)?;
+            (a, b) = (self.items[next.0], self.items[next.1]);
+        }
+    }
+
+    fn equal_scalars(&self, a: Value, b: Value, steps: &mut Steps) -> Result<bool, Failure> {
         Ok(match (a, b) {
             (Value::Null, other) | (other, Value::Null) => matches!(other, Value::Null),
             (Value::Bool(a), Value::Bool(b)) => a == b,
@@ -185,22 +248,19 @@ impl Heap {
                 steps.spend_bytes(a.len().min(b.len()))?;
                 self.bytes(a) == self.bytes(b)
             }
-            (Value::List(a), Value::List(b)) | (Value::Map(a), Value::Map(b)) => {
-                if a.len() != b.len() {
-                    return Ok(false);
-                }
-                for (a, b) in a.range().zip(b.range()) {
-                    steps.spend(1)?;
-                    if !self.equal(self.items[a], self.items[b], steps)? {
-                        return Ok(false);
-                    }
-                }
-                true
-            }
             (Value::Hidden, _) | (_, Value::Hidden) => return Err(Failure::Hidden),
             // In CEL, 1.0 equals 1, so `false` could be the wrong answer.
             (Value::Number(_), Value::Number(_) | Value::Int(_))
-            | (Value::Int(_), Value::Number(_)) => return Err(Failure::NotInteger),
+            | (Value::Int(_), Value::Number(_))
+                if self.revision == Revision::First =>
+            {
+                return Err(Failure::NotInteger);
+            }
+            (Value::Number(a), Value::Number(b)) => {
+                number::order(self.bytes(a), self.bytes(b), steps)?.is_eq()
+            }
+            (Value::Timestamp(a), Value::Timestamp(b)) => a == b,
+            (Value::Duration(a), Value::Duration(b)) => a == b,
             _ => false,
         })
     }
@@ -216,6 +276,8 @@ impl Heap {
             Value::Int(value) => return out.push_str(&value.to_string()),
             Value::String(span) => return quote(self.str(span), characters_max, out),
             Value::Number(span) => return out.push_str(self.str(span)),
+            Value::Timestamp(time) => return *out += &format!("timestamp(\"{}\")", time.to_text()),
+            Value::Duration(ns) => return *out += &format!("duration(\"{}\")", duration_text(ns)),
             Value::Hidden => return out.push_str("<hidden>"),
             Value::List(span) => (span, ['[', ']'], [", ", ", "]),
             Value::Map(span) => (span, ['{', '}'], [", ", ": "]),
@@ -238,7 +300,7 @@ impl Heap {
 }
 
 /// Orders the keys of a map: booleans, then integers, then strings by their bytes.
-fn order_keys(text: &[u8], a: Value, b: Value) -> Ordering {
+pub(crate) fn order_keys(text: &[u8], a: Value, b: Value) -> Ordering {
     match (a, b) {
         (Value::String(a), Value::String(b)) => {
             let (a, b) = (&text[a.range()], &text[b.range()]);

@@ -79,6 +79,8 @@ fn rules_are_set_tried_weakened_and_proved_from_the_command_line() {
         ("one", positive.into()),
         ("two", format!("{positive}{small}")),
         ("none", String::new()),
+        ("listed", "listed = 'new <= get(\"n/1\") + 0.5'".into()),
+        ("kept", "kept = 'onForget(false)'".into()),
         ("stays", "stays = 'new != null && signed(\"alice\")'".into()),
         ("reading", "known = 'get(\"open/\" + key) == new'".into()),
     ] {
@@ -91,6 +93,44 @@ fn rules_are_set_tried_weakened_and_proved_from_the_command_line() {
     joint_owners_weaken_rules_together(&place);
     unprotected_reads_cause_warnings(&place);
     a_claimed_space_gets_its_writers_after_its_rules(&place);
+    frozen_entries_are_reported_before_rules_are_set(&place);
+    only_a_vote_erases_against_a_rule(&place);
+}
+
+fn frozen_entries_are_reported_before_rules_are_set(place: &Place) {
+    run(place, "space create z/ --writers alice", 0);
+    run(place, "submit --as alice put z/1 60.5", 0);
+    run(place, "submit --as alice put z/2 60.6", 0);
+    let frozen = "z/2 would be frozen, because rule \"listed\" is not met";
+    says(place, "space change z/ --rules listed --dry-run", 1, frozen);
+    assert!(shown(place, "z/").is_empty());
+    says(place, "space change z/ --rules listed", 0, "freeze 1 of 2");
+}
+
+fn only_a_vote_erases_against_a_rule(place: &Place) {
+    run(place, "space change f/ --rules kept", 0);
+    run(place, "submit --as alice put f/1 secret", 0);
+    says(place, "forget f/1 --as alice", 1, "\"kept\" is not met");
+    run(place, "forget f/1 --vote", 0);
+    says(place, "get f/1", 1, "forgotten");
+}
+
+#[test]
+fn a_ledger_of_format_3_explains_what_its_revision_lacks() {
+    let place = Place::new();
+    let _dev = Dev::start(&place, &["--names", "alice", "--format", "3"]);
+    fs::write(place.path("old"), "same = 'old == null || new == old'").expect("written");
+    fs::write(place.path("new"), "half = 'new > 0.5'").expect("written");
+    let create = "space create n/ --writers alice --rules";
+    says(&place, &format!("{create} new"), 2, "a ledger of format 4");
+    run(&place, &format!("{create} old"), 0);
+    says(
+        &place,
+        "submit --as alice put n/1 500.0",
+        0,
+        "\"same\" fails",
+    );
+    assert!(!run(&place, "submit --as alice put n/2 500", 0).contains("warning"));
 }
 
 fn a_claimed_space_gets_its_writers_after_its_rules(place: &Place) {

@@ -13,15 +13,16 @@ QUOTES = "('{3}|\"{3}|'|\")"
 TOKEN = re.compile(rf"//[^\n]*|[rR]{QUOTES}(.*?)\1|{QUOTES}((?:\\.|[^\\])*?)\3|\w+|\S", re.DOTALL)
 ESCAPE = re.compile(r"\\([xX][0-9a-fA-F]{2}|u[0-9a-fA-F]{4}|U[0-9a-fA-F]{8}|[0-3][0-7]{2}|.)")
 CONTROLS = dict(zip("abfnrtv", "\a\b\f\n\r\t\v", strict=True))
-SIGNER = re.compile(r'\bsigned \( ("\d+") \)')
-LOOP = re.compile(r"\[([^\[\]]*)\] \. (?:all|exists) \( (\w+) ,")
+SIGNER = re.compile(r'(?<=\bsigned \( )"\d+"(?= \))|(?<!\+ )"\d+"(?= in signers\b)')
+LOOP = re.compile(r"\[([^\[\]]*)\] \. (?:all|exists|exists_one|filter|map) \( (\w+) ,")
 READ = re.compile(r'\b(?:get|after) \( ("\d+"(?: \+ "\d+")*)')
+CHANGES = re.compile(r"(?<!\. )\bchanges\b")
 NOT_A_NAME = re.compile(r"\b(?:get|after) \( key \)|\. key\b")
 
 
 class Mentions(NamedTuple):
     signers: list[str]
-    """The names in `signed("a")` and in `["a", "b"].all(name, signed(name))`."""
+    """The names in `signed("a")`, `"a" in signers` and `["a", "b"].all(name, signed(name))`."""
     reads: list[str]
     """The literal starts of the keys that `get` and `after` read."""
     uses_key_name: bool
@@ -44,10 +45,12 @@ def mentions(expression: str) -> Mentions:
 
     signers = SIGNER.findall(shape)
     for loop in LOOP.finditer(shape):
-        if f"signed ( {loop[2]} )" in until_closed(shape[loop.end() :]):
+        body = until_closed(shape[loop.end() :])
+        if f"signed ( {loop[2]} )" in body or f" {loop[2]} in signers " in body:
             signers += loop[1].split(",")
     reads = ["".join(literals(it.split("+"))) for it in READ.findall(shape)]
     uses_key_name = "key" in NOT_A_NAME.sub("", shape).split()
+    uses_key_name |= bool(CHANGES.search(shape)) and ". key " in f"{shape} "
     return Mentions(sorted(set(literals(signers))), reads, uses_key_name)
 
 

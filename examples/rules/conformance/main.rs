@@ -6,18 +6,23 @@
 //!
 //! DIRECTORY has files from `tests/simple/testdata` of the repository `google/cel-spec`. A case is
 //! *outside the subset* only if the compiler deliberately refuses it, or if its variable has a
-//! value that JSON cannot express. A syntax error counts as a different answer.
+//! value that JSON cannot express. A syntax error counts as a different answer. A different answer
+//! is *deliberate* only if the case has a number that binary floating point cannot tell from its
+//! neighbours, as `docs/reference/rules.md` explains.
 
 use std::error::Error;
 use std::process::ExitCode;
 use std::{env, fs};
 
-use consortium_rules::{Example, Expression, SourceErrorKind};
+use consortium_rules::{Example, Expression, Revision, SourceErrorKind};
 use serde_json::Value as Json;
 
 use self::textproto::Field;
 
 mod textproto;
+
+/// Floating point represents all integers only below this, which is 2^53.
+const FLOAT_EXACT_MAX: f64 = 9_007_199_254_740_992.0;
 
 enum Verdict {
     Passes,
@@ -37,6 +42,7 @@ fn main() -> Result<ExitCode, Box<dyn Error>> {
     paths.retain(|path| path.extension().is_some_and(|it| it == "textproto"));
     paths.sort();
     let (mut passing, mut outside, mut differing) = (0, 0, 0);
+    let mut deliberate = 0;
     for path in paths {
         let file = Field::read(&fs::read(&path)?).ok_or(format!("cannot parse {path:?}"))?;
         for case in file.all("section").flat_map(|section| section.all("test")) {
@@ -49,6 +55,10 @@ fn main() -> Result<ExitCode, Box<dyn Error>> {
                         println!("outside: {source:?}: {why}");
                     }
                 }
+                Verdict::Differs(how) if has_rounded_number(&source) => {
+                    deliberate += 1;
+                    println!("deliberate: {source:?}: {how}");
+                }
                 Verdict::Differs(how) => {
                     differing += 1;
                     println!("DIFFERS: {source:?}: {how}");
@@ -56,12 +66,21 @@ fn main() -> Result<ExitCode, Box<dyn Error>> {
             }
         }
     }
-    println!("{passing} cases pass, {outside} are outside the subset, and {differing} differ");
+    println!(
+        "{passing} cases pass, {outside} are outside the subset, {deliberate} differ deliberately, \
+         and {differing} differ otherwise"
+    );
     Ok(if passing > 0 && differing == 0 {
         ExitCode::SUCCESS
     } else {
         ExitCode::FAILURE
     })
+}
+
+fn has_rounded_number(source: &str) -> bool {
+    let words = source.split(|it: char| !it.is_ascii_digit() && it != '.');
+    let mut fractions = words.filter(|word| word.contains('.'));
+    fractions.any(|word| word.parse().is_ok_and(|it: f64| it > FLOAT_EXACT_MAX))
 }
 
 fn run(source: &str, case: &Field) -> Verdict {
@@ -82,7 +101,7 @@ fn run(source: &str, case: &Field) -> Verdict {
             _ => word.to_owned(),
         }));
     }
-    let expression = match Expression::compile(&source) {
+    let expression = match Expression::compile_in(&source, Revision::NEWEST) {
         Ok(expression) => expression,
         Err(error) if error.kind == SourceErrorKind::Syntax => {
             return Verdict::Differs(error.message);
@@ -93,7 +112,10 @@ fn run(source: &str, case: &Field) -> Verdict {
     let is_error = case.get("eval_error").is_some();
     // A case without an expectation must evaluate to true.
     let expected = case.get("value").map_or(Some("true".to_owned()), literal);
+    let float = case.get("value").and_then(|it| it.get("double_value"));
+    let float = float.and_then(|it| it.string().parse::<f64>().ok());
     match actual {
+        Ok(value) if float.is_some() && value.parse().ok() == float => Verdict::Passes,
         Err(_) if is_error => Verdict::Passes,
         Ok(value) if !is_error && Some(&value) == expected.as_ref() => Verdict::Passes,
         _ => Verdict::Differs(format!("got {actual:?}")),
@@ -105,7 +127,7 @@ fn json(value: &Field) -> Option<Json> {
     let (kind, field) = value.fields.first()?;
     match kind.as_str() {
         "null_value" => Some(Json::Null),
-        "bool_value" | "int64_value" => serde_json::from_slice(&field.text).ok(),
+        "bool_value" | "int64_value" | "double_value" => serde_json::from_slice(&field.text).ok(),
         "string_value" => Some(field.string().into()),
         "list_value" => field.all("values").map(json).collect(),
         "map_value" => {

@@ -9,7 +9,8 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use clap::{Args, Subcommand};
-use consortium_rules::RuleSet;
+use consortium_rules::Revision;
+use serde_json::json;
 
 use super::super::args::Common;
 use super::super::confidential::spaces::{self, NewReaders, ReaderChanges, ReadersCommand};
@@ -18,8 +19,9 @@ use super::super::next_step::{next, on_ledger};
 use super::super::output::{Output, say};
 use super::super::reads::source::Source;
 use super::super::rejection::rejection;
-use super::super::rules::file;
+use super::super::rules::revision::{Switch, as_stored};
 use super::super::rules::warnings::Access;
+use super::super::rules::{file, frozen};
 use super::super::signing::{self, Signing};
 use super::read::Reader;
 use super::{Reading, key_of, quota, show, space_rules};
@@ -107,6 +109,9 @@ pub(crate) enum SpaceCommand {
         /// Put the change to a vote of the members.
         #[arg(long)]
         vote: bool,
+        /// With --rules, only report the existing entries that the rules would freeze.
+        #[arg(long, requires = "rules")]
+        dry_run: bool,
         #[command(flatten)]
         readers: ReaderChanges,
         #[command(flatten)]
@@ -248,6 +253,7 @@ pub(super) async fn run(common: &Common, command: &SpaceCommand) -> Result<(), F
             remove_writers,
             changeable,
             vote,
+            dry_run,
             readers,
             terms,
         } => {
@@ -264,8 +270,15 @@ pub(super) async fn run(common: &Common, command: &SpaceCommand) -> Result<(), F
                     let what = "--rules cannot be combined with other changes";
                     return Err(Failure::usage(what, "run one command for each"));
                 }
-                let (prefix, rules) = (key_of(prefix, terms.hex)?, file::rules(path)?);
-                return set_rules(common, prefix, (path, &rules), &terms.signing, *vote).await;
+                let prefix = key_of(prefix, terms.hex)?;
+                let Some(operation) = prepare_rules(common, &prefix, path, *dry_run).await? else {
+                    return Ok(());
+                };
+                return if *vote {
+                    decide(common, prefix, operation, &terms.signing, true).await
+                } else {
+                    submit(common, prefix, &operation, &terms.signing, Some(path)).await
+                };
             }
             if readers.is_given() {
                 let (prefix, is_last) =
@@ -316,13 +329,15 @@ async fn create(
     terms: &Terms,
 ) -> Result<(), Failure> {
     let (prefix, signing) = (new.prefix.clone(), &terms.signing);
-    let rules = terms.rules.as_deref().map(file::some_rules).transpose()?;
-    if let Some(rules) = &rules {
+    if let Some(path) = &terms.rules {
+        let rules = file::some_rules(path, Revision::NEWEST)?;
+        let (source, switch) = members(common).await?;
+        let rules = as_stored(switch, path, rules)?;
         let own = Access {
             prefix: &prefix,
             rules: &new.rules,
         };
-        space_rules::warn(&members(common).await?, rules, own, Some(readers.hide_keys)).await?;
+        space_rules::warn(&source, &rules, own, Some(readers.hide_keys)).await?;
         new.rule_set = Some(rules.to_bytes().into());
     }
     if evicts {
@@ -380,36 +395,55 @@ async fn claim(common: &Common, mut new: NewSpace, signing: &Signing) -> Result<
     print(common, &after)
 }
 
-/// Replaces the rules of the space at `prefix` with those that were read from a file.
-async fn set_rules(
+/// Prints the warnings about the rules in `path`, and returns the operation that sets them at
+/// `prefix`. A dry run prints its report instead, and returns no operation.
+async fn prepare_rules(
     common: &Common,
-    prefix: Bytes,
-    (path, rules): (&Path, &RuleSet),
-    signing: &Signing,
-    is_voted: bool,
-) -> Result<(), Failure> {
-    let source = members(common).await?;
+    prefix: &Bytes,
+    path: &Path,
+    is_dry_run: bool,
+) -> Result<Option<Operation>, Failure> {
+    let rules = file::rules(path, Revision::NEWEST)?;
+    let (source, switch) = members(common).await?;
+    let rules = as_stored(switch, path, rules)?;
     let listed = source.first(Query::Spaces(Range::of(prefix.clone())));
     let spaces = listed.await?.answer.spaces;
     let space = spaces.iter().find(|it| it.prefix == prefix);
-    let own = space_rules::access(space.ok_or_else(no_space)?);
-    space_rules::warn(&source, rules, own, None).await?;
+    let space = space.ok_or_else(no_space)?;
+    space_rules::warn(&source, &rules, space_rules::access(space), None).await?;
+    let report = frozen::warn(&source, &rules, space, is_dry_run).await;
     let current = source.first(Query::Rules(prefix.clone(), None)).await?;
-    let operation = Operation::SetRules {
-        prefix: prefix.clone(),
-        replaces: current.answer.rules.map_or(0, |set| set.number),
-        rule_set: rules.to_bytes().into(),
-    };
-    if is_voted {
-        decide(common, prefix, operation, signing, true).await
-    } else {
-        submit(common, prefix, &operation, signing, Some(path)).await
+    let current = current.answer.rules;
+    if (switch.zip(current.as_ref())).is_some_and(|(it, set)| it.has_left_behind(set)) {
+        say(
+            "warning: this moves the rules to revision 2 of the language, which admits fractions. \
+             For example, new.cents > 0 is then true for 0.5",
+        );
     }
+    if !is_dry_run {
+        return Ok(Some(Operation::SetRules {
+            prefix: prefix.clone(),
+            replaces: current.map_or(0, |set| set.number),
+            rule_set: rules.to_bytes().into(),
+        }));
+    }
+    let (tried, frozen) = (report.tried, report.frozen);
+    let document = json!({"tried": tried, "frozen": frozen, "complete": report.gap.is_none()});
+    Output::new(common).document(&document, |_| {
+        format!("{frozen} of {tried} entries would be frozen")
+    })?;
+    if frozen > 0 {
+        let next = "correct those entries first, or let the rules allow for them";
+        return Err(Failure::refused("the rules would freeze entries", next));
+    }
+    Ok(None)
 }
 
-async fn members(common: &Common) -> Result<Source, Failure> {
+/// Returns the members, and what they say about the revision of new rules.
+async fn members(common: &Common) -> Result<(Source, Option<Switch>), Failure> {
     let reader = Reader::find(common, false).await?;
-    Ok(Source::Members(Box::new(reader)))
+    let switch = Switch::ask(&reader.targets).await;
+    Ok((Source::Members(Box::new(reader)), switch))
 }
 
 fn no_space() -> Failure {

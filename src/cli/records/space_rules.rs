@@ -14,6 +14,7 @@ use super::super::next_step::{Piece, next, on_ledger};
 use super::super::output::{self, Output, say};
 use super::super::reads::listing::Listing;
 use super::super::reads::source::Source;
+use super::super::rules::revision::Switch;
 use super::super::rules::warnings::{self, Access};
 use super::super::terminal;
 use super::{Reading, read, show};
@@ -47,6 +48,17 @@ pub(super) async fn list(common: &Common, range: Range, how: &Reading) -> Result
         output.lines(&format!("\n{}", as_file(set)))?;
     }
     listing.finish(source.chance().await)?;
+    if let (Source::Members(reader), false) = (&source, sets.is_empty())
+        && let Some(switch) = Switch::ask(&reader.targets).await
+    {
+        for set in sets.iter().filter(|set| switch.has_left_behind(set)) {
+            say(format!(
+                "note: the rules of {} have revision 1 of the language, which fails on fractions. \
+                 Setting them again moves them to revision 2",
+                show::text(&set.prefix)
+            ));
+        }
+    }
     if let ([space], Some(rules)) = (&spaces[..], sets.first().and_then(RuleVersion::compile)) {
         warn(&source, &rules, access(space), None).await?;
     }

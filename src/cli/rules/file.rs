@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use consortium_rules::{Case, RuleSet, SourceError, read_cases};
+use consortium_rules::{Case, Revision, RuleSet, SourceError, read_cases_at};
 
 use super::super::failure::Failure;
 use crate::blocks::{lookalike, saved_text};
@@ -15,14 +15,14 @@ const CONTEXT_CHARACTERS: usize = 45;
 const TABLES_MAX: usize = 250_000;
 
 /// Compiles a rule file, which may have no rules.
-pub(in crate::cli) fn rules(path: &Path) -> Result<RuleSet, Failure> {
+pub(in crate::cli) fn rules(path: &Path, revision: Revision) -> Result<RuleSet, Failure> {
     let text = toml_text(path)?;
-    RuleSet::from_file(&text).map_err(|error| invalid(path, &text, &error))
+    RuleSet::from_file_in(&text, revision).map_err(|error| invalid(path, &text, &error))
 }
 
 /// Compiles a rule file that must have at least one rule.
-pub(in crate::cli) fn some_rules(path: &Path) -> Result<RuleSet, Failure> {
-    let rules = rules(path)?;
+pub(in crate::cli) fn some_rules(path: &Path, revision: Revision) -> Result<RuleSet, Failure> {
+    let rules = rules(path, revision)?;
     if rules.rules().is_empty() {
         return Err(Failure::usage(
             format!("{} has no rules", path.display()),
@@ -32,10 +32,10 @@ pub(in crate::cli) fn some_rules(path: &Path) -> Result<RuleSet, Failure> {
     Ok(rules)
 }
 
-/// Reads a file of cases.
-pub(super) fn cases(path: &Path) -> Result<Vec<Case>, Failure> {
+/// Reads a file of cases, whose default time and height are `now` and `height`.
+pub(super) fn cases(path: &Path, now: i64, height: i64) -> Result<Vec<Case>, Failure> {
     let text = toml_text(path)?;
-    read_cases(&text).map_err(|error| invalid(path, &text, &error))
+    read_cases_at(&text, now, height).map_err(|error| invalid(path, &text, &error))
 }
 
 /// Returns the example value in `argument`, or in the file that it names.
@@ -89,7 +89,7 @@ mod tests {
     fn read(bytes: &[u8]) -> Result<RuleSet, Failure> {
         let file = tempfile::NamedTempFile::new().expect("a file");
         std::fs::write(file.path(), bytes).expect("it is writable");
-        some_rules(file.path())
+        some_rules(file.path(), Revision::NEWEST)
     }
 
     #[test]

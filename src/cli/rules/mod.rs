@@ -4,19 +4,24 @@
 
 pub(super) mod dry_run;
 pub(super) mod file;
+pub(super) mod frozen;
+pub(super) mod revision;
 pub(super) mod warnings;
 
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use clap::{Args, Subcommand};
-use consortium_rules::{Case, Example, Reason, RuleSet, Scratch};
+use consortium_rules::{Case, Example, Reason, Revision, RuleSet, Scratch};
 use serde_json::{Value, json};
 
 use super::args::Common;
 use super::failure::Failure;
 use super::output::{Output, say, table};
 use crate::blocks::time;
+
+/// The height of an example write, unless the user gives one.
+const HEIGHT: i64 = 1;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum RulesCommand {
@@ -30,7 +35,24 @@ pub(crate) enum RulesCommand {
         file: PathBuf,
         /// The file of cases, which docs/reference/rules.md describes.
         cases: PathBuf,
+        #[command(flatten)]
+        language: Language,
     },
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Language {
+    /// The revision of the language. Rules that are set on a ledger of format 3 have revision 1.
+    #[arg(long, value_name = "N", default_value = "2", value_parser = revision_number)]
+    revision: Revision,
+}
+
+fn revision_number(text: &str) -> Result<Revision, &'static str> {
+    match text {
+        "1" => Ok(Revision::First),
+        "2" => Ok(Revision::Second),
+        _ => Err("the revisions are 1 and 2"),
+    }
 }
 
 const TRY_HELP: &str = "\
@@ -63,11 +85,17 @@ pub(crate) struct TryArgs {
     #[arg(long, value_name = "TIME", value_parser = seconds_since_1970)]
     now: Option<i64>,
     /// The block's height.
-    #[arg(long, value_name = "N", default_value_t = 1)]
+    #[arg(long, value_name = "N", default_value_t = HEIGHT)]
     height: i64,
     /// Hide the old and new values from the rules, as a confidential or forgettable space does.
     #[arg(long)]
     hidden: bool,
+    /// Try erasing the key instead, which was last written at this time.
+    #[arg(long, value_name = "TIME", value_parser = seconds_since_1970)]
+    #[arg(conflicts_with_all = ["old", "new"])]
+    forget_written: Option<i64>,
+    #[command(flatten)]
+    language: Language,
 }
 
 fn key_and_value(text: &str) -> Result<(String, String), &'static str> {
@@ -83,15 +111,19 @@ fn seconds_since_1970(text: &str) -> Result<i64, &'static str> {
 pub(crate) fn run(common: &Common, command: &RulesCommand) -> Result<(), Failure> {
     match command {
         RulesCommand::Try(args) => try_write(common, args),
-        RulesCommand::Test { file, cases } => test(common, file, cases),
+        RulesCommand::Test {
+            file,
+            cases,
+            language,
+        } => test(common, file, cases, language.revision),
     }
 }
 
 fn try_write(common: &Common, args: &TryArgs) -> Result<(), Failure> {
-    let rules = file::some_rules(&args.file)?;
+    let rules = file::some_rules(&args.file, args.language.revision)?;
     warnings::offline(&rules, args.hidden);
     let mut example = example(args)?;
-    if example.old.is_none() && example.new.is_none() {
+    if example.old.is_none() && example.new.is_none() && example.forgetting.is_none() {
         return Err(Failure::usage(
             format!("{} is valid, but no write was given", args.file.display()),
             "give --new for a new key, --old and --new for a change, or --old for a deletion",
@@ -102,7 +134,8 @@ fn try_write(common: &Common, args: &TryArgs) -> Result<(), Failure> {
     let verdict = rules.check(&mut example, steps, scratch);
 
     let (mut rows, mut results) = (Vec::new(), Vec::new());
-    for (rule, result) in rules.rules().iter().zip(&trial.results) {
+    let all = rules.rules().iter().zip(&trial.results);
+    for (rule, result) in all.filter(|(it, _)| it.is_for_forget() == example.forgetting.is_some()) {
         let (word, reason) = match result {
             Ok(()) => ("met", None),
             Err(Reason::False) => ("not met", None),
@@ -127,24 +160,35 @@ fn try_write(common: &Common, args: &TryArgs) -> Result<(), Failure> {
     verdict.map_err(|why| Failure::refused(format!("the write would be rejected: {why}"), ""))
 }
 
+/// Returns the time of an example write, unless the user gives one.
+fn clock() -> i64 {
+    let since = SystemTime::now().duration_since(UNIX_EPOCH);
+    since.map_or(0, |since| since.as_secs() as i64)
+}
+
 fn example(args: &TryArgs) -> Result<Example, Failure> {
-    let clock = SystemTime::now().duration_since(UNIX_EPOCH);
-    let clock = clock.map_or(0, |since| since.as_secs() as i64);
     let mut example = Example::default();
     example.key.clone_from(&args.key);
     example.old = args.old.as_deref().map(file::value).transpose()?;
     example.new = args.new.as_deref().map(file::value).transpose()?;
     example.is_hidden = args.hidden;
     example.signers.clone_from(&args.signed);
-    (example.now, example.height) = (args.now.unwrap_or(clock), args.height);
+    (example.now, example.height) = (args.now.unwrap_or_else(clock), args.height);
+    example.forgetting = args.forget_written;
     for (key, value) in &args.state {
         example.state.insert(key.clone(), file::value(value)?);
     }
     Ok(example)
 }
 
-fn test(common: &Common, rule_file: &Path, case_file: &Path) -> Result<(), Failure> {
-    let (rules, cases) = (file::some_rules(rule_file)?, file::cases(case_file)?);
+fn test(
+    common: &Common,
+    rule_file: &Path,
+    case_file: &Path,
+    revision: Revision,
+) -> Result<(), Failure> {
+    let rules = file::some_rules(rule_file, revision)?;
+    let cases = file::cases(case_file, clock(), HEIGHT)?;
     warnings::offline(&rules, false);
     let failures: Vec<_> = cases.iter().map(|case| case.run(&rules).err()).collect();
     let failed = failures.iter().flatten().count();

@@ -100,3 +100,23 @@ fn a_printed_set_reads_back_unchanged() {
     assert_eq!(RuleSet::from_file(&file).as_ref(), Ok(&rules));
     assert_eq!(RuleSet::from_file(&file.replace('\n', "\r\n")), Ok(rules));
 }
+
+#[test]
+fn a_case_takes_toml_dates_and_otherwise_the_given_clock() {
+    let read = |line| {
+        let text = format!("[[case]]\nname = 'a'\naccepted = true\n{line}");
+        let cases = read_cases_at(&text, 77, 1).map_err(|error| error.line)?;
+        Ok((cases[0].example.now, cases[0].example.forgetting))
+    };
+    for (line, expected) in [
+        ("", Ok((77, None))),
+        ("now = 5", Ok((5, None))),
+        ("now = 1970-01-02", Ok((86_400, None))),
+        ("now = 1970-01-01 01:00:30.5+01:00", Ok((30, None))),
+        ("forget_written = 1970-01-01T00:01:00Z", Ok((77, Some(60)))),
+        ("now = 1970-01-01T00:00:00", Err(4)),
+        ("now = '1970-01-01'", Err(4)),
+    ] {
+        assert_eq!(read(line), expected, "{line}");
+    }
+}

@@ -2,14 +2,6 @@
 
 use super::*;
 
-/// Returns the two sides of each line of the form `INPUT => EXPECTED`.
-fn table(lines: &str) -> impl Iterator<Item = (&str, &str)> {
-    lines
-        .trim()
-        .lines()
-        .map(|line| line.trim().split_once(" => ").unwrap())
-}
-
 fn example() -> Example {
     let new = r#"{"n": 3, "price": 12.50, "big": 9223372036854775808, "lines": [{"c": 1}, {}]}"#;
     let mut example = write(None, Some(new), "bank/payments");

@@ -175,3 +175,94 @@ fn json_means_the_same_as_to_serde_json() {
         }
     });
 }
+
+#[test]
+fn a_value_of_the_first_revision_is_the_same_in_the_second() {
+    for_seeds(3000, |seed, rng| {
+        let name = ["x", "signers", "changes", "written", "onForget"].choose(rng);
+        let source = generate(EXPRESSIONS, "V", 4, rng);
+        let source = source.replace("(x,", &format!("({},", name.unwrap()));
+        let source = source.replace(" x ", &format!(" {} ", name.unwrap()));
+        let example = random_write(rng);
+        let [first, second] = [Revision::First, Revision::Second].map(|revision| {
+            let (expression, mut steps) =
+                (Expression::compile_in(&source, revision), example.steps());
+            let value = expression
+                .unwrap()
+                .evaluate(&mut example.clone(), &mut steps);
+            // The first revision prints a number as it was written.
+            let value = value.map(|it| it.replace("1.5e3", "1500"));
+            (value, steps.limit() - steps.used())
+        });
+        assert!(first.0.is_err() || first.0 == second.0, "seed {seed}");
+        assert!(second.1 >= first.1, "seed {seed}");
+    });
+}
+
+#[test]
+fn decimals_agree_with_integers_of_thousandths() {
+    for_seeds(2000, |seed, rng| {
+        let [a, b] = [(); 2].map(|()| rng.random_range(-30..30_i64).pow(rng.random_range(1..5)));
+        let mut spell = |it: i64| match rng.random_range(0..3) {
+            0 => format!("{it}e-3"),
+            1 => format!("{it}.00E-03"),
+            _ => format!("{:.4}", it as f64 / 1000.0),
+        };
+        let new = format!("[{}, {}]", spell(a), spell(b));
+        let source = "[new[0] < new[1], new[0] == new[1], (new[0] + new[1]) * 1000, \
+                      decimal(new[0] - new[1], 3), new[0] * new[1] * 1e6, int(new.sum())]";
+        let (sum, difference, product) = (a + b, a - b, a * b);
+        assert_eq!(
+            evaluate_in(Revision::Second, source, &write(None, Some(&new), "a")),
+            format!(
+                "[{}, {}, {sum}, {difference}, {product}, {}]",
+                a < b,
+                a == b,
+                sum / 1000
+            ),
+            "seed {seed}"
+        );
+    });
+}
+
+#[test]
+fn every_day_of_four_centuries_follows_the_previous_one() {
+    let mut previous = "1899-12-31T00:00:00Z".to_owned();
+    // 1900 began 25,567 days before 1970.
+    for day in -25_567..-25_567 + 146_097 {
+        let time = time::Timestamp::at(day * 86_400).unwrap();
+        let text = time.to_text();
+        assert_eq!(time::Timestamp::read(text.as_bytes()), Some(time), "{text}");
+        assert!(text > previous, "{text}");
+        previous = text;
+    }
+    assert_eq!(previous, "2299-12-31T00:00:00Z");
+}
+
+#[test]
+fn a_damaged_pattern_number_or_time_is_evaluated_or_rejected() {
+    let texts = [
+        r"^(?:a|[^b-d\d-]e?){1,3}\w*.+?$",
+        "2024-02-29T23:59:59.25-01:30",
+        "-30d1h2m3.5s4ms",
+        "-120.050e-12",
+    ];
+    for_seeds(3000, |seed, rng| {
+        let text = damage(&damage(texts[seed as usize % 4], rng), rng);
+        let source = match seed % 4 {
+            0 => format!("key.matches(r\"\"\"{text}\"\"\")"),
+            1 => "timestamp(string(timestamp(new))) == timestamp(new)".to_owned(),
+            2 => "duration(string(duration(new))) == duration(new)".to_owned(),
+            _ => "new + new - new == new && new <= new".to_owned(),
+        };
+        let new = if seed % 4 == 3 {
+            text
+        } else {
+            format!("{text:?}")
+        };
+        if Expression::compile_in(&source, Revision::Second).is_ok() {
+            let value = evaluate_in(Revision::Second, &source, &write(None, Some(&new), "a"));
+            assert!(value != "false" || seed % 4 == 0, "seed {seed}");
+        }
+    });
+}

@@ -12,11 +12,13 @@ from .people import People
 from .proofs import Proofs
 from .rights import Rights
 from .tables import Tables
+from .transfers import Transfers
 
 #: Features work and are checked in this order. Those that wait for other processes come last.
 FEATURES: list[type[Feature]] = [
     Till,
     Invoices,
+    Transfers,
     Agreements,
     Confidential,
     People,

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use consortium_blocks::time;
 use consortium_confidential::Names;
 use consortium_crypto::{Digest, PublicKey};
-use consortium_rules::RuleSet;
+use consortium_rules::{Revision, RuleSet};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -67,7 +67,7 @@ pub(crate) struct GrantForm {
 
 impl RuleSetForm {
     pub(crate) fn of(rule_set: &[u8]) -> Self {
-        let Some(set) = RuleSet::from_bytes(rule_set) else {
+        let Some(set) = RuleSet::from_any_bytes(rule_set) else {
             return Self::Hex(hex::encode(rule_set));
         };
         let rules = set.rules().iter().map(|rule| RuleForm {
@@ -82,7 +82,7 @@ impl RuleSetForm {
             Self::Rules(rules) => rules,
             Self::Hex(text) => return Encoding::Hex.read(&text).map(Bytes::from),
         };
-        let mut set = RuleSet::default();
+        let mut set = RuleSet::new(Revision::NEWEST);
         for (index, rule) in rules.iter().enumerate() {
             let added = set.add(&rule.message, &rule.expression);
             added.map_err(|why| check_error(format!("rule {} is invalid: {why}", index + 1)))?;

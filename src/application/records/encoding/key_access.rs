@@ -32,8 +32,12 @@ impl Operation {
             | Self::ClearSpace(prefix)
             | Self::Close(prefix)
             | Self::ConfirmClosing { prefix, .. }
-            | Self::ChangeReaders(prefix, _)
-            | Self::Forget(prefix) => of_management(prefix, None),
+            | Self::ChangeReaders(prefix, _) => of_management(prefix, None),
+            // Rules can reject an erasure, and so reveal as much as when they reject a write.
+            Self::Forget(key) => KeyAccess {
+                writes: vec![key.clone()],
+                ..of_management(key, None)
+            },
             // These name no key, and their results do not depend on any.
             Self::RemoveAccount(_) | Self::AnnounceReadingKey(_) | Self::Reject(_) => {
                 KeyAccess::default()
@@ -57,7 +61,7 @@ fn of_transaction(transaction: Transaction) -> KeyAccess {
 /// Managing a prefix counts as reading it, because the result tells whether it has entries.
 fn of_management(prefix: Bytes, rule_set: Option<Bytes>) -> KeyAccess {
     // Rules that do not compile are never stored, so they read nothing.
-    let rules = rule_set.and_then(|bytes| RuleSet::from_bytes(&bytes));
+    let rules = rule_set.and_then(|bytes| RuleSet::from_any_bytes(&bytes));
     let reads = rules.unwrap_or_default().reads(&prefix);
     KeyAccess {
         reads: vec![prefix],

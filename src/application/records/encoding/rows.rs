@@ -63,6 +63,9 @@ pub(crate) const READING_KEY: u8 = b'k';
 pub(crate) const CONFIDENTIAL: u8 = b'n';
 /// The first byte of the paid row for a set of business rules.
 pub(crate) const RULE_SET: u8 = b'r';
+/// The first byte of an empty row that exists while the current rules of a space have the second
+/// revision of their language. The space's prefix follows.
+pub(crate) const RULE_REVISION: u8 = b'u';
 
 /// Returns the key of a row, which is the byte `kind` followed by the entry's key.
 pub(crate) fn row(kind: u8, key: &[u8]) -> Bytes {

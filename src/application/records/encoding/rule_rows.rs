@@ -34,9 +34,10 @@ pub struct RuleVersion {
 }
 
 impl RuleVersion {
-    /// Compiles the rules. Returns `None` if they are invalid, which a correct ledger prevents.
+    /// Compiles the rules in the earliest revision that accepts them. Returns `None` if they are
+    /// invalid, which a correct ledger prevents.
     pub fn compile(&self) -> Option<RuleSet> {
-        RuleSet::from_bytes(&self.rule_set)
+        RuleSet::from_any_bytes(&self.rule_set)
     }
 
     /// Returns whether the set has no rules.

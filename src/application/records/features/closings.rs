@@ -138,10 +138,13 @@ impl Step<'_, '_> {
         let closing = closing.expect("a closing in the index must have a row");
         let is_dropping = closing.phase >= Phase::Dropping;
         let version = if is_dropping {
+            // The key's head is gone, but it was written before the closing.
+            self.check_forget_rules(key, closing.closed_by.time_us)?;
             u64::MAX
         } else {
             let head = self.head(key, false)?.filter(|head| *head != marker());
             let head = head.ok_or(outcome(kv::Code::Absent, Bytes::new()))?;
+            self.check_forget_rules(key, head.version.time_us)?;
             head.version.number
         };
         let erasure = Erasure {

@@ -1,4 +1,4 @@
-//! Checks writes against the business rules of their spaces.
+//! Checks writes and erasures against the business rules of their spaces.
 //!
 //! The steps of a check are known only afterwards. They are charged to the signer's account whether
 //! the write passes or not, and an account that has exceeded its part of the block gets no further
@@ -7,13 +7,15 @@
 //! Invariant: no space is written after its rules have changed in the same block. A version has
 //! therefore met exactly the newest rules that were set in an earlier block.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use consortium_confidential::PRIVATE;
-use consortium_rules::{Context, RuleSet, Scratch, Steps, Stopped, Stored};
+use consortium_rules::{
+    ChangeVisitor, Context, Revision, Rule, RuleSet, Scratch, Steps, Stopped, Stored,
+};
 
 use super::budget::{BlockChecks, LaterWrites};
 use super::step::Step;
@@ -39,6 +41,28 @@ impl Step<'_, '_> {
         if ruled.is_empty() || changes.clone().all(|(key, _)| ruled.of(key).is_none()) {
             return Ok(());
         }
+        self.evaluate_rules(changes, None)
+    }
+
+    /// Checks the erasure of `key`, which was last written at `written_us`, against the rules about
+    /// erasure. A vote is exempt, so that no rule can make erasure impossible for ever.
+    pub(crate) fn check_forget_rules(
+        &mut self,
+        key: &[u8],
+        written_us: u64,
+    ) -> Result<(), Outcome> {
+        let rules = self.spaces.ruled.of(key).map_or(&[][..], |it| it.rules());
+        if *self.signer == Signer::Vote || !rules.iter().any(Rule::is_for_forget) {
+            return Ok(());
+        }
+        self.evaluate_rules(std::iter::once((key, None)), Some(written_us))
+    }
+
+    fn evaluate_rules<'c>(
+        &mut self,
+        changes: impl Iterator<Item = Change<'c>> + Clone,
+        forgetting_us: Option<u64>,
+    ) -> Result<(), Outcome> {
         self.meter.check_steps_left()?;
         let checks = self.checks().map(|it| std::mem::take(&mut it.scratch));
         let mut scratch = checks.unwrap_or_default();
@@ -47,6 +71,8 @@ impl Step<'_, '_> {
             step: self,
             changes: changes.clone(),
             by_key: None,
+            forgetting_us,
+            passed: BTreeSet::new(),
             change: (&[], None),
             old: None,
             other: None,
@@ -88,6 +114,13 @@ impl Step<'_, '_> {
         result
     }
 
+    /// Returns the value of a key that the operation changes. The check of the signer's rights has
+    /// already counted the work of reading it.
+    fn value_before(&mut self, key: &[u8]) -> Option<Bytes> {
+        let Ok(head) = self.draft.metered_head(key, |_, _| Ok::<_, Infallible>(()));
+        head?.version.value
+    }
+
     /// Returns what rules see of a `value` of `key`.
     fn visible<'v>(&self, key: &[u8], value: Option<&'v [u8]>) -> Stored<'v> {
         let is_forgettable = || {
@@ -106,8 +139,12 @@ impl Step<'_, '_> {
 struct Write<'s, 'a, 'b, 'c, Changes> {
     step: &'s mut Step<'a, 'b>,
     changes: Changes,
-    /// The changes by key, once a rule has called `after`.
+    /// The changes by key, once a rule has used `after` or `changes`.
     by_key: Option<BTreeMap<&'c [u8], Option<&'c [u8]>>>,
+    /// If the operation erases its key, when that was last written.
+    forgetting_us: Option<u64>,
+    /// The prefixes of the spaces in which a change has met rules of the second revision.
+    passed: BTreeSet<&'c [u8]>,
     change: Change<'c>,
     old: Option<Bytes>,
     /// The value of the other key that was read last.
@@ -117,6 +154,12 @@ struct Write<'s, 'a, 'b, 'c, Changes> {
 }
 
 impl<'c, Changes: Iterator<Item = Change<'c>> + Clone> Write<'_, '_, '_, 'c, Changes> {
+    /// Returns the prefix of the space whose rules are being checked.
+    fn prefix(&self) -> &'c [u8] {
+        let space = self.step.spaces.of(self.change.0);
+        &self.change.0[..space.expect("rules must have a space").prefix.len()]
+    }
+
     fn check(
         &mut self,
         change: Change<'c>,
@@ -125,13 +168,17 @@ impl<'c, Changes: Iterator<Item = Change<'c>> + Clone> Write<'_, '_, '_, 'c, Cha
         scratch: &mut Scratch,
     ) -> Result<(), Outcome> {
         let (key, new) = change;
-        // The check of the signer's rights has already counted the work of reading this entry.
-        let Ok(head) = (self.step.draft).metered_head(key, |_, _| Ok::<_, Infallible>(()));
-        (self.change, self.old) = (change, head.and_then(|head| head.version.value));
-        if self.old.is_none() && new.is_none() {
-            return Ok(());
+        self.change = change;
+        if self.forgetting_us.is_none() {
+            self.old = self.step.value_before(key);
+            if self.old.is_none() && new.is_none() {
+                return Ok(());
+            }
         }
         let Err(rejection) = rules.check(self, steps, scratch) else {
+            if rules.revision() >= Revision::Second {
+                self.passed.insert(self.prefix());
+            }
             return Ok(());
         };
         *self.step.failed_key = Some(Bytes::copy_from_slice(key));
@@ -197,5 +244,39 @@ impl<'c, Changes: Iterator<Item = Change<'c>> + Clone> Context for Write<'_, '_,
             Some(new) => Ok(self.step.visible(key, new)),
             None => self.get(key),
         }
+    }
+
+    fn signers(&self) -> Vec<String> {
+        let signers = std::iter::once(self.step.signer).chain(self.step.cosigners);
+        let names = signers.filter_map(|signer| {
+            // As in `signed`, a member must not pass for a key by choosing that as its name.
+            let is_name = |name: &&str| hex::decode_to_slice(name, &mut [0; 32]).is_err();
+            match (signer, signer.member().filter(is_name)) {
+                (Signer::Client { name, .. }, Some(member)) => Some(format!("{member}/{name}")),
+                (_, Some(member)) => Some(member.to_owned()),
+                (_, None) => signer.key().map(|key| hex::encode(key.as_bytes())),
+            }
+        });
+        names.collect()
+    }
+
+    fn changes(&mut self, visit: &mut ChangeVisitor<'_>) {
+        let (prefix, all) = (self.prefix(), || self.changes.clone().collect());
+        let from_prefix = self.by_key.get_or_insert_with(all).range(prefix..);
+        for (key, new) in from_prefix.take_while(|(key, _)| key.starts_with(prefix)) {
+            let old = self.step.value_before(key);
+            let [old, new] = [old.as_deref(), *new].map(|value| self.step.visible(key, value));
+            if !visit(key, old, new) {
+                return;
+            }
+        }
+    }
+
+    fn is_repeated(&self) -> bool {
+        !self.passed.is_empty() && self.passed.contains(self.prefix())
+    }
+
+    fn forgetting(&self) -> Option<i64> {
+        self.forgetting_us.map(|it| (it / 1_000_000) as i64)
     }
 }

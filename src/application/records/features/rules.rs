@@ -6,7 +6,7 @@
 //! it together and have owned the space ever since.
 
 use bytes::Bytes;
-use consortium_rules::RuleSet;
+use consortium_rules::{Revision, Rule, RuleSet};
 
 use super::budget::LaterWrites;
 use super::reserved::is_reserved;
@@ -15,7 +15,7 @@ use crate::records::encoding::code::{Code, refused};
 use crate::records::encoding::paid::Paid;
 use crate::records::encoding::rows::{self, APPROVALS};
 use crate::records::encoding::rule_rows::RuleVersion;
-use crate::records::encoding::space::{Space, Who};
+use crate::records::encoding::space::{Keep, Space, Who};
 use crate::records::state::draft::Draft;
 use crate::records::state::rule_sets::{decode, memory, newest};
 use crate::records::state::spaces::Spaces;
@@ -119,9 +119,12 @@ impl Step<'_, '_> {
         Ok(Bytes::new())
     }
 
-    /// Charges for the memory of the rules that were just stored at `prefix`, and keeps the rest of
-    /// the block from writing there.
+    /// Records the revision of the rules that were just stored at `prefix`, charges for their
+    /// memory, and keeps the rest of the block from writing there.
     pub(crate) fn start_rules(&mut self, prefix: &Bytes) {
+        if self.has_format_4() {
+            self.spaces.ruled.store_revision(self.draft, prefix);
+        }
         if let Some((account, key_bytes)) = self.spaces.ruled.charge_at(prefix) {
             let used = &mut self.draft.counters.key_bytes;
             used.add(account, key_bytes);
@@ -156,7 +159,26 @@ impl Step<'_, '_> {
         let steps = COMPILE_STEPS_PER_BYTE * rule_set.len() as u64;
         self.meter.steps(steps)?;
         let invalid = || refused(Code::BadRules, "the rules do not compile");
-        RuleSet::from_bytes(rule_set).ok_or_else(invalid)
+        let revision = if self.has_format_4() {
+            Revision::Second
+        } else {
+            Revision::First
+        };
+        let rules = RuleSet::from_bytes_in(rule_set, revision).ok_or_else(invalid)?;
+        self.check_erasure_rules(space, &rules).map(|()| rules)
+    }
+
+    /// Refuses a space's first rule about erasure if it would promise more than it can keep. Under a
+    /// limited history, a writer erases a value by replacing it.
+    fn check_erasure_rules(&self, space: &Space, rules: &RuleSet) -> Result<(), Outcome> {
+        let has_any = |rules: &RuleSet| rules.rules().iter().any(Rule::is_for_forget);
+        let had_any = (self.spaces.ruled.of(&space.prefix)).is_some_and(|it| has_any(it));
+        let is_effective = space.rules.is_forgettable && space.rules.keep == Keep::default();
+        if has_any(rules) && !had_any && !is_effective && *self.signer != Signer::Vote {
+            let why = "a rule about erasure needs a forgettable space that keeps all versions";
+            return Err(refused(Code::BadRules, why));
+        }
+        Ok(())
     }
 
     /// Returns the row of the set that follows the one with the number `earlier`.

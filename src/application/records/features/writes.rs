@@ -164,8 +164,9 @@ impl Step<'_, '_> {
             return self.forget_frozen(key, &prefix.clone());
         }
         let head = self.head(key, true)?;
-        self.draft
-            .forget(key, head.ok_or(bare_outcome(kv::Code::Absent))?);
+        let head = head.ok_or(bare_outcome(kv::Code::Absent))?;
+        self.check_forget_rules(key, head.version.time_us)?;
+        self.draft.forget(key, head);
         Ok(())
     }
 

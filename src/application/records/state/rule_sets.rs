@@ -7,6 +7,7 @@
 //! Invariants:
 //! - [`RuleSets`] has the newest set of each prefix, unless that set is empty.
 //! - If a prefix has no space, its newest set is empty or it has no rows.
+//! - A prefix has a [`RULE_REVISION`] row exactly if its current rules have the second revision.
 //! - The `joint_owners` of a space's current rules are among its owners.
 
 use std::collections::BTreeMap;
@@ -14,13 +15,13 @@ use std::ops::Bound::{Included, Unbounded};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use consortium_rules::RuleSet;
+use consortium_rules::{Revision, RuleSet};
 
 use super::draft::Draft;
 use crate::Signer;
 use crate::records::encoding::form::FormError;
 use crate::records::encoding::paid::{Paid, Stamp};
-use crate::records::encoding::rows::{self, RULE_SET, member_of};
+use crate::records::encoding::rows::{self, RULE_REVISION, RULE_SET, member_of};
 use crate::records::encoding::rule_rows::RuleVersion;
 use crate::records::encoding::space::Space;
 
@@ -29,7 +30,7 @@ use crate::records::encoding::space::Space;
 const MEMORY_PER_BYTE: u64 = 32;
 
 /// The current rules of one space.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 struct Current {
     rules: Arc<RuleSet>,
     /// The account that pays for the memory, and the amount.
@@ -110,6 +111,23 @@ impl RuleSets {
         Ok(())
     }
 
+    /// Takes note of the [`RULE_REVISION`] row of `prefix`, after its rules have been loaded. Returns
+    /// whether it has any.
+    pub(crate) fn load_revision(&mut self, prefix: &[u8]) -> bool {
+        let Some(current) = Arc::make_mut(&mut self.0).get_mut(prefix) else {
+            return false;
+        };
+        Arc::make_mut(&mut Arc::make_mut(current).rules).raise_to(Revision::Second);
+        true
+    }
+
+    /// Gives the second revision to the rules that were just stored at `prefix`, if there are any.
+    pub(crate) fn store_revision(&mut self, draft: &mut Draft, prefix: &[u8]) {
+        if self.load_revision(prefix) {
+            draft.set(rows::row(RULE_REVISION, prefix), Some(Bytes::new()));
+        }
+    }
+
     fn remove(&mut self, prefix: &[u8]) -> Option<Arc<Current>> {
         // Look first, because `make_mut` copies the map while a reader has it.
         self.0.get(prefix)?;
@@ -121,6 +139,9 @@ impl RuleSets {
         let Some(current) = self.remove(prefix) else {
             return false;
         };
+        if current.rules.revision() >= Revision::Second {
+            draft.set(rows::row(RULE_REVISION, prefix), None);
+        }
         let used = &mut draft.counters.key_bytes;
         used.subtract(&current.account, current.key_bytes);
         true

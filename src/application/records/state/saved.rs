@@ -29,7 +29,9 @@ use super::stored::Loaded;
 use crate::map::{self, Map, key_path};
 use crate::read::{ReadError, check_end, cursor_over, unknown};
 use crate::records::encoding::paid::Paid;
-use crate::records::encoding::rows::{CONFIDENTIAL, PAYER, REMOVAL, RULE_SET, SPACE};
+use crate::records::encoding::rows::{
+    CONFIDENTIAL, PAYER, REMOVAL, RULE_REVISION, RULE_SET, SPACE,
+};
 use crate::records::encoding::space::Space;
 use crate::tree::{Directory, NODE, Tree};
 use crate::{PutEntry, RestoreError, SavedEntries, Store};
@@ -239,6 +241,11 @@ fn read_spaces(tree: &Tree) -> Result<Spaces, ReadError> {
         });
         if !is_valid {
             return Err(unknown("row", kind));
+        }
+    }
+    for (row, _) in rows_of(tree, RULE_REVISION) {
+        if !spaces.ruled.load_revision(&row[1..]) {
+            return Err(unknown("row", RULE_REVISION));
         }
     }
     for (row, body) in all {

@@ -180,6 +180,12 @@ impl<'a> StateBuilder<'a> {
                 let payer = String::from_utf8_lossy(&body).into_owned();
                 self.payers.insert(Bytes::copy_from_slice(prefix), payer);
             }
+            [rows::RULE_REVISION, prefix @ ..] => {
+                let has_rules = self.spaces.ruled.load_revision(prefix);
+                has_rules
+                    .then_some(())
+                    .ok_or(unknown("row", rows::RULE_REVISION))?;
+            }
             [CHARGE, ..] => {
                 let (_, account, amount) =
                     rows::read_charge(&key, &body).ok_or(unknown("row", CHARGE))?;

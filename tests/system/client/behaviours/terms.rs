@@ -85,6 +85,8 @@ fn an_unknown_signer_in_a_rule_is_reported(scene: &mut Scene<'_>) {
         "case": "signed('Member-1') || signed('Member-1')",
         "client": "signed ( r'''member-1/shop''' )",
         "list": "['member-1', \"membr-2\"].all(n, signed(n))",
+        "filter": "size(['membr-3'].filter(n, signed(n))) >= 1",
+        "listed": "'membr-4' in signers && 'x' + 'y' in signers",
         "invisible": "signed('member-1\u{200d}')",
         "known": format!(r"signed('{own}') || signed('\x6d\145mber\u002d1')"),
         "public key": format!("signed('{:064}')", 1),
@@ -96,6 +98,8 @@ fn an_unknown_signer_in_a_rule_is_reported(scene: &mut Scene<'_>) {
         r#""case" names the signer "Member-1""#,
         r#""client" names the signer "member-1/shop""#,
         r#""list" names the signer "membr-2""#,
+        r#""filter" names the signer "membr-3""#,
+        r#""listed" names the signer "membr-4""#,
         r#""invisible" names the signer "member-1\u"#,
     ];
     assert_warnings(scene, &scene.key("signers"), &json!({}), &rules, &expected);
@@ -107,11 +111,13 @@ fn a_rule_that_depends_on_a_hidden_name_is_reported(scene: &mut Scene<'_>) {
     let rules = json!({
         "tests": "!key.endsWith('/approved') || signed('member-1')",
         "reads": format!("get('{hidden}/frozen') == null"),
+        "changes": "changes.all(c, c.key != 'a')",
         "harmless": "get(key) == null && {'key': 1}.key == 1",
     });
     let expected = [
         r#""tests" depends on the name"#,
         r#""reads" depends on the name"#,
+        r#""changes" depends on the name"#,
     ];
     let settings = |hides| json!({ "writers": [own], "readers": [], "hide_keys": hides });
     assert_warnings(scene, &hidden, &settings(true), &rules, &expected);

@@ -19,7 +19,7 @@ use consortium::client::{
     Api, AskError, Client, ClientError, Discovery, Doors, Forgettable, Keystore, Members, Options,
     Rules, check_proof_file, failed_key_of, printable,
 };
-use consortium_rules::RuleSet;
+use consortium_rules::{Revision, RuleSet};
 use serde_json::Value;
 
 use super::{
@@ -204,7 +204,8 @@ impl Connection {
 
     /// Encodes the operation that replaces the current rules.
     async fn set_rules(&self, call: &Value) -> Result<Vec<u8>, Failure> {
-        let set = RuleSet::from_file(&rule_file(call).expect("rules")).expect("valid rules");
+        let set = RuleSet::from_file_in(&rule_file(call).expect("rules"), Revision::NEWEST)
+            .expect("valid rules");
         let prefix = bytes(&call["prefix"]);
         let current = self.client.space_rules(prefix.clone(), None).await?;
         encode(&Operation::SetRules {
@@ -275,7 +276,8 @@ impl Connection {
         };
         let mut space = NewSpace::new(bytes(&call["prefix"]), rules);
         if let Some(file) = rule_file(call) {
-            let set = RuleSet::from_file(&file).map_err(|why| Failure::new("failed", why))?;
+            let set = RuleSet::from_file_in(&file, Revision::NEWEST)
+                .map_err(|why| Failure::new("failed", why))?;
             space.rule_set = Some(set.to_bytes().into());
         }
         if call["readers"].is_array() {

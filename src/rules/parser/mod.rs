@@ -1,11 +1,15 @@
 //! Compiles an expression by recursive descent, following the grammar of the CEL language
-//! definition. Names are resolved here, so a misspelt name is found before the rule is stored.
+//! definition. It also resolves `names`, so a misspelt name is found before the rule is stored.
 
 use crate::lexer::{INTEGER_TOO_LARGE, Token, tokens};
+use crate::number;
+use crate::revision::Revision;
 use crate::source::Problem;
-use crate::source::SourceErrorKind::{Limit, Syntax, UnknownName, Unsupported};
-use crate::tree::{Binary, Input, Logic, Node, Unary};
+use crate::source::SourceErrorKind::{Limit, Syntax, Unsupported};
+use crate::tree::{Binary, Logic, Node, Unary};
 use crate::value::{Span, Value};
+
+mod names;
 
 /// The most expressions that can be nested in brackets, arguments and conditionals. It bounds the
 /// recursion of the parser.
@@ -33,40 +37,21 @@ const OPERATORS: [&[(&str, Binary)]; 3] = [
     ],
 ];
 
-/// The words that CEL does not allow as the name of a variable.
-const RESERVED: [&str; 17] = [
-    "as",
-    "break",
-    "const",
-    "continue",
-    "else",
-    "for",
-    "function",
-    "if",
-    "import",
-    "let",
-    "loop",
-    "package",
-    "namespace",
-    "return",
-    "var",
-    "void",
-    "while",
-];
-
 type Parsed = Result<Node, Problem>;
 
 /// Compiles `source`, and appends its strings and field names to `literals`.
-pub(crate) fn parse(source: &str, literals: &mut String) -> Parsed {
-    let mut tokens = tokens(source)?;
+pub(crate) fn parse(source: &str, revision: Revision, literals: &mut String) -> Parsed {
+    let mut tokens = tokens(source, revision)?;
     tokens.reverse();
     let mut parser = Parser {
         tokens,
         literals,
         variables: Vec::new(),
         nesting: 0,
+        is_second: revision >= Revision::Second,
+        is_for_forget: false,
     };
-    let node = parser.expression()?;
+    let node = parser.rule()?;
     if parser.peek() != &Token::End {
         return Err(parser.unexpected("an operator such as && or ||"));
     }
@@ -79,6 +64,9 @@ struct Parser<'a> {
     literals: &'a mut String,
     variables: Vec<&'a str>,
     nesting: usize,
+    /// Whether the additions of the second revision are allowed.
+    is_second: bool,
+    is_for_forget: bool,
 }
 
 impl<'a> Parser<'a> {
@@ -113,7 +101,7 @@ impl<'a> Parser<'a> {
     fn unexpected(&self, wanted: &str) -> Problem {
         let found = match self.peek() {
             Token::Symbol(text) | Token::Name(text) => format!("'{text}'"),
-            Token::Magnitude(_) => "a number".to_owned(),
+            Token::Magnitude(_) | Token::Fraction(_) => "a number".to_owned(),
             Token::String(_) => "a string".to_owned(),
             Token::End => "the end of the rule".to_owned(),
         };
@@ -172,7 +160,14 @@ impl<'a> Parser<'a> {
         };
         let mut node = self.binary(level + 1)?;
         while let Some((_, operator)) = operators.iter().find(|(symbol, _)| self.eat(symbol)) {
+            let offset = self.offset();
             let operands = Box::new([node, self.binary(level + 1)?]);
+            // `7.0 / 2.0` would be 3, because whole numbers are integers.
+            let divides = matches!(operator, Binary::Divide | Binary::Remainder);
+            if divides && operands.iter().any(is_fraction) {
+                let message = "only integers can be divided: multiply instead, as in x * 0.5";
+                return Err(Unsupported.at(offset, message));
+            }
             node = self.bounded(Node::Binary(*operator, operands))?;
         }
         Ok(node)
@@ -231,6 +226,11 @@ impl<'a> Parser<'a> {
         let offset = self.offset();
         let value = match self.peek().clone() {
             Token::Magnitude(magnitude) => return self.integer(magnitude.into()),
+            Token::Fraction(text) => {
+                self.tokens.pop();
+                let span = self.literal(text);
+                return Ok(Node::Fraction(number::value_of(text.as_bytes(), span)));
+            }
             Token::String(text) => Value::String(self.literal(&text)),
             Token::Symbol("null") => Value::Null,
             Token::Symbol("true") => Value::Bool(true),
@@ -279,93 +279,13 @@ impl<'a> Parser<'a> {
         Ok(items)
     }
 
-    fn variable(&self, name: &str, offset: usize) -> Parsed {
-        if let Some(index) = self.variables.iter().rposition(|it| *it == name) {
-            return Ok(Node::Variable(index));
-        }
-        Ok(Node::Input(match name {
-            "key" => Input::Key,
-            "old" => Input::Old,
-            "new" => Input::New,
-            "now" => Input::Now,
-            "height" => Input::Height,
-            _ => {
-                let known = "use key, old, new, now or height, or put quotes around a string";
-                return Err(UnknownName.at(offset, format!("unknown name '{name}': {known}")));
-            }
-        }))
-    }
-
-    fn function(&mut self, name: &str, offset: usize) -> Parsed {
-        let function = match name {
-            "size" => Unary::Size,
-            "int" => Unary::Int,
-            "string" => Unary::String,
-            "dyn" => Unary::Dyn,
-            "signed" => Unary::Signed,
-            "get" => Unary::Get,
-            "after" => Unary::After,
-            "decimal" => {
-                let text = self.expression()?;
-                self.expect(",")?;
-                return Ok(Node::Binary(
-                    Binary::Decimal,
-                    Box::new([text, self.last_argument()?]),
-                ));
-            }
-            "has" => {
-                let Node::Field(map, field) = self.last_argument()? else {
-                    return Err(Syntax.at(offset, "has() takes a field, as in has(new.status)"));
-                };
-                return Ok(Node::Has(map, field));
-            }
-            _ => {
-                let known = "use after, decimal, get, has, int, signed, size or string";
-                return Err(UnknownName.at(offset, format!("unknown function '{name}': {known}")));
-            }
-        };
-        Ok(Node::Unary(function, Box::new(self.last_argument()?)))
-    }
-
-    fn method(&mut self, target: Node, name: &str, offset: usize) -> Parsed {
-        let method = match name {
-            "startsWith" => Binary::StartsWith,
-            "endsWith" => Binary::EndsWith,
-            "contains" => Binary::Contains,
-            "size" => {
-                return self
-                    .expect(")")
-                    .map(|()| Node::Unary(Unary::Size, Box::new(target)));
-            }
-            "all" => return self.quantifier(Logic::And, target),
-            "exists" => return self.quantifier(Logic::Or, target),
-            _ => {
-                let known = "use all, contains, endsWith, exists, size or startsWith";
-                return Err(UnknownName.at(offset, format!("unknown method '{name}': {known}")));
-            }
-        };
-        Ok(Node::Binary(
-            method,
-            Box::new([target, self.last_argument()?]),
-        ))
-    }
-
-    fn quantifier(&mut self, logic: Logic, target: Node) -> Parsed {
-        let offset = self.offset();
-        let name = self.name("a name for each element, as in all(line, line.cents > 0)")?;
-        // CEL implementations keep their own variables under names that begin with two underscores.
-        if RESERVED.contains(&name) || name.starts_with("__") {
-            return Err(Syntax.at(offset, format!("'{name}' is reserved: choose another name")));
-        }
-        self.expect(",")?;
-        self.variables.push(name);
-        let condition = self.last_argument()?;
-        self.variables.pop();
-        Ok(Node::Loop(logic, Box::new([target, condition])))
-    }
-
     fn last_argument(&mut self) -> Parsed {
         let node = self.expression()?;
         self.expect(")").map(|()| node)
     }
+}
+
+fn is_fraction(node: &Node) -> bool {
+    matches!(node, Node::Fraction(_))
+        || matches!(node, Node::Unary(Unary::Negate, operand) if is_fraction(operand))
 }
