@@ -18,35 +18,30 @@ class Transfers(Feature):
         super().__init__(life)
         self.balances: dict[Company, Decimal] = {}
 
-    def welcome(self, company: Company) -> None:
-        # A ledger with a member of an earlier release has a format without these rules.
-        if self.life.options.old:
-            return
+    def open_accounts(self, company: Company) -> None:
         (company.dir / "transfers.toml").write_text(RULES)
         terms = ["--writers", company.billing.name, "--rules", "transfers.toml"]
         company.operate("space", "create", f"accounts/{company.name}/", *terms).succeeded()
         self.balances[company] = Decimal(0)
 
-    def release(self, company: Company) -> None:
-        self.balances.pop(company, None)
-
     def work(self) -> None:
-        if company := self.draw():
-            self.balances[company] += Decimal(self.life.random.randrange(1, 1000)) / 100
-            entries = self.entries(company, Decimal(0))
-            self.submit(company, entries).succeeded()
-            for key, value in entries.items():
-                self.life.model.record(key, value)
+        life = self.life
+        if life.format() < 4:
+            return
+        company = life.pick()
+        if company not in self.balances:
+            self.open_accounts(company)
+        self.balances[company] += Decimal(life.random.randrange(1, 1000)) / 100
+        entries = self.entries(company, Decimal(0))
+        self.submit(company, entries).succeeded()
+        for key, value in entries.items():
+            life.model.record(key, value)
 
     def check(self) -> None:
         # Under revision 1, the rule would fail on the fractions instead of being false.
-        if company := self.draw():
-            entries = self.entries(company, Decimal("0.01"))
-            self.submit(company, entries).failed_with("is not met")
-
-    def draw(self) -> Company | None:
-        companies = [it for it in self.life.companies if it in self.balances]
-        return self.life.random.choice(companies) if companies else None
+        if companies := [it for it in self.life.companies if it in self.balances]:
+            company = self.life.random.choice(companies)
+            self.submit(company, self.entries(company, Decimal("0.01"))).failed_with("is not met")
 
     def entries(self, company: Company, surplus: Decimal) -> dict[str, str]:
         prefix, balance = f"accounts/{company.name}/", self.balances[company]
