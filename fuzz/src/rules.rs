@@ -18,10 +18,18 @@ pub const RULES: Target = Target {
 /// five input bytes. Only the command line reads TOML, and it limits the number of tables.
 const BYTES_PER_TABLE: u64 = 5;
 
+/// Each group around a counted repetition copies a program of up to 16 KiB, and this target
+/// compiles each pattern several times. On a ledger, the steps for compiling cover that work.
+const BYTES_PER_PATTERN_GROUP: u64 = 256;
+
 fn body(input: &[u8]) -> Run {
     let mut run = compile_and_check(input);
     // In a dotted key, each dot opens a table.
     let source = input.iter().take_while(|byte| **byte != 0xff);
+    let groups = source.clone().filter(|byte| **byte == b'(').count();
+    if input.windows(7).any(|it| it == b"matches") {
+        run.allowance.generated_bytes += BYTES_PER_PATTERN_GROUP * groups as u64;
+    }
     let tables = source.filter(|byte| matches!(byte, b'.' | b'{')).count();
     run.allowance.generated_bytes += BYTES_PER_TABLE * tables as u64;
     run
