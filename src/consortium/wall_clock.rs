@@ -4,20 +4,30 @@
 //! have been decided is never checked against the clock, so the clock cannot affect safety.
 //!
 //! If the driver reports a *trusted time*, we neither propose nor vote for a time that is more than
-//! [`JUMP_MAX`] later. We still vote for earlier times, so our own wrong clock stops no block.
+//! [`JUMP_MAX`] later. If our own clock is that late, the trusted time takes its place.
+//!
+//! We also refuse a fresh proposal whose block would be more than [`SKEW_MAX`] in the past. Other
+//! leaders then take over, and one with a correct clock orders the block. If every seat has led
+//! without a block, too few running members agree on the time, because one has a wrong clock and
+//! others are down. We then accept past times for a while, so that the ledger continues. We never
+//! relax the check for future times, because the ledger's time cannot go back.
 
-use consortium_committee::MemberId;
+use consortium_committee::{MemberId, Regency, View};
 use consortium_machine::{Span, Time};
 
 use crate::ledger::TIMESTAMP_US_MAX;
 
-/// How far a leader's clock may be ahead of ours before we refuse to vote for its new proposals.
+/// How far a leader's clock may differ from ours before we refuse to vote for its new proposals.
 pub const SKEW_MAX: Span = Span::from_ms(600_000);
 
 /// How far the time may jump without the operator's confirmation. With 60 days, a ledger resumes by
 /// itself after a shutdown of several weeks, but never follows a clock into the wrong year.
 #[doc(hidden)]
 pub const JUMP_MAX: Span = Span::from_ms(60 * 86_400_000);
+
+/// How long we accept past times after every seat has led in vain. The ledger then pauses for
+/// another round of leaders, which replaces a slow leader if the missing members have returned.
+const LENIENCE: Span = Span::from_ms(3_600_000);
 
 /// A leader whose new proposals we reject, because its clock is too far ahead of ours.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,6 +38,17 @@ pub struct Untimely {
     pub ahead: Span,
 }
 
+/// A proposal that cannot have been decided in an earlier term.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct FreshProposal {
+    pub(crate) regency: Regency,
+    pub(crate) time: Time,
+    /// The time of our newest block, below which the proposal's block cannot go.
+    pub(crate) newest_block: Time,
+    /// Whether too few members are running to replace its leader.
+    pub(crate) is_only_leader: bool,
+}
+
 /// The wall clock as the driver last reported it.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct WallClock {
@@ -36,6 +57,10 @@ pub(crate) struct WallClock {
     ahead_us: i64,
     trusted: Option<Time>,
     untimely: Option<Untimely>,
+    /// The first leader term since the last block in which we refused a past time.
+    refusing_since: Option<Regency>,
+    /// The monotonic time until which we accept past times.
+    lenient_until: Option<Time>,
 }
 
 impl WallClock {
@@ -69,13 +94,39 @@ impl WallClock {
         instead.unwrap_or(self.at(now)).0.min(TIMESTAMP_US_MAX)
     }
 
-    /// Returns whether the timestamp of a new proposal by `leader` is acceptable.
-    pub(crate) fn accepts(&mut self, now: Time, leader: Option<MemberId>, time_us: u64) -> bool {
-        let ahead = Time(time_us) - self.at(now);
+    /// Returns whether the timestamp of `proposal` is acceptable.
+    pub(crate) fn accepts(&mut self, now: Time, view: &View, proposal: FreshProposal) -> bool {
+        let FreshProposal {
+            regency,
+            time,
+            newest_block,
+            is_only_leader,
+        } = proposal;
+        let ahead = time - self.at(now);
         let is_timely = ahead <= SKEW_MAX;
-        let leader = leader.filter(|_| !is_timely);
+        let leader = view.member(view.leader(regency)).filter(|_| !is_timely);
         self.untimely = leader.map(|leader| Untimely { leader, ahead });
-        is_timely && self.allows(Time(time_us))
+        let is_past = Time(self.timestamp(now)) - time.max(newest_block) > SKEW_MAX;
+        is_timely
+            && self.allows(time)
+            && (!is_past || is_only_leader || self.accepts_past(now, view, regency))
+    }
+
+    fn accepts_past(&mut self, now: Time, view: &View, regency: Regency) -> bool {
+        if self.lenient_until.is_some_and(|until| now < until) {
+            return true;
+        }
+        let since = *self.refusing_since.get_or_insert(regency);
+        let has_everyone_led = regency.0.saturating_sub(since.0) >= view.sizes().n as u64;
+        if has_everyone_led {
+            (self.refusing_since, self.lenient_until) = (None, Some(now + LENIENCE));
+        }
+        has_everyone_led
+    }
+
+    /// Notes that a block was applied, which shows that the ledger continues despite our refusals.
+    pub(crate) fn on_block(&mut self) {
+        self.refusing_since = None;
     }
 
     fn at(&self, now: Time) -> Time {

@@ -359,6 +359,11 @@ impl Ordering {
         self.core.bound.contains_key(&height)
     }
 
+    /// Returns whether the last leader change requires the payload with `digest` at `height`.
+    pub fn is_bound_to(&self, height: Height, digest: &Digest) -> bool {
+        self.core.bound.get(&height) == Some(digest)
+    }
+
     /// Returns whether this member has proposed at `height` in the current leader term, even before
     /// a restart.
     pub fn has_proposed(&self, height: Height) -> bool {
@@ -407,6 +412,13 @@ impl Ordering {
     /// it only repeats what a quorum has already voted for. The vote need not be verified.
     pub fn is_surplus(&self, vote: &Vote) -> bool {
         self.core.is_surplus(vote)
+    }
+
+    /// Returns whether the members that can vote form a quorum, but are too few to change the
+    /// leader, which takes n − f. That is possible only if n is a multiple of three.
+    pub fn depends_on_leader(&self) -> bool {
+        let sizes = self.core.view.sizes();
+        (sizes.q..sizes.n - sizes.f).contains(&self.core.presence.able_count())
     }
 
     /// Returns whether the connection to the leader is down, or the committee is leaderless.

@@ -85,6 +85,11 @@ impl Presence {
         self.able.contains(&seat)
     }
 
+    /// Returns the number of committee members that are known to be able to vote.
+    pub(super) fn able_count(&self) -> usize {
+        self.able.len()
+    }
+
     /// Returns whether the connection to the member `seat` went down and has not come back.
     pub(super) fn has_lost(&self, seat: Seat) -> bool {
         self.lost.contains(&seat)

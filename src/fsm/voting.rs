@@ -77,6 +77,12 @@ impl Scene<'_> {
             Counted::Known if instance.payload(&payload.digest).is_some() => return,
             Counted::Known | Counted::New => {}
         }
+        // We may have refused this payload for its timestamp in an earlier term. Other members can
+        // have locked it all the same, and the height would then be stuck without our vote.
+        let is_held = instance.payload(&payload.digest).is_some();
+        if is_held && !instance.is_valid(&payload.digest) && instance.decision().is_none() {
+            self.out.emit(Event::Check(ballot.height, payload.clone()));
+        }
         self.take_payload(ballot.height, payload);
     }
 

@@ -3,6 +3,7 @@
 mod abuse;
 mod checkpoints;
 mod closings;
+mod clocks;
 mod engines;
 mod exhaustion;
 mod forgotten;

@@ -24,6 +24,7 @@ use crate::catchup::machine::Input;
 use crate::contract::{Change, Event, Execution, Record, Timer, Verdict};
 use crate::message::Message;
 use crate::pool::{BLOCK_BYTES_TARGET, Committed};
+use crate::wall_clock::FreshProposal;
 
 impl Consortium {
     /// If we are the leader, proposes as many blocks as are ready. A pending control block, such as
@@ -150,8 +151,14 @@ impl Consortium {
             self.on_certificate(now, vouch(certificate), out);
         }
         // Skip the clock check if the proposal may already have been decided in an earlier term.
-        let (leader, time_us) = (self.leader(), proposal.timestamp_us);
-        if !self.ordering.is_bound(height) && !self.wall.accepts(now, leader, time_us) {
+        let is_bound = self.ordering.is_bound_to(height, &payload.digest);
+        let fresh = FreshProposal {
+            regency: self.ordering.regency().0,
+            time: Time(proposal.timestamp_us),
+            newest_block: Time(self.ledger().tip().timestamp_us),
+            is_only_leader: self.ordering.depends_on_leader(),
+        };
+        if !is_bound && !self.wall.accepts(now, &self.view, fresh) {
             let verdict = fsm::Command::Checked(height, payload.digest, false);
             return self.command_fsm(now, verdict, out);
         }
@@ -200,6 +207,7 @@ impl Consortium {
         if let Some(gate) = &mut self.gate {
             gate.executed(&applied.block.header);
         }
+        self.wall.on_block();
         self.on_effect(now, &applied, out);
         if is_sealed && mutants::is(Mutant::EagerPersist) {
             self.seal(now, height, digest, out);

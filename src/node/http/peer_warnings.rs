@@ -45,19 +45,13 @@ impl std::fmt::Display for Remark {
             ),
             Remark::Clock(ahead_ms) => {
                 let (seconds, limit) = (ahead_ms.unsigned_abs() / 1_000, SKEW_MAX.as_ms() / 1_000);
-                let (side, whose) = if *ahead_ms > 0 {
-                    (
-                        "ahead of",
-                        "the other members reject this member's proposals",
-                    )
-                } else {
-                    ("behind", "this member rejects the other members' proposals")
-                };
+                let side = if *ahead_ms > 0 { "ahead of" } else { "behind" };
                 write!(
                     f,
                     "the clock of this machine is {seconds} s {side} those of the other members. \
-                     At a difference of {limit} s or more, {whose}. Correct the clock (for example \
-                     with timedatectl) and enable NTP"
+                     At a difference of {limit} s or more, this member and the others reject each \
+                     other's proposals. Correct the clock (for example with timedatectl) and \
+                     enable NTP"
                 )
             }
         }

@@ -1,5 +1,7 @@
 //! Wall clocks that are set while members run.
 
+use consortium_committee::{Kind, Regency};
+
 use super::*;
 
 const HOUR_US: u64 = 3_600_000_000;
@@ -8,6 +10,22 @@ impl Bench {
     /// The wall clock of member `n` is set to `wall_us`.
     fn set_clock(&mut self, n: usize, wall_us: u64) {
         self.replicas[n].set_wall(self.now, Time(wall_us));
+    }
+
+    /// Lets `ms` pass while every ACCEPT of the first leader term is lost.
+    fn pass_without_first_accepts(&mut self, ms: u64) {
+        let until = self.now + Span::from_ms(ms);
+        loop {
+            self.frames.retain(|(.., message)| {
+                let Message::Order(fsm::Message::Vote(vote)) = message else {
+                    return true;
+                };
+                (vote.ballot.kind, vote.ballot.regency) != (Kind::Accept, Regency(0))
+            });
+            if !self.deliver_one() && !self.ring(until) {
+                return;
+            }
+        }
     }
 
     fn newest_timestamp(&self, n: usize) -> u64 {
@@ -82,5 +100,79 @@ fn members_whose_clocks_have_jumped_vote_for_the_time_of_a_correct_one() {
         bench.submit(0, 1);
         bench.pass(60_000);
         assert!((HOUR_US..2 * HOUR_US).contains(&bench.newest_timestamp(0)));
+    }
+}
+
+const MONTH_US: u64 = 30 * 24 * HOUR_US;
+
+/// Returns `n` members a year after their last block. The clock of `wrong` shows `wall_us` instead.
+fn with_one_wrong_clock(n: usize, wrong: impl Fn(usize) -> usize, wall_us: u64) -> (Bench, usize) {
+    MEMBERS.set(n);
+    let mut bench = Bench::new(fresh);
+    bench.pass(100);
+    let wrong = wrong(bench.leader());
+    for member in 0..n {
+        bench.set_clock(member, if member == wrong { wall_us } else { YEAR_US });
+    }
+    (bench, wrong)
+}
+
+#[test]
+fn a_slow_leader_is_replaced_before_it_dates_a_block() {
+    for n in [3, 4, 7] {
+        let (mut bench, slow) = with_one_wrong_clock(n, |leader| leader, YEAR_US - MONTH_US);
+        let other = (slow + 1) % n;
+        bench.submit(other, 1);
+        bench.pass(20_000);
+        assert_eq!(bench.replicas[other].ledger().height(), Height(1), "{n}");
+        assert!(bench.newest_timestamp(other) >= YEAR_US, "{n}");
+    }
+}
+
+#[test]
+fn one_wrong_clock_neither_stops_a_bare_quorum_nor_moves_its_time_ahead() {
+    for (n, down) in [(2, 0), (3, 1), (4, 1)] {
+        for wall_us in [YEAR_US - MONTH_US, YEAR_US + MONTH_US] {
+            for wrong in 0..n {
+                let (mut bench, _) = with_one_wrong_clock(n, |_| wrong, wall_us);
+                if down == 1 {
+                    // Three members cannot change their leader while one of them is down.
+                    let is_leader = |member| n == 3 && member == bench.leader();
+                    let lost = (0..n).rfind(|it| *it != wrong && !is_leader(*it));
+                    let lost = lost.expect("a third member");
+                    bench.cut.push(lost);
+                    for member in (0..n).filter(|it| *it != lost) {
+                        bench.command(member, Command::Disconnected(id(lost)));
+                    }
+                }
+                // They also stop if that leader is ahead, because future times are never accepted.
+                if n == 3 && (wrong == bench.leader()) == (wall_us > YEAR_US) {
+                    continue;
+                }
+                bench.submit(wrong, 1);
+                bench.pass(200_000);
+                // Later blocks need no further round of leaders.
+                bench.submit(wrong, 2);
+                bench.pass(400);
+                let case = format!("{n} members, member {wrong} at {wall_us}");
+                assert_eq!(bench.replicas[wrong].ledger().remembered(), 2, "{case}");
+                assert!(bench.newest_timestamp(wrong) < YEAR_US + HOUR_US, "{case}");
+            }
+        }
+    }
+}
+
+#[test]
+fn a_proposal_that_we_refused_gets_our_vote_once_it_may_have_been_decided() {
+    for wall_us in [YEAR_US - MONTH_US, YEAR_US + MONTH_US] {
+        let (mut bench, wrong) = with_one_wrong_clock(4, |leader| (leader + 2) % 4, wall_us);
+        let leader = bench.leader();
+        bench.submit(leader, 1);
+        // The members lock the proposal, but its ACCEPTs are lost, and then the leader fails.
+        bench.pass_without_first_accepts(50);
+        bench.cut.push(leader);
+        bench.pass_without_first_accepts(60_000);
+        assert_eq!(bench.replicas[wrong].ledger().height(), Height(1));
+        assert!(bench.newest_timestamp(wrong) < YEAR_US + 1_000_000);
     }
 }
