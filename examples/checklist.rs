@@ -13,8 +13,8 @@ use bytes::Bytes;
 use consortium::application::records::Records;
 use consortium::application::{
     Application, Block, Change, CheckError, Chunks, Executed, KeyAccess, LedgerRules, Outcome,
-    Plugin, Reader, Registration, RestoreError, Service, Signers, Snapshot, Store, TableEntries,
-    VerifyError, kv,
+    Plugin, Reach, Reader, Registration, RestoreError, Service, Signers, Snapshot, Store,
+    TableEntries, VerifyError, kv,
 };
 use consortium::crypto::Digest;
 use serde_json::{Value, json};
@@ -46,6 +46,10 @@ impl Application for Checklist {
 
     fn key_access(&self, operation: &[u8]) -> Option<KeyAccess> {
         self.0.key_access(&translate(operation))
+    }
+
+    fn reach(&self, operation: &[u8]) -> Reach {
+        self.0.reach(&translate(operation))
     }
 
     fn keys(&self, operation: &[u8]) -> Vec<Bytes> {

@@ -54,8 +54,11 @@ pub struct OpenBallot {
     pub opened: Height,
     /// The time of that block in ISO 8601 format (UTC), if the member knows it.
     pub opened_time: Option<String>,
-    /// The last height at which a vote counts, if the member reports it.
+    /// The last height at which a vote counts, if the member reports it and the format is below 4.
     pub expires: Option<Height>,
+    /// From format 4, the block time from which no vote counts, in ISO 8601 format (UTC).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub expires_time: Option<String>,
     /// The members that approved it.
     pub approvals: Vec<NamedMember>,
     /// The members that rejected it.
@@ -125,6 +128,7 @@ impl Ballots {
                 opened: ballot.opened,
                 opened_time: None,
                 expires: None,
+                expires_time: None,
                 approvals: sorted(&ballot.approvals),
                 rejections: sorted(&ballot.rejections),
                 waiting_for: sorted(&missing),

@@ -3,7 +3,7 @@
 //! The name is omitted if the code is unknown or ambiguous.
 
 use consortium_application as application;
-use consortium_membership::register::{ClientRefusal, Refusal};
+use consortium_membership::register::{ClientRefusal, LimitRefusal, Refusal};
 use serde::{Serialize, Serializer};
 
 use crate::{Encoding, Outcome};
@@ -15,6 +15,7 @@ enum CodeName {
     Application(&'static str),
     Ledger(Refusal),
     Clients(ClientRefusal),
+    Limits(LimitRefusal),
 }
 
 impl CodeName {
@@ -23,6 +24,7 @@ impl CodeName {
         Refusal::of(code)
             .map(Self::Ledger)
             .or(ClientRefusal::of(code).map(Self::Clients))
+            .or(LimitRefusal::of(code).map(Self::Limits))
             .or_else(of_application)
     }
 }

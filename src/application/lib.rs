@@ -47,7 +47,7 @@ pub use self::records::Image;
 pub use self::registry::{Plugin, Registration, Registry, RegistryError};
 #[doc(hidden)]
 pub use self::registry::{code_name, offers};
-pub use self::services::{KeyAccess, Service};
+pub use self::services::{KeyAccess, Reach, Service};
 #[doc(hidden)]
 pub use self::store::{PageAddress, Paged, Pieces, PutEntry, SavedEntries, SavedEntry};
 pub use self::store::{Store, Stored};
@@ -341,6 +341,14 @@ pub trait Application: Send + Sync {
     fn key_access(&self, operation: &[u8]) -> Option<KeyAccess> {
         let _ = operation;
         None
+    }
+
+    /// Returns what the valid `operation` can change. From format 4, the ledger rejects it if that
+    /// exceeds the signer's [limit](Signers::limit_of). The answer decides a certified result, so
+    /// for an existing operation it must be the same in every release.
+    fn reach(&self, operation: &[u8]) -> Reach {
+        let _ = operation;
+        Reach::Unknown
     }
 
     /// Returns whether members should provide `service`. The answer must not depend on the state.

@@ -1,6 +1,7 @@
 //! What an application declares about itself, so that a member need not know it by name.
 
 use bytes::Bytes;
+use consortium_blocks::WriteLimit;
 
 /// Something that a member provides only if the application [offers](crate::Application::offers)
 /// it. All but the first need the state and the [`Reader`](crate::Reader) of `records`.
@@ -32,4 +33,27 @@ pub struct KeyAccess {
     pub writes: Vec<Bytes>,
     /// The keys and prefixes that it makes later operations read, for example by storing a rule.
     pub later_reads: Vec<Bytes>,
+}
+
+/// What one operation can change, which decides whether a client with a [`WriteLimit`] may sign it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Reach {
+    /// It changes nothing, or only what its signer needs in order to read. Any client may sign it.
+    Nothing,
+    /// It changes, manages or agrees to a change of these keys and prefixes.
+    Keys(Vec<Bytes>),
+    /// It could change anything, so no client with a limit may sign it.
+    Unknown,
+}
+
+impl Reach {
+    /// Returns whether a client with `limit` may sign the operation.
+    pub fn is_within(&self, limit: &WriteLimit) -> bool {
+        match self {
+            Self::Nothing => true,
+            Self::Keys(keys) => limit.permits(keys),
+            Self::Unknown => false,
+        }
+    }
 }

@@ -38,6 +38,7 @@ pub mod time;
 mod transaction;
 mod view_chain;
 mod view_rules;
+mod write_limit;
 
 #[cfg(test)]
 mod tests;
@@ -70,3 +71,4 @@ pub use view_chain::{
     STEP_BYTES_MAX, STEPS_MAX, Seated, Step, StepError, ViewChain, ViewChainError,
 };
 pub use view_rules::{ROTATION_BLOCKS_MIN, VIEW_BLOCKS_MAX, ViewRules, ViewRulesError};
+pub use write_limit::{WriteLimit, WriteLimitError, WriteLimits};

@@ -13,6 +13,7 @@ use consortium_crypto::PublicKey;
 
 use super::ledger_rules::LedgerRules;
 use super::quota::{Division, Resource, Shares, UNNAMED};
+use super::write_limit::{WriteLimit, WriteLimits};
 
 /// The origin of one operation.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -80,6 +81,7 @@ pub struct Signers {
     members: Arc<BTreeSet<Arc<str>>>,
     rules: LedgerRules,
     shares: Arc<Shares>,
+    limits: Arc<WriteLimits>,
     names: Names,
 }
 
@@ -130,6 +132,26 @@ impl Signers {
     #[must_use]
     pub fn with_shares(self, shares: Arc<Shares>) -> Self {
         Self { shares, ..self }
+    }
+
+    /// Sets the limits that members have put on their clients.
+    #[must_use]
+    pub fn with_limits(self, limits: Arc<WriteLimits>) -> Self {
+        Self { limits, ..self }
+    }
+
+    /// Returns the limit that `signer` had at the start of the block, if any. The ledger checks it
+    /// before an operation reaches the application.
+    pub fn limit_of(&self, signer: &Signer) -> Option<&WriteLimit> {
+        match signer {
+            Signer::Client { member, name, .. } => self.limit_of_client(member, name),
+            Signer::Key(_) | Signer::Member { .. } | Signer::Vote => None,
+        }
+    }
+
+    /// Like [`Signers::limit_of`], for the client `name` of `member`.
+    pub fn limit_of_client(&self, member: &str, name: &str) -> Option<&WriteLimit> {
+        self.limits.get(member)?.get(name)
     }
 
     /// Sets the function that answers [`Signers::name_of`].

@@ -72,7 +72,7 @@ pub(crate) enum MemberCommand {
     /// Propose a new member by its identity key. This counts as an approval.
     #[command(after_help = "Example:  consortium member invite KEY --dir ledger")]
     Invite {
-        /// The identity key, or the newcomer's public file, which also gives its name.
+        /// The identity key, or the newcomer's public file, which also gives its name and address.
         #[arg(value_name = "KEY|FILE")]
         identity: String,
         #[command(flatten)]

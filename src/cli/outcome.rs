@@ -13,7 +13,7 @@ use crate::api::Outcome;
 use crate::application::records::Effect;
 use crate::application::{code_name, kv, records};
 use crate::membership::register::upgrade::Payload;
-use crate::membership::register::{self, Done, Refusal};
+use crate::membership::register::{self, Done, LimitRefusal, Refusal};
 
 /// Clearer wording for some rejection reasons. If a stored reason ends with the first text of a
 /// pair, that ending is displayed as the second text.
@@ -128,6 +128,9 @@ pub(crate) fn describe(kind: Kind, outcome: &Outcome) -> String {
 /// to a built-in application.
 fn describe_as(kind: Kind, outcome: &Outcome, known: Option<&str>) -> String {
     if let Some(refusal) = Refusal::of(outcome.code) {
+        return refusal.to_string();
+    }
+    if let Some(refusal) = LimitRefusal::of(outcome.code) {
         return refusal.to_string();
     }
     let bytes = outcome.encoding.read(&outcome.value).unwrap_or_default();

@@ -15,6 +15,7 @@ use crate::api::{Outcome, Submitted};
 use crate::application::records::{Code, Operation, Query, Range, Space};
 use crate::application::{code_name, kv};
 use crate::client::Client;
+use crate::membership::register::LimitRefusal;
 use crate::node::shell_quoting::word;
 
 /// Returns an error if the submitted transaction executed but was rejected.
@@ -53,6 +54,13 @@ pub(super) async fn rejection(client: &Client, operation: &[u8], outcome: &Outco
             what,
             next!["see who uses the room with ", on_ledger("quota")],
         );
+    }
+    if outcome.code == LimitRefusal::Limited.code() {
+        let next = next![
+            "sign with another key, or see its limit with ",
+            on_ledger("client list")
+        ];
+        return Failure::refused(what, next);
     }
     // In a program with its own application, the same codes mean something else.
     let code = code_name(outcome.code).and(Code::try_from(outcome.code).ok());

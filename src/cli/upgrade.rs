@@ -149,6 +149,11 @@ pub(super) async fn require_format(
     ))
 }
 
+/// Returns the format that is in effect.
+pub(super) async fn format(targets: &Targets) -> Result<u8, Failure> {
+    Ok(Report::of(&statuses(targets).await?).rules.format())
+}
+
 /// Records the consent of each member in `folders`, and waits until the ledger has seen it.
 async fn consent(
     targets: &Targets,

@@ -22,9 +22,10 @@ mod tests;
 
 use bytes::Bytes;
 use consortium_application::Application;
+use consortium_blocks::Signers;
 use consortium_committee::{Certificate, Height};
 use consortium_crypto::Digest;
-use consortium_membership::register::Refusal;
+use consortium_membership::register::{LimitRefusal, Refusal};
 use consortium_replica::{Block, Execute, Execution, Outcome};
 
 /// Read access to the blocks, certificates and batches that a member has stored.
@@ -49,14 +50,21 @@ pub trait StoredChain {
 ///
 /// From format 3, members order operations without checking them, because they cannot know which
 /// rules will apply. An invalid operation therefore fails here, and the application never sees it.
+/// The same goes for an operation that exceeds its signer's limit.
 pub fn execute(application: &mut dyn Application, block: &Execute) -> Execution {
     let rules = block.signers.rules();
-    let is_valid =
-        |operation: &Bytes| rules.format() < 3 || application.check_under(rules, operation).is_ok();
-    let valid: Vec<bool> = block.operations.iter().map(is_valid).collect();
-    let kept = (0..valid.len()).filter(|index| valid[*index]);
+    let rejection = |(index, operation): (usize, &Bytes)| {
+        if rules.format() >= 3 && application.check_under(rules, operation).is_err() {
+            Some(Refusal::Malformed.code())
+        } else {
+            let is_limited = exceeds_limit(application, &block.signers, index, operation);
+            is_limited.then_some(LimitRefusal::Limited.code())
+        }
+    };
+    let rejections = Vec::from_iter(block.operations.iter().enumerate().map(rejection));
+    let kept = (0..rejections.len()).filter(|index| rejections[*index].is_none());
     let operations: Vec<&[u8]> = kept.clone().map(|at| &block.operations[at][..]).collect();
-    let fewer = (operations.len() < valid.len()).then(|| block.signers.only(kept));
+    let fewer = (operations.len() < rejections.len()).then(|| block.signers.only(kept));
     let asked = consortium_application::Block {
         height: block.height.0,
         timestamp_us: block.timestamp_us,
@@ -70,16 +78,26 @@ pub fn execute(application: &mut dyn Application, block: &Execute) -> Execution 
         "the application must return one result per operation"
     );
     let mut results = executed.results.into_iter();
-    let outcomes = valid.iter().map(|is_valid| {
-        let result = is_valid.then(|| results.next()).flatten();
-        result.unwrap_or_else(|| Outcome {
-            code: Refusal::Malformed.code(),
-            bytes: Bytes::new(),
-        })
+    let outcomes = rejections.into_iter().filter_map(|rejection| {
+        let bytes = Bytes::new();
+        rejection
+            .map(|code| Outcome { code, bytes })
+            .or_else(|| results.next())
     });
     Execution {
         height: block.height,
         outcomes: outcomes.collect(),
         state: executed.state_root,
     }
+}
+
+/// Returns whether the signer at `index` is a client whose limit does not permit `operation`.
+pub fn exceeds_limit(
+    application: &dyn Application,
+    signers: &Signers,
+    index: usize,
+    operation: &[u8],
+) -> bool {
+    let limit = signers.limit_of(signers.of(index));
+    limit.is_some_and(|limit| !application.reach(operation).is_within(limit))
 }

@@ -2,8 +2,8 @@
 
 mod abuse;
 mod checkpoints;
-mod closings;
 mod clocks;
+mod closings;
 mod engines;
 mod exhaustion;
 mod forgotten;

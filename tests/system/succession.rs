@@ -118,7 +118,7 @@ impl Ledger {
             self.run(voter, "member invite new.json");
             if number == 0 {
                 let ballots = self.run(voter, "ballot list").0.to_string();
-                assert!(ballots.contains("announces when it joins"), "{ballots}");
+                assert!(ballots.contains(", at the address "), "{ballots}");
             }
         }
         self.refuses(name, &format!("{join} --address 0.0.0.0:7100"), "wildcard");

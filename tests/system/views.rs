@@ -150,7 +150,9 @@ fn a_route_with_a_proof_can_leave_out_the_views_and_nothing_else() {
 #[test]
 fn the_command_line_resumes_from_remembered_views_and_still_saves_complete_proofs() {
     let place = Place::new();
-    let _dev = Dev::start(&place, &["--members", "1", "--rotation-blocks", "8"]);
+    // From format 4, one member cannot rotate its key this often.
+    let options = ["--members", "1", "--rotation-blocks", "8", "--format", "3"];
+    let _dev = Dev::start(&place, &options);
     let run = |line: &str| place.json(&Vec::from_iter(line.split(' ')));
     let remembered = || {
         let file = fs::read_dir(place.path("home/views")).ok()?.next()?.ok()?;

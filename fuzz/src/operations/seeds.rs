@@ -250,9 +250,11 @@ fn tables() -> Vec<u8> {
 
 fn clients() -> Vec<u8> {
     let consent = Consent::make(&genesis(0).chain(), "a", "c", &KEYS[CLIENT].identity);
+    let limit = vec!["a/".to_owned(), "b/".to_owned()].try_into().ok();
     Seed::new(0)
         .by(0, &Act::ListClient("c".into(), consent).to_bytes())
         .records(CLIENT, Operation::CreateSpace("a/c/".into(), rules()))
+        .by(0, &Act::LimitClient("c".into(), limit).to_bytes())
         .by(0, &Act::StrikeClient("c".into()).to_bytes())
         .0
 }

@@ -49,7 +49,8 @@ function ballotCard(ballot, needed, self) {
     "Approved by": names(approvals),
     "Rejected by": names(ballot.rejections),
     "Not voted yet": names(ballot.waiting_for),
-    "Expires after block": number(ballot.expires),
+    ...(ballot.expires_time && { Expires: time(ballot.expires_time) }),
+    ...(ballot.expires !== null && { "Expires after block": number(ballot.expires) }),
     ...(isWaiting ? { "To vote": [command("approve"), command("reject")] } : { Id: digest(id) }),
   });
 }

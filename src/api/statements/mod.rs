@@ -8,6 +8,7 @@ mod jws;
 
 use std::net::Ipv6Addr;
 
+use consortium_blocks::WriteLimit;
 use consortium_committee::{Height, ViewId};
 use consortium_crypto::{Digest, PublicKey};
 use serde::{Deserialize, Serialize};
@@ -249,6 +250,9 @@ pub struct DirectoryClient {
     pub may: Option<Scopes>,
     /// The serial number of its grant, or 0 if it has none.
     pub serial: u64,
+    /// The limit that the ledger enforces on its writes, if it has one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub writes: Option<WriteLimit>,
 }
 
 impl DirectoryClient {
@@ -260,6 +264,7 @@ impl DirectoryClient {
             since,
             may: None,
             serial: 0,
+            writes: None,
         }
     }
 }

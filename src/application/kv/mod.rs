@@ -32,7 +32,8 @@ use super::map::{Edit, KEY, Map, MapProof, VALUE, key_path, value_digest};
 pub use super::map::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use super::{
     Application, Block, Change, CheckError, Chunks, Executed, KeyAccess, Outcome, Plugin,
-    QueryError, Reader, Registration, RestoreError, Service, Snapshot, TableEntries, VerifyError,
+    QueryError, Reach, Reader, Registration, RestoreError, Service, Snapshot, TableEntries,
+    VerifyError,
 };
 
 /// The maximum size of the state. Each entry counts as its key and value plus [`ENTRY_BYTES`]. A
@@ -343,6 +344,18 @@ impl Application for Kv {
 
     fn key_access(&self, operation: &[u8]) -> Option<KeyAccess> {
         Some(Operation::from_bytes(operation).ok()?.into_key_access())
+    }
+
+    fn reach(&self, operation: &[u8]) -> Reach {
+        match Operation::from_bytes(operation) {
+            Ok(Operation::Get { .. }) => Reach::Nothing,
+            Ok(
+                Operation::Put { key, .. }
+                | Operation::Delete { key }
+                | Operation::CompareAndSet { key, .. },
+            ) => Reach::Keys(vec![Bytes::copy_from_slice(key)]),
+            Ok(Operation::Raw { .. }) | Err(_) => Reach::Unknown,
+        }
     }
 
     fn offers(&self, service: Service) -> bool {

@@ -93,8 +93,8 @@ use crate::map::Map;
 use crate::tree::{Cache, Piece, Tree};
 use crate::{
     Application, Block, Change, CheckError, Chunks, Executed, KeyAccess, LedgerRules, Outcome,
-    Paged, Pieces, Plugin, Reader, Registration, ResourceUse, RestoreError, SavedEntries, Service,
-    Signers, Snapshot, Store, TableEntries, Usage, VerifyError,
+    Paged, Pieces, Plugin, Reach, Reader, Registration, ResourceUse, RestoreError, SavedEntries,
+    Service, Signers, Snapshot, Store, TableEntries, Usage, VerifyError,
 };
 
 /// The plug-in that a genesis file selects with the name `records`.
@@ -410,6 +410,14 @@ impl Application for Records {
         } else {
             kv::Operation::from_bytes(operation).ok()?.into_key_access()
         })
+    }
+
+    fn reach(&self, operation: &[u8]) -> Reach {
+        if Operation::has_records_tag(operation) {
+            Operation::from_bytes(operation).map_or(Reach::Unknown, Operation::into_reach)
+        } else {
+            Kv::new().reach(operation)
+        }
     }
 
     fn offers(&self, service: Service) -> bool {

@@ -36,6 +36,7 @@ struct Ledger {
     time_us: u64,
     format: u8,
     shares: Shares,
+    limits: consortium_blocks::WriteLimits,
     /// The names that keys had in earlier blocks and have not lost.
     names: BTreeMap<PublicKey, Signer>,
 }
@@ -52,6 +53,7 @@ impl Ledger {
             time_us: 0,
             format,
             shares: Shares::default(),
+            limits: BTreeMap::new(),
             names: BTreeMap::from(NAMED.map(|who| (key_of(who), signer(who)))),
         }
     }
@@ -72,6 +74,7 @@ impl Ledger {
         let signers = Signers::new(each, Arc::new(members))
             .under(LedgerRules::new(self.format, 0))
             .with_shares(Arc::new(self.shares.clone()))
+            .with_limits(Arc::new(self.limits.clone()))
             .with_names(move |key| names.get(key).cloned().unwrap_or(Signer::Key(*key)));
         let signed = operations.iter().map(|(who, _)| (key_of(who), signer(who)));
         self.names.extend(signed);
@@ -120,6 +123,7 @@ impl Ledger {
         Self {
             records,
             shares: self.shares.clone(),
+            limits: self.limits.clone(),
             names: self.names.clone(),
             ..*self
         }

@@ -6,11 +6,13 @@
 
 pub(super) mod restore;
 
+mod limits;
 mod replace;
 
 use clap::Subcommand;
 use serde::Serialize;
 
+use self::limits::LimitArgs;
 use super::super::args::Common;
 use super::super::failure::Failure;
 use super::super::next_step::{NextStep, next, on_ledger, on_member};
@@ -20,6 +22,7 @@ use super::super::target::Targets;
 use super::scopes::{self, May};
 use super::submit_operation::{check_format, submit_bytes, unreadable};
 use crate::api::Signers;
+use crate::blocks::WriteLimit;
 use crate::cli::agreements::prospects::withdraw_orphans;
 use crate::cli::confidential::repair::blocked_by;
 use crate::client::{Api, Keystore};
@@ -47,23 +50,28 @@ pub(crate) enum ClientCommand {
         /// The client's scopes at every member's API, such as read:invoices/,submit, or none.
         #[arg(long, value_name = "SCOPES", value_parser = scopes::parse, env = MAY_VARIABLE)]
         may: Option<May>,
+        #[command(flatten)]
+        limit: LimitArgs,
         /// The member to act as, if --dir is a `dev` ledger.
         #[arg(long = "as", value_name = "MEMBER")]
         member: Option<String>,
     },
-    /// Replace the scopes with which a client may use every member's API.
+    /// Change a client's scopes at every member's API, or the limit on its writes.
     #[command(after_help = "Example:  consortium client allow billing --may read --dir alice")]
     Allow {
         /// The client's name.
         name: String,
         /// The client's scopes at every member's API, such as read:invoices/,submit, or none.
         #[arg(long, value_name = "SCOPES", value_parser = scopes::parse, env = MAY_VARIABLE)]
-        may: May,
+        #[arg(required_unless_present_any = ["read_only", "writes_under", "writes_anywhere"])]
+        may: Option<May>,
+        #[command(flatten)]
+        limit: LimitArgs,
         /// The member to act as, if --dir is a `dev` ledger.
         #[arg(long = "as", value_name = "MEMBER")]
         member: Option<String>,
     },
-    /// Give a client a new key, and keep its name, scopes and confidential spaces.
+    /// Give a client a new key, and keep its name, scopes, limit and confidential spaces.
     #[command(after_help = "Example:  consortium client replace billing --dir ledger/alice")]
     Replace {
         /// The client's name.
@@ -111,6 +119,9 @@ pub(crate) struct Changed {
     name: String,
     key: Option<PublicKey>,
     height: Height,
+    /// The limit of a client that was added, which may remain from an earlier key of its name.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    writes: Option<WriteLimit>,
     /// The steps that someone still has to take.
     remains: Vec<String>,
 }
@@ -143,14 +154,22 @@ pub(crate) async fn run(common: &Common, command: &ClientCommand) -> Result<(), 
                 key.as_deref(),
             )?;
         }
-        ClientCommand::Allow { name, may, member } => {
+        ClientCommand::Allow {
+            name,
+            may,
+            limit,
+            member,
+        } => {
             let member = Member::find(common, &targets, member.clone()).await?;
-            member.allow(common, &targets, name, may).await?;
+            member
+                .allow(common, &targets, name, may.as_ref(), limit)
+                .await?;
         }
         ClientCommand::Add {
             name,
             key,
             may,
+            limit,
             member,
         } => {
             check_name(name)?;
@@ -160,24 +179,28 @@ pub(crate) async fn run(common: &Common, command: &ClientCommand) -> Result<(), 
                 Some(consent) => (consent, false),
                 None => (consent_of(&targets, given, &member.name, name).await?, true),
             };
-            // An earlier attempt may have been interrupted before it set the scopes.
-            if let Some(may) = may
-                .as_ref()
-                .filter(|_| member.key_of(name) == Some(consent.key))
-            {
-                return member.allow(common, &targets, name, may).await;
+            let may = may.clone().or_else(|| limit.default_scopes());
+            match member.key_of(name) {
+                // An earlier attempt may have been interrupted before it set the scopes.
+                Some(key) if key == consent.key && (may.is_some() || limit.is_given()) => {
+                    return member
+                        .allow(common, &targets, name, may.as_ref(), limit)
+                        .await;
+                }
+                // The ledger will reject this name, so the limit of its key must stay as it is.
+                Some(_) => {}
+                None => limit.apply(&targets, &member, name).await?,
             }
             let identity = member.identity.clone();
             let act = Act::ListClient(name.clone(), consent);
             let changed = member.submit(&targets, &act, name).await?;
             let changed = Changed {
                 key: Some(consent.key),
+                writes: limit.in_effect(&targets, &consent.key).await,
                 ..changed
             };
             match may {
-                Some(May(may)) => {
-                    scopes::grant(&targets, &identity, consent.key, may.clone()).await?
-                }
+                Some(May(may)) => scopes::grant(&targets, &identity, consent.key, may).await?,
                 None => scopes::note_lack(&targets, name).await,
             }
             Output::new(common).document(&changed, Changed::table)?;
@@ -191,7 +214,15 @@ pub(crate) async fn run(common: &Common, command: &ClientCommand) -> Result<(), 
         ClientCommand::Revoke { name, member } => {
             check_name(name)?;
             let member = Member::find(common, &targets, member.clone()).await?;
+            let limit = match member.key_of(name) {
+                Some(key) => scopes::limit_of(&targets, &key).await,
+                None => None,
+            };
             member.revoke(&targets, name).await?.print(common)?;
+            // The ledger keeps the limit for the name's next key, and has room for only so many.
+            if limit.is_some() {
+                limits::set(&targets, &member, name, None).await?;
+            }
         }
         ClientCommand::Replace {
             name,
@@ -290,6 +321,7 @@ impl Member {
             name: full_name,
             key: Some(key),
             height,
+            writes: None,
             remains: Vec::new(),
         })
     }
@@ -299,15 +331,26 @@ impl Member {
         common: &Common,
         targets: &Targets,
         name: &str,
-        may: &May,
+        may: Option<&May>,
+        limit: &LimitArgs,
     ) -> Result<(), Failure> {
-        let (key, name) = (self.key_of(name), format!("{}/{name}", self.name));
+        let (client, key) = (name, self.key_of(name));
+        let name = format!("{}/{client}", self.name);
         let list = next!["list the named clients with ", on_ledger("client list")];
         let key =
             key.ok_or_else(|| Failure::refused(format!("there is no client {name}"), list))?;
-        scopes::grant(targets, &self.identity, key, may.0.clone()).await?;
-        let allowed = serde_json::json!({ "name": name, "key": key, "may": may.0 });
-        let rows = [("name", name), ("may", or_dash(may.0.as_ref()))];
+        limit.apply(targets, self, client).await?;
+        let may = match may {
+            Some(May(may)) => {
+                scopes::grant(targets, &self.identity, key, may.clone()).await?;
+                may.clone()
+            }
+            None => scopes::of(targets, &name).await?,
+        };
+        let writes = limit.in_effect(targets, &key).await;
+        let allowed = serde_json::json!({ "name": name, "key": key, "may": may, "writes": writes });
+        let mut rows = vec![("name", name), ("may", or_dash(may))];
+        rows.extend(writes.map(|limit| ("writes", limit.to_string())));
         Output::new(common).document(&allowed, |_| pairs(&rows))
     }
 
@@ -337,6 +380,7 @@ impl Member {
             operation: act.name(),
             key: before,
             height: submitted.height,
+            writes: None,
             remains: Vec::new(),
             name,
         })
@@ -475,11 +519,13 @@ impl Changed {
     }
 
     fn table(&self) -> String {
-        pairs(&[
+        let mut rows = vec![
             ("operation", self.operation.to_owned()),
             ("name", self.name.clone()),
             ("key", or_dash(self.key)),
             ("height", self.height.to_string()),
-        ])
+        ];
+        rows.extend(self.writes.iter().map(|it| ("writes", it.to_string())));
+        pairs(&rows)
     }
 }

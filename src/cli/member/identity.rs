@@ -206,7 +206,10 @@ async fn renew_inherited_key(targets: &Targets, dir: &Path, id: MemberId) -> Res
     let announced = Deed::Key(key).to_string();
     if list.history.iter().any(|it| it.what == announced) {
         if !list.changed {
-            submit(targets, &[dir.into()], &Operation::Renew).await?;
+            let renewed = submit(targets, &[dir.into()], &Operation::Renew).await;
+            renewed.inspect_err(|_| {
+                say("note: the identity was replaced, and only `consortium key rotate` remains");
+            })?;
         }
         if !until_listed(targets, |list| key_of(list) != Some(key)).await {
             say("note: this member gets a new consensus key when the next view (epoch) starts");

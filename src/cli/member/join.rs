@@ -216,11 +216,11 @@ pub(super) async fn invite(
     old: Option<MemberId>,
 ) -> Result<(), Failure> {
     let list = membership(targets, false).await?;
-    let (key, name) = match newcomer.parse() {
-        Ok(key) => (key, name),
+    let (key, name, address) = match newcomer.parse() {
+        Ok(key) => (key, name, None),
         Err(_) => {
-            let (key, chosen) = read_public_file(newcomer, &list)?;
-            (key, name.or(Some(chosen)))
+            let (key, chosen, address) = read_public_file(newcomer, &list)?;
+            (key, name.or(Some(chosen)), Some(address))
         }
     };
     let operation =
@@ -236,10 +236,15 @@ pub(super) async fn invite(
     let mut bytes = operation.to_bytes();
     if let Some(name) = name.clone() {
         let what = format!("a member cannot have the name {name:?}");
-        bytes = Act::MoveInvitation(Invitation::new(key, name, old)).to_bytes();
+        let mut invitation = Invitation::new(key, name, old);
+        bytes = Act::MoveInvitation(invitation.clone()).to_bytes();
         let next = "choose a name of 1 to 64 bytes without '/', ',' and '#'";
         Act::from_bytes(&bytes).map_err(|_| Failure::usage(what, next))?;
         upgrade::require_format(targets, 3, "an invitation with --name").await?;
+        if address.is_some() && upgrade::format(targets).await? >= 4 {
+            invitation.address = address;
+            bytes = Act::MoveInvitation(invitation).to_bytes();
+        }
     }
     let vote = propose(targets, &folders(common)?, &operation, &bytes).await;
     unless_overtaken(targets, &operation, vote, is_invited)
@@ -247,8 +252,8 @@ pub(super) async fn invite(
         .print(common)
 }
 
-/// Returns the key and the name in a newcomer's public file, and shows its address to the voter.
-fn read_public_file(path: &str, list: &Membership) -> Result<(PublicKey, String), Failure> {
+/// Returns the key, the name and the address in a newcomer's public file, and shows them.
+fn read_public_file(path: &str, list: &Membership) -> Result<(PublicKey, String, String), Failure> {
     if Path::new(path).try_exists().is_ok_and(|exists| !exists) {
         return Err(Failure::usage(
             format!("'{path}' is neither an identity key nor a file"),
@@ -263,5 +268,5 @@ fn read_public_file(path: &str, list: &Membership) -> Result<(PublicKey, String)
         "note: voting to admit {:?}, which will listen at {address:?}",
         file.name
     ));
-    Ok((file.identity, file.name))
+    Ok((file.identity, file.name, address))
 }

@@ -17,7 +17,7 @@ use super::super::signing::identity;
 use super::super::target::Targets;
 use super::super::terminal;
 use super::clients::signers;
-use super::show::names;
+use super::show::{deadline, names};
 use super::{ballots, folders, lookup};
 use crate::api::{Health, NamedMember, Signers};
 use crate::application::records::{self, Agreement, AgreementState, ConfidentialSpace, Query};
@@ -46,6 +46,7 @@ struct Decision {
     kind: &'static str,
     id: Option<Digest>,
     since: Option<String>,
+    expires: Option<String>,
     proposer: Option<String>,
     /// Those of the selected members that have not decided.
     waiting_for: Vec<NamedMember>,
@@ -68,6 +69,7 @@ pub(super) async fn run(
         pending.push(Decision {
             kind: "ballot",
             id: Some(ballot.id),
+            expires: deadline(&ballot),
             since: ballot.opened_time,
             proposer: ballot.proposer.map(|it| it.name),
             waiting_for: ballot.waiting_for,
@@ -146,6 +148,7 @@ async fn upgrades(targets: &Targets, own: &BTreeSet<MemberId>) -> Result<Vec<Dec
             kind: "upgrade",
             id: None,
             since: None,
+            expires: None,
             proposer: Some(names(&consenting)),
             waiting_for: missing,
             description: format!("upgrade the ledger to {}", step.to),
@@ -189,6 +192,7 @@ async fn blocked_spaces(
             kind: "space",
             id: None,
             since: None,
+            expires: None,
             proposer: None,
             waiting_for: members.iter().filter(is_owner).cloned().collect(),
             description: space.problem(names)?,
@@ -238,6 +242,7 @@ fn decision(agreement: &Agreement) -> Decision {
         kind: "agreement",
         id: Some(agreement.id),
         since: Some(time::write(agreement.proposer.time_us)),
+        expires: Some(time::write(agreement.deadline_us)),
         proposer: agreement.proposer.signer.clone(),
         waiting_for: Vec::new(),
         description: format!("until {}: {what}", time::write(agreement.deadline_us)),
@@ -254,12 +259,21 @@ impl Pending {
                 it.kind.to_owned(),
                 or_dash(it.id),
                 or_dash(it.since.as_ref()),
+                or_dash(it.expires.as_ref()),
                 or_dash(it.proposer.as_ref()),
                 names(&it.waiting_for),
                 it.description.clone(),
             ]
         });
-        let heads = ["kind", "id", "since", "from", "waiting_for", "what"];
+        let heads = [
+            "kind",
+            "id",
+            "since",
+            "expires",
+            "from",
+            "waiting_for",
+            "what",
+        ];
         table(&heads, &rows.collect::<Vec<_>>())
     }
 }

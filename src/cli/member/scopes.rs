@@ -19,6 +19,7 @@ use super::super::failure::Failure;
 use super::super::output::{Output, or_dash, say, table};
 use super::super::target::Targets;
 use super::super::terminal;
+use crate::blocks::WriteLimit;
 use crate::client::{Api, AskError};
 use crate::committee::{Height, Sizes};
 use crate::crypto::{PublicKey, SecretKey};
@@ -146,6 +147,12 @@ pub(crate) async fn of(targets: &Targets, name: &str) -> Result<Option<Scopes>, 
     Ok(listing.and_then(|mut it| it.clients.pop()?.may))
 }
 
+/// Returns the limit of the client with `key`, as one member reports it.
+pub(super) async fn limit_of(targets: &Targets, key: &PublicKey) -> Option<WriteLimit> {
+    let clients = directory(targets).await.ok()??.clients;
+    clients.into_iter().find(|it| it.key == *key)?.writes
+}
+
 fn claims(client: &DirectoryClient, scopes: Option<&Scopes>, serial: u64) -> ClientGrant {
     let scope = scopes.map(ToString::to_string).unwrap_or_default();
     ClientGrant::new(client.key, client.since, scope, serial)
@@ -267,7 +274,7 @@ pub(super) async fn note_lack(targets: &Targets, name: &str) {
     }
 }
 
-/// Prints the output of `client list`. It has the scopes as one member reports them, if any.
+/// Prints the output of `client list`. It has the scopes and limits as one member reports them.
 pub(super) async fn print_list(
     common: &Common,
     targets: &Targets,
@@ -275,21 +282,31 @@ pub(super) async fn print_list(
 ) -> Result<(), Failure> {
     let directory = directory(targets).await.ok().flatten();
     let mut clients = directory.map(|it| it.clients).unwrap_or_default();
-    clients.retain(|it| it.may.is_some());
-    let columns = if clients.is_empty() { 3 } else { 4 };
+    clients.retain(|it| it.may.is_some() || it.writes.is_some());
+    let has_limits = clients.iter().any(|it| it.writes.is_some());
+    let columns = 3 + usize::from(!clients.is_empty()) + usize::from(has_limits);
     let (mut document, mut rows) = (serde_json::json!(found), Vec::new());
     for (index, signer) in found.signers.iter().enumerate() {
-        let may = clients
-            .iter()
-            .find(|it| it.key == signer.key)
-            .and_then(|it| it.may.as_ref());
+        let client = clients.iter().find(|it| it.key == signer.key);
+        let may = client.and_then(|it| it.may.as_ref());
+        let writes = client.and_then(|it| it.writes.as_ref());
+        if let Some(writes) = writes {
+            document["signers"][index]["writes"] = serde_json::json!(writes);
+        }
         if let Some(may) = may {
             document["signers"][index]["may"] = may.to_string().into();
         }
         let (key, since) = (signer.key.to_string(), signer.since.to_string());
-        rows.push([signer.name.clone(), key, since, or_dash(may)][..columns].to_vec());
+        let row = [
+            signer.name.clone(),
+            key,
+            since,
+            or_dash(may),
+            or_dash(writes),
+        ];
+        rows.push(row[..columns].to_vec());
     }
-    let heads = &["name", "key", "since", "may"][..columns];
+    let heads = &["name", "key", "since", "may", "writes"][..columns];
     Output::new(common).document(&document, |_| table(heads, &rows))
 }
 

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use super::super::output::{or_dash, table};
 use super::super::overlay::members;
-use crate::api::{AuditEntry, Ballots, Membership, NamedMember, OverlayStatus};
+use crate::api::{AuditEntry, Ballots, Membership, NamedMember, OpenBallot, OverlayStatus};
 use crate::committee::Height;
 
 /// A cell names this many members, and only counts the others.
@@ -72,6 +72,7 @@ impl Listed {
                 let ballot = &mut json["ballots"][index];
                 ballot["description"] = json!(found.description);
                 ballot["opened_time"] = json!(found.opened_time);
+                ballot["expires_time"] = json!(found.expires_time);
                 ballot["waiting_for"] = found.waiting_for.iter().map(|it| json!(it.id)).collect();
             }
         }
@@ -133,6 +134,12 @@ fn shown(found: &Membership, described: &Ballots) -> String {
     text
 }
 
+/// Returns when `ballot` expires, which is a time from format 4 and a block before that.
+pub(super) fn deadline(ballot: &OpenBallot) -> Option<String> {
+    let block = || ballot.expires.map(|height| format!("block {height}"));
+    ballot.expires_time.clone().or_else(block)
+}
+
 pub(super) fn open_ballots(described: &Ballots) -> String {
     if described.ballots.is_empty() {
         return "there are no open ballots".into();
@@ -140,6 +147,7 @@ pub(super) fn open_ballots(described: &Ballots) -> String {
     let heads = [
         "ballot",
         "opened",
+        "expires",
         "by",
         "approvals",
         "rejected_by",
@@ -151,6 +159,7 @@ pub(super) fn open_ballots(described: &Ballots) -> String {
         vec![
             ballot.id.to_string(),
             ballot.opened_time.clone().unwrap_or_else(block),
+            or_dash(deadline(ballot)),
             names(ballot.proposer.as_slice()),
             format!("{} of {}", ballot.approvals.len(), described.votes_needed),
             names(&ballot.rejections),

@@ -11,12 +11,13 @@ use super::super::next_step::{NextStep, Piece, next, on_ledger, on_member};
 use super::super::output::{Output, or_dash, pairs, say};
 use super::super::signing::identity;
 use super::super::target::Targets;
+use super::super::terminal;
 use crate::api::{Submitted, Wait};
 use crate::blocks::Genesis;
 use crate::client::Options;
 use crate::committee::Height;
 use crate::crypto::{Digest, Domain, SecretKey};
-use crate::membership::register::{Done, Motion, Operation, Refusal};
+use crate::membership::register::{Done, LimitRefusal, Motion, Operation, Refusal};
 use crate::node::keys;
 
 /// The result of a membership operation.
@@ -173,6 +174,18 @@ pub(super) fn unreadable() -> Failure {
 /// Decodes the result of a membership operation.
 pub(super) fn outcome(submitted: &Submitted) -> Result<Result<Done, Refusal>, Failure> {
     let result = submitted.result.as_ref().ok_or_else(unreadable)?;
+    if let Some(refusal) = LimitRefusal::of(result.code) {
+        let detail = terminal::line(&result.value);
+        let next = match refusal {
+            LimitRefusal::TooManyViews => format!("try again after {detail} by the ledger's time"),
+            LimitRefusal::OtherAddress => format!(
+                "repeat this command with --address {detail}. You can change the address later \
+                 with `consortium member address`"
+            ),
+            LimitRefusal::Limited | _ => "sign with the identity key of a member".into(),
+        };
+        return Err(Failure::refused(refusal, next));
+    }
     if result.code != 0 {
         return Refusal::of(result.code).map(Err).ok_or_else(unreadable);
     }

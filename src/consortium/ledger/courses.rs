@@ -10,7 +10,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use consortium_blocks::{Outcome, Signers};
 use consortium_committee::Height;
-use consortium_membership::register::{Course, Draft, Drafted};
+use consortium_membership::register::{Course, Draft, Drafted, Register};
 
 use super::Ledger;
 use super::verdicts::Fresh;
@@ -23,6 +23,8 @@ pub(super) struct Own {
     /// the transaction has not run yet. It will run against the membership state when the block is
     /// finished.
     pub(super) places: Vec<(usize, Option<Outcome>)>,
+    /// The membership state in which the block began, if ballots expired at its start.
+    pub(super) expired: Option<Arc<Register>>,
     /// The uncommitted changes to the membership state, made by the transactions that have already
     /// been evaluated.
     pub(super) drafted: Option<Drafted>,
@@ -30,8 +32,17 @@ pub(super) struct Own {
 
 /// Splits `fresh`, the transactions that execute at `height`, into two sets. Returns the
 /// application's operations, their signers, and the operations that the ledger handles itself.
-pub(super) fn sort(ledger: &Ledger, height: Height, fresh: &[Fresh]) -> (Vec<Bytes>, Signers, Own) {
-    let mut draft = Draft::new(&ledger.register, height, &ledger.verifier);
+pub(super) fn sort(
+    ledger: &Ledger,
+    height: Height,
+    time_us: u64,
+    fresh: &[Fresh],
+) -> (Vec<Bytes>, Signers, Own) {
+    let previous_us = ledger.tip().timestamp_us;
+    let expired = ledger.register.before_block(height, previous_us, time_us);
+    let expired = expired.map(Arc::new);
+    let register = expired.as_ref().unwrap_or(&ledger.register);
+    let mut draft = Draft::new(register, height, &ledger.verifier);
     let mut operations = Vec::with_capacity(fresh.len());
     let mut signers = Vec::with_capacity(fresh.len());
     let mut places = Vec::new();
@@ -49,8 +60,17 @@ pub(super) fn sort(ledger: &Ledger, height: Height, fresh: &[Fresh]) -> (Vec<Byt
         Signers::new(signers, Arc::clone(&ledger.voters))
             .under(ledger.register.rules_in_effect())
             .with_shares(Arc::clone(&ledger.shares))
+            .with_limits(Arc::clone(&ledger.limits))
             .with_names(ledger.register.name_lookup()),
         draft.finish(),
     );
-    (operations, signers, Own { places, drafted })
+    (
+        operations,
+        signers,
+        Own {
+            places,
+            expired,
+            drafted,
+        },
+    )
 }

@@ -69,6 +69,9 @@ impl Ledger {
             "only `finish` may move the tip"
         );
         let before = Arc::clone(&self.register);
+        if let Some(expired) = block.own.expired.take() {
+            self.register = expired;
+        }
         if let Some(drafted) = block.own.drafted.take() {
             Arc::make_mut(&mut self.register).install(drafted);
         }
@@ -76,6 +79,8 @@ impl Ledger {
         let postponed = Postponed::take(&before, &mut block.judgement, &mut outcomes);
         if !Arc::ptr_eq(&before, &self.register) {
             Arc::make_mut(&mut self.register).skip_postponed(block.height, &postponed.indices);
+            Arc::make_mut(&mut self.register).note_times(block.timestamp_us);
+            self.limits = Arc::new(self.register.write_limits());
             self.voters = Arc::new(self.register.voters_names());
             self.shares = Arc::new(self.register.shares());
         }
@@ -139,7 +144,8 @@ impl Ledger {
             };
             let register = Arc::make_mut(&mut self.register);
             let most = self.parameters.members_max().unwrap_or(usize::MAX);
-            let outcome = register.execute_within(most, &place, &fresh.name.0, &fresh.operation);
+            let (time_us, signer) = (block.timestamp_us, &fresh.name.0);
+            let outcome = register.execute_at(time_us, most, &place, signer, &fresh.operation);
             self.parts.snapshots.is_asked |= Register::asks_snapshot(&fresh.operation, &outcome);
             outcome
         };

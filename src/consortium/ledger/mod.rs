@@ -37,6 +37,7 @@ use bytes::Bytes;
 use consortium_blocks::quota::Shares;
 use consortium_blocks::{
     Body, GENESIS_VERSION, Genesis, Group, Header, LedgerRules, Parameters, Transaction,
+    WriteLimits,
 };
 use consortium_committee::{Height, ViewId};
 use consortium_crypto::{Digest, PublicKey, Verifier};
@@ -140,6 +141,8 @@ pub struct Ledger {
     voters: Arc<BTreeSet<Arc<str>>>,
     /// The shares that were set by vote, in the form that is passed on with each block.
     shares: Arc<Shares>,
+    /// The limits of named clients, in the same form.
+    limits: Arc<WriteLimits>,
     parts: Parts,
     tip_digest: Digest,
     memory: Memory,
@@ -171,6 +174,7 @@ impl Ledger {
             verifier: Verifier::ed25519(),
             voters: Arc::new(register.voters_names()),
             shares: Arc::new(register.shares()),
+            limits: Arc::new(register.write_limits()),
             register: Arc::new(register),
             tip_digest: parts.tip.digest(),
             parts,
@@ -370,7 +374,9 @@ impl Ledger {
         let bytes = groups.iter().map(self::snapshot_schedule::weigh).sum();
         self.memory.move_in(&groups);
         let judgement = judge(self, height, groups);
-        let (operations, mut signers, mut own) = courses::sort(self, height, &judgement.fresh);
+        let timestamp_us = timestamp(tip.timestamp_us, decided.proposed_us);
+        let (operations, mut signers, mut own) =
+            courses::sort(self, height, timestamp_us, &judgement.fresh);
         let upgrades = upgrade::find(self, &judgement.fresh, &mut own);
         let new_rules = upgrades.new_rules();
         if mutants::is(Mutant::EarlyRules)
@@ -382,7 +388,7 @@ impl Ledger {
         let is_asked = decided.is_sealed || new_rules.is_some();
         let execute = Execute {
             height,
-            timestamp_us: timestamp(tip.timestamp_us, decided.proposed_us),
+            timestamp_us,
             is_sealed: is_sealed(height, &body, is_asked, &self.parameters),
             operations,
             signers,

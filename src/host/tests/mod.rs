@@ -5,3 +5,4 @@ mod recovery;
 mod replay;
 mod save_barrier;
 mod upgrade;
+mod write_limits;

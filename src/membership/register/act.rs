@@ -6,7 +6,7 @@
 //! Decoding enforces all size limits. The encoding is specified in `docs/reference/formats.md`.
 
 use bytes::Bytes;
-use consortium_blocks::NAME_BYTES_MAX;
+use consortium_blocks::{NAME_BYTES_MAX, WriteLimit};
 use consortium_crypto::{Digest, Domain, PublicKey, SecretKey, SignBytes, Signature};
 use consortium_util::{Malformed, Reader};
 use serde::{Deserialize, Serialize};
@@ -18,6 +18,7 @@ use super::operation::{
     MalformedError, Motion, OWN, Writer, is_own, read_bytes, read_public, read_text,
 };
 use super::quotas::ShareChange;
+use super::write_limits;
 
 /// The maximum size of an application operation that is put to a vote.
 pub const MOVED_BYTES_MAX: usize = 16 << 10;
@@ -50,8 +51,12 @@ pub enum Act {
     /// is already open, this only casts the vote. It requires format 3.
     MoveShares(ShareChange),
     /// Proposes to invite a key under a fixed name, and casts the signer's vote in favour. If the
-    /// ballot is already open, this only casts the vote. It requires format 3.
+    /// ballot is already open, this only casts the vote. It requires format 3, or format 4 if the
+    /// invitation has an address.
     MoveInvitation(Invitation),
+    /// Sets or lifts the limit of the signer's client with the given name, from the next block. The
+    /// name need not have a key yet. It requires format 4.
+    LimitClient(String, Option<WriteLimit>),
 }
 
 /// A client's signed consent to being registered. It is valid only for one client name, one
@@ -89,6 +94,7 @@ impl Act {
         match self {
             Act::ListClient(..) => "list_client",
             Act::StrikeClient(_) => "strike_client",
+            Act::LimitClient(..) => "limit_client",
             Act::MoveApplication(_) => "application",
             Act::MoveAbsence(_) => "gone",
             Act::MoveShares(_) => "shares",
@@ -98,17 +104,21 @@ impl Act {
 
     /// Returns the lowest format in which this operation exists.
     pub const fn first_format(&self) -> u8 {
-        if matches!(self, Act::MoveShares(_) | Act::MoveInvitation(_)) {
-            3
-        } else {
-            2
+        match self {
+            Act::LimitClient(..) => 4,
+            Act::MoveInvitation(invitation) if invitation.address.is_some() => 4,
+            Act::MoveShares(_) | Act::MoveInvitation(_) => 3,
+            Act::ListClient(..)
+            | Act::StrikeClient(_)
+            | Act::MoveApplication(_)
+            | Act::MoveAbsence(_) => 2,
         }
     }
 
     /// Returns the id of the ballot that this operation opens or approves, if any.
     pub fn ballot(&self) -> Option<Digest> {
         match self {
-            Act::ListClient(..) | Act::StrikeClient(_) => None,
+            Act::ListClient(..) | Act::StrikeClient(_) | Act::LimitClient(..) => None,
             Act::MoveApplication(_) | Act::MoveShares(_) => {
                 Some(Digest::of(Domain::Operation, &self.to_bytes()))
             }
@@ -130,7 +140,12 @@ impl Act {
             Act::MoveApplication(operation) => out.u8(21).bytes(operation),
             Act::MoveAbsence(absence) => absence.write(out.u8(22)),
             Act::MoveShares(change) => change.write(out.u8(32)),
-            Act::MoveInvitation(invitation) => invitation.write(out.u8(33)),
+            Act::MoveInvitation(invitation) => {
+                invitation.write(out.u8(if invitation.address.is_some() { 34 } else { 33 }))
+            }
+            Act::LimitClient(name, limit) => {
+                write_limits::write(limit.as_ref(), out.u8(35).bytes(name.as_bytes()))
+            }
         };
         out.0
     }
@@ -159,7 +174,12 @@ impl Act {
             }
             [OWN, 22] => Self::MoveAbsence(Absence::read(reader)?),
             [OWN, 32] => Self::MoveShares(ShareChange::read(reader)?),
-            [OWN, 33] => Self::MoveInvitation(Invitation::read(reader)?),
+            [OWN, 33] => Self::MoveInvitation(Invitation::read(reader, false)?),
+            [OWN, 34] => Self::MoveInvitation(Invitation::read(reader, true)?),
+            [OWN, 35] => {
+                let name = read_text(reader, NAME_BYTES_MAX, is_signer_name)?;
+                Self::LimitClient(name, write_limits::read(reader)?)
+            }
             _ => return Err(Malformed),
         };
         Malformed::unless(reader.is_empty())?;

@@ -153,7 +153,8 @@ impl Register {
     /// Returns `None` if there is already room. Only a request that nobody has voted on can be
     /// evicted, so this fails if the table is full and every request has votes.
     fn request_to_evict(&self, height: Height, id: &MemberId) -> Result<Option<MemberId>, Refusal> {
-        let stays = |asked: &Asked| !asked.is_over(height);
+        let aged = self.aged_height(height);
+        let stays = |asked: &Asked| !asked.is_over(aged);
         let standing = self.requests.iter().filter(|(_, asked)| stays(asked));
         if self.requests.contains_key(id) || standing.clone().count() < REQUESTS_MAX {
             return Ok(None);
@@ -181,14 +182,15 @@ impl Register {
         }
     }
 
-    /// Removes expired ballots and requests.
+    /// Removes the ballots and requests that have expired by their age in blocks.
     pub(super) fn drop_over(&mut self, height: Height) {
-        let is_over = |(_, asked): &(&MemberId, &Asked)| asked.is_over(height);
+        let aged = self.aged_height(height);
+        let is_over = |(_, asked): &(&MemberId, &Asked)| asked.is_over(aged);
         let over = self.requests.iter().filter(is_over).map(|(id, _)| *id);
         for id in over.collect::<Vec<_>>() {
             self.drop_request(height, &id);
         }
-        self.ballots.retain(|_, ballot| !ballot.is_over(height));
+        self.ballots.retain(|_, ballot| !ballot.is_over(aged));
     }
 
     pub(super) fn note_joined(
@@ -381,7 +383,8 @@ impl Register {
             Motion::Exclude(member) | Motion::Replace(member, _) => member == id,
             Motion::Invite(_) | Motion::Weight(..) | Motion::Client(..) | Motion::Rules(_) => false,
         };
-        let mut open = self.ballots.values().filter(|b| !b.is_over(height));
+        let aged = self.aged_height(height);
+        let mut open = self.ballots.values().filter(|b| !b.is_over(aged));
         open.any(is_against)
     }
 

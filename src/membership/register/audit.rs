@@ -2,8 +2,12 @@
 //!
 //! Entries are in chain order and have permanent sequence numbers. Only the latest 1,024 are
 //! retained. Older changes can be found in the blocks.
+//!
+//! From format 4, a new entry pushes out only the oldest one of its own holder, such as the member
+//! that signed it, and only if that holder has more than an equal share. So that every holder can
+//! reach its share, the trail can grow to twice that length.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
 
 use consortium_blocks::Clients;
@@ -12,9 +16,10 @@ use consortium_committee::{Height, MemberId, ViewId};
 use consortium_crypto::{Digest, PublicKey};
 use serde::{Deserialize, Serialize};
 
-use super::member::Status;
+use super::Register;
+use super::member::{Member, Status};
 
-/// The number of audit entries that are retained.
+/// The number of audit entries that are retained. From format 4, it can be up to twice as many.
 pub const AUDIT_MAX: usize = 1024;
 
 /// An event in the life of a ballot.
@@ -123,6 +128,68 @@ pub struct Audit {
     /// The total number of entries so far, which is the sequence number of the next one.
     next: u64,
     entries: VecDeque<Entry>,
+    /// The origin of each entry. It is empty until an entry is added in format 4, and is stored
+    /// with the other additions of that format.
+    #[serde(skip)]
+    pub(super) origins: VecDeque<Origin>,
+}
+
+/// The sequence number of an entry, and the share to which it belongs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Origin {
+    place: u64,
+    holder: Holder,
+}
+
+/// Who has a share of the audit trail.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+enum Holder {
+    /// The views and the removals from the list, which are looked up together.
+    Views,
+    /// The decisions of ballots and their effects, which one member cannot cause alone.
+    Decisions,
+    /// The requests to join, which one member can cause with keys of its own.
+    Applicants,
+    /// What the member with this serial number did.
+    Member(u32),
+}
+
+/// The number of holders besides the members.
+const OTHER_HOLDERS: usize = 3;
+
+impl Holder {
+    fn of(entry: &Entry, members: &BTreeMap<MemberId, Member>) -> Self {
+        let member = |id: Option<MemberId>| {
+            let found = id.and_then(|id| members.get(&id));
+            found.map_or(Self::Decisions, |it| Self::Member(it.number))
+        };
+        match entry.deed {
+            Deed::View(_) | Deed::Dropped => Self::Views,
+            Deed::Requested => Self::Applicants,
+            Deed::Ballot(_, Say::Fell) if entry.by.is_none() => Self::Applicants,
+            Deed::Status(_) if entry.by == entry.member => member(entry.by),
+            Deed::Key(_) => member(entry.member),
+            Deed::Ballot(_, Say::Opened | Say::Approved | Say::Rejected)
+            | Deed::Renewal
+            | Deed::Address
+            | Deed::Identity(_) => member(entry.by),
+            Deed::Ballot(_, Say::Passed | Say::Fell)
+            | Deed::Status(_)
+            | Deed::Convicted(_)
+            | Deed::Weight(_)
+            | Deed::Client(..)
+            | Deed::Rules => Self::Decisions,
+        }
+    }
+}
+
+/// Returns the values that occur most often in `holders`.
+pub(super) fn largest_holders<T: Ord>(holders: impl Iterator<Item = T>) -> BTreeSet<T> {
+    let mut counts = BTreeMap::<T, usize>::new();
+    holders.for_each(|holder| *counts.entry(holder).or_default() += 1);
+    let most = counts.values().copied().max();
+    counts.retain(|_, count| Some(*count) == most);
+    counts.into_keys().collect()
 }
 
 impl Audit {
@@ -134,15 +201,63 @@ impl Audit {
     /// Iterates over the retained entries, oldest first, each with its sequence number.
     pub fn entries(&self) -> impl DoubleEndedIterator<Item = (u64, &Entry)> {
         let first = self.next - self.entries.len() as u64;
-        let count = self.entries.len();
-        (0..count).map(move |index| (first + index as u64, &self.entries[index]))
+        (0..self.entries.len()).map(move |index| {
+            let origin = self.origins.get(index);
+            let place = origin.map_or(first + index as u64, |it| it.place);
+            (place, &self.entries[index])
+        })
     }
 
-    pub(super) fn push(&mut self, entry: Entry) {
-        self.next += 1;
-        self.entries.push_back(entry);
-        if self.entries.len() > AUDIT_MAX {
-            self.entries.pop_front();
+    /// Returns the index of the entry that must make room for the newest one, from format 4.
+    fn surplus(&self, members: &BTreeMap<MemberId, Member>) -> Option<usize> {
+        let holders = || self.origins.iter().map(|it| it.holder);
+        let own = holders()
+            .next_back()
+            .filter(|_| self.entries.len() > AUDIT_MAX)?;
+        let current = BTreeSet::from_iter(members.values().map(|it| it.number));
+        let share = (AUDIT_MAX / (current.len() + OTHER_HOLDERS)).max(1);
+        if holders().filter(|it| *it == own).count() > share {
+            return holders().position(|it| it == own);
+        }
+        if self.entries.len() <= 2 * AUDIT_MAX {
+            return None;
+        }
+        // The trail gets this long only through changes of the membership.
+        let is_former = |it| matches!(it, Holder::Member(number) if !current.contains(&number));
+        holders().position(is_former).or_else(|| {
+            let largest = largest_holders(holders());
+            holders().position(|it| largest.contains(&it))
+        })
+    }
+
+    /// Returns whether `origins` fits the entries, as it does unless the stored rows are damaged.
+    pub(super) fn is_consistent(&self) -> bool {
+        self.origins.is_empty() || self.origins.len() == self.entries.len()
+    }
+}
+
+impl Register {
+    /// Adds `entry` to the audit trail, and drops an older one if the trail is full.
+    pub(super) fn record(&mut self, entry: Entry) {
+        let (audit, members) = (&mut self.audit, &self.members);
+        audit.next += 1;
+        audit.entries.push_back(entry);
+        if !self.rules_in_effect.has_format_4() {
+            if audit.entries.len() > AUDIT_MAX {
+                audit.entries.pop_front();
+            }
+            return;
+        }
+        // The entries of earlier formats get their origins together with the first new entry.
+        for index in audit.origins.len()..audit.entries.len() {
+            audit.origins.push_back(Origin {
+                place: audit.next - (audit.entries.len() - index) as u64,
+                holder: Holder::of(&audit.entries[index], members),
+            });
+        }
+        if let Some(index) = audit.surplus(members) {
+            audit.origins.remove(index);
+            audit.entries.remove(index);
         }
     }
 }

@@ -19,7 +19,7 @@ pub const BALLOTS_PER_MEMBER_MAX: usize = 8;
 /// The maximum number of pending requests to join. When it is reached, a new request evicts the
 /// oldest one without votes, or is rejected if all have votes.
 pub const REQUESTS_MAX: usize = 64;
-/// The number of blocks after which a ballot or request expires.
+/// The number of blocks after which a ballot or request expires, below format 4.
 pub const BALLOT_BLOCKS_MAX: u64 = 200_000;
 
 /// The number of votes that a motion needs.
@@ -75,7 +75,8 @@ impl Ballot {
         }
     }
 
-    /// Returns whether the ballot has expired at `height`.
+    /// Returns whether the ballot has expired at `height`, below format 4. For any format, see
+    /// [`Register::has_expired`](super::Register::has_expired).
     pub fn is_over(&self, height: Height) -> bool {
         self.opened.plus(BALLOT_BLOCKS_MAX) < height
     }

@@ -20,13 +20,14 @@ pub fn operation_json(operation: &[u8], to_json: impl Fn(&[u8]) -> Value) -> Val
         let name = Operation::from_bytes(operation).map(|own| own.name());
         return json!({ "ledger": name.unwrap_or("malformed"), "bytes": bytes });
     };
+    // Older clients reject fields that they do not know, so a new operation must add none.
     let mut shown = json!({ "ledger": act.name(), "bytes": bytes });
     match act {
         Act::ListClient(name, consent) => {
             shown["name"] = name.into();
             shown["client"] = consent.key.to_string().into();
         }
-        Act::StrikeClient(name) => shown["name"] = name.into(),
+        Act::StrikeClient(name) | Act::LimitClient(name, _) => shown["name"] = name.into(),
         Act::MoveApplication(moved) => shown["moved"] = to_json(&moved),
         Act::MoveShares(change) => shown["name"] = change.account.into(),
         Act::MoveInvitation(invitation) => {
@@ -55,6 +56,7 @@ pub fn operation_keys(operation: &[u8], keys: impl Fn(&[u8]) -> Vec<Bytes>) -> V
         Ok(
             Act::ListClient(..)
             | Act::StrikeClient(_)
+            | Act::LimitClient(..)
             | Act::MoveAbsence(_)
             | Act::MoveShares(_)
             | Act::MoveInvitation(_),

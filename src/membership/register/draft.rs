@@ -25,8 +25,8 @@ use super::names::{CLIENTS_PER_MEMBER_MAX, Holder, Moment, NAMED_CLIENTS_MAX};
 use super::quotas::RETIRED_KEYS_MAX;
 use super::roster::{ApplicationBallot, Roster};
 use super::{
-    BALLOTS_MAX, BALLOTS_PER_MEMBER_MAX, Deed, Done, Entry, Operation, Refusal, Register, Say,
-    is_own,
+    BALLOTS_MAX, BALLOTS_PER_MEMBER_MAX, Deed, Done, Entry, LimitRefusal, Operation, Refusal,
+    Register, Say, is_own,
 };
 
 /// How a transaction is to be executed.
@@ -98,6 +98,9 @@ impl<'a> Draft<'a> {
     /// Processes the block's next transaction and returns how it is to be executed.
     pub fn take(&mut self, key: &PublicKey, operation: &Bytes) -> Course {
         self.next.index += 1;
+        if self.is_limited(key, operation) {
+            return Course::Settled(LimitRefusal::Limited.with(Bytes::new()));
+        }
         if !is_own(operation) {
             return Course::Application(operation.clone(), self.signer(key));
         }
@@ -128,6 +131,25 @@ impl<'a> Draft<'a> {
         let pair = self.drafted.roster.as_ref();
         let (new, old) = pair.zip(self.register.roster.as_ref())?;
         (!Arc::ptr_eq(new, old)).then_some(self.drafted)
+    }
+
+    /// Returns whether `key` has a limit that rejects `operation` whatever the application says.
+    fn is_limited(&self, key: &PublicKey, operation: &[u8]) -> bool {
+        let rosters = (self.drafted.roster.as_ref(), self.register.roster.as_ref());
+        let (Some(roster), Some(before)) = rosters else {
+            return false;
+        };
+        if roster.additions.limits.is_empty() || !is_own(operation) && Arc::ptr_eq(roster, before) {
+            return false;
+        }
+        let Some(holder) = roster.names.present.get(key) else {
+            return false;
+        };
+        // The application gets the limits from the start of the block, so a key that has received
+        // both its name and its limit since then must wait for the next block.
+        let limit = roster.limit_of(holder);
+        let is_new = holder.since.height == self.next.height && limit != before.limit_of(holder);
+        limit.is_some() && (is_own(operation) || is_new)
     }
 
     fn signer(&mut self, key: &PublicKey) -> Signer {
@@ -168,8 +190,11 @@ impl<'a> Draft<'a> {
             Act::ListClient(name, consent) => self.list(member, name, &consent)?,
             Act::StrikeClient(name) => {
                 let client = self.client(&member, &name).ok_or(ClientRefusal::NoClient)?;
-                let until = self.next;
-                self.roster_mut().names.end(&client, until);
+                let (until, rules) = (self.next, self.register.rules_in_effect());
+                self.roster_mut().names.end(&client, until, rules);
+            }
+            Act::LimitClient(name, limit) => {
+                self.roster_mut().set_limit(member.number, name, limit)?;
             }
             Act::MoveApplication(operation) => {
                 let id = ballot
@@ -236,13 +261,15 @@ impl<'a> Draft<'a> {
 
     fn open(&self, id: &Digest) -> Option<&ApplicationBallot> {
         let ballot = self.roster().ballots.get(id);
-        ballot.filter(|ballot| !ballot.is_over(self.next.height))
+        let aged = self.register.aged_height(self.next.height);
+        ballot.filter(|ballot| !ballot.is_over(aged))
     }
 
     fn propose(&mut self, by: u32, id: Digest, operation: Bytes) -> Result<(), Refusal> {
         let opened = self.next.height;
+        let aged = self.register.aged_height(opened);
         let ballots = self.roster().ballots.values();
-        let open = ballots.filter(|ballot| !ballot.is_over(opened));
+        let open = ballots.filter(|ballot| !ballot.is_over(aged));
         if open.clone().filter(|ballot| ballot.by == by).count() >= BALLOTS_PER_MEMBER_MAX {
             return Err(Refusal::TooManyBallots);
         }
@@ -257,7 +284,7 @@ impl<'a> Draft<'a> {
             rejections: BTreeSet::new(),
         };
         let ballots = &mut self.roster_mut().ballots;
-        ballots.retain(|_, ballot| !ballot.is_over(opened));
+        ballots.retain(|_, ballot| !ballot.is_over(aged));
         ballots.insert(id, ballot);
         Ok(())
     }
@@ -337,7 +364,7 @@ impl Register {
     pub fn install(&mut self, drafted: Drafted) {
         self.roster = drafted.roster;
         for entry in drafted.notes {
-            self.audit.push(entry);
+            self.record(entry);
         }
     }
 }

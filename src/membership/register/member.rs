@@ -8,6 +8,7 @@ use consortium_committee::{Height, KeyProof, ViewId};
 use consortium_crypto::{Digest, PublicKey};
 use serde::{Deserialize, Serialize};
 
+use super::invitation::Terms;
 use super::operation::Request;
 
 /// The stage of a member's life cycle, as recorded on the chain.
@@ -90,7 +91,8 @@ pub struct Member {
     /// The name that the member chose. While the member is only invited, it is the name that the
     /// invitation fixed, or empty if any name will do.
     pub name: String,
-    /// The `host:port` at which other members reach this member. May be empty.
+    /// The `host:port` at which other members reach this member. May be empty. While the member is
+    /// only invited, it is the address that the invitation fixed, if any.
     pub address: String,
     /// The member's on-chain tags, sorted.
     pub tags: Vec<String>,
@@ -127,9 +129,24 @@ impl Member {
         }
     }
 
+    /// Records what an invitation requires of this member's request to join.
+    pub(super) fn set_terms(&mut self, terms: Option<Terms>) {
+        if let Some(Terms { name, address }) = terms {
+            self.name = name;
+            if !address.is_empty() {
+                self.address = address;
+            }
+        }
+    }
+
     /// Returns whether the invitation of this member permits the name `name`.
     pub(super) fn may_join_as(&self, name: &str) -> bool {
         self.name.is_empty() || self.name == name
+    }
+
+    /// Returns whether the invitation of this member permits `address`.
+    pub(super) fn may_join_at(&self, address: &str) -> bool {
+        self.address.is_empty() || self.address == address
     }
 
     /// Fills in the details from a request to join, and sets the status to joining.

@@ -14,9 +14,11 @@
 
 mod absence;
 mod act;
+mod additions;
 mod apply_operation;
 mod audit;
 mod ballot;
+mod deadlines;
 #[doc(hidden)]
 pub mod describe;
 mod draft;
@@ -36,9 +38,11 @@ mod text;
 mod threshold_key;
 #[doc(hidden)]
 pub mod upgrade;
+mod view_allowance;
 mod vote;
 #[doc(hidden)]
 pub mod words;
+mod write_limits;
 
 #[cfg(test)]
 mod tests;
@@ -53,10 +57,12 @@ use consortium_crypto::{Digest, PublicKey, Verifier};
 
 pub use self::absence::{ACCUSERS_MAX, ACCUSERS_MIN, Absence};
 pub use self::act::{Act, ClientRefusal, Consent, MOVED_BYTES_MAX};
+use self::additions::Additions;
 pub use self::audit::{AUDIT_MAX, Audit, Deed, Entry, Say};
 pub use self::ballot::{
     BALLOT_BLOCKS_MAX, BALLOTS_MAX, BALLOTS_PER_MEMBER_MAX, Ballot, Majority, REQUESTS_MAX,
 };
+pub use self::deadlines::BALLOT_LIFETIME_US;
 #[doc(hidden)]
 pub use self::draft::{Course, Draft, Drafted};
 pub use self::invitation::Invitation;
@@ -75,7 +81,7 @@ pub use self::operation::{
 pub use self::quotas::Charge;
 use self::quotas::Quotas;
 pub use self::quotas::{ShareChange, VOTED_SHARES_MAX};
-pub use self::refusal::Refusal;
+pub use self::refusal::{LimitRefusal, Refusal};
 pub use self::roster::ApplicationBallot;
 use self::roster::Roster;
 #[doc(hidden)]
@@ -265,6 +271,7 @@ impl Register {
                 ballots,
                 quotas,
                 invitations: BTreeMap::new(),
+                additions: Additions::default(),
             })
         });
         register.base = register.footing();
@@ -276,16 +283,21 @@ impl Register {
     /// An accepted operation has code 0 and an encoded [`Done`]. A rejected one has a [`Refusal`]
     /// code and no bytes, and changes nothing. Execution may verify the signatures of a key proof
     /// or of evidence. An [`Act`] that does not change the membership is rejected as malformed
-    /// here, because the ledger executes those before the application runs.
+    /// here, because the ledger executes those before the application runs. Deadlines and
+    /// the allowance of views need the block's time, so the ledger applies those too.
     pub fn execute(&mut self, place: &Place<'_>, signer: &PublicKey, operation: &[u8]) -> Outcome {
         let noted = self.audit.count();
         let done = match Operation::from_bytes(operation) {
-            Ok(operation) => self.act(place, signer, operation),
+            Ok(operation) => match self.other_address(signer, &operation) {
+                Some(rejection) => return rejection,
+                None => self.act(place, signer, operation),
+            },
             Err(MalformedError) => match Act::from_bytes(operation) {
-                Ok(Act::MoveAbsence(absence)) if self.knows_acts() => {
-                    self.move_absence(place, signer, &absence)
+                Ok(act) if act.first_format() > self.rules_in_effect.format() => {
+                    Err(Refusal::Malformed)
                 }
-                Ok(Act::MoveInvitation(invitation)) if self.binds_ballots() => {
+                Ok(Act::MoveAbsence(absence)) => self.move_absence(place, signer, &absence),
+                Ok(Act::MoveInvitation(invitation)) => {
                     self.move_invitation(place, signer, invitation)
                 }
                 Ok(_) | Err(_) => Err(Refusal::Malformed),
@@ -298,7 +310,7 @@ impl Register {
         // only if the audit trail has grown.
         if let Some(roster) = self.roster.as_mut().filter(|_| self.audit.count() > noted) {
             let names = &mut Arc::make_mut(roster).names;
-            names.follow(&self.members, place.height.next());
+            names.follow(&self.members, place.height.next(), self.rules_in_effect);
         }
         match done {
             Ok(done) => Outcome {
@@ -476,8 +488,9 @@ impl Register {
 
     /// Returns whether the register has changed since genesis.
     pub fn is_touched(&self) -> bool {
-        let has_named =
-            |roster: &Arc<Roster>| roster.names.is_touched() || !roster.quotas.is_empty();
+        let has_named = |roster: &Arc<Roster>| {
+            roster.names.is_touched() || !roster.quotas.is_empty() || roster.additions.is_used
+        };
         self.audit.count() > 0
             || self.since > Height(0)
             || !self.requests.is_empty()
@@ -486,7 +499,7 @@ impl Register {
     }
 
     fn note(&mut self, height: Height, by: Option<MemberId>, member: Option<MemberId>, deed: Deed) {
-        self.audit.push(Entry {
+        self.record(Entry {
             height,
             by,
             member,

@@ -13,11 +13,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 pub use consortium_blocks::is_signer_name;
-use consortium_blocks::{Founder, Signer};
+use consortium_blocks::{Founder, LedgerRules, Signer};
 use consortium_committee::{Height, MemberId};
 use consortium_crypto::PublicKey;
 use serde::{Deserialize, Serialize};
 
+use super::audit::largest_holders;
 use super::rows::Fields;
 use super::{Member, Register, Status};
 
@@ -26,7 +27,7 @@ pub const CLIENTS_PER_MEMBER_MAX: usize = 128;
 /// The maximum number of named clients of all members together.
 pub const NAMED_CLIENTS_MAX: usize = 4096;
 /// The number of former names that are retained. When there are more, the one that has been out of
-/// use longest is dropped.
+/// use longest is dropped, which from format 4 is chosen among those of the member with the most.
 pub const FORMER_NAMES_MAX: usize = 4096;
 /// The maximum number of self-chosen member names over a ledger's lifetime. After that, new members
 /// are named `member#NUMBER`.
@@ -115,13 +116,18 @@ impl Names {
     /// Assigns the founders' names.
     pub(super) fn genesis(members: &BTreeMap<MemberId, Member>) -> Self {
         let mut names = Self::default();
-        names.follow(members, Height(0));
+        names.follow(members, Height(0), LedgerRules::default());
         names
     }
 
     /// Updates the names so that, from the block at `height`, exactly the voting members and their
     /// clients have a name.
-    pub(super) fn follow(&mut self, members: &BTreeMap<MemberId, Member>, height: Height) {
+    pub(super) fn follow(
+        &mut self,
+        members: &BTreeMap<MemberId, Member>,
+        height: Height,
+        rules: LedgerRules,
+    ) {
         let since = Moment::start(height);
         let voters = members.values().filter(|member| member.status.has_vote());
         let voters: BTreeMap<u32, &Member> = voters.map(|voter| (voter.number, voter)).collect();
@@ -151,7 +157,7 @@ impl Names {
         };
         let gone = self.present.iter().filter(|(key, old)| !stays(key, old));
         for key in gone.map(|(key, _)| *key).collect::<Vec<_>>() {
-            self.end(&key, since);
+            self.end(&key, since, rules);
         }
         for (key, holder) in wanted {
             self.present.entry(key).or_insert(holder);
@@ -195,13 +201,21 @@ impl Names {
 
     /// Records that `key` loses its name at the position `until`, and moves the name to the history
     /// of former names.
-    pub(super) fn end(&mut self, key: &PublicKey, until: Moment) {
+    pub(super) fn end(&mut self, key: &PublicKey, until: Moment, rules: LedgerRules) {
         let holder = self.present.remove(key);
         if let Some(holder) = holder.filter(|holder| holder.since < until) {
             self.former.insert((*key, until), holder);
         }
-        if self.former.len() > FORMER_NAMES_MAX
-            && let Some(oldest) = self.former.keys().copied().min_by_key(|(_, until)| *until)
+        if self.former.len() <= FORMER_NAMES_MAX {
+            return;
+        }
+        let account = |holder: &Holder| rules.has_format_4().then_some(holder.number);
+        let largest = largest_holders(self.former.values().map(account));
+        let former = self.former.iter();
+        let candidates = former.filter(|(_, holder)| largest.contains(&account(holder)));
+        if let Some(oldest) = candidates
+            .map(|(at, _)| *at)
+            .min_by_key(|(_, until)| *until)
         {
             self.former.remove(&oldest);
         }

@@ -3,6 +3,8 @@
 //! A transaction's outcome contains only the numeric code. Codes start at 256, above those of
 //! applications, and never change their meaning. They are listed in `docs/reference/formats.md`.
 
+use bytes::Bytes;
+use consortium_blocks::Outcome;
 use serde::{Deserialize, Serialize};
 
 macro_rules! refusals {
@@ -89,5 +91,45 @@ impl Refusal {
     /// Returns the variant with this code, if there is one.
     pub fn of(code: u16) -> Option<Self> {
         Self::ALL.iter().copied().find(|known| known.code() == code)
+    }
+}
+
+/// The reasons for a rejection that format 4 added. A rejected operation changes nothing.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+#[serde(rename_all = "snake_case")]
+#[repr(u16)]
+#[non_exhaustive]
+pub enum LimitRefusal {
+    /// The member has used up its allowance of views. The result is the time, in RFC 3339 format,
+    /// from which it can try again.
+    #[error("this member has started too many views without a vote")]
+    TooManyViews = 284,
+    /// The key was invited with another address, which is the result.
+    #[error("this key was invited with another address")]
+    OtherAddress = 285,
+    /// The signer is a client whose limit does not permit the operation.
+    #[error("the signer is read-only, or is limited to other prefixes")]
+    Limited = 286,
+}
+
+impl LimitRefusal {
+    /// All variants, in order of code.
+    pub const ALL: &'static [Self] = &[Self::TooManyViews, Self::OtherAddress, Self::Limited];
+
+    /// Returns the code that appears in the transaction's outcome.
+    pub const fn code(self) -> u16 {
+        self as u16
+    }
+
+    /// Returns the variant with this code, if there is one.
+    pub fn of(code: u16) -> Option<Self> {
+        Self::ALL.iter().copied().find(|known| known.code() == code)
+    }
+
+    /// Returns the outcome with this code and the result `bytes`.
+    #[doc(hidden)]
+    pub fn with(self, bytes: impl Into<Bytes>) -> Outcome {
+        let (code, bytes) = (self.code(), bytes.into());
+        Outcome { code, bytes }
     }
 }

@@ -8,6 +8,7 @@ use consortium_committee::{Height, MemberId};
 use consortium_crypto::Digest;
 use serde::{Deserialize, Serialize};
 
+use super::additions::Additions;
 use super::names::Names;
 use super::quotas::Quotas;
 use super::rows::Fields;
@@ -22,9 +23,15 @@ pub(super) struct Roster {
     /// The name in each open ballot on a named invitation. It is not hashed, because the id of the
     /// ballot covers it.
     pub(super) invitations: BTreeMap<Digest, String>,
+    pub(super) additions: Additions,
 }
 
 impl Roster {
+    pub(super) fn additions_mut(&mut self) -> &mut Additions {
+        self.additions.is_used = true;
+        &mut self.additions
+    }
+
     pub(super) fn hash_into(&self, out: &mut Fields<'_>) {
         self.names.hash_into(out);
         out.number(self.ballots.len() as u64);
@@ -42,6 +49,9 @@ impl Roster {
         }
         if !self.quotas.is_empty() {
             self.quotas.hash_into(out);
+        }
+        if self.additions.is_used {
+            self.additions.hash_into(out);
         }
     }
 }
@@ -64,7 +74,8 @@ pub struct ApplicationBallot {
 }
 
 impl ApplicationBallot {
-    /// Returns whether the ballot has expired at `height`.
+    /// Returns whether the ballot has expired at `height`, below format 4. For any format, see
+    /// [`Register::has_expired`].
     pub fn is_over(&self, height: Height) -> bool {
         self.opened.plus(BALLOT_BLOCKS_MAX) < height
     }

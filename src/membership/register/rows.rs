@@ -149,8 +149,10 @@ impl Register {
         let later = [
             codec::encode(&roster.quotas),
             codec::encode(&roster.invitations),
+            codec::encode(&roster.additions),
+            codec::encode(&self.audit.origins),
         ];
-        parts.extend(later.into_iter().take(later_parts(roster)));
+        parts.extend(later.into_iter().take(later_parts(roster, &self.audit)));
         for part in parts {
             let length = u32::try_from(part.len()).expect("an encoding must be shorter than 4 GiB");
             row.extend_from_slice(&length.to_le_bytes());
@@ -174,9 +176,9 @@ impl Register {
     /// Returns a [`RowsError`] if a row is malformed or the register does not belong to `chain`.
     pub fn from_rows(chain: &Digest, rows: [&[u8]; 5]) -> Result<Self, RowsError> {
         let [core, clients, frozen, generation, threshold] = rows;
-        let core: Core = codec::decode(core, ENCODED_BYTES_MAX)?;
+        let mut core: Core = codec::decode(core, ENCODED_BYTES_MAX)?;
         let (rules_in_effect, since, clients) = split_rules(clients)?;
-        let (clients, roster) = split_roster(clients)?;
+        let (clients, roster) = split_roster(clients, &mut core.audit)?;
         let clients: Option<BTreeSet<PublicKey>> = codec::decode(clients, ENCODED_BYTES_MAX)?;
         let frozen: Option<Slate> = codec::decode(frozen, ENCODED_BYTES_MAX)?;
         let generation: Option<Generation> = codec::decode(generation, ENCODED_BYTES_MAX)?;
@@ -294,8 +296,11 @@ fn split_rules(row: &[u8]) -> Result<(LedgerRules, Height, &[u8]), DecodeError> 
 }
 
 /// Splits the clients row into the encoded clients and, on version 2, the names and application
-/// ballots.
-fn split_roster(row: &[u8]) -> Result<(&[u8], Option<Roster>), DecodeError> {
+/// ballots. It adds the origins of the entries to `audit`.
+fn split_roster<'a>(
+    row: &'a [u8],
+    audit: &mut Audit,
+) -> Result<(&'a [u8], Option<Roster>), DecodeError> {
     let Some(rest) = row.strip_prefix(&[WITH_ROSTER]) else {
         return Ok((row, None));
     };
@@ -318,17 +323,24 @@ fn split_roster(row: &[u8]) -> Result<(&[u8], Option<Roster>), DecodeError> {
         ballots: codec::decode(ballots, ENCODED_BYTES_MAX)?,
         quotas: decode_or_default(later.first())?,
         invitations: decode_or_default(later.get(1))?,
+        additions: decode_or_default(later.get(2))?,
     };
-    if later.len() != later_parts(&roster) {
+    audit.origins = decode_or_default(later.get(3))?;
+    if later.len() != later_parts(&roster, audit) || !audit.is_consistent() {
         return Err(DecodeError::NotCanonical);
     }
     Ok((clients, Some(roster)))
 }
 
-/// Returns how many of the parts that format 3 added are stored. Empty parts at the end are left
-/// out, so that the row of an earlier format stays the same.
-fn later_parts(roster: &Roster) -> usize {
-    let are_empty = [roster.quotas.is_empty(), roster.invitations.is_empty()];
+/// Returns how many of the parts that formats 3 and 4 added are stored. Empty parts at the end are
+/// left out, so that the row of an earlier format stays the same.
+fn later_parts(roster: &Roster, audit: &Audit) -> usize {
+    let are_empty = [
+        roster.quotas.is_empty(),
+        roster.invitations.is_empty(),
+        !roster.additions.is_used,
+        audit.origins.is_empty(),
+    ];
     let last = are_empty.iter().rposition(|is_empty| !is_empty);
     last.map_or(0, |index| index + 1)
 }

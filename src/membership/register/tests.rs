@@ -3,6 +3,7 @@
 
 mod absence;
 mod consents;
+mod format_4;
 mod forms;
 #[cfg(feature = "threshold")]
 mod generation;

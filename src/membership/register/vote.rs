@@ -8,6 +8,7 @@ use consortium_blocks::{Clients, LISTED_CLIENTS_MAX, ViewRules};
 use consortium_committee::{Height, MemberId, POSITIONS_MAX, WEIGHT_MAX};
 use consortium_crypto::{Digest, PublicKey};
 
+use super::invitation::Terms;
 use super::member::{Member, Status};
 use super::operation::Motion;
 use super::{
@@ -34,22 +35,24 @@ impl Register {
     }
 
     pub(super) fn is_open(&self, id: &Digest, height: Height) -> bool {
-        self.ballots.get(id).is_some_and(|it| !it.is_over(height))
+        let aged = self.aged_height(height);
+        self.ballots.get(id).is_some_and(|it| !it.is_over(aged))
     }
 
     /// Checks that `signer` may open a ballot on `motion`, and then removes the expired ballots and
-    /// requests. `name` is the name in a named invitation. Returns the signer's id.
+    /// requests. `terms` are those of a named invitation. Returns the signer's id.
     pub(super) fn make_room_for_ballot(
         &mut self,
         place: &Place<'_>,
         signer: &PublicKey,
         motion: &Motion,
-        name: Option<&str>,
+        terms: Option<&Terms>,
     ) -> Result<MemberId, Refusal> {
         let (by, height) = (self.voter(signer)?, place.height);
-        self.check(motion, name)?;
+        self.check(motion, terms)?;
         let number = self.members[&by].number;
-        let open = || self.ballots.values().filter(|b| !b.is_over(height));
+        let aged = self.aged_height(height);
+        let open = || self.ballots.values().filter(|b| !b.is_over(aged));
         if open().filter(|b| b.by == Some(number)).count() >= BALLOTS_PER_MEMBER_MAX {
             return Err(Refusal::TooManyBallots);
         }
@@ -77,7 +80,7 @@ impl Register {
     ) -> Result<Done, Refusal> {
         let by = self.voter(signer)?;
         let height = place.height;
-        let ballot = self.ballots.get(id).filter(|b| !b.is_over(height));
+        let ballot = self.ballots.get(id).filter(|_| self.is_open(id, height));
         let ballot = ballot.ok_or(Refusal::NoBallot)?;
         let number = self.members[&by].number;
         let side = if is_approval {
@@ -100,11 +103,11 @@ impl Register {
             return Err(Refusal::AlreadyVoted);
         }
         let (motion, is_first) = (ballot.motion.clone(), ballot.is_untouched());
-        let name = self.invited_name(id).map(str::to_owned);
+        let terms = self.invited_terms(id);
         if is_over && is_approval {
-            self.check(&motion, name.as_deref())?;
+            self.check(&motion, terms.as_ref())?;
         }
-        if is_first && name.is_none() {
+        if is_first && terms.is_none() {
             self.note_request(height, &motion);
         }
         let ballot = self
@@ -126,10 +129,10 @@ impl Register {
         let say = if is_approval { Say::Passed } else { Say::Fell };
         self.note(height, Some(by), motion.member(), Deed::Ballot(*id, say));
         if is_approval {
-            return self.carry_out(height, by, motion, name);
+            return self.carry_out(height, by, motion, terms);
         }
         // The members have rejected the applicant, unless they rejected only one name for it.
-        if let (Motion::Invite(identity), None) = (&motion, name) {
+        if let (Motion::Invite(identity), None) = (&motion, terms) {
             self.take_request(height, &MemberId::of(identity));
         }
         Ok(Done::Fell)
@@ -149,9 +152,9 @@ impl Register {
         }
     }
 
-    /// Checks that `motion` can be applied to the current register. `name` is the name in a named
+    /// Checks that `motion` can be applied to the current register. `terms` are those of a named
     /// invitation.
-    fn check(&self, motion: &Motion, name: Option<&str>) -> Result<(), Refusal> {
+    fn check(&self, motion: &Motion, terms: Option<&Terms>) -> Result<(), Refusal> {
         match motion {
             Motion::Invite(identity) => {
                 // The newcomer would be called `member#N`, which is not what the voters saw.
@@ -159,17 +162,17 @@ impl Register {
                     let mut others = self.members.values().filter(|it| it.identity != *identity);
                     others.any(|other| other.name.eq_ignore_ascii_case(name))
                 };
-                let both = self.roster.as_ref().zip(name);
+                let both = self.roster.as_ref().zip(terms.map(|it| it.name.as_str()));
                 if both
                     .is_some_and(|(roster, name)| roster.names.is_taken(name) || is_promised(name))
                 {
                     return Err(Refusal::AlreadyListed);
                 }
-                self.check_newcomer(identity, name, 1, false)
+                self.check_newcomer(identity, terms, 1, false)
             }
             Motion::Replace(old, identity) => {
                 let weight = self.having_vote(old, Refusal::NoMember)?.weight;
-                self.check_newcomer(identity, name, weight, true)
+                self.check_newcomer(identity, terms, weight, true)
             }
             Motion::Exclude(id) => {
                 let member = self.members.get(id).ok_or(Refusal::NoMember)?;
@@ -202,7 +205,7 @@ impl Register {
     fn check_newcomer(
         &self,
         identity: &PublicKey,
-        name: Option<&str>,
+        terms: Option<&Terms>,
         weight: u32,
         may_be_invited: bool,
     ) -> Result<(), Refusal> {
@@ -223,7 +226,7 @@ impl Register {
         if let Some(asked) = self.requests.get(&id) {
             newcomer.join(asked.request.clone(), Height(0));
         }
-        newcomer.name = name.map_or(newcomer.name, str::to_owned);
+        newcomer.set_terms(terms.cloned());
         self.check_room(newcomer.bytes(), weight)
     }
 
@@ -263,11 +266,11 @@ impl Register {
         height: Height,
         by: MemberId,
         motion: Motion,
-        name: Option<String>,
+        terms: Option<Terms>,
     ) -> Result<Done, Refusal> {
         match motion {
-            Motion::Invite(identity) => self.admit(height, by, identity, None, name),
-            Motion::Replace(old, identity) => self.admit(height, by, identity, Some(old), name),
+            Motion::Invite(identity) => self.admit(height, by, identity, None, terms),
+            Motion::Replace(old, identity) => self.admit(height, by, identity, Some(old), terms),
             Motion::Exclude(id) => {
                 let number = self.member_mut(&id).number;
                 self.exclude(height, by, number, None);
@@ -293,15 +296,15 @@ impl Register {
         Ok(Done::Effective)
     }
 
-    /// Invites a prospective member, under `name` if one is given. If it has already asked to join
-    /// under a permitted name, it joins immediately.
+    /// Invites a prospective member, on `terms` if there are any. If it has already asked to join
+    /// with a permitted name and address, it joins immediately.
     fn admit(
         &mut self,
         height: Height,
         by: MemberId,
         identity: PublicKey,
         old: Option<MemberId>,
-        name: Option<String>,
+        terms: Option<Terms>,
     ) {
         let id = MemberId::of(&identity);
         let weight = old.and_then(|old| self.members.get(&old)).map(|m| m.weight);
@@ -318,10 +321,11 @@ impl Register {
         let member = self.member_mut(&id);
         member.replaces = old.or(member.replaces);
         member.weight = weight.unwrap_or(member.weight);
-        if let Some(name) = name {
-            member.name = name;
-        }
-        match asked.filter(|asked| member.may_join_as(&asked.request.name)) {
+        member.set_terms(terms);
+        let is_permitted = |Asked { request, .. }: &Asked| {
+            member.may_join_as(&request.name) && member.may_join_at(&request.address)
+        };
+        match asked.filter(is_permitted) {
             Some(Asked { request, .. }) => {
                 let key = request.key.key;
                 member.join(request, height);

@@ -73,13 +73,21 @@ pub fn operation(
                 format!("register the key {} as the client {name:?}", consent.key)
             }
             Act::StrikeClient(name) => format!("revoke the client {name:?}"),
+            Act::LimitClient(name, Some(limit)) => format!("limit the client {name:?}: {limit}"),
+            Act::LimitClient(name, None) => format!("lift the limit of the client {name:?}"),
             Act::MoveApplication(operation) => vote(moved(&operation)),
             Act::MoveAbsence(absence) => {
                 let member = name(&absence.member(), name_of);
                 vote(format!("remove {member} as unreachable"))
             }
             Act::MoveShares(change) => vote(format!("set the {}", shares(&change))),
-            Act::MoveInvitation(it) => vote(motion(&it.motion(), Some(&it.name), name_of)),
+            Act::MoveInvitation(it) => {
+                let words = vote(motion(&it.motion(), Some(&it.name), name_of));
+                match it.address {
+                    Some(address) => format!("{words}, at the address {address:?}"),
+                    None => words,
+                }
+            }
         });
     }
     Some(match Operation::from_bytes(bytes).ok()? {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use consortium_api::statements::ClientGrant;
-use consortium_blocks::Signer;
+use consortium_blocks::{Signer, WriteLimit};
 use consortium_committee::{Height, MemberId};
 use consortium_crypto::PublicKey;
 use consortium_membership::register::{Register, Status};
@@ -22,6 +22,7 @@ pub(super) struct NamedClient {
     /// The identity key of its member, which is in [`Roster::members`].
     pub(super) member: PublicKey,
     pub(super) since: Height,
+    pub(super) writes: Option<WriteLimit>,
 }
 
 /// The members and their clients after the block at `height`.
@@ -62,6 +63,7 @@ impl Roster {
                         name,
                         member,
                         since,
+                        writes: register.write_limit(key).cloned(),
                     },
                 );
             }

@@ -257,6 +257,7 @@ impl State {
             let grant = self.book.grant(key, client.since);
             let mut entry = DirectoryClient::new(client.name.clone(), *key, client.since);
             entry.may = grant.and_then(ClientGrant::scopes);
+            entry.writes.clone_from(&client.writes);
             entry.serial = grant.map_or(0, |it| it.serial);
             entry
         });

@@ -32,6 +32,7 @@ fn roster(alice: u8, since: u64) -> Roster {
         )
     };
     let client = NamedClient {
+        writes: None,
         name: "member-0/billing".into(),
         member: key(alice).public(),
         since: Height(since),

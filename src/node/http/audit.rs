@@ -1,6 +1,7 @@
 //! Builds the response to `GET /v1/ballots`, by adding names, times and descriptions to the ballots
 //! and the audit trail of the membership register.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use consortium_api::{Ballots, Membership, NamedMember};
@@ -70,8 +71,10 @@ pub(super) fn described(
             ballot.description = description;
         }
         let about = ballot.member.as_ref().map(|it| it.id);
-        if let Some((_, _, request, _)) = register.requests().find(|(id, ..)| Some(**id) == about) {
-            ballot.description += &format!(", at the address {:?}", request.address);
+        let asked = register.requests().find(|(id, ..)| Some(**id) == about);
+        let asked = asked.map(|(_, _, request, _)| request.address.as_str());
+        if let Some(address) = register.invited_address(&ballot.id).or(asked) {
+            ballot.description += &format!(", at the address {address:?}");
         } else if let Some(Proposal::Motion(motion, _)) = notes.proposals.get(&ballot.id)
             && motion.newcomer().is_some()
         {
@@ -79,7 +82,9 @@ pub(super) fn described(
         }
         ballot.proposer = proposer(register, &ballot.id).map(|id| NamedMember::new(id, label(&id)));
         ballot.opened_time = time_of(ballot.opened);
-        ballot.expires = Some(ballot.opened.plus(BALLOT_BLOCKS_MAX));
+        let is_timed = register.rules_in_effect().has_format_4();
+        ballot.expires = (!is_timed).then(|| ballot.opened.plus(BALLOT_BLOCKS_MAX));
+        ballot.expires_time = register.deadline_us(&ballot.id).map(time::write);
     }
     let mut logged = BTreeMap::new();
     for (shown, (_, entry)) in found.history.iter_mut().zip(register.audit().entries()) {
@@ -118,7 +123,7 @@ fn add_clients(
     let mut changes = Vec::from_iter(register.name_changes());
     changes.sort_unstable();
     let current = register.voters_names();
-    for change in &changes[changes.len().saturating_sub(CLIENT_CHANGES_MAX)..] {
+    for change in newest_of_each(changes, |it| it.member, CLIENT_CHANGES_MAX) {
         let name = format!("{}/{}", change.member, change.client);
         let entry = found.add_client(change.height, change.key, &name, change.is_named);
         entry.member = ids
@@ -129,6 +134,22 @@ fn add_clients(
         entry.by = entry.member.clone().filter(|_| is_by_member);
         entry.time = time_of(change.height);
     }
+}
+
+/// Keeps at most `count` of `items`, which are sorted oldest first. It takes the newest of each
+/// owner in turn, so that one owner's items cannot push out the others'.
+fn newest_of_each<T, O: Ord>(items: Vec<T>, owner: impl Fn(&T) -> O, count: usize) -> Vec<T> {
+    let mut seen = BTreeMap::<O, usize>::new();
+    let ranked = items.into_iter().rev().enumerate().map(|(age, item)| {
+        let rank = seen.entry(owner(&item)).or_default();
+        *rank += 1;
+        (*rank, age, item)
+    });
+    let mut ranked = Vec::from_iter(ranked);
+    ranked.sort_by_key(|(rank, ..)| *rank);
+    ranked.truncate(count);
+    ranked.sort_by_key(|(_, age, _)| Reverse(*age));
+    ranked.into_iter().map(|(.., item)| item).collect()
 }
 
 /// Returns the names to show for all current, former and prospective members that we know of.
@@ -211,6 +232,13 @@ fn block_time_us(parts: &Parts, height: Height) -> Option<u64> {
 mod tests {
     use super::*;
     use crate::testing::World;
+
+    #[test]
+    fn one_members_changes_do_not_push_out_the_others() {
+        let changes = vec!["a1", "b1", "b2", "b3", "b4"];
+        let kept = newest_of_each(changes, |it| it.as_bytes()[0], 3);
+        assert_eq!(kept, ["a1", "b3", "b4"]);
+    }
 
     #[test]
     fn a_newcomers_name_cannot_pass_for_another_member() {

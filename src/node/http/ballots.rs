@@ -7,7 +7,16 @@ use consortium_application::Application;
 use consortium_application::words::readable_json;
 use consortium_blocks::quota::UNNAMED;
 use consortium_committee::Height;
+use consortium_crypto::Digest;
 use consortium_membership::register::{Act, Register, words};
+
+use crate::clock::Clock;
+
+/// Returns whether the ballot `id` is open at `height`. An idle ledger has no block that would
+/// remove an expired ballot, so this also compares its deadline with our clock.
+pub(super) fn is_open(register: &Register, id: &Digest, opened: Height, height: Height) -> bool {
+    !register.has_expired(id, opened, height, Clock::wall().0)
+}
 
 /// Returns the application operations that members are still voting on at `height`. Each open
 /// proposal is called a ballot.
@@ -17,7 +26,7 @@ pub(super) fn of_application(
     height: Height,
 ) -> Vec<BallotEntry> {
     let ballots = register.application_ballots();
-    let open = ballots.filter(|(_, ballot)| !ballot.is_over(height));
+    let open = ballots.filter(|(id, it)| is_open(register, id, it.opened, height));
     let entries = open.map(|(id, ballot)| {
         let (approvals, rejections) = register.votes_on(ballot);
         BallotEntry {
@@ -38,7 +47,7 @@ pub(super) fn of_application(
 pub(super) fn of_shares(register: &Register, height: Height) -> Vec<ShareBallot> {
     let mut found = Vec::new();
     for (id, ballot) in register.application_ballots() {
-        if !ballot.is_over(height)
+        if is_open(register, id, ballot.opened, height)
             && let Ok(Act::MoveShares(change)) = Act::from_bytes(&ballot.operation)
         {
             let mut entry = ShareBallot::default();

@@ -8,7 +8,7 @@ use consortium_application::Block;
 use consortium_blocks::{Signer, Signers};
 use consortium_committee::Height;
 use consortium_crypto::PublicKey;
-use consortium_membership::register::Register;
+use consortium_membership::register::{LimitRefusal, Register};
 
 use crate::handle::Parts;
 
@@ -35,6 +35,7 @@ pub(super) fn dry_run(parts: &Parts, request: &DryRunRequest) -> Result<DryRun, 
     let signers = Signers::new(vec![signer], Arc::new(register.voters_names()))
         .under(rules)
         .with_shares(Arc::new(register.shares()))
+        .with_limits(Arc::new(register.write_limits()))
         .with_names(register.name_lookup());
     let reader = parts.latest.get();
     let clock = SystemTime::now().duration_since(UNIX_EPOCH);
@@ -49,7 +50,10 @@ pub(super) fn dry_run(parts: &Parts, request: &DryRunRequest) -> Result<DryRun, 
     let unsupported = "a dry run needs the records application, and one of the operations put, \
                        del, cas and transact";
     let tried = reader.try_write(&block, &signers);
-    let tried = tried.ok_or_else(|| invalid(unsupported.into()))?;
+    let mut tried = tried.ok_or_else(|| invalid(unsupported.into()))?;
+    if consortium_host::exceeds_limit(&*parts.application, &signers, 0, &operation) {
+        (tried.outcome, tried.failed_key) = (LimitRefusal::Limited.with(""), None);
+    }
     let result = Outcome::new(tried.outcome.code, &tried.outcome.bytes);
     let mut response = DryRun::new(Height(block.height - 1), result, tried.keys);
     if let Some(key) = tried.failed_key {

@@ -135,11 +135,12 @@ pub(super) struct Decision<T> {
 pub(super) fn open_ballots(parts: &Parts) -> Vec<Decision<Digest>> {
     let ((height, register), me) = (parts.shared_status.register(), parts.who.me);
     let may_vote = register.get(&me).is_some_and(|it| it.status.has_vote());
-    let on_members = register.ballots().filter(|(_, it)| !it.is_over(height));
+    let is_open = |id: &Digest, opened| super::ballots::is_open(&register, id, opened, height);
+    let on_members = register.ballots().filter(|(id, it)| is_open(id, it.opened));
     let on_members =
         on_members.map(|(id, it)| (id, (register.approvals(it), register.rejections(it))));
     let on_operations = register.application_ballots();
-    let on_operations = on_operations.filter(|(_, it)| !it.is_over(height));
+    let on_operations = on_operations.filter(|(id, it)| is_open(id, it.opened));
     let on_operations = on_operations.map(|(id, it)| (id, register.votes_on(it)));
     let all = on_members.chain(on_operations);
     all.map(|(id, (approvals, rejections))| Decision {

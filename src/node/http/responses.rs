@@ -240,7 +240,7 @@ pub(super) fn membership_at(
             .collect(),
         ballots: register
             .ballots()
-            .filter(|(_, ballot)| !ballot.is_over(height))
+            .filter(|(id, it)| super::ballots::is_open(register, id, it.opened, height))
             .map(|(id, ballot)| ballot_entry(register, id, ballot))
             .chain(super::ballots::of_application(
                 application,
@@ -282,10 +282,15 @@ fn ballot_entry(register: &Register, id: &Digest, ballot: &Ballot) -> BallotEntr
         .find(|(_, key, ..)| Some(*key) == newcomer);
     let (motion, invited) = (&ballot.motion, register.invited_name(id));
     let asked = asked.map(|(_, _, request, _)| request.name.as_str());
+    let what = match (invited, register.invited_address(id)) {
+        (Some(name), Some(address)) => format!("{motion} as {name} at {address}"),
+        (Some(name), None) => format!("{motion} as {name}"),
+        (None, _) => motion.to_string(),
+    };
     BallotEntry {
         id: *id,
         kind: motion.name().into(),
-        what: invited.map_or_else(|| motion.to_string(), |name| format!("{motion} as {name}")),
+        what,
         member: ballot.motion.member(),
         name: invited.or(asked).map(str::to_owned),
         opened: ballot.opened,

@@ -11,7 +11,7 @@ use consortium::application::records::{self, Records};
 use consortium::blocks::{Genesis, SignedGroup, Transaction, codec};
 use consortium::committee::Height;
 use consortium::crypto::SecretKey;
-use consortium::membership::register::{ClientRefusal, Refusal};
+use consortium::membership::register::{ClientRefusal, LimitRefusal, Refusal};
 use reqwest::{Client, RequestBuilder};
 use serde_json::{Value, json};
 
@@ -596,7 +596,10 @@ fn the_document_names_every_code_of_a_result() {
     let of_clients = ClientRefusal::ALL
         .iter()
         .map(|refusal| (json!(refusal.code()), json!(refusal)));
-    let known = known.chain(of_clients);
+    let of_limits = LimitRefusal::ALL
+        .iter()
+        .map(|refusal| (json!(refusal.code()), json!(refusal)));
+    let known = known.chain(of_clients).chain(of_limits);
     assert_eq!(described("LedgerCode"), known.collect::<Vec<_>>());
 }
 

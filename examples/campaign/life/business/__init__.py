@@ -8,6 +8,7 @@ from .confidential import Confidential
 from .health import Health
 from .invoices import Invoices
 from .leaks import Leaks
+from .limited import Limited
 from .people import People
 from .proofs import Proofs
 from .rights import Rights
@@ -22,6 +23,7 @@ FEATURES: list[type[Feature]] = [
     Agreements,
     Confidential,
     People,
+    Limited,
     Proofs,
     Rights,
     Follower,

@@ -5,6 +5,7 @@ import json
 from ..companies import Company
 from ..expect import require_equal
 from ..world import Feature
+from . import limited
 
 RULES = "\"amounts are positive\" = 'new.cents > 0'\n"
 
@@ -37,4 +38,5 @@ class Invoices(Feature):
             write = {"signer": named["key"], "operation": {"put": {"key": key, "value": valid}}}
             results[named["name"]] = judge.ask("/v1/dry-run", write)["result"]["code_name"]
         expected = {it.name: "done" if it is owner.billing else "denied" for it in life.all_keys()}
+        expected |= {it: "limited" for it in results if it.endswith(f"/{limited.NAME}")}
         require_equal(f"writing {key}", results, expected)

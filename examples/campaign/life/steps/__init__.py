@@ -5,7 +5,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 
 from ..world import Life
-from . import clocks, credentials, databases, formats, keys, members, storage, successor
+from . import clocks, credentials, databases, formats, keys, members, regulator, storage, successor
 
 
 @dataclass
@@ -43,6 +43,7 @@ STEPS = {
     "revoke-key": Step(keys.revoke, lambda life: bool(keys.employees(life))),
     "replace-key": Step(keys.replace_application),
     "replace-employee-key": Step(keys.replace_employee, lambda life: bool(keys.employees(life))),
+    "audit": Step(regulator.audit, lambda life: life.format() >= 4),
     "renew-certificate": Step(credentials.renew_certificate),
     "renew-token": Step(credentials.renew_token),
     "prune": Step(storage.prune),

@@ -35,10 +35,14 @@ def join(life: Life) -> None:
     company = Company(life.site, life.unique("firm"), life.options.program)
     life.send_genesis(company)
     life.follow(GENERATE, company, ORG=company.name, ADDRESS=company.address)
-    for voter in life.voters():
+    for number, voter in enumerate(life.voters()):
         shutil.copy(company.dir / f"{company.name}.json", voter.dir)
         vote = life.follow(INVITE, voter, ORG=company.name)
         require(company.address in vote.messages, f"the voter does not see the address: {vote}")
+        if number == 0 and life.format() >= 4:
+            life.await_level()
+            ballots = life.pick(besides=voter).operate("ballot", "list").succeeded()
+            require(company.address in ballots.output, f"the ballot lacks the address: {ballots}")
     life.await_level()
     outcome = life.follow(JOIN, company, PARTNER=life.pick().url)
     require(not outcome.json().get("remains"), f"the member has not joined: {outcome}")

@@ -15,6 +15,7 @@ pub(super) mod paid;
 mod parameters;
 pub(super) mod private;
 pub(super) mod query;
+mod reach;
 pub(super) mod reader_operations;
 pub(super) mod reader_rows;
 pub(super) mod rows;

@@ -17,6 +17,7 @@ use consortium_blocks::is_signer_name;
 use consortium_crypto::Digest;
 
 use super::step::Step;
+use super::write_limits::{check_agrees, check_not_read_only};
 use crate::records::encoding::agreement::{Agreement, AgreementState, Party, Proposal};
 use crate::records::encoding::code::{Code, refused};
 use crate::records::encoding::paid::{Paid, Stamp};
@@ -55,6 +56,7 @@ impl Step<'_, '_> {
         parties.sort_by_cached_key(ToString::to_string);
         for who in &parties {
             self.check_party(who)?;
+            check_not_read_only(self.signers, who)?;
         }
         join_names(std::iter::once(name).chain(parties.iter().map(Who::to_string)))?;
         let transaction = proposal.transaction;
@@ -118,12 +120,14 @@ impl Step<'_, '_> {
                 "the proposer's key has lost its name, so the agreement must be proposed again",
             ));
         };
+        check_agrees(self.signers, &proposer, &transaction)?;
         let mut acceptors = Vec::new();
         for party in &mut agreement.parties {
             let mut acceptor = party
                 .acceptance
                 .as_ref()
-                .and_then(|it| self.still_named(it));
+                .and_then(|it| self.still_named(it))
+                .filter(|it| check_agrees(self.signers, it, &transaction).is_ok());
             if acceptor.is_none() {
                 acceptor = is_party(party).then(|| self.signer.clone());
                 party.acceptance = acceptor.as_ref().map(|_| self.stamp());
@@ -176,6 +180,7 @@ impl Step<'_, '_> {
             let why = "the signer is neither the proposer nor a party to the agreement";
             return Err(refused(Code::Denied, why));
         }
+        check_agrees(self.signers, self.signer, &agreement.transaction)?;
         self.touch_indexes(&agreement)?;
         (agreement.state, agreement.closed_by) = (AgreementState::Rejected, Some(self.stamp()));
         self.draft.close_agreement(paid, &agreement);

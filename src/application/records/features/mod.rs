@@ -16,4 +16,5 @@ mod rule_checks;
 mod rules;
 mod spaces;
 pub(super) mod step;
+mod write_limits;
 pub(super) mod writes;

@@ -13,6 +13,7 @@ use bytes::Bytes;
 use consortium_blocks::is_signer_name;
 use consortium_crypto::{Digest, PublicKey};
 
+use super::write_limits::check_not_read_only;
 use crate::records::encoding::code::{Code, refused};
 use crate::records::encoding::forgettable::digest_in;
 use crate::records::encoding::operation::SpaceChange;
@@ -86,6 +87,9 @@ impl Spaces {
                 return Err(before.refused(Code::BadRules, why));
             }
             owners.extend(joint.accounts().map(|name| Who::Member(name.to_owned())));
+        }
+        for owner in &owners {
+            check_not_read_only(signers, owner)?;
         }
         let named = change.add_writers.iter().chain(&owners);
         if let Some(why) = invalid_reason(&space, named, signers) {

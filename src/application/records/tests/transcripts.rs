@@ -119,6 +119,16 @@ impl Scenario {
                 let [keys, stored, spaces] = serde_json::from_str(rest).expect("three limits");
                 ledger.records.limits = Limits::new(keys, stored, spaces);
             }
+            ("reach", rest) => {
+                return vec![format!("{:?}", ledger.records.reach(&operation(rest)))];
+            }
+            ("client", rest) => {
+                let (name, limit) = first_word(rest);
+                let (member, client) = name.split_once('/').expect("MEMBER/CLIENT");
+                let limit = serde_json::from_str(limit).expect("a list of prefixes");
+                let own = ledger.limits.entry(member.into()).or_default();
+                own.insert(client.into(), limit);
+            }
             ("format", number) => ledger.format = number.parse().expect("a format"),
             ("revoke", who) => ledger.revoked(who),
             ("restart", "") => *ledger = ledger.reloaded(),

@@ -237,6 +237,7 @@ impl Replacement<'_> {
             operation: "replace_client",
             name: self.full_name.clone(),
             key: Some(plan.new),
+            writes: None,
             remains: handover::finish(targets, identity, &plan.old, new).await?,
             height: signers(targets).await?.height,
         })

@@ -14,10 +14,10 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use consortium_util::fs::draft_path;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
-use super::{Member, read_consent};
-use crate::blocks::Signer;
+use super::{Member, limits, read_consent};
+use crate::blocks::{Signer, WriteLimit};
 use crate::cli::args::Common;
 use crate::cli::failure::Failure;
 use crate::cli::member::scopes::{self, May};
@@ -45,8 +45,30 @@ fn named_scopes(text: &str) -> Result<(String, May), String> {
     Ok((name.into(), scopes::parse(scopes)?))
 }
 
-/// The keys of the clients that do not have their names back yet, by `MEMBER/NAME`.
-pub(crate) struct FormerClients(BTreeMap<String, PublicKey>);
+/// The clients that do not have their names back yet, by `MEMBER/NAME`.
+pub(crate) struct FormerClients(BTreeMap<String, FormerClient>);
+
+/// A release that knows no limits cannot read the second form, so it never drops one.
+#[derive(Clone, Serialize, Deserialize)]
+#[serde(untagged)]
+enum FormerClient {
+    Unlimited(PublicKey),
+    Limited { key: PublicKey, writes: WriteLimit },
+}
+
+impl FormerClient {
+    fn of(register: &Register, key: PublicKey) -> Self {
+        match register.write_limit(&key).cloned() {
+            Some(writes) => Self::Limited { key, writes },
+            None => Self::Unlimited(key),
+        }
+    }
+
+    fn key(&self) -> &PublicKey {
+        let (Self::Unlimited(key) | Self::Limited { key, .. }) = self;
+        key
+    }
+}
 
 impl FormerClients {
     pub(crate) fn of(register: &Register) -> Self {
@@ -54,7 +76,7 @@ impl FormerClients {
         let clients = signers.filter(|signer| matches!(signer, Signer::Client { .. }));
         Self(
             clients
-                .filter_map(|it| Some((it.name()?, *it.key()?)))
+                .filter_map(|it| Some((it.name()?, FormerClient::of(register, *it.key()?))))
                 .collect(),
         )
     }
@@ -117,16 +139,23 @@ pub(super) async fn run(
         .iter()
         .map(|it| (it.name.clone(), it.key));
     let mut named = BTreeMap::from_iter(named);
-    let known = named.iter().chain(&former.0);
+    let known = named
+        .iter()
+        .chain(former.0.iter().map(|(name, it)| (name, it.key())));
     let known =
         Vec::from_iter(known.filter_map(|(it, key)| Some((it.strip_prefix(&prefix)?, key))));
     let given = args.check(&member.name, &known)?;
     let (local, mut done) = (local_keys(), Restored::default());
-    for (signer, key) in former.0.clone() {
+    for (signer, client) in former.0.clone() {
+        let key = *client.key();
         let Some(name) = signer.strip_prefix(&prefix) else {
             continue;
         };
         if !named.contains_key(&signer) {
+            // Set the limit even without a consent, in case the name gets a key by `client add`.
+            if let FormerClient::Limited { writes, .. } = client {
+                limits::set(targets, &member, name, Some(writes)).await?;
+            }
             let made = local
                 .get(&key)
                 .map(|it| Consent::make(&chain, &member.name, name, it));

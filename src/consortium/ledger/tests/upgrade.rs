@@ -169,7 +169,7 @@ fn a_consent_survives_a_departure_of_another_member_but_not_its_own_readmission(
 #[test]
 fn from_format_3_all_but_f_suffice_and_an_outdated_program_pauses() {
     for (format, revision) in [(4, 0), (3, 1)] {
-        let mut outdated = of(&genesis_of(3));
+        let mut outdated = of(&genesis_of(3)).supporting(LedgerRules::new(3, 0));
         let upgrade = step(&outdated, format, revision);
         assert_inert(&outdated, 0, &switch(&outdated, upgrade, &[0, 1]));
         let mut newer = outdated.clone().supporting(upgrade.to);

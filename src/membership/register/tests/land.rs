@@ -54,6 +54,7 @@ pub(super) struct Land {
     bounds: Bounds,
     verifier: Verifier,
     fresh: u16,
+    time_us: u64,
 }
 
 impl Land {
@@ -73,6 +74,44 @@ impl Land {
     /// A ledger of format 3.
     pub(super) fn third(founders: u16) -> Self {
         Self::with(founders, Clients::Open, 3)
+    }
+
+    /// A ledger of format 4.
+    pub(super) fn fourth(founders: u16) -> Self {
+        Self::with(founders, Clients::Open, 4)
+    }
+
+    /// Applies a block with the time `time_us` and one operation, in the same steps as the ledger.
+    pub(super) fn block(&mut self, time_us: u64, signer: &SecretKey, bytes: &[u8]) -> Outcome {
+        self.height = self.height.next();
+        let previous_us = std::mem::replace(&mut self.time_us, time_us);
+        if let Some(next) = self
+            .register
+            .before_block(self.height, previous_us, time_us)
+        {
+            self.register = next;
+        }
+        let mut draft = Draft::new(&self.register, self.height, &self.verifier);
+        let course = draft.take(&signer.public(), &Bytes::copy_from_slice(bytes));
+        if let Some(drafted) = draft.finish() {
+            self.register.install(drafted);
+        }
+        let place = Place {
+            height: self.height,
+            marks: &self.marks,
+            bounds: &self.bounds,
+            ahead_max: 32,
+            verifier: &self.verifier,
+        };
+        let outcome = match course {
+            Course::Application(..) => Outcome::default(),
+            Course::Settled(outcome) => outcome,
+            Course::Register => {
+                (self.register).execute_at(time_us, usize::MAX, &place, &signer.public(), bytes)
+            }
+        };
+        self.register.note_times(time_us);
+        outcome
     }
 
     fn with(founders: u16, clients: Clients, version: u8) -> Self {
@@ -114,6 +153,7 @@ impl Land {
             bounds: genesis.parameters.bounds(),
             verifier: simulated_verifier(WORLD),
             fresh: 1_000,
+            time_us: 0,
         }
     }
 

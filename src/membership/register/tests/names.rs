@@ -247,7 +247,7 @@ fn the_largest_roster_fits_its_rows_and_forgets_the_oldest_names_first() {
         };
         roster.names.present.insert(key(n), holder);
         if n <= FORMER_NAMES_MAX {
-            roster.names.end(&key(n), at(n + 1));
+            roster.names.end(&key(n), at(n + 1), LedgerRules::default());
         }
     }
     for n in 0..BALLOTS_MAX {
@@ -260,6 +260,10 @@ fn the_largest_roster_fits_its_rows_and_forgets_the_oldest_names_first() {
         };
         roster.ballots.insert(key(n).0, ballot);
     }
+    let prefixes = Vec::from_iter((0..8).map(|n| format!("{n:032}")));
+    let limit = consortium_blocks::WriteLimit::try_from(prefixes).expect("the longest limit");
+    let names = (0..write_limits::LIMITS_MAX as u32).map(|n| (n, "c".repeat(64)));
+    roster.additions_mut().limits = names.map(|name| (name, limit.clone())).collect();
     land.register.clients = Some(
         (0..consortium_blocks::LISTED_CLIENTS_MAX)
             .map(key)

@@ -1,0 +1,124 @@
+//! The ledger keeps a limited client's operations from the application.
+
+use consortium_application::records::Records;
+use consortium_application::{Application, Reach, kv};
+use consortium_blocks::{Body, Founder, Genesis, Group, Parameters, Transaction, WriteLimit};
+use consortium_crypto::{Digest, SecretKey};
+use consortium_membership::register::{Act, Consent, LimitRefusal};
+use consortium_replica::{Answer, Decided, Ledger, Verdict};
+
+const ALICE: u8 = 0;
+const CLIENT: u8 = 1;
+const LIMITED: u16 = LimitRefusal::Limited.code();
+
+fn secret(who: u8) -> SecretKey {
+    SecretKey::from_seed([who; 32])
+}
+
+/// An open ledger whose only member is Alice.
+struct Member {
+    ledger: Ledger,
+    application: Box<dyn Application>,
+}
+
+impl Member {
+    fn new(application: impl Application + 'static) -> Self {
+        let founder = Founder {
+            name: "alice".into(),
+            identity: secret(ALICE).public(),
+            consensus: None,
+            address: String::new(),
+        };
+        let genesis = Genesis {
+            version: 4,
+            name: "test".into(),
+            founded_us: 0,
+            parameters: Parameters::default(),
+            founders: vec![founder],
+            successor_of: None,
+        };
+        Self {
+            ledger: Ledger::genesis(&genesis),
+            application: Box::new(application),
+        }
+    }
+
+    /// Executes one block, and returns the code of each operation.
+    fn block(&mut self, signed: &[(u8, Vec<u8>)]) -> Vec<u16> {
+        let height = self.ledger.height().next();
+        let groups = (height.0 * 100..).zip(signed);
+        let groups = groups.map(|(sequence, (who, operation))| Group {
+            client: secret(*who).public(),
+            digest: Digest::ZERO,
+            transactions: vec![Transaction {
+                sequence,
+                expiry: height.plus(9),
+                operation: operation.clone().into(),
+            }],
+        });
+        let block = self.ledger.begin(Decided {
+            height,
+            view: self.ledger.views().present,
+            proposed_us: 0,
+            is_sealed: true,
+            body: Body::Transactions(Vec::new()),
+            groups: groups.collect(),
+        });
+        let execution = crate::execute(&mut *self.application, &block);
+        let applied = self.ledger.finish(execution).expect("all results");
+        let code = |answer: Answer| {
+            let Verdict::Executed(executed) = answer.verdict else {
+                panic!("not executed: {answer:?}");
+            };
+            executed.outcome.code
+        };
+        applied.answers.into_iter().map(code).collect()
+    }
+
+    fn naming(&self) -> (u8, Vec<u8>) {
+        let consent = Consent::make(&self.ledger.tip().chain, "alice", "c", &secret(CLIENT));
+        (ALICE, Act::ListClient("c".into(), consent).to_bytes())
+    }
+}
+
+fn limit(limit: Option<WriteLimit>) -> (u8, Vec<u8>) {
+    (ALICE, Act::LimitClient("c".into(), limit).to_bytes())
+}
+
+fn put(who: u8, key: &str) -> (u8, Vec<u8>) {
+    let (key, value) = (key.as_bytes(), &b"1"[..]);
+    (
+        who,
+        kv::Operation::Put { key, value }.to_bytes().expect("short"),
+    )
+}
+
+#[test]
+fn a_limited_client_writes_only_under_its_prefixes_from_its_first_transaction() {
+    for mut member in [Member::new(Records::new()), Member::new(kv::Kv::new())] {
+        let read_only = limit(Some(WriteLimit::READ_ONLY));
+        let first = [read_only, member.naming(), put(CLIENT, "a/1")];
+        assert_eq!(member.block(&first), [0, 0, LIMITED]);
+
+        let get = kv::Operation::Get { key: b"b" }.to_bytes().expect("short");
+        let puts = [
+            put(CLIENT, "a/1"),
+            put(ALICE, "b"),
+            put(CLIENT, "b"),
+            (CLIENT, get),
+        ];
+        assert_eq!(member.block(&puts), [LIMITED, 0, LIMITED, 0]);
+        member.block(&[limit(vec!["a/".to_owned()].try_into().ok())]);
+        assert_eq!(member.block(&puts), [0, 0, LIMITED, 0]);
+        member.block(&[limit(None)]);
+        assert_eq!(member.block(&puts), [0, 0, 0, 0]);
+    }
+}
+
+#[test]
+fn no_limit_permits_an_operation_of_unknown_reach() {
+    let under = WriteLimit::try_from(vec!["a".to_owned()]).expect("valid");
+    assert!(!Reach::Unknown.is_within(&under));
+    assert!(Reach::Keys(Vec::new()).is_within(&under));
+    assert!(!Reach::Keys(Vec::new()).is_within(&WriteLimit::READ_ONLY));
+}

@@ -1,0 +1,100 @@
+//! Expires ballots and requests to join by block time, from format 4.
+//!
+//! Any writer can cause blocks, so a lifetime in blocks can be over within minutes. The register
+//! therefore notes the time of each block that opens something. What has expired is removed before
+//! a block's operations, so the operations themselves need no time.
+//!
+//! Invariants:
+//! - The noted times rise with their heights, so the first one is the next to expire.
+//! - What is open when a ledger switches to format 4 counts as opened by the block of the switch.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use consortium_committee::{Height, MemberId};
+use consortium_crypto::Digest;
+
+use super::{Asked, BALLOT_BLOCKS_MAX, Register};
+
+/// How long a ballot or a request to join stays open from format 4, which is 14 days.
+pub const BALLOT_LIFETIME_US: u64 = 14 * 86_400 * 1_000_000;
+
+impl Register {
+    /// Returns the height at which the age in blocks is judged. From format 4 that age no longer
+    /// grows, but what had expired before stays expired.
+    pub(super) fn aged_height(&self, height: Height) -> Height {
+        if self.rules_in_effect.has_format_4() {
+            self.since
+        } else {
+            height
+        }
+    }
+
+    /// Returns the block time from which no vote on the ballot `id` counts. It is `None` below
+    /// format 4, and until the first block after the switch.
+    pub fn deadline_us(&self, id: &Digest) -> Option<u64> {
+        let opened = match self.ballots.get(id) {
+            // A ballot that is bound to a request ends with that request.
+            Some(ballot) => {
+                let is_bound = self.invited_name(id).is_none();
+                let newcomer = ballot.motion.member().filter(|_| is_bound);
+                let asked = newcomer.and_then(|it| self.requests.get(&it));
+                asked.map_or(ballot.opened, |it| it.height.min(ballot.opened))
+            }
+            None => self.roster.as_ref()?.ballots.get(id)?.opened,
+        };
+        let opened_us = self.additions()?.opened_us.get(&opened)?;
+        Some(opened_us.saturating_add(BALLOT_LIFETIME_US))
+    }
+
+    /// Returns whether the ballot `id`, which was opened at the height `opened`, has expired for a
+    /// block with this height and time.
+    pub fn has_expired(&self, id: &Digest, opened: Height, height: Height, time_us: u64) -> bool {
+        opened.plus(BALLOT_BLOCKS_MAX) < self.aged_height(height)
+            || self.deadline_us(id).is_some_and(|it| it <= time_us)
+    }
+
+    /// Returns the register in which the block at `height` begins, if it differs from this one.
+    /// `previous_us` is the time of the previous block.
+    #[doc(hidden)]
+    pub fn before_block(&self, height: Height, previous_us: u64, time_us: u64) -> Option<Self> {
+        let is_due = |opened_us: &u64| opened_us.saturating_add(BALLOT_LIFETIME_US) <= time_us;
+        let oldest_us = self.additions()?.opened_us.values().next();
+        if height != self.since && !oldest_us.is_some_and(is_due) {
+            return None;
+        }
+        let mut next = self.clone();
+        next.note_times(previous_us);
+        let times = next.additions()?.opened_us.clone();
+        let is_open = |opened: Height| !times.get(&opened).is_some_and(is_due);
+        let is_over = |(_, asked): &(&MemberId, &Asked)| !is_open(asked.height);
+        let over = next.requests.iter().filter(is_over).map(|(id, _)| *id);
+        for id in over.collect::<Vec<_>>() {
+            next.drop_request(height, &id);
+        }
+        next.ballots.retain(|_, ballot| is_open(ballot.opened));
+        next.drop_over(height);
+        next.drop_ended_invitations();
+        let ballots = &mut Arc::make_mut(next.roster.as_mut()?).ballots;
+        ballots.retain(|_, ballot| is_open(ballot.opened) && !ballot.is_over(self.since));
+        next.note_times(previous_us);
+        Some(next)
+    }
+
+    /// Notes `time_us` for the ballots and requests that have no time yet, and forgets the times of
+    /// those that have ended. Call it after the operations of a block.
+    #[doc(hidden)]
+    pub fn note_times(&mut self, time_us: u64) {
+        let Some(noted) = self.additions().map(|it| &it.opened_us) else {
+            return;
+        };
+        let heights = (self.ballots.values().map(|it| it.opened))
+            .chain(self.requests.values().map(|it| it.height))
+            .chain(self.application_ballots().map(|(_, it)| it.opened));
+        let time = |height| (height, noted.get(&height).copied().unwrap_or(time_us));
+        let times: BTreeMap<Height, u64> = heights.map(time).collect();
+        if times != *noted {
+            self.additions_mut().opened_us = times;
+        }
+    }
+}

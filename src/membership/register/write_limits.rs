@@ -1,0 +1,96 @@
+//! Stores the limits that members put on their clients, from format 4.
+//!
+//! Like a permission, a limit belongs to a name and not to a key. It can be set before the name has
+//! a key, and stays when the key is replaced or revoked, so no key is ever briefly without it.
+
+use std::collections::BTreeSet;
+
+use consortium_blocks::{NAME_BYTES_MAX, WriteLimit, WriteLimits};
+use consortium_crypto::PublicKey;
+use consortium_util::{Malformed, Reader};
+
+use super::names::{CLIENTS_PER_MEMBER_MAX, Holder};
+use super::operation::{Writer, read_text};
+use super::roster::Roster;
+use super::{Refusal, Register};
+
+/// The maximum number of limits of all members together. Each has an equal share of them.
+pub(super) const LIMITS_MAX: usize = 2048;
+
+pub(super) fn write<'a>(limit: Option<&WriteLimit>, out: &'a mut Writer) -> &'a mut Writer {
+    match limit {
+        Some(limit) => out.bytes(limit.prefixes().join(",").as_bytes()),
+        None => out,
+    }
+}
+
+pub(super) fn read(reader: &mut Reader<'_>) -> Result<Option<WriteLimit>, Malformed> {
+    if reader.is_empty() {
+        return Ok(None);
+    }
+    // `WriteLimit` allows less, so this bound only limits the work of parsing.
+    let text = read_text(reader, 8 * NAME_BYTES_MAX, |_| true)?;
+    let prefixes = Vec::from_iter(text.split_terminator(',').map(str::to_owned));
+    let limit = WriteLimit::try_from(prefixes).or(Err(Malformed))?;
+    Malformed::unless(limit.prefixes().join(",") == text)?;
+    Ok(Some(limit))
+}
+
+impl Roster {
+    pub(super) fn limit_of(&self, holder: &Holder) -> Option<&WriteLimit> {
+        let name = (holder.number, holder.client.clone()?);
+        self.additions.limits.get(&name)
+    }
+
+    /// Sets or lifts the limit of a client of the member with the serial number `member`.
+    pub(super) fn set_limit(
+        &mut self,
+        member: u32,
+        client: String,
+        limit: Option<WriteLimit>,
+    ) -> Result<(), Refusal> {
+        let name = (member, client);
+        if self.additions.limits.get(&name) == limit.as_ref() {
+            return Err(Refusal::NoChange);
+        }
+        let mut limits = self.additions.limits.clone();
+        limits.remove(&name);
+        if let Some(limit) = limit {
+            let members = BTreeSet::from_iter(self.names.present.values().map(|it| it.number));
+            limits.retain(|(number, _), _| members.contains(number));
+            let share = (LIMITS_MAX / members.len().max(1)).clamp(1, CLIENTS_PER_MEMBER_MAX);
+            let own = limits.keys().filter(|(number, _)| *number == member);
+            let is_new = !self.additions.limits.contains_key(&name);
+            if is_new && (own.count() >= share || limits.len() >= LIMITS_MAX) {
+                return Err(Refusal::Full);
+            }
+            limits.insert(name, limit);
+        }
+        self.additions_mut().limits = limits;
+        Ok(())
+    }
+}
+
+impl Register {
+    /// Returns the limit of the named client with this key, if it has one.
+    pub fn write_limit(&self, key: &PublicKey) -> Option<&WriteLimit> {
+        let roster = self.roster.as_ref()?;
+        roster.limit_of(roster.names.present.get(key)?)
+    }
+
+    /// Returns the limits of the current members' client names.
+    #[doc(hidden)]
+    pub fn write_limits(&self) -> WriteLimits {
+        let Some(additions) = self.additions().filter(|it| !it.limits.is_empty()) else {
+            return WriteLimits::new();
+        };
+        let members = self.roster.iter().flat_map(|it| it.names.present.values());
+        let members = members.filter(|it| it.client.is_none()).map(|member| {
+            let later = additions.limits.range((member.number, String::new())..);
+            let own = later.take_while(|((number, _), _)| *number == member.number);
+            let own = own.map(|((_, client), limit)| (client.clone(), limit.clone()));
+            (member.member.clone(), own.collect())
+        });
+        members.collect()
+    }
+}
