@@ -356,6 +356,7 @@ pub(crate) fn queries(key: &'static [u8]) -> [Query; 13] {
             limit: 10,
         },
         Query::ReadingKeys(vec![KEYS[0].identity.public()]),
+        Query::Signatures(vec![KEYS[0].identity.public().0]),
         Query::Agreement(Digest::ZERO),
         Query::Agreements {
             member: "a".into(),

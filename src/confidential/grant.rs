@@ -74,7 +74,10 @@ impl ReadingSecret {
             return Err(Error::GrantUnreadable);
         };
         let (secret, name_key) = (Secret::new(*secret), Secret::new(*name_key));
-        let keys = EpochKeys::from_secrets(space.clone(), epoch.number, secret, name_key);
+        let mut keys = EpochKeys::from_secrets(space.clone(), epoch.number, secret, name_key);
+        if keys.space != *space {
+            keys = keys.into_erasable();
+        }
         let is_match = keys.space == *space && keys.epoch == epoch;
         is_match.then_some(keys).ok_or(Error::GrantMismatch)
     }

@@ -77,10 +77,15 @@ impl Space {
         name.is_some_and(|name| names == Names::Visible || is_tag(name))
     }
 
-    fn id_for(&self, name_key: &Secret) -> [u8; 32] {
+    fn id_for(&self, name_key: &Secret, is_erasable: bool) -> [u8; 32] {
+        let label = if is_erasable {
+            "erasable space"
+        } else {
+            "space"
+        };
         mac(
             name_key,
-            "space",
+            label,
             &[&self.origin, &self.prefix, &[self.names as u8]],
         )
     }
@@ -117,6 +122,7 @@ pub struct EpochKeys {
     pub(crate) epoch: Epoch,
     pub(crate) secret: Secret,
     pub(crate) name_key: Secret,
+    pub(crate) is_erasable: bool,
 }
 
 impl EpochKeys {
@@ -136,6 +142,19 @@ impl EpochKeys {
         Ok(Self::from_secrets(space, 1, random(rng), name_key))
     }
 
+    /// Turns new keys into those of a forgettable space, which has another id. The id thus tells
+    /// every reader that envelopes must stay out of the blocks, whatever the members say.
+    #[must_use]
+    pub fn into_erasable(mut self) -> Self {
+        self.is_erasable = true;
+        self.committed()
+    }
+
+    /// Returns whether the space is forgettable.
+    pub fn is_erasable(&self) -> bool {
+        self.is_erasable
+    }
+
     /// Creates the following epoch. Its secret is independent of all earlier ones.
     ///
     /// # Errors
@@ -153,29 +172,34 @@ impl EpochKeys {
     /// Returns [`Error::LastEpoch`] if the epoch's number cannot grow.
     pub fn epoch_after(&self, current: u32, rng: &mut impl CryptoRng) -> Result<Self, Error> {
         let number = current.checked_add(1).ok_or(Error::LastEpoch)?;
-        Ok(Self::from_secrets(
-            self.space.clone(),
-            number,
-            random(rng),
-            self.name_key.clone(),
-        ))
+        let mut next = self.clone();
+        (next.epoch.number, next.secret) = (number, random(rng));
+        Ok(next.committed())
     }
 
-    /// Computes the space's id and the epoch's check from the secrets.
+    /// Returns the keys of a space that is not forgettable.
     pub(crate) fn from_secrets(
-        mut space: Space,
+        space: Space,
         number: u32,
         secret: Secret,
         name_key: Secret,
     ) -> Self {
-        space.id = space.id_for(&name_key);
-        let check = mac(&secret, "epoch", &[&space.id, &number.to_le_bytes()]);
-        Self {
+        let keys = Self {
             space,
-            epoch: Epoch { number, check },
+            epoch: Epoch::new(number, [0; 32]),
             secret,
             name_key,
-        }
+            is_erasable: false,
+        };
+        keys.committed()
+    }
+
+    /// Computes the space's id and the epoch's check from the secrets.
+    fn committed(mut self) -> Self {
+        self.space.id = self.space.id_for(&self.name_key, self.is_erasable);
+        let number = self.epoch.number.to_le_bytes();
+        self.epoch.check = mac(&self.secret, "epoch", &[&self.space.id, &number]);
+        self
     }
 
     /// Returns the space.

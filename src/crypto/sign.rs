@@ -140,6 +140,14 @@ impl SignBytes {
         Self::open(b"consort/job\0\0\0\0\0", chain)
     }
 
+    /// Starts a statement about the reading key of the signing key `subject`, or about the readers
+    /// of the confidential space with that id. It names no chain, so that a successor ledger can
+    /// inherit it.
+    #[doc(hidden)]
+    pub fn of_readers(subject: &Digest) -> Self {
+        Self::open(b"consort/readers\0", subject)
+    }
+
     fn open(tag: &[u8; 16], chain: &Digest) -> Self {
         let mut bytes = Vec::with_capacity(160);
         bytes.extend_from_slice(tag);

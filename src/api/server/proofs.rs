@@ -139,7 +139,7 @@ fn check_query(pass: &Pass, name: &str, parameters: &Parameters) -> Result<(), P
         // The host leaves out the spaces and agreements that the caller may not see.
         Ok(Query::Spaces(_) | Query::Agreement(_) | Query::Agreements { .. }) => {}
         // These say nothing about any key or value.
-        Ok(Query::ReadingKeys(_)) => {}
+        Ok(Query::ReadingKeys(_) | Query::Signatures(_)) => {}
         Ok(_) => pass.require(Need::Read)?,
         Err(why) => return Err(Problem::malformed(why.to_string())),
     }

@@ -54,6 +54,7 @@ pub(super) const ROUTES: &[Route] = &[
     route("/v1/provenance", SomeKeys, || records("provenance")),
     route("/v1/confidential", SomeKeys, || records("confidential")),
     route("/v1/reading-keys", SomeKeys, || records("reading-keys")),
+    route("/v1/signatures", SomeKeys, || records("signatures")),
     route("/v1/agreement", SomeKeys, || records("agreement")),
     route("/v1/agreements", SomeKeys, || records("agreements")),
     route("/v1/forgettable", SomeKeys, || get(forgettable::get)),

@@ -48,6 +48,8 @@ pub use self::encoding::closing::{
     CLOSING_WAIT_SECONDS, Closing, Confirmation, Consent, Erasure, LOCATION_BYTES_MAX, Phase,
 };
 pub use self::encoding::code::{Code, code_name};
+#[doc(hidden)]
+pub use self::encoding::erasable::{ENVELOPE_SALT, sealed_epoch, sealed_stand_in, without_epoch};
 pub use self::encoding::forgettable::{digest_in, stand_in};
 pub use self::encoding::form::FormError;
 pub use self::encoding::operation::{Operation, SpaceChange};
@@ -61,7 +63,9 @@ pub use self::encoding::query::{
 pub use self::encoding::reader_operations::{
     GRANTS_MAX, Grant, NewConfidential, NewSpace, READERS_MAX, ReaderChange,
 };
-pub use self::encoding::reader_rows::{AnnouncedKey, ConfidentialSpace, SpaceReader, StoredGrant};
+pub use self::encoding::reader_rows::{
+    AnnouncedKey, ConfidentialSpace, SpaceReader, StoredGrant, StoredSignature,
+};
 pub use self::encoding::rows::Version;
 pub use self::encoding::rule_rows::RuleVersion;
 pub use self::encoding::space::{Keep, Mode, Rules, Space, WRITERS_MAX, Who, WhoError};
@@ -76,7 +80,7 @@ use self::features::step::Step;
 use self::queries::proof;
 pub use self::queries::proof::check_answer;
 #[doc(hidden)]
-pub use self::queries::{catalog, closed, wanted};
+pub use self::queries::{catalog, closed, envelopes, wanted};
 use self::state::counters::{Counters, Tally};
 pub use self::state::draft::ROWS_BYTES_MAX;
 use self::state::draft::{Draft, State};
@@ -242,7 +246,7 @@ impl Application for Records {
                  so split it into smaller ones"
             )))
         } else {
-            let plain = private::find(operation, private::is_plain)?;
+            let plain = private::find(operation, private::is_plain_under(rules))?;
             if plain.is_some() && rules.has_quotas() {
                 return Err(check_error(private::PLAIN));
             }

@@ -154,6 +154,7 @@ impl Ledger {
             all.erasures.append(&mut page.erasures);
             all.grants.append(&mut page.grants);
             all.reading_keys.append(&mut page.reading_keys);
+            all.signatures.append(&mut page.signatures);
             all.agreements.append(&mut page.agreements);
             (all.rules, all.are_rules_dropped) = (page.rules, page.are_rules_dropped);
             (all.confidential, all.succeeded_us) = (page.confidential, page.succeeded_us);

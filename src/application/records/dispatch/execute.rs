@@ -63,7 +63,10 @@ impl Step<'_, '_> {
                 replaces,
                 rule_set,
             } => return self.set_rules(&prefix, replaces, &rule_set, bytes),
-            Operation::AnnounceReadingKey(key) => self.announce_reading_key(key)?,
+            Operation::AnnounceReadingKey(key) => self.announce_reading_key(key, None)?,
+            Operation::AnnounceSignedKey(key, signature) => {
+                self.announce_reading_key(key, Some(signature))?;
+            }
             Operation::ChangeReaders(prefix, change) => {
                 return self.change_readers(&prefix, &change);
             }

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use consortium_blocks::time;
 use consortium_confidential::ReadingKey;
-use consortium_crypto::{Digest, PublicKey};
+use consortium_crypto::{Digest, PublicKey, Signature};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
@@ -21,7 +21,7 @@ use super::json_transaction::TransactForm;
 use super::operation::{Operation, SpaceChange};
 use super::query::{Answer, Entry, Next, Query};
 use super::reader_operations::{NewSpace, ReaderChange};
-use super::reader_rows::{AnnouncedKey, ConfidentialSpace, StoredGrant};
+use super::reader_rows::{AnnouncedKey, ConfidentialSpace, StoredGrant, StoredSignature};
 use super::rule_rows::RuleVersion;
 use super::space::{Keep, Mode, Rules, Space, Who};
 use crate::kv::json::{Encoding, check_error};
@@ -127,6 +127,8 @@ enum Form {
     },
     AnnounceReadingKey {
         key: String,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        signature: Option<Signature>,
     },
     ChangeReaders {
         prefix: String,
@@ -139,6 +141,8 @@ enum Form {
         add: Vec<ReaderForm>,
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         grants: Vec<GrantForm>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        signature: Option<Signature>,
         #[serde(default, skip_serializing_if = "Encoding::is_utf8")]
         encoding: Encoding,
     },
@@ -221,6 +225,11 @@ pub(crate) fn operation(operation: &Operation) -> Value {
         }
         Operation::AnnounceReadingKey(key) => Form::AnnounceReadingKey {
             key: hex::encode(key.to_bytes()),
+            signature: None,
+        },
+        Operation::AnnounceSignedKey(key, signature) => Form::AnnounceReadingKey {
+            key: hex::encode(key.to_bytes()),
+            signature: Some(signature),
         },
         Operation::ChangeReaders(prefix, change) => {
             let (prefix, encoding) = named(&prefix);
@@ -231,6 +240,7 @@ pub(crate) fn operation(operation: &Operation) -> Value {
                 remove: change.remove,
                 add: ReaderForm::all(&change.add),
                 grants: change.grants.iter().map(GrantForm::of).collect(),
+                signature: change.signature,
                 encoding,
             }
         }
@@ -356,9 +366,13 @@ fn read(form: Form) -> Result<Operation, CheckError> {
             replaces,
             rule_set: rules.read()?,
         },
-        Form::AnnounceReadingKey { key } => {
+        Form::AnnounceReadingKey { key, signature } => {
             let key = ReadingKey::from_bytes(&Encoding::Hex.read(&key)?);
-            Operation::AnnounceReadingKey(key.map_err(check_error)?)
+            let key = key.map_err(check_error)?;
+            match signature {
+                Some(signature) => Operation::AnnounceSignedKey(key, signature),
+                None => Operation::AnnounceReadingKey(key),
+            }
         }
         Form::ChangeReaders {
             prefix,
@@ -367,6 +381,7 @@ fn read(form: Form) -> Result<Operation, CheckError> {
             remove,
             add,
             grants,
+            signature,
             encoding,
         } => {
             let change = ReaderChange {
@@ -375,6 +390,7 @@ fn read(form: Form) -> Result<Operation, CheckError> {
                 remove,
                 add: ReaderForm::read_all(add)?,
                 grants: GrantForm::read_all(grants)?,
+                signature,
             };
             Operation::ChangeReaders(bytes(encoding, prefix)?, change)
         }
@@ -451,6 +467,10 @@ impl Answer {
             Query::ReadingKeys(_) => {
                 let keys = self.reading_keys.iter().map(AnnouncedKey::to_json);
                 ("reading_keys", keys.collect())
+            }
+            Query::Signatures(_) => {
+                let signatures = self.signatures.iter().map(StoredSignature::to_json);
+                ("signatures", signatures.collect())
             }
             Query::Agreement(_) | Query::Agreements { .. } => {
                 let agreements = self.agreements.iter().map(Agreement::to_json);

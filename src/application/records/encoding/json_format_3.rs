@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use consortium_blocks::time;
 use consortium_confidential::Names;
-use consortium_crypto::{Digest, PublicKey};
+use consortium_crypto::{Digest, PublicKey, Signature};
 use consortium_rules::{Revision, RuleSet};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -47,6 +47,8 @@ pub(crate) struct ConfidentialForm {
     check: Digest,
     readers: Vec<ReaderForm>,
     grants: Vec<GrantForm>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    signature: Option<Signature>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -100,6 +102,7 @@ impl ConfidentialForm {
             check: Digest(new.check),
             readers: ReaderForm::all(&new.readers),
             grants: new.grants.iter().map(GrantForm::of).collect(),
+            signature: new.signature,
         }
     }
 
@@ -113,6 +116,7 @@ impl ConfidentialForm {
             check: self.check.0,
             readers: ReaderForm::read_all(self.readers)?,
             grants: GrantForm::read_all(self.grants)?,
+            signature: self.signature,
         })
     }
 }

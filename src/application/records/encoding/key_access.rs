@@ -39,9 +39,10 @@ impl Operation {
                 ..of_management(key, None)
             },
             // These name no key, and their results do not depend on any.
-            Self::RemoveAccount(_) | Self::AnnounceReadingKey(_) | Self::Reject(_) => {
-                KeyAccess::default()
-            }
+            Self::RemoveAccount(_)
+            | Self::AnnounceReadingKey(_)
+            | Self::AnnounceSignedKey(..)
+            | Self::Reject(_) => KeyAccess::default(),
         }
     }
 }

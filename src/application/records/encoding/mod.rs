@@ -4,6 +4,7 @@
 pub(super) mod agreement;
 pub(super) mod closing;
 pub(super) mod code;
+pub(super) mod erasable;
 pub(super) mod forgettable;
 pub(super) mod form;
 pub(super) mod json;

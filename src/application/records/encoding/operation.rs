@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use consortium_confidential::ReadingKey;
-use consortium_crypto::Digest;
+use consortium_crypto::{Digest, Signature};
 
 use super::agreement::{Proposal, read_agreed, write_agreed};
 use super::closing::{read_location, write_location};
@@ -34,6 +34,9 @@ const ACCEPT: u8 = 0x1d;
 const REJECT: u8 = 0x1e;
 const CLOSE: u8 = 0x30;
 const CONFIRM_CLOSING: u8 = 0x31;
+const ANNOUNCE_SIGNED_KEY: u8 = 0x36;
+const CREATE_SIGNED_SPACE: u8 = 0x37;
+const CHANGE_SIGNED_READERS: u8 = 0x38;
 
 const ACCOUNT: Bound = Bound {
     field: "account",
@@ -86,6 +89,9 @@ pub enum Operation {
     },
     /// Publishes the key to which the signer's grants are to be encrypted.
     AnnounceReadingKey(ReadingKey),
+    /// Like [`Operation::AnnounceReadingKey`], with the holder's signature of the key. It can also
+    /// add the signature to a key that is already announced. It requires format 4.
+    AnnounceSignedKey(ReadingKey, Signature),
     /// Changes the readers, the grants or the epoch of the confidential space with this prefix.
     ChangeReaders(Bytes, ReaderChange),
     /// Proposes an agreement. The result is its id in hex.
@@ -212,7 +218,10 @@ impl Operation {
             | Self::ConfirmClosing { prefix: key, .. }
             | Self::SetRules { prefix: key, .. }
             | Self::ChangeReaders(key, _) => vec![key.clone()],
-            Self::RemoveAccount(_) | Self::AnnounceReadingKey(_) | Self::Reject(_) => Vec::new(),
+            Self::RemoveAccount(_)
+            | Self::AnnounceSignedKey(..)
+            | Self::AnnounceReadingKey(_)
+            | Self::Reject(_) => Vec::new(),
         }
     }
 
@@ -274,8 +283,10 @@ impl Operation {
                 KEY.write(key, &mut out)?;
             }
             Self::CreateSpaceWith(space) => {
-                out.push(CREATE_SPACE_WITH);
+                let signature = space.confidential.as_ref().and_then(|it| it.signature);
+                out.push(signature.map_or(CREATE_SPACE_WITH, |_| CREATE_SIGNED_SPACE));
                 space.write(&mut out)?;
+                out.extend(signature.iter().flat_map(|it| it.0));
             }
             Self::SetRules {
                 prefix,
@@ -291,10 +302,17 @@ impl Operation {
                 out.push(ANNOUNCE_READING_KEY);
                 out.extend_from_slice(&key.to_bytes());
             }
+            Self::AnnounceSignedKey(key, signature) => {
+                out.push(ANNOUNCE_SIGNED_KEY);
+                out.extend_from_slice(&key.to_bytes());
+                out.extend_from_slice(&signature.0);
+            }
             Self::ChangeReaders(prefix, change) => {
-                out.push(CHANGE_READERS);
+                let signature = change.signature;
+                out.push(signature.map_or(CHANGE_READERS, |_| CHANGE_SIGNED_READERS));
                 PREFIX.write(prefix, &mut out)?;
                 change.write(&mut out)?;
+                out.extend(signature.iter().flat_map(|it| it.0));
             }
             Self::Propose(proposal) => {
                 out.push(PROPOSE);
@@ -351,6 +369,13 @@ impl Operation {
             ANNOUNCE_READING_KEY => Self::AnnounceReadingKey(read_reading_key(cursor)?),
             CHANGE_READERS => {
                 Self::ChangeReaders(copy(cursor, PREFIX)?, ReaderChange::read(cursor)?)
+            }
+            ANNOUNCE_SIGNED_KEY => {
+                Self::AnnounceSignedKey(read_reading_key(cursor)?, Signature(cursor.array()?))
+            }
+            CREATE_SIGNED_SPACE => Self::CreateSpaceWith(Box::new(NewSpace::read_signed(cursor)?)),
+            CHANGE_SIGNED_READERS => {
+                Self::ChangeReaders(copy(cursor, PREFIX)?, ReaderChange::read_signed(cursor)?)
             }
             PROPOSE => Self::Propose(Proposal::read(cursor)?),
             ACCEPT => Self::Accept(Digest(cursor.array()?), read_agreed(cursor)?),

@@ -9,12 +9,19 @@ use bytes::Bytes;
 use consortium_crypto::{Digest, PublicKey};
 
 use super::form::{read_name, write_name};
-use super::rows::{AGREEMENT, CONFIDENTIAL, GRANT, READING_KEY, RULE_SET};
+use super::rows::{AGREEMENT, CONFIDENTIAL, GRANT, READING_KEY, RULE_SET, SIGNATURE};
 use crate::read::{Cursor, ReadError, cursor_over};
 use crate::{Block, Signer};
 
 /// The first bytes of the keys of paid rows, in ascending order.
-pub(crate) const PAID_KINDS: [u8; 5] = [AGREEMENT, GRANT, READING_KEY, CONFIDENTIAL, RULE_SET];
+pub(crate) const PAID_KINDS: [u8; 6] = [
+    AGREEMENT,
+    GRANT,
+    READING_KEY,
+    SIGNATURE,
+    CONFIDENTIAL,
+    RULE_SET,
+];
 
 /// The charge for a row in addition to its key and content. Results depend on it.
 const ROW_BYTES: u64 = 128;

@@ -64,6 +64,10 @@ impl Query {
                 let keys = Vec::from_iter(keys.iter().map(ToString::to_string));
                 ("reading-keys", vec![("keys", keys.join(","))], [None, None])
             }
+            Self::Signatures(subjects) => {
+                let keys = Vec::from_iter(subjects.iter().map(ToString::to_string));
+                ("signatures", vec![("keys", keys.join(","))], [None, None])
+            }
             Self::Agreement(id) => ("agreement", vec![("id", id.to_string())], [None, None]),
             Self::Agreements {
                 member,
@@ -130,6 +134,7 @@ impl Query {
                 limit: given.limit()?,
             },
             "reading-keys" => Self::ReadingKeys(given.keys()?),
+            "signatures" => Self::Signatures(given.keys()?.iter().map(|key| key.0).collect()),
             "agreement" => Self::Agreement(given.parsed("id")?.ok_or("id is missing")?),
             "agreements" => Self::Agreements {
                 member: given.parsed("member")?.ok_or("member is missing")?,

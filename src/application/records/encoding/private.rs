@@ -7,6 +7,7 @@ use bytes::Bytes;
 use consortium_blocks::LedgerRules;
 use consortium_confidential::{Header, PRIVATE};
 
+use super::erasable::sealed_epoch;
 use super::operation::Operation;
 use super::transaction::{Condition, Transaction};
 use crate::kv::json::check_error;
@@ -21,7 +22,7 @@ fn is_private(key: &[u8]) -> bool {
 }
 
 /// Returns a key under `_private/` for which `operation` has a value or a condition on a value
-/// that does not have the form of an envelope.
+/// that has neither the form of an envelope nor that of an envelope's stand-in.
 pub fn plain_private_key(operation: &[u8]) -> Option<Bytes> {
     find(operation, is_plain).ok()?
 }
@@ -43,14 +44,27 @@ pub fn is_new_in_format_3(operation: &[u8]) -> bool {
 #[doc(hidden)]
 pub fn needs_reader(rules: LedgerRules, operation: &[u8]) -> bool {
     match Operation::from_bytes(operation) {
-        Ok(Operation::AnnounceReadingKey(_) | Operation::ChangeReaders(..)) => true,
+        Ok(
+            Operation::AnnounceReadingKey(_)
+            | Operation::AnnounceSignedKey(..)
+            | Operation::ChangeReaders(..),
+        ) => true,
         Ok(Operation::CreateSpaceWith(space)) => space.confidential.is_some(),
         Ok(_) | Err(_) => rules.has_quotas() && private_key_with_value(operation).is_some(),
     }
 }
 
-pub(crate) fn is_plain(value: &[u8]) -> bool {
-    Header::read(value).is_err()
+fn is_plain(value: &[u8]) -> bool {
+    sealed_epoch(value).is_none()
+}
+
+/// Returns the test for a plain value under `rules`. Format 3 accepts only envelopes.
+pub(crate) fn is_plain_under(rules: LedgerRules) -> fn(&[u8]) -> bool {
+    if rules.has_format_4() {
+        is_plain
+    } else {
+        |value| Header::read(value).is_err()
+    }
 }
 
 /// Decodes `operation`, and returns its first key under `_private/` with a value that `is_wanted`.

@@ -13,7 +13,7 @@ use super::agreement::Agreement;
 use super::closing::{Closing, Erasure};
 use super::form::{FormError, copy, read_key, read_some, require};
 use super::reader_operations::READERS_MAX;
-use super::reader_rows::{AnnouncedKey, ConfidentialSpace, StoredGrant};
+use super::reader_rows::{AnnouncedKey, ConfidentialSpace, StoredGrant, StoredSignature};
 use super::rows::Version;
 use super::rule_rows::RuleVersion;
 use super::space::{self, Space};
@@ -39,6 +39,7 @@ const AGREEMENTS: u8 = 0x29;
 const PROVENANCE: u8 = 0x2a;
 const CLOSINGS: u8 = 0x2b;
 const ERASURES: u8 = 0x2c;
+const SIGNATURES: u8 = 0x2f;
 
 const PREFIX: Bound = Bound {
     field: "prefix",
@@ -174,6 +175,9 @@ pub enum Query {
     },
     /// The reading keys that have been announced for 1 to 32 signing keys.
     ReadingKeys(Vec<PublicKey>),
+    /// The signatures of reading keys and of lists of readers, for 1 to 32 signing keys or ids of
+    /// spaces.
+    Signatures(Vec<Digest>),
     /// The agreement with this id.
     Agreement(Digest),
     /// The open agreements in which a member or one of its clients is a party or the proposer.
@@ -210,6 +214,7 @@ impl Query {
             | Self::Erasures(_)
             | Self::Confidential { .. }
             | Self::ReadingKeys(_)
+            | Self::Signatures(_)
             | Self::Agreement(_)
             | Self::Agreements { .. }
             | Self::Provenance { .. } => [None; 2],
@@ -245,6 +250,7 @@ impl Query {
             Self::Get(..)
             | Self::Rules(..)
             | Self::ReadingKeys(_)
+            | Self::Signatures(_)
             | Self::Agreement(_)
             | Self::Provenance { .. } => {}
         }
@@ -341,6 +347,10 @@ impl Query {
                 out.extend([READING_KEYS, key_count(keys.len())? as u8]);
                 out.extend(keys.iter().flat_map(PublicKey::as_bytes));
             }
+            Self::Signatures(subjects) => {
+                out.extend([SIGNATURES, key_count(subjects.len())? as u8]);
+                out.extend(subjects.iter().flat_map(Digest::as_bytes));
+            }
             Self::Agreement(id) => {
                 out.push(AGREEMENT);
                 out.extend_from_slice(id.as_bytes());
@@ -398,6 +408,10 @@ impl Query {
             READING_KEYS => {
                 let keys = (0..key_count(cursor.u8()?.into())?).map(|_| read_key(cursor));
                 Self::ReadingKeys(keys.collect::<Result<_, _>>()?)
+            }
+            SIGNATURES => {
+                let all = (0..key_count(cursor.u8()?.into())?).map(|_| cursor.array().map(Digest));
+                Self::Signatures(all.collect::<Result<_, _>>()?)
             }
             AGREEMENT => Self::Agreement(Digest(cursor.array()?)),
             AGREEMENTS => Self::Agreements {
@@ -477,6 +491,8 @@ pub struct Answer {
     pub grants: Vec<StoredGrant>,
     /// The results of a query for reading keys. A key that has announced none is left out.
     pub reading_keys: Vec<AnnouncedKey>,
+    /// The results of a query for signatures.
+    pub signatures: Vec<StoredSignature>,
     /// The results of a query for one agreement or for a member's agreements.
     pub agreements: Vec<Agreement>,
     /// The start of the next page, or `None` if this is the last.

@@ -25,7 +25,7 @@ impl Operation {
             | Self::ChangeReaders(prefix, _)
             | Self::Close(prefix)
             | Self::Forget(prefix) => Reach::Keys(vec![prefix]),
-            Self::AnnounceReadingKey(_) => Reach::Nothing,
+            Self::AnnounceReadingKey(_) | Self::AnnounceSignedKey(..) => Reach::Nothing,
             Self::RemoveAccount(_) | Self::ConfirmClosing { .. } => Reach::Unknown,
         }
     }

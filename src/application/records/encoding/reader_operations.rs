@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use consortium_confidential::{GRANT_BYTES, Names, READING_KEY_BYTES, ReadingKey};
-use consortium_crypto::PublicKey;
+use consortium_crypto::{PublicKey, Signature};
 
 use super::form::{FormError, copy, read_key, read_some, require, write_some};
 use super::rule_rows::RULE_SET;
@@ -51,6 +51,8 @@ pub struct NewConfidential {
     pub readers: BTreeMap<PublicKey, Who>,
     /// A grant of epoch 1 for each reader, in any order.
     pub grants: Vec<Grant>,
+    /// The creator's signature of the list of readers. It requires format 4.
+    pub signature: Option<Signature>,
 }
 
 /// A change to the readers of a confidential space.
@@ -67,6 +69,8 @@ pub struct ReaderChange {
     pub add: BTreeMap<PublicKey, Who>,
     /// The grants to store, in any order.
     pub grants: Vec<Grant>,
+    /// The owner's signature of the resulting list of readers. It requires format 4.
+    pub signature: Option<Signature>,
 }
 
 /// The secrets of one epoch, encrypted for one reader.
@@ -117,6 +121,15 @@ impl NewSpace {
         let has_either = space.rule_set.is_some() || space.confidential.is_some();
         require(has_either, PLAIN_SPACE).map(|()| space)
     }
+
+    /// Reads a confidential space and the signature that follows it.
+    pub(crate) fn read_signed(cursor: &mut Cursor<'_>) -> Result<Self, FormError> {
+        let mut space = Self::read(cursor)?;
+        let confidential = space.confidential.as_mut();
+        let confidential = confidential.ok_or(FormError::Rule("this operation needs readers"))?;
+        confidential.signature = Some(Signature(cursor.array()?));
+        Ok(space)
+    }
 }
 
 impl NewConfidential {
@@ -129,6 +142,7 @@ impl NewConfidential {
             check,
             readers: BTreeMap::new(),
             grants: Vec::new(),
+            signature: None,
         }
     }
 
@@ -149,6 +163,7 @@ impl NewConfidential {
             check: cursor.array()?,
             readers: read_readers(cursor)?,
             grants: read_grants(cursor)?,
+            signature: None,
         })
     }
 }
@@ -162,6 +177,7 @@ impl ReaderChange {
             remove: BTreeSet::new(),
             add: BTreeMap::new(),
             grants: Vec::new(),
+            signature: None,
         }
     }
 
@@ -185,7 +201,15 @@ impl ReaderChange {
             remove: remove.into_keys().collect(),
             add: read_readers(cursor)?,
             grants: read_grants(cursor)?,
+            signature: None,
         })
+    }
+
+    /// Reads a change and the signature that follows it.
+    pub(crate) fn read_signed(cursor: &mut Cursor<'_>) -> Result<Self, FormError> {
+        let mut change = Self::read(cursor)?;
+        change.signature = Some(Signature(cursor.array()?));
+        Ok(change)
     }
 }
 

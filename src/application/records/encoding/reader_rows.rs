@@ -1,16 +1,17 @@
-//! The encoding of reading keys, of the readers of confidential spaces, and of their grants.
-//! `confidential` decides who may change them.
+//! The encoding of reading keys, of the readers of confidential spaces, and of their grants and
+//! signatures. `confidential` decides who may change them.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use consortium_confidential::{Names, ReadingKey};
-use consortium_crypto::PublicKey;
+use consortium_crypto::{Digest, PublicKey, Signature};
+use serde_json::{Value, json};
 
 use super::form::{FormError, read_flag, read_key, require};
 use super::paid::Stamp;
 use super::reader_operations::{Grant, read_by_key, read_names, read_reading_key};
-use super::rows::{self, CONFIDENTIAL, READING_KEY};
+use super::rows::{self, CONFIDENTIAL, READING_KEY, SIGNATURE};
 use super::space::Who;
 use crate::read::{check_end, cursor_over};
 
@@ -70,6 +71,57 @@ pub struct StoredGrant {
     pub check: [u8; 32],
     /// The key that signed the operation with the grant.
     pub granter: PublicKey,
+}
+
+/// The newest signature of a reading key or of a list of readers. Members have not verified it, and
+/// an unsigned change since then has made it invalid.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct StoredSignature {
+    /// The signing key that holds the reading key, or the id of the space.
+    pub subject: Digest,
+    /// The key that signed the operation with the signature.
+    pub signer: PublicKey,
+    /// The signature.
+    pub signature: Signature,
+}
+
+/// What a signature covers. The two kinds have separate rows, because the creator of a space can
+/// choose someone's signing key as its id.
+#[derive(Clone, Copy)]
+#[repr(u8)]
+pub(crate) enum Signed {
+    ReadingKey = 0,
+    Readers = 1,
+}
+
+impl Signed {
+    pub(crate) fn row(self, subject: &[u8; 32]) -> Bytes {
+        [&[SIGNATURE, self as u8], &subject[..]].concat().into()
+    }
+}
+
+impl StoredSignature {
+    /// Converts the signature to JSON.
+    pub fn to_json(&self) -> Value {
+        json!({"subject": self.subject, "signer": self.signer, "signature": self.signature})
+    }
+
+    pub(crate) fn content(signer: &PublicKey, signature: &Signature) -> Bytes {
+        [&signer.as_bytes()[..], &signature.0].concat().into()
+    }
+
+    pub(crate) fn read(row: &[u8], content: &[u8]) -> Result<Self, FormError> {
+        let (mut key, mut cursor) = (cursor_over(row), cursor_over(content));
+        key.take(2)?;
+        let stored = Self {
+            subject: Digest(key.array()?),
+            signer: read_key(&mut cursor)?,
+            signature: Signature(cursor.array()?),
+        };
+        check_end(cursor.rest())?;
+        Ok(stored)
+    }
 }
 
 impl AnnouncedKey {

@@ -59,6 +59,12 @@ pub(crate) const OPEN_AGREEMENT: u8 = b'w';
 pub(crate) const GRANT: u8 = b'g';
 /// The first byte of the paid row for a reading key. The signing key follows.
 pub(crate) const READING_KEY: u8 = b'k';
+/// The first byte of the paid row for the signature of a reading key or of a list of readers.
+pub(crate) const SIGNATURE: u8 = b'l';
+/// The first byte of a row for a value that an open agreement would write to a confidential and
+/// forgettable space. The value's salted digest, the SHA-256 of its key and the agreement's id
+/// follow, and the body is the key.
+pub(crate) const PROPOSED: u8 = b'o';
 /// The first byte of the paid row for a confidential space's readers. The prefix follows.
 pub(crate) const CONFIDENTIAL: u8 = b'n';
 /// The first byte of the paid row for a set of business rules.

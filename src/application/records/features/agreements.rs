@@ -20,6 +20,7 @@ use super::step::Step;
 use super::write_limits::{check_agrees, check_not_read_only};
 use crate::records::encoding::agreement::{Agreement, AgreementState, Party, Proposal};
 use crate::records::encoding::code::{Code, refused};
+use crate::records::encoding::erasable::proposed_rows;
 use crate::records::encoding::paid::{Paid, Stamp};
 use crate::records::encoding::rows::{self, AGREEMENT, DEADLINE, member_of};
 use crate::records::encoding::space::Who;
@@ -34,6 +35,9 @@ const OPEN_MAX: usize = 256;
 const RETAINED_US: u64 = 30 * 86_400 * 1_000_000;
 /// The proposer's charge for each party and for itself, which covers a stamp and a row in a list.
 const PARTY_BYTES: u64 = 512;
+/// The proposer's charge for each forgettable value, which members store while the agreement is
+/// open. It covers the longest value and its row.
+const PROPOSED_VALUE_BYTES: u64 = 130 << 10;
 /// The maximum length of the names of all signers, which a version stores after a u8 length.
 const SIGNERS_BYTES_MAX: usize = u8::MAX as usize;
 /// The work of expiring agreements before a block, and what each of its operations adds to that.
@@ -79,6 +83,13 @@ impl Step<'_, '_> {
             parties: parties.collect(),
             transaction,
         };
+        // Members would drop a value that exceeds its class, after the parties have accepted it.
+        let mut conditions = agreement.transaction.conditions.iter();
+        if proposed_bytes(&agreement) > 0 && conditions.any(|(key, _)| key.starts_with(b"_size/")) {
+            return Err(rejection(
+                "the values of an agreement cannot have a size class",
+            ));
+        }
         self.check_lists(&agreement)?;
         self.touch_indexes(&agreement)?;
         self.meter.touch(self.draft, &agreement.row(), false)?;
@@ -87,10 +98,14 @@ impl Step<'_, '_> {
         }
         let mut paid = Paid::new(agreement.row(), self.signer, agreement.to_content());
         paid.amount += PARTY_BYTES * (agreement.parties.len() as u64 + 1);
+        paid.amount += proposed_bytes(&agreement);
         self.take_paid(std::slice::from_ref(&paid))?;
         self.draft.set_paid(&paid);
         for row in open_rows(&agreement) {
             self.draft.set(row, Some(Bytes::new()));
+        }
+        for (row, key) in proposed_rows(&agreement) {
+            self.draft.set(row, Some(Bytes::copy_from_slice(key)));
         }
         Ok(agreement.id.to_string().into())
     }
@@ -208,7 +223,11 @@ impl Step<'_, '_> {
             if self.is_table_key(key) {
                 return Err(rejection("an agreement cannot change a shared table"));
             }
-            if let Some(space) = self.spaces.of(key).filter(|it| it.rules.is_forgettable) {
+            let space = self.spaces.of(key).filter(|it| it.rules.is_forgettable);
+            // Members store the proposed values only of confidential spaces.
+            if let Some(space) =
+                space.filter(|it| self.spaces.confidential.at(&it.prefix).is_none())
+            {
                 let why = "an agreement cannot change a forgettable space";
                 return Err(space.refused(Code::Agreement, why));
             }
@@ -295,6 +314,7 @@ impl Draft {
             self.set(row, None);
         }
         self.set(drop_row(agreement), Some(Bytes::new()));
+        paid.amount -= proposed_bytes(agreement);
         paid.content = agreement.to_content();
         self.set_paid(&paid);
     }
@@ -358,13 +378,19 @@ fn members(agreement: &Agreement) -> BTreeSet<&str> {
     parties.chain(proposer).collect()
 }
 
-/// Returns the rows that exist while `agreement` is open: its deadline, and its places in lists.
+/// Returns the rows that exist while `agreement` is open: its deadline, its places in lists, and
+/// those for its forgettable values.
 fn open_rows(agreement: &Agreement) -> Vec<Bytes> {
     let account = member_of(agreement.proposer.signer.as_deref().unwrap_or_default());
     let lists = members(agreement).into_iter();
     let lists = lists.map(|member| rows::open_agreement(member, account, &agreement.id));
     let deadline = rows::deadline(agreement.deadline_us, &agreement.id);
-    lists.chain([deadline]).collect()
+    let values = proposed_rows(agreement).map(|(row, _)| row);
+    lists.chain([deadline]).chain(values).collect()
+}
+
+fn proposed_bytes(agreement: &Agreement) -> u64 {
+    PROPOSED_VALUE_BYTES * proposed_rows(agreement).count() as u64
 }
 
 /// Returns the row that schedules the removal of a closed agreement.

@@ -2,7 +2,7 @@
 //!
 //! A member has no secret, so it checks only forms, names and numbers: that a value looks like an
 //! envelope of the current epoch, and that a grant is addressed to a reader's announced key.
-//! Whether either of them opens is for the readers to find out.
+//! Whether either of them opens, or a signature is valid, is for the readers to find out.
 //!
 //! Invariants:
 //! - A new space lies under `_private/` exactly if it is confidential.
@@ -15,20 +15,22 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use consortium_confidential::{self as encryption, Header, PRIVATE, ReadingKey};
-use consortium_crypto::PublicKey;
+use consortium_crypto::{PublicKey, Signature};
 
 use super::step::Step;
 use crate::records::encoding::code::{Code, refused};
+use crate::records::encoding::erasable::{epoch_in, without_epoch};
 use crate::records::encoding::operation::Operation;
 use crate::records::encoding::paid::Paid;
 use crate::records::encoding::reader_operations::{
     Grant, NewConfidential, READERS_MAX, ReaderChange,
 };
 use crate::records::encoding::reader_rows::{
-    AnnouncedKey, ConfidentialSpace, SpaceReader, StoredGrant,
+    AnnouncedKey, ConfidentialSpace, Signed, SpaceReader, StoredGrant, StoredSignature,
 };
-use crate::records::encoding::rows::{self, CONFIDENTIAL, GRANT, READING_KEY};
+use crate::records::encoding::rows::{self, CONFIDENTIAL, GRANT, READING_KEY, SIGNATURE};
 use crate::records::encoding::space::{Mode, Space, Who};
+use crate::records::state::draft::Draft;
 use crate::records::state::spaces::Spaces;
 use crate::{Outcome, Signer, Signers};
 
@@ -41,8 +43,21 @@ pub(crate) fn may_drop(spaces: &Spaces, paid: &Paid) -> bool {
         [GRANT, rest @ ..] => rest
             .first_chunk::<32>()
             .is_none_or(|id| !existing.has_id(id)),
+        [SIGNATURE, kind, id @ ..] if *kind == Signed::Readers as u8 => {
+            id.first_chunk::<32>().is_none_or(|id| !existing.has_id(id))
+        }
         _ => true,
     }
+}
+
+/// Returns whether the state has any signature, which is impossible before format 4.
+pub(crate) fn has_signatures(draft: &mut Draft) -> bool {
+    let mut is_found = false;
+    draft.rows_of(&rows::row(SIGNATURE, &[]), |_, _| {
+        is_found = true;
+        false
+    });
+    is_found
 }
 
 /// Returns whether `who` is the name that `key` has now.
@@ -59,8 +74,12 @@ fn invalid(why: impl AsRef<str>) -> Outcome {
 }
 
 /// Checks that the rules of `space` make sense for encrypted values.
-fn check_terms(space: &Space) -> Result<(), Outcome> {
-    if space.rules.is_forgettable || space.rules.mode == Mode::Grow {
+fn check_terms(space: &Space, may_be_forgettable: bool) -> Result<(), Outcome> {
+    if space.rules.mode == Mode::Grow && space.rules.is_forgettable && may_be_forgettable {
+        let why = "a confidential space cannot be append-only";
+        return Err(refused(Code::BadRules, why));
+    }
+    if space.rules.is_forgettable && !may_be_forgettable || space.rules.mode == Mode::Grow {
         let why = "a confidential space cannot be append-only or forgettable";
         return Err(refused(Code::BadRules, why));
     }
@@ -99,7 +118,7 @@ impl Step<'_, '_> {
         let Some(space) = self.spaces.confidential.at(&after.prefix) else {
             return Ok(());
         };
-        check_terms(after)?;
+        check_terms(after, before.rules.is_forgettable)?;
         let reads = |who: &Who| space.readers.values().any(|reader| reader.who == *who);
         let member = |name: &str| Who::Member(name.to_owned());
         let is_read = reads(&after.owner)
@@ -117,7 +136,8 @@ impl Step<'_, '_> {
         space: &Space,
         new: &NewConfidential,
     ) -> Result<Vec<Paid>, Outcome> {
-        check_terms(space)?;
+        // A client that does not sign does not know how to keep envelopes out of the blocks.
+        check_terms(space, new.signature.is_some())?;
         if encryption::Space::new(new.origin, &space.prefix, new.names, new.id).is_err() {
             return Err(invalid(
                 "the prefix of a confidential space can have at most 960 bytes",
@@ -147,28 +167,49 @@ impl Step<'_, '_> {
         };
         self.add_readers(&mut created, &new.readers)?;
         check_everyone_is_granted(&created, new.readers.keys(), &new.grants)?;
-        self.rows_with_grants(created, &new.grants)
+        let mut rows = self.rows_with_grants(created, &new.grants)?;
+        rows.extend(self.signature_row(Signed::Readers, &new.id, new.signature));
+        Ok(rows)
     }
 
-    pub(crate) fn announce_reading_key(&mut self, key: ReadingKey) -> Result<(), Outcome> {
+    fn signature_row(
+        &self,
+        kind: Signed,
+        subject: &[u8; 32],
+        signature: Option<Signature>,
+    ) -> Option<Paid> {
+        let content = StoredSignature::content(self.signer.key()?, &signature?);
+        Some(Paid::new(kind.row(subject), self.signer, content))
+    }
+
+    pub(crate) fn announce_reading_key(
+        &mut self,
+        key: ReadingKey,
+        signature: Option<Signature>,
+    ) -> Result<(), Outcome> {
         let Some(own) = self.signer.member().and(self.signer.key()) else {
             let why = "only a member or one of its named clients can announce a reading key";
             return Err(refused(Code::Denied, why));
         };
         self.check_not_removed(None)?;
         let earlier = self.reading_key(own)?;
-        if earlier.is_some_and(|earlier| earlier.generation() >= key.generation()) {
+        let is_only_signed = signature.is_some() && earlier == Some(key);
+        if !is_only_signed && earlier.is_some_and(|it| it.generation() >= key.generation()) {
             return Err(invalid(
                 "the signer has already announced a reading key of this or a higher generation",
             ));
         }
-        let stamp = self.stamp();
-        let announced = AnnouncedKey { stamp, key };
-        let rows = vec![Paid::new(
-            announced.row(),
-            self.signer,
-            announced.to_content(),
-        )];
+        let mut rows = Vec::new();
+        if !is_only_signed {
+            let stamp = self.stamp();
+            let announced = AnnouncedKey { stamp, key };
+            rows.push(Paid::new(
+                announced.row(),
+                self.signer,
+                announced.to_content(),
+            ));
+        }
+        rows.extend(self.signature_row(Signed::ReadingKey, own.as_bytes(), signature));
         self.take_paid(&rows)?;
         self.store_paid(rows);
         Ok(())
@@ -217,7 +258,9 @@ impl Step<'_, '_> {
         let is_removal = !change.remove.is_empty()
             && change.add.is_empty()
             && change.grants.iter().all(|it| it.epoch == after.epoch);
-        let rows = self.rows_with_grants(after, &change.grants)?;
+        let signature = self.signature_row(Signed::Readers, &after.id, change.signature);
+        let mut rows = self.rows_with_grants(after, &change.grants)?;
+        rows.extend(signature);
         if changes_readers
             && let Some(waiting) = self.wait_for_owners(&space, &intent(prefix, change))
         {
@@ -230,6 +273,15 @@ impl Step<'_, '_> {
         }
         self.store_paid(rows);
         Ok(Bytes::new())
+    }
+
+    /// Returns what the state keeps of the `value` that an operation has for `key`.
+    pub(crate) fn as_stored<'v>(&self, key: &[u8], value: &'v [u8]) -> &'v [u8] {
+        if key.starts_with(PRIVATE.as_bytes()) && self.has_format_4() {
+            without_epoch(value)
+        } else {
+            value
+        }
     }
 
     /// Checks a write to a key under `_private/`.
@@ -253,15 +305,19 @@ impl Step<'_, '_> {
             return Ok(());
         };
         let (prefix, names) = (&space.prefix, confidential.names);
-        let header = Header::read(value).ok().filter(|it| it.names == names);
-        let Some(header) =
-            header.filter(|_| encryption::Space::has_stored_form(prefix, names, key))
+        let used = if space.rules.is_forgettable {
+            epoch_in(value)
+        } else {
+            let header = Header::read(value).ok().filter(|it| it.names == names);
+            header.map(|it| it.epoch)
+        };
+        let Some(used) = used.filter(|_| encryption::Space::has_stored_form(prefix, names, key))
         else {
             let why = "the value or the name of its key is not encrypted for this space";
             return Err(space.refused(Code::Confidential, why));
         };
-        if header.epoch != confidential.epoch {
-            let (used, current) = (header.epoch, confidential.epoch);
+        if used != confidential.epoch {
+            let current = confidential.epoch;
             let why = format!("the value is for epoch {used}, but the current one is {current}");
             return Err(space.refused(Code::StaleEpoch, &why));
         }
@@ -423,6 +479,7 @@ fn intent(prefix: &Bytes, change: &ReaderChange) -> Vec<u8> {
         remove: change.remove.clone(),
         add: change.add.clone(),
         grants: Vec::new(),
+        signature: None,
     };
     let bytes = Operation::ChangeReaders(prefix.clone(), intent).to_bytes();
     bytes.expect("a part of a decoded operation must encode")

@@ -212,6 +212,10 @@ impl Remover<'_> {
             .into_iter()
             .filter(|kind| Some(kind) >= from.first())
         {
+            // Even an empty scan counts as work, which must not change for format 3.
+            if kind == rows::SIGNATURE && !confidential::has_signatures(self.draft) {
+                continue;
+            }
             self.each_row(&[kind], from, |this, row, body| {
                 let paid = Paid::read(row, body).expect("a stored paid row must decode");
                 if paid.account != account || paid.amount == 0 {

@@ -46,6 +46,7 @@ impl Step<'_, '_> {
         }
         self.meter.keys(1)?;
         let head = self.check_write(key, new)?;
+        let new = new.map(|value| self.as_stored(key, value));
         let present = value(&head);
         let result_text = match operation {
             kv::Operation::CompareAndSet { old, .. } if present != old => {
@@ -94,7 +95,7 @@ impl Step<'_, '_> {
         Ok(Some(value))
     }
 
-    pub(crate) fn transact(&mut self, transaction: Transaction) -> Result<Bytes, Outcome> {
+    pub(crate) fn transact(&mut self, mut transaction: Transaction) -> Result<Bytes, Outcome> {
         self.meter
             .keys(transaction.conditions.len() + transaction.changes.len())?;
         let mut growth = Growth::default();
@@ -104,11 +105,17 @@ impl Step<'_, '_> {
             prefetcher.advance(self.draft, &transaction.changes, index);
             let checked = self.check_write(key, new.as_deref());
             let head = checked.inspect_err(|_| *self.failed_key = Some(key.clone()))?;
-            growth.add(self.signer.account(), key, &head, new.as_deref());
+            let new = new.as_deref().map(|value| self.as_stored(key, value));
+            growth.add(self.signer.account(), key, &head, new);
             let is_short = value(&head).is_none_or(|value| value.len() <= LEAF_BYTES_MAX);
             let is_kept = head.is_none() || is_short && heads_left > 0;
             heads_left -= usize::from(is_kept && head.is_some());
             heads.push(is_kept.then_some(head));
+        }
+        for (key, new) in &mut transaction.changes {
+            if let Some(value) = new {
+                value.truncate(self.as_stored(key, value).len());
+            }
         }
         // Check each distinct condition only once, because a check may have to read a long value.
         // For each key, `held` lists the conditions that were already found true. These lists stay
@@ -177,6 +184,7 @@ impl Step<'_, '_> {
         new: Option<&[u8]>,
     ) -> Result<Option<Head>, Outcome> {
         let head = self.head(key, true)?;
+        let (signed, new) = (new, new.map(|value| self.as_stored(key, value)));
         if let Some(space) = self.spaces.of(key) {
             space.check_writer(self.signer)?;
             space.check_change(value(&head), new)?;
@@ -186,7 +194,7 @@ impl Step<'_, '_> {
         if self.has_quotas() {
             self.check_quota_write(key, head.as_ref(), new)?;
             if key.starts_with(PRIVATE.as_bytes()) {
-                self.check_envelope(key, new)?;
+                self.check_envelope(key, signed)?;
             }
         } else if new.is_some() && self.draft.is_full() {
             return Err(bare_outcome(kv::Code::Full));

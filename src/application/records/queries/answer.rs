@@ -88,6 +88,10 @@ pub(crate) fn answer(walk: &Walk, query: &Query) -> Result<Answer, Missing> {
             page.reading_keys = format_3::reading_keys(walk, keys)?;
             None
         }
+        Query::Signatures(subjects) => {
+            page.signatures = format_3::signatures(walk, subjects)?;
+            None
+        }
         Query::Agreement(id) => {
             page.agreements.extend(format_3::agreement(walk, id)?);
             None

@@ -9,7 +9,9 @@ use crate::records::encoding::agreement::Agreement;
 use crate::records::encoding::form::FormError;
 use crate::records::encoding::paid::{Paid, Stamp};
 use crate::records::encoding::query::{Answer, Entry, Next, Range};
-use crate::records::encoding::reader_rows::{AnnouncedKey, ConfidentialSpace, StoredGrant};
+use crate::records::encoding::reader_rows::{
+    AnnouncedKey, ConfidentialSpace, Signed, StoredGrant, StoredSignature,
+};
 use crate::records::encoding::rows::{
     self, AGREEMENT, CONFIDENTIAL, OPEN_AGREEMENT, READING_KEY, SPACE, Version,
 };
@@ -150,6 +152,16 @@ pub(crate) fn reading_keys(walk: &Walk, keys: &[PublicKey]) -> Result<Vec<Announ
         .iter()
         .map(|key| rows::row(READING_KEY, key.as_bytes()));
     let found = rows.map(|row| get(walk, &row, AnnouncedKey::read));
+    found.filter_map(Result::transpose).collect()
+}
+
+pub(crate) fn signatures(
+    walk: &Walk,
+    subjects: &[Digest],
+) -> Result<Vec<StoredSignature>, Missing> {
+    let rows = |it: &Digest| [Signed::ReadingKey, Signed::Readers].map(|kind| kind.row(&it.0));
+    let rows = subjects.iter().flat_map(rows);
+    let found = rows.map(|row| get(walk, &row, StoredSignature::read));
     found.filter_map(Result::transpose).collect()
 }
 

@@ -4,6 +4,7 @@ mod answer;
 mod answer_format_3;
 pub mod catalog;
 pub mod closed;
+pub mod envelopes;
 pub(super) mod proof;
 mod scan;
 pub mod wanted;

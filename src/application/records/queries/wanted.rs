@@ -29,7 +29,7 @@ use crate::{Change, Reader, kv};
 /// whose keys have the same first n bytes as the start key.
 const ROWS: u8 = 0x1f;
 /// How many rows are read per request.
-const PAGE_ROWS: u8 = 64;
+pub(super) const PAGE_ROWS: u8 = 64;
 
 /// Responds to a request for raw rows. Returns `None` for any other request.
 pub(crate) fn answer(tree: &Tree, request: &[u8]) -> Option<Vec<u8>> {
@@ -50,7 +50,12 @@ pub(crate) fn answer(tree: &Tree, request: &[u8]) -> Option<Vec<u8>> {
 
 /// Reads up to `count` rows, starting at the key `from`. It stops at the first key that differs
 /// from `from` within the first `shared` bytes.
-fn read_rows(reader: &dyn Reader, from: &[u8], shared: usize, count: u8) -> Vec<(Bytes, Bytes)> {
+pub(super) fn read_rows(
+    reader: &dyn Reader,
+    from: &[u8],
+    shared: usize,
+    count: u8,
+) -> Vec<(Bytes, Bytes)> {
     let shared = u16::try_from(shared).unwrap_or(u16::MAX).to_le_bytes();
     let request = [&[ROWS, count], &shared[..], from].concat();
     let answer = Bytes::from(reader.query(&request).unwrap_or_default());

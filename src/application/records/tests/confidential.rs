@@ -39,6 +39,7 @@ fn new_space(prefix: &'static str, readers: &[&str], edit: impl Fn(&mut NewSpace
         check: [1; 32],
         readers: named(readers),
         grants: grants(readers, 1),
+        signature: None,
     });
     edit(&mut space);
     Operation::CreateSpaceWith(Box::new(space))

@@ -1,0 +1,58 @@
+//! Tells a member what it may store for a space that is both confidential and forgettable: only
+//! envelopes, and also those that open agreements would write. Like `wanted`, it changes nothing.
+
+use bytes::Bytes;
+use consortium_confidential::{Header, PRIVATE};
+use consortium_crypto::Digest;
+
+use super::wanted::{PAGE_ROWS, StandIns, forgettable_space, read_rows};
+use crate::Reader;
+use crate::records::encoding::erasable::{ENVELOPE_SALT, proposed_prefix};
+use crate::records::encoding::rows::{self, CONFIDENTIAL, PROPOSED};
+
+/// Returns whether `value` must not be stored for `key`, because that needs an envelope.
+pub fn is_unsealed(reader: &dyn Reader, key: &[u8], salt: &[u8; 32], value: &[u8]) -> bool {
+    if !key.starts_with(PRIVATE.as_bytes()) || *salt == ENVELOPE_SALT && Header::read(value).is_ok()
+    {
+        return false;
+    }
+    // Before format 3, an ordinary forgettable space could lie under `_private/`.
+    forgettable_space(reader, key).is_some_and(|prefix| {
+        let row = rows::row(CONFIDENTIAL, prefix);
+        let found = read_rows(reader, &row, row.len(), 1);
+        found.iter().any(|(found, _)| *found == row)
+    })
+}
+
+/// Returns whether an open agreement would write the value with `digest` to `key`, and the key has
+/// not had it yet. Proposing a value again must not save it from being forgotten.
+pub fn is_proposed(reader: &dyn Reader, key: &[u8], digest: &Digest) -> bool {
+    let prefix = proposed_prefix(key, digest);
+    let has_had = |it: StandIns<'_>| it.find(1..=it.newest(), digest).is_some();
+    !read_rows(reader, &prefix, prefix.len(), 1).is_empty()
+        && forgettable_space(reader, key).is_some()
+        && !StandIns::of(reader, key).is_some_and(has_had)
+}
+
+/// A value that an open agreement would write.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct ProposedValue {
+    /// The stored key.
+    pub key: Bytes,
+    /// The value's salted digest.
+    pub digest: Digest,
+    /// The position after this value.
+    pub next: Vec<u8>,
+}
+
+/// Returns one page of the proposed values from the position `from`, which is empty at first.
+pub fn proposed(reader: &dyn Reader, from: &[u8]) -> Vec<ProposedValue> {
+    let rows = read_rows(reader, &rows::row(PROPOSED, from), 1, PAGE_ROWS);
+    let value = |(row, key): (Bytes, Bytes)| {
+        let position = row.get(1..)?;
+        let (digest, next) = (Digest(*position.first_chunk()?), [position, &[0]].concat());
+        Some(ProposedValue { key, digest, next })
+    };
+    rows.into_iter().filter_map(value).collect()
+}
