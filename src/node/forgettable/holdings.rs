@@ -16,12 +16,14 @@ use std::{fs, io};
 
 use bytes::Bytes;
 use consortium_application::Reader;
+use consortium_application::records::envelopes::is_unsealed;
 use consortium_application::records::wanted::{StandIns, is_released};
 use consortium_crypto::Digest;
 
 use super::fetcher::SOUGHT_MAX;
 use super::files::{Files, Name, Place, Salted};
 use super::inbox::Inbox;
+use super::proposed::Proposed;
 
 /// The number of lock stripes, which is how many keys can wait for the disk concurrently.
 const LOCKS: usize = 32;
@@ -53,12 +55,14 @@ pub(crate) struct Holdings {
     locks: [Mutex<()>; LOCKS],
     /// The queue of the `forgettable` thread.
     pub(crate) inbox: Inbox,
+    pub(super) proposed: Proposed,
 }
 
 impl Holdings {
     /// Creates the store for the values in `files`.
     pub(crate) fn new(files: Files, state: State) -> Self {
         Self {
+            proposed: Proposed::beside(&files.0),
             files,
             state,
             locks: Default::default(),
@@ -74,6 +78,9 @@ impl Holdings {
     /// Stores a value if the application's state contains the value's salted digest. If the result
     /// is [`Found::Held`], the value is durable.
     pub(crate) fn take(&self, salted: &Salted) -> io::Result<Found<()>> {
+        if is_unsealed(&*self.state(), &salted.key, &salted.salt, &salted.value) {
+            return Ok(Found::Absent);
+        }
         let (place, digest) = (Place::of(&salted.key), salted.digest());
         let (number, _lock) = match self.lock_wanted(&place, &salted.key, &digest) {
             Ok(locked) => locked,

@@ -11,7 +11,9 @@ pub mod files;
 mod frame;
 mod holdings;
 mod inbox;
+mod proposed;
 mod released;
+mod strays;
 pub mod successor;
 mod worker;
 
@@ -19,6 +21,8 @@ pub use self::files::{FOLDER, Salted};
 pub(crate) use self::frame::MARK;
 pub(super) use self::holdings::{Found, Holdings};
 pub(super) use self::inbox::Watch;
+pub use self::proposed::FOLDER as PROPOSED_FOLDER;
+pub(super) use self::strays::Strays;
 pub(super) use self::worker::Worker;
 
 #[cfg(test)]

@@ -27,6 +27,7 @@ use super::frame::Frame;
 use super::holdings::{Found, Holdings};
 use super::inbox::KeyQueue;
 use super::released::ReleaseScan;
+use super::strays::Strays;
 use super::successor;
 use crate::status::SharedStatus;
 
@@ -58,6 +59,7 @@ pub(crate) struct Worker {
     /// The values inherited from a predecessor ledger, which `restore` left next to the genesis
     /// file.
     pub(crate) carried: Option<Files>,
+    pub(crate) strays: Strays,
 }
 
 /// A scan of all forgettable keys that is in progress.
@@ -153,6 +155,14 @@ impl Running {
                 .for_each(|frame| self.on_frame(from, frame));
         }
         self.ask();
+        let Worker {
+            strays,
+            holdings,
+            net,
+            ..
+        } = &mut self.worker;
+        let swept = strays.step(holdings, net);
+        self.unless_failed(swept);
     }
 
     /// Looks for the values of dropped keys in a few more files. Returns whether it made progress.
@@ -236,7 +246,7 @@ impl Running {
                 if self.served_bytes.get(&from) >= Some(&SERVED_BYTES_MAX) {
                     return;
                 }
-                let found = self.worker.holdings.read(&key, &digest);
+                let found = self.worker.holdings.read_any(&key, &digest);
                 let answer = match self.unless_failed(found) {
                     Some(Found::Held(salted)) => Frame::Have(salted).to_bytes(),
                     Some(Found::Lacking | Found::Forgotten | Found::Absent) | None => {
@@ -256,6 +266,10 @@ impl Running {
                     let taken = self.worker.holdings.take(&salted);
                     self.unless_failed(taken);
                     self.fetcher.found(now, &digest);
+                } else {
+                    let holdings = &self.worker.holdings;
+                    let taken = holdings.proposed.take(&*holdings.state(), &salted);
+                    self.unless_failed(taken);
                 }
             }
             Frame::Lack(digest) => {

@@ -7,6 +7,7 @@ use std::io;
 
 use bytes::Bytes;
 use consortium_api::{Answer, Encoding, ForgettableHost, ForgettableValue, Holding, Refusal};
+use consortium_application::records::envelopes::is_unsealed;
 use consortium_crypto::Digest;
 
 use super::readiness::refuse_if_removed;
@@ -16,12 +17,21 @@ use crate::handle::{Handle, Parts};
 impl ForgettableHost for Handle {
     fn keep(&self, key: Bytes, salt: [u8; 32], value: Bytes) -> Answer<'_, Holding<Digest>> {
         let salted = Salted { key, salt, value };
-        self.read(move |parts| to_response(holdings(parts)?.take(&salted), |()| salted.digest()))
+        self.read(move |parts| {
+            let holdings = holdings(parts)?;
+            if is_unsealed(&*holdings.state(), &salted.key, &salted.salt, &salted.value) {
+                let reason = "a confidential space accepts only envelopes, with a salt of zeros";
+                return Err(Refusal::Invalid {
+                    reason: reason.into(),
+                });
+            }
+            to_response(holdings.take_any(&salted), |()| salted.digest())
+        })
     }
 
     fn give(&self, key: Bytes, digest: Digest) -> Answer<'_, Holding<ForgettableValue>> {
         self.read(move |parts| {
-            to_response(holdings(parts)?.read(&key, &digest), |salted| {
+            to_response(holdings(parts)?.read_any(&key, &digest), |salted| {
                 let (value, encoding) = Encoding::write(&salted.value);
                 ForgettableValue {
                     salt: hex::encode(salted.salt),

@@ -152,6 +152,10 @@ impl Workers<'_> {
             shared_status: Arc::clone(&shared.status),
             me: shared.who.me,
             carried: shared.who.genesis.successor_of.map(|_| Files(carried)),
+            strays: forgettable::Strays::of(
+                &shared.dir.join(&shared.config.data),
+                shared.who.genesis.successor_of.is_some(),
+            ),
         };
         self.threads.start("forgettable", move || worker.run())
     }

@@ -82,7 +82,10 @@ impl Folder<'_> {
             let is_known = match folder {
                 // The file system creates this if the directory is a mount point.
                 _ if kind.is_dir() && name == "lost+found" => true,
-                "" if kind.is_dir() => FOLDERS.contains(&&name[..]) || name == forgettable::FOLDER,
+                "" if kind.is_dir() => {
+                    FOLDERS.contains(&&name[..])
+                        || [forgettable::FOLDER, forgettable::PROPOSED_FOLDER].contains(&&name[..])
+                }
                 "" => [STORE, LOCK].contains(&&name[..]),
                 "log" => is_log_name(&name) && kind.is_file(),
                 _ if kind.is_dir() => is_sled_name(&name),

@@ -1,0 +1,220 @@
+//! Makes erasure reach the forgettable values outside a member's own store: those of agreements
+//! (see `proposed`), and those in the data directories that `rejoin` has set aside.
+//!
+//! Each directory is swept again and again, in short slices. A value is moved into the member's
+//! store if a version needs it, and is erased if the state shows that it is no longer wanted.
+//!
+//! Invariants:
+//! - A value of a version is never erased merely because the state lacks it. The state may lag, and
+//!   a directory that was set aside is the operator's safety copy.
+//! - No symbolic link leads the sweep into another directory.
+
+use std::collections::VecDeque;
+use std::hash::{BuildHasher, RandomState};
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+use std::{fs, io};
+
+use consortium_application::records::envelopes::is_proposed;
+use consortium_application::records::wanted::StandIns;
+use consortium_net::{Lane, Net};
+
+use super::files::{FOLDER, Files, Name, Place, Salted};
+use super::holdings::{Found, Holdings};
+use super::proposed;
+
+/// How long one step may sweep, so that it hardly delays the erasure of other values.
+const SLICE: Duration = Duration::from_millis(20);
+/// The shortest pause between two sweeps of a directory, and between requests to peers.
+const PAUSE: Duration = Duration::from_secs(1);
+/// A sweep that has moved nothing is followed by a pause of this many times its work.
+const IDLE_FACTOR: u32 = 50;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Kind {
+    /// The files are numbered with heights.
+    Proposed,
+    /// The files are numbered with this ledger's versions.
+    Versions,
+    /// The files may have the version numbers of a predecessor ledger.
+    Foreign,
+}
+
+struct Sweep {
+    files: Files,
+    kind: Kind,
+    /// The directories of keys that this sweep has yet to visit.
+    left: Vec<Place>,
+    /// The time that this sweep has spent on values that it has left alone.
+    idle: Duration,
+    next: Instant,
+}
+
+pub(crate) struct Strays {
+    sweeps: VecDeque<Sweep>,
+    /// The position of the next proposed value to look for.
+    sought: Vec<u8>,
+    asked: Instant,
+}
+
+impl Strays {
+    /// Finds the directories for the data directory `data`.
+    pub(crate) fn of(data: &Path, is_successor: bool) -> Self {
+        let versions = if is_successor {
+            Kind::Foreign
+        } else {
+            Kind::Versions
+        };
+        let mut all = vec![(data.join(proposed::FOLDER), Kind::Proposed)];
+        for aside in set_aside(data) {
+            all.push((aside.join(FOLDER), versions));
+            all.push((aside.join(proposed::FOLDER), Kind::Proposed));
+        }
+        let sweep = |(path, kind)| Sweep {
+            files: Files(path),
+            kind,
+            left: Vec::new(),
+            idle: Duration::ZERO,
+            next: Instant::now(),
+        };
+        Self {
+            sweeps: all.into_iter().map(sweep).collect(),
+            sought: Vec::new(),
+            asked: Instant::now(),
+        }
+    }
+
+    /// Continues the sweep of one directory, and looks for missing values of open agreements.
+    pub(super) fn step(&mut self, holdings: &Holdings, net: &Net) -> io::Result<()> {
+        self.ask(holdings, net)?;
+        self.sweeps.rotate_left(1);
+        let now = Instant::now();
+        let mut sweeps = self.sweeps.iter_mut();
+        let due = sweeps.find(|it| !it.left.is_empty() || it.next <= now);
+        due.map_or(Ok(()), |sweep| sweep.advance(holdings))
+    }
+
+    /// Asks a peer for missing values of open agreements, if it is time for that.
+    fn ask(&mut self, holdings: &Holdings, net: &Net) -> io::Result<()> {
+        if self.asked.elapsed() < PAUSE {
+            return Ok(());
+        }
+        self.asked = Instant::now();
+        let requests = holdings
+            .proposed
+            .requests(&*holdings.state(), &mut self.sought)?;
+        if requests.is_empty() {
+            return Ok(());
+        }
+        // A fixed order of peers could coincide with the order of the pages.
+        let (peers, random) = (net.connected(), RandomState::new().hash_one(()) as usize);
+        if let Some(peer) = peers.get(random % peers.len().max(1)) {
+            for request in requests {
+                net.send(*peer, Lane::Bulk, request.to_bytes());
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Sweep {
+    fn advance(&mut self, holdings: &Holdings) -> io::Result<()> {
+        let began = Instant::now();
+        if self.left.is_empty() {
+            (self.idle, self.next) = (Duration::ZERO, began + PAUSE);
+            if is_directory(&self.files.0) {
+                let places = self
+                    .files
+                    .places()
+                    .filter_map(|it| it.map(Result::ok).transpose());
+                self.left = places.collect::<io::Result<_>>()?;
+            }
+            self.idle = began.elapsed();
+        }
+        while let Some(place) = self.left.pop() {
+            let visited = Instant::now();
+            if !self.visit(holdings, &place)? {
+                self.idle += visited.elapsed();
+            }
+            if began.elapsed() >= SLICE {
+                break;
+            }
+        }
+        self.next = Instant::now() + PAUSE.max(self.idle * IDLE_FACTOR);
+        Ok(())
+    }
+
+    /// Moves or erases the values of one key. Returns whether none is left.
+    fn visit(&self, holdings: &Holdings, place: &Place) -> io::Result<bool> {
+        let work = self.files.path(place, Name::Work);
+        let folders = || work.ancestors().skip(1).take(2);
+        if !folders().all(is_directory) {
+            return Ok(false);
+        }
+        let mut is_empty = true;
+        for name in self.files.names(place)? {
+            let is_file = fs::symlink_metadata(self.files.path(place, name));
+            let is_obsolete = match name {
+                _ if !is_file.is_ok_and(|it| it.is_file()) => false,
+                Name::Value(number, digest) => match self.files.read(place, number, digest) {
+                    Ok(Some(salted)) => self.is_obsolete(holdings, number, &salted)?,
+                    Ok(None) => true,
+                    // A damaged file is of no use, but still has most of the value.
+                    Err(error) if error.kind() == io::ErrorKind::InvalidData => true,
+                    Err(error) => return Err(error),
+                },
+                Name::Floor(_) | Name::Work => true,
+            };
+            if is_obsolete && !work.is_symlink() {
+                let _lock = holdings.proposed.lock();
+                self.files.erase(place, name)?;
+            }
+            is_empty &= is_obsolete;
+        }
+        let _lock = holdings.proposed.lock();
+        // This fails for a directory that still has a file.
+        folders().for_each(|folder| drop(fs::remove_dir(folder)));
+        Ok(is_empty)
+    }
+
+    /// Copies `salted` to the member's store if a version needs it. Returns whether its file, which
+    /// has `number`, can be erased.
+    fn is_obsolete(&self, holdings: &Holdings, number: u64, salted: &Salted) -> io::Result<bool> {
+        // This state is read first. If it lacks the proposal, `take` sees the agreement's version.
+        let state = holdings.state();
+        if self.kind == Kind::Proposed && is_proposed(&*state, &salted.key, &salted.digest()) {
+            return Ok(false);
+        }
+        if matches!(holdings.take(salted)?, Found::Held(()) | Found::Forgotten) {
+            return Ok(true);
+        }
+        Ok(match self.kind {
+            Kind::Proposed => state.height() >= number,
+            Kind::Versions => {
+                StandIns::of(&*state, &salted.key).is_some_and(|it| number < it.floor())
+            }
+            Kind::Foreign => false,
+        })
+    }
+}
+
+fn is_directory(path: &Path) -> bool {
+    fs::symlink_metadata(path).is_ok_and(|it| it.is_dir())
+}
+
+/// Returns the directories `DATA.replaced-N`. If `data` is a link, they are next to its target.
+fn set_aside(data: &Path) -> Vec<PathBuf> {
+    let data = fs::canonicalize(data).unwrap_or_else(|_| data.to_owned());
+    let start = format!(
+        "{}.replaced-",
+        data.file_name().unwrap_or_default().display()
+    );
+    let is_aside = |path: &PathBuf| {
+        let name = path.file_name().and_then(|name| name.to_str());
+        let number = name.and_then(|name| name.strip_prefix(&start));
+        number.is_some_and(|it| it.parse::<u32>().is_ok()) && is_directory(path)
+    };
+    let entries = data.parent().and_then(|parent| fs::read_dir(parent).ok());
+    let paths = entries.into_iter().flatten().flatten().map(|it| it.path());
+    paths.filter(is_aside).collect()
+}
