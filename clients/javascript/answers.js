@@ -45,11 +45,12 @@ import { eachRow, earlier, readHead, readSpace, readVersion, wasThereAt } from "
  * @property {Uint8Array} operation The encoded transaction.
  * @property {format3.Steps} transaction
  */
+/** @typedef {{subject: string, signer: string, signature: Uint8Array}} StoredSignature */
 /**
  * The fields that a page has if its query is one of this module.
  * @typedef {Partial<FoundRules & {provenance: Provenance | null, confidential: ConfidentialSpace |
  *   null, succeeded: string | null, grants: StoredGrant[], readingKeys: AnnouncedKey[],
- *   agreements: Agreement[]}>} Fields
+ *   signatures: StoredSignature[], agreements: Agreement[]}>} Fields
  */
 
 const STATES = /** @type {const} */ (["open", "executed", "rejected", "expired"]);
@@ -86,6 +87,14 @@ export function answerFormat3(walk, page, now) {
         const body = walk.get(row("k", unhex(key)));
         return body ? [readAnnouncedKey(body)] : [];
       });
+      return null;
+    case "signatures":
+      page.signatures = query.keys.flatMap((subject) =>
+        [0, 1].flatMap((kind) => {
+          const body = walk.get(row("l", [kind], unhex(subject)));
+          return body ? [paid(body, (reader) => readSignature(subject, reader))] : [];
+        }),
+      );
       return null;
     case "agreement": {
       const body = walk.get(row("a", unhex(query.id)));
@@ -218,6 +227,11 @@ function paid(body, read) {
   const content = read(reader);
   reader.end();
   return content;
+}
+
+/** @param {string} subject @param {Reader} reader @returns {StoredSignature} */
+function readSignature(subject, reader) {
+  return { subject, signer: reader.digest(), signature: reader.take(format3.SIGNATURE_BYTES) };
 }
 
 /** @param {Reader} reader @returns {Stamp} */

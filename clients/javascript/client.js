@@ -10,6 +10,7 @@ import { bytes, hex, littleEndian, part, Reader, same, timeOf, unhex } from "./b
 import { followChanges } from "./changes.js";
 import { isBare } from "./credentials.js";
 import { isEnvelope } from "./disclosure.js";
+import { NotHeld } from "./erasable.js";
 import { LedgerError, need, printable } from "./errors.js";
 import { follow } from "./events.js";
 import { throwWithKey } from "./failed-key.js";
@@ -108,7 +109,10 @@ export class Client {
       submitUnchecked: async (key, operation) =>
         this.#send(await this.#sign(key, operation, await this.#present())),
     });
-    this.#keyring = new Keyring(ledger, new Pins(pins, verifier.genesis.chain));
+    this.#keyring = new Keyring(
+      ledger,
+      new Pins(pins, verifier.genesis.chain, verifier.predecessor),
+    );
     this.#opener = new Opener(ledger, this.#keyring);
     this.#sealer = new Sealer(ledger, this.#keyring, this.#opener);
     this.#puts = new PutQueue(ledger, grouping, (operation) => this.#sealer.submit(operation));
@@ -282,7 +286,12 @@ export class Client {
   /** Has every value erased that `key` has held so far. @param {Data} key @param {Once} [once] */
   async forget(key, once, ...surplus) {
     checkCall("forget(key", ["id"], once, surplus);
-    return this.submit(operations.forget(key), once);
+    operations.keyPart(key);
+    const view =
+      (await this.#opener.isConfidential(bytes(key))) && (await this.#keyring.find(bytes(key)));
+    if (!view) return this.submit(operations.forget(key), once);
+    await this.#keyring.pins.checkKey(view.space, bytes(key));
+    return this.submit(operations.forget(await this.#keyring.storedKey(view, bytes(key))), once);
   }
 
   /**
@@ -397,6 +406,7 @@ export class Client {
     }
     const { entry, ...proved } = await this.record(key);
     if (entry?.error) throw entry.error;
+    if (entry?.state === "forgotten") throw new NotHeld(bytes(key), "forgotten");
     const kind = /** @type {const} */ ("value");
     return { kind, key: bytes(key), value: entry?.value ?? null, ...proved };
   }

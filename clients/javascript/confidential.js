@@ -78,14 +78,16 @@ export function readReadingKey(encoded) {
  * @param {Omit<Space, "id">} space @param {number} number
  * @param {Uint8Array} secret @param {Uint8Array} nameKey
  */
-async function keysOf({ origin, prefix, hidesNames }, number, secret, nameKey) {
+async function keysOf({ origin, prefix, hidesNames }, number, secret, nameKey, isErasable = false) {
   if (!startsWith(prefix, PRIVATE) || prefix.length > KEY_BYTES_MAX - TAG_DIGITS) {
     throw new RangeError("the prefix must begin with _private/ and have at most 960 bytes");
   }
   const names = uint(8, namesOf({ hidesNames }));
-  const id = await mac(nameKey, "space", [exactly32(origin, "the origin"), prefix, names]);
+  const label = isErasable ? "erasable space" : "space";
+  const id = await mac(nameKey, label, [exactly32(origin, "the origin"), prefix, names]);
   const check = await mac(secret, "epoch", [id, uint(32, number)]);
-  return new EpochKeys({ origin, prefix, hidesNames, id }, { number, check }, secret, nameKey);
+  const space = { origin, prefix, hidesNames, id };
+  return new EpochKeys(space, { number, check }, secret, nameKey, isErasable);
 }
 
 /** The secrets with which a reader seals and opens the values of one epoch. */
@@ -98,7 +100,9 @@ export class EpochKeys {
    * @param {Space} space @param {Epoch} epoch
    * @param {Uint8Array} secret @param {Uint8Array} nameKey
    */
-  constructor(space, epoch, secret, nameKey) {
+  constructor(space, epoch, secret, nameKey, isErasable = false) {
+    /** Whether the space is forgettable. Its id says so, so no member can deny it. */
+    this.isErasable = isErasable;
     this.space = space;
     this.epoch = epoch;
     this.#secret = secret;
@@ -109,13 +113,13 @@ export class EpochKeys {
    * Creates a space and its first epoch. Its `origin` is the chain id of the ledger.
    * @param {Omit<Space, "id">} space
    */
-  static async create(space) {
-    return keysOf(space, 1, await randomBytes(32), await randomBytes(32));
+  static async create(space, isErasable = false) {
+    return keysOf(space, 1, await randomBytes(32), await randomBytes(32), isErasable);
   }
 
   /** Creates the epoch that follows `current`. Its secret is independent of all earlier ones. */
   async nextEpoch(current = this.epoch.number) {
-    return keysOf(this.space, current + 1, await randomBytes(32), this.#nameKey);
+    return keysOf(this.space, current + 1, await randomBytes(32), this.#nameKey, this.isErasable);
   }
 
   /**
@@ -271,7 +275,10 @@ export class ReadingSecret {
         "the grant does not open with this reading key: ask the owner for a new grant";
       throw new ConfidentialError("grant_unreadable", message);
     }
-    const keys = await keysOf(space, epoch.number, both.slice(0, 32), both.slice(32));
+    const [secret, nameKey] = [both.slice(0, 32), both.slice(32)];
+    let keys = await keysOf(space, epoch.number, secret, nameKey);
+    if (!same(keys.space.id, space.id))
+      keys = await keysOf(space, epoch.number, secret, nameKey, true);
     if (!same(keys.space.id, space.id) || !same(keys.epoch.check, epoch.check)) {
       const message = "the grant contains the wrong secrets: ask the owner for a new grant";
       throw new ConfidentialError("grant_mismatch", message);

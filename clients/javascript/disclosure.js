@@ -32,6 +32,10 @@ export const KEY_BYTES_MAX = 1024;
 export const TAG_DIGITS = 64;
 export const HEADER_BYTES = 69;
 export const LENGTHS_BYTES = 6;
+/** The salt of an envelope's stand-in in a forgettable space. The envelope has its own. */
+export const ENVELOPE_SALT = new Uint8Array(32);
+/** What an operation has in place of such an envelope: its stand-in and its epoch. */
+const SEALED_STAND_IN = /^forgettable:[0-9a-f]{64}@([1-9][0-9]{0,9})$/;
 const OVERHEAD_BYTES = HEADER_BYTES + 16;
 
 /** A value cannot be sealed or opened, or a disclosure is invalid. */
@@ -42,7 +46,7 @@ export class ConfidentialError extends Error {
    * @param {"reading_key" | "grant_unreadable" | "grant_mismatch" | "not_envelope" | "other_epoch"
    *   | "envelope_unreadable" | "disclosure" | "plain_value" | "no_space" | "not_reader"
    *   | "no_grant" | "unknown_name" | "no_reading_key" | "revoked_reader" | "changed"
-   *   | "hidden_name"} code
+   *   | "hidden_name" | "forgotten" | "undelivered"} code
    * @param {string} message
    */
   constructor(code, message) {
@@ -93,6 +97,26 @@ export function readHeader(envelope) {
     salt: envelope.subarray(5, 37),
     commitment: envelope.subarray(37, HEADER_BYTES),
   };
+}
+
+/**
+ * Returns the epoch of an encrypted value in an operation, or null for any other value.
+ * @param {Uint8Array | null} [value]
+ */
+export function sealedEpoch(value) {
+  if (!value) return null;
+  if (isEnvelope(value)) return readHeader(value).epoch;
+  const epoch = Number(SEALED_STAND_IN.exec(text(value) ?? "")?.[1]);
+  return epoch < 2 ** 32 ? epoch : null;
+}
+
+/**
+ * Returns what the state keeps of an envelope's stand-in in an operation, or null for other values.
+ * @param {Uint8Array | null} value
+ */
+export function standInOf(value) {
+  const isStandIn = value && SEALED_STAND_IN.test(text(value) ?? "");
+  return isStandIn ? value.subarray(0, value.indexOf("@".charCodeAt(0))) : null;
 }
 
 /**

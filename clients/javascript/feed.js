@@ -7,6 +7,7 @@
 // - Nothing that a writer stores ends the feed. Only a failed request does.
 
 import { bytes, startsWith } from "./bytes.js";
+import { standInOf } from "./disclosure.js";
 import { effects, mayMatch, reload } from "./effects.js";
 import { LedgerError } from "./errors.js";
 import { hasKeys } from "./operations.js";
@@ -121,7 +122,12 @@ class Follower {
    */
   async #select(change) {
     if (change.key.length > 0 && !mayMatch(change.key, this.#prefix)) return null;
-    if (change.kind !== "forget" && this.#opener.isNeeded(change.key)) {
+    if (this.#opener.isNeeded(change.key)) {
+      // A forgettable value is not copied, and neither is its hidden name, which could therefore be
+      // under any prefix.
+      if (change.kind === "forget") return change;
+      const standIn = standInOf(change.value);
+      if (standIn) return { ...change, value: standIn };
       const writer = { client: change.client ?? "", signer: change.signers[0] ?? null };
       const opened = await this.#opener.change(change.key, change.value, writer, change.height);
       if (!opened) return null;

@@ -5,7 +5,7 @@
 
 import { checkOptions } from "./arguments.js";
 import { bytes, hex, join, part, Reader, uint, unhex } from "./bytes.js";
-import { HIDDEN, isEnvelope, isPrivate, PRIVATE, VISIBLE } from "./disclosure.js";
+import { HIDDEN, isPrivate, PRIVATE, sealedEpoch, VISIBLE } from "./disclosure.js";
 import { need, ProofError } from "./errors.js";
 import * as operations from "./operations.js";
 
@@ -27,6 +27,13 @@ import * as operations from "./operations.js";
 
 const [CREATE_SPACE, SET_RULES, ANNOUNCE, CHANGE_READERS] = [0x18, 0x19, 0x1a, 0x1b];
 const [PROPOSE, ACCEPT, REJECT] = [0x1c, 0x1d, 0x1e];
+/** The tags of the operations that end with a signature, from format 4. */
+const SIGNED = new Map([
+  [ANNOUNCE, 0x36],
+  [CREATE_SPACE, 0x37],
+  [CHANGE_READERS, 0x38],
+]);
+export const SIGNATURE_BYTES = 64;
 /** The first bytes of the operations that can contain a value. */
 const WRITES = [0x01, 0x04, 0x10, PROPOSE, ACCEPT];
 const LANGUAGE = 1;
@@ -139,6 +146,15 @@ export function changeReaders(prefix, { revision, check, remove, add, grants }) 
   ]);
 }
 
+/**
+ * Adds a signature to an announcement, a new confidential space or a change of readers.
+ * @param {Uint8Array} operation @param {Uint8Array | null} signature
+ */
+export function signed(operation, signature) {
+  const tag = SIGNED.get(operation[0]);
+  return tag && signature ? join([[tag], operation.subarray(1), signature]) : operation;
+}
+
 /** @param {string[]} parties @param {number} seconds @param {Uint8Array} transaction */
 export function propose(parties, seconds, transaction) {
   if (!Array.isArray(parties)) throw new TypeError('parties must be an array, such as ["bob"]');
@@ -183,6 +199,12 @@ export function readHidesNames(reader) {
  * @param {Uint8Array} data @returns {{name: string, [field: string]: any} | null}
  */
 export function describeOperation(data) {
+  for (const [tag, signedTag] of SIGNED) {
+    if (data[0] !== signedTag) continue;
+    const inner = describeOperation(join([[tag], data.subarray(1, -SIGNATURE_BYTES)]));
+    if (inner) (inner.confidential ?? inner).signature = hex(data.subarray(-SIGNATURE_BYTES));
+    return inner;
+  }
   const reader = new Reader(data);
   /** @type {<T>(read: () => T) => T | null} */
   const optional = (read) => (reader.flag() ? read() : null);
@@ -276,7 +298,7 @@ export function hasPlainPrivateValue(data) {
   // A malformed operation stays in its block too.
   if (!steps) return hex(data).includes(hex(PRIVATE));
   const all = [...steps.if, ...steps.do];
-  return all.some(({ key, value }) => isPrivate(key) && value && !isEnvelope(value));
+  return all.some(({ key, value }) => isPrivate(key) && value && sealedEpoch(value) === null);
 }
 
 /**

@@ -59,7 +59,7 @@ const MEMBERS = new TextEncoder().encode("every client that a member names");
 /** Reads the text of `genesis.json`. @param {string} json @returns {Genesis} */
 export function readGenesis(json) {
   const document = parseExactly(json.replace(/^\uFEFF/, ""));
-  need([1, 2, 3].includes(document.version), "the genesis document has an unknown version");
+  need([1, 2, 3, 4].includes(document.version), "the genesis document has an unknown version");
   const parameters = { ...PARAMETERS, ...document.parameters };
   const chain = hex(hash("chain", statement("genesis", ZERO, fieldsOf(document, parameters))));
   const nothing = { height: 0, digest: ZERO };

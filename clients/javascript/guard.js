@@ -8,7 +8,7 @@
 
 import { AccessError } from "./access.js";
 import { bytes, hex, join, same, text } from "./bytes.js";
-import { ConfidentialError, isEnvelope, isPrivate, PRIVATE, shown } from "./disclosure.js";
+import { ConfidentialError, isPrivate, PRIVATE, sealedEpoch, shown } from "./disclosure.js";
 import { LedgerError } from "./errors.js";
 import { describeOperation, stepsOf } from "./format3.js";
 import { remember } from "./keyring.js";
@@ -107,7 +107,7 @@ export class Guard {
     if (this.#ledger.verifier.genesis.application !== "records") return [];
     const forgettable = [];
     for (const { key, value } of steps) {
-      const isPlain = value && !digestIn(value) && !(isPrivate(key) && isEnvelope(value));
+      const isPlain = value && !digestIn(value) && !(isPrivate(key) && sealedEpoch(value) !== null);
       const namesKey = !isPrivate(key) || !value;
       if (!isPlain && !(namesKey && looksPrivate(key))) continue;
       const space = await this.#covering(key);
@@ -133,10 +133,11 @@ export class Guard {
     if (own && (isPrivate(key) || (isAtHome && own.forgettable))) return null;
     for await (const found of isAtHome ? search(spaces, key, 0) : matches(spaces, key)) {
       const { prefix, forgettable } = found.space;
-      if (!forgettable && (await this.#hidesNames(found.space)) === undefined) continue;
-      const kind = forgettable ? "forgettable" : "confidential";
+      const isPublic = (await this.#hidesNames(found.space)) === undefined;
+      if (isPublic && !forgettable) continue;
+      const kind = isPublic ? "forgettable" : "confidential";
       const near = `nearly matches the ${kind} space ${shown(prefix)}`;
-      if (!(forgettable && (own || (await this.#isInUse(key, found))))) {
+      if (!(isPublic && (own || (await this.#isInUse(key, found))))) {
         return mistyped(key, near, join([prefix, key.subarray(found.typed.length)]));
       }
       const typed = shown(found.typed);
@@ -203,8 +204,8 @@ export class Guard {
   }
 
   /** Returns undefined if the space is not confidential. @param {Found} space */
-  async #hidesNames({ prefix, forgettable }) {
-    if (forgettable || !isPrivate(prefix)) return undefined;
+  async #hidesNames({ prefix }) {
+    if (!isPrivate(prefix)) return undefined;
     const view = this.#keyring.cached(prefix);
     const isCurrent = view && view.page.certified.height >= (await this.height());
     return (isCurrent ? view : await this.#keyring.load(prefix, 0))?.space.hidesNames;
@@ -235,10 +236,13 @@ export class Guard {
   async #forget(key) {
     if (!looksPrivate(key)) return;
     await this.#refuseNearMiss(key);
-    if (isPrivate(key) && !(await this.#covering(key))?.forgettable) {
+    if (!isPrivate(key)) return;
+    const space = await this.#covering(key);
+    if (!space?.forgettable) {
       const what = `${shown(key)} is not in a forgettable space, so nothing was sent`;
-      throw new LedgerError("no_space", what, "Confidential values can only be deleted.");
+      throw new LedgerError("no_space", what, "Its values can only be deleted.");
     }
+    await this.#privateKey(key, space);
   }
 
   /**

@@ -66,6 +66,8 @@ interface ConnectBase {
 export interface PinStore {
   get(name: string): string | null | undefined | Promise<string | null | undefined>;
   set(name: string, text: string): unknown;
+  /** Without it, an entry that is no longer needed is set to the empty text. */
+  delete?(name: string): unknown;
 }
 
 /** The client trusts only `genesis` (the content of `genesis.json`), or its digest `chain`. */
@@ -277,6 +279,7 @@ export type Query =
   | { name: "rules"; prefix: Uint8Array; at: Moment }
   | { name: "confidential"; key: Uint8Array; reader: string | null; from: number; limit: number }
   | { name: "reading-keys"; keys: string[] }
+  | { name: "signatures"; keys: string[] }
   | { name: "agreement"; id: string }
   | { name: "agreements"; member: string; from: Uint8Array; limit: number }
   | { name: "provenance"; key: Uint8Array; version: number | null };
@@ -300,6 +303,8 @@ export interface ProvedPage extends Proved {
   succeeded?: string | null;
   grants?: Grant[];
   readingKeys?: AnnouncedKey[];
+  /** Members have not verified them. A subject is a signing key or the id of a space. */
+  signatures?: { subject: string; signer: string; signature: Uint8Array }[];
 }
 
 export interface Paging {

@@ -4,14 +4,16 @@
 // Invariants:
 // - Spaces, epochs and grants come only from verified proofs.
 // - No request contains a name that may be hidden. A space is found by listing its member's spaces.
-// - `current` returns only a state that a single faulty member cannot have chosen.
+// - `current` returns only a state that a single faulty member cannot have chosen, and whose
+//   readers follow from what this client remembers.
 
 import { bytes, hex, startsWith, unhex } from "./bytes.js";
 import { ReadingSecret } from "./confidential.js";
 import { ConfidentialError, PRIVATE, shown } from "./disclosure.js";
 import { need } from "./errors.js";
 import { transact } from "./operations.js";
-import { difference } from "./pins.js";
+import { changed } from "./pins.js";
+import { Signatures } from "./signatures.js";
 import { PAGE_SPACES, resume } from "./space-search.js";
 import { faultsOf } from "./views.js";
 
@@ -33,6 +35,8 @@ import { faultsOf } from "./views.js";
 /** The most spaces, and the most epochs, that are cached. A full cache is emptied. */
 const CACHE_MAX = 4096;
 const GRANTS_PER_PAGE = 100;
+/** How often a space is read if its readers keep changing while they are checked. */
+const READS_MAX = 4;
 const SLASH = 0x2f;
 
 /** Returns `_private/MEMBER/`, or `_private/` if `key` names no member. @param {Uint8Array} key */
@@ -58,6 +62,8 @@ export class Keyring {
   constructor(ledger, pins) {
     this.#ledger = ledger;
     this.pins = pins;
+    this.warn = ledger.warn;
+    this.signatures = new Signatures(ledger, pins, (generation) => this.readingSecret(generation));
   }
 
   /** The public key whose grants this client can open, if it has one. */
@@ -136,15 +142,31 @@ export class Keyring {
   async current(key, isTrusted = false) {
     let view = await this.#confirmed(key);
     if (isTrusted) {
-      await this.pins.replace(view.space);
+      await this.signatures.trust(view.space);
       return view;
     }
-    const pin = await this.pins.load(view.space.prefix);
-    // Another call may have pinned a newer state since this one was read.
-    if (pin && difference(pin, view.space)) view = await this.#confirmed(key);
-    await this.pins.checkKey(view.space, key);
-    await this.pins.check(pin, view.space);
-    return view;
+    for (let reads = 1; ; reads++) {
+      try {
+        await this.pins.checkKey(view.space, key);
+        await this.signatures.checkList(view.space);
+        return view;
+      } catch (error) {
+        if (!(error instanceof ConfidentialError) || reads === READS_MAX) throw error;
+        // The signature or the pin may be newer than the list that was read.
+        const { revision } = view.space;
+        view = await this.#confirmed(key);
+        if (view.space.revision === revision) throw error;
+      }
+    }
+  }
+
+  /** Returns the secrets with which to seal, for a result of `current`. @param {View} view */
+  async currentKeys(view) {
+    const { prefix, epoch, check } = view.space;
+    const keys = await this.keys(view, epoch);
+    // A grant has a check of its own, which nobody has signed.
+    if (hex(keys.epoch.check) === check) return keys;
+    throw changed(prefix, `has been shown with two secrets for epoch ${epoch}`);
   }
 
   /** @param {Uint8Array} key */

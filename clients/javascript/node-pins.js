@@ -2,9 +2,23 @@
 // Stores the pins of confidential spaces in the same files as the command line.
 
 import { randomUUID } from "node:crypto";
-import { mkdir, open, readFile, rename } from "node:fs/promises";
+import { mkdir, open, readdir, readFile, rename, rm, stat } from "node:fs/promises";
 import { homedir } from "node:os";
-import { dirname, join } from "node:path";
+import { basename, dirname, join } from "node:path";
+
+import { PENDING } from "./erasable.js";
+
+/** How long the nonce of an interrupted write is kept, which is as long as its id lasts. */
+const PENDING_MS = 24 * 3600 * 1000;
+
+/** @param {string} folder */
+async function expirePending(folder) {
+  for (const name of (await readdir(folder)).filter((it) => it.startsWith(PENDING))) {
+    const written = await stat(join(folder, name)).catch(() => null);
+    if (written && written.mtimeMs < Date.now() - PENDING_MS)
+      await rm(join(folder, name), { force: true });
+  }
+}
 
 /**
  * Returns a store for the option `pins`, in `home`, `CONSORTIUM_HOME` or `~/.consortium`.
@@ -31,6 +45,8 @@ export function pinFiles(home) {
         await file.close();
       }
       await rename(draft, pathOf(name));
+      if (basename(name).startsWith(PENDING)) await expirePending(dirname(draft));
     },
+    delete: (name) => rm(pathOf(name), { force: true }),
   };
 }

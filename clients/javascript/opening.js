@@ -12,11 +12,14 @@ import {
   isEnvelope,
   isPrivate,
   readHeader,
+  sealedEpoch,
   shown,
   TAG_DIGITS,
 } from "./disclosure.js";
+import { Fetcher } from "./erasable.js";
 import { noSpace, notReader, remember } from "./keyring.js";
 import { pause } from "./members.js";
+import { digestIn } from "./operations.js";
 
 /** @import { Connection } from "./connection.js" */
 /** @import { Steps } from "./format3.js" */
@@ -45,6 +48,7 @@ export function mayHide(key, prefix = key) {
 export class Opener {
   #ledger;
   #keyring;
+  #fetcher;
   /** The keys behind stored keys, both in hex. @type {Map<string, string>} */
   #names = new Map();
   /** The epochs whose grant has been waited for. @type {Map<string, boolean>} */
@@ -54,6 +58,7 @@ export class Opener {
   constructor(ledger, keyring) {
     this.#ledger = ledger;
     this.#keyring = keyring;
+    this.#fetcher = new Fetcher(ledger);
   }
 
   /** Returns whether reading `key` involves this module. @param {Uint8Array} key */
@@ -144,11 +149,39 @@ export class Opener {
       const key = await this.#nameOf(storedKey, height);
       return same(key, storedKey) ? entry : { ...entry, key, storedKey };
     }
-    if (!isEnvelope(envelope)) return entry;
-    const opened = await this.#open(storedKey, envelope, entry, height);
-    if (!(opened instanceof ConfidentialError)) return { ...entry, ...opened, storedKey, envelope };
+    if (!(await this.isSealed(storedKey, envelope))) return entry;
     const key = unhex(this.#names.get(hex(storedKey)) ?? hex(storedKey));
+    // A hidden name is erased with its value.
+    const forgotten = { ...entry, key, state: "forgotten", storedKey };
+    if (entry.state === "forgotten") return forgotten;
+    const opened = await this.open(storedKey, envelope, entry, height);
+    if (!(opened instanceof ConfidentialError)) return { ...entry, ...opened, storedKey, envelope };
+    if (opened.code === "forgotten") return forgotten;
     return { ...entry, key, state: "unreadable", value: null, storedKey, envelope, error: opened };
+  }
+
+  /**
+   * Returns whether a stored value is an envelope, or the stand-in of one.
+   * @param {Uint8Array} storedKey @param {Uint8Array} value
+   */
+  async isSealed(storedKey, value) {
+    if (!digestIn(value)) return isEnvelope(value);
+    // Before format 3, an ordinary forgettable space could lie under `_private/`.
+    if (!this.#ledger.verifier.hasOlderData) return true;
+    return Boolean(this.#keyring.cached(storedKey) ?? (await this.#keyring.load(storedKey, 0)));
+  }
+
+  /**
+   * Returns the envelope that `held` is or stands for.
+   * @param {Uint8Array} storedKey @param {Uint8Array} held @param {number} height
+   */
+  async behind(storedKey, held, height) {
+    if (isEnvelope(held)) return held;
+    // Someone who cannot open the envelope need not fetch it.
+    await this.#withView(storedKey, 0, height, async (view) =>
+      this.#keyring.nameKeys(await this.#withGrant(view, view.space.epoch)),
+    );
+    return this.#fetcher.fetch(storedKey, held);
   }
 
   /**
@@ -178,9 +211,9 @@ export class Opener {
     for (const step of steps.do) {
       const { key, value } = step;
       if (!value) transaction.do.push(await named(step));
-      else if (!this.isNeeded(key) || !isEnvelope(value)) transaction.do.push(step);
+      else if (!this.isNeeded(key) || sealedEpoch(value) === null) transaction.do.push(step);
       else {
-        const opened = await this.#open(key, value, writer, height);
+        const opened = await this.open(key, value, writer, height);
         const isOpen = !(opened instanceof ConfidentialError);
         if (!isOpen) unreadable.push({ key, signer, error: opened });
         transaction.do.push(isOpen ? opened : step);
@@ -211,7 +244,7 @@ export class Opener {
     let problem = null;
     if (value) {
       if (!isEnvelope(value)) return { key: storedKey, value, problem };
-      const opened = await this.#open(storedKey, value, writer, height);
+      const opened = await this.open(storedKey, value, writer, height);
       if (!(opened instanceof ConfidentialError)) return { ...opened, problem };
       problem = opened.message;
     }
@@ -239,7 +272,7 @@ export class Opener {
   async disclose(storedKey, envelope, { client, signer }, height) {
     const { epoch } = readHeader(envelope);
     return this.#withView(storedKey, epoch, height, async (view) => {
-      const keys = await this.#keys(view, epoch);
+      const keys = await this.#keyring.keys(await this.#withGrant(view, epoch), epoch);
       try {
         const content = await keys.disclose({ storedKey, signer: unhex(client) }, envelope);
         return { space: view.space, ...content };
@@ -252,11 +285,13 @@ export class Opener {
   }
 
   /**
-   * @param {Uint8Array} storedKey @param {Uint8Array} envelope @param {Writer} writer
+   * Returns the key and the value in an envelope or behind its stand-in, or why they do not open.
+   * @param {Uint8Array} storedKey @param {Uint8Array} held @param {Writer} writer
    * @param {number} height
    */
-  async #open(storedKey, envelope, writer, height) {
+  async open(storedKey, held, writer, height) {
     try {
+      const envelope = await this.behind(storedKey, held, height);
       const { space, name, value } = await this.disclose(storedKey, envelope, writer, height);
       if (!space.hidesNames) return { key: storedKey, value };
       return {
@@ -298,8 +333,8 @@ export class Opener {
     return view;
   }
 
-  /** @param {View} view @param {number} epoch */
-  async #keys(view, epoch) {
+  /** Waits once for the grant of a new reader. @param {View} view @param {number} epoch */
+  async #withGrant(view, epoch) {
     const { id, prefix, readers } = view.space;
     const isNew = readers.some(
       ({ key, firstEpoch }) => key === this.#keyring.reader && !firstEpoch,
@@ -311,7 +346,7 @@ export class Opener {
         view = (await this.#keyring.load(prefix, epoch)) ?? view;
       }
     }
-    return this.#keyring.keys(view, epoch);
+    return view;
   }
 
   /**
@@ -349,7 +384,8 @@ export class Opener {
       const query = { key: storedKey, from: null, limit: NAME_VERSIONS_MAX };
       const page = await this.#ledger.page({ name: "history", ...query });
       for (const entry of page.entries) {
-        if (entry.value && !(await this.entry(entry, page.certified.height)).error) break;
+        if (entry.state !== "present") continue;
+        if (!(await this.entry(entry, page.certified.height)).error) break;
       }
     }
     const known = isTag && this.#names.get(hex(storedKey));

@@ -1,122 +1,246 @@
 // @ts-check
-// Remembers each confidential space's id, its highest epoch and its readers' keys.
+// Remembers each confidential space's id, its newest list of readers, and their keys.
 //
-// A vote can replace a space or give a reader's name to someone else, and the ledger then certifies
-// that. A writer therefore compares the space with what it saw before, and stops at a difference
-// until the user accepts it. The names and contents of pins are those of the command line's files.
+// A vote can replace a space or give a reader's name to someone else, and a colluding quorum can
+// certify anything. A writer therefore compares the space with what it saw before, and stops at a
+// difference until the user accepts it. The names and contents of pins are those of the command
+// line's files.
 
-import { hex, parseExactly } from "./bytes.js";
+import { bytes, hex, parseExactly, part, uint, unhex } from "./bytes.js";
 import { ConfidentialError, PRIVATE, shown } from "./disclosure.js";
+import { statement } from "./genesis.js";
 import { sha256 } from "./hashes.js";
 
 /** @import { ConfidentialSpace } from "./answers.js" */
 /**
- * @typedef {object} PinStore For example a `Map`. Both methods may return promises.
+ * @typedef {object} PinStore For example a `Map`. All methods may return promises.
  * @property {(name: string) => string | null | undefined | Promise<string | null | undefined>} get
  * @property {(name: string, text: string) => unknown} set
+ * @property {(name: string) => unknown} [delete]
  */
 /**
- * @typedef {{id: string, epoch: number, readers: Record<string, string>, trusted: boolean}} Pin
+ * @typedef {{revision: number, digest: string, signed: boolean, approved: string[]}} PinnedList
+ *   Only the approved readers may sign the next list, or get an epoch from this client. For them,
+ *   it has more than the members' word.
+ */
+/**
+ * @typedef {{id: string, epoch: number, readers: Record<string, string>, trusted: boolean,
+ *   list: PinnedList | null}} Pin
  *   A space that the user has created or trusted supersedes overlapping pins.
  */
 /**
- * @typedef {Pick<ConfidentialSpace, "prefix" | "id" | "epoch"> &
- *   {readers: {name: string, key: string}[]}} Pinned
+ * The readers and the current epoch of a space, as its owner signs them.
+ * @typedef {Pick<ConfidentialSpace, "prefix" | "id" | "revision" | "epoch" | "check"> &
+ *   {readers: {name: string, key: string}[]}} List
  */
+/** @typedef {{key: string, generation: number, signed: boolean}} KnownKey */
 
 /** The most names in a pin, including those of former readers. */
 const NAMES_MAX = 256;
 const ADVICE = "If you expected that, call confidential.trust(prefix).";
+const UNSIGNED =
+  "has readers that its owner has not signed. Either the owner has used an earlier release, and " +
+  "can sign them by starting an epoch, or the members are lying";
+
+/** @param {List} list */
+export function listStatement({ id, revision, epoch, check, readers }) {
+  const sorted = [...readers].sort((a, b) => (a.key < b.key ? -1 : 1));
+  const named = sorted.flatMap(({ key, name }) => [unhex(key), part(name)]);
+  return statement("readers", id, [
+    [1],
+    uint(32, revision),
+    uint(32, epoch),
+    unhex(check),
+    ...named,
+  ]);
+}
+
+/** @param {Uint8Array} subject */
+export const fileOf = (subject, start = "") => `${start}${hex(sha256(subject))}.json`;
+/** @param {List} list */
+const digestOf = (list) => hex(sha256(listStatement(list)));
+/** @param {Pin | null} pin */
+const approvedIn = (pin) => pin?.list?.approved ?? Object.values(pin?.readers ?? {});
 
 export class Pins {
   #store;
-  #chain;
+  #chains;
 
-  /** @param {PinStore} store @param {string} chain */
-  constructor(store, chain) {
+  /**
+   * @param {PinStore} store @param {string} chain
+   * @param {string | null} [predecessor] Its entries count where this ledger has none.
+   */
+  constructor(store, chain, predecessor) {
     if (typeof store?.get !== "function" || typeof store.set !== "function") {
       throw new TypeError("pins must have the methods get and set, as a Map has");
     }
     this.#store = store;
-    this.#chain = chain;
+    this.#chains = predecessor ? [chain, predecessor] : [chain];
   }
 
   /** @param {Uint8Array} prefix @returns {Promise<Pin | null>} */
   async load(prefix) {
-    const written = await this.#store.get(this.#nameOf(prefix));
-    if (written === undefined || written === null) return null;
+    const written = await this.#text(fileOf(prefix));
+    if (written === null) return null;
     try {
-      const { id, epoch, readers, trusted } = parseExactly(written);
-      const keys = [id, ...Object.values(readers)];
-      if (Number.isSafeInteger(epoch) && keys.every((it) => /^[0-9a-f]{64}$/.test(it))) {
-        return { id, epoch, readers, trusted: trusted === true };
+      const { id, epoch, readers, trusted, list = null } = parseExactly(written);
+      const keys = [
+        id,
+        ...Object.values(readers),
+        ...(list ? [list.digest, ...list.approved] : []),
+      ];
+      const numbers = [epoch, list ? list.revision : 0];
+      if (numbers.every(Number.isSafeInteger) && keys.every((it) => /^[0-9a-f]{64}$/.test(it))) {
+        return { id, epoch, readers, trusted: trusted === true, list };
       }
     } catch {
       // Reported below.
     }
-    const message = `the pin ${this.#nameOf(prefix)} of ${shown(prefix)} is damaged`;
+    const message = `the pin ${this.#chains[0]}/${fileOf(prefix)} of ${shown(prefix)} is damaged`;
     throw new ConfidentialError("changed", `${message}. Call confidential.trust(prefix).`);
   }
 
   /**
    * Throws if another space has contained `key`, whatever its prefix was.
-   * @param {Pinned} space @param {Uint8Array} key
+   * @param {Pick<List, "prefix" | "id">} space @param {Uint8Array} key
    */
   async checkKey({ prefix, id }, key) {
     const own = await this.load(prefix);
     if (own && own.id !== id) throw changed(prefix, "has been replaced by another space");
     for (let length = PRIVATE.length; !own?.trusted && length <= key.length; length++) {
       const other = key.subarray(0, length);
-      if (length !== prefix.length && (await this.#store.get(this.#nameOf(other)))) {
+      if (length !== prefix.length && (await this.#text(fileOf(other)))) {
         throw changed(prefix, `has replaced the space ${shown(other)}`);
       }
     }
   }
 
+  /** Throws if `list` contradicts its pin, or returns whether it is pinned. @param {List} list */
+  async has(list) {
+    return (await this.#consistent(list))?.list?.digest === digestOf(list);
+  }
+
   /**
-   * Throws if `space` contradicts `pin`, and otherwise remembers what is new.
-   * @param {Pin | null} pin @param {Pinned} space
+   * Pins a list that the members show, unless nobody whom the client knows has signed it.
+   * @param {List} list @param {string | undefined} signer @param {boolean} isStrict
    */
-  async check(pin, space) {
-    const what = pin && difference(pin, space);
-    if (what) throw changed(space.prefix, what);
-    const isComplete = space.readers.every(({ name }) => Object.hasOwn(pin?.readers ?? {}, name));
-    if (pin?.epoch !== space.epoch || !isComplete) await this.update(space);
+  async advance(list, signer, isStrict) {
+    const earlier = await this.#consistent(list);
+    if (!signer && (isStrict || earlier?.list?.signed)) throw changed(list.prefix, UNSIGNED);
+    const isApproved = (/** @type {string} */ key) => !earlier || approvedIn(earlier).includes(key);
+    if (signer && !isApproved(signer)) {
+      const what = `has readers that are signed by ${signer}, which this client does not know`;
+      throw changed(list.prefix, what);
+    }
+    const pin = pinOf(list, Boolean(signer), earlier);
+    if (!signer) pin.list.approved = pin.list.approved.filter(isApproved);
+    await this.write(fileOf(list.prefix), pin);
   }
 
-  /** Remembers `space`, and keeps the names of its former readers. @param {Pinned} space */
-  async update(space) {
-    const pin = await this.load(space.prefix);
-    const former = pin?.id === space.id ? pin : null;
-    await this.replace(space, former, former?.trusted ?? false);
+  /** Throws unless all readers are approved or meant. @param {List} it @param {string[]} meant */
+  async checkApproved({ prefix, readers }, meant) {
+    const approved = [...meant, ...approvedIn(await this.load(prefix))];
+    const other = readers.find(({ key }) => !approved.includes(key));
+    if (!other) return;
+    const what = `has got the reader ${other.name} with the key ${other.key}, without a signature`;
+    throw changed(prefix, what);
   }
 
-  /** @param {Pinned} space @param {Pin | null} [former] */
-  async replace({ prefix, id, epoch, readers }, former = null, trusted = true) {
-    const current = new Map(readers.map(({ name, key }) => [name, key]));
-    const others = Object.entries(former?.readers ?? {}).filter(([name]) => !current.has(name));
-    const names = Object.fromEntries([...current, ...others].slice(0, NAMES_MAX));
-    const pin = { id, epoch: Math.max(epoch, former?.epoch ?? 0), readers: names, trusted };
-    await this.#store.set(this.#nameOf(prefix), `${JSON.stringify(pin, null, 2)}\n`);
+  /** Approves the readers that the client wants as one of several owners. @param {List} asked */
+  async approve({ prefix, readers }) {
+    const pin = await this.load(prefix);
+    if (!pin?.list) return;
+    pin.list.approved = [...new Set([...pin.list.approved, ...readers.map(({ key }) => key)])];
+    await this.write(fileOf(prefix), pin);
   }
 
-  /** @param {Uint8Array} prefix */
-  #nameOf(prefix) {
-    return `${this.#chain}/${hex(sha256(prefix))}.json`;
+  /**
+   * Remembers a list that the client has made, or that the user has trusted.
+   * @param {List} list @param {boolean} isSigned
+   */
+  async update(list, isSigned, isTrusted = false) {
+    const pin = pinOf(list, isSigned, isTrusted ? null : await this.load(list.prefix));
+    await this.write(fileOf(list.prefix), { ...pin, trusted: isTrusted || pin.trusted });
+    for (const { name, key } of list.readers) {
+      if ((await this.keyOf(name)) !== key) await this.write(fileOf(bytes(name), "name-"), key);
+    }
   }
+
+  /**
+   * Returns the key that `name` had in the last list that the user has made or trusted.
+   * @param {string} name @returns {Promise<string | null>}
+   */
+  keyOf(name) {
+    return this.read(fileOf(bytes(name), "name-"));
+  }
+
+  /** @param {string} name */
+  async read(name) {
+    try {
+      return JSON.parse((await this.#text(name)) || "null");
+    } catch (error) {
+      if (!(error instanceof SyntaxError)) throw error;
+      throw new ConfidentialError("changed", `the pin ${name} is damaged. Delete it.`);
+    }
+  }
+
+  /** @param {string} name @param {unknown} content */
+  async write(name, content) {
+    await this.#store.set(`${this.#chains[0]}/${name}`, `${JSON.stringify(content, null, 2)}\n`);
+  }
+
+  /** @param {string} name */
+  async remove(name) {
+    const [store, path] = [this.#store, `${this.#chains[0]}/${name}`];
+    await (store.delete ? store.delete(path) : store.set(path, ""));
+  }
+
+  /** @param {string} name */
+  async #text(name) {
+    for (const chain of this.#chains) {
+      const written = await this.#store.get(`${chain}/${name}`);
+      if (written !== undefined && written !== null) return written;
+    }
+    return null;
+  }
+
+  /** @param {List} list */
+  async #consistent(list) {
+    const pin = await this.load(list.prefix);
+    const what = pin && difference(pin, list);
+    if (what) throw changed(list.prefix, what);
+    return pin;
+  }
+}
+
+/**
+ * Returns the pin for `list`, with the names of the former readers in `earlier`.
+ * @param {List} list @param {boolean} signed @param {Pin | null} earlier
+ */
+function pinOf(list, signed, earlier) {
+  const { id, epoch, revision, readers } = list;
+  const former = earlier?.id === id ? earlier : null;
+  const current = new Map(readers.map(({ name, key }) => [name, key]));
+  const others = Object.entries(former?.readers ?? {}).filter(([name]) => !current.has(name));
+  const names = Object.fromEntries([...current, ...others].slice(0, NAMES_MAX));
+  const pinned = { revision, digest: digestOf(list), signed, approved: [...current.values()] };
+  return { id, epoch, readers: names, trusted: former?.trusted ?? false, list: pinned };
 }
 
 /** @param {Uint8Array} prefix @param {string} what */
-function changed(prefix, what) {
+export function changed(prefix, what) {
   return new ConfidentialError("changed", `the space ${shown(prefix)} ${what}. ${ADVICE}`);
 }
 
-/** Returns how `space` contradicts `pin`, if it does. @param {Pin} pin @param {Pinned} space */
-export function difference(pin, { id, epoch, readers }) {
+/** Returns how `list` contradicts `pin`, if it does. @param {Pin} pin @param {List} list */
+function difference(pin, list) {
+  const { id, epoch, revision, readers } = list;
   if (id !== pin.id) return "has been replaced by another space";
   if (epoch < pin.epoch) return `is in epoch ${epoch}, but this client has seen ${pin.epoch}`;
-  const changed = readers.find(
+  const replaced = readers.find(
     ({ name, key }) => Object.hasOwn(pin.readers, name) && pin.readers[name] !== key,
   );
-  return changed && `has another key for its reader ${changed.name}`;
+  if (replaced) return `has another key for its reader ${replaced.name}`;
+  const isOld = pin.list && revision <= pin.list.revision && digestOf(list) !== pin.list.digest;
+  return isOld ? "has other or older readers than this client has seen" : null;
 }

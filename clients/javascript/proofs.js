@@ -6,13 +6,13 @@
 import { answerFormat3 } from "./answers.js";
 import { checkNoSurplus } from "./arguments.js";
 import { bytes, hex, isWide, parseExactly, Reader, same, timeOf, uint, unhex } from "./bytes.js";
-import { verifyDisclosure } from "./disclosure.js";
+import { ENVELOPE_SALT, verifyDisclosure } from "./disclosure.js";
 import { isSigned } from "./ed25519.js";
 import { need, ProofError } from "./errors.js";
 import { isGuaranteed } from "./finality.js";
 import { headerDigest, readGenesis, statement } from "./genesis.js";
 import { hash } from "./hashes.js";
-import { codeName } from "./operations.js";
+import { codeName, standIn } from "./operations.js";
 import { writeQuery } from "./queries.js";
 import { checkAnswer } from "./records.js";
 import { logRoot, mapValue } from "./trees.js";
@@ -88,6 +88,8 @@ export class Verifier {
     this.format = Number(version);
     /** Whether the ledger may have data from before format 3, when `_private/` was not reserved. */
     this.hasOlderData = version < 3 || Boolean(successor_of);
+    /** The chain id of the ledger that this one succeeds. @type {string | null} */
+    this.predecessor = successor_of?.chain ?? null;
   }
 
   /**
@@ -260,17 +262,23 @@ const pick = (from, names) => Object.fromEntries(names.split(" ").map((it) => [i
 function disclosureForm(proof) {
   need(proof.state.proof === STATE, "the disclosure contains no proof of a state");
   const state = formOf({ ...proof.state, finality: undefined, chance: undefined });
-  return { proof: DISCLOSURE, state, ...pick(proof, "opening name_secret name value") };
+  const fields = `opening name_secret name value${"envelope" in proof ? " envelope" : ""}`;
+  return { proof: DISCLOSURE, state, ...pick(proof, fields) };
 }
 
 /**
  * Returns the text of a disclosure file.
  * @param {string} state The proof of a version's provenance.
  * @param {import("./disclosure.js").Disclosure} content
+ * @param {Uint8Array | null} [envelope] It is needed if that proof has only its stand-in.
  */
-export function disclosureFile(state, { opening, nameSecret, name, value }) {
+export function disclosureFile(state, { opening, nameSecret, name, value }, envelope) {
   const secrets = { opening: hex(opening), name_secret: nameSecret && hex(nameSecret) };
-  const content = { name: hex(name), value: hex(value) };
+  const content = {
+    name: hex(name),
+    value: hex(value),
+    ...(envelope && { envelope: hex(envelope) }),
+  };
   return canonical({ proof: DISCLOSURE, state: parseExactly(state), ...secrets, ...content }).file;
 }
 
@@ -278,7 +286,12 @@ export function disclosureFile(state, { opening, nameSecret, name, value }) {
 function disclosed(file, page) {
   const provenance = page.kind === "page" && page.provenance;
   need(provenance && provenance.entry.value, "the disclosure's proof shows no value");
-  const { key: storedKey, client, value: envelope } = provenance.entry;
+  const { key: storedKey, client, value: held } = provenance.entry;
+  const envelope = "envelope" in file ? unhex(file.envelope) : held;
+  need(
+    envelope === held || same(standIn(storedKey, ENVELOPE_SALT, envelope), held),
+    "the envelope is not the one that the ledger refers to",
+  );
   const nameSecret = file.name_secret === null ? null : unhex(file.name_secret, 32);
   const [opening, name, value] = [unhex(file.opening, 32), unhex(file.name), unhex(file.value)];
   const place = { storedKey, signer: unhex(client) };

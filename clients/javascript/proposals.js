@@ -7,6 +7,8 @@
 
 import { checkCall, checkNoSurplus } from "./arguments.js";
 import { bytes, text } from "./bytes.js";
+import { standInOf } from "./disclosure.js";
+import { upload } from "./erasable.js";
 import { LedgerError } from "./errors.js";
 import { throwWithKey } from "./failed-key.js";
 import * as format3 from "./format3.js";
@@ -68,6 +70,11 @@ export class Agreements {
     for (const { key } of [...found.transaction.if, ...found.transaction.do]) {
       const view = this.#keyring.cached(key);
       if (view) await this.#keyring.pins.checkKey(view.space, key);
+    }
+    // The proposer may have given forgettable values only to a member that will drop them.
+    for (const { key, value } of format3.readTransaction(found.operation).do) {
+      if (!value || !this.#opener.isNeeded(key) || !standInOf(value)) continue;
+      await upload(this.#ledger, key, await this.#opener.behind(key, value, 0), true);
     }
     const proved = await this.#ledger
       .submit(format3.accept(agreement, found.operation), once)

@@ -20,6 +20,7 @@ import { keyPart } from "./operations.js";
  *   | {name: "rules", prefix: Uint8Array, at: Moment}
  *   | {name: "confidential", key: Uint8Array, reader: string | null, from: number, limit: number}
  *   | {name: "reading-keys", keys: string[]}
+ *   | {name: "signatures", keys: string[]}
  *   | {name: "agreement", id: string}
  *   | {name: "agreements", member: string, from: Uint8Array, limit: number}
  *   | {name: "provenance", key: Uint8Array, version: number | null}} Query
@@ -31,6 +32,7 @@ const NAMES = /** @type {const} */ ([
   ...["rules", "confidential", "reading-keys", "agreement", "agreements", "provenance"],
 ]);
 const FIRST = 0x20;
+const SIGNATURES = 0x2f;
 const LIMIT_MAX = 1000;
 const BYTES_MAX = { prefix: 1024, from: 1025, member: 64 };
 /** ISO 8601, also with the spaces and short offsets that `psql` and `date --rfc-3339` print. */
@@ -60,12 +62,12 @@ export function momentOf(when) {
 
 /** @param {Query} query */
 export function writeQuery(query) {
-  const tag = [FIRST + NAMES.indexOf(query.name)];
+  const tag = [query.name === "signatures" ? SIGNATURES : FIRST + NAMES.indexOf(query.name)];
   if (query.name === "record") return join([tag, keyPart(query.key), writeMoment(query.at)]);
   if (query.name === "rules") return join([tag, keyPart(query.prefix), writeMoment(query.at)]);
   if (query.name === "agreement") return join([tag, digestBytes(query.id, "an agreement's id")]);
   if (query.name === "provenance") return join([tag, keyPart(query.key), optional(query.version)]);
-  if (query.name === "reading-keys") {
+  if (query.name === "reading-keys" || query.name === "signatures") {
     if (query.keys.length < 1 || query.keys.length > READERS_MAX) {
       throw new RangeError(`there must be 1 to ${READERS_MAX} keys`);
     }
@@ -95,7 +97,8 @@ export function writeQuery(query) {
 /** @param {Uint8Array} data @returns {Query} */
 export function readQuery(data) {
   const reader = new Reader(data);
-  const name = NAMES[reader.uint(8) - FIRST];
+  const tag = reader.uint(8);
+  const name = tag === SIGNATURES ? "signatures" : NAMES[tag - FIRST];
   need(name, "the query is of an unknown kind");
   const range = () => ({ prefix: reader.part(), from: reader.part(), limit: reader.uint(16) });
   const moment = () => readMoment(reader);
@@ -114,6 +117,7 @@ export function readQuery(data) {
       limit: reader.uint(16),
     }),
     "reading-keys": () => ({ keys: reader.list(8, () => reader.digest()) }),
+    signatures: () => ({ keys: reader.list(8, () => reader.digest()) }),
     agreement: () => ({ id: reader.digest() }),
     agreements: () => ({ member: reader.text(), from: reader.part(), limit: reader.uint(16) }),
     provenance: () => ({ key: reader.part(), version: from() }),

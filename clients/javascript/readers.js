@@ -8,7 +8,8 @@
 import { checkCall, checkNoSurplus, checkOptions } from "./arguments.js";
 import { bytes, hex, same, startsWith, unhex } from "./bytes.js";
 import { EpochKeys } from "./confidential.js";
-import { ConfidentialError, isEnvelope, isPrivate, shown } from "./disclosure.js";
+import { ConfidentialError, isPrivate, shown } from "./disclosure.js";
+import { NotHeld } from "./erasable.js";
 import { LedgerError } from "./errors.js";
 import * as format3 from "./format3.js";
 import { createSpace, keyPart } from "./operations.js";
@@ -19,9 +20,9 @@ import { disclosureFile } from "./proofs.js";
 /** @import { Grant, NamedKey } from "./format3.js" */
 /** @import { Keyring } from "./keyring.js" */
 /** @import { Opener } from "./opening.js" */
+/** @import { Recipient } from "./signatures.js" */
 /** @import { Rules } from "./operations.js" */
 /** @typedef {{add?: string[], remove?: string[], fromNow?: boolean, newEpoch?: boolean}} Change */
-/** @typedef {NamedKey & {readingKey: string, generation: number}} Recipient */
 
 /**
  * Creates a space that has readers, of which the signer is always one.
@@ -34,18 +35,26 @@ export async function createConfidential(ledger, keyring, prefix, space, id) {
   // Both reject bad arguments before anything is sent.
   createSpace(prefix, settings);
   const origin = ledger.verifier.genesis.chain;
-  const keys = await EpochKeys.create({ origin: unhex(origin), prefix, hidesNames });
-  const readers = await resolve(keyring, checkNames(space.readers), ledger.ownKey().public);
-  await announce(ledger, keyring, false);
-  const grants = await grantAll(keys, await recipients(ledger, readers));
-  const [spaceId, check] = [hex(keys.space.id), hex(keys.epoch.check)];
+  const [{ signatures }, isErasable] = [keyring, Boolean(settings.forgettable)];
+  const keys = await EpochKeys.create({ origin: unhex(origin), prefix, hidesNames }, isErasable);
+  const readers = await resolve(keyring, checkNames(space.readers), [], ledger.ownKey().public);
+  const facts = { id: hex(keys.space.id), check: hex(keys.epoch.check), readers };
+  const list = { prefix, revision: 0, epoch: 1, ...facts };
+  let signature = await signatures.signList(list);
+  if (isErasable && !signature) {
+    const message = "a space can be both confidential and forgettable only from format 4";
+    throw new LedgerError("invalid", `${message}; nothing was sent`, "Upgrade the ledger.");
+  }
+  const grants = await grantAll(keys, await signatures.recipients(prefix, readers, []));
   // The secrets are random, so a repeated call must reuse what the first one made of them.
   const earlier = await ledger.lookUp(id);
   const made = earlier && format3.describeOperation(earlier.operation)?.confidential;
   const secrets = made ? { id: made.id, check: made.check, grants: made.grants } : {};
-  const first = { origin, hidesNames, readers, id: spaceId, check, grants, ...secrets };
-  const proved = await ledger.submit(format3.createSpace(prefix, settings, rules, first), { id });
-  if (!made) await keyring.pins.replace({ prefix, id: spaceId, epoch: 1, readers });
+  if (made) signature = made.signature ? unhex(made.signature) : null;
+  const first = { origin, hidesNames, ...facts, grants, ...secrets };
+  const operation = format3.createSpace(prefix, settings, rules, first);
+  const proved = await ledger.submit(format3.signed(operation, signature), { id });
+  if (!made) await keyring.pins.update(list, Boolean(signature), true);
   return proved;
 }
 
@@ -61,16 +70,16 @@ export class Confidential {
     this.#opener = opener;
   }
 
-  /** Announces this key's reading key unless it has one. @param {unknown[]} surplus */
+  /** Announces and signs this key's reading key, once. @param {unknown[]} surplus */
   async announce(...surplus) {
     checkNoSurplus("confidential.announce()", surplus);
-    return announce(this.#ledger, this.#keyring, false);
+    return (await this.#keyring.signatures.announce(false)).generation;
   }
 
   /** Announces the next generation of this key's reading key. @param {unknown[]} surplus */
   async replaceReadingKey(...surplus) {
     checkNoSurplus("confidential.replaceReadingKey()", surplus);
-    return announce(this.#ledger, this.#keyring, true);
+    return (await this.#keyring.signatures.announce(true)).generation;
   }
 
   /** Returns the space that contains `key`. @param {Data} key @param {unknown[]} surplus */
@@ -112,8 +121,10 @@ export class Confidential {
       const message = `${unknown} is not a reader of ${shown(space.prefix)}: check the name`;
       throw new ConfidentialError("unknown_name", message);
     }
-    const add = await resolve(keyring, adding);
-    await recipients(ledger, add);
+    const add = await resolve(keyring, adding, space.readers);
+    const recipients = (/** @type {NamedKey[]} */ readers) =>
+      keyring.signatures.recipients(space.prefix, readers, space.readers);
+    await recipients(add);
     const isLeaving = (/** @type {NamedKey} */ { name, key }) =>
       removing.includes(name) || add.some((it) => it.name === name && it.key !== key);
     const remove = space.readers.filter(isLeaving).map(({ key }) => key);
@@ -122,18 +133,31 @@ export class Confidential {
     const isNewEpoch = remove.length > 0 || change.fromNow || change.newEpoch;
     const next = isNewEpoch ? await own.nextEpoch(space.epoch) : null;
     if (next) await keyring.checkNamed(space.prefix, staying);
-    const grants = next ? await grantAll(next, await recipients(ledger, staying)) : [];
+    const grants = next ? await grantAll(next, await recipients(staying)) : [];
     const check = next && hex(next.epoch.check);
     const { revision } = space;
     // Joint owners must agree on this list, so every client leaves out the present readers.
     const joining = add.filter(({ key }) => !staying.some((it) => it.key === key));
+    const epoch = next?.epoch.number ?? space.epoch;
+    const after = {
+      ...space,
+      epoch,
+      check: check ?? space.check,
+      readers: [...staying, ...joining],
+    };
+    if (next || joining.length > 0) after.revision = (revision + 1) % 2 ** 32;
+    await keyring.pins.checkApproved(after, [ledger.ownKey().public, ...add.map(({ key }) => key)]);
+    const signature = await keyring.signatures.signList(after);
+    const step = { revision, check, remove, add: joining, grants };
     const proved = await ledger.submit(
-      format3.changeReaders(space.prefix, { revision, check, remove, add: joining, grants }),
+      format3.signed(format3.changeReaders(space.prefix, step), signature),
     );
     // The result names the joint owners that have yet to make the same call.
-    if (startsWith(proved.result, bytes("waiting for"))) return proved;
-    const epoch = next?.epoch.number ?? space.epoch;
-    await keyring.pins.update({ ...space, epoch, readers: [...staying, ...add] });
+    if (startsWith(proved.result, bytes("waiting for"))) {
+      await keyring.pins.approve(after);
+      return proved;
+    }
+    await keyring.pins.update(after, Boolean(signature));
     if (add.length > 0) await this.#grant(space.prefix, add, change.fromNow ? epoch : 0);
     return proved;
   }
@@ -146,7 +170,7 @@ export class Confidential {
     const [ledger, keyring] = [this.#ledger, this.#keyring];
     const { space } = await keyring.current(prefix);
     const certified = added.filter(({ key }) => space.readers.some((it) => it.key === key));
-    const readers = await recipients(ledger, certified);
+    const readers = await keyring.signatures.recipients(prefix, certified, certified);
     const own = [];
     for await (const grant of keyring.grants(space, first)) own.push(grant);
     /** @type {Grant[]} */
@@ -176,17 +200,16 @@ export class Confidential {
       this.#ledger.page({ name: "provenance", key: storedKey, version });
     const page = await read(options.version ?? (await read(null)).entries[0]?.version ?? 0);
     const [entry] = page.entries;
-    if (!entry?.value || !isEnvelope(entry.value)) {
+    if (!entry?.value || !(await this.#opener.isSealed(storedKey, entry.value))) {
       const message = `${shown(bytes(key))} has no confidential value in that version`;
       throw new LedgerError("absent", message, "Look up its versions with history(key).");
     }
-    const content = await this.#opener.disclose(
-      storedKey,
-      entry.value,
-      entry,
-      page.certified.height,
-    );
-    return this.#ledger.verifier.disclosure(disclosureFile(page.proof, content));
+    if (entry.state === "forgotten") throw new NotHeld(bytes(key), "forgotten");
+    const { height } = page.certified;
+    const envelope = await this.#opener.behind(storedKey, entry.value, height);
+    const content = await this.#opener.disclose(storedKey, envelope, entry, height);
+    const file = disclosureFile(page.proof, content, envelope === entry.value ? null : envelope);
+    return this.#ledger.verifier.disclosure(file);
   }
 }
 
@@ -209,17 +232,30 @@ function checkNames(names) {
 }
 
 /**
- * Returns the keys that have these names, and the key `own` with its name.
- * @param {Keyring} keyring @param {string[]} names @param {string} [own]
+ * Returns the `wanted` names or keys, and the key `own`, as pairs of both. A name must have the key
+ * that the client remembers, unless it replaces a `present` reader.
+ * @param {Keyring} keyring @param {string[]} wanted @param {NamedKey[]} present
+ * @param {string} [own]
  */
-async function resolve(keyring, names, own) {
-  if (names.length === 0 && !own) return [];
+async function resolve(keyring, wanted, present, own) {
+  if (wanted.length === 0 && !own) return [];
+  /** @type {(it: string, signer: NamedKey) => boolean} */
+  const means = (it, { name, key }) => it === (/^[0-9a-f]{64}$/.test(it) ? key : name);
   const found = await keyring.names((signers) =>
     signers
-      .filter(({ name, key }) => names.includes(name) || key === own)
+      .filter((signer) => wanted.some((it) => means(it, signer)) || signer.key === own)
       .map(({ name, key }) => ({ name, key })),
   );
-  const missing = names.find((name) => !found.some((it) => it.name === name));
+  for (const { name, key } of found.filter(({ key }) => key !== own && !wanted.includes(key))) {
+    if (((await keyring.pins.keyOf(name)) ?? key) === key) continue;
+    const what = `the members show the key ${key} for ${name}, but this client knows another one`;
+    if (!present.some((it) => it.name === name)) {
+      const advice = `if ${name} confirms that key, give the key in place of the name`;
+      throw new ConfidentialError("changed", `${what}: ${advice}`);
+    }
+    keyring.warn(`${what}, which it replaces`);
+  }
+  const missing = wanted.find((it) => !found.some((signer) => means(it, signer)));
   if (missing !== undefined || (own && !found.some(({ key }) => key === own))) {
     const message = `${missing ?? `the key ${own}`} is neither a member nor a named client`;
     throw new ConfidentialError("unknown_name", `${message}: see consortium client add`);
@@ -230,18 +266,6 @@ async function resolve(keyring, names, own) {
   return found;
 }
 
-/** @param {Connection} ledger @param {NamedKey[]} readers @returns {Promise<Recipient[]>} */
-async function recipients(ledger, readers) {
-  if (readers.length === 0) return [];
-  const page = await ledger.page({ name: "reading-keys", keys: readers.map(({ key }) => key) });
-  return readers.map(({ name, key }) => {
-    const found = page.readingKeys?.find(({ client }) => client === key);
-    if (found) return { name, key, readingKey: found.readingKey, generation: found.generation };
-    const advice = "it must call confidential.announce(), or run consortium reading-key announce";
-    throw new ConfidentialError("no_reading_key", `${name} has no reading key: ${advice}`);
-  });
-}
-
 /** @param {EpochKeys} keys @param {Recipient[]} readers @returns {Promise<Grant[]>} */
 function grantAll(keys, readers) {
   const grant = async (/** @type {Recipient} */ { key, readingKey, generation }) => {
@@ -249,24 +273,4 @@ function grantAll(keys, readers) {
     return { reader: key, generation, epoch: keys.epoch.number, grant: hex(granted) };
   };
   return Promise.all(readers.map(grant));
-}
-
-/**
- * Returns the generation of the reading key that is announced afterwards.
- * @param {Connection} ledger @param {Keyring} keyring @param {boolean} isReplaced
- */
-async function announce(ledger, keyring, isReplaced) {
-  const read = async () => {
-    const page = await ledger.page({ name: "reading-keys", keys: [ledger.ownKey().public] });
-    return page.readingKeys?.[0];
-  };
-  const known = await read();
-  if (known && !isReplaced) return known.generation;
-  const generation = known ? known.generation + 1 : 0;
-  const secret = await keyring.readingSecret(generation);
-  await ledger.submit(format3.announce(secret.public)).catch(async (error) => {
-    // Another call may have announced the same key in the meantime.
-    if (!error.proved || (await read())?.readingKey !== hex(secret.public)) throw error;
-  });
-  return generation;
 }

@@ -12,11 +12,11 @@ import {
   ConfidentialError,
   envelopeBytes,
   HIDDEN,
-  isEnvelope,
   isPrivate,
-  readHeader,
+  sealedEpoch,
   VISIBLE,
 } from "./disclosure.js";
+import { NotHeld, pendingNonce, sealedStandIn, upload } from "./erasable.js";
 import { LedgerError } from "./errors.js";
 import { describeOperation, hasPlainPrivateValue, propose, stepsOf } from "./format3.js";
 import { sha256 } from "./hashes.js";
@@ -33,6 +33,9 @@ import { isUnreserved, mayBeUnreserved } from "./reservation.js";
  * @property {Uint8Array} [nonce]
  * @property {Steps | null} [saved] What an earlier call with the same id has sent.
  * @property {boolean} [isBlank] Zeros take the place of ciphertext, for a dry run.
+ * @property {{name: string, nonce?: Uint8Array}} [pending] The nonce of forgettable values.
+ * @property {{key: Uint8Array, held: Uint8Array, value: Uint8Array, envelope?: Uint8Array}[]}
+ *   erasable The forgettable values. One whose stand-in is from an earlier call has no envelope.
  */
 
 /** No key ever has this version, so a condition on it is false. */
@@ -67,18 +70,32 @@ export class Sealer {
     const result = await this.#submitUnreserved(plain, id);
     if (result) return result;
     const idDigest = id === undefined ? undefined : sha256(bytes(id));
-    const nonce = idDigest && join([idDigest, sha256(plain)]);
+    const isErasable = id !== undefined && (await this.#hasErasableKey(plain));
+    // The other envelopes stay, so their nonce must not depend on a forgettable value.
+    const nonce = idDigest && (isErasable ? idDigest : join([idDigest, sha256(plain)]));
     for (let number = 1, attemptId = id; ; number++) {
       const earlier = await this.#ledger.lookUp(attemptId);
       const saved = earlier && stepsOf(earlier.operation);
       /** @type {Attempt} */
-      const attempt = { views: [], nonce, saved };
+      const attempt = { views: [], nonce, saved, erasable: [] };
+      const [{ pins }, signer] = [this.#keyring, this.#ledger.ownKey().public];
+      if (attemptId && isErasable)
+        attempt.pending = await pendingNonce(pins, signer, attemptId, !saved);
+      const finish = () => attempt.pending && pins.remove(attempt.pending.name);
       const sealed = await this.#seal(plain, attempt);
       if (earlier && !same(sealed, earlier.operation)) throw conflict();
       try {
-        return await this.#ledger.submit(sealed, { id: attemptId });
+        const proved = await this.#ledger.submit(sealed, { id: attemptId });
+        await this.#deliver(
+          attempt,
+          describeOperation(plain)?.name === "propose",
+          proved.certified.height,
+        );
+        await finish();
+        return proved;
       } catch (error) {
         if (!(error instanceof LedgerError && error.proved)) throw error;
+        await finish();
         const isCas = operations.readOperation(plain)?.name === "cas";
         if (isCas && error.code === "unmet") throw mismatch(error);
         const isStale = error.code === "stale_epoch" && number < ATTEMPTS_MAX;
@@ -89,6 +106,40 @@ export class Sealer {
         "a reader that was just removed can open the rejected attempt";
       globalThis.process?.emitWarning?.(warning, "EpochWarning");
       attemptId = idDigest && `resealed-${number + 1}-${hex(idDigest)}`;
+    }
+  }
+
+  /** Returns whether it names a confidential and forgettable key. @param {Uint8Array} plain */
+  async #hasErasableKey(plain) {
+    const steps = /** @type {Steps} */ (stepsOf(plain));
+    /** @type {Attempt} */
+    const lookups = { views: [], erasable: [] };
+    for (const { key } of [...steps.if, ...steps.do]) {
+      try {
+        const view = await this.#view(key, lookups);
+        if (view && (await this.#keyring.nameKeys(view)).isErasable) return true;
+      } catch (error) {
+        if (!(error instanceof ConfidentialError)) throw error;
+      }
+    }
+    return false;
+  }
+
+  /**
+   * Uploads the forgettable values of a successful operation.
+   * @param {Attempt} attempt @param {boolean} isProposed @param {number} height
+   */
+  async #deliver({ erasable }, isProposed, height) {
+    const writer = { client: this.#ledger.ownKey().public, signer: null };
+    for (const { key, held, value, envelope } of erasable) {
+      if (envelope) {
+        await upload(this.#ledger, key, envelope, isProposed);
+        continue;
+      }
+      const opened = await this.#opener.open(key, held, writer, height);
+      if (opened instanceof NotHeld && opened.reason !== "not_found") continue;
+      if (opened instanceof ConfidentialError) throw opened;
+      if (!same(opened.value, value)) throw conflict();
     }
   }
 
@@ -111,14 +162,16 @@ export class Sealer {
 
   /** Returns an operation that a member checks like `plain`. @param {Uint8Array} plain */
   async blank(plain) {
-    return this.#isConfidential(plain) ? this.#seal(plain, { views: [], isBlank: true }) : plain;
+    return this.#isConfidential(plain)
+      ? this.#seal(plain, { views: [], isBlank: true, erasable: [] })
+      : plain;
   }
 
   /** @param {Uint8Array} sealed */
   async #hasNewEpoch(sealed) {
     for (const { key, value } of stepsOf(sealed)?.do ?? []) {
-      if (!value || !isPrivate(key)) continue;
-      const { epoch } = readHeader(value);
+      const epoch = isPrivate(key) && sealedEpoch(value);
+      if (!epoch) continue;
       if (((await this.#keyring.load(key, epoch))?.space.epoch ?? 0) > epoch) return true;
     }
     return false;
@@ -186,14 +239,32 @@ export class Sealer {
       const name = hidesNames ? key.length - prefix.length : 0;
       const blank = new Uint8Array(envelopeBytes(name + value.length));
       blank.set([hidesNames ? HIDDEN : VISIBLE, ...uint(32, epoch)]);
-      return { key: await this.#keyring.storedKey(view, key), value: blank };
+      const stored = await this.#keyring.storedKey(view, key);
+      const { spaces } = await this.#ledger.page({
+        name: "spaces",
+        prefix,
+        from: bytes(""),
+        limit: 1,
+      });
+      return {
+        key: stored,
+        value: spaces[0]?.forgettable ? sealedStandIn(stored, blank, epoch) : blank,
+      };
     }
     const before = saved?.do[at]?.value;
-    if (saved && !(before && isEnvelope(before))) throw conflict();
-    const keys = await this.#keyring.keys(view, before ? readHeader(before).epoch : epoch);
+    const earlier = sealedEpoch(before);
+    if (saved && !earlier) throw conflict();
+    const keys = await (earlier
+      ? this.#keyring.keys(view, earlier)
+      : this.#keyring.currentKeys(view));
     const signer = unhex(this.#ledger.ownKey().public);
-    const { storedKey, envelope } = await keys.seal(key, signer, value, nonce);
-    return { key: storedKey, value: envelope };
+    const used = keys.isErasable ? attempt.pending?.nonce : nonce;
+    const { storedKey, envelope } = await keys.seal(key, signer, value, used);
+    if (!keys.isErasable) return { key: storedKey, value: envelope };
+    const own = sealedStandIn(storedKey, envelope, keys.epoch.number);
+    const held = before ?? own;
+    attempt.erasable.push({ key: storedKey, held, value, ...(same(held, own) && { envelope }) });
+    return { key: storedKey, value: held };
   }
 
   /** @param {Uint8Array} key @param {Attempt} attempt */
@@ -220,7 +291,7 @@ export class Sealer {
     const page = await this.#ledger.page({ name: "record", key, at: null });
     const [entry] = (await this.#opener.page(page)).entries;
     if (entry?.error instanceof ConfidentialError) throw entry.error;
-    const isEqual = entry?.value && same(entry.value, step.value);
+    const isEqual = entry?.state === "present" && entry.value && same(entry.value, step.value);
     return { key, version: isEqual ? BigInt(entry.version ?? 0) : NO_VERSION };
   }
 }

@@ -51,18 +51,18 @@ pub(crate) async fn forget(common: &Common, args: &ForgetArgs) -> Result<(), Fai
     };
     if args.vote {
         // The ballot publishes the key, so it must pass the checks of a direct erasure.
+        let client = targets.client_of(args.signing.or_member(common, None)?, options);
+        let client = args.near_miss.apply(client.await?);
+        let key = super::confidential::key_to_forget(&targets, &client, key).await?;
         let operation = Operation::Forget(key).to_bytes();
         let operation = Bytes::from(operation.map_err(|why| Failure::usage(why, ""))?);
-        let client = targets.client_of(args.signing.or_member(common, None)?, options);
-        args.near_miss
-            .apply(client.await?)
-            .inspect(&operation)
-            .await?;
+        client.inspect(&operation).await?;
         return move_application(&args.signing.of_member(common)?, operation).await;
     }
     let secret = args.signing.secret(common)?;
     let client = targets.client_of(secret, options).await?;
     let client = args.near_miss.apply(client);
+    let key = super::confidential::key_to_forget(&targets, &client, key).await?;
     let submitted = client.forget(&key).await?;
     let chance = error_probability::current(&targets).await;
     error_probability::print(common, &submitted, chance, || {

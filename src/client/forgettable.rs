@@ -189,15 +189,21 @@ impl Client {
             // A write to a write-once key is rejected if an earlier attempt already committed the
             // digest. That attempt may have stopped before its upload, so upload the value anyway.
             if is_done || salted.is_once && self.is_wanted(salted, submitted.height).await? {
-                self.upload(salted, submitted.height).await?;
+                self.upload(salted, submitted.height, false).await?;
             }
         }
         Ok(submitted)
     }
 
     /// Uploads an erasable value whose salted digest was committed at `height`. Stops when enough
-    /// members have the value or the ledger no longer needs it.
-    async fn upload(&self, salted: &Salted, height: Height) -> Result<(), ClientError> {
+    /// members have the value or the ledger no longer needs it. The value of a proposal is in no
+    /// version yet.
+    pub(super) async fn upload(
+        &self,
+        salted: &Salted,
+        height: Height,
+        is_proposed: bool,
+    ) -> Result<(), ClientError> {
         let (shared, limit) = (&self.shared, self.shared.options.limit);
         let _permit = shared.uploads.acquire().await;
         let link = shared.link();
@@ -227,7 +233,7 @@ impl Client {
             let mut backoff = Backoff::new(GRACE, Duration::MAX);
             loop {
                 sleep(backoff.next_delay()).await;
-                if self.is_wanted(salted, height).await == Ok(false) {
+                if !is_proposed && self.is_wanted(salted, height).await == Ok(false) {
                     return;
                 }
             }

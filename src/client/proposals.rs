@@ -157,6 +157,7 @@ impl Keyring {
         let proposer = &agreement.proposer.client;
         let opened = self.open_transaction(&agreement.transaction, proposer);
         self.check_spaces(&opened.await?).await?;
+        self.secure_values(agreement).await?;
         let submitted = self.client().accept_unopened(agreement).await;
         submitted.map_err(ConfidentialError::Client)
     }

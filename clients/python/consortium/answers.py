@@ -164,6 +164,16 @@ class AnnouncedKey:
         return int.from_bytes(self.key[1:5], "little")
 
 
+@dataclass(frozen=True)
+class StoredSignature:
+    """The signature of a reading key or of a list of readers. Members have not verified it."""
+
+    subject: bytes
+    """The holder's signing key, or the space's id."""
+    signer: str
+    signature: bytes
+
+
 def answer(reads: Reads, proof: dict[str, Any], now: datetime) -> Next:
     """Fills `reads.items`, and returns the start of the next page."""
     tree, query, items = reads.tree, reads.query, reads.items
@@ -182,6 +192,11 @@ def answer(reads: Reads, proof: dict[str, Any], now: datetime) -> Next:
     elif query.name == "reading-keys":
         bodies = (tree.get(b"k" + key) for key in query.signing_keys())
         items.extend(read_announced_key(body) for body in bodies if body)
+    elif query.name == "signatures":
+        rows = (
+            (it, tree.get(kind + it)) for it in query.signing_keys() for kind in (b"l\0", b"l\1")
+        )
+        items.extend(read_signature(subject, body) for subject, body in rows if body)
     elif query.name == "rules":
 
         def is_early(stamp: Stamp) -> bool:
@@ -292,6 +307,13 @@ def read_announced_key(body: bytes) -> AnnouncedKey:
     announced = AnnouncedKey(read_stamp(r), r.take(format3.READING_KEY_BYTES))
     r.end()
     return announced
+
+
+def read_signature(subject: bytes, body: bytes) -> StoredSignature:
+    r = paid(body)
+    stored = StoredSignature(subject, r.take(32).hex(), r.take(format3.SIGNATURE_BYTES))
+    r.end()
+    return stored
 
 
 def read_grant(reader: str, epoch: int, body: bytes) -> StoredGrant:

@@ -20,7 +20,7 @@ from statistics import median_low
 from typing import Any, Self, TypeVar, cast
 from urllib.parse import urlencode
 
-from . import business_rules, format3, ids, proposals, readers, sealing
+from . import business_rules, erasable, format3, ids, proposals, readers, sealing
 from .agreement import agreed, is_absent
 from .cancellation import sleep
 from .changes import Changes
@@ -272,7 +272,9 @@ class Client:
         space += u(8, forgettable)
         start = format3.CREATE_SPACE + space + some(rules, lambda it: part(format3.rule_set(it)))
         if readers is not None:
-            return create_confidential(self, start, raw(prefix), readers, hide_keys, id)
+            return create_confidential(
+                self, start, raw(prefix), readers, hide_keys, forgettable, id
+            )
         if hide_keys:
             raise ValueError("hide_keys needs readers")
         return self.submit(b"\x11" + space if rules is None else start + b"\0", id=id)
@@ -369,6 +371,12 @@ class Client:
 
     def forget(self, key: Text, *, id: str | None = None) -> Result:
         """Erases all past and current values of a key in a forgettable space (owner only)."""
+        key, opener = raw(key), Opener(self)
+        if opener.is_confidential(key):
+            view = opener.find(key)
+            opener.check_key(view, key)
+            opener.pins.expire(erasable.PENDING, erasable.PENDING_SECONDS)
+            key = opener.stored_key(view, key)
         return self.submit(b"\x13" + part(key), id=id)
 
     def submit(self, operation: bytes, *, id: str | None = None) -> Result:
@@ -517,6 +525,8 @@ class Client:
         entry = page.items[0] if page.items else Entry(key, "deleted")
         if entry.error:
             raise entry.error
+        if entry.state == "forgotten":
+            raise Forgotten(f"the value of {key!r} was forgotten")
         return Value(key, entry.value, page.height, page.time, page.proof)
 
     def _stored_value(self, key: bytes) -> Value:

@@ -114,23 +114,32 @@ class EpochKeys:
     Get them from `create`, `next_epoch` or `ReadingSecret.open_grant`.
     """
 
-    def __init__(self, space: Space, number: int, secret: bytes, name_key: bytes) -> None:
+    def __init__(
+        self, space: Space, number: int, secret: bytes, name_key: bytes, is_erasable: bool = False
+    ) -> None:
         self._secret, self._name_key = secret, name_key
         self._names = HIDDEN if space.hides_names else VISIBLE
-        space_id = mac(name_key, "space", space.origin, space.prefix, bytes([self._names]))
+        self.is_erasable = is_erasable
+        """Whether the space is forgettable. Its id says so, so no member can deny it."""
+        label = "erasable space" if is_erasable else "space"
+        space_id = mac(name_key, label, space.origin, space.prefix, bytes([self._names]))
         self.space = replace(space, id=space_id)
         self.epoch = Epoch(number, mac(secret, "epoch", space_id, u32(number)))
 
     @classmethod
-    def create(cls, origin: bytes, prefix: bytes, *, hides_names: bool = False) -> Self:
+    def create(
+        cls, origin: bytes, prefix: bytes, *, hides_names: bool = False, is_erasable: bool = False
+    ) -> Self:
         """Creates a space and its first epoch on the ledger with the chain id `origin`."""
         space = Space(origin, prefix, hides_names, b"")
-        return cls(space, 1, secrets.token_bytes(32), secrets.token_bytes(32))
+        return cls(space, 1, secrets.token_bytes(32), secrets.token_bytes(32), is_erasable)
 
     def next_epoch(self, current: int | None = None) -> Self:
         """Creates the epoch after `current` or this one. Its secret is independent."""
         number = (current or self.epoch.number) + 1
-        return type(self)(self.space, number, secrets.token_bytes(32), self._name_key)
+        return type(self)(
+            self.space, number, secrets.token_bytes(32), self._name_key, self.is_erasable
+        )
 
     def grant(self, reader: bytes, key: ReadingKey) -> bytes:
         """Returns a grant for the holder of the public signing key `reader`."""
@@ -236,6 +245,8 @@ class ReadingSecret:
         except (InvalidTag, ValueError):
             raise unreadable from None
         keys = EpochKeys(space, epoch.number, both[:32], both[32:])
+        if keys.space != space:
+            keys = EpochKeys(space, epoch.number, both[:32], both[32:], is_erasable=True)
         if keys.space != space or keys.epoch != epoch:
             message = "the grant contains the wrong secrets: ask the owner for a new grant"
             raise ConfidentialError("grant_mismatch", message)

@@ -15,6 +15,7 @@ from typing import Self
 
 from .agreement import agreed
 from .cancellation import Cancelled, Scope
+from .disclosure import SEALED_STAND_IN
 from .effects import Change, effects, may_match, reload
 from .errors import Error, Refused
 from .event_proofs import Event
@@ -170,7 +171,13 @@ class Feed:
         """Decrypts `change`, and returns it unless it is known to be outside the prefix."""
         if change.key and not may_match(change.key, self._prefix):
             return None
-        if change.kind != "forget" and self._opener.is_needed(change.key):
+        if self._opener.is_needed(change.key):
+            # A forgettable value is not copied, and neither is its hidden name, which could
+            # therefore be under any prefix.
+            if change.kind == "forget":
+                return change
+            if sealed := SEALED_STAND_IN.fullmatch(change.value or b""):
+                return replace(change, value=sealed[1])
             writer = change.client or "", next(iter(change.signers), None)
             stored = Step(change.key, change.value)
             step, problem = self._opener.change(stored, *writer, change.height)

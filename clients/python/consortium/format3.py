@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 from typing import Any, NamedTuple, Self
 
-from .disclosure import HIDDEN, PRIVATE, VISIBLE, is_envelope
+from .disclosure import HIDDEN, PRIVATE, VISIBLE, sealed_epoch
 from .encoding import Reader, Text, part, raw, u
 from .errors import ProofError, need
 from .operations import (
@@ -23,6 +23,9 @@ from .operations import (
 
 CREATE_SPACE, SET_RULES, ANNOUNCE, CHANGE_READERS = b"\x18", b"\x19", b"\x1a", b"\x1b"
 PROPOSE, ACCEPT, REJECT = b"\x1c", b"\x1d", b"\x1e"
+SIGNED = {ANNOUNCE: b"\x36", CREATE_SPACE: b"\x37", CHANGE_READERS: b"\x38"}
+"""The tags of the operations that end with a signature, from format 4."""
+SIGNATURE_BYTES = 64
 LANGUAGE = 1
 RULES_MAX, MESSAGE_BYTES_MAX, RULE_SET_BYTES_MAX = 32, 200, 4096
 PARTIES_MAX, SECONDS_MAX = 8, 90 * 86_400
@@ -145,6 +148,11 @@ def change_readers(
     return out + readers_and_grants(add or {}, grants)
 
 
+def signed(operation: bytes, signature: bytes | None) -> bytes:
+    """Adds a signature to an announcement, a new confidential space or a change of readers."""
+    return SIGNED[operation[:1]] + operation[1:] + signature if signature else operation
+
+
 def propose(parties: Iterable[str], seconds: int, transaction: Transaction) -> bytes:
     names, agreed = sorted(set(parties)), transaction.to_bytes()
     if not 1 <= len(names) <= PARTIES_MAX:
@@ -165,6 +173,11 @@ def read_hides_names(r: Reader) -> bool:
 
 def describe(data: bytes) -> Operation | None:
     """Decodes an operation of this module like `read_operation`, or returns None."""
+    for tag, signed_tag in SIGNED.items():
+        if data.startswith(signed_tag) and (inner := describe(tag + data[1:-SIGNATURE_BYTES])):
+            [fields] = inner.values()
+            fields.get("confidential", fields)["signature"] = data[-SIGNATURE_BYTES:].hex()
+            return inner
     r = Reader(data)
 
     def rules() -> list[dict[str, str]]:
@@ -259,4 +272,4 @@ def has_plain_private_value(data: bytes) -> bool:
         # A malformed operation stays in its block too.
         return PRIVATE in data
     values = (it.value for it in transaction.steps if it.key.startswith(PRIVATE))
-    return any(value is not None and not is_envelope(value) for value in values)
+    return any(value is not None and sealed_epoch(value) is None for value in values)

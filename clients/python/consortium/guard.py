@@ -12,7 +12,7 @@ from collections.abc import Callable
 from functools import cached_property
 
 from . import format3
-from .disclosure import PRIVATE, ConfidentialError, is_envelope
+from .disclosure import PRIVATE, ConfidentialError, sealed_epoch
 from .errors import AccessError, Error, Refused, warn_signer
 from .format3 import Step, Transaction
 from .interface import ClientInterface
@@ -47,7 +47,7 @@ def mistyped(key: bytes, near: str, meant: bytes) -> str:
 def is_plain(step: Step) -> bool:
     if step.value is None or STAND_IN.fullmatch(step.value):
         return False
-    return not (step.key.startswith(PRIVATE) and is_envelope(step.value))
+    return not (step.key.startswith(PRIVATE) and sealed_epoch(step.value) is not None)
 
 
 class Guard:
@@ -133,11 +133,12 @@ class Guard:
             return None
         for found in search(self._spaces, key, 0) if is_at_home else matches(self._spaces, key):
             space, typed = found.space, quoted(found.typed)
-            if not space.forgettable and self._hides_names(space) is None:
+            is_public = self._hides_names(space) is None
+            if is_public and not space.forgettable:
                 continue
-            kind = "forgettable" if space.forgettable else "confidential"
+            kind = "forgettable" if is_public else "confidential"
             near = f"nearly matches the {kind} space {quoted(space.prefix)}"
-            if not (space.forgettable and (own or self._is_in_use(key, found))):
+            if not (is_public and (own or self._is_in_use(key, found))):
                 return mistyped(key, near, space.prefix + key[len(found.typed) :])
             self._warn(f"{typed} {near}, but values under {typed} cannot be erased")
         # The rest of the key may be mistyped too, and a narrow token sees no confidential space.
@@ -180,7 +181,7 @@ class Guard:
 
     def _hides_names(self, space: Found) -> bool | None:
         """Returns whether `space` hides its names, or None if it is not confidential."""
-        if space.forgettable or not space.prefix.startswith(PRIVATE):
+        if not space.prefix.startswith(PRIVATE):
             return None
         keyring = Keyring(self._client)
         view = keyring.cached(space.prefix)
@@ -218,7 +219,9 @@ class Guard:
         space = self._spaces.covering(key)
         if key.startswith(PRIVATE) and not (space and space.forgettable):
             what = f"{quoted(key)} is not in a forgettable space, so nothing was sent"
-            raise Refused(422, "no_space", f"{what}: confidential values can only be deleted")
+            raise Refused(422, "no_space", f"{what}: its values can only be deleted")
+        if key.startswith(PRIVATE):
+            self._private_key(key, space)
 
     def _expected_space(self, key: bytes, space: Found | None) -> None:
         """Raises if this client has asked for a forgettable space for `key` that is not there."""

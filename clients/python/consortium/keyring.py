@@ -3,7 +3,8 @@
 Invariants:
 - Spaces, epochs and grants come only from verified proofs.
 - No request contains a name that may be hidden. A space is found by listing its member's spaces.
-- `current` returns only a state that a single faulty member cannot have chosen.
+- `current` returns only a state that a single faulty member cannot have chosen, and whose readers
+  follow from what this client remembers.
 """
 
 import importlib
@@ -20,8 +21,9 @@ from .errors import Refused, need
 from .format3 import Readers, Transaction
 from .interface import ClientInterface
 from .member import Member
-from .pins import Pin, Pins, changed
+from .pins import Pins, ReaderList, changed
 from .records import Query
+from .signatures import Signatures
 from .space_cache import CACHE_MAX as CACHE_MAX
 from .space_cache import Cache as Cache
 from .space_cache import View as View
@@ -32,6 +34,8 @@ if TYPE_CHECKING:
     from .confidential import EpochKeys
 
 GRANTS_PER_PAGE = 100
+READS_MAX = 4
+"""How often a space is read if its readers keep changing while they are checked."""
 
 
 def member_prefix(key: bytes) -> bytes:
@@ -69,7 +73,7 @@ class Keyring:
 
     @property
     def pins(self) -> Pins:
-        return Pins(self.client._own_key().pin_folder(self.client.genesis.chain))
+        return Signatures(self.client).pins
 
     def is_needed(self, key: bytes) -> bool:
         """Returns whether `key` may be confidential."""
@@ -152,17 +156,27 @@ class Keyring:
 
     def current(self, key: bytes) -> View:
         """Returns the newest state of the space that contains `key`, for sealing or granting."""
-        view, pins = self.confirmed(key), self.pins
-        pin = pins.load(view.space.prefix)
-        if pin and pin.difference(Pin.of(view.space)):
-            # Another call may have pinned a newer state since this one was read.
-            view = self.confirmed(key)
-        prefix, now = view.space.prefix, Pin.of(view.space)
-        if what := pin and pin.difference(now):
-            raise changed(prefix, what)
-        pins.check_key(view.space, key)
-        pins.update(prefix, now)
-        return view
+        view, signatures = self.confirmed(key), Signatures(self.client)
+        for _ in range(1, READS_MAX):
+            try:
+                signatures.pins.check_key(view.space, key)
+                signatures.check_list(ReaderList.of(view.space))
+            except ConfidentialError:
+                # The signature or the pin may be newer than the list that was read.
+                revision, view = view.space.revision, self.confirmed(key)
+                if view.space.revision == revision:
+                    raise
+            else:
+                return view
+        raise changed(view.space.prefix, "keeps changing its readers")
+
+    def current_keys(self, view: View) -> "EpochKeys":
+        """Returns the secrets with which to seal, for a view that `current` has returned."""
+        space, keys = view.space, self.keys(view, view.space.epoch)
+        # A grant has a check of its own, which nobody has signed.
+        if keys.epoch.check != space.check:
+            raise changed(space.prefix, f"has been shown with two secrets for epoch {space.epoch}")
+        return keys
 
     def check_key(self, view: View | None, key: bytes) -> None:
         """Raises if the client remembers another space for `key`, which may have hidden it."""

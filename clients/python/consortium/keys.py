@@ -144,6 +144,10 @@ class Key:
 
         return ReadingSecret.derive(self._secret.private_bytes_raw(), generation)
 
+    def _sign_about_readers(self, said: bytes) -> bytes:
+        """Signs the statement of a reading key or of a list of readers."""
+        return self._secret.sign(said)
+
     def consent(self, chain: bytes, member: str, name: str) -> str:
         """Returns the KEY with which `member` lists this key: `consortium client add NAME KEY`."""
         said = statement("client", chain, part(member), part(name))

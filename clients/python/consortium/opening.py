@@ -11,12 +11,14 @@ from collections.abc import Callable
 from dataclasses import dataclass, field, replace
 from typing import Any, TypeVar
 
+from . import erasable
 from .answers import Agreement, Provenance, Unreadable
 from .cancellation import sleep
-from .disclosure import TAG_DIGITS, ConfidentialError, Disclosure, Header, is_envelope
+from .disclosure import TAG_DIGITS, ConfidentialError, Disclosure, Header, is_envelope, sealed_epoch
 from .errors import AccessError
 from .format3 import Step, Transaction
 from .keyring import Keyring, View, no_space, not_reader, remember
+from .operations import STAND_IN
 from .proofs import Page
 from .records import Difference, Entry, Query
 
@@ -87,17 +89,43 @@ class Opener(Keyring):
 
     def _entry(self, entry: Entry, height: int) -> Entry:
         stored_key, envelope = entry.key, entry.value
-        if not self.is_needed(stored_key) or not (envelope is None or is_envelope(envelope)):
+        if not self.is_needed(stored_key) or not (
+            envelope is None or self.is_sealed(stored_key, envelope)
+        ):
             return entry
         shown = ConfidentialEntry(**vars(entry), stored_key=stored_key, envelope=envelope)
         if envelope is None:
             return replace(shown, key=self._name_of(stored_key, height))
+        # A hidden name is erased with its value.
+        key = self.cache.names.get(stored_key, stored_key)
+        if entry.state == "forgotten":
+            return replace(shown, key=key)
         try:
             step = self._open(stored_key, envelope, entry.client or "", entry.signer, height)
         except ConfidentialError as error:
-            key = self.cache.names.get(stored_key, stored_key)
+            if error.code == "forgotten":
+                return replace(shown, key=key, state="forgotten")
             return replace(shown, key=key, state="unreadable", value=None, error=error)
         return replace(shown, key=step.key, value=step.value)
+
+    def is_sealed(self, stored_key: bytes, value: bytes) -> bool:
+        """Returns whether a stored value is an envelope, or the stand-in of one."""
+        if not STAND_IN.fullmatch(value):
+            return is_envelope(value)
+        # Before format 3, an ordinary forgettable space could lie under `_private/`.
+        has_older_data = self.client.genesis.has_older_data
+        return not has_older_data or bool(self.cached(stored_key) or self.load(stored_key, 0))
+
+    def behind(self, stored_key: bytes, held: bytes, height: int) -> bytes:
+        """Returns the envelope that `held` is or stands for."""
+        if is_envelope(held):
+            return held
+
+        def check_access(view: View) -> None:
+            self.name_keys(self._with_grant(view, view.space.epoch))
+
+        self._with_view(stored_key, 0, height, check_access)
+        return erasable.fetch(self.client, self.cache, stored_key, held)
 
     def transaction(
         self, stored: Transaction, client: str, signer: str | None, height: int, is_agreement: bool
@@ -120,7 +148,7 @@ class Opener(Keyring):
         for step in stored.changes:
             if step.value is None:
                 step = named(step)
-            elif self.is_needed(step.key) and is_envelope(step.value):
+            elif self.is_needed(step.key) and sealed_epoch(step.value) is not None:
                 try:
                     step = self._open(step.key, step.value, client, signer, height)
                 except ConfidentialError as error:
@@ -185,6 +213,7 @@ class Opener(Keyring):
     def _open(
         self, stored_key: bytes, envelope: bytes, client: str, signer: str | None, height: int
     ) -> Step:
+        envelope = self.behind(stored_key, envelope, height)
         content = self.disclose(stored_key, envelope, client, signer, height)
         if content.name_secret is None:
             return Step(stored_key, content.value)
@@ -256,7 +285,7 @@ class Opener(Keyring):
         if is_tag and stored_key not in self.cache.names and self._hides(stored_key, height):
             page = self.client.page(Query("history", stored_key, None, NAME_VERSIONS_MAX))
             for entry in page.items:
-                if entry.value is not None and not self._entry(entry, page.height).error:
+                if entry.state == "present" and not self._entry(entry, page.height).error:
                     break
         return self.cache.names.get(stored_key, stored_key)
 

@@ -1,27 +1,83 @@
-"""Remembers each confidential space's id, its highest epoch and its readers' keys.
+"""Remembers each confidential space's id, its newest list of readers, and their keys.
 
-A vote can replace a space or give a reader's name to someone else, and the ledger then certifies
-that. A writer therefore compares the space with what it saw before, and stops at a difference until
-the user accepts it. The files are those of the command line.
+A vote can replace a space or give a reader's name to someone else, and a colluding quorum can
+certify anything. A writer therefore compares the space with what it saw before, and stops at a
+difference until the user accepts it. The files are those of the command line.
 """
 
 import hashlib
 import json
 import os
 import tempfile
-from dataclasses import asdict, dataclass
+import time
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from dataclasses import asdict, dataclass, replace
 from itertools import islice
 from pathlib import Path
-from typing import Self
+from typing import Any, Self, TypeVar
 
 from .answers import ConfidentialSpace
 from .disclosure import PRIVATE, ConfidentialError
-from .encoding import fixed, parse_json
+from .encoding import fixed, parse_json, part, statement, u
 from .errors import ProofError
 from .proofs import MALFORMED
 
+T = TypeVar("T")
+
 NAMES_MAX = 256
 """The most names in a pin, including those of former readers."""
+UNSIGNED = (
+    "has readers that its owner has not signed. Either the owner has used an earlier release, and "
+    "can sign them by starting an epoch, or the members are lying"
+)
+
+
+@dataclass(frozen=True)
+class ReaderList:
+    """The readers and the current epoch of a space, as its owner signs them."""
+
+    prefix: bytes
+    id: bytes
+    revision: int
+    epoch: int
+    check: bytes
+    readers: Mapping[str, str]
+    """The readers' names by their keys."""
+
+    @classmethod
+    def of(cls, it: ConfidentialSpace) -> Self:
+        readers = {reader.key: reader.name for reader in it.readers}
+        return cls(it.prefix, it.id, it.revision, it.epoch, it.check, readers)
+
+    @property
+    def statement(self) -> bytes:
+        readers = (fixed(key) + part(name) for key, name in sorted(self.readers.items()))
+        numbers = u(32, self.revision, self.epoch)
+        return statement("readers", self.id, b"\1", numbers, self.check, *readers)
+
+    @property
+    def digest(self) -> str:
+        return hashlib.sha256(self.statement).hexdigest()
+
+
+@dataclass(frozen=True)
+class PinnedList:
+    revision: int
+    digest: str
+    signed: bool
+    approved: list[str]
+    """The readers for which the client has more than the members' word. Only these may sign the
+    next list, or get an epoch from this client."""
+
+
+@dataclass(frozen=True)
+class KnownKey:
+    """The reading key to which the client has last granted something for one holder."""
+
+    key: str
+    generation: int
+    signed: bool
 
 
 @dataclass(frozen=True)
@@ -32,19 +88,42 @@ class Pin:
     """The readers' keys by their names."""
     trusted: bool = False
     """Whether the user has created or trusted the space, so that it supersedes overlapping pins."""
+    list: PinnedList | None = None
+    """The files of earlier releases lack it."""
 
     @classmethod
-    def of(cls, space: ConfidentialSpace) -> Self:
-        return cls(space.id.hex(), space.epoch, {it.name: it.key for it in space.readers})
+    def of(cls, now: ReaderList, is_signed: bool) -> Self:
+        pinned = PinnedList(now.revision, now.digest, is_signed, sorted(now.readers))
+        readers = {name: key for key, name in now.readers.items()}
+        return cls(now.id.hex(), now.epoch, readers, list=pinned)
 
-    def difference(self, now: "Pin") -> str | None:
+    @property
+    def approved(self) -> set[str]:
+        return set(self.list.approved if self.list else self.readers.values())
+
+    def approving(self, keys: set[str]) -> Self:
+        return replace(self, list=self.list and replace(self.list, approved=sorted(keys)))
+
+    def difference(self, now: ReaderList) -> str | None:
         """Returns how `now` contradicts this pin, if it does."""
-        if now.id != self.id:
+        if now.id.hex() != self.id:
             return "has been replaced by another space"
         if now.epoch < self.epoch:
             return f"is in epoch {now.epoch}, but this client has seen {self.epoch}"
-        names = (name for name, key in now.readers.items() if self.readers.get(name, key) != key)
-        return next((f"has another key for its reader {name}" for name in names), None)
+        for key, name in now.readers.items():
+            if self.readers.get(name, key) != key:
+                return f"has another key for its reader {name}"
+        if self.list and now.revision <= self.list.revision and now.digest != self.list.digest:
+            return "has other or older readers than this client has seen"
+        return None
+
+    def keeping(self, earlier: "Pin | None") -> Self:
+        """Adds the former readers in `earlier`, so that a name cannot return with another key."""
+        if not earlier or earlier.id != self.id:
+            return self
+        former = {name: key for name, key in earlier.readers.items() if name not in self.readers}
+        readers = dict(islice((self.readers | former).items(), NAMES_MAX))
+        return replace(self, readers=readers, trusted=earlier.trusted)
 
 
 def changed(prefix: bytes, what: str) -> ConfidentialError:
@@ -52,11 +131,22 @@ def changed(prefix: bytes, what: str) -> ConfidentialError:
     return ConfidentialError("changed", f"the space {prefix!r} {what}: {advice}")
 
 
-class Pins:
-    """The pins of one ledger, in the directory `folder`."""
+def read_pin(fields: Any) -> Pin:
+    readers = {name: fixed(key).hex() for name, key in fields["readers"].items()}
+    it, trusted = fields.get("list"), fields.get("trusted") is True
+    pinned = it and PinnedList(int(it["revision"]), it["digest"], it["signed"], [*it["approved"]])
+    return Pin(fixed(fields["id"]).hex(), int(fields["epoch"]), readers, trusted, pinned or None)
 
-    def __init__(self, folder: Path) -> None:
-        self._folder = folder
+
+def file_of(subject: bytes, start: str = "") -> str:
+    return f"{start}{hashlib.sha256(subject).hexdigest()}.json"
+
+
+class Pins:
+    """The files of one ledger in `folder`. Where it has none, those of its predecessor count."""
+
+    def __init__(self, folder: Path, predecessor: Path | None = None) -> None:
+        self._folders = [folder, *([predecessor] if predecessor else [])]
 
     def check_key(self, space: ConfidentialSpace, key: bytes) -> None:
         """Raises if another space has contained `key`, whatever its prefix was."""
@@ -66,44 +156,99 @@ class Pins:
         if own and own.trusted:
             return
         for other in (key[:length] for length in range(len(PRIVATE), len(key) + 1)):
-            if other != space.prefix and self._path(other).exists():
+            paths = (folder / file_of(other) for folder in self._folders)
+            if other != space.prefix and any(path.exists() for path in paths):
                 raise changed(space.prefix, f"has replaced the space {other!r}")
 
-    def update(self, prefix: bytes, now: Pin) -> None:
-        """Remembers `now`, and keeps the names of the space's former readers."""
+    def has(self, now: ReaderList) -> bool:
+        """Raises if `now` contradicts its pin, and otherwise returns whether it is pinned."""
+        pin = self._consistent(now)
+        return bool(pin and pin.list and pin.list.digest == now.digest)
+
+    def advance(self, now: ReaderList, signer: str | None, is_strict: bool) -> None:
+        """Pins a list that the members show, unless nobody whom the client knows has signed it."""
+        earlier, pin = self._consistent(now), Pin.of(now, bool(signer))
+        if not signer and (is_strict or self.is_signed(now.prefix)):
+            raise changed(now.prefix, UNSIGNED)
+        if earlier and signer and signer not in earlier.approved:
+            what = f"has readers that are signed by {signer}, which this client does not know"
+            raise changed(now.prefix, what)
+        if earlier and not signer:
+            pin = pin.approving(pin.approved & earlier.approved)
+        self.write(file_of(now.prefix), asdict(pin.keeping(earlier)))
+
+    def is_signed(self, prefix: bytes) -> bool:
+        """Returns whether the client has seen a signature for this prefix."""
         pin = self.load(prefix)
-        if pin and pin.id == now.id:
-            former = {name: key for name, key in pin.readers.items() if name not in now.readers}
-            readers = dict(islice((now.readers | former).items(), NAMES_MAX))
-            now = Pin(now.id, max(now.epoch, pin.epoch), readers, pin.trusted)
-        if now != pin:
-            self._save(prefix, now)
+        return bool(pin and pin.list and pin.list.signed)
 
-    def replace(self, prefix: bytes, pin: Pin) -> None:
-        """Remembers a space that the user has created or trusted."""
-        self._save(prefix, Pin(pin.id, pin.epoch, pin.readers, trusted=True))
+    def check_approved(self, now: ReaderList, meant: set[str]) -> None:
+        """Raises unless each reader is approved or `meant`."""
+        pin = self.load(now.prefix)
+        for key in sorted(now.readers.keys() - meant - (pin.approved if pin else set())):
+            what = f"has got the reader {now.readers[key]} with the key {key}, without a signature"
+            raise changed(now.prefix, what)
 
-    def _save(self, prefix: bytes, pin: Pin) -> None:
-        with tempfile.NamedTemporaryFile(
-            "w", dir=self._folder, suffix=".draft", delete=False
-        ) as draft:
-            draft.write(json.dumps(asdict(pin), indent=2) + "\n")
-            draft.flush()
-            os.fsync(draft.fileno())
-        os.replace(draft.name, self._path(prefix))
+    def approve(self, asked: ReaderList) -> None:
+        """Approves the readers for which the client has asked as one of several owners."""
+        if pin := self.load(asked.prefix):
+            self.write(
+                file_of(asked.prefix), asdict(pin.approving({*pin.approved, *asked.readers}))
+            )
+
+    def update(self, now: ReaderList, is_signed: bool, *, is_trusted: bool = False) -> None:
+        """Remembers a list that the client has made, or that the user has trusted."""
+        pin = Pin.of(now, is_signed)
+        pin = replace(pin, trusted=True) if is_trusted else pin.keeping(self.load(now.prefix))
+        self.write(file_of(now.prefix), asdict(pin))
+        for key, name in now.readers.items():
+            if self.key_of(name) != key:
+                self.write(file_of(name.encode(), "name-"), key)
+
+    def key_of(self, name: str) -> str | None:
+        """Returns the key that `name` had in the last list that the user has made or trusted."""
+        return self.read(file_of(name.encode(), "name-"), str)
+
+    def reading_key(self, holder: str) -> KnownKey | None:
+        return self.read(f"key-{holder}.json", lambda fields: KnownKey(**fields))
+
+    def remember_reading_key(self, holder: str, key: KnownKey) -> None:
+        self.write(f"key-{holder}.json", asdict(key))
 
     def load(self, prefix: bytes) -> Pin | None:
-        path = self._path(prefix)
-        try:
-            fields = parse_json(path.read_bytes())
-            readers = {name: fixed(key).hex() for name, key in fields["readers"].items()}
-            trusted = fields.get("trusted") is True
-            return Pin(fixed(fields["id"]).hex(), int(fields["epoch"]), readers, trusted)
-        except FileNotFoundError:
-            return None
-        except (*MALFORMED, ProofError):
-            message = f"the file {path} is damaged: call trust_space({prefix!r})"
-            raise ConfidentialError("changed", message) from None
+        return self.read(file_of(prefix), read_pin, f"call trust_space({prefix!r})")
 
-    def _path(self, prefix: bytes) -> Path:
-        return self._folder / f"{hashlib.sha256(prefix).hexdigest()}.json"
+    def _consistent(self, now: ReaderList) -> Pin | None:
+        pin = self.load(now.prefix)
+        if what := pin and pin.difference(now):
+            raise changed(now.prefix, what)
+        return pin
+
+    def read(self, name: str, parse: Callable[[Any], T], advice: str = "delete it") -> T | None:
+        for path in (folder / name for folder in self._folders):
+            try:
+                return parse(parse_json(path.read_bytes()))
+            except FileNotFoundError:
+                continue
+            except (*MALFORMED, ProofError):
+                message = f"the file {path} is damaged: {advice}"
+                raise ConfidentialError("changed", message) from None
+        return None
+
+    def write(self, name: str, content: object) -> None:
+        folder = self._folders[0]
+        with tempfile.NamedTemporaryFile("w", dir=folder, suffix=".draft", delete=False) as draft:
+            draft.write(json.dumps(content, indent=2) + "\n")
+            draft.flush()
+            os.fsync(draft.fileno())
+        os.replace(draft.name, folder / name)
+
+    def remove(self, name: str) -> None:
+        (self._folders[0] / name).unlink(missing_ok=True)
+
+    def expire(self, start: str, seconds: float) -> None:
+        """Removes the files whose names begin with `start` and that are older than `seconds`."""
+        for path in self._folders[0].glob(f"{start}*"):
+            with suppress(FileNotFoundError):
+                if path.stat().st_mtime < time.time() - seconds:
+                    path.unlink()

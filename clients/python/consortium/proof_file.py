@@ -73,11 +73,17 @@ def write(known: dict[str, Any]) -> str:
     return f"{json.dumps(known, indent=2)}\n"
 
 
-def disclosure_file(state: dict[str, Any], content: Disclosure) -> str:
-    """Returns the text of a disclosure file. `state` is the proof of a version's provenance."""
+def disclosure_file(
+    state: dict[str, Any], content: Disclosure, envelope: bytes | None = None
+) -> str:
+    """Returns the text of a disclosure file. `state` is the proof of a version's provenance.
+
+    The `envelope` is needed if that proof has only its stand-in.
+    """
     parts = {name: getattr(content, name) for name in CONTENT}
     fields = {name: None if it is None else it.hex() for name, it in parts.items()}
     fields |= {"proof": DISCLOSURE, "state": state}
+    fields |= {"envelope": envelope.hex()} if envelope else {}
     return write(pick("proof", fields, form_of(fields)))
 
 
@@ -85,7 +91,8 @@ def form_of(fields: dict[str, Any]) -> dict[str, object]:
     if fields["proof"] == DISCLOSURE:
         need(fields["state"]["proof"] == STATE, "the disclosure contains no proof of a state")
         state = {name: it for name, it in fields["state"].items() if name not in CHANCE}
-        return {"proof": str, "state": form_of(state), **CONTENT}
+        envelope = {"envelope": HEX} if "envelope" in fields else {}
+        return {"proof": str, "state": form_of(state), **CONTENT, **envelope}
     need(fields["proof"] in KINDS, "the proof is of an unknown kind")
     form: dict[str, object] = {"proof": str, "header": HEADER, "certificate": CERTIFICATE}
     if fields.get("views", []) != []:

@@ -18,12 +18,12 @@ from typing import Any, Generic, NamedTuple, Self, TypeVar
 
 from .answers import Provenance, answer
 from .crypto import digest, is_signed
-from .disclosure import ConfidentialError, Disclosure
+from .disclosure import ENVELOPE_SALT, ConfidentialError, Disclosure
 from .encoding import Reader, Text, fixed, parse_json, part, statement, time_of, u
 from .errors import ProofError, need
 from .finality import is_guaranteed
 from .proof_file import DISCLOSURE, HEX, TRANSACTION, disclosure_file, pick, read_proof
-from .records import NAMES, Next, Query, Reads, Tree
+from .records import NAMES, Next, Query, Reads, Tree, stand_in
 from .results import CODES as CODES
 from .results import RECORDS_CODES as RECORDS_CODES
 from .results import Result as Result
@@ -136,6 +136,9 @@ class Genesis:
             """The format with which the ledger was founded."""
             self.has_older_data = self.format < 3 or bool(document.get("successor_of"))
             """Whether data may be from before format 3, when `_private/` was not reserved."""
+            older = document.get("successor_of")
+            self.predecessor = fixed(older["chain"]) if older else None
+            """The chain id of the ledger that this one succeeds."""
             founders = document["founders"]
             keys = [
                 fixed(it["consensus"]["key"]) if it.get("consensus") else None for it in founders
@@ -211,12 +214,18 @@ class Genesis:
             secret = None if fields["name_secret"] is None else fixed(fields["name_secret"])
             name, value = bytes.fromhex(fields["name"]), bytes.fromhex(fields["value"])
             content, entry = Disclosure(fixed(fields["opening"]), secret, name, value), found.entry
-            key = content.verify(entry.key, fixed(entry.client or ""), entry.value or b"")
+            envelope = bytes.fromhex(fields["envelope"]) if "envelope" in fields else None
+            is_held = (
+                envelope is None or stand_in(entry.key, ENVELOPE_SALT, envelope) == entry.value
+            )
+            need(is_held, "the envelope is not the one that the ledger refers to")
+            sealed = entry.value if envelope is None else envelope
+            key = content.verify(entry.key, fixed(entry.client or ""), sealed or b"")
         except ConfidentialError as error:
             raise ProofError(str(error)) from None
         except MALFORMED as error:
             raise ProofError(f"the proof is malformed: {error!r}") from error
-        file = disclosure_file(page.proof, content)
+        file = disclosure_file(page.proof, content, envelope)
         return Disclosed(key, value, found, page.height, page.time, file)
 
     def walk(self, steps: list[str]) -> None:
@@ -288,7 +297,7 @@ CHECKPOINTS = {"every_blocks": 100000, "every_bytes": 1 << 30, "segment_bytes": 
 
 def chain_of(genesis: Json) -> bytes:
     """Returns the chain id, which is the digest of the document's fields including defaults."""
-    need(genesis["version"] in (1, 2, 3), "the genesis document has an unknown version")
+    need(genesis["version"] in (1, 2, 3, 4), "the genesis document has an unknown version")
     p = PARAMETERS | genesis.get("parameters", {})
     views, due = VIEWS | p.get("views", {}), CHECKPOINTS | p.get("checkpoints", {})
     risk = RISK | views.get("risk", {})

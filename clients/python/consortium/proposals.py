@@ -10,8 +10,9 @@ from dataclasses import dataclass
 from datetime import timedelta
 from typing import Any
 
-from . import format3, sealing
+from . import erasable, format3, sealing
 from .answers import Agreement
+from .disclosure import SEALED_STAND_IN
 from .encoding import Text, part, raw
 from .errors import Refused
 from .failed_key import naming_the_key
@@ -76,6 +77,12 @@ def accept(self: ClientInterface, agreement: str, *, id: str | None = None) -> A
     keyring = Keyring(self)
     for step in found.transaction.steps:
         keyring.check_key(keyring.cached(step.key), step.key)
+    # The proposer may have given forgettable values only to a member that will drop them.
+    sealed = format3.transaction_of(format3.decode(found.operation))
+    for step in sealed.changes if sealed else ():
+        if keyring.is_needed(step.key) and step.value and SEALED_STAND_IN.fullmatch(step.value):
+            envelope = erasable.fetch(self, keyring.cache, step.key, step.value)
+            erasable.upload(self, step.key, envelope, is_proposed=True)
     operation = format3.ACCEPT + format3.agreement_id(agreement) + part(found.operation)
     with naming_the_key(self._members, found.transaction):
         return Accepted(**vars(self.submit(operation, id=id)))

@@ -4,37 +4,40 @@ Invariant: no secret of an existing space is encrypted to a key before the ledge
 key as a reader. A member can lie about a name's key, and a rejected grant stays in its block.
 """
 
+import re
 from collections.abc import Iterable
+from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from . import format3
 from .answers import AnnouncedKey, ConfidentialSpace
-from .disclosure import HIDDEN, PRIVATE, VISIBLE, ConfidentialError, is_envelope
+from .disclosure import HIDDEN, PRIVATE, VISIBLE, ConfidentialError
 from .encoding import Text, raw, u
-from .errors import Error, Rejected
+from .errors import Error, Forgotten, Refused, warn_signer
 from .format3 import GRANTS_MAX, READERS_MAX, Grant, Readers
 from .interface import ClientInterface
 from .keyring import Keyring, need_library
 from .opening import Opener
-from .pins import Pin
+from .pins import ReaderList
 from .proof_file import disclosure_file
 from .proofs import Disclosed, Result
 from .records import Query
+from .signatures import Signatures
 
 if TYPE_CHECKING:
     from .confidential import EpochKeys
 
 
 def announce_reading_key(self: ClientInterface) -> int:
-    """Announces this key's reading key unless it has one, and returns its generation."""
-    known = own_reading_key(self)
-    return known.generation if known else announce(self, 0)
+    """Announces and signs this key's reading key if necessary, and returns its generation."""
+    need_library()
+    return Signatures(self).announce()[0]
 
 
 def replace_reading_key(self: ClientInterface) -> int:
     """Announces a new reading key for future grants, and returns its generation."""
-    known = own_reading_key(self)
-    return announce(self, known.generation + 1 if known else 0)
+    need_library()
+    return Signatures(self).announce(is_replaced=True)[0]
 
 
 def confidential_space(self: ClientInterface, key: Text) -> ConfidentialSpace:
@@ -46,7 +49,7 @@ def trust_space(self: ClientInterface, prefix: Text) -> ConfidentialSpace:
     """Accepts a confidential space as it is now, after an error with the code `changed`."""
     keyring = Keyring(self)
     space = keyring.confirmed(private(prefix)).space
-    keyring.pins.replace(space.prefix, Pin.of(space))
+    Signatures(self).trust(ReaderList.of(space))
     return space
 
 
@@ -62,7 +65,7 @@ def change_readers(
     """Adds and removes readers (owner only). Removing a reader starts a new epoch.
 
     With `from_now`, the added readers get a new epoch and no earlier one. If the call is
-    interrupted, add the same readers again.
+    interrupted, add the same readers again. To add a reader, give its name or its public key.
     """
     adding, removing, keyring = names_of(add), names_of(remove), Keyring(self)
     if adding & removing:
@@ -76,30 +79,36 @@ def change_readers(
     for name in removing - set(present.values()):
         message = f"{name} is not a reader of {space.prefix!r}: check the name"
         raise ConfidentialError("unknown_name", message)
-    added = resolve(keyring, adding)
-    recipients(self, added)
+    signatures, added = Signatures(self), resolve(keyring, adding, present=present)
+    signatures.recipients(space.prefix, added, present)
     staying = {
         key: name
         for key, name in present.items()
-        if name not in removing and (name not in adding or key in added)
+        if name not in removing and (name not in added.values() or key in added)
     }
+    # Joint owners must agree on this list, so every client leaves out the present readers.
+    joining = {key: name for key, name in added.items() if key not in staying}
     leaving, own = present.keys() - staying.keys(), keyring.name_keys(view)
-    epoch, check, grants = space.epoch, None, []
+    after, check, grants = replace(ReaderList.of(space), readers=staying | joining), None, []
+    signatures.pins.check_approved(after, {*added, self._own_key().public})
     if leaving or from_now or new_epoch:
         keyring.check_named(space.prefix, staying)
         keys = own.next_epoch(space.epoch)
-        epoch, check = keys.epoch.number, keys.epoch.check
-        grants = grant_all(keys, recipients(self, staying))
-    # Joint owners must agree on this list, so every client leaves out the present readers.
-    joining = {key: name for key, name in added.items() if key not in staying}
+        check = keys.epoch.check
+        after = replace(after, epoch=keys.epoch.number, check=check)
+        grants = grant_all(keys, signatures.recipients(space.prefix, staying, present))
+    if check or joining:
+        after = replace(after, revision=(space.revision + 1) % 2**32)
     change = format3.change_readers(space.prefix, space.revision, grants, check, leaving, joining)
-    result = self.submit(change)
+    signature = signatures.sign_list(after)
+    result = self.submit(format3.signed(change, signature))
     # The result names the joint owners that have yet to make the same call.
-    if not result.value.startswith(b"waiting for"):
-        readers = {name: key for key, name in (staying | added).items()}
-        keyring.pins.update(space.prefix, Pin(space.id.hex(), epoch, readers))
-        if added:
-            grant_past(keyring, space.prefix, added, epoch if from_now else 0)
+    if result.value.startswith(b"waiting for"):
+        signatures.pins.approve(after)
+        return result
+    signatures.pins.update(after, bool(signature))
+    if added:
+        grant_past(keyring, space.prefix, added, after.epoch if from_now else 0)
     return result
 
 
@@ -115,10 +124,14 @@ def disclose(self: ClientInterface, key: Text, version: int | None = None) -> Di
         version = newest[0].version if newest else 0
     page = self.page(Query("provenance", stored_key, version))
     entry = page.items[0].entry if page.items else None
-    if not (entry and entry.value and is_envelope(entry.value)):
+    if not (entry and entry.value and opener.is_sealed(stored_key, entry.value)):
         raise Error(f"{raw(key)!r} has no confidential value in that version: see its history")
-    content = opener.disclose(stored_key, entry.value, entry.client, entry.signer, page.height)
-    return self.genesis.check_disclosure(disclosure_file(page.proof, content))
+    if entry.state == "forgotten":
+        raise Forgotten(f"version {entry.version} of {raw(key)!r} was forgotten")
+    envelope = opener.behind(stored_key, entry.value, page.height)
+    content = opener.disclose(stored_key, envelope, entry.client, entry.signer, page.height)
+    file = disclosure_file(page.proof, content, None if envelope == entry.value else envelope)
+    return self.genesis.check_disclosure(file)
 
 
 def create_confidential(
@@ -127,6 +140,7 @@ def create_confidential(
     prefix: bytes,
     names: Iterable[str],
     hide_keys: bool,
+    forgettable: bool,
     id: str | None,
 ) -> Result:
     """Creates a space with readers. `start` is the operation up to its confidential part."""
@@ -134,23 +148,28 @@ def create_confidential(
     from .confidential import EpochKeys
 
     keyring, origin = Keyring(client), client.genesis.chain
-    keys = EpochKeys.create(origin, prefix, hides_names=hide_keys)
-    readers = resolve(keyring, names_of(names), client._own_key().public)
-    announce_reading_key(client)
-    space_id, check = keys.space.id, keys.epoch.check
-    grants = grant_all(keys, recipients(client, readers))
+    keys = EpochKeys.create(origin, prefix, hides_names=hide_keys, is_erasable=forgettable)
+    signatures, readers = (
+        Signatures(client),
+        resolve(keyring, names_of(names), client._own_key().public),
+    )
+    first = ReaderList(prefix, keys.space.id, 0, 1, keys.epoch.check, readers)
+    signature = signatures.sign_list(first)
+    if forgettable and not signature:
+        what = "a space can be both confidential and forgettable only from format 4"
+        raise Refused(422, "invalid", f"{what}; nothing was sent")
+    grants = grant_all(keys, signatures.recipients(prefix, readers, {}))
     # The secrets are random, so a repeated call must reuse what the first one made of them.
     saved = (format3.describe(client._saved_operation(id)) or {}).get("create_space", {})
     if made := saved.get("confidential"):
-        space_id, check = bytes.fromhex(made["id"]), bytes.fromhex(made["check"])
+        first = replace(first, id=bytes.fromhex(made["id"]), check=bytes.fromhex(made["check"]))
         grants = [Grant(**it | {"grant": bytes.fromhex(it["grant"])}) for it in made["grants"]]
-    facts = origin + u(8, HIDDEN if hide_keys else VISIBLE) + space_id + check
-    result = client.submit(
-        start + b"\1" + facts + format3.readers_and_grants(readers, grants), id=id
-    )
+        signature = bytes.fromhex(made.get("signature", ""))
+    facts = origin + u(8, HIDDEN if hide_keys else VISIBLE) + first.id + first.check
+    operation = start + b"\1" + facts + format3.readers_and_grants(readers, grants)
+    result = client.submit(format3.signed(operation, signature), id=id)
     if not made:
-        pin = Pin(space_id.hex(), 1, {name: key for key, name in readers.items()})
-        keyring.pins.replace(prefix, pin)
+        signatures.pins.update(first, bool(signature), is_trusted=True)
     return result
 
 
@@ -158,7 +177,7 @@ def grant_past(keyring: Keyring, prefix: bytes, added: Readers, first: int) -> N
     """Gives readers that the ledger has accepted all of this client's epochs from `first` on."""
     space = keyring.current(prefix).space
     certified = {it.key: it.name for it in space.readers if it.key in added}
-    readers, grants = recipients(keyring.client, certified), []
+    readers, grants = Signatures(keyring.client).recipients(prefix, certified, certified), []
     for stored in reversed(list(keyring.grants(space, first))):
         try:
             grants += grant_all(keyring.open(space, stored), readers)
@@ -181,10 +200,28 @@ def names_of(who: Iterable[str]) -> set[str]:
     return {who} if isinstance(who, str) else set(who)
 
 
-def resolve(keyring: Keyring, names: set[str], own: str | None = None) -> dict[str, str]:
-    """Returns these names, and that of the key `own`, by their keys."""
-    found = keyring.names(lambda key, name: name in names or key == own) if names or own else {}
-    missing = sorted(names - set(found.values()))
+def resolve(
+    keyring: Keyring, wanted: set[str], own: str | None = None, present: Readers | None = None
+) -> dict[str, str]:
+    """Returns the names of the `wanted` names or keys, and that of the key `own`, by their keys.
+
+    A name must have the key that the client remembers, unless it replaces a `present` reader.
+    """
+    keys = {it for it in wanted if re.fullmatch("[0-9a-f]{64}", it)}
+    names = wanted - keys
+
+    def is_wanted(key: str, name: str) -> bool:
+        return name in names or key in keys or key == own
+
+    found = keyring.names(is_wanted) if wanted or own else {}
+    for key, name in found.items():
+        if key not in keys and key != own and keyring.pins.key_of(name) not in (None, key):
+            what = f"the members show the key {key} for {name}, but this client knows another one"
+            if name not in (present or {}).values():
+                advice = f"if {name} confirms that key, give the key in place of the name"
+                raise ConfidentialError("changed", f"{what}: {advice}")
+            warn_signer(f"{what}, which it replaces")
+    missing = sorted((names - set(found.values())) | (keys - found.keys()))
     if own and own not in found:
         missing.append(f"the key {own}")
     if missing:
@@ -192,17 +229,6 @@ def resolve(keyring: Keyring, names: set[str], own: str | None = None) -> dict[s
         raise ConfidentialError("unknown_name", f"{message}: see consortium client add")
     if len(found) > READERS_MAX:
         raise ValueError(f"a space can have at most {READERS_MAX} readers")
-    return found
-
-
-def recipients(client: ClientInterface, readers: Readers) -> list[AnnouncedKey]:
-    """Returns the proved reading keys of `readers`."""
-    if not readers:
-        return []
-    found = list(client.page(Query("reading-keys", bytes.fromhex("".join(readers)))).items)
-    for key in sorted(readers.keys() - {it.stamp.client for it in found}):
-        advice = "it must call announce_reading_key(), or run consortium reading-key announce"
-        raise ConfidentialError("no_reading_key", f"{readers[key]} has no reading key: {advice}")
     return found
 
 
@@ -214,21 +240,3 @@ def grant_all(keys: "EpochKeys", readers: list[AnnouncedKey]) -> list[Grant]:
         return Grant(reader.stamp.client, keys.epoch.number, reader.generation, granted)
 
     return [grant(it) for it in readers]
-
-
-def own_reading_key(client: ClientInterface) -> AnnouncedKey | None:
-    query = Query("reading-keys", bytes.fromhex(client._own_key().public))
-    return next(iter(client.page(query).items), None)
-
-
-def announce(client: ClientInterface, generation: int) -> int:
-    need_library()
-    key = client._own_key().reading_secret(generation).public.encoded
-    try:
-        client.submit(format3.ANNOUNCE + key)
-    except Rejected:
-        # Another call may have announced the same key in the meantime.
-        known = own_reading_key(client)
-        if not known or known.key != key:
-            raise
-    return generation

@@ -23,6 +23,7 @@ Moment = int | datetime
 NAMES = ("record", "list", "history", "diff", "spaces")
 FORMAT_3_NAMES = ("rules", "confidential", "reading-keys", "agreement", "agreements", "provenance")
 """The queries that answers.py replays."""
+SIGNATURES_TAG = 0x2F
 MODES = ("change", "grow", "once")
 LEAF, INNER = 5, 6
 NAME_BYTES_MAX = 64
@@ -84,7 +85,7 @@ class Query:
     """A request for one page of results from one state."""
 
     name: str
-    """`record`, `list`, `history`, `diff`, `spaces`, or one of `FORMAT_3_NAMES`."""
+    """`record`, `list`, `history`, `diff`, `spaces`, `signatures`, or one of `FORMAT_3_NAMES`."""
     key: bytes
     """The key, the prefix, the agreement's id, the member's name, or the joined signing keys."""
     start: Next = None
@@ -97,10 +98,12 @@ class Query:
     """For `confidential`, the signing key whose grants are wanted."""
 
     def signing_keys(self) -> list[bytes]:
-        """Returns the signing keys of a `reading-keys` query."""
+        """Returns the signing keys of a `reading-keys` query, or the subjects of `signatures`."""
         return [self.key[at : at + 32] for at in range(0, len(self.key), 32)]
 
     def to_bytes(self) -> bytes:
+        if self.name == "signatures":
+            return u(8, SIGNATURES_TAG, len(self.signing_keys())) + self.key
         if self.name in FORMAT_3_NAMES:
             return u(8, 0x25 + FORMAT_3_NAMES.index(self.name)) + self._format_3_fields()
         out = u(8, 0x20 + NAMES.index(self.name)) + part(self.key)
@@ -135,7 +138,7 @@ class Query:
         elif name == "confidential":
             key, reader = r.part(), r.take(32) if r.flag() else None
             query = cls(name, key, r.u(32), r.u(16), reader=reader)
-        elif name == "reading-keys":
+        elif name in ("reading-keys", "signatures"):
             query = cls(name, r.take(32 * r.u(8)))
         elif name == "agreements":
             query = cls(name, r.part(), r.part() or None, r.u(16))
@@ -162,6 +165,8 @@ class Query:
     def from_bytes(cls, data: bytes) -> Self:
         r = Reader(data)
         kind = r.u(8) - 0x20
+        if data[0] == SIGNATURES_TAG:
+            return cls._read_format_3("signatures", r)
         if 0 <= kind - len(NAMES) < len(FORMAT_3_NAMES):
             return cls._read_format_3(FORMAT_3_NAMES[kind - len(NAMES)], r)
         need(0 <= kind < len(NAMES), "the query is of an unknown kind")
@@ -182,13 +187,14 @@ class Query:
         """Returns the URL parameters for `GET /v1/NAME`."""
         is_one = self.name in ("record", "history", "confidential", "provenance")
         subject = {"key" if is_one else "prefix": self.key.hex()}
-        if self.name == "reading-keys":
+        if self.name in ("reading-keys", "signatures"):
             subject = {"keys": ",".join(key.hex() for key in self.signing_keys())}
         elif self.name == "agreement":
             subject = {"id": self.key.hex()}
         elif self.name == "agreements":
             subject = {"member": self.key.decode()}
         is_paged = self.name not in ("record", "rules", "reading-keys", "agreement", "provenance")
+        is_paged &= self.name != "signatures"
         start = self.start.hex() if isinstance(self.start, bytes) else self.start
         given = subject | {
             "version" if self.name == "provenance" else "from": start,

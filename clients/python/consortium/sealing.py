@@ -9,16 +9,17 @@ Invariants:
 
 import hashlib
 import warnings
+from contextlib import suppress
 
-from . import format3
+from . import erasable, format3
 from .disclosure import (
+    ENVELOPE_SALT,
     HIDDEN,
     PRIVATE,
     VISIBLE,
     ConfidentialError,
-    Header,
     envelope_bytes,
-    is_envelope,
+    sealed_epoch,
 )
 from .encoding import part, u
 from .errors import EpochWarning, Refused, Rejected
@@ -29,7 +30,7 @@ from .keyring import View
 from .opening import Opener
 from .operations import CAS, DELETE, PUT
 from .proofs import Result
-from .records import Query
+from .records import Query, stand_in
 from .reservation import is_unreserved, may_be_unreserved
 
 NO_VERSION = 2**64 - 1
@@ -52,19 +53,29 @@ def submit(client: ClientInterface, plain: bytes, id: str | None) -> Result:
     if result := submit_unreserved(client, plain, id):
         return result
     name = None if id is None else hashlib.sha256(id.encode()).digest()
-    nonce = name and name + hashlib.sha256(plain).digest()
+    is_erasable = id is not None and Sealer(client).has_erasable_key(plain)
+    # The other envelopes stay, so their nonce must not depend on a forgettable value.
+    nonce = name and name + (b"" if is_erasable else hashlib.sha256(plain).digest())
     attempt = 1
     while True:
         saved = format3.transaction_of(format3.decode(client._saved_operation(id)))
-        sealed = Sealer(client, nonce, saved).seal(plain)
+        sealer = Sealer(client, nonce, saved)
+        if id is not None and is_erasable:
+            sealer.resume(id)
+        sealed = sealer.seal(plain)
         try:
-            return client.submit(sealed, id=id)
+            result = client.submit(sealed, id=id)
         except Rejected as error:
+            sealer.finish()
             if plain[0] == CAS and error.code == "unmet":
                 error.code, error.args = "mismatch", ("mismatch",)
             is_stale = error.code == "stale_epoch" and attempt < ATTEMPTS_MAX
             if not (is_stale and has_new_epoch(client, sealed)):
                 raise
+        else:
+            sealer.deliver(result.height, is_proposed=plain.startswith(format3.PROPOSE))
+            sealer.finish()
+            return result
         why = "a confidential write was sealed again, because its space has started a new epoch"
         risk = "a reader that was just removed can open the rejected attempt"
         # The level points at the caller of `Client.put`.
@@ -94,8 +105,7 @@ def submit_unreserved(client: ClientInterface, plain: bytes, id: str | None) -> 
 def has_new_epoch(client: ClientInterface, sealed: bytes) -> bool:
     transaction = format3.transaction_of(format3.decode(sealed))
     for step in transaction.changes if transaction else ():
-        if step.value and step.key.startswith(PRIVATE):
-            epoch = Header.read(step.value).epoch
+        if step.key.startswith(PRIVATE) and (epoch := sealed_epoch(step.value)):
             view = Opener(client).load(step.key, epoch)
             if view and view.space.epoch > epoch:
                 return True
@@ -111,6 +121,41 @@ class Sealer(Opener):
         super().__init__(client)
         self._nonce, self._saved = nonce, saved
         self._views: list[View] = []
+        self._pending: tuple[bytes | None, str] = None, ""
+        # The envelopes to upload, and the values whose stand-ins come from an earlier attempt.
+        self._envelopes: dict[bytes, bytes] = {}
+        self._repeated: list[tuple[Step, bytes]] = []
+
+    def has_erasable_key(self, plain: bytes) -> bool:
+        """Returns whether an operation names a key in a confidential and forgettable space."""
+        transaction = format3.transaction_of(format3.decode(plain))
+        for step in transaction.steps if transaction else ():
+            with suppress(ConfidentialError):
+                if (view := self._view(step.key)) and self.name_keys(view).is_erasable:
+                    return True
+        return False
+
+    def resume(self, id: str) -> None:
+        """Makes forgettable values use the nonce that is kept for `id`."""
+        signer = self.client._own_key().public
+        self._pending = erasable.pending_nonce(self.pins, signer, id, not self._saved)
+
+    def deliver(self, height: int, *, is_proposed: bool) -> None:
+        """Uploads the forgettable values of a successful operation."""
+        for key, envelope in self._envelopes.items():
+            erasable.upload(self.client, key, envelope, is_proposed)
+        signer = self.client._own_key().public
+        for step, value in self._repeated:
+            try:
+                if self._open(step.key, step.value or b"", signer, None, height).value != value:
+                    raise conflict()
+            except erasable.NotHeld as error:
+                if error.reason == "not_found":
+                    raise
+
+    def finish(self) -> None:
+        if self._pending[1]:
+            self.pins.remove(self._pending[1])
 
     def seal(self, plain: bytes) -> bytes:
         try:
@@ -162,20 +207,37 @@ class Sealer(Opener):
                 self.check_named(view.space.prefix, {it.key: it.name for it in view.space.readers})
             self._views.append(view)
         self.check_key(view, key)
-        epoch = view.space.epoch
-        if self._saved:
-            before = self._saved.changes[at].value
-            if not (before and is_envelope(before)):
-                raise conflict()
-            epoch = Header.read(before).epoch
+        before = self._saved.changes[at].value if self._saved else None
+        epoch = sealed_epoch(before)
+        if self._saved and not epoch:
+            raise conflict()
+        keys = self.keys(view, epoch) if epoch else self.current_keys(view)
         signer = bytes.fromhex(self.client._own_key().public)
-        sealed = self.keys(view, epoch).seal(key, signer, value, self._nonce)
-        return Step(sealed.stored_key, sealed.envelope)
+        sealed = keys.seal(
+            key, signer, value, self._pending[0] if keys.is_erasable else self._nonce
+        )
+        if not keys.is_erasable:
+            # An earlier attempt may have had its epoch from a state that nobody has checked.
+            if before and before != sealed.envelope:
+                raise conflict()
+            return Step(sealed.stored_key, sealed.envelope)
+        held = stand_in(sealed.stored_key, ENVELOPE_SALT, sealed.envelope)
+        held += b"@%d" % keys.epoch.number
+        step = Step(sealed.stored_key, before or held)
+        if step.value == held:
+            self._envelopes[step.key] = sealed.envelope
+        else:
+            self._repeated.append((step, value))
+        return step
 
-    def _stored(self, key: bytes) -> bytes:
+    def _view(self, key: bytes) -> View | None:
         view = self._known(key)
         if not view and (view := self.find(key)):
             self._views.append(view)
+        return view
+
+    def _stored(self, key: bytes) -> bytes:
+        view = self._view(key)
         self.check_key(view, key)
         return self.stored_key(view, key)
 
@@ -189,7 +251,7 @@ class Sealer(Opener):
         for entry in self.page(self.client.page(query), query).items:
             if entry.error:
                 raise entry.error
-            if entry.value == step.value:
+            if entry.state == "present" and entry.value == step.value:
                 return Step(key, None, entry.version)
         return Step(key, None, NO_VERSION)
 
@@ -207,7 +269,13 @@ class Blanker(Sealer):
         name_bytes = len(key) - len(space.prefix) if space.hides_names else 0
         header = u(8, HIDDEN if space.hides_names else VISIBLE) + u(32, space.epoch)
         blank = header.ljust(envelope_bytes(name_bytes + len(value)), b"\0")
-        return Step(self.stored_key(view, key), blank)
+        stored_key, spaces = (
+            self.stored_key(view, key),
+            self.client.page(Query("spaces", space.prefix)),
+        )
+        if any(it.forgettable for it in spaces.items):
+            blank = stand_in(stored_key, ENVELOPE_SALT, blank) + b"@%d" % space.epoch
+        return Step(stored_key, blank)
 
 
 def conflict() -> Refused:

@@ -39,6 +39,8 @@ class Cache:
     """The keys behind stored keys."""
     awaited: dict[tuple[bytes, int], bool] = field(default_factory=dict)
     """The epochs whose grant has been waited for."""
+    impatient_until: float = 0.0
+    """Until when the reader does not wait for the envelopes of forgettable values."""
 
 
 def remember(cache: dict[K, V], key: K, value: V) -> V:

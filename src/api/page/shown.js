@@ -4,7 +4,7 @@
 // the text around it, stands as its number in a frame, which no text can imitate.
 
 import { bytes, hex, startsWith, text, timeOf, unhex } from "./bytes.js";
-import { HIDDEN, PRIVATE, readHeader } from "./disclosure.js";
+import { HIDDEN, PRIVATE, readHeader, standInOf } from "./disclosure.js";
 import { el, link, nodes, soft, tag } from "./dom.js";
 import { describeOperation } from "./format3.js";
 import { INVISIBLE } from "./invisible.js";
@@ -80,6 +80,7 @@ export const encrypted = () => tag("sealed", "encrypted");
  */
 export function sealed(key, value) {
   if (!startsWith(key, PRIVATE)) return null;
+  if (standInOf(value)) return el("span", {}, encrypted(), soft(" and forgettable"));
   try {
     const { names, epoch } = readHeader(value);
     const known = ` ${count(value.length, "byte")} with padding, key epoch ${number(epoch)}`;

@@ -153,6 +153,10 @@ function ofPage(page) {
       const those = `${rows.length} of ${show.count(query.keys.length, "key")}`;
       return [say`${those} had announced a reading key ${now}.`, table(["Signer", "Time"], rows)];
     }
+    case "signatures": {
+      const those = show.count(page.signatures?.length ?? 0, "signature");
+      return [say`The ledger held ${those} for this query ${now}, which may not be valid.`];
+    }
     case "agreements": {
       const those = show.count(agreements.length, "unfinished agreement");
       const sentence = say`${show.words(query.member)} had ${those} ${now}.${part}`;

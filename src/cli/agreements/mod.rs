@@ -245,7 +245,9 @@ async fn accept(common: &Common, args: &AnswerArgs) -> Result<(), Failure> {
     let client = client_of(common, &reader, &args.signing).await?;
     let plain = opened(&reader, &client, &args.signing, &agreement).await?;
     let sealing = Sealing::new(&reader.targets, &client, &args.signing);
-    sealing.check_spaces(&plain.transaction).await?;
+    sealing
+        .prepare_acceptance(&agreement, &plain.transaction)
+        .await?;
     let output = Output::new(common);
     if !output.is_json() {
         output.lines(&show::terms(&plain))?;

@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 use crate::api::Signers;
 use crate::application::records::{
-    Agreement, AgreementState, ConfidentialSpace, LIMIT_MAX, Query, Stamp, Who,
+    Agreement, AgreementState, ConfidentialSpace, LIMIT_MAX, Query, Stamp, Who, sealed_epoch,
 };
 use crate::cli::confidential::survey;
 use crate::cli::failure::Failure;
@@ -17,7 +17,7 @@ use crate::cli::reads::scan::Scan;
 use crate::cli::target::Targets;
 use crate::cli::terminal;
 use crate::client::Options;
-use crate::client::confidential::{Header, is_private};
+use crate::client::confidential::is_private;
 use crate::committee::Height;
 use crate::crypto::{PublicKey, SecretKey};
 
@@ -90,13 +90,13 @@ impl Prospects {
             .iter()
             .filter(|it| is_private(&it.0))
         {
-            let Some(header) = value.as_deref().and_then(|it| Header::read(it).ok()) else {
+            let Some(sealed) = value.as_deref().and_then(sealed_epoch) else {
                 continue;
             };
             if self.epoch_of(key).is_none() {
                 self.spaces.extend(space_of(key.clone()).await?);
             }
-            if self.epoch_of(key).is_none_or(|epoch| epoch > header.epoch) {
+            if self.epoch_of(key).is_none_or(|epoch| epoch > sealed) {
                 return Ok(Some(
                     "it is encrypted for an earlier epoch or a removed space".into(),
                 ));

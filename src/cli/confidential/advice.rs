@@ -89,6 +89,27 @@ where
                 ", and then repeat this command",
             ]
         }
+        ConfidentialError::UnsignedReadingKey { who } => next![
+            format!("ask {who} to run "),
+            on_ledger("reading-key announce"),
+            " with this release. If that changes nothing, the members that you asked are lying",
+        ],
+        ConfidentialError::OtherKey { who, .. } => format!(
+            "ask {who}, outside the ledger, whether that key is right. If so, give the key in \
+             place of the name"
+        )
+        .into(),
+        ConfidentialError::Forgotten { .. } => {
+            next![
+                on_ledger("history KEY"),
+                " still shows who wrote the key and when"
+            ]
+        }
+        ConfidentialError::Undelivered { .. } => {
+            "try again, or list more members with --api. If the write was interrupted, its author \
+             must repeat it, on another machine with a new id"
+                .into()
+        }
         ConfidentialError::RevokedReader { .. } => next![
             "ask the owner to run ",
             on_ledger("space repair"),

@@ -14,6 +14,7 @@ pub(super) mod survey;
 
 use std::path::{Path, PathBuf};
 
+use bytes::Bytes;
 use clap::Subcommand;
 use consortium_admin::Cluster;
 
@@ -29,7 +30,7 @@ use super::records::{key_of, show};
 use super::signing::{self, Signing};
 use super::target::Targets;
 use crate::application::records::Who;
-use crate::client::confidential::{Keyring, PRIVATE};
+use crate::client::confidential::{Keyring, PRIVATE, is_possible, is_private};
 use crate::client::{Client, Options};
 use crate::crypto::SecretKey;
 
@@ -142,6 +143,19 @@ async fn replace(common: &Common, signing: &Signing) -> Result<(), Failure> {
 /// Returns the keyring of `client`, which remembers spaces in `$CONSORTIUM_HOME`.
 pub(crate) fn keyring(client: &Client) -> Result<Keyring, Failure> {
     Ok(Keyring::new(client, Some(super::packaged::keystore()?)))
+}
+
+/// Returns the key under which the ledger stores `key`, which may be a hidden name.
+pub(crate) async fn key_to_forget(
+    targets: &Targets,
+    client: &Client,
+    key: Bytes,
+) -> Result<Bytes, Failure> {
+    let genesis = targets.genesis.as_ref();
+    if !is_private(&key) || genesis.is_none() || !is_possible(genesis) {
+        return Ok(key);
+    }
+    Ok(keyring(client)?.key_to_forget(&key).await?)
 }
 
 async fn keyring_of(targets: &Targets, secret: SecretKey) -> Result<Keyring, Failure> {

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use super::explain;
 use crate::api::{self, DetailedEvent, Encoding, Event};
 use crate::application::Application;
-use crate::application::records::{Next, Operation, Query, Records};
+use crate::application::records::{Next, Operation, Query, Records, Version};
 use crate::blocks::{Chance, Genesis};
 use crate::cli::args::Common;
 use crate::cli::failure::Failure;
@@ -21,8 +21,8 @@ use crate::cli::reads::{GetArgs, Printed};
 use crate::cli::records::show;
 use crate::cli::signing::Signing;
 use crate::client::confidential::{
-    ConfidentialError, DisclosureFile, Opener, PRIVATE, Pages, Unreadable, is_possible, is_private,
-    private_keys,
+    ConfidentialError, DisclosureFile, Fetched, Opener, PRIVATE, Pages, Unreadable, is_possible,
+    is_private, private_keys,
 };
 use crate::client::{AgreementEvent, AgreementStep, Page, Proved};
 use crate::crypto::{PublicKey, SecretKey};
@@ -161,6 +161,19 @@ impl Pages for &Source {
     async fn next(&self, page: &Page) -> Result<Option<Page>, Failure> {
         Source::next(self, page).await
     }
+
+    async fn envelope(&self, key: &[u8], stand_in: &[u8]) -> Result<Fetched, Failure> {
+        match self {
+            Source::Members(reader) => {
+                let fetched = Fetched::ask(reader.targets.asks(), key, stand_in).await;
+                fetched.map_err(|error| reader.targets.request_failed(&error))
+            }
+            Source::Archive(archive) => {
+                let envelope = archive.forgettable(key, stand_in)?;
+                Ok(envelope.map_or(Fetched::Absent, Fetched::Envelope))
+            }
+        }
+    }
 }
 
 /// Reads pages and events, and decrypts what the named reader may read. Without a reader, it only
@@ -215,12 +228,22 @@ impl<'a> Decrypter<'a> {
         if let Some(unreadable) = opened.unreadable.pop() {
             return Err(self.failure_of(unreadable));
         }
+        let is_erased = |it: &Version| it.is_forgotten && it.value.is_some();
+        let mut private = opened
+            .answer
+            .entries
+            .iter()
+            .filter(|it| is_private(&it.key));
+        if let Some(entry) = private.find(|it| it.version.as_ref().is_some_and(is_erased)) {
+            let key = entry.key.clone();
+            return Err(self.failure(ConfidentialError::Forgotten { key }));
+        }
         opened.first.answer = opened.answer;
         Ok(opened.first)
     }
 
     /// Returns whether `key` lies in a confidential space.
-    async fn is_confidential(&self, key: &[u8]) -> Result<bool, Failure> {
+    pub(crate) async fn is_confidential(&self, key: &[u8]) -> Result<bool, Failure> {
         let Some(opener) = &self.opener else {
             return Ok(false);
         };

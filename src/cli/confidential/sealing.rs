@@ -6,7 +6,7 @@ use tokio::sync::Mutex;
 
 use super::{explain, keyring};
 use crate::api::{Submitted, Wait};
-use crate::application::records::{Operation, Transaction};
+use crate::application::records::{Agreement, Operation, Transaction};
 use crate::cli::failure::Failure;
 use crate::cli::forgettable::expects_value;
 use crate::cli::signing::Signing;
@@ -94,12 +94,18 @@ impl Sealing {
     }
 
     /// Fails if the client remembers another confidential space for one of the keys of `opened`.
-    pub(crate) async fn check_spaces(&self, opened: &Transaction) -> Result<(), Failure> {
+    /// Otherwise makes sure that the members have the forgettable values of `agreement`.
+    pub(crate) async fn prepare_acceptance(
+        &self,
+        agreement: &Agreement,
+        opened: &Transaction,
+    ) -> Result<(), Failure> {
         // Without a keyring, a transaction with confidential keys would not have opened.
         let Some(Ok(keyring)) = &self.keyring else {
             return Ok(());
         };
-        Ok(keyring.check_spaces(opened).await?)
+        keyring.check_spaces(opened).await?;
+        Ok(keyring.secure_values(agreement).await?)
     }
 
     /// Returns `operation` with its confidential keys and values encrypted.

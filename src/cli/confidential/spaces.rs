@@ -6,7 +6,7 @@ use serde_json::json;
 
 use super::{advice, announce_local, explain, keyring_of};
 use crate::api::Submitted;
-use crate::application::records::{NewSpace, Query, Range, Who};
+use crate::application::records::{ConfidentialSpace, NewSpace, Query, Range, Who};
 use crate::cli::args::Common;
 use crate::cli::failure::Failure;
 use crate::cli::next_step::{next, on_ledger};
@@ -27,7 +27,7 @@ pub(crate) struct NewReaders {
         long,
         value_name = "WHO",
         value_delimiter = ',',
-        conflicts_with_all = ["forgettable", "evict", "grow"]
+        conflicts_with_all = ["evict", "grow"]
     )]
     #[arg(value_parser = crate::cli::lists::item::<Who>)]
     readers: Vec<Who>,
@@ -86,7 +86,7 @@ pub(crate) enum ReadersCommand {
         #[command(flatten)]
         signing: Signing,
     },
-    /// Accept that a confidential space was created again, or that a reader has another key.
+    /// Accept a confidential space and its readers as they are now, and print them.
     #[command(after_help = "Example:  consortium space trust _private/alice/deals/")]
     Trust {
         /// The prefix of the space.
@@ -115,8 +115,8 @@ pub(crate) async fn run(common: &Common, command: &ReadersCommand) -> Result<(),
         } => {
             let prefix = key_of(prefix, *hex)?;
             let keyring = keyring_of(&reader.targets, signing.secret(common)?).await?;
-            keyring.trust(&prefix).await?;
-            print(common, &reader, prefix).await
+            // Another request could get another answer, so this shows exactly what was accepted.
+            print_space(common, &keyring.trusted(&prefix).await?)
         }
     }
 }
@@ -133,7 +133,7 @@ impl NewReaders {
         space: NewSpace,
         signing: &Signing,
     ) -> Result<(), Failure> {
-        let prefix = space.prefix.clone();
+        let (prefix, is_forgettable) = (space.prefix.clone(), space.rules.is_forgettable);
         let name = prefix.strip_prefix(PRIVATE.as_bytes());
         let end = name.and_then(|name| name.iter().position(|byte| *byte == b'/'));
         let Some(owner) = name.zip(end).map(|(name, end)| &name[..end]) else {
@@ -153,10 +153,14 @@ impl NewReaders {
         };
         let submitted = keyring.create_space(space, &self.readers, names).await?;
         finish(common, &reader, &keyring, prefix, &submitted).await?;
-        say(
-            "note: every member can see who writes here, when and roughly how much. The encrypted \
-             values cannot be erased, and a reader's stolen key opens them",
-        );
+        let risk = if is_forgettable {
+            "A reader's stolen key opens the encrypted values until they are forgotten"
+        } else {
+            "The encrypted values cannot be erased, and a reader's stolen key opens them"
+        };
+        say(format!(
+            "note: every member can see who writes here, when and roughly how much. {risk}"
+        ));
         Ok(())
     }
 }
@@ -247,6 +251,10 @@ async fn print(common: &Common, reader: &Reader, prefix: Bytes) -> Result<(), Fa
             next!["list the spaces with ", on_ledger("space show _private/")],
         ));
     };
+    print_space(common, &space)
+}
+
+fn print_space(common: &Common, space: &ConfidentialSpace) -> Result<(), Failure> {
     let mut readers = Vec::from_iter(&space.readers);
     readers.sort_by_key(|(_, reader)| reader.who.to_string());
     for (_, reader) in readers.iter().filter(|(_, it)| it.first_epoch == 0) {

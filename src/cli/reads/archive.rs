@@ -279,6 +279,18 @@ impl Archive {
         Ok(Page::of(proof, &self.rules)?)
     }
 
+    /// Returns the archive's copy of the forgettable value behind `stand_in`, if it has one.
+    pub(crate) fn forgettable(
+        &self,
+        key: &[u8],
+        stand_in: &[u8],
+    ) -> Result<Option<Bytes>, Failure> {
+        let Some(digest) = digest_in(stand_in) else {
+            return Ok(None);
+        };
+        block_in_place(|| self.reader().forgettable(key, digest)).map_err(failure)
+    }
+
     /// Returns the actual value of `key`, given the bytes `held` that the ledger stores. The two
     /// differ only in a forgettable space.
     pub(crate) fn reveal(&self, key: &[u8], held: Bytes) -> Result<Bytes, Failure> {

@@ -196,7 +196,12 @@ pub(crate) async fn get_at(common: &Common, args: &GetArgs, at: Moment) -> Resul
         listing.page(&page)?;
         listing.finish(source.chance().await)?;
     } else if let Some(value) = value {
-        output.value(&source.reveal(&key, page.height, value.clone()).await?)?;
+        // A decrypted value may look like a stand-in, and its key may be a hidden name.
+        if pages.is_confidential(&key).await? {
+            output.value(value)?;
+        } else {
+            output.value(&source.reveal(&key, page.height, value.clone()).await?)?;
+        }
     }
     let key = show::text(&key);
     let next = next!["list the retained versions with ", on_ledger("history KEY")];

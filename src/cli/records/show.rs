@@ -48,6 +48,7 @@ fn describe(query: &Query, text: fn(&[u8]) -> String) -> String {
         }
         Query::Confidential { key, .. } => return format!("confidential space of {}", text(key)),
         Query::ReadingKeys(keys) => return format!("reading keys of {} signers", keys.len()),
+        Query::Signatures(all) => return format!("signatures for {} keys or spaces", all.len()),
         Query::List(range, then) => (format!("list{}", at("at", then)), range),
         Query::Diff(range, since, until) => (format!("diff {since}{}", at("to", until)), range),
         Query::Spaces(range) => ("spaces".to_owned(), range),

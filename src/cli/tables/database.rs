@@ -192,6 +192,12 @@ pub(super) async fn share(common: &Common, args: &ShareArgs) -> Result<ExitCode,
             args.audience.prepare(common, &targets).await?;
         }
     }
+    if !args.check {
+        say(
+            "note: shared rows can never be erased from the ledger, even if they are encrypted. \
+             Do not share columns with personal data",
+        );
+    }
     let bounds = targets.need_genesis()?.parameters.bounds();
     let own = || Choice::Own {
         tables: args.tables.clone(),

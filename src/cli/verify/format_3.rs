@@ -70,6 +70,17 @@ pub(super) fn page(query: &Query, answer: &Answer, time_us: u64) -> Option<(Stri
                 format!("{found} of the {asked} keys in the query had announced a reading key.");
             (sentence, lines.collect())
         }
+        Query::Signatures(_) => {
+            let all = answer.signatures.iter();
+            let lines =
+                all.map(|it| ("signature", format!("for {}, by {}", it.subject, it.signer)));
+            let sentence = format!(
+                "the ledger held {} signatures of reading keys or lists of readers for this \
+                 query. The proof does not show that they are valid.",
+                answer.signatures.len()
+            );
+            (sentence, lines.collect())
+        }
         _ => return None,
     };
     Some((sentence, pairs(&lines)))

@@ -3,7 +3,7 @@
 //! It joins the proof of that version's envelope with the opening of the envelope's commitment.
 
 use bytes::Bytes;
-use consortium_application::records::{Query, Version};
+use consortium_application::records::{ENVELOPE_SALT, Query, Version, stand_in};
 use consortium_blocks::proof::{PROOF_BYTES_MAX, Proof};
 use consortium_confidential::Disclosure;
 use consortium_crypto::Digest;
@@ -20,6 +20,8 @@ const KIND: &str = "consortium disclosure 1";
 pub struct DisclosureFile {
     pub(super) state: Proof,
     pub(super) disclosure: Disclosure,
+    /// The envelope, if the proof has only its stand-in.
+    pub(super) envelope: Option<Bytes>,
 }
 
 /// What a verified [`DisclosureFile`] shows.
@@ -33,7 +35,8 @@ pub struct Disclosed {
     pub is_name_claimed: bool,
     /// The decrypted value.
     pub value: Bytes,
-    /// The version, which says who wrote the value and when. Its own `value` is the envelope.
+    /// The version, which says who wrote the value and when. Its own `value` is the envelope, or
+    /// in a forgettable space the envelope's stand-in.
     pub version: Version,
     /// The proved answer that contains the version.
     pub page: Page,
@@ -47,6 +50,8 @@ struct Fields {
     name_secret: Option<Digest>,
     name: String,
     value: String,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    envelope: Option<String>,
 }
 
 impl DisclosureFile {
@@ -79,6 +84,12 @@ impl DisclosureFile {
                 bytes(&fields.value)?,
             ),
             state: fields.state,
+            envelope: fields
+                .envelope
+                .as_deref()
+                .map(bytes)
+                .transpose()?
+                .map(Bytes::from),
         };
         if file.to_json() != text {
             return Err(unproved(
@@ -103,6 +114,7 @@ impl DisclosureFile {
             name_secret: self.disclosure.name_secret.map(Digest),
             name: hex::encode(&self.disclosure.name),
             value: hex::encode(&self.disclosure.value),
+            envelope: self.envelope.as_ref().map(hex::encode),
         });
         text.expect("a disclosure should serialize to JSON") + "\n"
     }
@@ -123,7 +135,13 @@ impl DisclosureFile {
             return Err(none());
         };
         let version = entry.version.clone().ok_or_else(none)?;
-        let envelope = version.value.as_ref().ok_or_else(none)?;
+        let held = version.value.as_ref().ok_or_else(none)?;
+        let envelope = self.envelope.as_ref().unwrap_or(held);
+        if self.envelope.is_some() && stand_in(&entry.key, &ENVELOPE_SALT, envelope) != held {
+            return Err(unproved(
+                "the envelope is not the one that the ledger refers to",
+            ));
+        }
         let signer = version.client.as_bytes();
         let key = self.disclosure.verify(&entry.key, signer, envelope);
         Ok(Disclosed {

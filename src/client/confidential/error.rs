@@ -85,6 +85,33 @@ pub enum ConfidentialError<E = ClientError> {
         /// The reader.
         who: Who,
     },
+    /// The members show a reading key that its holder has not signed, although it should have.
+    #[error("the members show a reading key for {who} that {who} has not signed")]
+    UnsignedReadingKey {
+        /// The reader.
+        who: Who,
+    },
+    /// The members show another key for a name than the one to which the client has granted before.
+    /// If that key is right, name the reader by it.
+    #[error("the members show the key {key} for {who}, but this client knows another one")]
+    OtherKey {
+        /// The name.
+        who: Who,
+        /// The key that the members show.
+        key: PublicKey,
+    },
+    /// The value was erased.
+    #[error("the value of {} was forgotten", key.escape_ascii())]
+    Forgotten {
+        /// The key.
+        key: Bytes,
+    },
+    /// The ledger has the salted digest of an encrypted value, but the value cannot be found.
+    #[error("the encrypted value of {} was not delivered, or is gone", key.escape_ascii())]
+    Undelivered {
+        /// The stored key.
+        key: Bytes,
+    },
     /// A reader's key has been revoked or replaced, so the owner must remove it.
     #[error("the key of {who}, a reader of the space {}, has lost its name", prefix.escape_ascii())]
     RevokedReader {
@@ -128,6 +155,8 @@ impl<E> ConfidentialError<E> {
                 | Self::OtherLedger { .. }
                 | Self::Unreadable { .. }
                 | Self::Unnamed { .. }
+                | Self::Forgotten { .. }
+                | Self::Undelivered { .. }
         )
     }
 

@@ -15,13 +15,15 @@ use consortium_api::{Signers, Submitted, Wait};
 use consortium_application::records::{
     Answer, ConfidentialSpace, Operation, Query, Transaction, Version,
 };
+use consortium_committee::Height;
 use consortium_confidential::{EpochKeys, Opened};
 use consortium_crypto::PublicKey;
 use tokio::time::{Instant, sleep};
 
-use super::opener::{Opener, Pages, SPACE_AGE, Seen};
+use super::memory::Memory;
+use super::opener::{Fetched, Opener, Pages, SPACE_AGE, Seen};
 use super::pins::Pins;
-use super::{ConfidentialError, DisclosureFile, OpenedAnswer, Sealer, Unreadable};
+use super::{ConfidentialError, DisclosureFile, OpenedAnswer, Sealer, Unreadable, is_private};
 use crate::error::timed_out;
 use crate::{Client, ClientError, Keystore, Page, lock};
 
@@ -112,6 +114,12 @@ impl Pages for Ledger {
     async fn next(&self, page: &Page) -> Result<Option<Page>, ClientError> {
         self.client.next_page(page).await
     }
+
+    async fn envelope(&self, key: &[u8], stand_in: &[u8]) -> Result<Fetched, ClientError> {
+        let members = self.client.members()?;
+        let fetched = Fetched::ask(&members, key, stand_in).await;
+        fetched.map_err(|error| self.client.failed(error))
+    }
 }
 
 impl Keyring {
@@ -121,13 +129,15 @@ impl Keyring {
     /// epoch. With a `keystore`, that memory outlasts the process.
     pub fn new(client: &Client, keystore: Option<Keystore>) -> Self {
         let (chain, secret) = (*client.shared.rules.chain(), client.shared.secret.clone());
+        let genesis = client.shared.rules.genesis();
+        let predecessor = genesis.and_then(|it| Some(it.successor_of?.chain));
         let ledger = Ledger {
             client: client.clone(),
             floor: AtomicU64::new(0),
         };
         Self(Arc::new(Inner {
             opener: Opener::new(ledger, chain, Some(secret)),
-            pins: Pins::new(keystore, chain),
+            pins: Pins(Memory::new(keystore, chain, predecessor)),
             sealers: Mutex::default(),
             refreshing: tokio::sync::Mutex::default(),
         }))
@@ -165,9 +175,7 @@ impl Keyring {
     /// Accepts the space at `prefix` as it is now, after [`ConfidentialError::Changed`]. Ask its
     /// owner first whether the change was intended.
     pub async fn trust(&self, prefix: &[u8]) -> Result<(), ConfidentialError> {
-        self.0.pins.trust(&self.current(prefix).await?.space)?;
-        self.expire();
-        Ok(())
+        self.trusted(prefix).await.map(drop)
     }
 
     /// Returns the key under which the ledger stores `key`.
@@ -176,6 +184,7 @@ impl Keyring {
     }
 
     /// Returns the newest version of `key` with its decrypted value, or `None` if it has no value.
+    /// A confidential value that was erased gives [`ConfidentialError::Forgotten`].
     pub async fn get(&self, key: &[u8]) -> Result<Option<Version>, ConfidentialError> {
         let query = Query::Get(Bytes::copy_from_slice(key), None);
         let mut opened = self.query(query).await?;
@@ -183,7 +192,12 @@ impl Keyring {
             return Err(unreadable.error);
         }
         let version = opened.answer.entries.pop().and_then(|it| it.version);
-        Ok(version.filter(|it| it.value.is_some()))
+        let version = version.filter(|it| it.value.is_some());
+        if version.as_ref().is_some_and(|it| it.is_forgotten) && is_private(key) {
+            let key = Bytes::copy_from_slice(key);
+            return Err(ConfidentialError::Forgotten { key });
+        }
+        Ok(version)
     }
 
     /// Reads and decrypts all pages of a get, list, history or diff query. In a space with hidden
@@ -288,9 +302,14 @@ impl Keyring {
     /// Makes later reads include `submitted`. Its height is verified only if it has a result.
     pub(super) fn note(&self, submitted: &Submitted) {
         if submitted.result.is_some() {
-            let floor = &self.0.opener.pages.floor;
-            floor.fetch_max(submitted.height.0, Ordering::Relaxed);
+            self.note_height(submitted.height);
         }
+    }
+
+    /// Makes later reads include the verified `height`.
+    pub(super) fn note_height(&self, height: Height) {
+        let floor = &self.0.opener.pages.floor;
+        floor.fetch_max(height.0, Ordering::Relaxed);
     }
 
     /// Returns the members' lists of named keys, which come without a proof.
@@ -315,6 +334,7 @@ mod tests {
         is_send(keyring.change_readers(b"", &Change::default()));
         is_send(keyring.query(query.clone()));
         is_send(keyring.open_operation(b"", &keyring.client().public()));
+        is_send(keyring.forget(b""));
         is_send(keyring.disclose(b"", None));
         is_send(opener.query(query.clone()));
     }

@@ -12,11 +12,15 @@
 
 mod disclosure;
 #[cfg(feature = "confidential")]
+mod erasable;
+#[cfg(feature = "confidential")]
 mod error;
 #[cfg(feature = "confidential")]
 mod forms;
 #[cfg(feature = "confidential")]
 mod keyring;
+#[cfg(feature = "confidential")]
+mod memory;
 #[cfg(feature = "confidential")]
 mod opener;
 #[cfg(feature = "confidential")]
@@ -30,6 +34,8 @@ mod repair;
 mod reservation;
 #[cfg(feature = "confidential")]
 mod sealing;
+#[cfg(feature = "confidential")]
+mod signatures;
 
 use bytes::Bytes;
 use consortium_application::{Service, offers};
@@ -53,7 +59,7 @@ pub use self::{
 #[doc(hidden)]
 pub use self::{
     forms::private_keys,
-    opener::{Opener, Pages, Verified},
+    opener::{Fetched, Opener, Pages, Verified},
 };
 
 /// Returns whether `key` lies under [`PRIVATE`].

@@ -12,14 +12,15 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use consortium_application::records::{
-    ConfidentialSpace, LIMIT_MAX, Next, Query, Range, StoredGrant,
+    ConfidentialSpace, ENVELOPE_SALT, LIMIT_MAX, Next, Query, Range, StoredGrant, digest_in,
+    sealed_epoch, stand_in, without_epoch,
 };
 use consortium_committee::Height;
 use consortium_confidential::{
     Disclosure, Epoch, EpochKeys, Header, Names, Opened, PRIVATE, ReadingSecret, Space,
 };
 use consortium_crypto::{Digest, PublicKey, SecretKey};
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 use super::pins::Predecessors;
 use super::{ConfidentialError, is_private};
@@ -32,6 +33,12 @@ pub(super) const SPACE_AGE: Duration = Duration::from_secs(5);
 const GRANTS_PER_REQUEST: u16 = 32;
 /// The number of cached spaces, and of one space's cached epochs, at which the cache starts over.
 const CACHED_MAX: usize = 1024;
+/// How long a reader waits for an envelope that its writer is probably still uploading.
+const DELIVERY_WAIT: Duration = Duration::from_secs(3);
+const DELIVERY_RETRY: Duration = Duration::from_millis(50);
+/// How long a reader does not wait again after it has waited in vain, so that a writer that uploads
+/// nothing cannot slow it down much.
+const IMPATIENT_FOR: Duration = Duration::from_secs(30);
 
 pub(super) type Failed<P> = ConfidentialError<<P as Pages>::Error>;
 
@@ -45,6 +52,41 @@ pub trait Pages {
 
     /// Returns the page after `page`, or `None` after the last one.
     fn next(&self, page: &Page) -> impl Future<Output = Result<Option<Page>, Self::Error>>;
+
+    /// Looks for the envelope of a forgettable value. `stand_in` is what the state has for it.
+    fn envelope(
+        &self,
+        _stored_key: &[u8],
+        _stand_in: &[u8],
+    ) -> impl Future<Output = Result<Fetched, Self::Error>> {
+        std::future::ready(Ok(Fetched::Absent))
+    }
+}
+
+/// The result of looking for the envelope of a forgettable value.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub enum Fetched {
+    /// The envelope, which has not been compared with its stand-in.
+    Envelope(Bytes),
+    /// It was erased.
+    Forgotten,
+    /// The ledger wants it, but it has not been delivered.
+    Lacking,
+    /// No retained version and no open agreement has it.
+    Absent,
+}
+
+impl Fetched {
+    /// Asks `members`.
+    pub async fn ask(members: &Members, key: &[u8], stand_in: &[u8]) -> Result<Self, AskError> {
+        match members.forgettable(key, stand_in).await {
+            Ok(envelope) => Ok(envelope.map_or(Self::Forgotten, Self::Envelope)),
+            Err(error) if error.has_code("not_found") => Ok(Self::Lacking),
+            Err(error) if error.has_code("absent") => Ok(Self::Absent),
+            Err(error) => Err(error),
+        }
+    }
 }
 
 /// The members as a source of pages, for a reader that has no [`Client`](crate::Client).
@@ -70,6 +112,10 @@ impl Pages for Verified {
 
     async fn next(&self, page: &Page) -> Result<Option<Page>, AskError> {
         self.members.next_page(page, &self.rules).await
+    }
+
+    async fn envelope(&self, key: &[u8], stand_in: &[u8]) -> Result<Fetched, AskError> {
+        Fetched::ask(&self.members, key, stand_in).await
     }
 }
 
@@ -109,6 +155,8 @@ pub struct Opener<P> {
     chain: Digest,
     secret: Option<SecretKey>,
     cache: Mutex<BTreeMap<Bytes, Cached>>,
+    /// When a wait for an envelope last ended in vain.
+    gave_up: Mutex<Option<Instant>>,
 }
 
 impl<P: Pages> Opener<P> {
@@ -119,6 +167,7 @@ impl<P: Pages> Opener<P> {
             chain,
             secret,
             cache: Mutex::default(),
+            gave_up: Mutex::default(),
         }
     }
 
@@ -143,15 +192,67 @@ impl<P: Pages> Opener<P> {
         Ok(stored.map_err(ConfidentialError::invalid)?.into())
     }
 
-    /// Decrypts the envelope that `signer` wrote to `stored_key`.
+    /// Decrypts the envelope that `signer` wrote to `stored_key`. In a forgettable space, pass its
+    /// stand-in.
     pub async fn open(
         &self,
         stored_key: &[u8],
         signer: &PublicKey,
         envelope: &[u8],
     ) -> Result<Opened, Failed<P>> {
+        let fetched = self.behind(stored_key, signer, envelope).await?;
+        let envelope = fetched.as_deref().unwrap_or(envelope);
         let open = |keys: &EpochKeys| keys.open(stored_key, signer.as_bytes(), envelope).ok();
         self.with_keys(stored_key, signer, envelope, open).await
+    }
+
+    /// Returns the envelope behind `held`, or `None` if that is not a stand-in.
+    pub(super) async fn behind(
+        &self,
+        stored_key: &[u8],
+        signer: &PublicKey,
+        held: &[u8],
+    ) -> Result<Option<Bytes>, Failed<P>> {
+        let Some(digest) = digest_in(without_epoch(held)) else {
+            return Ok(None);
+        };
+        let key = Bytes::copy_from_slice(stored_key);
+        // Someone who cannot open the envelope need not fetch it.
+        let seen = self
+            .of_stored(stored_key, sealed_epoch(held).unwrap_or(1))
+            .await?;
+        self.any_keys(&*seen.ok_or_else(|| ConfidentialError::no_space(&key))?)
+            .await?;
+        let envelope = match Box::pin(self.fetch(stored_key, held)).await? {
+            Fetched::Envelope(envelope) => envelope,
+            Fetched::Forgotten => return Err(ConfidentialError::Forgotten { key }),
+            Fetched::Lacking | Fetched::Absent => {
+                return Err(ConfidentialError::Undelivered { key });
+            }
+        };
+        let is_sound = digest_in(&stand_in(&key, &ENVELOPE_SALT, &envelope)) == Some(digest);
+        let signer = *signer;
+        is_sound
+            .then_some(Some(envelope))
+            .ok_or(ConfidentialError::Unreadable { key, signer })
+    }
+
+    /// Looks for the envelope behind the stand-in `held`, and waits briefly if it is missing.
+    pub(super) async fn fetch(&self, key: &[u8], held: &[u8]) -> Result<Fetched, Failed<P>> {
+        let (stored, start) = (without_epoch(held), Instant::now());
+        let is_patient = lock(&self.gave_up).is_none_or(|at| at.elapsed() > IMPATIENT_FOR);
+        loop {
+            let fetched = self.pages.envelope(key, stored).await;
+            let fetched = fetched.map_err(ConfidentialError::Client)?;
+            if !is_patient || matches!(fetched, Fetched::Envelope(_) | Fetched::Forgotten) {
+                return Ok(fetched);
+            }
+            if start.elapsed() >= DELIVERY_WAIT {
+                *lock(&self.gave_up) = Some(Instant::now());
+                return Ok(fetched);
+            }
+            sleep(DELIVERY_RETRY.max(start.elapsed() / 4)).await;
+        }
     }
 
     /// Returns the secrets of one epoch of the space that contains the public `key`.

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use consortium_application::records::{
-    Answer, Entry, LIMIT, LIMIT_MAX, Query, Range, Transaction, Version,
+    Answer, Entry, LIMIT, LIMIT_MAX, Query, Range, Transaction, Version, digest_in, sealed_epoch,
 };
 use consortium_committee::Height;
 use consortium_confidential::{Header, Names, Space};
@@ -42,11 +42,6 @@ pub(crate) enum Name {
     False,
 }
 
-/// Returns the envelope in `version`. An entry from before format 3 can have a plain value instead.
-fn envelope(version: &Version) -> Option<&Bytes> {
-    version.value.as_ref().filter(|it| Header::read(it).is_ok())
-}
-
 #[expect(
     clippy::wildcard_enum_match_arm,
     reason = "only some queries have a range"
@@ -59,6 +54,17 @@ fn range_of(query: &mut Query) -> Option<&mut Range> {
 }
 
 impl<P: Pages> Opener<P> {
+    /// Returns the envelope in `version`, or its stand-in unless that was forgotten. An entry from
+    /// before format 3 can have a plain value instead, or the stand-in of one.
+    async fn sealed_in(&self, key: &[u8], version: &Version) -> Result<Option<Bytes>, Failed<P>> {
+        let Some(value) = version.value.as_ref().filter(|_| !version.is_forgotten) else {
+            return Ok(None);
+        };
+        let is_sealed = Header::read(value).is_ok()
+            || digest_in(value).is_some() && self.of_stored(key, 1).await?.is_some();
+        Ok(is_sealed.then(|| value.clone()))
+    }
+
     /// Returns the prefix of the space that contains `prefix`, if that space hides its names.
     pub async fn hiding(&self, prefix: &[u8]) -> Result<Option<Bytes>, Failed<P>> {
         let seen = self.find(prefix).await?;
@@ -108,6 +114,10 @@ impl<P: Pages> Opener<P> {
             all.differences.append(&mut answer.differences);
             unreadable.extend(failed);
         }
+        // The hidden name of a forgotten version has been erased with it.
+        if let Query::Get(key, _) | Query::History { key, .. } = &query {
+            all.entries.iter_mut().for_each(|it| it.key = key.clone());
+        }
         if hidden.is_some() {
             all.entries.sort_by(|one, next| one.key.cmp(&next.key));
             all.differences.sort_by(|one, next| one.key.cmp(&next.key));
@@ -134,14 +144,16 @@ impl<P: Pages> Opener<P> {
         let (mut names, mut unreadable) = (BTreeMap::new(), Vec::new());
         for Entry { key, version, .. } in entries.iter_mut().map(|entry| &mut **entry) {
             let Some(version) = version else { continue };
-            let Some(envelope) = envelope(version) else {
+            let Some(envelope) = self.sealed_in(key, version).await? else {
                 continue;
             };
-            match self.open(key, &version.client, envelope).await {
+            match self.open(key, &version.client, &envelope).await {
                 Ok(opened) => {
                     names.insert(key.clone(), Bytes::from(opened.key));
                     version.value = Some(opened.value.into());
                 }
+                // It was erased after the state was read.
+                Err(ConfidentialError::Forgotten { .. }) => version.is_forgotten = true,
                 Err(error) if error.is_about_content() => unreadable.push(Unreadable {
                     key: key.clone(),
                     version: version.number,
@@ -201,7 +213,7 @@ impl<P: Pages> Opener<P> {
             match value {
                 _ if !is_private(key) => continue,
                 // An operation from before format 3 can have a plain value.
-                Some(plain) if Header::read(plain).is_err() => {}
+                Some(plain) if sealed_epoch(plain).is_none() => {}
                 Some(envelope) => match self.open(key, signer, envelope).await {
                     Ok(opened) => (*key, *envelope) = (opened.key.into(), opened.value.into()),
                     Err(error) if error.is_about_content() => errors.push(error),
@@ -302,10 +314,10 @@ impl<P: Pages> Opener<P> {
                 let Some(version) = entry.version else {
                     continue;
                 };
-                let Some(envelope) = envelope(&version) else {
+                let Some(envelope) = self.sealed_in(stored_key, &version).await? else {
                     continue;
                 };
-                match self.open(stored_key, &version.client, envelope).await {
+                match self.open(stored_key, &version.client, &envelope).await {
                     Ok(opened) => return Ok(Name::Known(opened.key.into())),
                     Err(error) if error.is_about_content() => {}
                     Err(error) => return Err(error),
@@ -331,9 +343,16 @@ impl<P: Pages> Opener<P> {
         let page = self.first(Query::Provenance { key, version }).await?;
         let entry = page.answer.entries.first().ok_or_else(absent)?;
         let version = entry.version.as_ref().ok_or_else(absent)?;
-        let envelope = version.value.as_ref().ok_or_else(absent)?;
+        let held = version.value.as_ref().ok_or_else(absent)?;
+        if version.is_forgotten {
+            let key = entry.key.clone();
+            return Err(ConfidentialError::Forgotten { key });
+        }
+        let envelope = self.behind(&entry.key, &version.client, held).await?;
+        let opened = envelope.as_ref().unwrap_or(held);
         Ok(DisclosureFile {
-            disclosure: self.opening(&entry.key, &version.client, envelope).await?,
+            disclosure: self.opening(&entry.key, &version.client, opened).await?,
+            envelope,
             state: page.proof,
         })
     }

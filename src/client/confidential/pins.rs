@@ -5,24 +5,25 @@
 //! A replacement can have a longer or shorter prefix, so the pins of all prefixes of a key count.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
-use std::sync::{Arc, Mutex};
-use std::{fs, io};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use consortium_application::records::{ConfidentialSpace, Who};
+use consortium_confidential::ReadingKey;
 use consortium_crypto::{Digest, PublicKey, sha256};
-use consortium_util::fs::{FileMode, write_then_rename};
 use serde::{Deserialize, Serialize};
 
+use super::memory::Memory;
+use super::signatures::List;
 use super::{ConfidentialError, PRIVATE};
-use crate::error::bad_file;
-use crate::keystore::random_bytes;
-use crate::{ClientError, Keystore, lock};
+use crate::ClientError;
 
 /// The number of names in a pin above which those of former readers are dropped.
 const NAMES_MAX: usize = 256;
 const RECREATED: &str = "it was removed and created again";
+const UNSIGNED: &str = "its owner has not signed these readers. Either the owner has used an \
+                        earlier release, and can sign them by starting an epoch, or the members \
+                        are lying";
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Pin {
@@ -32,6 +33,37 @@ struct Pin {
     /// Whether the user has created or trusted the space, so that it supersedes overlapping pins.
     #[serde(default)]
     trusted: bool,
+    /// The newest list of readers. The files of earlier releases lack it.
+    #[serde(default)]
+    list: Option<PinnedList>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct PinnedList {
+    revision: u32,
+    digest: Digest,
+    signed: bool,
+    /// The readers for which the client has more than the members' word. Only these may sign the
+    /// next list, or get an epoch from this client.
+    approved: BTreeSet<PublicKey>,
+}
+
+/// The reading key to which the client has last granted something for one holder.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct KnownKey {
+    pub(super) key: String,
+    pub(super) generation: u32,
+    pub(super) signed: bool,
+}
+
+impl KnownKey {
+    pub(super) fn new(key: &ReadingKey, signed: bool) -> Self {
+        Self {
+            key: hex::encode(key.to_bytes()),
+            generation: key.generation(),
+            signed,
+        }
+    }
 }
 
 /// The remembered spaces that one space may have replaced without the user's consent.
@@ -60,18 +92,24 @@ impl Predecessors {
 }
 
 impl Pin {
-    fn of(space: &ConfidentialSpace) -> Self {
-        let readers = space.readers.iter();
+    fn of(list: &List, signed: bool) -> Self {
+        let readers = list.readers.iter();
         Self {
-            id: Digest(space.id),
-            epoch: space.epoch,
-            readers: readers.map(|(key, it)| (it.who.clone(), *key)).collect(),
+            id: list.id,
+            epoch: list.epoch,
+            readers: readers.map(|(key, who)| (who.clone(), *key)).collect(),
             trusted: false,
+            list: Some(PinnedList {
+                revision: list.revision,
+                digest: list.digest(),
+                signed,
+                approved: list.readers.keys().copied().collect(),
+            }),
         }
     }
 
     /// Describes how `now` contradicts this pin, if it does.
-    fn contradiction(&self, now: &Self) -> Option<String> {
+    fn contradiction(&self, now: &List) -> Option<String> {
         if now.id != self.id {
             return Some(RECREATED.to_owned());
         }
@@ -82,9 +120,21 @@ impl Pin {
             ));
         }
         let mut readers = now.readers.iter();
-        let (who, key) =
-            readers.find(|(who, key)| self.readers.get(who).is_some_and(|it| it != *key))?;
-        Some(format!("the reader {who} now has the key {key}"))
+        let replaced =
+            readers.find(|(key, who)| self.readers.get(who).is_some_and(|it| it != *key));
+        if let Some((key, who)) = replaced {
+            return Some(format!("the reader {who} now has the key {key}"));
+        }
+        let pinned = self.list.as_ref()?;
+        (now.revision <= pinned.revision && now.digest() != pinned.digest)
+            .then(|| "the members show other or older readers than this client has seen".to_owned())
+    }
+
+    fn approved(&self) -> BTreeSet<PublicKey> {
+        let all = || self.readers.values().copied().collect();
+        self.list
+            .as_ref()
+            .map_or_else(all, |it| it.approved.clone())
     }
 
     /// Adds the former readers in `earlier`, so that a name cannot return with another key.
@@ -99,44 +149,81 @@ impl Pin {
     }
 }
 
-/// The pins of one ledger, in a keystore if there is one and otherwise in memory.
+/// The pins of one ledger.
 #[derive(Debug)]
-pub(super) struct Pins {
-    keystore: Option<Keystore>,
-    chain: Digest,
-    in_memory: Mutex<BTreeMap<Bytes, Pin>>,
-}
+pub(super) struct Pins(pub(super) Memory);
 
 impl Pins {
-    pub(super) fn new(keystore: Option<Keystore>, chain: Digest) -> Self {
-        Self {
-            keystore,
-            chain,
-            in_memory: Mutex::default(),
+    /// Fails if `list` contradicts its pin, and otherwise returns whether it is the pinned one.
+    pub(super) fn has(&self, list: &List) -> Result<bool, ConfidentialError> {
+        let pinned = self.consistent(list)?.and_then(|pin| pin.list);
+        Ok(pinned.is_some_and(|it| it.digest == list.digest()))
+    }
+
+    /// Pins a list that the members show, or fails if nobody whom the client knows stands behind
+    /// it. `signer` is the reader that has signed it.
+    pub(super) fn advance(
+        &self,
+        list: &List,
+        signer: Option<PublicKey>,
+        is_strict: bool,
+    ) -> Result<(), ConfidentialError> {
+        let earlier = self.consistent(list)?;
+        let pinned = earlier.as_ref().and_then(|it| it.list.as_ref());
+        if signer.is_none() && (is_strict || pinned.is_some_and(|it| it.signed)) {
+            return Err(changed(list, UNSIGNED.to_owned()));
+        }
+        let mut now = Pin::of(list, signer.is_some());
+        if let Some(earlier) = earlier {
+            let approved = earlier.approved();
+            if let Some(signer) = signer.filter(|it| !approved.contains(it)) {
+                return Err(changed(
+                    list,
+                    format!("its readers are signed by {signer}, which this client does not know"),
+                ));
+            }
+            if let Some(unsigned) = now.list.as_mut().filter(|it| !it.signed) {
+                unsigned.approved.retain(|key| approved.contains(key));
+            }
+            now = now.keeping(earlier);
+        }
+        Ok(self.write(&list.prefix, &now)?)
+    }
+
+    /// Fails unless each reader of `list` is approved or `is_meant`.
+    pub(super) fn check_approved(
+        &self,
+        list: &List,
+        is_meant: impl Fn(&PublicKey) -> bool,
+    ) -> Result<(), ConfidentialError> {
+        let approved = self.read(&list.prefix)?.map(|pin| pin.approved());
+        let (approved, mut readers) = (approved.unwrap_or_default(), list.readers.iter());
+        match readers.find(|(key, _)| !approved.contains(key) && !is_meant(key)) {
+            Some((key, who)) => Err(changed(
+                list,
+                format!("{who} has become a reader with the key {key}, without a signature"),
+            )),
+            None => Ok(()),
         }
     }
 
-    /// Fails if `space` contradicts its pin, and otherwise brings the pin up to date.
-    pub(super) fn check(&self, space: &ConfidentialSpace) -> Result<(), ConfidentialError> {
-        let now = Pin::of(space);
-        let Some(earlier) = self.read(&space.prefix)? else {
-            return Ok(self.write(&space.prefix, now)?);
+    /// Approves the readers of `list`, for which the client has asked as one of several owners.
+    pub(super) fn approve(&self, list: &List) -> Result<(), ClientError> {
+        let Some(mut pin) = self.read(&list.prefix)? else {
+            return Ok(());
         };
-        if let Some(what) = earlier.contradiction(&now) {
-            let prefix = space.prefix.clone();
-            return Err(ConfidentialError::Changed { prefix, what });
+        if let Some(pinned) = &mut pin.list {
+            pinned.approved.extend(list.readers.keys());
         }
-        let now = now.keeping(earlier.clone());
-        if now != earlier {
-            self.write(&space.prefix, now)?;
-        }
-        Ok(())
+        self.write(&list.prefix, &pin)
     }
 
-    /// Returns whether the client has seen a later epoch of `space`.
+    /// Returns whether the client has seen a later epoch or list of `space`.
     pub(super) fn is_ahead_of(&self, space: &ConfidentialSpace) -> bool {
         let pin = self.read(&space.prefix).unwrap_or_default();
-        pin.is_some_and(|pin| pin.id.0 == space.id && pin.epoch > space.epoch)
+        pin.filter(|pin| pin.id.0 == space.id).is_some_and(|pin| {
+            pin.epoch > space.epoch || pin.list.is_some_and(|it| it.revision > space.revision)
+        })
     }
 
     /// Returns the remembered spaces other than `space`, unless the user has trusted that one.
@@ -150,7 +237,8 @@ impl Pins {
             .as_ref()
             .is_some_and(|it| it.id.0 == space.id && it.trusted)
         {
-            digests = self.digests()?;
+            let digest = |name: &String| name.strip_suffix(".json")?.parse::<Digest>().ok();
+            digests.extend(self.0.names()?.iter().filter_map(digest));
         }
         if own.is_none_or(|it| it.id.0 == space.id) {
             digests.remove(&sha256(&[&space.prefix]));
@@ -161,106 +249,156 @@ impl Pins {
         })
     }
 
-    /// Replaces the pin of `space` with what it is now, and lets it supersede overlapping pins.
-    pub(super) fn trust(&self, space: &ConfidentialSpace) -> Result<(), ClientError> {
-        let mut pin = self.updated(space);
+    /// Replaces the pin with `list`, and lets it supersede overlapping pins.
+    pub(super) fn trust(&self, list: &List, is_signed: bool) -> Result<(), ClientError> {
+        let mut pin = self.updated(list, is_signed);
         pin.trusted = true;
-        self.write(&space.prefix, pin)
+        self.write(&list.prefix, &pin)?;
+        self.remember_names(list)
     }
 
-    /// Remembers a change that the client has made to `space`.
-    pub(super) fn update(&self, space: &ConfidentialSpace) -> Result<(), ClientError> {
-        self.write(&space.prefix, self.updated(space))
+    /// Remembers a list that the client has made itself.
+    pub(super) fn update(&self, list: &List, is_signed: bool) -> Result<(), ClientError> {
+        self.write(&list.prefix, &self.updated(list, is_signed))?;
+        self.remember_names(list)
     }
 
-    fn updated(&self, space: &ConfidentialSpace) -> Pin {
+    /// Returns whether the client has seen a signature for the space of `list`.
+    pub(super) fn is_signed(&self, list: &List) -> bool {
+        let pin = self.read(&list.prefix).unwrap_or_default();
+        pin.and_then(|pin| pin.list).is_some_and(|it| it.signed)
+    }
+
+    /// Returns the key that `who` had in the last list that the user has made or trusted.
+    pub(super) fn key_of(&self, who: &Who) -> Result<Option<PublicKey>, ClientError> {
+        self.0.read(&name_file(who))
+    }
+
+    fn remember_names(&self, list: &List) -> Result<(), ClientError> {
+        for (key, who) in &list.readers {
+            if self.key_of(who).unwrap_or_default() != Some(*key) {
+                self.0.write(&name_file(who), key)?;
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn reading_key(&self, holder: &PublicKey) -> Result<Option<KnownKey>, ClientError> {
+        self.0.read(&format!("key-{holder}.json"))
+    }
+
+    pub(super) fn remember_reading_key(
+        &self,
+        holder: &PublicKey,
+        key: &KnownKey,
+    ) -> Result<(), ClientError> {
+        self.0.write(&format!("key-{holder}.json"), key)
+    }
+
+    fn updated(&self, list: &List, is_signed: bool) -> Pin {
         // A damaged file is replaced too.
-        let earlier = self.read(&space.prefix).unwrap_or_default();
-        match earlier.filter(|it| it.id.0 == space.id) {
-            Some(earlier) => Pin::of(space).keeping(earlier),
-            None => Pin::of(space),
+        let earlier = self.read(&list.prefix).unwrap_or_default();
+        match earlier.filter(|it| it.id == list.id) {
+            Some(earlier) => Pin::of(list, is_signed).keeping(earlier),
+            None => Pin::of(list, is_signed),
         }
     }
 
-    fn digests(&self) -> Result<BTreeSet<Digest>, ClientError> {
-        let Some(keystore) = &self.keystore else {
-            let pins = lock(&self.in_memory);
-            return Ok(pins.keys().map(|prefix| sha256(&[prefix])).collect());
-        };
-        let directory = keystore.directory("confidential", &self.chain)?;
-        let files = fs::read_dir(&directory).and_then(Iterator::collect);
-        let files: Vec<_> = files.map_err(|error| bad_file(&directory, error))?;
-        let digest = |file: &fs::DirEntry| {
-            file.file_name()
-                .to_str()?
-                .strip_suffix(".json")?
-                .parse()
-                .ok()
-        };
-        Ok(files.iter().filter_map(digest).collect())
-    }
-
-    fn path(&self, prefix: &[u8]) -> Result<Option<PathBuf>, ClientError> {
-        let path = |keystore: &Keystore| {
-            let directory = keystore.directory("confidential", &self.chain)?;
-            Ok(directory.join(format!("{}.json", sha256(&[prefix]))))
-        };
-        self.keystore.as_ref().map(path).transpose()
+    /// Returns the pin for the space of `list`, and fails if they contradict each other.
+    fn consistent(&self, list: &List) -> Result<Option<Pin>, ConfidentialError> {
+        let pin = self.read(&list.prefix)?;
+        let what = pin.as_ref().and_then(|pin| pin.contradiction(list));
+        what.map_or(Ok(pin), |what| Err(changed(list, what)))
     }
 
     fn read(&self, prefix: &[u8]) -> Result<Option<Pin>, ClientError> {
-        let Some(path) = self.path(prefix)? else {
-            return Ok(lock(&self.in_memory).get(prefix).cloned());
-        };
-        match fs::read(&path) {
-            Ok(text) => serde_json::from_slice(&text)
-                .map(Some)
-                .map_err(|error| bad_file(&path, format!("the file is damaged: {error}"))),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-            Err(error) => Err(bad_file(&path, error)),
-        }
+        self.0.read(&format!("{}.json", sha256(&[prefix])))
     }
 
-    fn write(&self, prefix: &Bytes, pin: Pin) -> Result<(), ClientError> {
-        let Some(path) = self.path(prefix)? else {
-            lock(&self.in_memory).insert(prefix.clone(), pin);
-            return Ok(());
-        };
-        let text = serde_json::to_string_pretty(&pin).expect("a pin should serialize to JSON");
-        // Several processes can write at once, so each needs a draft of its own.
-        let draft = path.with_extension(format!("{}.draft", hex::encode(random_bytes::<8>()?)));
-        write_then_rename(&draft, &path, (text + "\n").as_bytes(), FileMode::OwnerOnly)
-            .map_err(|error| bad_file(&path, error))
+    fn write(&self, prefix: &[u8], pin: &Pin) -> Result<(), ClientError> {
+        self.0.write(&format!("{}.json", sha256(&[prefix])), pin)
     }
+}
+
+fn name_file(who: &Who) -> String {
+    format!("name-{}.json", sha256(&[who.to_string().as_bytes()]))
+}
+
+fn changed(list: &List, what: String) -> ConfidentialError {
+    let prefix = list.prefix.clone();
+    ConfidentialError::Changed { prefix, what }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn pin(id: u8, epoch: u32, readers: &[(&str, u8)]) -> Pin {
-        let reader =
-            |(who, key): &(&str, u8)| (who.parse().unwrap(), PublicKey(Digest([*key; 32])));
-        Pin {
-            id: Digest([id; 32]),
+    const ALICE: (&str, u8) = ("alice", 1);
+    const BOB: (&str, u8) = ("bob", 2);
+    const CAROL: (&str, u8) = ("carol", 3);
+
+    fn key(number: u8) -> PublicKey {
+        PublicKey(Digest([number; 32]))
+    }
+
+    fn list(revision: u32, epoch: u32, readers: &[(&str, u8)]) -> List {
+        let reader = |(who, number): &(&str, u8)| (key(*number), who.parse().unwrap());
+        List {
+            prefix: "_private/alice/deals/".into(),
+            id: Digest([1; 32]),
+            revision,
             epoch,
+            check: Digest([epoch as u8; 32]),
             readers: readers.iter().map(reader).collect(),
-            trusted: false,
+        }
+    }
+
+    /// Returns pins that have seen alice remove bob.
+    fn pins(is_signed: bool) -> Pins {
+        let pins = Pins(Memory::new(None, Digest::ZERO, None));
+        pins.trust(&list(0, 1, &[ALICE, BOB]), is_signed).unwrap();
+        pins.update(&list(2, 2, &[ALICE]), is_signed).unwrap();
+        pins
+    }
+
+    fn verdict(result: Result<(), ConfidentialError>) -> String {
+        result.map_or_else(|error| error.to_string(), |()| "accepted".to_owned())
+    }
+
+    #[test]
+    fn only_a_later_list_that_a_known_reader_has_signed_passes_a_signed_pin() {
+        let other_id = List {
+            id: Digest([2; 32]),
+            ..list(3, 2, &[ALICE])
+        };
+        for (now, signer, expected) in [
+            (list(3, 3, &[ALICE, BOB, CAROL]), Some(1), "accepted"),
+            (other_id, Some(1), "created again"),
+            (list(3, 1, &[ALICE]), Some(1), "has seen epoch 2"),
+            (list(1, 2, &[ALICE, BOB]), Some(1), "older readers"),
+            (list(2, 2, &[ALICE, CAROL]), Some(1), "older readers"),
+            (list(3, 2, &[("alice", 9)]), Some(9), "alice now has"),
+            (list(3, 3, &[ALICE, ("bob", 9)]), Some(1), "bob now has"),
+            (list(3, 3, &[ALICE, BOB]), Some(2), "does not know"),
+            (list(3, 2, &[ALICE, CAROL]), Some(3), "does not know"),
+            (list(3, 2, &[ALICE, CAROL]), None, "has not signed"),
+        ] {
+            let verdict = verdict(pins(true).advance(&now, signer.map(key), false));
+            assert!(verdict.contains(expected), "{now:?}: {verdict}");
         }
     }
 
     #[test]
-    fn only_new_epochs_and_new_names_pass_a_pin() {
-        let pinned = pin(1, 2, &[("alice", 1)]).keeping(pin(1, 1, &[("bob", 2)]));
-        for (now, passes) in [
-            (pin(1, 2, &[("alice", 1)]), true),
-            (pin(1, 3, &[("alice", 1), ("bob", 2), ("carol", 3)]), true),
-            (pin(2, 2, &[("alice", 1)]), false),
-            (pin(1, 1, &[("alice", 1)]), false),
-            (pin(1, 2, &[("alice", 9)]), false),
-            (pin(1, 3, &[("alice", 1), ("bob", 9)]), false),
-        ] {
-            assert_eq!(pinned.contradiction(&now).is_none(), passes, "{now:?}");
-        }
+    fn a_reader_that_appears_without_a_signature_gets_no_epoch_and_cannot_sign() {
+        let (pins, shown) = (pins(false), list(3, 2, &[ALICE, CAROL]));
+        assert!(verdict(pins.advance(&shown, None, true)).contains("has not signed"));
+        assert_eq!(pins.advance(&shown, None, false), Ok(()));
+        assert_eq!(pins.has(&shown), Ok(true));
+        assert!(verdict(pins.check_approved(&shown, |_| false)).contains("carol has become"));
+        assert_eq!(pins.check_approved(&shown, |it| *it == key(3)), Ok(()));
+        let next = list(4, 3, &[ALICE, CAROL]);
+        assert!(verdict(pins.advance(&next, Some(key(3)), false)).contains("does not know"));
+        pins.trust(&shown, false).unwrap();
+        assert_eq!(pins.check_approved(&shown, |_| false), Ok(()));
     }
 }

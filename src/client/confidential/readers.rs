@@ -12,21 +12,24 @@ use std::sync::Arc;
 use bytes::Bytes;
 use consortium_api::Submitted;
 use consortium_application::records::{
-    ConfidentialSpace, GRANTS_MAX, Grant, NewConfidential, NewSpace, Operation, Query, READERS_MAX,
-    ReaderChange, Who,
+    GRANTS_MAX, Grant, NewConfidential, NewSpace, Operation, Query, ReaderChange, Who,
 };
 use consortium_confidential::{EpochKeys, Names, ReadingKey, ReadingSecret};
-use consortium_crypto::PublicKey;
+use consortium_crypto::{Digest, PublicKey};
 use rand::SeedableRng;
 use rand::rngs::ChaCha12Rng;
 
 use super::opener::Seen;
+use super::signatures::{List, Readers, ReadingKeys};
 use super::{ConfidentialError, Keyring};
 use crate::ClientError;
 use crate::keystore::random_bytes;
 
-type Readers = BTreeMap<PublicKey, Who>;
-type ReadingKeys = BTreeMap<PublicKey, ReadingKey>;
+/// The state of the client's own reading key.
+pub(super) struct Announced {
+    is_new: bool,
+    pub(super) is_signed: bool,
+}
 
 /// A change to the readers of a confidential space. The default changes nothing.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -70,18 +73,32 @@ impl Change {
 }
 
 impl Keyring {
-    /// Announces the reading key of the keyring's client, unless it has one. Owners can then make
-    /// it a reader. Returns whether it had to announce one.
+    /// Announces and signs the reading key of the keyring's client, unless that has been done.
+    /// Owners can then make it a reader. Returns whether it had to announce a key.
     ///
     /// # Errors
     ///
     /// Fails if the client's key is neither a member's identity key nor a named client.
     pub async fn announce(&self) -> Result<bool, ConfidentialError> {
-        let is_new = self.announced().await?.is_none();
-        if is_new {
-            self.announce_generation(0).await?;
-        }
-        Ok(is_new)
+        Ok(self.announce_once().await?.is_new)
+    }
+
+    pub(super) async fn announce_once(&self) -> Result<Announced, ConfidentialError> {
+        let Some(shown) = self.announced().await? else {
+            let is_signed = self.announce_generation(0).await?;
+            return Ok(Announced {
+                is_new: true,
+                is_signed,
+            });
+        };
+        // The key is derived again, because we must never sign what the members show.
+        let key = self.own_reading_key(shown.generation());
+        let is_signed =
+            self.is_own_key_signed(&key).await? || self.announce_signed(key).await?.is_some();
+        Ok(Announced {
+            is_new: false,
+            is_signed,
+        })
     }
 
     /// Announces a new reading key, and returns its generation. It protects a space only from that
@@ -104,20 +121,39 @@ impl Keyring {
     ) -> Result<Submitted, ConfidentialError> {
         let (origin, rng) = (self.client().shared.rules.chain().0, &mut rng()?);
         let keys = EpochKeys::create(origin, &space.prefix, names, rng);
-        let keys = keys.map_err(<ConfidentialError>::invalid)?;
+        let mut keys = keys.map_err(<ConfidentialError>::invalid)?;
+        if space.rules.is_forgettable {
+            keys = keys.into_erasable();
+        }
         self.announce().await?;
         let own = Who::Key(self.client().public());
-        let readers = self.resolve([readers, &[own]].concat()).await?;
+        let readers = self
+            .resolve([readers, &[own]].concat(), &BTreeSet::new())
+            .await?;
+        let mut list = List {
+            prefix: space.prefix.clone(),
+            id: Digest(keys.space().id),
+            revision: 0,
+            epoch: 1,
+            check: Digest(keys.epoch().check),
+            readers: Readers::new(),
+        };
         let mut confidential = NewConfidential::new(keys.space(), keys.epoch().check);
-        confidential.grants = grants(&keys, &self.reading_keys(&readers).await?, rng);
-        confidential.readers = readers;
+        confidential.grants = grants(&keys, &self.reading_keys(&list, &readers).await?, rng);
+        (confidential.readers, list.readers) = (readers.clone(), readers);
+        confidential.signature = self.sign_list(&list).await?;
+        let is_signed = confidential.signature.is_some();
+        if keys.is_erasable() && !is_signed {
+            let reason = "a space can be both confidential and forgettable only from format 4";
+            return Err(ConfidentialError::invalid(reason));
+        }
         space.confidential = Some(confidential);
-        let prefix = space.prefix.clone();
-        let operation = Operation::CreateSpaceWith(Box::new(space));
-        let submitted = self.execute(&operation).await?;
+        let submitted = self
+            .execute(&Operation::CreateSpaceWith(Box::new(space)))
+            .await?;
         if is_applied(&submitted) {
-            let seen = self.read_own(&prefix, keys.space().id).await?;
-            self.0.pins.trust(&seen.space)?;
+            self.0.pins.trust(&list, is_signed)?;
+            self.read_own(&list.prefix, list.id.0).await?;
         }
         Ok(submitted)
     }
@@ -132,27 +168,25 @@ impl Keyring {
         prefix: &[u8],
         change: &Change,
     ) -> Result<Submitted, ConfidentialError> {
-        let mut seen = self.current(prefix).await?;
+        let mut seen = self.checked(prefix).await?;
         let space = &seen.space;
         if space.prefix != prefix {
             let whole = space.prefix.escape_ascii();
             let reason = format!("the prefix of this confidential space is {whole}");
             return Err(ConfidentialError::Invalid { reason });
         }
-        self.0.pins.predecessors(space)?.check(prefix)?;
-        self.0.pins.check(space)?;
-        let added = self.resolve(change.add.iter().cloned().collect()).await?;
+        let added = self
+            .resolve(change.add.iter().cloned().collect(), &change.remove)
+            .await?;
         let (prefix, id) = (space.prefix.clone(), space.id);
         let first = self.first_step(&seen, change, &added).await?;
         let mut last = None;
         if first != ReaderChange::new(space.revision) || added.is_empty() {
-            let operation = Operation::ChangeReaders(prefix.clone(), first);
-            let submitted = self.execute(&operation).await?;
+            let submitted = self.change_list(List::of(space), first, &added).await?;
             if !is_applied(&submitted) {
                 return Ok(submitted);
             }
             seen = self.read_own(&prefix, id).await?;
-            self.0.pins.update(&seen.space)?;
             last = Some(submitted);
         }
         let oldest = if change.is_from_now {
@@ -167,6 +201,29 @@ impl Keyring {
         })
     }
 
+    /// Signs and submits `step`, and remembers its result. The user has asked for the readers in
+    /// `meant`, and all others that remain must be approved.
+    pub(super) async fn change_list(
+        &self,
+        before: List,
+        mut step: ReaderChange,
+        meant: &Readers,
+    ) -> Result<Submitted, ConfidentialError> {
+        let (pins, own, list) = (&self.0.pins, self.client().public(), before.after(&step));
+        pins.check_approved(&list, |key| *key == own || meant.contains_key(key))?;
+        step.signature = self.sign_list(&list).await?;
+        let is_signed = step.signature.is_some();
+        let submitted = self
+            .execute(&Operation::ChangeReaders(list.prefix.clone(), step))
+            .await?;
+        if is_applied(&submitted) {
+            pins.update(&list, is_signed)?;
+        } else if submitted.result.as_ref().is_some_and(|it| it.code == 0) {
+            pins.approve(&list)?;
+        }
+        Ok(submitted)
+    }
+
     /// Returns the change that removes and adds the readers, and starts an epoch if it must.
     async fn first_step(
         &self,
@@ -175,7 +232,8 @@ impl Keyring {
         added: &Readers,
     ) -> Result<ReaderChange, ConfidentialError> {
         let (keys, space) = (self.0.opener.any_keys(seen).await?, &seen.space);
-        let (mut staying, mut step) = (readers_of(space), ReaderChange::new(space.revision));
+        let list = List::of(space);
+        let (mut staying, mut step) = (list.readers.clone(), ReaderChange::new(space.revision));
         for who in &change.remove {
             let mut readers = staying.iter();
             let found = readers.find(|(key, name)| *name == who || Who::Key(**key) == *who);
@@ -188,13 +246,13 @@ impl Keyring {
         }
         step.add = added.clone();
         step.add.retain(|key, who| staying.get(key) != Some(who));
-        self.reading_keys(&step.add).await?;
+        self.reading_keys(&list, &step.add).await?;
         if change.starts_epoch || change.is_from_now || !step.remove.is_empty() {
             let rng = &mut rng()?;
             let next = keys.epoch_after(space.epoch, rng);
             let next = next.map_err(<ConfidentialError>::invalid)?;
             step.check = Some(next.epoch().check);
-            step.grants = grants(&next, &self.reading_keys(&staying).await?, rng);
+            step.grants = grants(&next, &self.reading_keys(&list, &staying).await?, rng);
         }
         Ok(step)
     }
@@ -208,12 +266,13 @@ impl Keyring {
         oldest: u32,
     ) -> Result<Option<Submitted>, ConfidentialError> {
         let (space, rng) = (&seen.space, &mut rng()?);
-        let mut confirmed = readers_of(space);
+        let list = List::of(space);
+        let mut confirmed = list.readers.clone();
         confirmed.retain(|key, _| added.contains_key(key));
         if confirmed.is_empty() {
             return Ok(None);
         }
-        let reading_keys = self.reading_keys(&confirmed).await?;
+        let reading_keys = self.reading_keys(&list, &confirmed).await?;
         let own = space.readers.get(&self.client().public());
         let oldest = own.map(|own| own.first_epoch.max(oldest));
         let (mut next, oldest) = (space.epoch, oldest.unwrap_or(space.epoch).max(1));
@@ -255,12 +314,23 @@ impl Keyring {
         Ok(page.answer.reading_keys.first().map(|it| it.key))
     }
 
-    async fn announce_generation(&self, generation: u32) -> Result<(), ConfidentialError> {
-        let key = ReadingSecret::derive(self.client().shared.secret.seed(), generation).public();
-        let submitted = self.execute(&Operation::AnnounceReadingKey(key)).await?;
+    fn own_reading_key(&self, generation: u32) -> ReadingKey {
+        ReadingSecret::derive(self.client().shared.secret.seed(), generation).public()
+    }
+
+    /// Returns whether the key could be signed.
+    async fn announce_generation(&self, generation: u32) -> Result<bool, ConfidentialError> {
+        let key = self.own_reading_key(generation);
+        let (submitted, is_signed) = match self.announce_signed(key).await? {
+            Some(submitted) => (submitted, true),
+            None => (
+                self.execute(&Operation::AnnounceReadingKey(key)).await?,
+                false,
+            ),
+        };
         // Another process with the same key may have announced it a moment earlier.
         if is_applied(&submitted) || self.announced().await? == Some(key) {
-            return Ok(());
+            return Ok(is_signed);
         }
         let why = submitted.result.map(|it| it.value).unwrap_or_default();
         let reason = format!("the ledger rejected the reading key: {why}");
@@ -269,13 +339,22 @@ impl Keyring {
 
     /// Returns the keys and names of `wanted`, which may be given by either. Each is what most
     /// members say, or among equals the most recent one. The ledger checks them again.
-    async fn resolve(&self, wanted: Vec<Who>) -> Result<Readers, ConfidentialError> {
+    ///
+    /// A name must have the key that the client remembers for it, unless it is being `replaced`.
+    async fn resolve(
+        &self,
+        wanted: Vec<Who>,
+        replaced: &BTreeSet<Who>,
+    ) -> Result<Readers, ConfidentialError> {
         let (lists, mut readers) = (self.signers().await, Readers::new());
         for who in wanted {
             let (mut votes, name) = (BTreeMap::new(), who.to_string());
             for list in &lists {
                 let mut signers = list.signers.iter();
-                let found = signers.find(|it| it.name == name || Who::Key(it.key) == who);
+                // A member could give its own key a name that looks like the wanted key.
+                let is_key = matches!(who, Who::Key(_));
+                let found =
+                    signers.find(|it| Who::Key(it.key) == who || !is_key && it.name == name);
                 if let Some(it) = found {
                     let (count, height) = votes.entry((it.key, &it.name)).or_insert((0, 0));
                     (*count, *height) = (*count + 1, list.height.0.max(*height));
@@ -283,37 +362,17 @@ impl Keyring {
             }
             let best = votes.into_iter().max_by_key(|(_, votes)| *votes);
             let found = best.and_then(|((key, name), _)| Some((key, name.parse().ok()?)));
-            let (key, name) = found.ok_or(ConfidentialError::UnknownName { who })?;
+            let Some((key, name)) = found else {
+                return Err(ConfidentialError::UnknownName { who });
+            };
+            let is_free = key == self.client().public() || replaced.contains(&who);
+            if !is_free && self.0.pins.key_of(&who)?.is_some_and(|known| known != key) {
+                return Err(ConfidentialError::OtherKey { who, key });
+            }
             readers.insert(key, name);
         }
         Ok(readers)
     }
-
-    /// Returns the proved reading key of each of `readers`.
-    pub(super) async fn reading_keys(
-        &self,
-        readers: &Readers,
-    ) -> Result<ReadingKeys, ConfidentialError> {
-        if readers.len() > READERS_MAX {
-            let reason = format!("a space can have at most {READERS_MAX} readers");
-            return Err(ConfidentialError::Invalid { reason });
-        }
-        let mut found = ReadingKeys::new();
-        if !readers.is_empty() {
-            let query = Query::ReadingKeys(readers.keys().copied().collect());
-            let announced = self.0.opener.first(query).await?.answer.reading_keys;
-            found.extend(announced.iter().map(|it| (it.stamp.client, it.key)));
-        }
-        match readers.iter().find(|(key, _)| !found.contains_key(key)) {
-            Some((_, who)) => Err(ConfidentialError::NoReadingKey { who: who.clone() }),
-            None => Ok(found),
-        }
-    }
-}
-
-pub(super) fn readers_of(space: &ConfidentialSpace) -> Readers {
-    let readers = space.readers.iter();
-    readers.map(|(key, it)| (*key, it.who.clone())).collect()
 }
 
 pub(super) fn grants(keys: &EpochKeys, readers: &ReadingKeys, rng: &mut ChaCha12Rng) -> Vec<Grant> {

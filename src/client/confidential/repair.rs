@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 
 use consortium_api::Submitted;
-use consortium_application::records::{ConfidentialSpace, Operation, ReaderChange};
+use consortium_application::records::{ConfidentialSpace, ReaderChange};
 use consortium_crypto::PublicKey;
 
 use super::opener::Seen;
-use super::readers::{grants, is_applied, readers_of, rng};
+use super::readers::{grants, is_applied, rng};
+use super::signatures::List;
 use super::{ConfidentialError, Keyring};
 
 /// For each reader to remove, the key that takes its place, if any.
@@ -23,19 +24,15 @@ impl Keyring {
         prefix: &[u8],
         successors: &Successors,
     ) -> Result<Submitted, ConfidentialError> {
-        let before = self.current(prefix).await?;
+        let before = self.checked(prefix).await?;
         let space = &before.space;
-        self.0.pins.predecessors(space)?.check(prefix)?;
-        self.0.pins.check(space)?;
         let step = self.replacement(&before, successors).await?;
-        let mut last = self
-            .execute(&Operation::ChangeReaders(space.prefix.clone(), step))
-            .await?;
+        let meant = step.add.clone();
+        let mut last = self.change_list(List::of(space), step, &meant).await?;
         if !is_applied(&last) {
             return Ok(last);
         }
         let after = self.read_own(&space.prefix, space.id).await?;
-        self.0.pins.update(&after.space)?;
         for (key, old) in &space.readers {
             if let Some(Some(new)) = successors.get(key).filter(|_| is_applied(&last)) {
                 let added = [(*new, old.who.clone())].into();
@@ -62,7 +59,7 @@ impl Keyring {
         oldest: u32,
     ) -> Result<Option<Submitted>, ConfidentialError> {
         let seen = self.read_own(&space.prefix, space.id).await?;
-        let mut readers = readers_of(space);
+        let mut readers = List::of(space).readers;
         readers.retain(|it, _| it == key);
         self.grant_all(&seen, &readers, oldest).await
     }
@@ -73,14 +70,15 @@ impl Keyring {
         successors: &Successors,
     ) -> Result<ReaderChange, ConfidentialError> {
         let (space, own, rng) = (&seen.space, self.client().public(), &mut rng()?);
-        let (mut staying, mut step) = (readers_of(space), ReaderChange::new(space.revision));
+        let list = List::of(space);
+        let (mut staying, mut step) = (list.readers.clone(), ReaderChange::new(space.revision));
         for (old, new) in successors {
             if let Some(who) = staying.remove(old) {
                 step.remove.insert(*old);
                 step.add.extend(new.map(|new| (new, who)));
             }
         }
-        let mut added = self.reading_keys(&step.add).await?;
+        let mut added = self.reading_keys(&list, &step.add).await?;
         added.retain(|key, _| *key == own);
         // The ledger keeps the grants of a renamed key, but forgets its first epoch.
         if let Some(reader) = space.readers.get(&own).filter(|_| !added.is_empty()) {
@@ -95,7 +93,7 @@ impl Keyring {
             .epoch_after(space.epoch, rng);
         let next = next.map_err(<ConfidentialError>::invalid)?;
         step.check = Some(next.epoch().check);
-        let mut granted = self.reading_keys(&staying).await?;
+        let mut granted = self.reading_keys(&list, &staying).await?;
         granted.extend(added);
         step.grants.extend(grants(&next, &granted, rng));
         Ok(step)

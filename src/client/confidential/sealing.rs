@@ -10,16 +10,19 @@ use bytes::Bytes;
 use consortium_api::{Outcome, Signers, Submitted, Wait};
 use consortium_application::kv;
 use consortium_application::map::value_digest;
-use consortium_application::records::{Code, Condition, Operation, Query, Transaction};
-use consortium_confidential::{EpochKeys, Header, Sealed};
+use consortium_application::records::{
+    Code, Condition, Operation, Query, Transaction, sealed_epoch,
+};
+use consortium_confidential::{EpochKeys, Sealed};
 use consortium_crypto::{PublicKey, sha256};
 
+use super::erasable::Deliveries;
 use super::forms::{self, Form};
 use super::opener::{SPACE_AGE, Seen, covering};
 use super::pins::Predecessors;
 use super::{ConfidentialError, Keyring, is_private};
 use crate::keystore::random_bytes;
-use crate::{Keystore, lock};
+use crate::{ClientError, Keystore, lock};
 
 /// How often an operation is sealed if new epochs keep overtaking it.
 const ATTEMPTS_MAX: u32 = 3;
@@ -50,7 +53,27 @@ impl Sealer {
 
     /// Encrypts `value` for a transaction that the keyring's client signs. Pass 32 random bytes as
     /// `nonce`, or the transaction's id if a retry must produce the same bytes.
+    ///
+    /// # Errors
+    ///
+    /// Fails in a forgettable space, whose envelopes must not get into a block. Use
+    /// [`Keyring::submit`] there.
     pub fn seal(
+        &self,
+        key: &[u8],
+        value: &[u8],
+        nonce: &[u8],
+    ) -> Result<Sealed, ConfidentialError> {
+        if self.keys.is_erasable() {
+            let prefix = self.keys.space().prefix.escape_ascii();
+            let reason =
+                format!("the space {prefix} is forgettable, so no block may hold its values");
+            return Err(ConfidentialError::Invalid { reason });
+        }
+        self.envelope(key, value, nonce)
+    }
+
+    pub(super) fn envelope(
         &self,
         key: &[u8],
         value: &[u8],
@@ -104,7 +127,8 @@ impl Keyring {
     }
 
     /// Seals and submits `operation`, with the idempotency id in `named` if there is one. If a new
-    /// epoch overtakes it, it is sealed again.
+    /// epoch overtakes it, it is sealed again. The values of forgettable spaces are uploaded once
+    /// the operation is durable.
     ///
     /// # Errors
     ///
@@ -125,26 +149,41 @@ impl Keyring {
             client.expire_spaces();
             client.inspect(&operation).await?
         };
+        let is_erasable = named.is_some() && self.has_erasable_key(&operation).await?;
+        let is_proposal = Operation::has_agreement_tag(&operation);
         let mut rejected: Option<(Submitted, Vec<u32>)> = None;
         for attempt in 1.. {
             let id = named.map(|(_, id)| id_of_attempt(id, attempt));
             let keystore = named.map(|(keystore, _)| keystore);
             let retried = keystore.zip(id.as_deref());
-            let sealed = match named.zip(retried) {
-                Some(((_, id), (keystore, retry))) => {
-                    let nonce = [sha256(&[id.as_bytes()]).0, sha256(&[&operation]).0].concat();
-                    let earlier = client.shared.earlier_operation(keystore, retry).await?;
-                    let earlier = earlier.and_then(|it| Some(forms::split(&it)?.1));
-                    self.seal_like(&operation, &nonce, earlier.as_ref()).await?
+            let (mut deliveries, mut earlier) = (Deliveries::default(), None);
+            let mut nonce = random_bytes::<32>()?.to_vec();
+            if let Some(((_, id), (keystore, retry))) = named.zip(retried) {
+                let saved = client.shared.earlier_operation(keystore, retry).await?;
+                earlier = saved.and_then(|it| Some(forms::split(&it)?.1));
+                nonce = sha256(&[id.as_bytes()]).0.to_vec();
+                // The other envelopes stay, so their nonce must not depend on a forgettable value.
+                if is_erasable {
+                    deliveries = self.deliveries_of(keystore, retry, earlier.is_none())?;
+                } else {
+                    nonce.extend(sha256(&[&operation]).0);
                 }
-                None => self.seal(&operation).await?,
-            };
+            }
+            let sealed = self.seal_like(&operation, &nonce, earlier.as_ref(), &mut deliveries);
+            let sealed = sealed.await?;
             if let Some((submitted, _)) = rejected.take_if(|(_, old)| *old == epochs(&sealed)) {
                 return Ok(submitted);
             }
+            let wait = if deliveries.is_empty() {
+                wait
+            } else {
+                Wait::Durable
+            };
             let submitted = client.submit_salting(&forgettable, retried, sealed.clone(), wait);
             let submitted = submitted.await?;
             self.note(&submitted);
+            // This rare step has a large future.
+            Box::pin(self.deliver(deliveries, &submitted, is_proposal)).await?;
             let code = submitted.result.as_ref().map(|result| result.code);
             if code == Some(Code::Unmet as u16) {
                 return self.report_unmet(&operation, submitted).await;
@@ -181,9 +220,13 @@ impl Keyring {
 
     /// Returns `operation` with its confidential keys and values encrypted. A condition on such a
     /// value is checked here, and becomes a condition on the key's version.
+    ///
+    /// A forgettable value is replaced with a stand-in and is then lost, which suits only a dry
+    /// run. Write such values with [`Keyring::submit`].
     pub async fn seal(&self, operation: &[u8]) -> Result<Bytes, ConfidentialError> {
         let nonce = random_bytes::<32>()?;
-        self.seal_like(operation, &nonce, None).await
+        self.seal_like(operation, &nonce, None, &mut Deliveries::default())
+            .await
     }
 
     /// Like [`Keyring::seal`], for a transaction.
@@ -191,7 +234,13 @@ impl Keyring {
         &self,
         all: Transaction,
     ) -> Result<Transaction, ConfidentialError> {
-        self.seal_all(all, &random_bytes::<32>()?, None).await
+        self.seal_all(
+            all,
+            &random_bytes::<32>()?,
+            None,
+            &mut Deliveries::default(),
+        )
+        .await
     }
 
     /// Returns the sealer for the current epoch of the space that contains `key`.
@@ -202,10 +251,18 @@ impl Keyring {
         if let Some((_, sealer)) = cached.filter(|(at, _)| at.elapsed() < SPACE_AGE) {
             return Ok(sealer);
         }
-        let seen = self.current(key).await?;
+        let seen = self.checked(key).await?;
         let sealer = self.sealer_of(&seen, seen.space.epoch).await?;
-        sealer.predecessors.check(key)?;
-        self.0.pins.check(&seen.space)?;
+        // Cached keys can come from a state that was only read, and so was never checked.
+        if sealer.keys.epoch().check != seen.space.check {
+            return Err(ConfidentialError::Changed {
+                prefix: seen.space.prefix.clone(),
+                what: format!(
+                    "the members have shown two secrets for epoch {}",
+                    seen.space.epoch
+                ),
+            });
+        }
         self.check_names(&seen).await?;
         let mut sealers = lock(&self.0.sealers);
         sealers.retain(|_, (at, _)| at.elapsed() < SPACE_AGE);
@@ -246,11 +303,12 @@ impl Keyring {
         operation: &[u8],
         nonce: &[u8],
         earlier: Option<&Transaction>,
+        deliveries: &mut Deliveries,
     ) -> Result<Bytes, ConfidentialError> {
         match forms::split(operation) {
             // An acceptance repeats what the proposer has sealed.
             Some((Form::Accept(_), _)) | None => Ok(Bytes::copy_from_slice(operation)),
-            Some((form, all)) => match self.seal_all(all, nonce, earlier).await {
+            Some((form, all)) => match self.seal_all(all, nonce, earlier, deliveries).await {
                 Err(ConfidentialError::NoSpace { key }) => {
                     let near_miss = self.client().near_miss(&key).await;
                     Err(near_miss.map_or(ConfidentialError::NoSpace { key }, Into::into))
@@ -265,6 +323,7 @@ impl Keyring {
         mut all: Transaction,
         nonce: &[u8],
         earlier: Option<&Transaction>,
+        deliveries: &mut Deliveries,
     ) -> Result<Transaction, ConfidentialError> {
         for (index, (key, condition)) in all.conditions.iter_mut().enumerate() {
             if !is_private(key) {
@@ -275,11 +334,12 @@ impl Keyring {
                 *condition = match earlier.map(|it| it.conditions.get(index)) {
                     Some(Some((_, Condition::Version(number)))) => Condition::Version(*number),
                     Some(_) => NEVER,
-                    None => match self.get(key).await? {
-                        Some(it) if it.value.as_ref() == Some(&*expected) => {
+                    None => match self.get(key).await {
+                        Ok(Some(it)) if it.value.as_ref() == Some(&*expected) => {
                             Condition::Version(it.number)
                         }
-                        Some(_) | None => NEVER,
+                        Ok(_) | Err(ConfidentialError::Forgotten { .. }) => NEVER,
+                        Err(error) => return Err(error),
                     },
                 };
             }
@@ -293,16 +353,24 @@ impl Keyring {
                 *key = self.key_to_sign(key).await?;
                 continue;
             };
-            let saved = earlier.and_then(|it| it.changes.get(index)?.1.as_deref());
-            let sealer = match saved.and_then(|envelope| Header::read(envelope).ok()) {
-                Some(header) => {
+            let saved = earlier.and_then(|it| it.changes.get(index)?.1.as_ref());
+            let sealer = match saved.and_then(|saved| sealed_epoch(saved)) {
+                Some(epoch) => {
                     let seen = self.0.opener.find(key).await?;
                     let seen = seen.ok_or_else(|| <ConfidentialError>::no_space(key))?;
-                    self.sealer_of(&seen, header.epoch).await?
+                    self.sealer_of(&seen, epoch).await?
                 }
                 None => self.sealer(key).await?,
             };
+            if sealer.keys.is_erasable() {
+                (*key, *value) = deliveries.seal(&sealer, key, value, saved)?;
+                continue;
+            }
             let sealed = sealer.seal(key, value, nonce)?;
+            // An earlier attempt may have had its epoch from a state that nobody has checked.
+            if saved.is_some_and(|saved| *saved != sealed.envelope) {
+                return Err(ClientError::Conflict.into());
+            }
             (*key, *value) = (sealed.stored_key.into(), sealed.envelope.into());
         }
         Ok(all)
@@ -310,7 +378,7 @@ impl Keyring {
 
     /// Returns whether `key` has a confidential space, and fails if the client remembers another
     /// one. The new space might show a name that the old one hid.
-    async fn check_space_of(&self, key: &[u8]) -> Result<bool, ConfidentialError> {
+    pub(super) async fn check_space_of(&self, key: &[u8]) -> Result<bool, ConfidentialError> {
         let Some(seen) = self.0.opener.find(key).await? else {
             return Ok(false);
         };
@@ -364,6 +432,7 @@ fn epochs(operation: &[u8]) -> Vec<u32> {
     let changes = forms::split(operation).map(|(_, all)| all.changes);
     let changes = changes.into_iter().flatten();
     let private = changes.filter(|(key, _)| is_private(key));
-    let headers = private.filter_map(|(_, value)| Header::read(&value?).ok());
-    headers.map(|header| header.epoch).collect()
+    private
+        .filter_map(|(_, value)| sealed_epoch(&value?))
+        .collect()
 }

@@ -10,7 +10,7 @@ use consortium_crypto::SecretKey;
 use tokio::time::{Instant, sleep};
 
 use super::{Change, UNKNOWN_NAME, unreadable};
-use crate::confidential::{ConfidentialError, Name, Opener, Pages};
+use crate::confidential::{ConfidentialError, Fetched, Name, Opener, Pages};
 use crate::error::malformed;
 use crate::{AskError, Members, Page, Rules};
 
@@ -49,6 +49,10 @@ impl Pages for RecentPages {
 
     async fn next(&self, page: &Page) -> Result<Option<Page>, AskError> {
         self.members.next_page(page, &self.rules).await
+    }
+
+    async fn envelope(&self, key: &[u8], stand_in: &[u8]) -> Result<Fetched, AskError> {
+        Fetched::ask(&self.members, key, stand_in).await
     }
 }
 

@@ -21,6 +21,7 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use consortium_api::{Chosen, DetailedEvent, EventFilter, Usage};
 use consortium_application::kv;
+use consortium_application::records::without_epoch;
 use consortium_blocks::time;
 use consortium_committee::Height;
 
@@ -260,13 +261,24 @@ impl Feed {
     }
 
     /// Decrypts `change`, and returns it unless it is known to be outside the prefix.
-    async fn select(&mut self, change: Change) -> Result<Option<Change>, AskError> {
+    async fn select(&mut self, mut change: Change) -> Result<Option<Change>, AskError> {
         if !change.key.is_empty() && !self.interest.may_match(&change.key) {
             return Ok(None);
         }
+        // A forgettable value is not copied, and neither is its hidden name, which could therefore
+        // be under any prefix.
+        if change.kind == Kind::Forget {
+            return Ok(Some(change));
+        }
+        if let Some(value) = change.value.as_mut().filter(|_| is_private(&change.key)) {
+            let stored_bytes = without_epoch(value).len();
+            if stored_bytes < value.len() {
+                value.truncate(stored_bytes);
+                return Ok(Some(change));
+            }
+        }
         // Before format 3, a value under `_private/` can be plain.
         let is_sealed = is_private(&change.key)
-            && change.kind != Kind::Forget
             && change
                 .value
                 .as_ref()

@@ -140,10 +140,10 @@ impl Checker<'_> {
             match space {
                 Some(space) if is_plain => {
                     self.creations.remove(key);
-                    if space.is_forgettable {
-                        forgettable.insert(space.prefix, space.is_once);
-                    } else {
+                    if !space.is_forgettable {
                         self.spaces.note_public(&space.prefix);
+                    } else if self.spaces.source.names(&space).await?.is_none() {
+                        forgettable.insert(space.prefix, space.is_once);
                     }
                 }
                 None if is_plain && self.creations.covers(key) => return Err(not_created(key)),
@@ -188,10 +188,13 @@ impl Checker<'_> {
         let space = self.spaces.covering(&key).await?;
         if matches!(operation, Operation::Forget(_)) {
             self.near_miss(&key, space.as_ref()).await?;
-            if is_private(&key) && !space.is_some_and(|it| it.is_forgettable) {
+            if is_private(&key) && !space.as_ref().is_some_and(|it| it.is_forgettable) {
                 let what = format!("{} is not in a forgettable space", quoted(&key));
-                let help = "confidential values cannot be erased, but you can delete the key";
+                let help = "the values of this space cannot be erased, but you can delete the key";
                 return Err(refusal("no_space", &what, help));
+            }
+            if is_private(&key) {
+                self.private_key(&key, space.as_ref()).await?;
             }
         } else if space.as_ref().is_none_or(|it| it.prefix != key) {
             let is_new = matches!(
@@ -246,16 +249,17 @@ impl Checker<'_> {
         };
         for found in all {
             let space = &found.space;
-            let kind = if space.is_forgettable {
-                "forgettable"
-            } else if self.spaces.source.names(space).await?.is_some() {
+            let is_confidential = self.spaces.source.names(space).await?.is_some();
+            let kind = if is_confidential {
                 "confidential"
+            } else if space.is_forgettable {
+                "forgettable"
             } else {
                 continue;
             };
             let near = format!("nearly matches the {kind} space {}", quoted(&space.prefix));
             let typed = &key[..found.typed_bytes];
-            if space.is_forgettable && (own.is_some() || self.is_in_use(key, &found).await?) {
+            if !is_confidential && (own.is_some() || self.is_in_use(key, &found).await?) {
                 let typed = quoted(typed);
                 let warning = format!("{typed} {near}, but values under {typed} cannot be erased");
                 self.shared.warn(&warning);

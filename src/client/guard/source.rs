@@ -70,7 +70,7 @@ impl Ledger {
 
     /// Returns whether `space` shows or hides its names, or `None` if it is not confidential.
     pub(super) async fn names(&mut self, space: &Space) -> Result<Option<Names>, AskError> {
-        if space.is_forgettable || !is_private(&space.prefix) {
+        if !is_private(&space.prefix) {
             return Ok(None);
         }
         if let Some(names) = self.names.get(&space.prefix) {

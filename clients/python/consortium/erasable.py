@@ -1,0 +1,97 @@
+"""Stores and fetches the envelopes of spaces that are both confidential and forgettable.
+
+Invariant: once an envelope is erased, nothing that remains lets anyone compute it from a guess of
+the value, not even with the writer's key. Its nonce is therefore always random. A write with an id
+keeps that nonce in a file, but only until the envelope is delivered.
+"""
+
+import secrets
+import time
+
+from .cancellation import sleep
+from .disclosure import ENVELOPE_SALT, ConfidentialError
+from .encoding import decode, fixed
+from .errors import Refused, Unreachable, need
+from .interface import ClientInterface
+from .member import Member
+from .pins import Pins, file_of
+from .records import Query, stand_in
+from .space_cache import Cache
+
+PENDING = "pending-"
+PENDING_SECONDS = 24 * 3600
+"""How long the nonce of an interrupted write is kept, which is as long as its id lasts."""
+WAIT_SECONDS, PAUSE_SECONDS = 3.0, 0.1
+"""How long a reader waits for an envelope that its writer is probably still uploading."""
+IMPATIENT_SECONDS = 30.0
+"""How long it does not wait again after waiting in vain, which a hostile writer can cause."""
+
+
+class NotHeld(ConfidentialError):
+    """The members do not have an envelope. `reason` is `forgotten`, `not_found` or `absent`."""
+
+    def __init__(self, key: bytes, reason: str) -> None:
+        if reason == "forgotten":
+            super().__init__(reason, f"the value of {key!r} was forgotten")
+        else:
+            what = f"the encrypted value of {key!r} was not delivered, or is gone"
+            super().__init__("undelivered", f"{what}: if so, its writer must write it again")
+        self.reason = reason
+
+
+def pending_nonce(pins: Pins, signer: str, id: str, is_first: bool) -> tuple[bytes | None, str]:
+    """Returns the nonce of the write with `id`, and its file. Only a first attempt makes one."""
+    pins.expire(PENDING, PENDING_SECONDS)
+    name = file_of(fixed(signer) + id.encode(), PENDING)
+    nonce = pins.read(name, fixed)
+    if not nonce and is_first:
+        nonce = secrets.token_bytes(32)
+        pins.write(name, nonce.hex())
+    return nonce, name
+
+
+def path_of(key: bytes) -> str:
+    return f"/v1/forgettable?encoding=hex&key={key.hex()}"
+
+
+def upload(client: ClientInterface, key: bytes, envelope: bytes, is_proposed: bool) -> None:
+    """Sends an envelope to all members, and requires that f + 1 of them store it."""
+    members = client._members
+
+    def give(member: Member, seconds: float) -> object:
+        return member.ask(path_of(key), seconds, "PUT", ENVELOPE_SALT + envelope)
+
+    try:
+        members.ask(give, len(members.order), members.convincing(client.genesis.seats))
+    except (Refused, Unreachable):
+        # The value may have been forgotten or replaced in the meantime.
+        held, page = stand_in(key, ENVELOPE_SALT, envelope), client.page(Query("history", key))
+        found = next((entry for entry in page.items if entry.value == held), None)
+        if is_proposed or (found.state == "present" if found else page.next is not None):
+            raise
+
+
+def fetch(client: ClientInterface, cache: Cache, key: bytes, held: bytes) -> bytes:
+    """Returns the envelope behind the stand-in `held`, and waits briefly if it is missing."""
+    stored, start = held.partition(b"@")[0], time.monotonic()
+    path = f"{path_of(key)}&digest={stored[-64:].decode()}"
+
+    def ask(member: Member, seconds: float) -> bytes:
+        told = member.ask(path, seconds)
+        envelope = decode(told["value"], told["encoding"])
+        is_it = stand_in(key, ENVELOPE_SALT, envelope) == stored
+        need(is_it, "the member sent another value than the one that the ledger refers to")
+        return envelope
+
+    while True:
+        try:
+            return client._members.ask(ask)[0]
+        except Refused as error:
+            if error.code not in ("forgotten", "not_found", "absent"):
+                raise
+            if error.code == "forgotten" or start < cache.impatient_until:
+                raise NotHeld(key, error.code) from None
+            if time.monotonic() > start + WAIT_SECONDS:
+                cache.impatient_until = time.monotonic() + IMPATIENT_SECONDS
+                raise NotHeld(key, error.code) from None
+        sleep(PAUSE_SECONDS)

@@ -1,0 +1,230 @@
+//! Writes and erases the values of spaces that are both confidential and forgettable.
+//!
+//! The ledger gets only the stand-in of an envelope, which is uploaded after the write is durable.
+//!
+//! Invariant: once the envelope is erased, nothing that remains lets anyone compute it from a guess
+//! of the value, not even with the writer's key. Its nonce is therefore always random. A write with
+//! an id keeps that nonce in a file, but only until the envelope is delivered.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use consortium_api::Submitted;
+use consortium_application::records::{Agreement, ENVELOPE_SALT, Query, sealed_stand_in, stand_in};
+use consortium_committee::Height;
+use consortium_confidential::{Names, Space};
+use consortium_crypto::{Digest, sha256};
+
+use super::memory::Memory;
+use super::opener::Fetched;
+use super::{ConfidentialError, Keyring, Sealer, forms, is_private};
+use crate::keystore::random_bytes;
+use crate::salting::Salted;
+use crate::{ClientError, Keystore};
+
+/// The start of the names of the files with nonces.
+const PENDING: &str = "pending-";
+/// How long the nonce of an interrupted write is kept, which is as long as its id lasts.
+const PENDING_AGE: Duration = Duration::from_secs(24 * 3600);
+
+/// The forgettable values of one operation.
+#[derive(Default)]
+pub(super) struct Deliveries {
+    nonce: Option<Digest>,
+    /// Where the nonce is saved.
+    file: Option<(Memory, String)>,
+    /// The envelopes to upload, by their stored keys.
+    envelopes: Vec<(Bytes, Bytes)>,
+    /// The values for which the stand-in of an earlier attempt is repeated.
+    repeated: Vec<Repeated>,
+}
+
+struct Repeated {
+    stored_key: Bytes,
+    stand_in: Bytes,
+    value: Bytes,
+}
+
+impl Deliveries {
+    pub(super) fn is_empty(&self) -> bool {
+        self.envelopes.is_empty() && self.repeated.is_empty()
+    }
+
+    /// Returns the stored key and the stand-in for a value. `saved` is what an earlier attempt with
+    /// the same id has signed in its place.
+    pub(super) fn seal(
+        &mut self,
+        sealer: &Sealer,
+        key: &[u8],
+        value: &Bytes,
+        saved: Option<&Bytes>,
+    ) -> Result<(Bytes, Bytes), ConfidentialError> {
+        let nonce = self.nonce.map_or_else(random_bytes, |it| Ok(it.0))?;
+        let sealed = sealer.envelope(key, value, &nonce)?;
+        let stored_key = Bytes::from(sealed.stored_key);
+        let stand_in = sealed_stand_in(&stored_key, &sealed.envelope);
+        let stand_in = stand_in.expect("a new envelope must have the form of one");
+        if let Some(saved) = saved.filter(|it| **it != stand_in) {
+            self.repeated.push(Repeated {
+                stored_key: stored_key.clone(),
+                stand_in: saved.clone(),
+                value: value.clone(),
+            });
+            return Ok((stored_key, saved.clone()));
+        }
+        self.envelopes
+            .push((stored_key.clone(), sealed.envelope.into()));
+        Ok((stored_key, stand_in))
+    }
+}
+
+impl Keyring {
+    /// Erases all past and current values of `key`, and waits until that transaction is durable.
+    /// Unlike [`Client::forget`](crate::Client::forget), it also takes a hidden name.
+    ///
+    /// # Errors
+    ///
+    /// Fails before anything is signed if `key` is under `_private/` but in no forgettable space.
+    pub async fn forget(&self, key: &[u8]) -> Result<Submitted, ConfidentialError> {
+        let stored_key = self.key_to_forget(key).await?;
+        let submitted = self.client().forget(&stored_key).await?;
+        self.note(&submitted);
+        Ok(submitted)
+    }
+
+    /// Returns the stored key for `key`. That can already be a stored key, because an entry whose
+    /// name does not open must be erasable too.
+    #[doc(hidden)]
+    pub async fn key_to_forget(&self, key: &[u8]) -> Result<Bytes, ConfidentialError> {
+        self.0.pins.0.expire(PENDING, PENDING_AGE)?;
+        self.check_space_of(key).await?;
+        let space = self
+            .space(key)
+            .await?
+            .filter(|it| it.names == Names::Hidden);
+        let may_be_stored =
+            space.is_some_and(|it| Space::has_stored_form(&it.prefix, it.names, key));
+        let stored_key = match self.stored_key(key).await {
+            Err(error) if may_be_stored && error.is_about_content() => None,
+            stored_key => Some(stored_key?),
+        };
+        if let Some(stored_key) = stored_key {
+            let query = Query::Get(stored_key.clone(), None);
+            if !may_be_stored || !self.0.opener.first(query).await?.answer.entries.is_empty() {
+                return Ok(stored_key);
+            }
+        }
+        Ok(Bytes::copy_from_slice(key))
+    }
+
+    /// Returns whether `operation` names a key in a confidential and forgettable space.
+    pub(super) async fn has_erasable_key(
+        &self,
+        operation: &[u8],
+    ) -> Result<bool, ConfidentialError> {
+        for key in forms::private_keys(operation) {
+            let Some(seen) = self.0.opener.find(&key).await? else {
+                continue;
+            };
+            match self.0.opener.any_keys(&seen).await {
+                Ok(keys) if keys.is_erasable() => return Ok(true),
+                Err(error) if !error.is_about_content() => return Err(error),
+                Ok(_) | Err(_) => {}
+            }
+        }
+        Ok(false)
+    }
+
+    /// Begins or resumes the write with `id`. A new nonce is saved only for a first attempt.
+    pub(super) fn deliveries_of(
+        &self,
+        keystore: &Keystore,
+        id: &str,
+        is_first: bool,
+    ) -> Result<Deliveries, ClientError> {
+        let (client, chain) = (self.client(), *self.client().shared.rules.chain());
+        let memory = Memory::new(Some(keystore.clone()), chain, None);
+        memory.expire(PENDING, PENDING_AGE)?;
+        let name = sha256(&[client.public().as_bytes(), id.as_bytes()]);
+        let name = format!("{PENDING}{name}.json");
+        let mut nonce = memory.read(&name)?;
+        if nonce.is_none() && is_first {
+            memory.write(&name, nonce.insert(Digest(random_bytes()?)))?;
+        }
+        Ok(Deliveries {
+            nonce,
+            file: Some((memory, name)),
+            ..Deliveries::default()
+        })
+    }
+
+    /// Uploads the envelopes of a durable operation, unless the ledger has rejected it.
+    pub(super) async fn deliver(
+        &self,
+        deliveries: Deliveries,
+        submitted: &Submitted,
+        is_proposal: bool,
+    ) -> Result<(), ConfidentialError> {
+        if submitted.result.as_ref().is_none_or(|it| it.code == 0) {
+            for (key, value) in deliveries.envelopes {
+                self.upload(key, value, submitted.height, is_proposal)
+                    .await?;
+            }
+            for repeated in &deliveries.repeated {
+                self.compare(repeated).await?;
+            }
+        }
+        if let Some((memory, name)) = deliveries.file {
+            memory.remove(&name)?;
+        }
+        Ok(())
+    }
+
+    /// Uploads the forgettable values of an open agreement again. A party does this before it
+    /// accepts, because the proposer may have given them only to a member that will drop them.
+    #[doc(hidden)]
+    pub async fn secure_values(&self, agreement: &Agreement) -> Result<(), ConfidentialError> {
+        let (proposer, changes) = (&agreement.proposer, &agreement.transaction.changes);
+        for (key, value) in changes.iter().filter(|(key, _)| is_private(key)) {
+            let held = value.as_deref().unwrap_or_default();
+            if let Some(envelope) = self.0.opener.behind(key, &proposer.client, held).await? {
+                self.upload(key.clone(), envelope, Height(proposer.height), true)
+                    .await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn upload(
+        &self,
+        key: Bytes,
+        envelope: Bytes,
+        height: Height,
+        is_proposed: bool,
+    ) -> Result<(), ClientError> {
+        let salted = Salted {
+            stand_in: stand_in(&key, &ENVELOPE_SALT, &envelope),
+            key,
+            salt: ENVELOPE_SALT,
+            value: envelope,
+            is_once: false,
+        };
+        self.client().upload(&salted, height, is_proposed).await
+    }
+
+    /// Fails if an earlier attempt has written another value, or has not delivered its value.
+    async fn compare(&self, repeated: &Repeated) -> Result<(), ConfidentialError> {
+        let (key, opener) = (&repeated.stored_key, &self.0.opener);
+        match opener.fetch(key, &repeated.stand_in).await? {
+            Fetched::Envelope(envelope) => {
+                let opened = opener.open(key, &self.client().public(), &envelope).await?;
+                if opened.value != repeated.value {
+                    return Err(ClientError::Conflict.into());
+                }
+                Ok(())
+            }
+            Fetched::Lacking => Err(ConfidentialError::Undelivered { key: key.clone() }),
+            Fetched::Forgotten | Fetched::Absent => Ok(()),
+        }
+    }
+}

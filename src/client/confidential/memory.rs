@@ -1,0 +1,126 @@
+//! The small files in which a keyring remembers things about one ledger. Without a keystore, they
+//! last only as long as the keyring. The Python and JavaScript clients use the same files.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::Mutex;
+use std::time::Duration;
+use std::{fs, io};
+
+use consortium_crypto::Digest;
+use consortium_util::fs::{FileMode, write_then_rename};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use crate::error::bad_file;
+use crate::keystore::random_bytes;
+use crate::{ClientError, Keystore, lock};
+
+const DIRECTORY: &str = "confidential";
+
+#[derive(Debug)]
+pub(super) struct Memory {
+    keystore: Option<Keystore>,
+    chain: Digest,
+    /// The ledger that this one succeeds. Its files count until this ledger has its own.
+    predecessor: Option<Digest>,
+    in_memory: Mutex<BTreeMap<String, String>>,
+}
+
+impl Memory {
+    pub(super) fn new(
+        keystore: Option<Keystore>,
+        chain: Digest,
+        predecessor: Option<Digest>,
+    ) -> Self {
+        Self {
+            keystore,
+            chain,
+            predecessor,
+            in_memory: Mutex::default(),
+        }
+    }
+
+    fn directories(&self, keystore: &Keystore) -> Result<Vec<PathBuf>, ClientError> {
+        let chains = [self.chain].into_iter().chain(self.predecessor);
+        chains
+            .map(|it| keystore.directory(DIRECTORY, &it))
+            .collect()
+    }
+
+    pub(super) fn names(&self) -> Result<Vec<String>, ClientError> {
+        let Some(keystore) = &self.keystore else {
+            return Ok(lock(&self.in_memory).keys().cloned().collect());
+        };
+        let mut names = Vec::new();
+        for directory in self.directories(keystore)? {
+            let files = fs::read_dir(&directory).and_then(Iterator::collect);
+            let files: Vec<fs::DirEntry> = files.map_err(|error| bad_file(&directory, error))?;
+            names.extend(
+                files
+                    .iter()
+                    .filter_map(|it| it.file_name().into_string().ok()),
+            );
+        }
+        Ok(names)
+    }
+
+    pub(super) fn read<T: DeserializeOwned>(&self, name: &str) -> Result<Option<T>, ClientError> {
+        let Some(keystore) = &self.keystore else {
+            let files = lock(&self.in_memory);
+            return Ok(files.get(name).and_then(|it| serde_json::from_str(it).ok()));
+        };
+        for directory in self.directories(keystore)? {
+            let path = directory.join(name);
+            match fs::read(&path) {
+                Ok(text) => {
+                    let damaged = |error| bad_file(&path, format!("the file is damaged: {error}"));
+                    return serde_json::from_slice(&text).map(Some).map_err(damaged);
+                }
+                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+                Err(error) => return Err(bad_file(&path, error)),
+            }
+        }
+        Ok(None)
+    }
+
+    pub(super) fn write(&self, name: &str, content: &impl Serialize) -> Result<(), ClientError> {
+        let text = serde_json::to_string_pretty(content).expect("a pin should serialize to JSON");
+        let Some(keystore) = &self.keystore else {
+            lock(&self.in_memory).insert(name.to_owned(), text);
+            return Ok(());
+        };
+        let path = keystore.directory(DIRECTORY, &self.chain)?.join(name);
+        // Several processes can write at once, so each needs a draft of its own.
+        let draft = path.with_extension(format!("{}.draft", hex::encode(random_bytes::<8>()?)));
+        write_then_rename(&draft, &path, (text + "\n").as_bytes(), FileMode::OwnerOnly)
+            .map_err(|error| bad_file(&path, error))
+    }
+
+    /// Removes the files whose names begin with `start` and that are older than `age`.
+    pub(super) fn expire(&self, start: &str, age: Duration) -> Result<(), ClientError> {
+        let Some(keystore) = &self.keystore else {
+            return Ok(());
+        };
+        let directory = keystore.directory(DIRECTORY, &self.chain)?;
+        for name in self.names()?.iter().filter(|it| it.starts_with(start)) {
+            let written = fs::metadata(directory.join(name)).and_then(|it| it.modified());
+            if written.is_ok_and(|it| it.elapsed().is_ok_and(|elapsed| elapsed > age)) {
+                self.remove(name)?;
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn remove(&self, name: &str) -> Result<(), ClientError> {
+        let Some(keystore) = &self.keystore else {
+            lock(&self.in_memory).remove(name);
+            return Ok(());
+        };
+        let path = keystore.directory(DIRECTORY, &self.chain)?.join(name);
+        match fs::remove_file(&path) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(bad_file(&path, error)),
+            Ok(()) | Err(_) => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,332 @@
+//! Signs and checks reading keys and lists of readers, so that a proof alone is not enough for
+//! either of them. A quorum of members can certify any state, but cannot sign for a reader.
+//!
+//! Formats before 4 have no signatures, and earlier clients make none. What is unsigned is compared
+//! with what this client remembers, and is accepted only with a warning.
+//!
+//! Invariants:
+//! - Values are sealed, and readers are changed, only for a space that [`Keyring::checked`] gave.
+//! - A grant is made only for a key that [`Keyring::reading_keys`] gave.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use consortium_api::Submitted;
+use consortium_application::records::{
+    ConfidentialSpace, Operation, Query, READERS_MAX, ReaderChange, StoredSignature, Who,
+};
+use consortium_confidential::{ReadingKey, ReadingSecret};
+use consortium_crypto::{Digest, PublicKey, SignBytes, Signature, Verifier, sha256};
+
+use super::opener::Seen;
+use super::pins::KnownKey;
+use super::{ConfidentialError, Keyring};
+use crate::ClientError;
+
+pub(super) type Readers = BTreeMap<PublicKey, Who>;
+pub(super) type ReadingKeys = BTreeMap<PublicKey, ReadingKey>;
+
+/// How often a space is read if its readers keep changing while they are checked.
+const READS_MAX: usize = 4;
+
+/// The readers and the current epoch of a space, as its owner signs them.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct List {
+    pub(super) prefix: Bytes,
+    pub(super) id: Digest,
+    pub(super) revision: u32,
+    pub(super) epoch: u32,
+    pub(super) check: Digest,
+    pub(super) readers: Readers,
+}
+
+impl List {
+    pub(super) fn of(space: &ConfidentialSpace) -> Self {
+        let readers = space.readers.iter();
+        Self {
+            prefix: space.prefix.clone(),
+            id: Digest(space.id),
+            revision: space.revision,
+            epoch: space.epoch,
+            check: Digest(space.check),
+            readers: readers.map(|(key, it)| (*key, it.who.clone())).collect(),
+        }
+    }
+
+    /// Returns the list that the ledger has after it has applied `change`.
+    pub(super) fn after(mut self, change: &ReaderChange) -> Self {
+        self.readers.retain(|key, _| !change.remove.contains(key));
+        self.readers.extend(change.add.clone());
+        if let Some(check) = change.check {
+            (self.epoch, self.check) = (self.epoch.saturating_add(1), Digest(check));
+        }
+        if change.check.is_some() || !change.remove.is_empty() || !change.add.is_empty() {
+            self.revision = self.revision.wrapping_add(1);
+        }
+        self
+    }
+
+    pub(super) fn statement(&self) -> SignBytes {
+        let start = SignBytes::of_readers(&self.id).u8(1).u32(self.revision);
+        let start = start.u32(self.epoch).digest(&self.check);
+        self.readers.iter().fold(start, |all, (key, who)| {
+            all.digest(&key.0).bytes(who.to_string().as_bytes())
+        })
+    }
+
+    pub(super) fn digest(&self) -> Digest {
+        sha256(&[self.statement().as_slice()])
+    }
+
+    /// Returns the reader that has signed this list, if one has.
+    fn signer(&self, stored: &[StoredSignature]) -> Option<PublicKey> {
+        let mut signers = self.readers.keys().copied();
+        let statement = self.statement();
+        signers.find(|signer| has_signed(stored, signer, &statement))
+    }
+}
+
+fn key_statement(holder: &PublicKey, key: &ReadingKey) -> SignBytes {
+    SignBytes::of_readers(&holder.0)
+        .u8(0)
+        .bytes(&key.to_bytes())
+}
+
+fn has_signed(stored: &[StoredSignature], signer: &PublicKey, statement: &SignBytes) -> bool {
+    let mut own = stored.iter().filter(|it| it.signer == *signer);
+    own.any(|it| Verifier::ed25519().is_valid(signer, statement, &it.signature))
+}
+
+impl Keyring {
+    /// Returns whether the ledger has never had a time without signatures. Only the genesis file
+    /// can show that, because the members could deny an upgrade.
+    fn is_strict(&self) -> bool {
+        let genesis = self.client().shared.rules.genesis();
+        genesis.is_some_and(|it| it.version >= 4 && it.successor_of.is_none())
+    }
+
+    fn signature(&self, statement: &SignBytes) -> Signature {
+        self.client().shared.secret.sign(statement)
+    }
+
+    /// Returns our signature of `list`, unless the ledger's format has no signatures yet. To find
+    /// that out, it first announces and signs our reading key if necessary.
+    pub(super) async fn sign_list(
+        &self,
+        list: &List,
+    ) -> Result<Option<Signature>, ConfidentialError> {
+        let is_key_signed = self.announce_once().await?.is_signed;
+        if is_key_signed || self.0.pins.is_signed(list) {
+            return Ok(Some(self.signature(&list.statement())));
+        }
+        self.warn_of_unsigned(list);
+        Ok(None)
+    }
+
+    /// Announces our `key` with its signature. Returns `None` if the ledger's format has no
+    /// signatures yet.
+    pub(super) async fn announce_signed(
+        &self,
+        key: ReadingKey,
+    ) -> Result<Option<Submitted>, ConfidentialError> {
+        let signature = self.signature(&key_statement(&self.client().public(), &key));
+        match self
+            .execute(&Operation::AnnounceSignedKey(key, signature))
+            .await
+        {
+            Err(ConfidentialError::Client(ClientError::Refused { problem }))
+                if problem.code == "invalid" && !self.is_strict() =>
+            {
+                Ok(None)
+            }
+            submitted => submitted.map(Some),
+        }
+    }
+
+    async fn signatures(
+        &self,
+        subjects: Vec<Digest>,
+    ) -> Result<Vec<StoredSignature>, ConfidentialError> {
+        match self.0.opener.first(Query::Signatures(subjects)).await {
+            // Members of an earlier release have no signatures.
+            Err(ConfidentialError::Client(ClientError::Refused { problem }))
+                if problem.code == "unknown_path" && !self.is_strict() =>
+            {
+                Ok(Vec::new())
+            }
+            page => Ok(page?.answer.signatures),
+        }
+    }
+
+    async fn signer_of(&self, seen: &Seen) -> Result<Option<PublicKey>, ConfidentialError> {
+        self.note_height(seen.height);
+        let list = List::of(&seen.space);
+        Ok(list.signer(&self.signatures(vec![list.id]).await?))
+    }
+
+    /// Returns whether the ledger has our signature of `key`.
+    pub(super) async fn is_own_key_signed(
+        &self,
+        key: &ReadingKey,
+    ) -> Result<bool, ConfidentialError> {
+        let own = self.client().public();
+        let stored = self.signatures(vec![own.0]).await?;
+        Ok(has_signed(&stored, &own, &key_statement(&own, key)))
+    }
+
+    /// Like [`Keyring::current`], but fails unless the space follows from what we remember.
+    pub(super) async fn checked(&self, key: &[u8]) -> Result<Arc<Seen>, ConfidentialError> {
+        let mut seen = self.current(key).await?;
+        for _ in 1..READS_MAX {
+            let error = match self.check_list(&seen, key).await {
+                Err(error @ ConfidentialError::Changed { .. }) => error,
+                checked => return checked.map(|()| seen),
+            };
+            // The signature or the pin may be newer than the list that was read.
+            let again = self.current(key).await?;
+            if again.space.revision == seen.space.revision {
+                return Err(error);
+            }
+            seen = again;
+        }
+        self.check_list(&seen, key).await.map(|()| seen)
+    }
+
+    async fn check_list(&self, seen: &Seen, key: &[u8]) -> Result<(), ConfidentialError> {
+        let (pins, list) = (&self.0.pins, List::of(&seen.space));
+        pins.predecessors(&seen.space)?.check(key)?;
+        if pins.has(&list)? {
+            return Ok(());
+        }
+        let signer = self.signer_of(seen).await?;
+        pins.advance(&list, signer, self.is_strict())?;
+        if signer.is_none() {
+            self.warn_of_unsigned(&list);
+        }
+        Ok(())
+    }
+
+    fn warn_of_unsigned(&self, list: &List) {
+        self.client().shared.warn(&format!(
+            "the readers of {} are not signed, so this client relies on the members for them. From \
+             format 4, the owner can sign them with `consortium space change --new-epoch`",
+            list.prefix.escape_ascii()
+        ));
+    }
+
+    /// Like [`Keyring::trust`], but returns what it has accepted.
+    #[doc(hidden)]
+    pub async fn trusted(&self, prefix: &[u8]) -> Result<ConfidentialSpace, ConfidentialError> {
+        let seen = self.current(prefix).await?;
+        let (list, signer) = (List::of(&seen.space), self.signer_of(&seen).await?);
+        self.0.pins.trust(&list, signer.is_some())?;
+        if signer.is_none() {
+            self.warn_of_unsigned(&list);
+        }
+        let found = self.announced_keys(&list.readers).await?;
+        for (holder, now) in self.unknown_keys(&found).await? {
+            if now.signed || !self.is_strict() {
+                self.remember_key(&holder, &list.readers[&holder], &now)?;
+            }
+        }
+        self.expire();
+        Ok(seen.space.clone())
+    }
+
+    /// Returns the reading key of each of `readers`, to which the secrets of `list` may be granted.
+    pub(super) async fn reading_keys(
+        &self,
+        list: &List,
+        readers: &Readers,
+    ) -> Result<ReadingKeys, ConfidentialError> {
+        let found = self.announced_keys(readers).await?;
+        if let Some((_, who)) = readers.iter().find(|(key, _)| !found.contains_key(key)) {
+            return Err(ConfidentialError::NoReadingKey { who: who.clone() });
+        }
+        for (holder, now) in self.unknown_keys(&found).await? {
+            let (who, known) = (&readers[&holder], self.0.pins.reading_key(&holder)?);
+            let other = known.filter(|known| known.key != now.key);
+            let must_be_signed = self.is_strict()
+                || holder == self.client().public()
+                || other.as_ref().is_some_and(|it| it.signed);
+            if must_be_signed && !now.signed {
+                return Err(ConfidentialError::UnsignedReadingKey { who: who.clone() });
+            }
+            let is_suspect = |other: KnownKey| {
+                if now.signed {
+                    other.signed && now.generation < other.generation
+                } else {
+                    list.readers.contains_key(&holder)
+                }
+            };
+            if other.is_some_and(is_suspect) {
+                return Err(ConfidentialError::Changed {
+                    prefix: list.prefix.clone(),
+                    what: format!("{who} now has the reading key {}", now.key),
+                });
+            }
+            self.remember_key(&holder, who, &now)?;
+        }
+        Ok(found)
+    }
+
+    async fn announced_keys(&self, readers: &Readers) -> Result<ReadingKeys, ConfidentialError> {
+        if readers.len() > READERS_MAX {
+            let reason = format!("a space can have at most {READERS_MAX} readers");
+            return Err(ConfidentialError::Invalid { reason });
+        }
+        if readers.is_empty() {
+            return Ok(ReadingKeys::new());
+        }
+        let query = Query::ReadingKeys(readers.keys().copied().collect());
+        let page = self.0.opener.first(query).await?;
+        self.note_height(page.height);
+        let announced = page.answer.reading_keys.iter();
+        Ok(announced.map(|it| (it.stamp.client, it.key)).collect())
+    }
+
+    /// Returns those of `found` that are neither our own nor remembered exactly as they are.
+    async fn unknown_keys(
+        &self,
+        found: &ReadingKeys,
+    ) -> Result<Vec<(PublicKey, KnownKey)>, ConfidentialError> {
+        let secret = &self.client().shared.secret;
+        let mut open = Vec::new();
+        for (holder, key) in found {
+            let is_own = *holder == secret.public()
+                && ReadingSecret::derive(secret.seed(), key.generation()).public() == *key;
+            let known = self.0.pins.reading_key(holder)?;
+            if !is_own && known != Some(KnownKey::new(key, true)) {
+                open.push((*holder, key, known));
+            }
+        }
+        if open.is_empty() {
+            return Ok(Vec::new());
+        }
+        let holders = open.iter().map(|(holder, ..)| holder.0).collect();
+        let stored = self.signatures(holders).await?;
+        let unknown = open.into_iter().filter_map(|(holder, key, known)| {
+            let is_signed = has_signed(&stored, &holder, &key_statement(&holder, key));
+            let now = KnownKey::new(key, is_signed);
+            (known.as_ref() != Some(&now)).then_some((holder, now))
+        });
+        Ok(unknown.collect())
+    }
+
+    fn remember_key(
+        &self,
+        holder: &PublicKey,
+        who: &Who,
+        key: &KnownKey,
+    ) -> Result<(), ClientError> {
+        if !key.signed {
+            self.client().shared.warn(&format!(
+                "{who} has not signed its reading key {}, so this client relies on the members \
+                 for it. From format 4, {who} can sign it with `consortium reading-key announce`",
+                key.key
+            ));
+        }
+        self.0.pins.remember_reading_key(holder, key)
+    }
+}
