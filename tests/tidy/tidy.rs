@@ -108,6 +108,10 @@ const SIGNERS: &[(&str, &str)] = &[
     ("src/api/statements/jws.rs", "statements about API access"),
     ("src/api/server/access/keys.rs", "greetings to clients"),
     ("src/cli/member/scopes.rs", "grants of scopes"),
+    (
+        "src/client/confidential/signatures.rs",
+        "reading keys and lists of readers",
+    ),
     ("src/client/discovery/mod.rs", "short-lived tokens"),
     ("src/client/discovery/session.rs", "the tokens of sessions"),
     ("src/node/directory/book.rs", "a member's own statements"),

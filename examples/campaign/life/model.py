@@ -59,7 +59,7 @@ class Model:
 
 def is_modelled(key: str) -> bool:
     """Excludes shared tables and forgettable values, whose features check them in other ways."""
-    return "_tables/" not in key and not key.startswith("people/")
+    return "_tables/" not in key and "/claims/" not in key and not key.startswith("people/")
 
 
 def readable_entries(listing: Any) -> dict[str, Entry]:

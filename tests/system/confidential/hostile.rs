@@ -67,6 +67,7 @@ fn readers_change_safely_although_members_lie_and_a_writer_is_hostile() {
     runtime.block_on(names::a_key_that_only_looks_like_a_hidden_name_is_reported(
         &four,
     ));
+    erasing::erasure_reaches_proposals_a_stopped_member_and_its_old_data(&four);
     sole.cannot_make_a_writer_use_an_old_epoch();
 }
 

@@ -367,13 +367,14 @@ const PAGES: [(&str, &str, &str); 5] = [
 ];
 
 /// The reads of rules, readers and agreements, each with a valid query.
-fn pages_of_format_3() -> [(&'static str, String); 6] {
+fn pages_of_format_3() -> [(&'static str, String); 7] {
     let zeros = "00".repeat(32);
     [
         ("/v1/rules", "?prefix=s/".into()),
         ("/v1/provenance", "?key=a/b".into()),
         ("/v1/confidential", format!("?key=s/&reader={zeros}")),
         ("/v1/reading-keys", format!("?keys={zeros}")),
+        ("/v1/signatures", format!("?keys={zeros}")),
         ("/v1/agreement", format!("?id={zeros}")),
         ("/v1/agreements", "?member=member-0".into()),
     ]

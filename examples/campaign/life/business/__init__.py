@@ -4,6 +4,7 @@ from ..world import Feature, Life
 from .agreements import Agreements
 from .applications import Follower, Till
 from .archive import Archive
+from .claims import Claims
 from .confidential import Confidential
 from .health import Health
 from .invoices import Invoices
@@ -29,6 +30,7 @@ FEATURES: list[type[Feature]] = [
     Follower,
     Tables,
     Archive,
+    Claims,
     Leaks,
     Health,
 ]

@@ -1,10 +1,16 @@
 //! Writing and reading values that can be erased.
 
-use consortium::application::kv;
+use std::fs;
 
-use crate::client::calls::{events, put, read, submit, write};
+use consortium::application::kv;
+use consortium::application::records::{Operation, ReaderChange};
+use serde_json::json;
+
+use crate::client::calls::{
+    accept, changes, create_space, events, propose, put, read, submit, with, write,
+};
 use crate::client::drivers::Rust;
-use crate::client::liar::Liar;
+use crate::client::liar::{Liar, fetch};
 use crate::client::scene::Scene;
 use crate::client::topic::{Topic, rows};
 
@@ -15,6 +21,9 @@ fn all_clients_behave_alike() {
         the_stated_size_limits_are_the_real_ones,
         an_interrupted_forgettable_write_can_be_repeated,
         a_forgettable_value_is_checked_against_its_digest,
+        a_secret_value_is_agreed_disclosed_and_erased,
+        an_interrupted_secret_write_can_be_repeated_and_leaves_no_nonce,
+        unsigned_readers_and_reading_keys_stop_a_client,
     ]);
 }
 
@@ -137,4 +146,144 @@ fn a_forgettable_value_is_checked_against_its_digest(scene: &mut Scene<'_>) {
             .cloned()
     });
     assert_eq!(reply, "Grace");
+}
+
+fn a_secret_value_is_agreed_disclosed_and_erased(scene: &mut Scene<'_>) {
+    let party = scene.sign_as_client_of("member-1", "party");
+    scene.ok(&json!({ "call": "announce" }));
+    scene.sign_as_client_of("member-0", "owner");
+    let space = format!("_private/member-0/{}", scene.key("claims/"));
+    let [first, second] = ["ann", "ben"].map(|name| format!("{space}{name}"));
+    let settings = json!({ "readers": [party], "forgettable": true, "hide_keys": true });
+    scene.settle();
+    scene.ok(&create_space(&space, &settings));
+    let count = scene.settle();
+    let named = |value| with(write("put", &first, value), &json!({ "id": first }));
+    scene.ok(&named("flu"));
+    // The nonce is gone, so a retry can only compare the value.
+    scene.ok(&named("flu"));
+    scene.fails(&named("gout"), "failed");
+    assert_eq!(scene.ok(&write("dry_run", &first, "gout"))["code"], 0);
+    scene.ok(&with(
+        write("cas", &first, "cold"),
+        &json!({ "old": "flu" }),
+    ));
+    assert_eq!(scene.ok(&read("history", &first)), json!(["cold", "flu"]));
+    let agreement = scene.ok(&propose(&party, &json!([[second, "mumps"]])));
+    scene.settle();
+
+    scene.sign_as("party");
+    let followed = scene.ok(&changes(&count.into(), 2, &space));
+    // The feed makes no copy of the value or of its name.
+    let (key, value) = (&followed[1]["key"], &followed[1]["value"]);
+    assert!(
+        *key == followed[1]["stored_key"] && *key != first,
+        "{followed}"
+    );
+    assert_eq!(
+        value.as_str().map(str::len),
+        Some("forgettable:".len() + 64)
+    );
+    scene.ok(&accept(&agreement));
+    assert_eq!(scene.ok(&read("get", &second)), "mumps");
+    scene.run(&format!(
+        "disclose {first} --proof claim.proof --key {}",
+        scene.signer
+    ));
+
+    scene.sign_as("owner");
+    scene.ok(&read("forget", &first));
+    scene.settle();
+    let message = scene.fails(&read("get", &first), "failed");
+    assert!(message.contains("forgotten"), "{message}");
+    assert_eq!(scene.ok(&read("get", &second)), "mumps");
+    let file = fs::read_to_string(scene.place.path("claim.proof")).expect("a disclosure");
+    assert_eq!(scene.ok(&json!({ "call": "check", "file": file })), true);
+    // The last byte of the envelope is not part of its commitment.
+    let (start, last) = file.split_at(file.len() - "0\"\n}\n".len());
+    let other = format!("{start}{}{}", u8::from(last.starts_with('0')), &last[1..]);
+    assert!(
+        scene
+            .call(&json!({ "call": "check", "file": other }))
+            .get("error")
+            .is_some()
+    );
+}
+
+fn an_interrupted_secret_write_can_be_repeated_and_leaves_no_nonce(scene: &mut Scene<'_>) {
+    let place = scene.place;
+    scene.sign_as_client_of("member-0", "owner");
+    let space = format!("_private/member-0/{}", scene.key("interrupted/"));
+    let settings = json!({ "readers": [], "forgettable": true, "mode": "once" });
+    scene.ok(&create_space(&space, &settings));
+    let key = format!("{space}1");
+    let call = with(write("put", &key, "flu"), &json!({ "id": key }));
+    let nonces = || {
+        let ledgers = fs::read_dir(place.path("home/confidential")).expect("the pins");
+        let files = ledgers
+            .flatten()
+            .flat_map(|it| fs::read_dir(it.path()))
+            .flatten();
+        let names = files.flatten().map(|it| it.file_name());
+        names
+            .filter(|it| it.as_encoded_bytes().starts_with(b"pending-"))
+            .count()
+    };
+    let losing = Liar::asking(&scene.members[0], "/v1/forgettable", "/v1/unknown");
+    place.until("a stand-in without its value", || {
+        scene.settle();
+        scene.connect_within(&[losing.url()], 2);
+        assert!(scene.call(&call).get("error").is_some());
+        scene.settle();
+        let entries = &fetch(&scene.members[0], &format!("/v1/record?key={key}"))["entries"];
+        entries.get(0).map(drop)
+    });
+    assert_eq!(nonces(), 1);
+    scene.connect_to_all();
+    scene.ok(&call);
+    assert_eq!(scene.ok(&read("history", &key)), json!(["flu"]));
+    assert_eq!(nonces(), 0);
+}
+
+/// The ledger accepts unsigned operations for earlier clients, so they stand in for a quorum here.
+fn unsigned_readers_and_reading_keys_stop_a_client(scene: &mut Scene<'_>) {
+    let unsigned = |operation: Operation| {
+        let bytes = operation.to_bytes().expect("in bounds");
+        json!({ "call": "submit", "operation": hex::encode(bytes) })
+    };
+    let other = scene.sign_as_client_of("member-1", "unsigned");
+    let other_key = scene.store_key().public();
+    let announcement = [&[0x1a, 1, 0, 0, 0, 0][..], &[9; 32]].concat();
+    scene.ok(&unsigned(
+        Operation::from_bytes(&announcement).expect("valid"),
+    ));
+    scene.sign_as_client_of("member-0", "owner");
+    let space = format!("_private/member-0/{}", scene.key("signed/"));
+    scene.settle();
+    let message = scene.fails(
+        &create_space(&space, &json!({ "readers": [other] })),
+        "failed",
+    );
+    assert!(message.contains("has not signed"), "{message}");
+
+    scene.ok(&create_space(&space, &json!({ "readers": [] })));
+    let mut change = ReaderChange::new(0);
+    change.add.insert(other_key, other.parse().expect("a name"));
+    scene.ok(&unsigned(Operation::ChangeReaders(
+        space.clone().into(),
+        change,
+    )));
+    scene.settle();
+    let call = write("put", &format!("{space}1"), "120");
+    for home in [None, Some("new")] {
+        if let Some(home) = home {
+            scene.move_to_home(home);
+        }
+        let message = scene.fails(&call, "failed");
+        assert!(message.contains("has not signed"), "{message}");
+    }
+    scene.run(&format!("space trust {space} --key {}", scene.signer));
+    "home".clone_into(&mut scene.home);
+    scene.connect_to_all();
+    scene.ok(&call);
 }

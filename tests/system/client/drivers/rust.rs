@@ -143,6 +143,7 @@ impl Connection {
             "delete" => write(kv::Operation::Delete { key }.to_bytes()).await,
             "dry_run" => self.dry_run(call).await,
             "events" => self.events(call).await,
+            "forget" if uses_keyring(call) => outcome(keyring.forget(key).await?),
             "forget" => outcome(client.forget(key).await?),
             "get" if uses_keyring(call) => {
                 let value = keyring.get(key).await?.and_then(|version| version.value);

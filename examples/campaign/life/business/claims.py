@@ -1,0 +1,138 @@
+"""Secret values are erased, and then a reader's key cannot recover them from any file.
+
+The reader tries everything that could be an envelope in every file of every machine and of the
+archive, and tests its knowledge of the value against the ledger's digest.
+"""
+
+import hashlib
+import os
+import re
+import sys
+from collections.abc import Iterator
+from contextlib import suppress
+from pathlib import Path
+from typing import NamedTuple
+
+from ..expect import eventually, require
+from ..model import Space
+from ..world import Feature, Life
+
+sys.path.append(str(Path(__file__).parents[4] / "clients/python"))
+import consortium
+from consortium import confidential
+from consortium.disclosure import ENVELOPE_SALT, VISIBLE, envelope_bytes, u32
+from consortium.operations import encode_put
+from consortium.records import stand_in
+
+#: Searching all files takes a while, so it is done only after every so many erasures.
+SEARCH_EVERY = 10
+
+
+class Claim(NamedTuple):
+    key: bytes
+    value: bytes
+    stand_in: bytes
+    #: The key that signed it, and what a reader needs to open it.
+    signer: consortium.Key
+    keys: confidential.EpochKeys
+
+
+class Claims(Feature):
+    def __init__(self, life: Life) -> None:
+        super().__init__(life)
+        self._space: Space | None = None
+        self._kept: Claim | None = None
+        self._erased: list[Claim] = []
+
+    def work(self) -> None:
+        life = self.life
+        if life.format() < 4:
+            return
+        if not (self._space and self._space.owner):
+            owner = life.pick().identity
+            prefix = life.unique(f"_private/{owner.name}/claims/") + "/"
+            terms = ["--writers", "everybody", "--readers", owner.name, "--forgettable"]
+            owner.run("space", "create", prefix, *terms).succeeded()
+            self._space = Space(prefix, owner, [owner])
+            life.model.spaces.append(self._space)
+        assert self._space.owner
+        self._kept, erased = self._write(self._space), self._write(self._space)
+        self._space.owner.run("forget", erased.key.decode()).succeeded()
+        self._space.owner.run("get", erased.key.decode()).failed_with("forgotten")
+        self._erased.append(erased)
+
+    def _write(self, space: Space) -> Claim:
+        assert space.owner
+        company, key = space.owner.company, self.life.unique(space.prefix)
+        value = self.life.model.new_secret(lambda _: False)
+        # The key serves as the id too, with which a write would be easiest to compute again.
+        space.owner.run("submit", "put", key, value, "--id", key).succeeded()
+        reader = consortium.Key.load(company.member_dir / "identity.key")
+        entry = eventually(lambda: company.ask(f"/v1/record?key={key}")["entries"][0])
+        page = company.ask(f"/v1/confidential?key={key}&reader={reader.public}&limit=1000")
+        facts, grant = page["confidential"], page["grants"][-1]
+        origin, space_id = bytes.fromhex(facts["origin"]), bytes.fromhex(facts["id"])
+        keys = reader.reading_secret(grant["generation"]).open_grant(
+            confidential.Space(origin, space.prefix.encode(), False, space_id),
+            confidential.Epoch(grant["epoch"], bytes.fromhex(grant["check"])),
+            bytes.fromhex(reader.public),
+            bytes.fromhex(grant["grant"]),
+        )
+        return Claim(key.encode(), value.encode(), entry["value"].encode(), reader, keys)
+
+    def check(self) -> None:
+        if len(self._erased) % SEARCH_EVERY == 1:
+            eventually(self._search, self._erased[-1:])
+
+    def audit(self) -> None:
+        if self._erased:
+            eventually(self._search, self._erased[-SEARCH_EVERY:])
+
+    def _search(self, erased: list[Claim]) -> None:
+        assert self._kept
+        is_control_recovered = False
+        for path, content in self._files():
+            is_control_recovered |= opens(self._kept, content)
+            nonces = re.findall(rb"[0-9a-f]{64}", content) if "home" in path.parts else []
+            for claim in erased:
+                require(not opens(claim, content), f"{claim.key!r} is recovered from {path}")
+                is_confirmed = any(confirms(claim, bytes.fromhex(it.decode())) for it in nonces)
+                require(not is_confirmed, f"{path} confirms a guess of {claim.key!r}")
+        require(is_control_recovered, "the reader does not even recover a value that is kept")
+        for claim in erased:
+            of_id = hashlib.sha256(claim.key).digest()
+            of_put = hashlib.sha256(encode_put(claim.key, claim.value)).digest()
+            is_confirmed = confirms(claim, of_id) or confirms(claim, of_id + of_put)
+            require(not is_confirmed, f"its id confirms a guess of {claim.key!r}")
+
+    def _files(self) -> Iterator[tuple[Path, bytes]]:
+        for top in ("machines", "archive"):
+            for directory, _, names in os.walk(self.life.site.root / top):
+                for path in (Path(directory, name) for name in names):
+                    with suppress(FileNotFoundError):
+                        yield path, path.read_bytes() if path.is_file() else b""
+
+
+def opens(claim: Claim, content: bytes) -> bool:
+    """Returns whether `content` has the envelope of `claim`, as bytes or in hex."""
+    start, length = (
+        bytes([VISIBLE]) + u32(claim.keys.epoch.number),
+        envelope_bytes(len(claim.value)),
+    )
+    # The salt of an envelope is random, so it does not begin with zeros as many other things do.
+    starts = re.finditer(re.escape(start) + rb"(?!\0{4})", content)
+    found = {content[it.start() : it.start() + length] for it in starts}
+    digits = re.findall(
+        b"%s[0-9a-f]{%d}" % (start.hex().encode(), 2 * (length - len(start))), content
+    )
+    for envelope in found | {bytes.fromhex(it.decode()) for it in digits}:
+        with suppress(consortium.ConfidentialError):
+            signer = bytes.fromhex(claim.signer.public)
+            return claim.keys.open(claim.key, signer, envelope).value == claim.value
+    return False
+
+
+def confirms(claim: Claim, nonce: bytes) -> bool:
+    """Returns whether sealing the value with `nonce` gives the digest that the ledger has."""
+    sealed = claim.keys.seal(claim.key, bytes.fromhex(claim.signer.public), claim.value, nonce)
+    return stand_in(claim.key, ENVELOPE_SALT, sealed.envelope) == claim.stand_in
