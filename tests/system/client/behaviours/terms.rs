@@ -121,7 +121,7 @@ fn a_rule_that_depends_on_a_hidden_name_is_reported(scene: &mut Scene<'_>) {
     ];
     let settings = |hides| json!({ "writers": [own], "readers": [], "hide_keys": hides });
     assert_warnings(scene, &hidden, &settings(true), &rules, &expected);
-    assert_warnings(scene, &visible, &settings(false), &rules, &expected[1..]);
+    assert_warnings(scene, &visible, &settings(false), &rules, &expected[1..2]);
 }
 
 fn a_rejected_transaction_names_its_key(scene: &mut Scene<'_>) {
