@@ -7,7 +7,8 @@
 import { bytes, hex, join, Reader, startsWith, text, timeOf, uint, unhex } from "./bytes.js";
 import { need, ProofError } from "./errors.js";
 import * as format3 from "./format3.js";
-import { eachRow, earlier, readHead, readSpace, readVersion, wasThereAt } from "./records.js";
+import { eachRow, earlier, overlapping, readHead, readSpace } from "./records.js";
+import { readVersion, wasThereAt } from "./records.js";
 
 /** @import { Query } from "./queries.js" */
 /** @import { Answer, Entry } from "./records.js" */
@@ -47,13 +48,22 @@ import { eachRow, earlier, readHead, readSpace, readVersion, wasThereAt } from "
  */
 /** @typedef {{subject: string, signer: string, signature: Uint8Array}} StoredSignature */
 /**
+ * @typedef {object} Closing
+ * @property {Uint8Array} prefix
+ * @property {Stamp} closedBy
+ * @property {"sealing" | "copying" | "dropping" | "closed"} phase
+ * @property {{member: string, location: string | null}[]} copies
+ */
+/**
  * The fields that a page has if its query is one of this module.
  * @typedef {Partial<FoundRules & {provenance: Provenance | null, confidential: ConfidentialSpace |
  *   null, succeeded: string | null, grants: StoredGrant[], readingKeys: AnnouncedKey[],
- *   signatures: StoredSignature[], agreements: Agreement[]}>} Fields
+ *   signatures: StoredSignature[], agreements: Agreement[], closings: Closing[],
+ *   closed: Closing[]}>} Fields
  */
 
 const STATES = /** @type {const} */ (["open", "executed", "rejected", "expired"]);
+const PHASES = /** @type {const} */ (["sealing", "copying", "dropping", "closed"]);
 
 /** @param {string} kind @param {ArrayLike<number>[]} parts */
 const row = (kind, ...parts) => join([bytes(kind), ...parts]);
@@ -110,6 +120,10 @@ export function answerFormat3(walk, page, now) {
         need(body, "the proof lacks a listed agreement");
         return found.push(readAgreement(id, body, now));
       });
+    }
+    case "closings": {
+      const found = (page.closings = /** @type {Closing[]} */ ([]));
+      return overlapping(walk, row("z"), query, (key, body) => found.push(readClosing(key, body)));
     }
     default:
       throw new ProofError("the query is of an unknown kind");
@@ -249,6 +263,24 @@ export const readRuleSet = (prefix, number, body) =>
     jointOwners: reader.text(8) || null,
     rules: format3.readRuleSet(reader.part()),
   }));
+
+/** @param {Uint8Array} prefix @param {Uint8Array} body @returns {Closing} */
+function readClosing(prefix, body) {
+  const reader = new Reader(body);
+  const [phase, closedBy] = [PHASES[reader.uint(8)], readStamp(reader)];
+  need(phase, "a closing has an unknown phase");
+  reader.part(8); // The account that pays.
+  reader.flag(); // Whether the values are forgettable.
+  reader.take((reader.flag() ? 32 : 0) + 24); // The content digest, and three counters.
+  reader.take(reader.flag() ? 8 : 0); // The start of the waiting time.
+  const copies = reader.list(16, () => {
+    const member = reader.text(8);
+    reader.take(8); // The time.
+    return { member, location: reader.text(8) || null };
+  });
+  // The rest says how far the members' work has come.
+  return { prefix, closedBy, phase, copies };
+}
 
 /** @param {Uint8Array} body @returns {AnnouncedKey} */
 export const readAnnouncedKey = (body) =>

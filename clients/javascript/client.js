@@ -8,6 +8,7 @@ import { agreed, isAbsent } from "./agreement.js";
 import { checkCall, checkNoSurplus, checkOptions } from "./arguments.js";
 import { bytes, hex, littleEndian, part, Reader, same, timeOf, unhex } from "./bytes.js";
 import { followChanges } from "./changes.js";
+import { closingOf, endOf, isClosed } from "./closed.js";
 import { isBare } from "./credentials.js";
 import { isEnvelope } from "./disclosure.js";
 import { NotHeld } from "./erasable.js";
@@ -29,7 +30,7 @@ import { backoffMs, isRefusal, Members, pause } from "./members.js";
 import { Opener } from "./opening.js";
 import * as operations from "./operations.js";
 import { Pins } from "./pins.js";
-import { Verifier } from "./proofs.js";
+import { valueIn, Verifier } from "./proofs.js";
 import { Agreements } from "./proposals.js";
 import { PutQueue } from "./put-queue.js";
 import { momentOf, pathOf, rangeOf, writeQuery } from "./queries.js";
@@ -85,7 +86,7 @@ export class Client {
       key,
       ownKey: () => this.#ownKey(),
       page: (query) => this.#page(query),
-      pages: (query) => this.#pages(query),
+      pages: (query, skipsClosed) => this.#pages(query, skipsClosed),
       agreed: (question) => this.#agreed(question),
       newestBlock: async () => (await this.get("\0")).certified,
       events: (following) => this.#events(following),
@@ -416,12 +417,19 @@ export class Client {
     const path = `v1/kv?certified=true&encoding=hex&key=${hex(bytes(key))}`;
     const prove = async (/** @type {Ask} */ ask) =>
       this.verifier.value(await fetchProof(ask, this.verifier, path), key);
+    const inTree = () => this.#page({ name: "record", key: bytes(key), at: null }).then(valueIn);
+    const hasTree = this.verifier.genesis.application === "records";
     const deadline = performance.now() + this.#members.timeoutMs;
     // If the members say that the key is present after all, it will have a proof in a moment.
     for (; ; await pause(backoffMs(0))) {
       try {
-        return await this.#newest(prove, true);
+        const found = await this.#newest(prove, true);
+        // The map also proves a closed key absent, but the ordered tree cannot.
+        return found.value === null && hasTree ? inTree() : found;
       } catch (error) {
+        if (isClosed(error)) {
+          return inTree().catch((other) => Promise.reject(isWithheld(other) ? error : other));
+        }
         if (!isWithheld(error) || performance.now() > deadline) throw error;
       }
       const { answer, height } = await this.#agreed(isAbsent(bytes(key)));
@@ -466,12 +474,13 @@ export class Client {
   /**
    * The entries under `prefix` by ascending key, in pages of one state.
    * @param {Data} prefix
-   * @param {Paging & {at?: When}} [options]
+   * @param {Paging & {at?: When, skipClosed?: boolean}} [options]
    */
   list(prefix, options = {}, ...surplus) {
-    checkCall("list(prefix", ["from", "limit", "at"], options, surplus);
+    checkCall("list(prefix", ["from", "limit", "at", "skipClosed"], options, surplus);
     const range = rangeOf(prefix, options);
-    return this.#opener.pages({ name: "list", ...range, at: momentOf(options.at) });
+    const query = { name: "list", ...range, at: momentOf(options.at) };
+    return this.#opener.pages(query, options.skipClosed);
   }
 
   /**
@@ -488,19 +497,26 @@ export class Client {
   /**
    * The keys under `prefix` whose versions at two moments differ.
    * @param {Data} prefix
-   * @param {Paging & {since: When, until?: When}} options
+   * @param {Paging & {since: When, until?: When, skipClosed?: boolean}} options
    */
   diff(prefix, options, ...surplus) {
-    checkCall("diff(prefix", ["since", "until", "from", "limit"], options, surplus);
+    checkCall("diff(prefix", ["since", "until", "from", "limit", "skipClosed"], options, surplus);
     const [since, until] = [momentOf(options?.since), momentOf(options?.until)];
     if (!since) throw new TypeError("diff needs the option since, which is a height or a time");
-    return this.#opener.pages({ name: "diff", ...rangeOf(prefix, options), since, until });
+    const query = { name: "diff", ...rangeOf(prefix, options), since, until };
+    return this.#opener.pages(query, options.skipClosed);
   }
 
   /** The spaces that have keys of `prefix`. @param {Data} [prefix] @param {Paging} [options] */
   spaces(prefix = "", options = {}, ...surplus) {
     checkCall("spaces(prefix", ["from", "limit"], options, surplus);
     return this.#pages({ name: "spaces", ...rangeOf(prefix, options) });
+  }
+
+  /** The closed prefixes that overlap `prefix`. @param {Data} [prefix] @param {Paging} [options] */
+  closings(prefix = "", options = {}, ...surplus) {
+    checkCall("closings(prefix", ["from", "limit"], options, surplus);
+    return this.#pages({ name: "closings", ...rangeOf(prefix, options) });
   }
 
   /** Follows what has really changed. @param {import("./index.js").FeedOptions} [options] */
@@ -549,16 +565,26 @@ export class Client {
     return this.#saw(this.verifier.transaction(proof, client, sequence));
   }
 
-  /** @param {Query} query @returns {AsyncGenerator<ProvedPage>} */
-  async *#pages(query) {
+  /** @param {Query} query @param {boolean} [skipsClosed] @returns {AsyncGenerator<ProvedPage>} */
+  async *#pages(query, skipsClosed) {
     let page = await this.#page(query);
     const first = page.certified;
+    const resume = (/** @type {Query} */ next) =>
+      this.#page(next, page.certified.height).catch((error) => {
+        // The member that has the archive of a closed prefix may not have that state.
+        const canLookBack = !["spaces", "closings", "agreements"].includes(next.name);
+        if (!canLookBack || (error.code !== "pruned" && !isClosed(error))) throw error;
+        return this.#page(lookingBack(next, first));
+      });
     yield page;
     while (page.next !== null) {
       const next = /** @type {Query} */ ({ ...page.query, from: page.next });
-      page = await this.#page(next, page.certified.height).catch((error) => {
-        if (error.code !== "pruned" || ["spaces", "agreements"].includes(next.name)) throw error;
-        return this.#page(lookingBack(next, first));
+      page = await resume(next).catch(async (error) => {
+        if (!skipsClosed) throw error;
+        const closing = await closingOf((it) => this.#page(it), next, error);
+        const from = endOf(closing);
+        if (!from) throw error;
+        return { ...(await resume({ ...next, from })), closed: [closing] };
       });
       const entries = [...page.entries, ...page.differences.map(({ after }) => after)];
       if (page.certified.height > first.height && entries.some((it) => it?.state === "not_kept")) {
@@ -575,7 +601,16 @@ export class Client {
     writeQuery(query);
     const prove = this.#prover(query, state);
     // If the height is fixed, one valid proof is enough.
-    return state === undefined ? this.#newest(prove) : this.#members.any(prove);
+    if (state !== undefined) return this.#members.any(prove);
+    return this.#newest(prove).catch(async (error) => {
+      const { closedBy } = await closingOf((it) => this.#page(it), query, error);
+      // Few members may have the archive. Closed keys never change, so one proof is enough.
+      return this.#members.any(async (ask) => {
+        const page = await prove(ask);
+        need(page.certified.time >= closedBy.time, "the proof is from before the key was closed");
+        return page;
+      });
+    });
   }
 
   /** @param {Query} query @param {number} [state] */

@@ -15,7 +15,7 @@
  * @property {Key | undefined} key
  * @property {() => Key} ownKey Throws if the client has no key.
  * @property {(query: Query) => Promise<ProvedPage>} page
- * @property {(query: Query) => AsyncGenerator<ProvedPage>} pages
+ * @property {(query: Query, skipsClosed?: boolean) => AsyncGenerator<ProvedPage>} pages
  * @property {<T>(question: Question<T>) => Promise<{answer: T, height: number}>} agreed
  * @property {() => Promise<{sequence: number, height: number, time: string} | null>} newestBlock
  * @property {(following: Following) => AsyncGenerator<Event>} events

@@ -10,6 +10,8 @@ import { mayHide } from "./opening.js";
 /** @import { FeedChange } from "./index.js" */
 
 const CLAIM_SPACE = "15";
+/** The operations that close a prefix. They change no key. */
+const CLOSING = /^3[01]/;
 /** The first bytes of an approval, and of a proposal to vote on an operation of the application. */
 const VOTES = ["0003", "0015"];
 /** The result of a vote that leaves its ballot open. */
@@ -71,6 +73,7 @@ export function effects(event, prefix, reader) {
   if (typeof shown === "string" && shown.startsWith(CLAIM_SPACE)) {
     return reload(event, "eviction", prefix, new Reader(unhex(shown).subarray(1)).part());
   }
+  if (typeof shown === "string" && CLOSING.test(shown)) return [];
   const operation = decode(shown);
   if (!operation) return reload(event, "unknown", prefix);
   const base = { ...blank(event), client, signers: signer ? [signer] : [] };

@@ -6,6 +6,7 @@
 // respond, the read still succeeds, but says how old its result is.
 
 import { AccessError, checkAccess, denial, isWithheld } from "./access.js";
+import { isClosed } from "./closed.js";
 import { LedgerError, ProofError } from "./errors.js";
 import { attemptWith, backoffMs, isRefusal, open, pause, request, unreachable } from "./members.js";
 import { faultsOf } from "./views.js";
@@ -44,6 +45,11 @@ export async function readNewest(members, seen, prove, mayBeAbsent, mustConvince
     const isFresh = newest && newest.proved.certified.height >= seen.height;
     const withheld = withheldIn(failures, faults, members.urls.length);
     if (withheld && (!isFresh || (mayBeAbsent && answers.length <= faults))) throw withheld;
+    // An unconfirmed answer may show a closed key before it got its last value.
+    const closed = [...failures.values()].filter(isClosed);
+    if (answers.length <= faults && closed.length >= Math.min(faults + 1, members.urls.length)) {
+      throw closed[0];
+    }
     const least = mustConvince ? Math.min(faults + 1, members.urls.length) : 1;
     if (isFresh) {
       if (answers.length < least) return null;

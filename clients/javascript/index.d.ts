@@ -276,6 +276,7 @@ export type Query =
   | ({ name: "list"; at: Moment } & Range)
   | ({ name: "diff"; since: Moment; until: Moment } & Range)
   | ({ name: "spaces" } & Range)
+  | ({ name: "closings" } & Range)
   | { name: "rules"; prefix: Uint8Array; at: Moment }
   | { name: "confidential"; key: Uint8Array; reader: string | null; from: number; limit: number }
   | { name: "reading-keys"; keys: string[] }
@@ -305,6 +306,24 @@ export interface ProvedPage extends Proved {
   readingKeys?: AnnouncedKey[];
   /** Members have not verified them. A subject is a signing key or the id of a space. */
   signatures?: { subject: string; signer: string; signature: Uint8Array }[];
+  closings?: Closing[];
+  /** With `skipClosed`: the closed prefix just before this page. Its keys still exist. */
+  closed?: Closing[];
+}
+
+/** A prefix that can no longer be written, and whose entries move to archives. */
+export interface Closing {
+  prefix: Uint8Array;
+  closedBy: Stamp;
+  /** Members have all entries in the first two phases. */
+  phase: "sealing" | "copying" | "dropping" | "closed";
+  /** The members that have agreed, each with the location of its copy if it has one. */
+  copies: { member: string; location: string | null }[];
+}
+
+export interface RangePaging extends Paging {
+  /** Continues after a closed prefix that no member serves, instead of throwing `closed`. */
+  skipClosed?: boolean;
 }
 
 export interface Paging {
@@ -653,11 +672,16 @@ export class Client {
   /** Returns the forgettable value of an entry. Throws the code `forgotten` if it is erased. */
   reveal(entry: { key: Uint8Array; value: Uint8Array | null; state?: string }): Promise<Uint8Array>;
   /** Yields the entries under `prefix` in key order. All pages show the same state. */
-  list(prefix: Data, options?: Paging & { at?: When }): AsyncGenerator<ProvedPage>;
+  list(prefix: Data, options?: RangePaging & { at?: When }): AsyncGenerator<ProvedPage>;
   /** Yields the retained versions of `key`, newest first. */
   history(key: Data, options?: { from?: number; limit?: number }): AsyncGenerator<ProvedPage>;
   /** Yields the keys under `prefix` that changed between two moments. */
-  diff(prefix: Data, options: Paging & { since: When; until?: When }): AsyncGenerator<ProvedPage>;
+  diff(
+    prefix: Data,
+    options: RangePaging & { since: When; until?: When },
+  ): AsyncGenerator<ProvedPage>;
+  /** Yields the closed prefixes that overlap `prefix`. */
+  closings(prefix?: Data, options?: Paging): AsyncGenerator<ProvedPage>;
   /** Yields the spaces that overlap `prefix`. */
   spaces(prefix?: Data, options?: Paging): AsyncGenerator<ProvedPage>;
   /** Yields what has really changed, for programs that keep a copy of the data. */

@@ -95,7 +95,7 @@ export class Opener {
    * Yields the pages of a query with plain keys, and opens their entries.
    * @param {Query & {name: "record" | "history" | "list" | "diff"}} query
    */
-  async *pages(query) {
+  async *pages(query, skipsClosed = false) {
     if ("key" in query) {
       const key = await this.storedKey(query.key);
       if (!same(key, query.key)) remember(this.#names, hex(key), hex(query.key));
@@ -109,7 +109,7 @@ export class Opener {
     await this.#checkStart(query.from);
     const isWanted = (/** @type {Uint8Array} */ key, /** @type {OpenedEntry | null} */ entry) =>
       startsWith(key, query.prefix) || entry?.state === "unreadable" || mayHide(key, query.prefix);
-    for await (const stored of this.#ledger.pages({ ...query, prefix })) {
+    for await (const stored of this.#ledger.pages({ ...query, prefix }, skipsClosed)) {
       const page = await this.page(stored);
       const entries = page.entries.filter((entry) => isWanted(entry.key, entry));
       const differences = page.differences.filter(({ key }) => isWanted(key, null));

@@ -40,9 +40,8 @@ const ENTRY_PROPERTIES = ["state", "version", "height", "time", "client", "signe
 /** @type {Mode[]} */
 const MODES = ["change", "grow", "once"];
 const CODES = `done absent mismatch full malformed raw denied fixed unmet occupied needs_vote
-  bad_rules no_space forgettable costly reserved rule confidential stale_epoch agreement`.split(
-  /\s+/,
-);
+  bad_rules no_space forgettable costly reserved rule confidential stale_epoch agreement
+  closed`.split(/\s+/);
 /** What a value of a forgettable space begins with. */
 const MARK = "forgettable:";
 

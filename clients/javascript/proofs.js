@@ -131,7 +131,10 @@ export class Verifier {
   /** @param {Proof} proof @param {import("./bytes.js").Data} key */
   value(proof, key, ...surplus) {
     checkNoSurplus("value(proof, key)", surplus);
-    const proved = this.check(proof);
+    const checked = this.check(proof);
+    // This is how `get` proves a key that is absent or closed.
+    const isGet = checked.kind === "page" && checked.query.name === "record" && !checked.query.at;
+    const proved = isGet ? valueIn(checked) : checked;
     need(proved.kind === "value" && same(proved.key, bytes(key)), "the proof is for another key");
     return proved;
   }
@@ -399,4 +402,10 @@ function stateIn(proof, { state, height, timestamp_us }, application) {
     need(!isAhead, "the state is from before the height that was asked for");
   }
   return { kind: /** @type {const} */ ("page"), ...answer };
+}
+
+/** Returns the value that the result of a `record` query shows. @param {ProvedPage} page */
+export function valueIn({ query, entries, certified, proof, stale }) {
+  const [kind, value] = [/** @type {const} */ ("value"), entries.at(0)?.value ?? null];
+  return { kind, key: query.key, value, certified, proof, ...(stale && { stale }) };
 }

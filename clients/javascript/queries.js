@@ -17,6 +17,7 @@ import { keyPart } from "./operations.js";
  *   | {name: "list", at: Moment} & Range
  *   | {name: "diff", since: Moment, until: Moment} & Range
  *   | {name: "spaces"} & Range
+ *   | {name: "closings"} & Range
  *   | {name: "rules", prefix: Uint8Array, at: Moment}
  *   | {name: "confidential", key: Uint8Array, reader: string | null, from: number, limit: number}
  *   | {name: "reading-keys", keys: string[]}
@@ -30,6 +31,7 @@ import { keyPart } from "./operations.js";
 const NAMES = /** @type {const} */ ([
   ...["record", "list", "history", "diff", "spaces"],
   ...["rules", "confidential", "reading-keys", "agreement", "agreements", "provenance"],
+  "closings",
 ]);
 const FIRST = 0x20;
 const SIGNATURES = 0x2f;
@@ -109,6 +111,7 @@ export function readQuery(data) {
     history: () => ({ key: reader.part(), from: from(), limit: reader.uint(16) }),
     diff: () => ({ ...range(), since: moment(), until: moment() }),
     spaces: range,
+    closings: range,
     rules: () => ({ prefix: reader.part(), at: moment() }),
     confidential: () => ({
       key: reader.part(),

@@ -94,18 +94,26 @@ function answer(walk, { query, entries, differences, spaces }) {
       });
     }
     case "spaces":
-      for (let length = 1; length < query.prefix.length; length++) {
-        const shorter = query.prefix.subarray(0, length);
-        const body = walk.get(join([SPACE, shorter]));
-        if (!body) continue;
-        // Spaces do not overlap, so there is no other.
-        spaces.push(readSpace(shorter, body));
-        return null;
-      }
-      return eachRow(walk, SPACE, query, (prefix, body) => spaces.push(readSpace(prefix, body)));
+      return overlapping(walk, SPACE, query, (key, body) => spaces.push(readSpace(key, body)));
     case "history":
       return history(walk, query, entries);
   }
+}
+
+/**
+ * Like `eachRow`, for the rows whose prefixes overlap the range. They never overlap each other.
+ * @param {Walk} walk @param {Uint8Array} kind @param {Range} range
+ * @param {(key: Uint8Array, body: Uint8Array) => number} each
+ */
+export function overlapping(walk, kind, range, each) {
+  for (let length = 1; length < range.prefix.length; length++) {
+    const shorter = range.prefix.subarray(0, length);
+    const body = walk.get(join([kind, shorter]));
+    if (!body) continue;
+    each(shorter, body);
+    return null;
+  }
+  return eachRow(walk, kind, range, each);
 }
 
 /**

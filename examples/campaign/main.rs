@@ -28,6 +28,7 @@
 //! cargo run --release --example campaign -- clients                    # Node.js, cryptography
 //! cargo run --release --example campaign -- pieces
 //! cargo run --release --example campaign -- growth --transactions 10000000
+//! cargo run --release --example campaign -- ages --members 1
 //! cargo run --release --example campaign -- records
 //! cargo run --release --example campaign -- rules
 //! cargo run --release --example campaign -- export
@@ -48,6 +49,7 @@ use load::{Load, Size};
 use members::Members;
 use serde_json::{Value, json};
 
+mod ages;
 mod bench;
 mod checkpoints;
 mod export;
@@ -161,6 +163,8 @@ enum Campaign {
     Pieces,
     /// Compare memory use, startup time and latency with a short and a long history
     Growth(growth::Words),
+    /// Write ten times the ledger's capacity while closing the books, and check for wear
+    Ages(ages::Arguments),
     /// Compare `records` with `kv`, and measure reads and memory use with a million entries
     Records(records::Words),
     /// Measure what rules and confidential spaces add to the processor time of a write
@@ -213,6 +217,7 @@ fn main() -> ExitCode {
         Campaign::Bench(arguments) => bench::run(&plan, &arguments).map(Value::String),
         Campaign::Pieces => Ok(pieces::run().into()),
         Campaign::Growth(words) => growth::run(&plan, &words),
+        Campaign::Ages(arguments) => Ok(ages::run(&plan, &arguments)),
         Campaign::Records(words) => Ok(records::run(&plan, &words)),
         Campaign::Rules(arguments) => Ok(rules::run(&plan, &arguments)),
         Campaign::Export(arguments) => Ok(export::run(&plan, &arguments)),

@@ -7,6 +7,8 @@
 //! the archive.
 
 use bytes::Bytes;
+use consortium::application::records::closed::Source;
+use consortium::blocks::proof::Proof as AnyProof;
 use consortium::blocks::{BatchRef, Body, CheckedBatch, Header, codec};
 use consortium::committee::{Height, ViewId};
 use consortium::crypto::{Digest, Domain};
@@ -19,12 +21,18 @@ use crate::{Run, Target, input};
 
 // These modules are private to `consortium-offline`, so their source files are included
 // directly. This works because they depend only on public types.
+#[path = "../../src/node/books/anchor.rs"]
+#[allow(dead_code, reason = "only the parser is fuzzed")]
+mod anchor;
 #[path = "../../src/offline/archive/extent.rs"]
 #[allow(dead_code, reason = "only the parser is fuzzed")]
 mod extent;
 #[path = "../../src/offline/archive/manifest.rs"]
 #[allow(dead_code, reason = "only the parser is fuzzed")]
 mod manifest;
+#[path = "../../src/node/books/pack.rs"]
+#[allow(dead_code, reason = "only the parser is fuzzed")]
+mod pack;
 #[path = "../../src/offline/archive/proof.rs"]
 #[allow(dead_code, reason = "only the parser is fuzzed")]
 mod proof;
@@ -60,6 +68,10 @@ const BLOCKS: u8 = 3;
 const MANIFEST: u8 = 4;
 /// The input is the state file that `restore` makes from an archive.
 const STATE: u8 = 16;
+/// The input is a pack of the pages of a closed prefix.
+const PACK: u8 = 17;
+/// The input is the anchor of a closed prefix.
+const ANCHOR: u8 = 18;
 
 /// In a [`BLOCKS`] input, each item is tagged as an encoded block body (`BODY`) or as a batch of
 /// transactions that gets a block of its own (`BATCH`).
@@ -73,6 +85,8 @@ fn body(input: &[u8]) -> Run {
         [MANIFEST, content @ ..] => Run::accepted_if(check_manifest(&seal(content.to_vec()))),
         [TAIL, tail @ ..] => Run::accepted_if(check_tail(&Bytes::copy_from_slice(tail))),
         [STATE, file @ ..] => Run::accepted_if(check_state(file).is_ok()),
+        [PACK, bytes @ ..] => Run::accepted_if(check_pack(&Bytes::copy_from_slice(bytes))),
+        [ANCHOR, bytes @ ..] => Run::accepted_if(check_anchor(&Bytes::copy_from_slice(bytes))),
         [BLOCKS, items @ ..] => {
             let extent = build_extent(items);
             let mut run = Run::accepted_if(check_extent(&extent));
@@ -126,6 +140,41 @@ fn check_manifest(bytes: &Bytes) -> bool {
     };
     assert_eq!(manifest::decode(&manifest::encode(&snapshot)), Ok(snapshot));
     true
+}
+
+fn check_pack(bytes: &Bytes) -> bool {
+    let Some(pack) = pack::Pack::decode(bytes) else {
+        return false;
+    };
+    let _ = pack.find(&"e1".into(), 0);
+    true
+}
+
+fn check_anchor(bytes: &Bytes) -> bool {
+    let Some((prefix, proof)) = anchor::decode(bytes) else {
+        return false;
+    };
+    assert_eq!(
+        anchor::encode(&prefix, &proof),
+        bytes,
+        "an anchor has one encoding"
+    );
+    let _ = Source::from_anchor(&proof.header.state.unwrap_or_default(), &proof.map);
+    true
+}
+
+/// Returns a pack and an anchor.
+fn seeds_of_books() -> [Vec<u8>; 2] {
+    let mut packer = pack::Packer::new();
+    packer.add("e1".into(), 0, b"a page");
+    let proof = include_str!("../../tests/golden/state.proof.json");
+    let Ok(AnyProof::State(proof)) = AnyProof::from_json(proof) else {
+        panic!("the golden file must be a state proof");
+    };
+    [
+        [&[PACK], &packer.finish().1[..]].concat(),
+        [&[ANCHOR], &anchor::encode(b"a/", &proof)[..]].concat(),
+    ]
 }
 
 fn check_tail(bytes: &Bytes) -> bool {
@@ -188,6 +237,7 @@ fn seeds() -> Vec<Vec<u8>> {
     let (one, entry) = (&1u64.to_le_bytes(), b"\x01\0\0\0k\x01\0\0\0v");
     let state: [&[u8]; 6] = [&[STATE], b"consortium state 1\n", one, &[7; 48], one, entry];
     let mut seeds = vec![state.concat()];
+    seeds.extend(seeds_of_books());
     let objects = vectors(include_str!("../../tests/golden/archive.txt"));
     for (name, bytes) in objects.chain(vectors(include_str!("../../tests/golden/manifest.txt"))) {
         let content = &bytes[..bytes.len() - CLOSING_BYTES as usize];

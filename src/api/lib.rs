@@ -10,6 +10,7 @@
 
 mod ballots;
 mod checkpoints;
+mod closed;
 mod cloud_event;
 mod codes;
 mod compat;
@@ -40,6 +41,8 @@ pub use self::checkpoints::{
     CheckpointEntry, Checkpoints, NextSnapshot, PAGE_SEGMENTS_MAX, Retained, SectionName,
     SegmentEntry, Snapshot, SnapshotProof,
 };
+#[doc(hidden)]
+pub use self::closed::{CLOSED_CODE, first_key};
 #[doc(hidden)]
 pub use self::cloud_event::CloudEvent;
 pub use self::compat::{Answers, Block};

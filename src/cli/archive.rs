@@ -23,6 +23,9 @@ use crate::storage::{Access, Objects, without_secrets};
 /// How often `--follow` checks the log for new blocks.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
+/// How often `--follow` looks for values to erase from closed books.
+const ERASE_INTERVAL: Duration = Duration::from_secs(60);
+
 /// How long `--follow` waits before it retries after an error of the object store.
 const RETRY_DELAY: Duration = Duration::from_secs(10);
 
@@ -170,6 +173,7 @@ pub(crate) fn run(common: &Common, args: &ArchiveArgs) -> Result<(), Failure> {
     let mut archiver = open(dir, args, &mut retries)?;
     // A round that uploads only a part of a checkpoint prints no line of its own.
     let mut unprinted_bytes = 0;
+    let (mut erased_at, mut erase_problem) = (None::<Instant>, None);
     loop {
         // Only the first round is long enough to need a progress bar.
         let (mut bar, job) = (
@@ -213,7 +217,17 @@ pub(crate) fn run(common: &Common, args: &ArchiveArgs) -> Result<(), Failure> {
             round,
             contents: archiver.contents(),
         };
-        monitor.report(&done, archiver.problem());
+        if erased_at.is_none_or(|at| at.elapsed() >= ERASE_INTERVAL) {
+            let erased = super::on_runtime(super::closing::erase_forgotten(common, &args.url));
+            erase_problem = erased.err().map(|failure| {
+                format!(
+                    "cannot erase forgotten values from closed books: {}",
+                    failure.what
+                )
+            });
+            erased_at = Some(Instant::now());
+        }
+        monitor.report(&done, archiver.problem().or(erase_problem.clone()));
         if !args.follow {
             monitor.job.finish();
             if let Some(problem) = archiver.problem() {

@@ -18,6 +18,7 @@ mod args;
 #[cfg(feature = "lab")]
 mod bench;
 mod checkpoint;
+mod closing;
 mod confidential;
 mod config;
 mod connections;

@@ -22,9 +22,8 @@ use clap::Args;
 use serde::Serialize;
 
 pub(super) use self::agreed::agreed;
-use self::archive::Archive;
 use self::proved::Progress;
-use self::source::ArchiveOption;
+use self::source::{ArchiveOption, Source};
 pub(crate) use self::tail::{TailArgs, tail};
 use super::args::{BlockArgs, Command, Common};
 use super::confidential::reading::{self, ReadAs};
@@ -36,10 +35,10 @@ use super::output::{Output, or_dash, pairs, say, short, table};
 use super::records::{self, RecordsCommand};
 use super::target::Targets;
 use crate::api::{DetailedBlock, DetailedTransaction, Encoding, Value};
-use crate::application::records::Moment;
+use crate::application::records::{Moment, Query};
 use crate::application::{QueryError, Registry};
 use crate::blocks::{Chance, Genesis, WithChance};
-use crate::client::{Api, AskError, Shown};
+use crate::client::{Api, AskError};
 use crate::committee::Sizes;
 use crate::crypto::Digest;
 
@@ -118,7 +117,7 @@ pub(crate) async fn look_up(common: &Common, args: &GetArgs) -> Result<Lookup, F
     let (output, key) = (Output::new(common), &records::key_of(&args.key, args.hex)?);
     let (printed, chance) = match (reading::get(common, key, args).await?, &args.source.archive) {
         (Some(decrypted), _) => decrypted,
-        (None, Some(url)) => of_archive(&Archive::at_end(common, url)?, key, args)?,
+        (None, Some(_)) => of_archive(common, key, args).await?,
         (None, None) => of_members(common, key, args).await?,
     };
     let value = &printed.value;
@@ -166,32 +165,40 @@ async fn of_members(
 }
 
 /// Like [`of_members`], for an archive.
-fn of_archive(
-    archive: &Archive,
+async fn of_archive(
+    common: &Common,
     key: &[u8],
     args: &GetArgs,
 ) -> Result<(Printed, Option<Chance>), Failure> {
-    let (proof, shown) = archive.value(key)?;
-    let Shown::State {
-        value,
-        height,
-        root,
-        ..
-    } = shown
-    else {
-        unreachable!("the proof of a value must show a state");
-    };
-    if let Some(path) = &args.proof {
-        error_probability::write_proof_of(path, &proof, Some(&archive.genesis))?;
+    let source = Source::of_keys(common, &args.source, true, key).await?;
+    let mut in_map = None;
+    if let Source::Archive(archive) = &source {
+        in_map = archive.value(key)?;
     }
-    let value = value.map(|held| archive.reveal(key, held)).transpose()?;
+    let (proof, mut value) = match in_map {
+        Some(found) => found,
+        None => {
+            let mut page = source.first(Query::Get(key.to_vec().into(), None)).await?;
+            (
+                page.proof,
+                page.answer.entries.pop().and_then(|it| it.version?.value),
+            )
+        }
+    };
+    let (height, state_root) = (proof.header().height, proof.header().state);
+    if let Some(path) = &args.proof {
+        source.write_proof(path, &proof).await?;
+    }
+    if let Some(held) = value {
+        value = Some(source.reveal(key, height, held).await?);
+    }
     let (value, encoding) = value.map(|bytes| Encoding::write(&bytes)).unzip();
     let value = Value {
         key: Encoding::write(key).0,
         value,
         encoding: encoding.unwrap_or_default(),
         height,
-        state_root: Some(root),
+        state_root,
         certified: true,
         proof: None,
     };
@@ -199,7 +206,7 @@ fn of_archive(
         value,
         stale_seconds: None,
     };
-    Ok((printed, archive.chance()))
+    Ok((printed, source.chance().await))
 }
 
 /// Reads `key` with a proof if that is possible.

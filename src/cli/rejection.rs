@@ -104,6 +104,7 @@ pub(super) async fn rejection(client: &Client, operation: &[u8], outcome: &Outco
         Code::Fixed => "write to a new key, or append to the value if the space allows it".into(),
         Code::Agreement => "see how agreements work in docs/use/agreements.md".into(),
         Code::Rule => next!["see the rules with ", on_ledger("space show PREFIX")],
+        Code::Closed => next!["see the closed prefixes with ", spaces()],
         Code::Unmet => "read the keys in the conditions again, then retry".into(),
         Code::NoSpace | Code::Forgettable | _ => next!["list the spaces with ", spaces()],
     };

@@ -20,6 +20,7 @@ use self::proof::{DISTRUST, ProofReport, of_proof};
 use self::stored::Source;
 use super::advice::REPLACE_DATA;
 use super::args::{Common, VerifyArgs};
+use super::closing;
 use super::error_probability;
 use super::failure::Failure;
 use super::next_step::{NextStep, next};
@@ -63,6 +64,9 @@ pub(crate) struct Report {
     /// The blocks that an archive lacks, and that its checkpoints make up for.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) gaps: Option<Vec<MissingBlocks>>,
+    /// The number of closed prefixes in an archive, if it has any.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) closed_books: Option<u64>,
     pub(crate) faults: Vec<Found>,
     /// Advice for an invalid proof file.
     #[serde(skip)]
@@ -130,9 +134,7 @@ pub(crate) fn run(common: &Common, args: &VerifyArgs) -> Result<(), Failure> {
     let mut report = match (&args.proof, &common.dir, &args.archive) {
         (Some(proof), None, None) => of_proof(proof, &genesis)?,
         (None, Some(dir), None) => Source::Member(dir).verify(common, &genesis)?,
-        (None, None, Some(url)) => {
-            Source::Archive { url, genesis_file }.verify(common, &genesis)?
-        }
+        (None, None, Some(url)) => of_archive(common, url, &genesis, genesis_file)?,
         (None, None, None) if args.predecessor.is_some() => of_genesis(&genesis),
         _ => {
             return Err(Failure::usage(
@@ -148,7 +150,7 @@ pub(crate) fn run(common: &Common, args: &VerifyArgs) -> Result<(), Failure> {
     Output::new(common).document(&report, Report::table)?;
 
     report.verdict(match (&args.archive, &common.dir) {
-        (Some(_), _) => {
+        (Some(_), _) if report.next.is_none() => {
             "remove the archive objects named above, then archive again from a member that has \
              those blocks, with `consortium archive URL --dir MEMBER_DIR`"
                 .into()
@@ -161,8 +163,30 @@ pub(crate) fn run(common: &Common, args: &VerifyArgs) -> Result<(), Failure> {
              stop it and download the data again with ",
             REPLACE_DATA,
         ],
-        (None, None) => NextStep::from(report.next.unwrap_or(DISTRUST)),
+        (Some(_), _) | (None, None) => NextStep::from(report.next.unwrap_or(DISTRUST)),
     })
+}
+
+/// Verifies the blocks and the closed books in an archive, which may have only one of the two.
+fn of_archive(
+    common: &Common,
+    url: &str,
+    genesis: &Genesis,
+    genesis_file: &Path,
+) -> Result<Report, Failure> {
+    let (books, faults) = closing::verify_books(common, url, genesis)?;
+    let mut report = if books > 0 && !stored::has_blocks(url, genesis)? {
+        say("note: this archive has closed books, but no blocks");
+        of_genesis(genesis)
+    } else {
+        Source::Archive { url, genesis_file }.verify(common, genesis)?
+    };
+    if report.ok && !faults.is_empty() {
+        (report.ok, report.next) = (false, Some(closing::book::REPAIR));
+    }
+    report.faults.extend(faults);
+    report.closed_books = Some(books).filter(|books| *books > 0);
+    Ok(report)
 }
 
 /// Returns the path in `--genesis`. The genesis file in the data being verified is not trusted.
@@ -342,6 +366,7 @@ impl Report {
             rows.push(("state_digest", digest.to_string()));
         }
         rows.push(("blocks", self.blocks.to_string()));
+        rows.extend(self.closed_books.map(|it| ("closed_books", it.to_string())));
         rows.push(("views", self.views.to_string()));
         rows.push(("signatures", self.signatures.to_string()));
         if let Some(rounds) = self.finished_rounds {

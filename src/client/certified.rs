@@ -7,11 +7,12 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
-use consortium_api::Condition;
+use consortium_api::{CLOSED_CODE, Condition};
 use consortium_blocks::Genesis;
 use consortium_blocks::proof::Proof;
 use consortium_committee::Height;
 use consortium_crypto::Digest;
+use futures_util::future::try_join_all;
 use tokio::time::Instant;
 
 use super::error::{malformed, timed_out, unproved};
@@ -44,6 +45,9 @@ pub struct CertifiedValue {
 
 /// How long a member may take to say whether it is in contact with a quorum.
 const CONTACT_LIMIT: Duration = Duration::from_secs(2);
+
+/// How many absent keys [`Client::get_many`] confirms concurrently.
+const CONFIRMED_AT_ONCE: usize = 8;
 
 impl Proved for CertifiedValue {
     fn proof(&self) -> &Proof {
@@ -141,9 +145,8 @@ impl Members {
         let members = self.current();
         let prover = &Prover::of(&members.apis, rules.clone());
         let prove = |member, limit| prover.certified(member, key, limit);
-        members
-            .read(rules.faults(), State::Newest(Height(0)), prove)
-            .await
+        let found = members.read(rules.faults(), State::Newest(Height(0)), prove);
+        self.confirmed(key, found.await, rules).await
     }
 
     /// Requests a proof from several members, and returns the newest verified answer.
@@ -199,13 +202,15 @@ impl Client {
     pub async fn get(&self, key: &[u8]) -> Result<CertifiedValue, ClientError> {
         let link = &self.shared.link();
         let prove = |member, limit| link.prover.certified(member, key, limit);
-        self.read_from(link, self.newest_state(), prove).await
+        let found = self.read_from(link, self.newest_state(), prove).await;
+        self.confirmed(key, found).await
     }
 
     /// Reads several keys like [`Client::get`], and returns their values in the same order.
     ///
     /// This is much cheaper than separate calls, because about a hundred keys share one request and
-    /// one certificate. It is not an atomic snapshot: later keys may be read from a newer state.
+    /// one certificate. It is not an atomic snapshot: later keys may be read from a newer state. On
+    /// a ledger that runs `records`, each absent key takes one more request.
     ///
     /// # Errors
     ///
@@ -230,7 +235,17 @@ impl Client {
                             .ok_or_else(none)
                     });
                 match several.await {
-                    Ok(Several(several)) => found.extend(several),
+                    Ok(Several(several)) => {
+                        let mut several = several.into_iter();
+                        for keys in keys[..several.len()].chunks(CONFIRMED_AT_ONCE) {
+                            let mut reads = Vec::new();
+                            for (key, value) in keys.iter().zip(&mut several) {
+                                reads.push(self.confirmed(key, Ok(value)));
+                            }
+                            found.extend(try_join_all(reads).await?);
+                        }
+                    }
+                    Err(error) if error.is_closed_key() => found.push(self.get(first).await?),
                     // Members of earlier releases can prove only one key per request.
                     Err(_) => is_offered = false,
                 }
@@ -284,7 +299,8 @@ impl Client {
             if let AskError::Problem(problem) = error {
                 let is_same = |it: &&AskError| it.is_rejection() && it.has_code(&problem.code);
                 let is_agreed = errors.iter().filter(is_same).count() > shared.rules.faults();
-                if is_agreed || error.is_access_denied() || error.is_proof_withheld() {
+                let is_final = error.is_proof_withheld() || error.has_code(CLOSED_CODE);
+                if is_agreed || error.is_access_denied() || is_final {
                     let problem = problem.clone();
                     return Err(ClientError::Refused { problem });
                 }

@@ -12,6 +12,7 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, SystemTime};
 
+use consortium_api::CLOSED_CODE;
 use consortium_blocks::proof::Proof;
 use consortium_blocks::{Header, Step};
 use consortium_committee::{Height, Sizes};
@@ -185,6 +186,12 @@ where
     if !is_confirmed && !withheld.is_empty() && withheld.len() >= serving.min(freshest.faults() + 1)
     {
         return Err(withheld);
+    }
+    // Likewise, an unconfirmed proof may show a closed key before it got its last value.
+    let is_closed = |error: &AskError| error.has_code(CLOSED_CODE);
+    let closed = errors.iter().filter(|it| is_closed(it)).count();
+    if !is_confirmed && closed >= serving.clamp(1, freshest.faults() + 1) {
+        return Err(errors.into_iter().filter(is_closed).collect());
     }
     errors.extend(withheld.iter().map(|it| AskError::Broken(it.to_string())));
     let Some(mut newest) = freshest.into_newest() else {

@@ -10,6 +10,7 @@
 use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
+use consortium_api::CLOSED_CODE;
 use consortium_committee::Sizes;
 
 use super::AskError;
@@ -25,6 +26,8 @@ const FIRST_WAIT: Duration = Duration::from_millis(100);
 const WAIT_MIN: Duration = Duration::from_millis(50);
 /// The maximum delay before a second member is asked.
 const WAIT_MAX: Duration = Duration::from_secs(1);
+/// How long a member may take to serve a closed key, which is as long as its server allows a read.
+const ARCHIVE_WAIT: Duration = Duration::from_secs(10);
 
 /// What the client has learned from earlier requests: which member to ask first, and how long
 /// responses take.
@@ -70,7 +73,7 @@ impl Hedge {
         F: Future<Output = Result<T, AskError>>,
     {
         let (mut found, mut best_error) = (None, None);
-        let (mut denials, mut rejections) = (Denials::default(), 0);
+        let (mut denials, mut rejections, mut closed) = (Denials::default(), 0, 0);
         let rule = |response: Response<T>| {
             match response.result {
                 Ok(answer) => {
@@ -81,13 +84,19 @@ impl Hedge {
                 Err(error) if denials.note(&error) => {}
                 Err(error) => {
                     rejections += usize::from(error.is_rejection());
+                    closed += usize::from(error.has_code(CLOSED_CODE));
                     if best_error.as_ref().map(weight) < Some(weight(&error)) {
                         best_error = Some(error);
                     }
                 }
             }
             let in_flight = if rejections == 0 { 1 } else { self.count };
-            Next::Ask(in_flight, self.patience_after(rejections))
+            // However many members lack a closed key, the last one may be reading its archive.
+            let patience = match rejections - closed {
+                0 if closed > 0 => Patience::For(ARCHIVE_WAIT),
+                others => self.patience_after(others),
+            };
+            Next::Ask(in_flight, patience)
         };
         gather(self.plan(1, limit), question, rule).await;
         found.ok_or_else(|| denials.conclude(self.count, best_error))

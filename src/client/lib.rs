@@ -45,6 +45,7 @@ mod agreement;
 mod block_pace;
 mod certified;
 mod checked;
+mod closed;
 mod compat;
 pub mod confidential;
 mod connect;
@@ -121,6 +122,8 @@ pub use {
 
 use self::block_pace::BlockPace;
 pub use self::certified::CertifiedValue;
+#[doc(hidden)]
+pub use self::closed::{closing_query, dropped_at};
 #[allow(deprecated)]
 pub use self::compat::Home;
 pub use self::compat::{Doors, Rules};

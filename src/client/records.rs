@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use consortium_api::Submitted;
+use consortium_api::{CLOSED_CODE, Submitted};
 use consortium_application::records::{
     Answer, LIMIT, LIMIT_MAX, Moment, Operation, Query, Range, Transaction, check_answer,
 };
@@ -15,6 +15,7 @@ use consortium_blocks::proof::Proof;
 use consortium_committee::Height;
 use consortium_crypto::{Digest, PublicKey};
 
+use super::closed::{closing_query, dropped_at, frozen_page};
 use super::error::{invalid, malformed, unproved};
 use super::freshness::{Proved, State};
 use super::prover::Prover;
@@ -131,6 +132,11 @@ impl PageRequest {
         Self { query, state: None }
     }
 
+    /// Returns the request for the closing in which this one starts.
+    fn for_closing(&self) -> Option<Self> {
+        closing_query(&self.query).map(Self::newest)
+    }
+
     /// Returns which state to read: the height that the request specifies, or else the newest
     /// state. `known` is the greatest height that the client has seen.
     fn state(&self, known: Height) -> State {
@@ -144,6 +150,19 @@ impl PageRequest {
         let mut query = url::form_urlencoded::Serializer::new(String::new());
         let query = query.extend_pairs(parameters).finish();
         format!("/v1/{name}?certified=true&{query}")
+    }
+}
+
+impl Prover {
+    /// Requests a page from one member, and verifies it.
+    async fn page(
+        &self,
+        member: usize,
+        request: &PageRequest,
+        limit: Duration,
+    ) -> Result<Page, AskError> {
+        let proof = self.records(member, &request.path(), limit).await?;
+        Page::from_response(proof, request, &self.rules)
     }
 }
 
@@ -189,14 +208,28 @@ impl Members {
         request: &PageRequest,
         rules: &Rules,
     ) -> Result<Page, AskError> {
-        let (members, path) = (self.current(), &request.path());
+        let members = self.current();
         let prover = &Prover::of(&members.apis, rules.clone());
-        let prove = |member: usize, limit: Duration| async move {
-            Page::from_response(prover.records(member, path, limit).await?, request, rules)
-        };
-        members
+        let prove = |member, limit| prover.page(member, request, limit);
+        let found = members
             .read(rules.faults(), request.state(known), prove)
+            .await;
+        let is_closed = found.as_ref().is_err_and(|it| it.has_code(CLOSED_CODE));
+        let Some(asked) = &request.for_closing().filter(|_| is_closed) else {
+            return found;
+        };
+        let prove_closing = |member, limit| prover.page(member, asked, limit);
+        let closings = members.read(rules.faults(), asked.state(known), prove_closing);
+        let closings = closings.await.ok();
+        let Some(closing) = closings
+            .as_ref()
+            .and_then(|it| dropped_at(&request.query, it))
+        else {
+            return found;
+        };
+        frozen_page(closing, &members.hedge, self.limit, prove)
             .await
+            .map_or(found, Ok)
     }
 }
 
@@ -343,16 +376,27 @@ impl Client {
     }
 
     async fn page(&self, request: &PageRequest) -> Result<Page, ClientError> {
-        let (shared, path) = (&self.shared, &request.path());
-        let link = &shared.link();
-        self.read_from(
-            link,
-            request.state(shared.known_height()),
-            |member, limit| async move {
-                let proof = link.prover.records(member, path, limit).await?;
-                Page::from_response(proof, request, &shared.rules)
-            },
-        )
-        .await
+        let (link, known) = (&self.shared.link(), self.shared.known_height());
+        let prove = |member, limit| link.prover.page(member, request, limit);
+        let found = self.read_from(link, request.state(known), prove).await;
+        let is_closed = found.as_ref().is_err_and(ClientError::is_closed_key);
+        let Some(asked) = &request.for_closing().filter(|_| is_closed) else {
+            return found;
+        };
+        let prove_closing = |member, limit| link.prover.page(member, asked, limit);
+        let closings = self
+            .read_from(link, asked.state(known), prove_closing)
+            .await
+            .ok();
+        let Some(closing) = closings
+            .as_ref()
+            .and_then(|it| dropped_at(&request.query, it))
+        else {
+            return found;
+        };
+        let limit = self.shared.options.limit;
+        frozen_page(closing, &link.hedge, limit, prove)
+            .await
+            .map_or(found, Ok)
     }
 }

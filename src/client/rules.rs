@@ -10,6 +10,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use bytes::Bytes;
 use consortium_api::{Outcome, Submitted, Wait, reply_statement};
+use consortium_application::records::Query;
 use consortium_application::{Registry, Service};
 use consortium_blocks::OUTCOME_BYTES_MAX;
 use consortium_blocks::proof::{Proof, ProofError, Proved, StateProof, TransactionProof};
@@ -559,7 +560,8 @@ fn shown(proof: &Proof, genesis: &Genesis, trust: &TrustRoot) -> Result<Shown, C
             let plugin = registry.get(genesis.parameters.application_name());
             let plugin = plugin.map_err(unproved)?;
             let application = (plugin.make)();
-            let value = application
+            let mut key = proof.key.clone();
+            let mut value = application
                 .verify(&root, &proof.key, &proof.map)
                 .map_err(unproved)?;
             if application.offers(Service::Queries) && proof.key.is_empty() {
@@ -568,10 +570,15 @@ fn shown(proof: &Proof, genesis: &Genesis, trust: &TrustRoot) -> Result<Shown, C
                 // does. We pass it `TrustRoot::unchecked`, which skips the certificate, because the
                 // certificate was verified above.
                 let rules = TrustRoot::unchecked(header.chain, 1);
-                Page::of(Proof::State(proof.clone()), &rules)?;
+                let mut page = Page::of(Proof::State(proof.clone()), &rules)?;
+                // This is how `get` proves a key that is absent or closed.
+                if let Query::Get(read, None) = page.query {
+                    key = read;
+                    value = page.answer.entries.pop().and_then(|it| it.version?.value);
+                }
             }
             Ok(Shown::State {
-                key: proof.key.clone(),
+                key,
                 value,
                 height: header.height,
                 header: header.digest(),

@@ -19,6 +19,7 @@ use consortium_replica::{Block, Executed, Overview};
 use consortium_storage::LogCounts;
 use tokio::sync::{oneshot, watch};
 
+use super::books::ServedBooks;
 use super::directory::Directory;
 use super::forgettable::Holdings;
 use super::held_states::HeldStates;
@@ -87,6 +88,8 @@ pub(crate) struct Parts {
     pub(crate) usage_history: Arc<UsageHistory>,
     /// `None` if the application has no forgettable values.
     pub(crate) forgettable: Option<Arc<Holdings>>,
+    /// `None` if the member has no archive of closed books.
+    pub(crate) books: Option<ServedBooks>,
     pub(crate) directory: Arc<Directory>,
     pub(crate) counts: Counts,
     pub(crate) overlay: Arc<Board>,

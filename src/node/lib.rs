@@ -12,7 +12,7 @@
 //! 3. Errors and setup: `error`, `progress`, `open_files`, `selftest`, `init`, `upgrade_files`.
 //! 4. What threads share: `messages`, `removal`, `peers`, `status`, `held_states`, `spawner`,
 //!    `trusted_time`.
-//! 5. Threads: `intake`, `overlay`, `forgettable`, `directory`, `sync`, `replica`.
+//! 5. Threads: `intake`, `overlay`, `forgettable` with `books`, `directory`, `sync`, `replica`.
 //! 6. Opening a directory: `recovery`, `folder_access`, `member_files`, `member_dir`,
 //!    `single_member`.
 //! 7. Access to a running member: `handle`, `http`, `http_server`, `access`.
@@ -24,6 +24,8 @@
 
 #[doc(hidden)]
 pub mod access;
+#[doc(hidden)]
+pub mod books;
 mod clock;
 mod compat;
 pub mod config;

@@ -66,6 +66,7 @@ pages! {
     use_export: "docs/use/export.md",
     use_confidential: "docs/use/confidential.md",
     use_forgetting: "docs/use/forgetting.md",
+    use_closing: "docs/use/closing.md",
     use_client: "docs/use/write-a-client.md",
     use_python: "docs/use/python.md",
     use_javascript: "docs/use/javascript.md",

@@ -14,6 +14,7 @@ mod checkpoints;
 mod cli;
 mod client;
 mod clocks;
+mod closing;
 mod confidential;
 mod configuration;
 mod credentials;

@@ -68,6 +68,14 @@ const CALLS = {
     const { value: page } = await client.history(key).next();
     return page.entries.map(({ value }) => text(value));
   },
+  async list({ key, skip_closed: skipClosed }) {
+    const [keys, closed] = [[], []];
+    for await (const page of client.list(key, { limit: 2, skipClosed })) {
+      keys.push(...page.entries.map((it) => text(it.key)));
+      closed.push(...(page.closed ?? []).map((it) => text(it.prefix)));
+    }
+    return { keys, closed };
+  },
   printable: ({ value }) => printable(value),
   async propose(call) {
     const result = await client.agreements.propose(call.parties, transaction(call), options(call));

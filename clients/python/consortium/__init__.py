@@ -8,6 +8,7 @@ b'paid'
 
 from .answers import (
     Agreement,
+    Closing,
     ConfidentialSpace,
     FoundRules,
     Provenance,
@@ -57,6 +58,7 @@ __all__ = [
     "AsyncListing",
     "Change",
     "Client",
+    "Closing",
     "ConfidentialEntry",
     "ConfidentialError",
     "ConfidentialSpace",

@@ -29,6 +29,7 @@ from .records import (
 )
 
 STATES = ("open", "executed", "rejected", "expired")
+PHASES = ("sealing", "copying", "dropping", "closed")
 
 
 @dataclass(frozen=True)
@@ -174,6 +175,24 @@ class StoredSignature:
     signature: bytes
 
 
+@dataclass(frozen=True)
+class Closing:
+    """A prefix that can no longer be written, and whose entries move to archives."""
+
+    prefix: bytes
+    closed_by: Stamp
+    phase: str
+    """`sealing`, `copying`, `dropping` or `closed`. Members have all entries in the first two."""
+    copies: dict[str, str | None]
+    """The members that have agreed, each with the location of its copy if it has one."""
+
+    @property
+    def end(self) -> bytes | None:
+        """The first key after all those under the prefix, if there is one."""
+        stem = self.prefix.rstrip(b"\xff")
+        return stem[:-1] + bytes([stem[-1] + 1]) if stem else None
+
+
 def answer(reads: Reads, proof: dict[str, Any], now: datetime) -> Next:
     """Fills `reads.items`, and returns the start of the next page."""
     tree, query, items = reads.tree, reads.query, reads.items
@@ -184,6 +203,8 @@ def answer(reads: Reads, proof: dict[str, Any], now: datetime) -> Next:
 
     if query.name == "agreements":
         return reads.each_row(b"w", listed, query.key + b"/")
+    if query.name == "closings":
+        return reads.overlapping(b"z", read_closing)
     if query.name == "confidential":
         return confidential(reads)
     if query.name == "agreement":
@@ -300,6 +321,19 @@ def read_rules(prefix: bytes, number: int, body: bytes) -> RuleSet:
     stamp, owners, rules = read_stamp(r), r.part(8).decode(), format3.read_rule_set(r.part())
     r.end()
     return RuleSet(prefix, number, stamp, owners or None, dict(rules))
+
+
+def read_closing(prefix: bytes, body: bytes) -> Closing:
+    """Decodes the start of the row. The rest says how far the members' work has come."""
+    r = Reader(body)
+    phase, closed_by = r.u(8), read_stamp(r)
+    need(phase < len(PHASES), "a closing has an unknown phase")
+    r.part(8)  # The account that pays.
+    r.flag()  # Whether the values are forgettable.
+    r.take(32 * r.flag() + 24)  # The content digest, and three counters.
+    r.take(8 * r.flag())  # The start of the waiting time.
+    rows = [(r.part(8).decode(), r.u(64), r.part(8).decode() or None) for _ in range(r.u(16))]
+    return Closing(prefix, closed_by, PHASES[phase], {name: where for name, _, where in rows})
 
 
 def read_announced_key(body: bytes) -> AnnouncedKey:

@@ -238,6 +238,7 @@ class AsyncClient:
     history = listed(Client.history)
     diff = listed(Client.diff)
     spaces = listed(Client.spaces)
+    closings = listed(Client.closings)
 
     rules = awaited(Client.rules)
     set_rules = awaited(Client.set_rules)
@@ -290,11 +291,12 @@ class AsyncClient:
 
 
 class AsyncListing(Generic[T]):
-    """A `Listing` for `async for`, with the same `first`, `height` and `event`."""
+    """A `Listing` for `async for`, with the same `first`, `height`, `event` and `closed`."""
 
     def __init__(self, client: AsyncClient, listing: Listing[T]) -> None:
         self._client, self._listing = client, listing
         self.first, self.height, self.event = listing.first, listing.height, listing.event
+        self.closed = listing.closed
 
     def __aiter__(self) -> AsyncIterator[T]:
         return (item async for page in self.pages() for item in page.items)

@@ -22,8 +22,10 @@ from urllib.parse import urlencode
 
 from . import business_rules, erasable, format3, ids, proposals, readers, sealing
 from .agreement import agreed, is_absent
+from .answers import Closing
 from .cancellation import sleep
 from .changes import Changes
+from .closed import closing_of
 from .credentials import Credentials, File
 from .disclosure import is_envelope
 from .encoding import Text, decode, part, raw, u
@@ -50,7 +52,7 @@ from .member import Member
 from .members import PAUSE, Members
 from .opening import Opener
 from .operations import STAND_IN, encode_put
-from .proofs import Genesis, Json, Page, Result, Value, read_group
+from .proofs import Genesis, Json, Page, Result, Value, read_group, value_in
 from .put_queue import Grouping, PutQueue, check_grouping, waiting_for
 from .readers import create_confidential
 from .reads import Read
@@ -538,7 +540,18 @@ class Client:
         while True:
             try:
                 path = f"/v1/kv/{key.hex()}?certified=true&encoding=hex"
-                return self._read(path, check, None, may_be_absent=True)
+                found = self._read(path, check, None, may_be_absent=True)
+                # The map also proves a closed key absent, but the ordered tree cannot.
+                if found.value is None and self.genesis.parameters["application"] == "records":
+                    return value_in(self.page(Query("record", key)))
+                return found
+            except Refused as error:
+                if error.code != "closed":
+                    raise
+                try:
+                    return value_in(self.page(Query("record", key)))
+                except AccessError:
+                    raise error from None
             except AccessError as error:
                 if error.code != "proof_withheld" or time.monotonic() > deadline:
                     raise
@@ -589,31 +602,65 @@ class Client:
             raise Forgotten(str(error)) if error.code == "forgotten" else error from None
 
     def list(
-        self, prefix: Text = "", at: Moment | None = None, limit: int = 100
+        self,
+        prefix: Text = "",
+        at: Moment | None = None,
+        limit: int = 100,
+        *,
+        skip_closed: bool = False,
     ) -> "Listing[Entry]":
-        """Returns the entries under `prefix` in key order. `limit` is the size of one page."""
-        return Listing(self, Query("list", raw(prefix), None, limit, at))
+        """Returns the entries under `prefix` in key order. `limit` is the size of one page.
+
+        At a closed prefix that no member serves, it raises `Refused`, or with `skip_closed`
+        continues after that prefix and adds it to the listing's `closed`.
+        """
+        return Listing(self, Query("list", raw(prefix), None, limit, at), skip_closed)
 
     def history(self, key: Text, limit: int = 100) -> "Listing[Entry]":
         """Returns the retained versions of `key`, newest first."""
         return Listing(self, Query("history", raw(key), None, limit))
 
     def diff(
-        self, since: Moment, until: Moment | None = None, prefix: Text = "", limit: int = 100
+        self,
+        since: Moment,
+        until: Moment | None = None,
+        prefix: Text = "",
+        limit: int = 100,
+        *,
+        skip_closed: bool = False,
     ) -> "Listing[Difference]":
         """Returns the keys under `prefix` that changed between `since` and `until`."""
-        return Listing(self, Query("diff", raw(prefix), None, limit, until, since))
+        return Listing(self, Query("diff", raw(prefix), None, limit, until, since), skip_closed)
 
     def spaces(self, prefix: Text = "", limit: int = 100) -> "Listing[Space]":
         """Returns the spaces that overlap `prefix`."""
         return Listing(self, Query("spaces", raw(prefix), None, limit))
+
+    def closings(self, prefix: Text = "", limit: int = 100) -> "Listing[Closing]":
+        """Returns the closed prefixes that overlap `prefix`."""
+        return Listing(self, Query("closings", raw(prefix), None, limit))
 
     def page(self, query: Query, state: int | None = None) -> Page[Any]:
         """Returns one page of results, from the newest state or the one at height `state`.
 
         Confidential keys and values are those that the ledger stores, in the query and in the page.
         """
-        return self._read(*asking(query, state), state)
+        path, check = asking(query, state)
+        try:
+            return self._read(path, check, state)
+        except Refused as error:
+            if state is not None:
+                raise
+            since = closing_of(self, query, error).closed_by.time
+
+        def check_frozen(shown: object) -> Page[Any]:
+            page = check(shown)
+            need(page.time >= since, "the proof is from before the key was closed")
+            return page
+
+        # Few members may have the archive. Closed keys never change, so one proof is enough.
+        [page] = self._members.ask(self._prover(path, check_frozen), is_read=True)
+        return page
 
     def _newest_page(self, query: Query) -> tuple[Page[Any], bool]:
         """Like `page`, but also returns whether a correct member was among those that answered."""

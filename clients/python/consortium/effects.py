@@ -10,6 +10,8 @@ from .event_proofs import Event
 from .opening import may_hide
 
 CLAIM_SPACE = "15"
+CLOSING = ("30", "31")
+"""The tags of the operations that close a prefix. They change no key."""
 VOTES = ("0003", "0015")
 """The first bytes of an approval, and of a proposal to vote on an operation of the application."""
 OPEN_BALLOT_BYTES = 41
@@ -76,6 +78,8 @@ def effects(event: Event, base: Change, prefix: bytes, reader: str | None) -> li
         return reload(base, "vote", prefix) if has_passed else []
     if isinstance(shown, str) and shown.startswith(CLAIM_SPACE):
         return reload(base, "eviction", prefix, Reader(bytes.fromhex(shown)[1:]).part())
+    if isinstance(shown, str) and shown.startswith(CLOSING):
+        return []
     if (operation := from_json(shown)) is None:
         return reload(base, "unknown", prefix)
     [(name, fields)] = operation.items()

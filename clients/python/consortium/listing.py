@@ -5,6 +5,8 @@ from dataclasses import replace
 from datetime import datetime
 from typing import Generic, TypeVar
 
+from .answers import Closing
+from .closed import closing_of
 from .errors import Refused, Unreachable
 from .interface import ClientInterface
 from .opening import Opener
@@ -17,8 +19,11 @@ T = TypeVar("T")
 class Listing(Generic[T]):
     """The results of a query. Pages are fetched on demand, and all show the same state."""
 
-    def __init__(self, client: ClientInterface, query: Query) -> None:
+    def __init__(self, client: ClientInterface, query: Query, skips_closed: bool = False) -> None:
         self._client, self._query, self._opener = client, query, Opener(client)
+        self._skips_closed = skips_closed
+        self.closed: list[Closing] = []
+        """The closed prefixes that have been skipped so far. Their keys still exist."""
         stored = client.page(self._opener.stored_query(query))
         self.first: Page[T] = self._opener.page(stored, query)
         self.height = self.first.height
@@ -35,11 +40,24 @@ class Listing(Generic[T]):
         while page.next is not None:
             query = replace(page.query, start=page.next)
             try:
-                page = self._client.page(query, page.height)
-            except (Refused, Unreachable):
-                # No member retains that state any more, so read it from a later state's history.
-                is_ahead = isinstance(query.at, datetime) and query.at > self.first.time
-                if query.name in ("list", "diff") and (query.at is None or is_ahead):
-                    query = replace(query, at=self.height)
-                page = self._client.page(query)
+                page = self._continue(query, page.height)
+            except Refused as error:
+                if not self._skips_closed:
+                    raise
+                closing = closing_of(self._client, query, error)
+                if closing.end is None:
+                    raise
+                if closing not in self.closed:
+                    self.closed.append(closing)
+                page = self._continue(replace(query, start=closing.end), page.height)
             yield self._opener.page(page, self._query)
+
+    def _continue(self, query: Query, state: int) -> Page[T]:
+        try:
+            return self._client.page(query, state)
+        except (Refused, Unreachable):
+            # No member retains that state any more, so read it from a later state's history.
+            is_ahead = isinstance(query.at, datetime) and query.at > self.first.time
+            if query.name in ("list", "diff") and (query.at is None or is_ahead):
+                query = replace(query, at=self.height)
+            return self._client.page(query)

@@ -173,7 +173,12 @@ class Genesis:
         with malformed_is_invalid():
             proof = read_proof(proof)
             need(proof["proof"] != DISCLOSURE, "this is a disclosure: use check_disclosure")
-            return self._shown(proof, self.certified(proof))
+            shown = self._shown(proof, self.certified(proof))
+        # This is how `Client.get` proves that a key is absent.
+        is_get = isinstance(shown, Page) and shown.query == Query("record", shown.query.key)
+        if isinstance(shown, Page) and is_get and value_in(shown).value is None:
+            return value_in(shown)
+        return shown
 
     def _check_without_steps(self, short: Json) -> Result | Value | Page[Any]:
         """Like `check`, for a well-formed proof that lacks its steps, all of which are known."""
@@ -366,6 +371,12 @@ def read_header(r: Reader) -> Header:
 def faults(count: int) -> int:
     """Returns f, the number of faulty members that a committee of `count` tolerates."""
     return (count - 1) // 3
+
+
+def value_in(page: Page[Any]) -> Value:
+    """Returns the value that the result of a `record` query shows."""
+    value = page.items[0].value if page.items else None
+    return Value(page.query.key, value, page.height, page.time, page.proof)
 
 
 def check_votes(header: Header, view: View, bits: bytes, signatures: list[bytes]) -> None:

@@ -17,7 +17,7 @@ from queue import Empty, SimpleQueue
 from typing import Generic, Protocol, TypeVar
 
 from .cancellation import Cancelled
-from .errors import AccessError, StaleWarning, Unreachable
+from .errors import AccessError, Refused, StaleWarning, Unreachable
 from .member import Member
 from .members import FAILURES, PATIENCE, Members, denial
 from .proofs import Genesis
@@ -82,6 +82,9 @@ class Read(Generic[T]):
             is_outvoted = self._may_be_absent and len(self._answers) <= self._faults()
             if (withheld := self._withheld()) and (is_outvoted or not self._has_fresh_answer()):
                 raise withheld
+            # An unconfirmed answer may show a closed key before it got its last value.
+            if (closed := self._closed()) and not self.is_confirmed():
+                raise closed
             if self._has_fresh_answer():
                 return max(self._answers.values(), key=lambda answer: answer.height)
             for member, answer in self._answers.items():
@@ -108,6 +111,12 @@ class Read(Generic[T]):
         is_certain = len(errors) >= self._members.convincing(self._genesis.seats)
         return denial(errors) if is_certain else None
 
+    def _closed(self) -> Refused | None:
+        """Returns the error to raise if at least one correct member says that the key is closed."""
+        errors = [it for it in self._errors.values() if isinstance(it, Refused)]
+        errors = [it for it in errors if it.code == "closed"]
+        return errors[0] if len(errors) >= self._members.convincing(self._genesis.seats) else None
+
     def _has_fresh_answer(self) -> bool:
         return any(answer.height >= self._floor for answer in self._answers.values())
 
@@ -132,7 +141,7 @@ class Read(Generic[T]):
             wanted, is_fresh = min(max(faults + 1, 2), listed), self._has_fresh_answer()
             if is_fresh and count >= wanted:
                 return
-            if self._withheld():
+            if self._withheld() or self._closed():
                 end = min(end, now + GRACE)
             limit = end
             if is_fresh and count >= min(faults + 1, listed - faults):

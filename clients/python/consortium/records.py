@@ -7,7 +7,7 @@ proofs.py verifies the root of the tree. See docs/reference/records.md for the f
 
 from collections.abc import Callable, Iterator
 from contextlib import suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from datetime import datetime, timedelta
 from functools import lru_cache
 from typing import Any, NamedTuple, Self
@@ -24,6 +24,8 @@ NAMES = ("record", "list", "history", "diff", "spaces")
 FORMAT_3_NAMES = ("rules", "confidential", "reading-keys", "agreement", "agreements", "provenance")
 """The queries that answers.py replays."""
 SIGNATURES_TAG = 0x2F
+CLOSINGS = 0x2B
+"""The tag of the query `closings`, whose fields are those of `spaces`."""
 MODES = ("change", "grow", "once")
 LEAF, INNER = 5, 6
 NAME_BYTES_MAX = 64
@@ -85,7 +87,7 @@ class Query:
     """A request for one page of results from one state."""
 
     name: str
-    """`record`, `list`, `history`, `diff`, `spaces`, `signatures`, or one of `FORMAT_3_NAMES`."""
+    """One of `NAMES` or `FORMAT_3_NAMES`, `signatures` or `closings`."""
     key: bytes
     """The key, the prefix, the agreement's id, the member's name, or the joined signing keys."""
     start: Next = None
@@ -101,9 +103,18 @@ class Query:
         """Returns the signing keys of a `reading-keys` query, or the subjects of `signatures`."""
         return [self.key[at : at + 32] for at in range(0, len(self.key), 32)]
 
+    def first_key(self) -> bytes | None:
+        """Returns the first key whose entry the query reads. It fails if that key is closed."""
+        if self.name in ("list", "diff") and isinstance(self.start, bytes):
+            return max(self.key, self.start)
+        reads_entries = self.name in ("record", "history", "provenance", "list", "diff")
+        return self.key if reads_entries else None
+
     def to_bytes(self) -> bytes:
         if self.name == "signatures":
             return u(8, SIGNATURES_TAG, len(self.signing_keys())) + self.key
+        if self.name == "closings":
+            return u(8, CLOSINGS) + replace(self, name="spaces").to_bytes()[1:]
         if self.name in FORMAT_3_NAMES:
             return u(8, 0x25 + FORMAT_3_NAMES.index(self.name)) + self._format_3_fields()
         out = u(8, 0x20 + NAMES.index(self.name)) + part(self.key)
@@ -167,6 +178,9 @@ class Query:
         kind = r.u(8) - 0x20
         if data[0] == SIGNATURES_TAG:
             return cls._read_format_3("signatures", r)
+        if kind == CLOSINGS - 0x20:
+            spaces = u(8, 0x20 + NAMES.index("spaces"))
+            return replace(cls.from_bytes(spaces + data[1:]), name="closings")
         if 0 <= kind - len(NAMES) < len(FORMAT_3_NAMES):
             return cls._read_format_3(FORMAT_3_NAMES[kind - len(NAMES)], r)
         need(0 <= kind < len(NAMES), "the query is of an unknown kind")
@@ -345,17 +359,22 @@ class Reads:
         if name in ("list", "diff"):
             return self.each_row(b"e", self.listed if name == "list" else self.difference)
         if name == "spaces":
-            for prefix in (key[:length] for length in range(1, len(key))):
-                if body := self.tree.get(b"s" + prefix):
-                    self.items.append(read_space(prefix, body))
-                    return None
-            return self.each_row(b"s", read_space)
+            return self.overlapping(b"s", read_space)
         body = self.tree.get(b"e" + key)
         if body and name == "history":
             return self.history(read_head(key, body))
         if body and (entry := self.entry(read_head(key, body), self.query.at)):
             self.items.append(entry)
         return None
+
+    def overlapping(self, kind: bytes, item: Callable[[bytes, bytes], object]) -> Next:
+        """Reads the rows whose prefixes overlap the query's. They never overlap each other."""
+        key = self.query.key
+        for prefix in (key[:length] for length in range(1, len(key))):
+            if body := self.tree.get(kind + prefix):
+                self.items.append(item(prefix, body))
+                return None
+        return self.each_row(kind, item)
 
     def each_row(
         self, kind: bytes, item: Callable[[bytes, bytes], object], prefix: bytes | None = None

@@ -17,6 +17,7 @@ RECORDS_CODES = (
     "confidential",
     "stale_epoch",
     "agreement",
+    "closed",
 )
 
 

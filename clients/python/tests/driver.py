@@ -83,6 +83,10 @@ def perform(client: Client, call: dict[str, Any]) -> object:
             return client.get_forgettable(key)
         case "history":
             return [entry.value for entry in client.history(key)]
+        case "list":
+            listing = client.list(key, limit=2, skip_closed=call.get("skip_closed", False))
+            keys = [entry.key for entry in listing]
+            return {"keys": keys, "closed": [closing.prefix for closing in listing.closed]}
         case "printable":
             return printable(value)
         case "propose":

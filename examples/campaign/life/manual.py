@@ -41,7 +41,7 @@ def require_all_used() -> None:
 
 def is_repeatable(line: str) -> bool:
     """Tells whether the page promises that the command can be repeated after an interruption."""
-    return bool(re.match(r"sudo consortium (member|client|rejoin|space repair) ?", line))
+    return bool(re.match(r"sudo consortium (member|client|rejoin|space (repair|close)) ?", line))
 
 
 def execute(

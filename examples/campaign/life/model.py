@@ -9,6 +9,7 @@ from .companies import Key
 from .machines import Machine
 
 MARK = "SECRET-"
+UNMODELLED = ("people/", "closed/")
 
 
 class Entry(NamedTuple):
@@ -58,8 +59,8 @@ class Model:
 
 
 def is_modelled(key: str) -> bool:
-    """Excludes shared tables and forgettable values, whose features check them in other ways."""
-    return "_tables/" not in key and "/claims/" not in key and not key.startswith("people/")
+    """Excludes shared tables, and forgettable and closed values, which have checks of their own."""
+    return "_tables/" not in key and "/claims/" not in key and not key.startswith(UNMODELLED)
 
 
 def readable_entries(listing: Any) -> dict[str, Entry]:

@@ -213,6 +213,10 @@ function trouble(error) {
       ". Another member or an archive may still have it. The history of keys is not affected.";
     return { content: told("No longer retained", "plain", "This member reports:", said, rest) };
   }
+  if (error.code === "closed") {
+    const rest = ". The keys still exist. Read them with: consortium get KEY --archive URL";
+    return { content: told("Closed", "plain", "This member reports:", said, rest) };
+  }
   const again = ". This page keeps retrying. You can also open the same page on any other member.";
   if (error.code === "unreachable") {
     return {

@@ -4,6 +4,7 @@
 
 import { isWithheld } from "./access.js";
 import { bytes, hex, unhex } from "./bytes.js";
+import { closingOf, endOf } from "./closed.js";
 import { asking, el, facts, heading, link, note, pager, remark, soft, table, tag } from "./dom.js";
 import { fetchValue } from "./forgettable.js";
 import { digestIn, hasKeys } from "./operations.js";
@@ -180,6 +181,19 @@ export function spaceFacts(space) {
   });
 }
 
+/** @param {import("./answers.js").Closing[]} closings */
+export function closingsTable(closings) {
+  const rows = closings.map(({ prefix, phase, closedBy, copies }) => [
+    show.data(prefix, show.BRIEF),
+    tag(phase === "closed" ? "plain" : "open", phase),
+    show.time(closedBy.time),
+    copies.map(({ member, location }) =>
+      el("div", {}, show.words(member), ": ", location ? show.words(location) : soft("no copy")),
+    ),
+  ]);
+  return table(["Closed prefix", "Phase", "Since", "Agreed"], rows, "There are none.");
+}
+
 /** @param {Entry[]} entries @param {string} [none] */
 export function entriesTable(entries, none) {
   const rows = entries.map((it) => {
@@ -213,10 +227,12 @@ export async function keys(member, { subject, options }) {
   const { from, at } = paging(options);
   // Further pages look back to the first one's height, so their links last.
   const moment = at === undefined ? null : { height: at };
-  const page = await member.page({
-    name: "list",
-    ...rangeOf(subject, { from, limit: PAGE }),
-    at: moment,
+  const query = { name: "list", ...rangeOf(subject, { from, limit: PAGE }), at: moment };
+  let skipped = null;
+  const page = await member.page(query).catch(async (error) => {
+    skipped = await closingOf((it) => member.page(it), query, error);
+    if (!endOf(skipped)) throw error;
+    return member.page({ ...query, from: endOf(skipped) });
   });
   const field = {
     "aria-label": "Prefix",
@@ -230,9 +246,13 @@ export async function keys(member, { subject, options }) {
     verdict(member, page, "list"),
     at !== undefined &&
       remark("Like the first page, this shows the state after block ", show.blockLink(at), "."),
+    skipped && [
+      note("open", "Closed keys are left out.", "They still exist, and have moved to archives."),
+      closingsTable([skipped]),
+    ],
     entriesTable(
       page.entries,
-      page.next === null ? "There are no such keys." : "There are no keys on this page.",
+      page.next === null && !skipped ? "There are no such keys." : "This page has no keys.",
     ),
     pager({
       "First page": from.length > 0 && to("keys", subject),

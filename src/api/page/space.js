@@ -2,9 +2,10 @@
 // One space: who may write it, its rules now or earlier, its readers, and its usage.
 
 import { bytes, same, startsWith } from "./bytes.js";
+import { isClosed } from "./closed.js";
 import { PRIVATE } from "./disclosure.js";
 import { el, heading, link, note, pager, remark, table } from "./dom.js";
-import { lacking, spaceFacts } from "./entries.js";
+import { closingsTable, lacking, spaceFacts } from "./entries.js";
 import { numberIn, to } from "./places.js";
 import { rangeOf } from "./queries.js";
 import * as show from "./shown.js";
@@ -72,12 +73,25 @@ export function readersTable({ readers, epoch, hidesNames }) {
   ];
 }
 
-/** @param {ProvedPage} list */
-function contents({ entries, next }) {
+/** @param {ProvedPage | null} list It is null if the whole space is closed. */
+function contents(list) {
+  if (!list) return "The entries of this space have moved to archives.";
+  const { entries, next } = list;
   const total = entries.reduce((sum, { key, value }) => sum + key.length + (value?.length ?? 0), 0);
   const least = next === null ? "" : "at least ";
   const keys = show.count(entries.length, "key");
   return `The space holds ${least}${keys}, with ${least}${size(total)} in current keys and values.`;
+}
+
+/** @param {Member} member @param {ProvedPage} page @returns {Content[]} */
+function closedPrefixes(member, page) {
+  if (!page.closings?.length) return [];
+  return [
+    el("h2", {}, "Closed prefixes"),
+    verdict(member, page, "closings"),
+    closingsTable(page.closings),
+    page.next !== null && remark("There are more. List them with: consortium space show"),
+  ];
 }
 
 /** @type {View} */
@@ -92,10 +106,13 @@ export async function space(member, { subject, options }) {
   const [{ prefix }, height] = [found, numberIn(options.get("at"))];
   const owners = found.owner.split(",").map((name) => name.split("/")[0]);
   const writers = found.writers.map((name) => name.split("/")[0]);
-  const [rules, readers, list, accounts] = await Promise.all([
+  const [rules, readers, list, closings, accounts] = await Promise.all([
     member.page({ name: "rules", prefix, at: height === undefined ? null : { height } }),
     readersOf(member, prefix),
-    member.page({ name: "list", ...rangeOf(prefix, { limit: KEYS_COUNTED }), at: null }),
+    member
+      .page({ name: "list", ...rangeOf(prefix, { limit: KEYS_COUNTED }), at: null })
+      .catch((error) => (isClosed(error) ? null : Promise.reject(error))),
+    member.page({ name: "closings", ...rangeOf(prefix, { limit: KEYS_COUNTED }) }),
     usage(member, [...owners, ...writers]),
   ]);
   const set = rules.ruleSet;
@@ -119,6 +136,7 @@ export async function space(member, { subject, options }) {
     readers
       ? readersTable(readers)
       : el("p", { class: "note" }, "Every member can read this space. It is not encrypted."),
+    ...closedPrefixes(member, closings),
     unprovedHeading("Usage", member.status.name),
     el("p", {}, contents(list), " Storage is charged to the accounts of its owner and writers:"),
     accounts,

@@ -6,7 +6,7 @@
 
 import { agreementFacts, agreementsTable } from "./agreements.js";
 import { el, remark, soft, table } from "./dom.js";
-import { entriesTable, spaceFacts } from "./entries.js";
+import { closingsTable, entriesTable, spaceFacts } from "./entries.js";
 import { digestIn } from "./operations.js";
 import * as show from "./shown.js";
 import { readersTable, rulesTable } from "./space.js";
@@ -140,6 +140,11 @@ function ofPage(page) {
       const spaces = show.count(page.spaces.length, "space");
       return [say`${spaces} covered the keys${under} ${now}.${part}`, page.spaces.map(spaceFacts)];
     }
+    case "closings":
+      return [
+        say`these closed prefixes overlapped the keys${under} ${now}.${part}`,
+        closingsTable(page.closings ?? []),
+      ];
     case "rules":
       return [say`this was the state of the rules of ${query.prefix} ${at}.`, rulesTable(page)];
     case "confidential": {
@@ -188,6 +193,10 @@ export function statementOf(proved, genesis) {
       return ofTransaction(proved, genesis);
     case "value": {
       const [{ key, value }, now] = [proved, when(null, proved.certified.height)];
+      // The map proves a closed key absent too.
+      if (!value && genesis.application === "records") {
+        return [say`${key} had no value ${now}, or was closed.`];
+      }
       return [say`${key} had ${value ? "this" : "no"} value ${now}.`, value && valueOf(key, value)];
     }
     case "page":

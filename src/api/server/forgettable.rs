@@ -113,7 +113,8 @@ pub(super) async fn get(
     // Wait for the member to catch up, so that it does not serve a value that has since been
     // erased.
     member.catch_up().await?;
-    found(member.state.read(store.give(key, digest)).await?).map(Json)
+    let holding = store.give(key.clone(), digest);
+    found(member.read_key(&key, holding).await?).map(Json)
 }
 
 fn key(text: &str, encoding: Encoding) -> Result<Bytes, Problem> {

@@ -288,6 +288,12 @@ pub trait Host: Send + Sync + 'static {
         Box::pin(std::future::ready(Err(Refusal::Invalid { reason })))
     }
 
+    /// Returns the error for a read of `key` that has failed, if the key's prefix is closed.
+    #[doc(hidden)]
+    fn closed(&self, _key: Bytes) -> Answer<'_, Option<crate::Problem>> {
+        Box::pin(std::future::ready(Ok(None)))
+    }
+
     /// Returns the result that a write would have in the newest state, without submitting it.
     ///
     /// # Errors

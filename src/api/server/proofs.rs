@@ -16,6 +16,7 @@ use super::extract::{Ask, on, switch};
 use super::state::Member;
 use crate::{
     EventProof, PROOFS_KEYS_MAX, Problem, RECEIPTS_MAX, Records, RecordsQuery, StateProofs,
+    first_key,
 };
 
 /// A proof of absence opens the entry at which the search for the key ends. It shows the unsalted
@@ -68,14 +69,16 @@ pub(super) async fn keys(
             member.host.proofs_without_views(keys)
         }
     };
+    let first = keys.first().cloned().unwrap_or_default();
     if pass.limited().is_none() {
-        return member.read_with_chance(prove(keys)).await;
+        let proofs = member.read_key(&first, prove(keys)).await?;
+        return Ok(Json(member.with_chance(proofs)));
     }
     keys.iter().try_for_each(|key| pass.require_key(key))?;
     if !member.serves_prefix_tokens() {
         return Err(Problem::proof_withheld(OTHER_APPLICATION));
     }
-    let mut proofs = member.state.read(prove(keys.clone())).await?;
+    let mut proofs = member.read_key(&first, prove(keys.clone())).await?;
     let root = proofs.header.state.unwrap_or_default();
     let is_present = |at: usize, map: &[u8]| {
         let proof = MapProof::from_bytes(map);
@@ -163,6 +166,7 @@ pub(super) async fn records(
     if !parameters.certified && parameters.state.is_none() {
         member.catch_up().await?;
     }
+    let key = key_of(name, &parameters.others);
     let page = member.host.records(RecordsQuery {
         name,
         parameters: parameters.others,
@@ -172,11 +176,26 @@ pub(super) async fn records(
         scopes: pass.limited().cloned(),
     });
     let help = "Check the application in GET /v1/genesis and the height in GET /v1/status.";
-    let page = member.read_with_chance(page).await;
+    let page = member.read_key(&key, page).await;
+    let page = page.map(|page| Json(member.with_chance(page)));
     page.map_err(|problem| match problem.status {
         422 => problem.with_help(help),
         _ => problem,
     })
+}
+
+/// Returns the key at which the query `name` starts to read entries, or an empty one.
+fn key_of(name: &str, parameters: &BTreeMap<String, String>) -> Bytes {
+    if name == "book" {
+        let prefix = parameters.get("prefix").and_then(|it| hex::decode(it).ok());
+        return prefix.unwrap_or_default().into();
+    }
+    let query = Query::from_parameters(name, parameters.clone()).ok();
+    query
+        .as_ref()
+        .and_then(first_key)
+        .cloned()
+        .unwrap_or_default()
 }
 
 /// Expands ascending, inclusive ranges such as `5-9,12`.

@@ -202,7 +202,7 @@ async fn value(
     key: &str,
     query: &ValueQuery,
 ) -> Result<Response, Problem> {
-    let key = query.encoding.read(key);
+    let key = query.encoding.read(key).map(Bytes::from);
     let key = key.ok_or_else(|| Problem::malformed("the key is not valid hex"))?;
     pass.require_key(&key)?;
     let is_limited_proof = query.certified && pass.limited().is_some();
@@ -213,11 +213,11 @@ async fn value(
         member.catch_up().await?;
     }
     let value = if query.certified && !query.views {
-        member.host.value_without_views(Bytes::from(key))
+        member.host.value_without_views(key.clone())
     } else {
-        member.host.value(Bytes::from(key), query.certified)
+        member.host.value(key.clone(), query.certified)
     };
-    let value = member.state.read(value).await?;
+    let value = member.read_key(&key, value).await?;
     if value.value.is_some() {
         return Ok(Json(member.with_chance(value)).into_response());
     }

@@ -213,6 +213,22 @@ impl Member {
             })
     }
 
+    /// Awaits an answer that starts at `key`. The host calls a read of a closed key malformed, and
+    /// this replaces that error with the one that says where the key is.
+    pub(super) async fn read_key<T>(
+        &self,
+        key: &[u8],
+        answer: Answer<'_, T>,
+    ) -> Result<T, Problem> {
+        match self.state.read(answer).await {
+            Err(problem) if problem.status == 400 => {
+                let closed = self.state.read(self.host.closed(key.to_vec().into()));
+                Err(closed.await?.unwrap_or(problem))
+            }
+            found => found,
+        }
+    }
+
     /// Adds the error probability to a response, if the ledger's finality is probabilistic.
     pub(super) fn with_chance<T>(&self, answer: T) -> WithChance<T> {
         WithChance::new(answer, self.host.chance())

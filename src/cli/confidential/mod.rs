@@ -85,10 +85,8 @@ pub(crate) async fn run(common: &Common, command: &ConfidentialCommand) -> Resul
             reader,
             source,
         } => {
-            let (key, source) = (
-                key_of(key, *hex)?,
-                Source::find(common, source, true).await?,
-            );
+            let key = key_of(key, *hex)?;
+            let source = Source::of_keys(common, source, true, &key).await?;
             let reader = reader.required()?.of(common, &source, &key)?;
             let mut file = reader.disclose(&key, *version).await?;
             source.complete(file.proof_mut()).await?;

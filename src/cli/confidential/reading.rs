@@ -118,7 +118,7 @@ pub(in crate::cli) async fn get(
     if !is_private(key) {
         return Ok(None);
     }
-    let source = Source::find(common, &args.source, false).await?;
+    let source = Source::of_keys(common, &args.source, false, key).await?;
     let decrypter = args.reader.of(common, &source, key)?;
     if !decrypter.is_confidential(key).await? {
         return Ok(None);

@@ -3,15 +3,20 @@
 //! `offline::ArchiveReader` executes the archived blocks. Results of queries are computed from
 //! proofs, like a member's responses, so both sources share the code that verifies and prints them.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
+use consortium_node::books::Books;
 use tokio::task::block_in_place;
 
-use crate::api::{Ballots, DetailedEvent, Event, EventFilter, Membership, Outcome};
-use crate::application::records::{self, Query, Range, digest_in};
+use crate::api::{Ballots, DetailedEvent, Event, EventFilter, Membership, Outcome, first_key};
+use crate::application::records::closed::Source;
+use crate::application::records::{self, Phase, Query, Range, digest_in};
 use crate::application::{QueryError, Service, offers, ordered_json, ordered_keys};
 use crate::blocks::proof::Proof;
 use crate::blocks::{Chance, Genesis, Header, time};
 use crate::cli::args::Common;
+use crate::cli::closing::book;
 use crate::cli::error_probability;
 use crate::cli::failure::Failure;
 use crate::cli::output::{Meter, say};
@@ -29,6 +34,7 @@ pub(crate) struct Archive {
     rules: Rules,
     /// It is `None` only while this is dropped.
     reader: Option<ArchiveReader>,
+    books: Arc<Books>,
     meter: Option<Meter>,
 }
 
@@ -86,6 +92,7 @@ impl Archive {
         Ok(Self {
             meter: Meter::on_terminal(common, "bytes of the archive", reader.progress().1),
             reader: Some(reader),
+            books: book::open(url, Access::Read)?,
             genesis,
             rules,
         })
@@ -244,16 +251,23 @@ impl Archive {
         Ok(proof)
     }
 
-    /// Returns the proof of the value of `key`, and what it shows.
-    pub(crate) fn value(&self, key: &[u8]) -> Result<(Proof, Shown), Failure> {
+    /// Returns the map's proof of `key` and its value. Returns `None` if the key may be closed, so
+    /// that only a query can tell.
+    pub(crate) fn value(&self, key: &[u8]) -> Result<Option<(Proof, Option<Bytes>)>, Failure> {
         let state = self.state()?;
+        let source = Source::of(&*state.reader);
+        if source.as_ref().is_some_and(|it| it.is_dropped(key)) {
+            return Ok(None);
+        }
         let root = state.header.state.ok_or(QueryError::Uncertified);
         let map = root.and_then(|root| state.reader.prove(key, &root));
         let proof = self
             .reader()
             .state_proof(state, key, map.map_err(unanswered)?);
-        let shown = self.rules.check_proof(&proof)?;
-        Ok((proof, shown))
+        let Shown::State { value, .. } = self.rules.check_proof(&proof)? else {
+            unreachable!("the proof of a value must show a state");
+        };
+        Ok((value.is_some() || source.is_none()).then_some((proof, value)))
     }
 
     /// Runs a query of `records`, and returns one page.
@@ -272,10 +286,18 @@ impl Archive {
                 "add the newest blocks with `consortium archive URL --dir MEMBER_DIR`",
             ));
         }
-        let map = state.reader.query(&super::source::encode(query)?);
-        let proof = self
-            .reader()
-            .state_proof(state, &[], map.map_err(unanswered)?);
+        let request = super::source::encode(query)?;
+        let closed = Source::of(&*state.reader).and_then(|source| {
+            let content = source.closing_of(first_key(query)?)?.content?;
+            Some((source, content))
+        });
+        let map = match closed {
+            Some((source, content)) => {
+                block_in_place(|| self.books.read(&content, |it| source.prove(query, it)))?
+            }
+            None => state.reader.query(&request).map_err(unanswered)?,
+        };
+        let proof = self.reader().state_proof(state, &[], map);
         Ok(Page::of(proof, &self.rules)?)
     }
 
@@ -291,6 +313,14 @@ impl Archive {
         block_in_place(|| self.reader().forgettable(key, digest)).map_err(failure)
     }
 
+    /// Returns the closed prefix that contains `key`, if its values can be erased. They are read
+    /// only from its book, which also records the later erasures.
+    fn forgettable_closing(&self, key: &[u8]) -> Result<Option<Bytes>, Failure> {
+        let closing = Source::of(&*self.state()?.reader).and_then(|it| it.closing_of(key));
+        let closing = closing.filter(|it| it.is_forgettable && it.phase >= Phase::Dropping);
+        Ok(closing.map(|it| it.prefix))
+    }
+
     /// Returns the actual value of `key`, given the bytes `held` that the ledger stores. The two
     /// differ only in a forgettable space.
     pub(crate) fn reveal(&self, key: &[u8], held: Bytes) -> Result<Bytes, Failure> {
@@ -299,6 +329,11 @@ impl Archive {
         let Some(digest) = digest_in(&held).filter(|_| is_possible) else {
             return Ok(held);
         };
+        if let Some(closing) = self.forgettable_closing(key)? {
+            let what = format!("the values under {} are closed", show::text(&closing));
+            let next = "use an archive that `consortium space close` has written for this ledger";
+            return Err(Failure::refused(what, next));
+        }
         let spaces = self
             .page(&Query::Spaces(Range::of(key.to_vec())))?
             .answer

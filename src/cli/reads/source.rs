@@ -11,6 +11,7 @@ use crate::application::records::Query;
 use crate::blocks::proof::Proof;
 use crate::blocks::{Chance, Genesis, time};
 use crate::cli::args::Common;
+use crate::cli::closing::book::Book;
 use crate::cli::failure::Failure;
 use crate::cli::output::say;
 use crate::cli::records::read::Reader;
@@ -31,6 +32,8 @@ pub(crate) struct ArchiveOption {
 pub(crate) enum Source {
     Members(Box<Reader>),
     Archive(Box<Archive>),
+    /// One closed prefix in an archive.
+    Book(Box<Book>),
 }
 
 impl Source {
@@ -47,11 +50,28 @@ impl Source {
         })
     }
 
+    /// Like [`Source::find`], for a command that reads only keys that start with `prefix`. If the
+    /// archive has them as closed books, no block needs to be executed.
+    pub(crate) async fn of_keys(
+        common: &Common,
+        from: &ArchiveOption,
+        is_certified: bool,
+        prefix: &[u8],
+    ) -> Result<Self, Failure> {
+        if let Some(url) = from.archive.as_ref().filter(|_| !prefix.is_empty())
+            && let Some(book) = Book::covering(common, url, prefix)?
+        {
+            return Ok(Self::Book(Box::new(book)));
+        }
+        Self::find(common, from, is_certified).await
+    }
+
     /// Returns the genesis file against which the pages are verified.
     pub(crate) fn genesis(&self) -> Option<&Genesis> {
         match self {
             Self::Members(reader) => reader.targets.genesis.as_ref(),
             Self::Archive(archive) => Some(&archive.genesis),
+            Self::Book(book) => Some(&book.genesis),
         }
     }
 
@@ -60,6 +80,7 @@ impl Source {
         match self {
             Self::Members(reader) => reader.first(query).await,
             Self::Archive(archive) => archive.page(&query).inspect(note_future),
+            Self::Book(book) => book.page(&query),
         }
     }
 
@@ -70,10 +91,8 @@ impl Source {
                 let next = reader.targets.asks().next_page(page, &reader.rules).await;
                 next.map_err(|error| proved::failure(&reader.targets, &error))
             }
-            Self::Archive(archive) => {
-                let query = page.query.after(&page.answer);
-                query.map(|query| archive.page(&query)).transpose()
-            }
+            Self::Archive(archive) => after(page, |query| archive.page(query)),
+            Self::Book(book) => after(page, |query| book.page(query)),
         }
     }
 
@@ -90,6 +109,7 @@ impl Source {
                 forgettable::bytes_of(&reader.targets, key, height, held).await
             }
             Self::Archive(archive) => archive.reveal(key, held),
+            Self::Book(book) => book.reveal(key, held),
         }
     }
 
@@ -98,6 +118,7 @@ impl Source {
         match self {
             Self::Members(reader) => error_probability::current(&reader.targets).await,
             Self::Archive(archive) => archive.chance(),
+            Self::Book(book) => book.chance(),
         }
     }
 
@@ -112,9 +133,21 @@ impl Source {
     pub(crate) async fn complete(&self, proof: &mut Proof) -> Result<(), Failure> {
         match self {
             Self::Members(reader) => reader.targets.complete(proof).await,
-            Self::Archive(_) => Ok(()),
+            Self::Archive(_) | Self::Book(_) => Ok(()),
         }
     }
+}
+
+/// Runs the query for the page after `page`, if there is one.
+fn after(
+    page: &Page,
+    read: impl FnOnce(&Query) -> Result<Page, Failure>,
+) -> Result<Option<Page>, Failure> {
+    page.query
+        .after(&page.answer)
+        .as_ref()
+        .map(read)
+        .transpose()
 }
 
 /// Encodes `query`, or fails if the user's key or prefix is too long.

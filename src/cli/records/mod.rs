@@ -114,9 +114,10 @@ pub(crate) struct Reading {
 }
 
 impl Reading {
-    /// Returns the members or the archive that these options select.
-    async fn source(&self, common: &Common) -> Result<Source, Failure> {
-        Source::find(common, &self.source, self.certified || self.proof.is_some()).await
+    /// Returns the members or the archive that these options select for the keys under `prefix`.
+    async fn source(&self, common: &Common, prefix: &[u8]) -> Result<Source, Failure> {
+        let is_certified = self.certified || self.proof.is_some();
+        Source::of_keys(common, &self.source, is_certified, prefix).await
     }
 
     /// Returns how many items to request after `count` have been received.

@@ -228,7 +228,7 @@ fn shown(usage: &Usage) -> String {
     )
 }
 
-pub(super) fn amount(amount: u64, is_bytes: bool) -> String {
+pub(in crate::cli) fn amount(amount: u64, is_bytes: bool) -> String {
     match UNITS
         .iter()
         .find(|(_, power)| is_bytes && amount >> power > 0)

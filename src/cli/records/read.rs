@@ -10,6 +10,7 @@ use bytes::Bytes;
 use indicatif::ProgressBar;
 
 use super::super::args::{Common, GetArgs, Progress};
+use super::super::closing::listing::skip;
 use super::super::confidential::reading::{Decrypter, ReadAs};
 use super::super::failure::Failure;
 use super::super::next_step::{next, on_ledger};
@@ -72,7 +73,7 @@ async fn print_all(
     } else {
         ProgressBar::hidden()
     };
-    let mut printed = 0;
+    let (mut printed, mut skipped) = (0, Vec::new());
     loop {
         listing.page(&page)?;
         printed += count(&page.answer);
@@ -80,7 +81,15 @@ async fn print_all(
             break;
         }
         page.query = page.query.limited(how.page_limit(printed));
-        let Some(next) = pages.next(&page).await? else {
+        let mut next = pages.next(&page).await;
+        if next.is_err()
+            && let Some((closing, before)) = skip(source, &page).await
+        {
+            skipped.push(closing.to_json());
+            page = before;
+            next = pages.next(&page).await;
+        }
+        let Some(next) = next? else {
             break;
         };
         page = next;
@@ -88,6 +97,9 @@ async fn print_all(
         bar.tick();
     }
     bar.finish_and_clear();
+    if !skipped.is_empty() {
+        listing.add_field("closed", skipped.into());
+    }
     let unreadable = pages.unreadable();
     if !unreadable.is_empty() {
         listing.add_field("unreadable", unreadable.into());
@@ -131,11 +143,11 @@ pub(super) async fn print(
     how: &Reading,
     reader: &ReadAs,
 ) -> Result<(), Failure> {
-    let source = Source::find(common, &how.source, how.certified || how.proof.is_some()).await?;
     let prefix = match &query {
         Query::List(range, _) | Query::Diff(range, ..) => &range.prefix[..],
         _ => &[],
     };
+    let source = how.source(common, prefix).await?;
     let pages = reader.of(common, &source, prefix)?;
     print_all(common, &source, &pages, query, how).await?;
     Ok(())
@@ -151,7 +163,7 @@ pub(super) async fn history(
     how: &Reading,
     reader: &ReadAs,
 ) -> Result<(), Failure> {
-    let source = Source::find(common, &how.source, how.certified || how.proof.is_some()).await?;
+    let source = how.source(common, &key).await?;
     let pages = reader.of(common, &source, &key)?;
     if at.is_some() {
         let then = pages.first(Query::Get(key.clone(), at), None).await?;
@@ -181,8 +193,11 @@ pub(super) async fn history(
 
 /// Prints the value that a key had at an earlier block height or time, which `at` gives.
 pub(crate) async fn get_at(common: &Common, args: &GetArgs, at: Moment) -> Result<Lookup, Failure> {
-    let source = Source::find(common, &args.source, args.certified || args.proof.is_some()).await?;
-    let key = key_of(&args.key, args.hex)?;
+    let (key, is_certified) = (
+        key_of(&args.key, args.hex)?,
+        args.certified || args.proof.is_some(),
+    );
+    let source = Source::of_keys(common, &args.source, is_certified, &key).await?;
     let pages = args.reader.of(common, &source, &key)?;
     let page = pages.only(Query::Get(key.clone(), Some(at))).await?;
     if let Some(path) = &args.proof {

@@ -1,5 +1,6 @@
 //! Formats the results of `records` queries as tables.
 
+use super::super::closing::listing::closings_table;
 use super::super::output::{short, table};
 use super::super::terminal;
 pub(crate) use super::super::terminal::{bytes as text, is_plain};
@@ -52,6 +53,8 @@ fn describe(query: &Query, text: fn(&[u8]) -> String) -> String {
         Query::List(range, then) => (format!("list{}", at("at", then)), range),
         Query::Diff(range, since, until) => (format!("diff {since}{}", at("to", until)), range),
         Query::Spaces(range) => ("spaces".to_owned(), range),
+        Query::Closings(range) => ("closings".to_owned(), range),
+        Query::Erasures(range) => ("erasures".to_owned(), range),
         _ => return format!("{query:?}"),
     };
     let from = (!range.from.is_empty()).then(|| format!(", from {}", text(&range.from)));
@@ -63,6 +66,14 @@ fn describe(query: &Query, text: fn(&[u8]) -> String) -> String {
 pub(crate) fn page(query: &Query, answer: &Answer) -> String {
     if let Query::Rules(..) = query {
         return space_rules::describe(query, answer);
+    }
+    if let Query::Closings(_) = query {
+        return closings_table(&answer.closings);
+    }
+    if let Query::Erasures(_) = query {
+        let rows = answer.erasures.iter();
+        let rows = rows.map(|it| vec![text(&it.key), time::write(it.stamp.time_us)]);
+        return table(&["key", "forgotten"], &Vec::from_iter(rows));
     }
     if let Query::Provenance { .. } = query {
         let version = table(&ENTRY, &Vec::from_iter(answer.entries.iter().map(row)));

@@ -13,6 +13,7 @@ use consortium_rules::Revision;
 use serde_json::json;
 
 use super::super::args::Common;
+use super::super::closing::{self, CloseArgs};
 use super::super::confidential::spaces::{self, NewReaders, ReaderChanges, ReadersCommand};
 use super::super::failure::Failure;
 use super::super::next_step::{next, on_ledger};
@@ -134,6 +135,9 @@ pub(crate) enum SpaceCommand {
         #[command(flatten)]
         signing: Signing,
     },
+    /// Freeze a prefix for ever, and move its entries from the members to archives.
+    #[command(after_help = closing::HELP)]
+    Close(CloseArgs),
     #[command(flatten)]
     Readers(ReadersCommand),
 }
@@ -195,6 +199,7 @@ pub(super) async fn run(common: &Common, command: &SpaceCommand) -> Result<(), F
     let all = |named: &[Who]| named.iter().cloned().collect::<BTreeSet<_>>();
     match command {
         SpaceCommand::Readers(command) => spaces::run(common, command).await,
+        SpaceCommand::Close(args) => closing::close(common, args).await,
         SpaceCommand::Show {
             prefix,
             at,

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use consortium_rules::{Rule, RuleSet};
 
 use super::super::args::Common;
+use super::super::closing::listing::{closings, closings_table};
 use super::super::confidential::reading::ReadAs;
 use super::super::failure::Failure;
 use super::super::next_step::{Piece, next, on_ledger};
@@ -18,8 +19,9 @@ use super::super::rules::revision::Switch;
 use super::super::rules::warnings::{self, Access};
 use super::super::terminal;
 use super::{Reading, read, show};
+use crate::api::first_key;
 use crate::application::kv::KEY_BYTES_MAX;
-use crate::application::records::{Answer, Query, Range, RuleVersion, Space};
+use crate::application::records::{Answer, Closing, Query, Range, RuleVersion, Space};
 use crate::blocks::time;
 use crate::client::{AskError, Page, is_invisible};
 use crate::node::shell_quoting::word;
@@ -29,21 +31,28 @@ const SHOWN_MAX: usize = 32;
 
 /// Lists the spaces in `range`, followed by their rules.
 pub(super) async fn list(common: &Common, range: Range, how: &Reading) -> Result<(), Failure> {
-    let source = how.source(common).await?;
-    let page = source.first(Query::Spaces(range)).await?;
+    let source = how.source(common, &range.prefix).await?;
+    let page = source.first(Query::Spaces(range.clone())).await?;
     let spaces = &page.answer.spaces;
     if page.answer.next.is_some() || spaces.len() > SHOWN_MAX {
         read::print(common, page.query, how, &ReadAs::default()).await?;
-        say("note: to see the rules of a space, name its prefix");
+        say("note: to see the rules and the closed prefixes of a space, name its prefix");
         return Ok(());
     }
     let mut sets = Vec::new();
     for space in spaces {
         sets.extend(current(&source, &space.prefix, &page).await?);
     }
+    let closings = closings(&source, range).await?;
     let mut listing = start(common, &source, &page, how).await?;
     listing.add_field("rules", sets.iter().map(RuleVersion::to_json).collect());
     let output = Output::new(common);
+    if !closings.is_empty() {
+        listing.add_field("closings", closings.iter().map(Closing::to_json).collect());
+        if !output.is_json() {
+            output.lines(&format!("\n{}", closings_table(&closings)))?;
+        }
+    }
     for set in sets.iter().filter(|_| !output.is_json()) {
         output.lines(&format!("\n{}", as_file(set)))?;
     }
@@ -94,7 +103,8 @@ pub(super) async fn print_past(
     query: Query,
     how: &Reading,
 ) -> Result<(), Failure> {
-    let source = how.source(common).await?;
+    let key = first_key(&query).cloned().unwrap_or_default();
+    let source = how.source(common, &key).await?;
     let page = source.first(query).await?;
     if let Query::Provenance { key, .. } = &page.query
         && page.answer.entries.iter().all(|it| it.version.is_none())

@@ -9,6 +9,7 @@ use serde::Serialize;
 use super::{Found, Report, disclosure, statement};
 use crate::api::{Encoding, Outcome};
 use crate::application::records::check_answer;
+use crate::application::{Service, offers};
 use crate::blocks::proof::{PROOF_BYTES_MAX, Proof, StateProof};
 use crate::blocks::{Genesis, saved_text, time};
 use crate::cli::documents::{self, Document, kind_of};
@@ -17,7 +18,7 @@ use crate::cli::operation_words::Explainer;
 use crate::cli::outcome::describe_ordered;
 use crate::cli::records::show;
 use crate::cli::terminal;
-use crate::client::confidential::DisclosureFile;
+use crate::client::confidential::{DisclosureFile, is_private};
 use crate::client::{ProofFile, Shown, check_proof};
 use crate::committee::Height;
 use crate::crypto::Digest;
@@ -101,6 +102,17 @@ pub(super) fn of_proof(path: &Path, genesis: &Genesis) -> Result<Report, Failure
         return Ok(report);
     }
     match file.and_then(|file| Ok((file.check()?, file))) {
+        Ok(((proof, shown), _))
+            if is_map_absence(&proof, &shown, genesis) && genesis.version >= 4 =>
+        {
+            report.next = Some("get a new proof with `consortium get KEY --proof FILE`");
+            report.faults.push(Found {
+                file: path.display().to_string(),
+                height: None,
+                what: "it does not prove that the key is absent, because the key may be closed"
+                    .into(),
+            });
+        }
         Ok(((proof, shown), file)) => {
             report.members = Some(proof.members_count(genesis));
             report.fill(&file, &proof, shown, genesis);
@@ -117,6 +129,14 @@ pub(super) fn of_proof(path: &Path, genesis: &Genesis) -> Result<Report, Failure
         }
     }
     Ok(report)
+}
+
+/// Returns whether `proof` shows only that a key is not in the Merkle map. That is also true of a
+/// closed key.
+fn is_map_absence(proof: &Proof, shown: &Shown, genesis: &Genesis) -> bool {
+    matches!(proof, Proof::State(it) if !it.key.is_empty())
+        && matches!(shown, Shown::State { value: None, .. })
+        && offers(genesis.parameters.application_name(), Service::Queries)
 }
 
 pub(super) const DISTRUST: &str = "do not trust this file; get a new proof from a member";
@@ -190,6 +210,7 @@ impl Report {
         self.time = Some(time::write(header.timestamp_us));
         (self.blocks, self.views) = (1, header.view.0 + 1);
         self.signatures = certificate.signatures.len() as u64 + file.signatures();
+        let is_map_absence = is_map_absence(proof, &shown, genesis);
         self.proof = Some(match shown {
             Shown::Transaction(proved) => {
                 self.signatures += 1;
@@ -220,7 +241,9 @@ impl Report {
             Shown::State {
                 key, value, root, ..
             } => {
+                // `get` proves an absence with a query, which is reported like any other absence.
                 if let Proof::State(StateProof { map, .. }) = proof
+                    && (value.is_some() || is_private(&key))
                     && let Ok((query, answer)) = check_answer(&root, map)
                 {
                     let (statement, table) = statement::page(&query, &answer, header);
@@ -231,7 +254,13 @@ impl Report {
                     self.proof = Some(ProofReport::Page { query, page, table });
                     return;
                 }
-                self.statement = Some(statement::value(&key, value.as_deref(), header));
+                let mut statement = statement::value(&key, value.as_deref(), header);
+                if is_map_absence {
+                    statement += " This kind of proof does not exclude that the key was closed \
+                                  after an upgrade to format 4. A proof from `get --proof` of \
+                                  this release does.";
+                }
+                self.statement = Some(statement);
                 let (key, key_encoding) = Encoding::write(&key);
                 let (value, encoding) = value.map(|bytes| Encoding::write(&bytes)).unzip();
                 ProofReport::State {

@@ -131,6 +131,12 @@ fn check_archive<T>(
     verify(options).map_err(archive_failure)
 }
 
+/// Returns whether the archive at `url` has any block of this ledger.
+pub(super) fn has_blocks(url: &str, genesis: &Genesis) -> Result<bool, Failure> {
+    let objects = Objects::open(url, Access::Read)?;
+    Ok(!objects.list_level(&genesis.chain().to_string())?.is_empty())
+}
+
 /// Adds advice to an error that prevented an archive from being read.
 pub(crate) fn archive_failure(error: VerifyError) -> Failure {
     match error {

@@ -17,7 +17,7 @@ const IDLE_SECONDS_MAX: u64 = 86_400;
 /// The environment variable that overrides `api_hosts`. It contains names separated by commas.
 const API_HOSTS_VARIABLE: &str = "CONSORTIUM_API_HOSTS";
 /// The keys that [`Settings::to_toml`] writes only if they differ from their defaults.
-const RARELY_SET: [&str; 14] = [
+const RARELY_SET: [&str; 15] = [
     "api_ledger_keys",
     "api_url",
     "api_proxy_certificate",
@@ -26,6 +26,7 @@ const RARELY_SET: [&str; 14] = [
     "api_key",
     "api_client_ca",
     "api_idle_seconds",
+    "closed_books",
     "datagrams",
     "datagram_loss_percent",
     "keep_hours",
@@ -71,6 +72,9 @@ pub struct Settings {
     pub api_hosts: Option<Vec<String>>,
     /// The number of seconds after which an idle HTTP connection is closed.
     pub api_idle_seconds: u64,
+    /// The archive from which the member serves the keys of closed prefixes. A directory is
+    /// relative to the member's own. If it is empty, the member only says where those keys are.
+    pub closed_books: String,
     /// Whether the overlay may send small messages over UDP.
     pub datagrams: bool,
     /// The percentage of outgoing datagrams to drop deliberately, for testing.
@@ -112,6 +116,7 @@ impl From<Config> for Settings {
             api_open: Some(false),
             api_hosts: Some(Vec::new()),
             api_idle_seconds: consortium_api::IDLE.as_secs(),
+            closed_books: String::new(),
             datagrams: true,
             datagram_loss_percent: 0,
             links_target: 25,
@@ -285,6 +290,7 @@ mod tests {
             api_open: None,
             api_hosts: None,
             api_idle_seconds: 620,
+            closed_books: "s3://books".into(),
             datagrams: false,
             datagram_loss_percent: 100,
             links_target: 8,

@@ -10,7 +10,7 @@ use super::{Config, ConfigError, Settings, VARIABLE_PREFIX};
 use crate::engine_name::is_engine_name;
 
 /// Explanations for the keys whose names are not self-explanatory.
-const MEANINGS: [(&str, &str); 17] = [
+const MEANINGS: [(&str, &str); 18] = [
     (
         "api_ledger_keys",
         "Whether the keys of members and their named clients may use the API.",
@@ -51,6 +51,10 @@ const MEANINGS: [(&str, &str); 17] = [
     (
         "api_idle_seconds",
         "Seconds until an idle client connection is closed. Set it above a proxy's idle timeout.",
+    ),
+    (
+        "closed_books",
+        "The archive from which to serve the keys of closed prefixes, as a directory or a URL.",
     ),
     (
         "pin",

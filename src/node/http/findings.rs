@@ -22,6 +22,7 @@ const SOURCES: &[(&str, Source)] = &[
     ("machine", of_machine),
     ("job", super::jobs::warnings),
     ("blocked_space", super::blocked_spaces::warnings),
+    ("closing", super::closed::warnings),
     ("unarchived", super::retention::unarchived),
     ("quota", |parts| usage::usage(parts).warnings),
 ];

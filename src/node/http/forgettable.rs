@@ -10,6 +10,7 @@ use consortium_api::{Answer, Encoding, ForgettableHost, ForgettableValue, Holdin
 use consortium_application::records::envelopes::is_unsealed;
 use consortium_crypto::Digest;
 
+use super::closed::Dropped;
 use super::readiness::refuse_if_removed;
 use crate::forgettable::{Found, Holdings, Salted};
 use crate::handle::{Handle, Parts};
@@ -31,15 +32,21 @@ impl ForgettableHost for Handle {
 
     fn give(&self, key: Bytes, digest: Digest) -> Answer<'_, Holding<ForgettableValue>> {
         self.read(move |parts| {
-            to_response(holdings(parts)?.read_any(&key, &digest), |salted| {
-                let (value, encoding) = Encoding::write(&salted.value);
-                ForgettableValue {
-                    salt: hex::encode(salted.salt),
-                    value,
-                    encoding,
-                }
-            })
+            let found = holdings(parts)?.read_any(&key, &digest);
+            let Some(dropped) = Dropped::at(&*parts.latest.get(), &key) else {
+                return to_response(found, shown);
+            };
+            to_response(Ok(dropped.forgettable(parts, &key, &digest)?), shown)
         })
+    }
+}
+
+fn shown(salted: Salted) -> ForgettableValue {
+    let (value, encoding) = Encoding::write(&salted.value);
+    ForgettableValue {
+        salt: hex::encode(salted.salt),
+        value,
+        encoding,
     }
 }
 

@@ -192,6 +192,10 @@ impl api::Host for Handle {
         })
     }
 
+    fn closed(&self, key: Bytes) -> Answer<'_, Option<api::Problem>> {
+        self.read(move |parts| Ok(super::closed::problem(parts, &key)))
+    }
+
     fn application_and_state(&self) -> Option<(&dyn Application, Arc<dyn Reader>)> {
         Some((&*self.parts.application, self.parts.latest.get()))
     }

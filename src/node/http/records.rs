@@ -13,6 +13,7 @@ use consortium_blocks::proof::Proof;
 use consortium_blocks::time;
 use consortium_committee::Height;
 
+use super::closed::{self, Dropped};
 use super::values::{certified, provable, unanswered};
 use crate::handle::{Handle, Parts};
 use crate::held_states::{HELD_FOR, State};
@@ -60,6 +61,10 @@ pub(crate) async fn page(handle: &Handle, asked: RecordsQuery) -> Result<api::Re
         );
         return Err(Refusal::Invalid { reason });
     }
+    if asked.name == "book" {
+        let book = move |parts: &Parts| closed::book(parts, &choose(parts, asked.state)?, &asked);
+        return certified(handle, book).await;
+    }
     let query = Query::from_parameters(asked.name, asked.parameters).map_err(unanswered)?;
     let (wanted, is_certified) = (asked.state, asked.is_certified);
     let scopes = asked.scopes;
@@ -71,7 +76,7 @@ pub(crate) async fn page(handle: &Handle, asked: RecordsQuery) -> Result<api::Re
                 format!("height {named} is above this member's newest certified height, {height}");
             return Err(Refusal::Invalid { reason });
         }
-        let (page, has_next) = read(&state, &query, is_certified, scopes.as_deref())?;
+        let (page, has_next) = read(parts, &state, &query, is_certified, scopes.as_deref())?;
         Ok((page, has_next && parts.held_states.hold(state)))
     };
     let (page, is_newly_held) = certified(handle, look).await?;
@@ -82,10 +87,13 @@ pub(crate) async fn page(handle: &Handle, asked: RecordsQuery) -> Result<api::Re
 }
 
 /// Runs `query`, and returns its answer with its proof.
-fn run(state: &State, query: &Query) -> Result<(Answer, Bytes), Refusal> {
+fn run(parts: &Parts, state: &State, query: &Query) -> Result<(Answer, Bytes), Refusal> {
     let failed = |reason: String| Refusal::Failed { reason };
     let request = query.to_bytes().map_err(|why| failed(why.to_string()))?;
-    let proof = Bytes::from(state.reader.query(&request).map_err(unanswered)?);
+    let proof = Bytes::from(match Dropped::of_query(&*state.reader, query) {
+        Some(dropped) => dropped.prove(parts, query)?,
+        None => state.reader.query(&request).map_err(unanswered)?,
+    });
     let checked = check_answer(&state.certified.header.state.unwrap_or_default(), &proof);
     let (_, answer) = checked.map_err(|why| failed(why.to_string()))?;
     Ok((answer, proof))
@@ -94,11 +102,17 @@ fn run(state: &State, query: &Query) -> Result<(Answer, Bytes), Refusal> {
 /// Returns up to `limit` results of a `query` for spaces or agreements that `scopes` may see. It
 /// reads past the hidden ones, so that the start of the next page does not name one of them. Even
 /// the id of an agreement would let the caller test guesses of its terms.
-fn visible(state: &State, query: &Query, limit: u16, scopes: &Scopes) -> Result<Answer, Refusal> {
+fn visible(
+    parts: &Parts,
+    state: &State,
+    query: &Query,
+    limit: u16,
+    scopes: &Scopes,
+) -> Result<Answer, Refusal> {
     let (mut page, limit) = (Answer::default(), usize::from(limit));
     let mut next = Some(query.clone().limited(LIMIT_MAX));
     while let Some(query) = next {
-        let (mut answer, _) = run(state, &query)?;
+        let (mut answer, _) = run(parts, state, &query)?;
         next = query.after(&answer);
         for space in answer.spaces.into_iter().filter(|it| scopes.sees_space(it)) {
             if page.spaces.len() == limit {
@@ -126,6 +140,7 @@ fn visible(state: &State, query: &Query, limit: u16, scopes: &Scopes) -> Result<
 /// Reads one page from a state, for a caller with `scopes` if it may not read everything. Also
 /// returns whether another page follows.
 fn read(
+    parts: &Parts,
     state: &State,
     query: &Query,
     is_certified: bool,
@@ -133,9 +148,9 @@ fn read(
 ) -> Result<(api::Records, bool), Refusal> {
     let (mut answer, proof) = match (query, scopes) {
         (Query::Spaces(Range { limit, .. }) | Query::Agreements { limit, .. }, Some(scopes)) => {
-            (visible(state, query, *limit, scopes)?, Bytes::new())
+            (visible(parts, state, query, *limit, scopes)?, Bytes::new())
         }
-        _ => run(state, query)?,
+        _ => run(parts, state, query)?,
     };
     if let Some(scopes) = scopes {
         answer.agreements.retain(|it| scopes.sees_agreement(it));

@@ -17,6 +17,7 @@ use consortium_crypto::Digest;
 use consortium_membership::register::Operation;
 use tokio::time::timeout;
 
+use super::closed::Dropped;
 use super::responses;
 use crate::handle::{Handle, Parts};
 use crate::intake::pending_replies::Promise;
@@ -34,7 +35,8 @@ const PATHS_BYTES: usize = 1 << 20;
 /// Returns the value of `key` in the newest executed state, without a proof.
 pub(crate) fn present_value(parts: &Parts, key: &[u8]) -> Result<api::Value, Refusal> {
     let reader = parts.latest.get();
-    let value = responses::lookup(&*reader, key)?;
+    let value = responses::lookup(&*reader, key)
+        .or_else(|refusal| Dropped::at(&*reader, key).ok_or(refusal)?.value(parts, key))?;
     Ok(responses::value(
         key,
         value.as_deref(),
@@ -145,7 +147,10 @@ fn proved_keys(parts: &Parts, keys: &[Bytes]) -> Result<api::StateProofs, Refusa
         if bytes > PATHS_BYTES {
             break;
         }
-        let path = reader.prove(key, &root).map_err(unanswered)?;
+        let path = match reader.prove(key, &root) {
+            Err(_) if Dropped::at(&*reader, key).is_some() => break,
+            path => path.map_err(unanswered)?,
+        };
         bytes += path.len();
         paths.push(path.into());
     }

@@ -8,6 +8,7 @@ use consortium_committee::MemberId;
 use consortium_net::Net;
 use consortium_replica::Consortium;
 
+use crate::books::ServedBooks;
 use crate::clock::Clock;
 use crate::config::{Config, Observer};
 use crate::directory::Directory;
@@ -107,9 +108,15 @@ impl Shared {
     }
 
     /// Returns the handle through which the HTTP API and other callers use this state.
-    pub(super) fn into_handle(self, senders: &Senders, counts: Counts) -> Handle {
+    pub(super) fn into_handle(
+        self,
+        senders: &Senders,
+        counts: Counts,
+        closed_books: &str,
+    ) -> Handle {
         let name = |observer: &Observer| (MemberId::of(&observer.key), observer.name.clone());
         Handle::new(Parts {
+            books: ServedBooks::new(closed_books, &self.dir),
             who: self.who,
             data: self.data,
             dir: self.dir,

@@ -147,7 +147,7 @@ pub(super) fn start(
     })?;
     Ok(Node {
         shared_status: Arc::clone(&shared.status),
-        handle: shared.into_handle(&senders, counts),
+        handle: shared.into_handle(&senders, counts, &settings.closed_books),
         net: senders.net,
         to_replica: senders.to_replica,
         farewell,

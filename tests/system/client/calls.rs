@@ -14,6 +14,7 @@
 //! | `forget` | `key` | |
 //! | `get`, `get_forgettable` | `key` | the value |
 //! | `history` | `key` | the values, newest first |
+//! | `list` | `key`, (`skip_closed`) | the `keys`, and the `closed` prefixes that were skipped |
 //! | `printable` (libraries only) | `value` | the escaped text |
 //! | `propose` | `parties`, a transaction, (`id`) | the agreement's id |
 //! | `put`, `put_forgettable` | `key`, `value`, (`id`) | |

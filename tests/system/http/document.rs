@@ -8,6 +8,7 @@ use boon::{Compiler, Schemas};
 use consortium::application::Application;
 use consortium::application::kv::{Code, Operation};
 use consortium::application::records::{self, Records};
+use consortium::blocks::proof::Proof;
 use consortium::blocks::{Genesis, SignedGroup, Transaction, codec};
 use consortium::committee::Height;
 use consortium::crypto::SecretKey;
@@ -270,6 +271,7 @@ fn a_member_answers_as_its_document_says() {
     operations_of_records(&mut door);
     pages(&place, &mut door);
     forgettable(&place, &mut door);
+    closed(&place, &mut door);
     dry_runs(&mut door);
     files(&mut door);
     orders(&mut door);
@@ -366,8 +368,8 @@ const PAGES: [(&str, &str, &str); 5] = [
     ("/v1/spaces", "?prefix=73&encoding=hex", "spaces"),
 ];
 
-/// The reads of rules, readers and agreements, each with a valid query.
-fn pages_of_format_3() -> [(&'static str, String); 7] {
+/// The reads of rules, readers, agreements and closings, each with a valid query.
+fn pages_of_format_3() -> [(&'static str, String); 9] {
     let zeros = "00".repeat(32);
     [
         ("/v1/rules", "?prefix=s/".into()),
@@ -377,6 +379,8 @@ fn pages_of_format_3() -> [(&'static str, String); 7] {
         ("/v1/signatures", format!("?keys={zeros}")),
         ("/v1/agreement", format!("?id={zeros}")),
         ("/v1/agreements", "?member=member-0".into()),
+        ("/v1/closings", "?prefix=s/".into()),
+        ("/v1/erasures", "?prefix=s/".into()),
     ]
 }
 
@@ -448,6 +452,75 @@ fn forgettable(place: &Place, door: &mut Door) {
     verb(&["forget", "f/1"]);
     until(door, "forgotten");
     assert_eq!(put(door, octets, &body)["code"], "forgotten");
+}
+
+/// Every read of a closed key, and the record of its closing.
+fn closed(place: &Place, door: &mut Door) {
+    let run = |line: &str| place.done(&Vec::from_iter(line.split(' ').chain(["--dir", "ledger"])));
+    assert_eq!(door.get("/v1/book", &[], "?prefix=662f")["code"], "invalid");
+    for key in ["f/2", "f/3"] {
+        run(&format!("submit put {key} personal"));
+    }
+    run("space close f/ --archive books");
+    run("forget f/3 --as member-0");
+    place.until("an erasure", || {
+        door.get("/v1/erasures", &[], "")["erasures"]
+            .get(0)
+            .cloned()
+    });
+    assert_eq!(
+        door.get("/v1/closings", &[], "")["closings"][0]["phase"],
+        "closed"
+    );
+    let digest = format!("?key=f/2&digest={:064}", 0);
+    for (path, query) in [
+        ("/v1/kv", "?key=f/2"),
+        ("/v1/kv", "?key=f/2&certified=true"),
+        ("/v1/proofs", "?keys=662f32"),
+        ("/v1/record", "?key=f/2"),
+        ("/v1/list", "?from=f/2"),
+        ("/v1/history", "?key=f/2"),
+        ("/v1/diff", "?since=1&prefix=f/2"),
+        ("/v1/provenance", "?key=f/2"),
+        ("/v1/forgettable", digest.as_str()),
+        ("/v1/book", "?prefix=662f&from="),
+    ] {
+        assert_eq!(
+            door.get(path, &[], query)["code"],
+            "closed",
+            "{path}{query}"
+        );
+    }
+    assert_eq!(door.get("/v1/kv/{key}", &["f/2"], "")["code"], "closed");
+    assert_eq!(
+        door.get("/v1/forgettable", &[], &digest.replace("f/2", "f/3"))["code"],
+        "forgotten"
+    );
+    let proofs = door.get("/v1/proofs", &[], "?keys=6b,662f32,6b");
+    assert_eq!(proofs["maps"].as_array().map(Vec::len), Some(1));
+    assert!(door.get("/v1/book", &[], "?prefix=662f&certified=true")["proof"].is_object());
+    assert_eq!(
+        door.get("/v1/book", &[], "?prefix=662f&state=0")["code"],
+        "pruned"
+    );
+    assert_eq!(door.get("/v1/book", &[], "?prefix=x")["code"], "malformed");
+
+    // The map could prove any closed key absent in the same way as this one.
+    let absence = door.get("/v1/kv", &[], "?key=absent&certified=true")["proof"].clone();
+    let absence: Proof = serde_json::from_value(absence).expect("a proof");
+    fs::write(place.path("absence.proof"), absence.to_json()).expect("written");
+    let verify = [
+        "verify",
+        "--genesis",
+        "ledger/genesis.json",
+        "--proof",
+        "absence.proof",
+    ];
+    let (code, errors) = place.ends(&verify);
+    assert!(
+        code == Some(4) && errors.contains("the key may be closed"),
+        "{errors}"
+    );
 }
 
 /// Dry runs with both forms of an operation, and requests that no member takes.

@@ -4,6 +4,7 @@ from ..world import Feature, Life
 from .agreements import Agreements
 from .applications import Follower, Till
 from .archive import Archive
+from .books import Books
 from .claims import Claims
 from .confidential import Confidential
 from .health import Health
@@ -25,6 +26,7 @@ FEATURES: list[type[Feature]] = [
     Confidential,
     People,
     Limited,
+    Books,
     Proofs,
     Rights,
     Follower,

@@ -5,7 +5,18 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 
 from ..world import Life
-from . import clocks, credentials, databases, formats, keys, members, regulator, storage, successor
+from . import (
+    clocks,
+    closing,
+    credentials,
+    databases,
+    formats,
+    keys,
+    members,
+    regulator,
+    storage,
+    successor,
+)
 
 
 @dataclass
@@ -46,6 +57,7 @@ STEPS = {
     "audit": Step(regulator.audit, lambda life: life.format() >= 4),
     "renew-certificate": Step(credentials.renew_certificate),
     "renew-token": Step(credentials.renew_token),
+    "close-books": Step(closing.close_books, lambda life: life.format() >= 4),
     "prune": Step(storage.prune),
     "archive-outage": Step(storage.archive_outage),
     "failover": Step(databases.fail_over),

@@ -198,7 +198,8 @@ impl Source {
     ///
     /// # Errors
     ///
-    /// Fails if the query is invalid, or if a page is missing before the first item is found.
+    /// Fails if the query is invalid, or if it begins in a closed prefix and a page is missing
+    /// before the first item is found.
     pub fn prove(&self, query: &Query, fetch: Fetch<'_>) -> Result<Vec<u8>, ClosedError> {
         let bytes = query.to_bytes()?;
         self.walk(PAGES_BYTES, fetch, |walk| {
@@ -295,7 +296,14 @@ impl Source {
             };
             *found == empty
         };
-        if walk.lacking().is_some() && found.as_ref().is_none_or(is_empty) {
+        // A listing that begins before a closed prefix must get a page, even an empty one, because
+        // its end tells the client where to look for the closing.
+        let begins_before = || {
+            matches!(query, Query::List(range, _) | Query::Diff(range, ..)
+                if !self.is_released((&range.prefix).max(&range.from)))
+        };
+        let is_useless = |found: &Answer| is_empty(found) && !begins_before();
+        if walk.lacking().is_some() && found.as_ref().is_none_or(is_useless) {
             return Err(self.failure(walk));
         }
         Ok(found)

@@ -1,8 +1,8 @@
 //! Reading from members that lie or lag.
 
-use serde_json::json;
+use serde_json::{Value, json};
 
-use crate::client::calls::{put, read};
+use crate::client::calls::{changes, put, read, with};
 use crate::client::liar::Liar;
 use crate::client::scene::Scene;
 use crate::client::topic::{Topic, change_view, rows};
@@ -12,6 +12,8 @@ fn all_clients_behave_alike() {
     Topic::new(&[]).prepare(change_view).check(rows![
         a_read_takes_no_invented_value,
         a_read_takes_the_newest_response,
+        an_absence_counts_only_if_the_ordered_tree_confirms_it,
+        a_closed_key_is_never_taken_for_an_absent_one,
     ]);
 }
 
@@ -48,4 +50,58 @@ fn a_read_takes_the_newest_response(scene: &mut Scene<'_>) {
     assert_eq!(scene.ok(&get), "new");
     scene.connect_first_to(stale.url());
     assert_eq!(scene.ok(&history), json!(["new", "old"]));
+}
+
+fn an_absence_counts_only_if_the_ordered_tree_confirms_it(scene: &mut Scene<'_>) {
+    let get = read("get", &scene.key("never"));
+    // This member proves the absence in the map, as it could for a closed key.
+    let liar = Liar::asking(&scene.members[0], "/v1/record?", "/v1/history?");
+    scene.connect_only_to(liar.url());
+    scene.fails(&get, "unproved");
+    scene.connect_first_to(liar.url());
+    assert_eq!(scene.ok(&get), Value::Null);
+}
+
+fn a_closed_key_is_never_taken_for_an_absent_one(scene: &mut Scene<'_>) {
+    let [space, closed] = ["years/", "years/26/"].map(|it| scene.key(it));
+    let [before, key, after] = ["years/25", "years/26/1", "years/27"].map(|it| scene.key(it));
+    let (get, stale) = (read("get", &key), Liar::stale(&scene.members[0]));
+    scene.run(&format!("space create {space} --writers everybody"));
+    scene.connect_only_to(stale.url());
+    assert_eq!(scene.ok(&get), Value::Null);
+    scene.connect_to_all();
+    for key in [&before, &key] {
+        scene.ok(&put(key, "paid"));
+    }
+    let count = scene.settle();
+    scene.run(&format!("space close {closed} --archive books"));
+    scene.ok(&put(&after, "open"));
+    scene.settle();
+
+    // The only proof is that of the stale member, from before the key was written.
+    for call in [&get, &read("history", &key)] {
+        scene.connect_first_to(stale.url());
+        let message = scene.fails(call, "failed");
+        assert!(message.contains("are closed"), "{message}");
+    }
+    scene.connect_to_all();
+    assert!(
+        scene
+            .fails(&put(&key, "again"), "rejected")
+            .contains("closed")
+    );
+    let list = read("list", &space);
+    if !scene.is_command_line() {
+        assert!(scene.fails(&list, "failed").contains("are closed"));
+    }
+    let listed = scene.ok(&with(list, &json!({ "skip_closed": true })));
+    assert_eq!(
+        listed,
+        json!({ "keys": [before, after], "closed": [closed] })
+    );
+    // The operations of the closing make no follower reload.
+    assert_eq!(
+        scene.ok(&changes(&json!(count), 1, &space))[0]["key"],
+        after
+    );
 }

@@ -97,6 +97,14 @@ impl<'a> CommandLine<'a> {
                 let values = items(&page["entries"]).map(|entry| entry["value"].clone());
                 Ok(values.collect())
             }
+            "list" => {
+                let page = run(&["list", key])?;
+                let column = |list: &str, field: &str| {
+                    Value::from_iter(items(&page[list]).map(|it| it[field].clone()))
+                };
+                let (keys, closed) = (column("entries", "key"), column("closed", "prefix"));
+                Ok(serde_json::json!({ "keys": keys, "closed": closed }))
+            }
             "propose" => {
                 let parties = list(&call["parties"]);
                 Ok(run(&["propose", "--with", &parties, &transact()])?["id"].take())

@@ -158,6 +158,20 @@ impl Connection {
                 Ok(show(&value))
             }
             "history" => self.history(call).await,
+            "list" => {
+                let (mut keys, mut skipped) = (Vec::new(), Vec::new());
+                let mut next = Some(client.list(key.to_vec()).await?);
+                while let Some(page) = next {
+                    keys.extend(page.answer.entries.iter().map(|it| show(&it.key)));
+                    next = if call["skip_closed"] == true {
+                        client.next_open_page(&page, &mut skipped).await?
+                    } else {
+                        client.next_page(&page).await?
+                    };
+                }
+                let closed = Value::from_iter(skipped.iter().map(|it| show(&it.prefix)));
+                Ok(serde_json::json!({ "keys": keys, "closed": closed }))
+            }
             "printable" => Ok(printable(text(&call["value"])).into()),
             "propose" => {
                 let parties = names(&call["parties"])?;

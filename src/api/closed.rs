@@ -1,0 +1,34 @@
+//! What members and clients must agree on about reads of closed keys.
+
+use bytes::Bytes;
+use consortium_application::records::Query;
+
+use crate::Problem;
+
+/// The code of the error for a key that has moved from the members to archives.
+pub const CLOSED_CODE: &str = "closed";
+
+impl Problem {
+    /// Returns the error for a closed key. `message` names its prefix and the archives.
+    #[doc(hidden)]
+    pub fn closed(message: String) -> Self {
+        let help = "Read the key from one of those archives with --archive URL, or use GET \
+                    /v1/record at a member that has the setting closed_books.";
+        Self::new(410, CLOSED_CODE, message, help)
+    }
+}
+
+/// Returns the first key whose entry `query` reads. A query fails only if that key is closed,
+/// because a page ends early when it reaches a closed prefix.
+#[doc(hidden)]
+pub fn first_key(query: &Query) -> Option<&Bytes> {
+    if let Query::List(range, _) | Query::Diff(range, ..) = query {
+        Some((&range.prefix).max(&range.from))
+    } else if let Query::Get(key, _) | Query::History { key, .. } | Query::Provenance { key, .. } =
+        query
+    {
+        Some(key)
+    } else {
+        None
+    }
+}

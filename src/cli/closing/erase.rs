@@ -1,0 +1,114 @@
+//! Erases forgotten values from the closed books in an archive.
+//!
+//! A value is erased only because of a proof, so that a faulty member cannot destroy it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use consortium_node::books::Books;
+use tokio::task::block_in_place;
+
+use super::book::{self, Book};
+use crate::application::records::{Closing, LIMIT_MAX, Query, Range};
+use crate::cli::args::Common;
+use crate::cli::failure::Failure;
+use crate::cli::reads::proved;
+use crate::cli::records::read::Reader;
+use crate::client::Page;
+use crate::crypto::Digest;
+use crate::storage::Access;
+
+/// The keys of one closing whose values have been forgotten since it began.
+pub(super) struct Erased {
+    content: Option<Digest>,
+    /// `None` stands for all keys.
+    keys: Option<BTreeSet<Bytes>>,
+}
+
+impl Erased {
+    pub(super) async fn read(reader: &Reader, closing: &Closing) -> Result<Self, Failure> {
+        let (range, content) = (Range::of(closing.prefix.clone()), closing.content);
+        let spaces = reader.first(Query::Spaces(range.clone())).await?;
+        // A vote that removes a forgettable space erases all of its values. An old state would
+        // show no space either.
+        if spaces.answer.spaces.is_empty() && spaces.time_us >= closing.closed_by.time_us {
+            return Ok(Self {
+                content,
+                keys: None,
+            });
+        }
+        let mut keys = BTreeSet::new();
+        each_page(reader, Query::Erasures(range), |page| {
+            keys.extend(page.answer.erasures.iter().map(|it| it.key.clone()));
+        })
+        .await?;
+        let keys = Some(keys);
+        Ok(Self { content, keys })
+    }
+
+    pub(super) fn has(&self, key: &[u8]) -> bool {
+        self.keys.as_ref().is_none_or(|keys| keys.contains(key))
+    }
+
+    /// Erases the values from `books`. See [`Books::erase`] for `is_thorough`.
+    pub(super) fn apply(&self, books: &Books, is_thorough: bool) -> Result<(), Failure> {
+        let keys: Vec<Option<&[u8]>> = match &self.keys {
+            Some(keys) => keys.iter().map(|key| Some(&key[..])).collect(),
+            None => vec![None],
+        };
+        let erase = |content: Digest| block_in_place(|| books.erase(&content, &keys, is_thorough));
+        Ok(self.content.map_or(Ok(()), erase)?)
+    }
+}
+
+pub(super) fn erase_all(book: &Book) -> Result<(), Failure> {
+    Ok(block_in_place(|| {
+        book.books.erase(&book.content, &[None], false)
+    })?)
+}
+
+async fn each_page(
+    reader: &Reader,
+    query: Query,
+    mut visit: impl FnMut(&Page),
+) -> Result<(), Failure> {
+    let mut next = Some(reader.first(query.limited(LIMIT_MAX)).await?);
+    while let Some(page) = next {
+        visit(&page);
+        let asked = reader.targets.asks().next_page(&page, &reader.rules).await;
+        next = asked.map_err(|error| proved::failure(&reader.targets, &error))?;
+    }
+    Ok(())
+}
+
+/// Erases what has been forgotten from all books in the archive at `url`. If it has none, no member
+/// is contacted.
+pub(crate) async fn erase_forgotten(common: &Common, url: &str) -> Result<(), Failure> {
+    let books = book::open(url, Access::Write)?;
+    if block_in_place(|| books.anchors(None))?.is_empty() {
+        return Ok(());
+    }
+    let reader = Reader::find(common, true).await?;
+    let genesis = reader.targets.need_genesis()?;
+    let (chain, mut closings, mut height) =
+        (genesis.chain(), BTreeMap::<String, Closing>::new(), None);
+    each_page(&reader, Query::Closings(Range::of("")), |page| {
+        height = Some(height.map_or(page.height, |it| page.height.min(it)));
+        let named = |it: &Closing| (Books::anchor_name(&chain, &it.prefix), it.clone());
+        closings.extend(page.answer.closings.iter().map(named));
+    })
+    .await?;
+    for closing in closings.values().filter(|it| it.is_forgettable) {
+        Erased::read(&reader, closing).await?.apply(&books, false)?;
+    }
+    // A vote that cancels a closing removes its entries too.
+    for name in block_in_place(|| books.anchors(Some(&chain)))? {
+        if !closings.contains_key(&name) {
+            let book = Book::stored(&books, genesis, &name)?;
+            if Some(book.anchor.header.height) < height {
+                erase_all(&book)?;
+            }
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,65 @@
+//! Checks the closed books in an archive, for `verify --archive`.
+
+use bytes::Bytes;
+use consortium_node::books::BookError;
+use tokio::task::block_in_place;
+
+use super::book::{self, Book};
+use crate::blocks::Genesis;
+use crate::cli::args::Common;
+use crate::cli::failure::{Exit, Failure};
+use crate::cli::output::{progress, say};
+use crate::cli::records::show;
+use crate::cli::verify::Found;
+use crate::storage::Access;
+
+/// Returns the number of this ledger's books in the archive at `url`, and the first fault of each.
+pub(crate) fn verify_books(
+    common: &Common,
+    url: &str,
+    genesis: &Genesis,
+) -> Result<(u64, Vec<Found>), Failure> {
+    let books = book::open(url, Access::Read)?;
+    let (names, mut faults) = (
+        block_in_place(|| books.anchors(Some(&genesis.chain())))?,
+        Vec::new(),
+    );
+    for name in &names {
+        let (file, what) = match Book::stored(&books, genesis, name).map(|it| check(common, &it)) {
+            Ok(Ok(())) => continue,
+            Ok(Err(BookError::Objects(error))) => return Err(error.into()),
+            Ok(Err(BookError::Invalid { object, what })) => (object, what.to_owned()),
+            Ok(Err(error)) => (name.clone(), error.to_string()),
+            Err(failure) if failure.exit == Exit::Violation => (name.clone(), failure.what),
+            Err(failure) => return Err(failure),
+        };
+        let height = None;
+        faults.push(Found { file, height, what });
+    }
+    Ok((names.len() as u64, faults))
+}
+
+fn check(common: &Common, book: &Book) -> Result<(), BookError> {
+    book.verify_pages(progress(common, "bytes of a closed prefix"))?;
+    let (books, content, mut missing) = (&book.books, &book.content, 0_u64);
+    let mut next = book.closing.is_forgettable.then(Bytes::new);
+    while let Some(from) = next {
+        let batch = book.batch(&from)?;
+        for it in Book::stand_ins(&batch) {
+            let is_settled = block_in_place(|| books.value(content, &it.key, &it.digest))?
+                .is_some()
+                || block_in_place(|| books.is_erased(content, &it.key))?
+                || book.is_forgotten(&it)?;
+            missing += u64::from(!is_settled);
+        }
+        next = batch.next;
+    }
+    // This is no fault, because a value may never have been uploaded.
+    if missing > 0 {
+        let prefix = show::text(&book.closing.prefix);
+        say(format!(
+            "warning: the closed books of {prefix} lack {missing} of their forgettable values"
+        ));
+    }
+    Ok(())
+}

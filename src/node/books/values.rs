@@ -1,0 +1,102 @@
+//! Stores and erases the forgettable values of a book.
+//!
+//! Each value is a separate object. A closed key gets no further versions, so forgetting it erases
+//! all of its values. An empty marker records that, and is written after the values are gone.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use consortium_crypto::Digest;
+
+use super::{BookError, Books, invalid};
+use crate::forgettable::files::{FILE_BYTES_MAX, FOLDER, Place, Salted};
+
+impl Books {
+    /// Returns the value of `key` that has the salted digest `digest`, if the book has it.
+    pub fn value(
+        &self,
+        content: &Digest,
+        key: &[u8],
+        digest: &Digest,
+    ) -> Result<Option<Salted>, BookError> {
+        let place = Place::of(key);
+        let name = format!("{}/{place}/{digest}", values(content));
+        let check = |bytes: Bytes| {
+            let damaged = || invalid(&name, "it does not match the digest in its name");
+            Salted::checked(&bytes, &place, digest).ok_or_else(damaged)
+        };
+        self.get(&name, FILE_BYTES_MAX as u64)?
+            .map(check)
+            .transpose()
+    }
+
+    /// Stores a value, or replaces its damaged object.
+    pub fn put_value(&self, content: &Digest, salted: &Salted) -> Result<(), BookError> {
+        let (place, digest) = (Place::of(&salted.key), salted.digest());
+        let name = format!("{}/{place}/{digest}", values(content));
+        self.put(&name, &salted.to_bytes())
+    }
+
+    /// Returns whether the archive says that the values of `key` have been erased.
+    pub fn is_erased(&self, content: &Digest, key: &[u8]) -> Result<bool, BookError> {
+        let is_marked = |key| self.get(&marker(content, key), 0).map(|it| it.is_some());
+        Ok(is_marked(Some(key))? || is_marked(None)?)
+    }
+
+    /// Erases the values of each of `keys`, where `None` stands for all keys. Unless `is_thorough`
+    /// is set, those that are already marked as erased are skipped.
+    pub fn erase(
+        &self,
+        content: &Digest,
+        keys: &[Option<&[u8]>],
+        is_thorough: bool,
+    ) -> Result<(), BookError> {
+        if keys.is_empty() || self.get(&Self::values_name(content), 0)?.is_none() {
+            return Ok(());
+        }
+        let (objects, mut marked) = (self.objects(), BTreeSet::new());
+        marked.extend(
+            objects
+                .list(&markers(content))?
+                .into_iter()
+                .map(|it| it.name),
+        );
+        for key in keys {
+            let marker = marker(content, *key);
+            let is_marked = marked.contains(&marker);
+            if is_thorough || !is_marked {
+                let below = key.map(|key| format!("/{}", Place::of(key)));
+                for listed in objects.list(&(values(content) + &below.unwrap_or_default()))? {
+                    objects.erase(&listed.name)?;
+                }
+            }
+            if !is_marked {
+                objects.create(&marker, Bytes::new())?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Notes that this archive is about to get values of the book, so that [`Books::erase`] can
+    /// leave all other archives alone.
+    pub fn expect_values(&self, content: &Digest) -> Result<(), BookError> {
+        self.put(&Self::values_name(content), &Bytes::new())
+    }
+
+    fn values_name(content: &Digest) -> String {
+        format!("books/{content}/has-values")
+    }
+}
+
+fn values(content: &Digest) -> String {
+    format!("books/{content}/{FOLDER}")
+}
+
+fn markers(content: &Digest) -> String {
+    format!("books/{content}/erased")
+}
+
+fn marker(content: &Digest, key: Option<&[u8]>) -> String {
+    let name = key.map_or_else(|| "all".into(), |key| Place::of(key).to_string());
+    format!("{}/{name}", markers(content))
+}

@@ -1,0 +1,304 @@
+//! Closes prefixes with the built program, and reads them from archives and through members.
+//! `docs/use/closing.md` runs the simplest case, and `client::behaviours` covers the libraries.
+
+use std::fs;
+use std::path::PathBuf;
+
+use serde_json::{Value, json};
+
+use crate::forgetting::holding;
+use crate::support::{Dev, Place, code, err, with_changed};
+
+fn words(line: &str) -> Vec<&str> {
+    line.split(' ').collect()
+}
+
+/// Runs a command that must exit with `status`, and say `why`.
+#[track_caller]
+fn ends(place: &Place, line: &str, status: i32, why: &str) {
+    let output = place.run(&words(line));
+    assert_eq!(code(&output), status, "{line}: {}", err(&output));
+    assert!(err(&output).contains(why), "{line}: {}", err(&output));
+}
+
+fn offline(command: &str, archive: &str) -> String {
+    format!("{command} --archive {archive} --genesis ledger/genesis.json")
+}
+
+fn column(page: &Value, items: &str, field: &str) -> Value {
+    let items = page[items].as_array().expect("a list").iter();
+    items.map(|it| it[field].clone()).collect()
+}
+
+fn warnings(place: &Place, member: usize) -> String {
+    let status = place.json(&words(&format!("status --dir ledger/member-{member}")));
+    status["members"][0]["warnings"].to_string()
+}
+
+#[test]
+fn each_member_makes_its_own_copy_and_one_of_them_serves_it() {
+    let place = &Place::new();
+    place.done(&words("init --members 4 --dir ledger"));
+    let settings = place.path("ledger/member-1/member.toml");
+    let text = fs::read_to_string(&settings).expect("the settings");
+    fs::write(settings, format!("closed_books = \"../../one\"\n{text}")).expect("written");
+    let members = (0..4).map(|number| place.start(&format!("ledger/member-{number}")));
+    let members: Vec<_> = members.collect();
+    let at = |member: usize, line: &str| format!("{line} --dir ledger/member-{member}");
+    let run = |member: usize, line: &str| place.json(&words(&at(member, line)));
+    let level = || {
+        let height = |member| run(member, "space show")["height"].as_u64();
+        let newest = (0..4).map(height).max().flatten();
+        place.until("members that agree", || {
+            (0..4).all(|it| height(it) >= newest).then_some(())
+        });
+    };
+
+    run(0, "space create i/ --writers everybody");
+    // These values fill more than one pack and one batch.
+    let long = |number: usize| format!("put i/26/long{number:02} {}\n", "x".repeat(100_000));
+    let lines = String::from_iter((0..12).map(long)) + "put i/25 a\nput i/26/1 b\nput i/27 c\n";
+    fs::write(place.path("lines"), lines).expect("written");
+    let mut submit = place.program(&words(&at(0, "submit -")));
+    let submitted = submit
+        .stdin(fs::File::open(place.path("lines")).expect("a file"))
+        .output();
+    assert_eq!(code(&submitted.expect("it runs")), 0);
+    run(0, "submit put i/26/1 paid");
+    level();
+
+    ends(
+        place,
+        &at(0, "space close other/ --archive zero"),
+        1,
+        "it is in no space",
+    );
+    ends(
+        place,
+        &at(1, "space close i/26/ --archive one"),
+        1,
+        "denied",
+    );
+    ends(
+        place,
+        &at(0, "space close i/26/ --archive zero"),
+        0,
+        "A dishonest member can prove",
+    );
+    level();
+    ends(
+        place,
+        &at(0, "space close i/ --archive zero"),
+        1,
+        "overlaps the closed prefix i/26/",
+    );
+    ends(place, &at(2, "submit put i/26/2 late"), 1, "closed");
+    assert!(warnings(place, 1).contains("1 closed prefix waits for this member's copy"));
+    assert!(!warnings(place, 0).contains("closed prefix"));
+
+    // Everybody agrees, but one copy is too few.
+    ends(
+        place,
+        &at(1, "space close i/26/ --archive zero"),
+        1,
+        "has the copy of member-0",
+    );
+    for member in 1..4 {
+        assert_eq!(
+            run(member, "space close i/26/ --no-copy")["phase"],
+            "copying"
+        );
+    }
+    assert_eq!(run(3, "get i/26/1")["value"], "paid");
+
+    // A damaged pack is reported, and the next run repairs it.
+    let packs = holding(&place.path("zero"), b"i/26/long11");
+    let pack: &PathBuf = packs
+        .iter()
+        .find(|it| it.to_string_lossy().contains("/packs/"))
+        .expect("a pack");
+    with_changed(
+        pack,
+        |bytes| bytes[100] ^= 1,
+        || {
+            ends(place, &offline("verify", "zero"), 4, "it is damaged");
+            ends(
+                place,
+                &offline("get i/26/long11", "zero"),
+                4,
+                "it is damaged",
+            );
+            ends(
+                place,
+                &at(0, "space close i/26/ --archive zero"),
+                0,
+                "is being repaired",
+            );
+            assert_eq!(
+                place.json(&words(&offline("verify", "zero")))["closed_books"],
+                1
+            );
+        },
+    );
+
+    assert_eq!(run(1, "space close i/26/ --archive one")["phase"], "closed");
+    level();
+    assert!(!warnings(place, 1).contains("closed"));
+    ends(place, &at(2, "get i/26/1"), 1, "/zero");
+    ends(place, &at(2, "get i/26/never"), 1, "are closed");
+    let around = run(2, "list i/");
+    assert_eq!(column(&around, "entries", "key"), json!(["i/25", "i/27"]));
+    assert_eq!(column(&around, "closed", "prefix"), json!(["i/26/"]));
+
+    // Only member-1 has the setting, and a client that lists all members finds it.
+    let api = |member| {
+        run(member, "config print")["listen_api"]
+            .as_str()
+            .map(|it| format!("http://{it}"))
+    };
+    let apis = Vec::from_iter([0, 2, 3, 1].into_iter().filter_map(api)).join(",");
+    for source in [
+        "--dir ledger/member-1".into(),
+        format!("--api {apis} --genesis ledger/genesis.json"),
+    ] {
+        let read = |line: &str| place.json(&words(&format!("{line} {source}")));
+        assert_eq!(read("get i/26/1")["value"], "paid");
+        assert_eq!(
+            column(&read("history i/26/1"), "entries", "value"),
+            json!(["paid", "b"])
+        );
+        assert_eq!(
+            read("list i/")["entries"].as_array().map(Vec::len),
+            Some(15)
+        );
+    }
+    // It also supplies a copy that is made after the drop.
+    let late = offline(&format!("space close i/26/ --api {apis}"), "late");
+    assert_eq!(
+        column(&run(3, &late), "confirmations", "member")
+            .as_array()
+            .map(Vec::len),
+        Some(4)
+    );
+
+    // An archive of the blocks can be read across the closed prefix if it has the book too.
+    run(0, "archive zero");
+    let replayed = place.json(&words(&offline("list i/", "zero")));
+    assert_eq!(replayed["entries"].as_array().map(Vec::len), Some(15));
+    place.done(&words(&offline("verify", "zero")));
+
+    drop(members);
+    assert_eq!(
+        place.done(&words(&offline("get i/26/1 --proof p", "late"))),
+        "paid\n"
+    );
+    let verify = words("verify --genesis ledger/genesis.json --proof p");
+    assert_eq!(
+        place.json(&verify)["proof"]["page"]["entries"][0]["value"],
+        "paid"
+    );
+    ends(
+        place,
+        &offline("get i/26/never --proof p", "late"),
+        1,
+        "is proved absent",
+    );
+    assert_eq!(place.json(&verify)["proof"]["state"]["key"], "i/26/never");
+}
+
+#[test]
+fn closed_values_can_be_decrypted_and_erased() {
+    let place = &Place::new();
+    let _dev = Dev::start(place, &["--members", "2"]);
+    let run = |line: &str| place.json(&words(&format!("{line} --dir ledger")));
+    let read = |line: &str| place.done(&words(&offline(line, "books")));
+
+    let space = "_private/member-0/deals/";
+    run(&format!(
+        "space create {space} --readers member-0 --writers member-0 --hide-keys --as member-0"
+    ));
+    run(&format!(
+        "submit put {space}17 a-secret-price --as member-0"
+    ));
+    assert_eq!(
+        run(&format!("space close {space} --archive books"))["phase"],
+        "closed"
+    );
+    assert_eq!(
+        read(&format!("get {space}17 --as member-0 --dir ledger")),
+        "a-secret-price\n"
+    );
+    assert!(read(&format!("list {space} --as member-0 --dir ledger")).contains("a-secret-price"));
+    assert_eq!(
+        holding(&place.path("books"), b"a-secret-price"),
+        [""; 0].map(PathBuf::from)
+    );
+
+    run("space create p/ --writers everybody --forgettable --as member-0");
+    for name in ["Ada", "Bea", "Cyd", "Dot"] {
+        run(&format!("submit put p/{name} {name}-Example"));
+    }
+    run("forget p/Ada --as member-0");
+    let never_uploaded =
+        json!({"put": {"key": "p/Eve", "value": format!("forgettable:{:064}", 0)}});
+    assert_eq!(
+        place
+            .post("ledger/member-0", &json!({"operation": never_uploaded}))
+            .0,
+        200
+    );
+    let close = "space close p/ --archive books";
+    ends(
+        place,
+        &format!("{close} --dir ledger"),
+        1,
+        "1 in all, the first under the key p/Eve",
+    );
+    assert_eq!(
+        run(&format!("{close} --allow-missing-values"))["phase"],
+        "closed"
+    );
+    place.until("members without the values", || {
+        holding(&place.path("ledger"), b"-Example")
+            .is_empty()
+            .then_some(())
+    });
+    assert_eq!(read("get p/Bea"), "Bea-Example\n");
+    ends(place, &offline("get p/Ada", "books"), 1, "was forgotten");
+    ends(
+        place,
+        &offline("get p/Eve", "books"),
+        1,
+        "does not have the forgettable value",
+    );
+    ends(
+        place,
+        &offline("verify", "books"),
+        0,
+        "lack 1 of their forgettable values",
+    );
+
+    // Both commands erase what has been forgotten since, and nothing else.
+    for (name, command) in [
+        ("Bea", "archive books --dir ledger/member-0".to_owned()),
+        (
+            "Cyd",
+            format!("{close} --allow-missing-values --dir ledger"),
+        ),
+    ] {
+        let value = format!("{name}-Example");
+        assert_eq!(holding(&place.path("books"), value.as_bytes()).len(), 1);
+        place.done(&words(&format!(
+            "forget p/{name} --as member-0 --dir ledger/member-0"
+        )));
+        place.done(&words(&command));
+        assert_eq!(holding(&place.path("books"), value.as_bytes()).len(), 0);
+        ends(
+            place,
+            &offline(&format!("get p/{name}"), "books"),
+            1,
+            "was forgotten",
+        );
+    }
+    assert_eq!(read("get p/Dot"), "Dot-Example\n");
+}
