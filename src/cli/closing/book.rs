@@ -17,6 +17,7 @@ use crate::cli::output::say;
 use crate::cli::reads::source::encode;
 use crate::cli::records::show;
 use crate::cli::verify::trusted_genesis;
+use crate::client::confidential::Fetched;
 use crate::client::{Page, Rules};
 use crate::crypto::Digest;
 use crate::node::member_dir::read_genesis;
@@ -156,21 +157,30 @@ impl Book {
         Ok(Page::of(Proof::State(proof), &self.rules)?)
     }
 
+    /// Returns the archive's copy of the forgettable value behind `stand_in`.
+    pub(crate) fn forgettable(&self, key: &[u8], stand_in: &[u8]) -> Result<Fetched, Failure> {
+        let Some(digest) = digest_in(stand_in) else {
+            return Ok(Fetched::Absent);
+        };
+        if block_in_place(|| self.books.is_erased(&self.content, key))? {
+            return Ok(Fetched::Forgotten);
+        }
+        let found = block_in_place(|| self.books.value(&self.content, key, &digest))?;
+        Ok(found.map_or(Fetched::Absent, |it| Fetched::Envelope(it.value)))
+    }
+
     /// Returns the actual value of `key`, given the bytes `held` that the ledger stores.
     pub(crate) fn reveal(&self, key: &[u8], held: Bytes) -> Result<Bytes, Failure> {
-        let Some(digest) = digest_in(&held).filter(|_| self.closing.is_forgettable) else {
+        if !self.closing.is_forgettable || digest_in(&held).is_none() {
             return Ok(held);
-        };
-        let shown = show::text(key);
-        if !block_in_place(|| self.books.is_erased(&self.content, key))? {
-            if let Some(salted) = block_in_place(|| self.books.value(&self.content, key, &digest))?
-            {
-                return Ok(salted.value);
-            }
-            if !self.was_forgotten(key, &held)? {
-                let what = format!("the archive does not have the forgettable value of {shown}");
-                return Err(Failure::refused(what, "try another member's archive"));
-            }
+        }
+        let (shown, found) = (show::text(key), self.forgettable(key, &held)?);
+        if let Fetched::Envelope(value) = found {
+            return Ok(value);
+        }
+        if matches!(found, Fetched::Absent) && !self.was_forgotten(key, &held)? {
+            let what = format!("the archive does not have the forgettable value of {shown}");
+            return Err(Failure::refused(what, "try another member's archive"));
         }
         Err(Failure::refused(
             format!("the value of {shown} was forgotten"),

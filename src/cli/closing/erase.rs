@@ -20,6 +20,7 @@ use crate::storage::Access;
 
 /// The keys of one closing whose values have been forgotten since it began.
 pub(super) struct Erased {
+    chain: Digest,
     content: Option<Digest>,
     /// `None` stands for all keys.
     keys: Option<BTreeSet<Bytes>>,
@@ -28,11 +29,13 @@ pub(super) struct Erased {
 impl Erased {
     pub(super) async fn read(reader: &Reader, closing: &Closing) -> Result<Self, Failure> {
         let (range, content) = (Range::of(closing.prefix.clone()), closing.content);
+        let chain = *reader.rules.chain();
         let spaces = reader.first(Query::Spaces(range.clone())).await?;
         // A vote that removes a forgettable space erases all of its values. An old state would
         // show no space either.
         if spaces.answer.spaces.is_empty() && spaces.time_us >= closing.closed_by.time_us {
             return Ok(Self {
+                chain,
                 content,
                 keys: None,
             });
@@ -43,7 +46,11 @@ impl Erased {
         })
         .await?;
         let keys = Some(keys);
-        Ok(Self { content, keys })
+        Ok(Self {
+            chain,
+            content,
+            keys,
+        })
     }
 
     pub(super) fn has(&self, key: &[u8]) -> bool {
@@ -52,19 +59,20 @@ impl Erased {
 
     /// Erases the values from `books`. See [`Books::erase`] for `is_thorough`.
     pub(super) fn apply(&self, books: &Books, is_thorough: bool) -> Result<(), Failure> {
-        let keys: Vec<Option<&[u8]>> = match &self.keys {
-            Some(keys) => keys.iter().map(|key| Some(&key[..])).collect(),
-            None => vec![None],
+        let Some(content) = &self.content else {
+            return Ok(());
         };
-        let erase = |content: Digest| block_in_place(|| books.erase(&content, &keys, is_thorough));
-        Ok(self.content.map_or(Ok(()), erase)?)
+        let Some(keys) = &self.keys else {
+            return Ok(block_in_place(|| books.erase_all(content, &self.chain))?);
+        };
+        let keys = Vec::from_iter(keys.iter().map(|key| Some(&key[..])));
+        Ok(block_in_place(|| books.erase(content, &keys, is_thorough))?)
     }
 }
 
 pub(super) fn erase_all(book: &Book) -> Result<(), Failure> {
-    Ok(block_in_place(|| {
-        book.books.erase(&book.content, &[None], false)
-    })?)
+    let erase = || book.books.erase_all(&book.content, &book.genesis.chain());
+    Ok(block_in_place(erase)?)
 }
 
 async fn each_page(

@@ -172,6 +172,7 @@ impl Pages for &Source {
                 let envelope = archive.forgettable(key, stand_in)?;
                 Ok(envelope.map_or(Fetched::Absent, Fetched::Envelope))
             }
+            Source::Book(book) => book.forgettable(key, stand_in),
         }
     }
 }

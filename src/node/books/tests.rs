@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use super::*;
-use crate::forgettable::Salted;
+use crate::forgettable::files::{Place, Salted};
 
 const CONTENT: Digest = Digest([7; 32]);
 
@@ -127,7 +127,10 @@ fn erasing_removes_all_values_of_a_key_and_no_others() {
     books.put_value(&CONTENT, &all[0]).expect("written");
     erase(Some(b"p/a"), true);
     assert_eq!(held(), [false, false, true]);
-    erase(None, false);
+    let mirrored = format!("{}/forgettable/{}/1.x", Digest::ZERO, Place::of(b"p/b"));
+    store.create(&mirrored, "3".into()).expect("written");
+    books.erase_all(&CONTENT, &Digest::ZERO).expect("erased");
+    assert_eq!(store.list(&Digest::ZERO.to_string()).expect("listed"), []);
     assert_eq!(held(), [false; 3]);
     assert!(is_erased(b"p/b"));
 }

@@ -77,6 +77,23 @@ impl Books {
         Ok(())
     }
 
+    /// Erases all values of the book, and their copies among the blocks of `chain`. No member has
+    /// a marker for those, because a vote erases them without naming their keys.
+    pub fn erase_all(&self, content: &Digest, chain: &Digest) -> Result<(), BookError> {
+        let (objects, folder) = (self.objects(), values(content));
+        for listed in objects.list(&folder)? {
+            let below = listed.name.strip_prefix(&folder);
+            let Some((place, _)) = below.and_then(|it| it.rsplit_once('/')) else {
+                continue;
+            };
+            let copies = objects.list(&format!("{chain}/{FOLDER}{place}"))?;
+            for copy in copies.iter().filter(|it| it.bytes > 0) {
+                objects.erase(&copy.name)?;
+            }
+        }
+        self.erase(content, &[None], true)
+    }
+
     /// Notes that this archive is about to get values of the book, so that [`Books::erase`] can
     /// leave all other archives alone.
     pub fn expect_values(&self, content: &Digest) -> Result<(), BookError> {
