@@ -103,15 +103,15 @@ pub mod checkpoint {
 #[doc(hidden)]
 pub mod consortium {
     pub use consortium_replica::{
-        Answer, Applied, Block, Change, Command, Consortium, DIGESTS_MAX, Decided, Denied,
-        EVIDENCE_ALL_BYTES_MAX, EVIDENCE_BYTES_MAX, EXTENT_BLOCKS_MAX, Event, Execute, Executed,
-        Execution, Extent, FAULTS_MAX, FAULTS_PER_MEMBER_MAX, FIRST_BYTES_MAX, FIRST_FAULTS_MAX,
-        Fault, FaultKind, FrameChecker, GATHER, HearError, Heard, Lane, Ledger, Lookup, LostSeats,
-        MemoryUse, Message, OUTCOME_BYTES_MAX, Opened, Options, Outcome, Overview,
-        PREFETCHED_BYTES_MAX, PROOF_BYTES_MAX, PlugError, Pool, PoolOverview, PrefetchedBlocks,
-        Record, Restored, SKEW_MAX, Standing, Timer, Untimely, VOTES_BYTES_MAX, Verdict, Wanted,
-        gate, hosted, journal, ledger, log_records, log_replay, newcomer_overlay, pool, serve,
-        snapshot,
+        Answer, Applied, Block, Change, Command, Completed, Consortium, DIGESTS_MAX, Decided,
+        Denied, EVIDENCE_ALL_BYTES_MAX, EVIDENCE_BYTES_MAX, EXTENT_BLOCKS_MAX, Event, Execute,
+        Executed, Execution, Extent, FAULTS_MAX, FAULTS_PER_MEMBER_MAX, FIRST_BYTES_MAX,
+        FIRST_FAULTS_MAX, Fault, FaultKind, FrameChecker, GATHER, HearError, Heard, Lane, Ledger,
+        Lookup, LostSeats, MemoryUse, Message, OUTCOME_BYTES_MAX, Opened, Options, Outcome,
+        Overview, PREFETCHED_BYTES_MAX, PROOF_BYTES_MAX, PlugError, Pool, PoolOverview,
+        PrefetchedBlocks, Record, Restored, SKEW_MAX, Standing, Timer, Untimely, VOTES_BYTES_MAX,
+        Verdict, Wanted, gate, hosted, journal, ledger, log_records, log_replay, newcomer_overlay,
+        pool, serve, snapshot,
     };
     #[allow(deprecated)]
     pub use consortium_replica::{DEFERRED_BYTES_MAX, Deferred, Ears, Losses};

@@ -11,6 +11,7 @@ use consortium::application::records::closed::Source;
 use consortium::blocks::proof::Proof as AnyProof;
 use consortium::blocks::{BatchRef, Body, CheckedBatch, Header, codec};
 use consortium::committee::{Height, ViewId};
+use consortium::consortium::ledger::IdChunk;
 use consortium::crypto::{Digest, Domain};
 
 use self::extent::{CLOSING_BYTES, Extent, Opening, Writer, seal};
@@ -72,6 +73,8 @@ const STATE: u8 = 16;
 const PACK: u8 = 17;
 /// The input is the anchor of a closed prefix.
 const ANCHOR: u8 = 18;
+/// The input is a chunk of ids, as in a checkpoint or a state file.
+const IDS: u8 = 19;
 
 /// In a [`BLOCKS`] input, each item is tagged as an encoded block body (`BODY`) or as a batch of
 /// transactions that gets a block of its own (`BATCH`).
@@ -87,6 +90,11 @@ fn body(input: &[u8]) -> Run {
         [STATE, file @ ..] => Run::accepted_if(check_state(file).is_ok()),
         [PACK, bytes @ ..] => Run::accepted_if(check_pack(&Bytes::copy_from_slice(bytes))),
         [ANCHOR, bytes @ ..] => Run::accepted_if(check_anchor(&Bytes::copy_from_slice(bytes))),
+        [IDS, bytes @ ..] => {
+            let chunk = IdChunk::from_bytes(bytes);
+            assert!(chunk.iter().all(|chunk| chunk.to_bytes() == bytes));
+            Run::accepted_if(chunk.is_some())
+        }
         [BLOCKS, items @ ..] => {
             let extent = build_extent(items);
             let mut run = Run::accepted_if(check_extent(&extent));
@@ -238,6 +246,7 @@ fn seeds() -> Vec<Vec<u8>> {
     let state: [&[u8]; 6] = [&[STATE], b"consortium state 1\n", one, &[7; 48], one, entry];
     let mut seeds = vec![state.concat()];
     seeds.extend(seeds_of_books());
+    seeds.push([&[IDS][..], &[0; 24], &[1, 0, 0, 0].repeat(3), &[7; 24]].concat());
     let objects = vectors(include_str!("../../tests/golden/archive.txt"));
     for (name, bytes) in objects.chain(vectors(include_str!("../../tests/golden/manifest.txt"))) {
         let content = &bytes[..bytes.len() - CLOSING_BYTES as usize];

@@ -21,7 +21,7 @@ use consortium_fsm as fsm;
 use consortium_membership::register::Register;
 use serde::{Deserialize, Serialize};
 
-use super::ledger::{Base, Effect, Snapshots, Unsupported, Views};
+use super::ledger::{Base, Effect, IdChange, Snapshots, Unsupported, Views};
 use super::message::Block;
 
 /// A request from the driver to the replica, or the driver's response to an [`Event`].
@@ -168,6 +168,8 @@ pub struct Applied {
     pub answers: Vec<Answer>,
     /// The receipts that were appended to the receipt log, in order.
     pub receipts: Vec<Receipt>,
+    /// The changes to the tables of ids, in order.
+    pub ids: Vec<IdChange>,
     /// The Merkle tree nodes that were completed by appending this block's receipts. They are
     /// passed on so that the store need not compute them again.
     pub nodes: Arc<Vec<Digest>>,
@@ -199,6 +201,8 @@ pub enum Verdict {
     Executed(Executed),
     /// The same transaction executed earlier, with this result.
     Repeated(Executed),
+    /// The same transaction executed earlier, and the ledger now remembers only its id.
+    Completed(Completed),
     /// The client has already used this sequence number for a different operation.
     Conflict,
     /// The transaction's expiry height has passed, or is too far in the future.
@@ -210,6 +214,18 @@ pub enum Verdict {
     /// The ledger accepts transactions only from clients on its allowlist, and this client is not
     /// on it.
     NotListed,
+}
+
+/// What the ledger knows about a transaction of which it remembers only the id.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Completed {
+    /// The height at which it executed, or 0 if that was on a predecessor ledger.
+    pub height: Height,
+    /// The code of its result.
+    pub code: u16,
+    /// The digest of the retry's operation, whose first 32 bits match the one that executed.
+    pub operation: Digest,
 }
 
 /// The position and result of an executed transaction.

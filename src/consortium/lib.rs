@@ -43,8 +43,8 @@ mod wall_clock;
 
 pub use consortium_blocks::OUTCOME_BYTES_MAX;
 pub use contract::{
-    Answer, Applied, Change, Command, Denied, Event, Execute, Executed, Execution, Fault,
-    FaultKind, Outcome, Record, Standing, Timer, Verdict, Wanted,
+    Answer, Applied, Change, Command, Completed, Denied, Event, Execute, Executed, Execution,
+    Fault, FaultKind, Outcome, Record, Standing, Timer, Verdict, Wanted,
 };
 pub use faults::{
     EVIDENCE_ALL_BYTES_MAX, EVIDENCE_BYTES_MAX, FAULTS_MAX, FAULTS_PER_MEMBER_MAX, FIRST_BYTES_MAX,

@@ -175,9 +175,17 @@ impl Handle {
         client: PublicKey,
         sequence: u64,
     ) -> Result<Option<Executed>, Refused> {
+        self.ask_replica(|reply| ToReplica::Recall(client, sequence, reply))
+            .await
+    }
+
+    /// Sends the replica the message that `question` builds, and waits for the reply.
+    pub(crate) async fn ask_replica<T>(
+        &self,
+        question: impl FnOnce(oneshot::Sender<T>) -> ToReplica,
+    ) -> Result<T, Refused> {
         let (reply, answer) = oneshot::channel();
-        let question = ToReplica::Recall(client, sequence, reply);
-        let sent = self.parts.to_replica.try_send(question);
+        let sent = self.parts.to_replica.try_send(question(reply));
         sent.map_err(|_| Refused::BUSY)?;
         answer.await.map_err(|_| Refused::Ending)
     }

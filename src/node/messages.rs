@@ -85,6 +85,8 @@ pub(crate) enum ToReplica {
     Prune(u64),
     /// Requests the remembered result of a client's transaction.
     Recall(PublicKey, u64, oneshot::Sender<Option<Executed>>),
+    /// Requests the height at which a client's transaction with an id executed.
+    RecallId(PublicKey, u64, oneshot::Sender<Option<Height>>),
     /// A notice for the overlay.
     Notice(Notice),
     /// A user event that the operator wants to broadcast.

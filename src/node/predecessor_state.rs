@@ -4,7 +4,7 @@
 //! The file contains the application's entries. It also contains the *name* (client key and
 //! sequence number) of each transaction that the earlier ledger executed and that has not expired.
 //! Until such a transaction would have expired, the successor executes no transaction with the same
-//! name, so nothing executes twice.
+//! name, so nothing executes twice. From format 4, the file also has the ids that are remembered.
 //!
 //! The genesis file contains a digest of the names and of the application's state digest.
 //! `docs/reference/formats.md` specifies the format.
@@ -17,10 +17,11 @@
 //!   later starts. A wrong note fails the comparison, and is then ignored.
 
 mod file;
+mod ids;
 
 use std::fmt;
 use std::fs::{self, File};
-use std::io::{self, BufReader, BufWriter};
+use std::io::{self, BufReader, BufWriter, Seek};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -33,9 +34,11 @@ use consortium_committee::Height;
 use consortium_crypto::{Digest, Domain, Hasher};
 use consortium_membership::register::Register;
 use consortium_replica::Ledger;
+use consortium_replica::ledger::{IdChunk, IdScope};
 use consortium_util::fs::{draft_path, replace_file, sync_parent};
 
 use self::file::{Entry, Names};
+use self::ids::Ids;
 use crate::store::page_store;
 
 /// The version of the digest's format.
@@ -50,6 +53,7 @@ const PROGRESS_EVERY: Duration = Duration::from_secs(5);
 #[derive(Clone, Default)]
 pub struct PredecessorState {
     names: Arc<Names>,
+    ids: Ids,
     source: Source,
     /// The membership list of the captured ledger. A state file does not store it.
     register: Option<Arc<Register>>,
@@ -139,6 +143,7 @@ impl PredecessorState {
         }
         Self {
             names: Arc::new(names),
+            ids: ledger.ids_for_successor(),
             source,
             register: Some(Arc::clone(ledger.register())),
         }
@@ -236,15 +241,22 @@ impl PredecessorState {
             return Ok(None);
         };
         let path = Self::path(document);
-        let (names, entries) = read(&path).map_err(|error| unreadable(&path, error.into()))?;
+        let (ids, names, entries) = read(&path).map_err(|error| unreadable(&path, error.into()))?;
         let digest = state_digest(entries).map_err(|error| unreadable(&path, error))?;
-        let got = whole_digest(genesis.parameters.application_name(), &digest, &names);
+        let got = whole_digest(genesis.parameters.application_name(), &digest, &names, &ids);
         let want = predecessor.state_digest;
         if got != want {
             return Err(PredecessorStateError::Other { path, got, want });
         }
+        if !ids.is_empty()
+            && let Err(error) = Ledger::genesis(genesis).with_ids(IdScope::Agreed, ids.clone())
+        {
+            let what = error.to_string();
+            return Err(PredecessorStateError::Damaged { path, what });
+        }
         Ok(Some(Self {
             names: Arc::new(names),
+            ids,
             source: Source::File { path, digest },
             register: None,
         }))
@@ -266,7 +278,19 @@ impl PredecessorState {
     /// Returns the digest that identifies this state in a genesis file.
     #[doc(hidden)]
     pub fn digest(&self, name: &str, application: &dyn Application) -> Digest {
-        whole_digest(name, &application.state_digest(), &self.names)
+        whole_digest(name, &application.state_digest(), &self.names, &self.ids)
+    }
+
+    /// Gives `ledger` the inherited transactions, and the inherited ids if it is at genesis. At a
+    /// later height, those ids are part of its own state.
+    #[doc(hidden)]
+    pub fn pass_to(&self, ledger: Ledger) -> Ledger {
+        let ledger = ledger.inheriting(self.names());
+        if ledger.height() > Height(0) {
+            return ledger;
+        }
+        let ledger = ledger.with_ids(IdScope::Agreed, self.ids.clone());
+        ledger.expect("the ids must come from a ledger, or from a file that has been checked")
     }
 
     /// Returns the client key and sequence number of each inherited transaction, with its expiry.
@@ -293,7 +317,7 @@ impl PredecessorState {
         Ok(match &self.source {
             Source::Memory(entries) => Box::new(entries.iter().cloned().map(Ok)),
             Source::Application(application) => Box::new(application.entries().map(Ok)),
-            Source::File { path, .. } => Box::new(read(path)?.1),
+            Source::File { path, .. } => Box::new(read(path)?.2),
         })
     }
 
@@ -355,6 +379,7 @@ impl PredecessorState {
                 return Err(io::ErrorKind::AlreadyExists.into());
             }
             let entries = self.entries()?.inspect(|it| progress(entry_bytes(it)));
+            ids::write(out, &self.ids)?;
             file::write(out, &self.names, entries)
         });
         let path = path.into();
@@ -362,7 +387,12 @@ impl PredecessorState {
     }
 }
 
-fn whole_digest(application_name: &str, state_digest: &Digest, names: &Names) -> Digest {
+fn whole_digest(
+    application_name: &str,
+    state_digest: &Digest,
+    names: &Names,
+    ids: &[Arc<IdChunk>],
+) -> Digest {
     let mut hasher = Hasher::new(Domain::Carried);
     hasher.update(&[VERSION]);
     hasher.update(&(application_name.len() as u64).to_le_bytes());
@@ -374,6 +404,9 @@ fn whole_digest(application_name: &str, state_digest: &Digest, names: &Names) ->
         hasher.update(&sequence.to_le_bytes());
         hasher.update(&last.to_le_bytes());
     }
+    for chunk in ids {
+        hasher.update(&chunk.to_bytes());
+    }
     hasher.finish()
 }
 
@@ -382,10 +415,13 @@ fn noted_digest(document: &Path) -> Option<Digest> {
     text.trim().parse().ok()
 }
 
-fn read(path: &Path) -> io::Result<(Names, file::Entries<BufReader<File>>)> {
+fn read(path: &Path) -> io::Result<(Ids, Names, file::Entries<BufReader<File>>)> {
     let input = File::open(path)?;
     let bytes = input.metadata()?.len();
-    file::read(BufReader::with_capacity(BUFFER_BYTES, input), bytes)
+    let mut input = BufReader::with_capacity(BUFFER_BYTES, input);
+    let ids = ids::read(&mut input)?;
+    let rest = bytes.saturating_sub(input.stream_position()?);
+    file::read(input, rest).map(|(names, entries)| (ids, names, entries))
 }
 
 fn entry_bytes(entry: &Entry) -> u64 {

@@ -83,6 +83,8 @@ struct State {
     /// The accounts' use of the table of remembered transactions, and the height at which it was
     /// counted.
     remembered: (Option<Height>, Vec<Remembered>),
+    /// The accounts' numbers of ids at the same height.
+    ids: BTreeMap<String, u64>,
 }
 
 impl State {
@@ -153,6 +155,7 @@ impl SharedStatus {
                 health: ViewHealth::default(),
                 uncertified: BTreeMap::new(),
                 remembered: Default::default(),
+                ids: BTreeMap::new(),
             }),
             lag: Lag::new(Instant::now()),
             findings: Findings::default(),
@@ -455,9 +458,15 @@ impl SharedStatus {
     pub(crate) fn count_remembered(&self, ledger: &Ledger) {
         let height = Some(ledger.height());
         if self.state().remembered.0 != height {
-            let counted = ledger.remembered_by_account();
-            self.state().remembered = (height, counted);
+            let (counted, ids) = (ledger.remembered_by_account(), ledger.ids_by_account());
+            let mut state = self.state();
+            (state.remembered, state.ids) = ((height, counted), ids);
         }
+    }
+
+    /// Returns the number of ids of each account that has any.
+    pub(crate) fn ids(&self) -> BTreeMap<String, u64> {
+        self.state().ids.clone()
     }
 
     /// Returns the accounts' use of the table of remembered transactions.

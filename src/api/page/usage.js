@@ -16,6 +16,7 @@ const TITLES = new Map([
   ["stored_bytes", "Stored versions"],
   ["spaces", "Spaces"],
   ["transactions", "Remembered transactions"],
+  ["ids", "Ids"],
 ]);
 
 /** @param {string} resource @param {number} used @param {number} room */

@@ -6,7 +6,7 @@
 //! 1. The ledger's chain state and membership state, split into segments of a fixed length.
 //! 2. The executed transactions that the ledger remembers to detect duplicates. Each segment covers
 //!    a fixed range of receipt indexes, so an unchanged range gives the same segment in the next
-//!    snapshot.
+//!    snapshot. From format 4, the table of ids comes first, in fixed ranges of its chunks.
 //! 3. The application's state, in segments that the application chooses.
 //!
 //! The encodings are in `docs/reference/formats.md`.
@@ -15,6 +15,8 @@
 //! - Members that have applied the same blocks produce the same segments.
 //! - The state digest is computed field by field, so it does not depend on the serialisation
 //!   library.
+
+use std::sync::Arc;
 
 use bytes::Bytes;
 use consortium_blocks::codec::{self, ENCODED_BYTES_MAX};
@@ -25,8 +27,8 @@ use consortium_crypto::{Digest, Domain, Hasher};
 use consortium_membership::register::{ROW_KEYS, Register, RowsError};
 
 use crate::contract::Executed;
-use crate::ledger::digest::{hash_base, write_entry};
-use crate::ledger::{Base, ByPlace, Name, Parts};
+use crate::ledger::digest::{hash_base, hash_ids, write_entry};
+use crate::ledger::{Base, ByPlace, CHUNK_BYTES_MAX, IdChunk, Name, Parts};
 
 /// The version of the segment encoding and the state digest.
 const VERSION: u8 = 1;
@@ -35,6 +37,10 @@ const ENTRY_BYTES: usize = 512;
 /// The remembered transactions are hashed in chunks of this many bytes, because BLAKE3 is several
 /// times faster on long inputs.
 const HASHED_AT_ONCE: usize = 128 << 10;
+
+/// The start of a segment of ids. Other segments in their section start with a count, which cannot
+/// be this large.
+const IDS_HEAD: [u8; 8] = [0xff; 8];
 
 /// The number of length-prefixed fields in the ledger's section of a snapshot. There is one for the
 /// chain state ([`Parts`]), and one for each part of the on-chain membership state.
@@ -115,13 +121,23 @@ where
                 .map_or(Ok(()), |bytes| sink(&leaf, bytes))
                 .map_err(CutError::Sink)
         };
-        let Base { parts, register } = self.base;
+        let Base {
+            parts,
+            register,
+            ids,
+        } = self.base;
         let encoded = write_head(&parts, &register);
         for start in (0..encoded.len()).step_by(segment_bytes) {
             let end = encoded.len().min(start + segment_bytes);
             put(Section::Ledger, encoded.slice(start..end).into())?;
         }
-        let mut state = State::of(&parts, &register);
+        let span = (segment_bytes / CHUNK_BYTES_MAX).max(1) as u64;
+        for chunks in ids.chunk_by(|one, next| one.number() / span == next.number() / span) {
+            let mut segment = IDS_HEAD.to_vec();
+            chunks.iter().for_each(|it| segment.extend(it.to_bytes()));
+            put(Section::Memory, Segment::New(segment.into()))?;
+        }
+        let mut state = State::of(&parts, &register, &ids);
         let run = (segment_bytes / ENTRY_BYTES).max(1) as u64;
         let mut held: Vec<(Name, Executed)> = Vec::new();
         for (name, executed) in self.memory {
@@ -177,7 +193,7 @@ fn read_head(bytes: &[u8]) -> Option<[&[u8]; HEAD_PARTS]> {
 }
 
 /// Computes the state digest. It covers the version, the chain state, the membership register, the
-/// remembered transactions in receipt order, their count, and the application's digest.
+/// ids, the remembered transactions in receipt order, their count, and the application's digest.
 struct State {
     hasher: Hasher,
     /// The entries that have not been hashed yet.
@@ -186,10 +202,11 @@ struct State {
 }
 
 impl State {
-    fn of(parts: &Parts, register: &Register) -> Self {
+    fn of(parts: &Parts, register: &Register, ids: &[Arc<IdChunk>]) -> Self {
         let mut hasher = Hasher::new(Domain::State);
         hasher.update(b"snapshot").update(&[VERSION]);
         hash_base(parts, register, &mut hasher);
+        hash_ids(ids, &mut hasher);
         Self {
             hasher,
             entries: Vec::new(),
@@ -250,12 +267,15 @@ pub struct Content {
     /// The executed transactions that are remembered to detect duplicates, ordered by their index
     /// in the receipt log.
     pub memory: ByPlace,
+    /// The agreed table of ids.
+    pub ids: Vec<Arc<IdChunk>>,
 }
 
 /// Decodes a snapshot's segments in order. It skips the application's segments.
 #[derive(Debug, Default)]
 pub struct Reader {
     head: Vec<u8>,
+    ids: Vec<Arc<IdChunk>>,
     memory: ByPlace,
     /// The receipt index of the last transaction in `memory`.
     last: Option<u64>,
@@ -274,6 +294,16 @@ impl Reader {
         match section {
             Section::Ledger => self.head.extend_from_slice(segment),
             Section::Application => {}
+            Section::Memory if segment.starts_with(&IDS_HEAD) => {
+                let mut reader = consortium_util::Reader::new(&segment[IDS_HEAD.len()..]);
+                while !reader.is_empty() {
+                    let chunk = IdChunk::read(&mut reader).ok_or_else(|| ReadError::Segment {
+                        index,
+                        what: "a chunk of ids is malformed".into(),
+                    })?;
+                    self.ids.push(Arc::new(chunk));
+                }
+            }
             Section::Memory => {
                 let run: Vec<(Name, Executed)> = codec::decode(segment, SEGMENT_BYTES_MAX)
                     .map_err(|error| ReadError::Segment {
@@ -321,6 +351,7 @@ impl Reader {
             parts: parts.map_err(|error| wrong(error.to_string()))?,
             register: Register::from_rows(chain, rows)?,
             memory: self.memory,
+            ids: self.ids,
         })
     }
 }
@@ -333,7 +364,7 @@ impl Content {
     ///
     /// Returns [`ReadError::Other`] if the state digest or the header differs.
     pub fn check(&self, taken: &Taken, application: &Digest) -> Result<(), ReadError> {
-        let mut state = State::of(&self.parts, &self.register);
+        let mut state = State::of(&self.parts, &self.register, &self.ids);
         let memory = self.memory.iter();
         memory.for_each(|(name, executed)| state.entry(&name, &executed));
         let (got, want) = (state.finish(application), taken.state);

@@ -4,10 +4,12 @@
 //! field, as `docs/reference/formats.md` specifies, so that it does not depend on a serialisation
 //! library. `checkpoints::snapshot` uses the same functions for a checkpoint's state digest.
 
+use std::sync::Arc;
+
 use consortium_crypto::{Digest, Domain, Hasher};
 use consortium_membership::register::Register;
 
-use super::{Ledger, Name, Parts};
+use super::{IdChunk, Ledger, Name, Parts};
 use crate::contract::Executed;
 
 impl Ledger {
@@ -17,6 +19,7 @@ impl Ledger {
     pub fn digest(&self) -> Digest {
         let mut hasher = Hasher::new(Domain::State);
         hash_base(&self.parts, &self.register, &mut hasher);
+        hash_ids(&self.id_chunks(), &mut hasher);
         hasher.update(&(self.memory.len() as u64).to_le_bytes());
         let mut entry = Vec::new();
         for (name, executed) in self.all_executed() {
@@ -45,6 +48,17 @@ pub(crate) fn hash_base(parts: &Parts, register: &Register, hasher: &mut Hasher)
     parts.views.hash_into(hasher);
     parts.snapshots.hash_into(hasher);
     register.hash_into(hasher);
+}
+
+/// Hashes the agreed table of ids. It adds nothing if the table is empty, as it is before format 4.
+pub(crate) fn hash_ids(chunks: &[Arc<IdChunk>], hasher: &mut Hasher) {
+    if !chunks.is_empty() {
+        hasher.update(b"ids");
+        hasher.update(&(chunks.len() as u64).to_le_bytes());
+    }
+    for chunk in chunks {
+        hasher.update(&chunk.to_bytes());
+    }
 }
 
 /// Appends the bytes that are hashed for one remembered transaction to `out`.

@@ -97,6 +97,7 @@ impl Ledger {
             self.memory.extend(name, *expiry);
         }
         self.charge_memory(&before, &block.judgement.reserved, block.height);
+        let ids = self.record_ids(&block, &executed);
         let answers = self.answers(&block.judgement, executed);
         assert!(
             self.memory.len() <= remembered_most(&self.parameters, &self.register),
@@ -113,6 +114,7 @@ impl Ledger {
             digest: self.tip_digest,
             answers: postponed.among(answers),
             receipts,
+            ids,
             nodes: Arc::new(nodes),
             register: (before != self.register).then(|| Arc::clone(&self.register)),
         })
@@ -227,6 +229,7 @@ impl Ledger {
                 Verdict::Executed(next.expect("each executed transaction must have an outcome"))
             }
             Fate::Repeats => Verdict::Repeated(recall(name)),
+            Fate::Completed(at) => Verdict::Completed(judgement.completed[*at as usize]),
             Fate::Conflict => Verdict::Conflict,
             Fate::Expired => Verdict::Expired,
             Fate::Busy => Verdict::Busy,

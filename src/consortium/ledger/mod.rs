@@ -9,7 +9,8 @@
 //! - Blocks are applied in height order, without gaps.
 //! - The state changes only in [`Ledger::finish`].
 //! - Once a transaction has executed, no transaction with the same client and sequence number
-//!   executes until the first one has expired.
+//!   executes until the first one has expired. From format 4, a transaction with an id is
+//!   protected for a day (see `ids`).
 //! - Governance operations, such as votes, are executed by the ledger and never reach the
 //!   application. However, a successful vote can tell the application to execute an operation.
 //! - Members that have applied the same blocks have the same [`Ledger::digest`].
@@ -17,6 +18,7 @@
 mod courses;
 pub(crate) mod digest;
 mod finish;
+mod ids;
 mod memory;
 mod memory_shares;
 mod parts;
@@ -45,6 +47,8 @@ use consortium_machine::mutants::{self, Mutant};
 use consortium_membership::register::{self, Register, ThresholdKey};
 
 pub use self::finish::FinishError;
+pub(crate) use self::ids::CHUNK_BYTES_MAX;
+pub use self::ids::{IdChange, IdChunk, IdScope, id_shares, id_step_blocks, ids_limit};
 #[doc(hidden)]
 pub use self::memory::{ByPlace, ExternalEntry, ExternalMemory};
 pub use self::memory::{Entries, Memory};
@@ -146,6 +150,7 @@ pub struct Ledger {
     parts: Parts,
     tip_digest: Digest,
     memory: Memory,
+    ids: ids::Ids,
     under_way: Option<UnderWay>,
     /// The step of a view change that the next block should take, if any: freezing the membership
     /// list or selecting the next committee.
@@ -179,6 +184,7 @@ impl Ledger {
             tip_digest: parts.tip.digest(),
             parts,
             memory: Memory::default(),
+            ids: ids::Ids::default(),
             under_way: None,
             due: None,
             made: None,
@@ -196,7 +202,8 @@ impl Ledger {
     }
 
     /// Restores a ledger from its saved [`Ledger::parts`], [`Ledger::register`] and
-    /// [`Ledger::entries`]. If `register` is `None`, the genesis register is used.
+    /// [`Ledger::entries`]. If `register` is `None`, the genesis register is used. The caller must
+    /// then add the stored ids with [`Ledger::with_ids`].
     ///
     /// # Errors
     ///
@@ -419,7 +426,11 @@ impl Applied {
                 Verdict::Executed(executed) | Verdict::Repeated(executed) => {
                     Some((name, remembered(executed)))
                 }
-                Verdict::Conflict | Verdict::Expired | Verdict::Busy | Verdict::NotListed => None,
+                Verdict::Completed(_)
+                | Verdict::Conflict
+                | Verdict::Expired
+                | Verdict::Busy
+                | Verdict::NotListed => None,
             }
         })
     }

@@ -87,4 +87,10 @@ pub enum RestoreError {
         /// The transaction's sequence number.
         sequence: u64,
     },
+    /// A stored chunk of ids is out of order, follows a gap or repeats an id.
+    #[error("stored chunk {chunk} of the ids does not continue the previous one")]
+    Ids {
+        /// The number of the chunk.
+        chunk: u64,
+    },
 }

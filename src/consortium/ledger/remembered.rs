@@ -1,7 +1,8 @@
 //! Responds to resubmitted transactions with their remembered results, without ordering them again.
 //!
 //! A verdict is given here only if ordering the transaction would produce the same verdict and
-//! change nothing.
+//! change nothing. The exception is a remembered id, which is reported even if the transaction has
+//! expired, or if the ledger's format would let it execute again.
 
 use consortium_blocks::{CheckedBatch, Group, Transaction};
 use consortium_crypto::PublicKey;
@@ -19,12 +20,12 @@ impl Ledger {
     /// for longer. In these cases the result is `None`. It is also `None` if all the transactions
     /// have simply expired, because [`Ledger::admits`] reports that in more detail.
     pub fn recall(&self, group: &Group) -> Option<Vec<Answer>> {
-        let client = group.client;
+        let (client, is_alone) = (group.client, group.transactions.len() == 1);
         let recalled = group.transactions.iter().map(|transaction| {
             Some(Answer {
                 client,
                 sequence: transaction.sequence,
-                verdict: self.recall_one(&client, transaction)?,
+                verdict: self.recall_one(&client, transaction, is_alone)?,
             })
         });
         let answers = recalled.collect::<Option<Vec<Answer>>>()?;
@@ -33,7 +34,12 @@ impl Ledger {
         (!is_plain).then_some(answers)
     }
 
-    fn recall_one(&self, client: &PublicKey, transaction: &Transaction) -> Option<Verdict> {
+    fn recall_one(
+        &self,
+        client: &PublicKey,
+        transaction: &Transaction,
+        is_alone: bool,
+    ) -> Option<Verdict> {
         let (height, expiry) = (self.height(), transaction.expiry);
         if !self.may_submit(client, &transaction.operation) {
             return None;
@@ -43,6 +49,14 @@ impl Ledger {
         let is_same = before.is_some_and(|e| e.operation == transaction.digest());
         if let Some(entry) = before.filter(|e| is_same && expiry <= e.expiry) {
             return Some(Verdict::Repeated(self.memory.executed(entry)));
+        }
+        // While the whole result is remembered, a retry is ordered, so that it extends the expiry.
+        let can_extend = before.is_some_and(|e| e.expiry > height) && expiry > height;
+        if is_alone
+            && !can_extend
+            && let Some(verdict) = self.recall_id(&name, transaction)
+        {
+            return Some(verdict);
         }
         let most = height.plus(self.parameters.expiry_blocks_max.into());
         let is_inherited = self.inherited.get(&name).is_some_and(|last| *last > height);
@@ -66,8 +80,12 @@ impl Ledger {
             transaction.expiry <= before.expiry || is_taken()
         };
         let is_over = |transaction: &Transaction| {
-            let before = self.memory.get(&(group.client, transaction.sequence));
-            transaction.expiry <= height || before.is_some_and(|e| settles(e, transaction))
+            let name = (group.client, transaction.sequence);
+            let is_settled = match self.memory.get(&name) {
+                Some(before) => settles(before, transaction),
+                None => group.transactions.len() == 1 && self.ids.agreed(&name).is_some(),
+            };
+            transaction.expiry <= height || is_settled
         };
         group.transactions.iter().all(is_over) && !mutants::is(Mutant::TakenAgain)
     }

@@ -17,7 +17,7 @@ use consortium_crypto::Hasher;
 use consortium_membership::register::Register;
 use serde::{Deserialize, Serialize};
 
-use super::{Ledger, Parts};
+use super::{IdChunk, Ledger, Parts};
 
 /// The minimum number of blocks between the last snapshot and one that a member requests, so that a
 /// member cannot force one after every block.
@@ -49,6 +49,8 @@ pub struct Base {
     pub parts: Parts,
     /// The on-chain membership state: the members, governance proposals and clients.
     pub register: Arc<Register>,
+    /// The agreed table of ids.
+    pub ids: Vec<Arc<IdChunk>>,
 }
 
 /// Returns how many bytes a transaction group counts towards the next snapshot: its operations plus
@@ -137,6 +139,7 @@ impl Ledger {
         (open.height == self.height()).then(|| Base {
             parts: self.parts.clone(),
             register: Arc::clone(&self.register),
+            ids: self.id_chunks(),
         })
     }
 

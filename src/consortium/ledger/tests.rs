@@ -1,6 +1,7 @@
 //! The ledger agrees with a naive one that keeps everything in lists.
 
 mod groups;
+mod ids;
 mod own;
 mod shares;
 mod signers;
@@ -107,6 +108,7 @@ fn kinds(applied: &Applied) -> Vec<&'static str> {
     let kind = |answer: &Answer| match answer.verdict {
         Verdict::Executed(_) => "executed",
         Verdict::Repeated(_) => "repeated",
+        Verdict::Completed(_) => "completed",
         Verdict::Conflict => "conflict",
         Verdict::Expired => "expired",
         Verdict::Busy => "busy",
@@ -118,7 +120,11 @@ fn kinds(applied: &Applied) -> Vec<&'static str> {
 fn told(answer: &Answer) -> &Executed {
     match &answer.verdict {
         Verdict::Executed(executed) | Verdict::Repeated(executed) => executed,
-        Verdict::Conflict | Verdict::Expired | Verdict::Busy | Verdict::NotListed => {
+        Verdict::Completed(_)
+        | Verdict::Conflict
+        | Verdict::Expired
+        | Verdict::Busy
+        | Verdict::NotListed => {
             panic!("{answer:?} tells of no execution")
         }
     }

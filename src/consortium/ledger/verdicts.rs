@@ -13,9 +13,11 @@ use consortium_crypto::{Digest, Domain, PublicKey};
 use consortium_machine::mutants::{self, Mutant};
 
 use super::super::lookup::Lookup;
+use super::ids::{IdRoom, is_marked};
 use super::memory::ClientMemory;
 use super::memory_shares::MemoryRoom;
 use super::{Ledger, Name};
+use crate::contract::Completed;
 
 /// The decision for one transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,11 +26,14 @@ pub(super) enum Fate {
     Executes,
     /// The same transaction is remembered, or executes earlier in this block.
     Repeats,
+    /// The table of ids has the same transaction. The number is an index into
+    /// [`Judgement::completed`].
+    Completed(u32),
     /// The client has used this sequence number for a different operation.
     Conflict,
     /// The expiry height has passed or is too far ahead.
     Expired,
-    /// There is no room to remember the transaction.
+    /// There is no room to remember the transaction or its id.
     Busy,
     /// The client may not submit this operation.
     NotListed,
@@ -49,6 +54,8 @@ pub(super) struct Fresh {
     pub(super) expiry: Height,
     /// The encoded operation.
     pub(super) operation: Bytes,
+    /// The account that pays for the transaction's id, if one is to be recorded.
+    pub(super) id_account: Option<u32>,
 }
 
 /// The decisions for all transactions of a block.
@@ -58,6 +65,8 @@ pub(super) struct Judgement {
     pub(super) fates: Vec<(Name, Fate)>,
     /// The transactions that execute, in order.
     pub(super) fresh: Vec<Fresh>,
+    /// The transactions that are remembered only by their ids.
+    pub(super) completed: Vec<Completed>,
     /// The already executed transactions that appear again in this block with a later expiry
     /// height. Each is paired with its new expiry height.
     pub(super) extended: Vec<(Name, Height)>,
@@ -95,6 +104,8 @@ pub(super) fn judge(ledger: &Ledger, height: Height, groups: Vec<Group>) -> Judg
     let count = groups.iter().map(|group| group.transactions.len()).sum();
     let mut block = BlockJudge {
         room: has_quotas.then(|| MemoryRoom::new(ledger, count)),
+        id_room: None,
+        count,
         ledger,
         height,
         most: height.plus(ledger.parameters.expiry_blocks_max.into()),
@@ -137,6 +148,10 @@ struct BlockJudge<'a> {
     held: usize,
     /// The room that each account has. Below format 3, only `held` limits the transactions.
     room: Option<MemoryRoom<'a>>,
+    /// The room for ids, which is measured when the first one needs it.
+    id_room: Option<IdRoom>,
+    /// The number of transactions in the block.
+    count: usize,
     /// A number for each client in this block, which is quicker to hash than its key.
     clients: Lookup<PublicKey, usize>,
     /// The index in [`Judgement::fresh`] of each transaction that executes in this block, by its
@@ -151,6 +166,8 @@ struct GroupContext<'a> {
     /// The client's number in [`BlockJudge::clients`].
     number: usize,
     group: Digest,
+    /// Whether the group has only one transaction, which can then have an id.
+    is_alone: bool,
     memory: ClientMemory<'a>,
 }
 
@@ -163,6 +180,7 @@ impl<'a> BlockJudge<'a> {
             client: group.client,
             number,
             group: group.digest,
+            is_alone: group.transactions.len() == 1,
             memory: self.ledger.memory.client(&group.client),
         }
     }
@@ -211,6 +229,23 @@ impl<'a> BlockJudge<'a> {
             }
             return Fate::Repeats;
         }
+        let (ledger, mut id_account) = (self.ledger, None);
+        if context.is_alone {
+            if let Some(record) = ledger.ids.agreed(&name) {
+                let Some(completed) = record.completed(digest) else {
+                    return Fate::Conflict;
+                };
+                self.judgement.completed.push(completed);
+                return Fate::Completed(self.judgement.completed.len() as u32 - 1);
+            }
+            if is_marked(&transaction, &ledger.parameters) {
+                let room = (self.id_room).get_or_insert_with(|| IdRoom::new(ledger, self.count));
+                id_account = room.take(ledger, &name.0);
+                if id_account.is_none() && ledger.rules_in_effect().has_format_4() {
+                    return Fate::Busy;
+                }
+            }
+        }
         let has_room = match &mut self.room {
             Some(room) => room.take(&name.0, &transaction.operation, expiry),
             None => self.held < self.ledger.parameters.remembered_max as usize,
@@ -227,6 +262,7 @@ impl<'a> BlockJudge<'a> {
             digest,
             expiry,
             operation: transaction.operation,
+            id_account,
         });
         Fate::Executes
     }

@@ -16,7 +16,7 @@ use consortium_replica::{Executed, Verdict};
 
 use super::host::not_found;
 use super::signed_reply::reply;
-use super::{group_proof, responses, retention};
+use super::{group_proof, late_retries, responses, retention};
 use crate::handle::{Handle, Parts};
 use crate::intake::pending_replies::{Settled, Settlement};
 use crate::store::long_results::{is_long, is_truncated};
@@ -32,6 +32,7 @@ pub(crate) fn proved(
     wait: Wait,
 ) -> DeferredAnswers {
     let parts = &*handle.parts;
+    late_retries::add_first_results(parts, &mut settlement);
     let proof = group_proof::bind(parts, group, &mut settlement);
     let signed_replies = match wait {
         Wait::Durable => signed_replies(parts, &settlement, proof.as_ref()),
@@ -103,7 +104,12 @@ fn signed_replies(
 /// If so, the member must read from disk to build the response.
 pub(crate) fn has_repeats(settlement: &Settlement) -> bool {
     let mut all = settlement.transactions.iter();
-    all.any(|(_, settled)| matches!(settled, Settled::Answered(Verdict::Repeated(_), _)))
+    all.any(|(_, settled)| {
+        matches!(
+            settled,
+            Settled::Answered(Verdict::Repeated(_) | Verdict::Completed(_), _)
+        )
+    })
 }
 
 /// Returns one response for each transaction of a submission.
@@ -136,6 +142,13 @@ pub(crate) fn answers(parts: &Parts, settlement: Settlement, wait: Wait) -> Answ
                 &executed,
                 proofs::header_digest(&parts.index, executed.height).ok(),
             ),
+            Settled::Answered(Verdict::Completed(first), _) => {
+                api::Settled::Refused(api::Refused {
+                    client,
+                    sequence,
+                    error: late_retries::without_result(first),
+                })
+            }
             Settled::Answered(Verdict::Conflict, _) => refused(Refusal::Conflict),
             Settled::Answered(Verdict::Expired, _) => refused(Refusal::Expired {
                 reason: "the transaction's expiry height has passed or is too far ahead".into(),
@@ -164,8 +177,13 @@ pub(crate) fn answers(parts: &Parts, settlement: Settlement, wait: Wait) -> Answ
 fn why_busy(parts: &Parts, client: &PublicKey) -> api::Problem {
     if super::usage::has_room_to_remember(parts, client) {
         let help = "The transaction had no effect. Send it again with the same sequence number.";
+        let message = if super::usage::lacks_room_for_ids(parts, client) {
+            "busy: the signer has no room left for ids, or has used its share of the block's work"
+        } else {
+            "busy: the signer has used its share of the block's work"
+        };
         return api::Problem {
-            message: "busy: the signer has used its share of the block's work".into(),
+            message: message.into(),
             help: help.into(),
             ..Refusal::Busy { retry_after_ms: 50 }.into()
         };

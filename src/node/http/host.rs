@@ -14,7 +14,7 @@ use consortium_blocks::proof::Proof;
 use consortium_blocks::{Chance, Genesis, Header, SignedGroup, Step};
 use consortium_committee::{Height, ViewId};
 use consortium_crypto::{PublicKey, SecretKey};
-use consortium_replica::Denied;
+use consortium_replica::{Denied, Executed};
 use futures_util::TryStreamExt;
 use tokio::task::JoinError;
 
@@ -26,6 +26,7 @@ use super::values::{certified_value, present_value, state_proofs};
 use super::{metrics, overlay, peer_warnings, records, responses, retention};
 use crate::handle::{Handle, Parts};
 use crate::intake::pending_replies::{Promise, Refused, Response};
+use crate::messages::ToReplica;
 use crate::store::proofs::{self, LookupError};
 
 impl api::Host for Handle {
@@ -46,7 +47,15 @@ impl api::Host for Handle {
         Box::pin(async move {
             refuse_if_removed(&self.parts)?;
             let settlement = Handle::submit(self, group, promise(wait)).await;
-            Ok(answers(&self.parts, settlement.map_err(refusal)?, wait))
+            let mut settlement = settlement.map_err(refusal)?;
+            if has_repeats(&settlement) {
+                let read = move |parts: &Parts| {
+                    super::late_retries::add_first_results(parts, &mut settlement);
+                    Ok(answers(parts, settlement, wait))
+                };
+                return self.read_in_turn(&TRANSACTIONS, read).await;
+            }
+            Ok(answers(&self.parts, settlement, wait))
         })
     }
 
@@ -339,15 +348,30 @@ impl Handle {
         with_proof: bool,
     ) -> Result<api::Transaction, Refusal> {
         let recalled = self.recall(client, sequence).await.map_err(refusal)?;
-        let executed = recalled.ok_or_else(|| Refusal::NotFound {
-            what: format!("transaction {sequence} of {client}"),
-        })?;
+        let executed = match recalled {
+            Some(executed) => executed,
+            None => self.look_up_id(client, sequence).await?,
+        };
         let read = move |parts: &Parts| transaction(parts, client, sequence, &executed, with_proof);
         if with_proof {
             self.read_in_turn(&TRANSACTIONS, read).await
         } else {
             self.read(read).await
         }
+    }
+
+    /// Returns the result of a transaction of which the ledger remembers only the id.
+    async fn look_up_id(&self, client: PublicKey, sequence: u64) -> Result<Executed, Refusal> {
+        let what = format!("transaction {sequence} of {client}");
+        let height = self.ask_replica(|reply| ToReplica::RecallId(client, sequence, reply));
+        let Some(height) = height.await.map_err(refusal)? else {
+            return Err(Refusal::NotFound { what });
+        };
+        let read = move |parts: &Parts| {
+            let first = super::late_retries::first_result(parts, &(client, sequence), height);
+            first.map_err(|error| retention::missing(parts, &what, height, error))
+        };
+        self.read_in_turn(&TRANSACTIONS, read).await
     }
 
     /// Adds the view chain to `proof`, if there is one.

@@ -20,6 +20,7 @@ mod health;
 mod health_metrics;
 pub(super) mod host;
 mod jobs;
+mod late_retries;
 pub(super) mod metrics;
 mod overlay;
 pub(super) mod peer_warnings;

@@ -4,6 +4,7 @@
 //! - The transaction's sequence number is derived from the caller's `id` and the signing
 //!   key. If several members share that key, a caller can retry at any of them without executing
 //!   the operation twice.
+//! - The expiry marks the transaction as having an id exactly if the caller gave one.
 //! - A value that must stay erasable (a forgettable value) never gets into a block, because an
 //!   operation that contains such a value is not signed.
 //! - Nothing that only a reader of a confidential space may sign is signed for a caller.
@@ -12,18 +13,16 @@ use consortium_api::{self as api, Refusal};
 use consortium_application::Service;
 use consortium_application::records::needs_reader;
 use consortium_application::records::wanted::{forgettable_space, plain_keys};
-use consortium_blocks::{SignedGroup, Signer, Transaction};
+use consortium_blocks::{Parameters, SignedGroup, Signer, Transaction};
 use consortium_committee::Height;
 use consortium_crypto::{Domain, Hasher, PublicKey, SecretKey};
+use consortium_replica::ledger::id_step_blocks;
 
 use crate::handle::Parts;
 use crate::keys;
 
 /// The most blocks for which an operation signed here stays valid.
 const EXPIRY_BLOCKS: u64 = 5_000;
-/// The number of steps into which the validity period is divided. Expiry heights are rounded down
-/// to a multiple of one step.
-const EXPIRY_STEPS: u64 = 5;
 
 /// Signs `operation` with the member's client key.
 pub(crate) fn sign(parts: &Parts, operation: &api::Operation) -> Result<SignedGroup, Refusal> {
@@ -75,11 +74,14 @@ fn sign_with(
         return Err(Refusal::Invalid { reason });
     }
     let sequence = sequence(&secret.public(), operation.id.as_deref())?;
-    let ahead = u64::from(parts.who.genesis.parameters.expiry_blocks_max);
-    let ahead = EXPIRY_BLOCKS.min(ahead - ahead / 10).max(1);
+    let height = parts.shared_status.tip().header.height;
     let transaction = Transaction {
         sequence,
-        expiry: expiry(parts.shared_status.tip().header.height, ahead),
+        expiry: expiry(
+            height,
+            &parts.who.genesis.parameters,
+            operation.id.is_some(),
+        ),
         operation: bytes.into(),
     };
     let chain = parts.who.genesis.chain();
@@ -106,16 +108,22 @@ fn check_forgettable(parts: &Parts, operation: &[u8]) -> Result<(), Refusal> {
     Err(Refusal::Invalid { reason })
 }
 
-/// Returns the expiry height for an operation that is signed at `height` and may wait for up to
-/// `ahead` blocks.
+/// Returns the expiry height for an operation that is signed at `height`.
 ///
-/// The expiry is rounded down, so that members whose heights differ by a few blocks usually choose
-/// the same expiry. If a caller sends the same request to several members, they then sign identical
-/// bytes, and the copies are recognised as one submission.
-fn expiry(height: Height, ahead: u64) -> Height {
-    let step = (ahead / EXPIRY_STEPS).max(1);
-    let last = height.plus(ahead).0;
-    Height(last - last % step)
+/// With an id, the expiry is rounded down, which tells the ledger to remember the id. Members whose
+/// heights differ by a few blocks then usually sign identical bytes, so copies of a request that a
+/// caller sends to several members are recognised as one submission.
+fn expiry(height: Height, parameters: &Parameters, has_id: bool) -> Height {
+    let (most, step) = (
+        u64::from(parameters.expiry_blocks_max),
+        id_step_blocks(parameters),
+    );
+    let last = height.plus(EXPIRY_BLOCKS.min(most - most / 10).max(1)).0;
+    Height(if has_id {
+        last - last % step
+    } else {
+        last - u64::from(step > 1 && last.is_multiple_of(step))
+    })
 }
 
 /// Derives the sequence number from the client key and the request id, or else picks it at random.
@@ -139,18 +147,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn members_a_few_blocks_apart_sign_the_same_bytes() {
-        for (ahead, step) in [(5_000, 1_000), (14, 2), (1, 1)] {
-            for height in [0, 1, 999, 1_000, 123_456] {
-                let last = expiry(Height(height), ahead);
-                let waits = last.0 - height;
-                assert!(
-                    (ahead - step + 1..=ahead).contains(&waits),
-                    "{ahead}: {waits}"
-                );
-                assert!(expiry(Height(height + 1), ahead).0 - last.0 <= step);
-            }
+    fn only_an_id_gets_a_rounded_expiry() {
+        for (expiry_blocks_max, height, with_id, without) in [
+            (100_000, 0, 5_000, 4_999),
+            (100_000, 999, 5_000, 5_999),
+            (100_000, 1_000, 6_000, 5_999),
+            (60, 4, 57, 58),
+            (60, 6, 60, 59),
+            (16, 7, 22, 22),
+        ] {
+            let parameters = Parameters {
+                expiry_blocks_max,
+                ..Parameters::default()
+            };
+            let got = [true, false].map(|has_id| expiry(Height(height), &parameters, has_id).0);
+            assert_eq!(got, [with_id, without], "{expiry_blocks_max} at {height}");
         }
-        assert_eq!(expiry(Height(7), 5_000), expiry(Height(900), 5_000));
     }
 }

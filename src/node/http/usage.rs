@@ -12,6 +12,7 @@ use consortium_blocks::quota::{Division, Resource, UNNAMED};
 use consortium_blocks::time;
 use consortium_crypto::PublicKey;
 use consortium_membership::register::Charge;
+use consortium_replica::ledger::{id_shares, ids_limit};
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
@@ -29,6 +30,8 @@ const WARNING_DAYS: f64 = 30.0;
 const FORECAST_DAYS_MAX: f64 = 36_525.0;
 const STORAGE_REMEDY: &str =
     "free some, or vote with `consortium quota share` or `consortium quota remove-data`";
+/// The name under which the table of ids is reported.
+const IDS: &str = "ids";
 
 /// Returns the use of all resources in the newest state.
 pub(super) fn usage(parts: &Parts) -> Usage {
@@ -73,7 +76,35 @@ pub(super) fn usage(parts: &Parts) -> Usage {
             .extend(forecast(&mut report, now_us, daily_growth));
         usage.resources.push(report);
     }
+    if let Some(report) = ids_report(parts) {
+        usage.warnings.extend(warnings(&report));
+        usage.resources.push(report);
+    }
     usage
+}
+
+/// Describes the table of ids, which exists from format 4. Ids expire, so there is no forecast.
+fn ids_report(parts: &Parts) -> Option<ResourceUsage> {
+    let (_, register) = parts.shared_status.register();
+    if !register.rules_in_effect().has_format_4() {
+        return None;
+    }
+    let (members, parameters) = (register.voters_names(), &parts.who.genesis.parameters);
+    let shares = id_shares(parameters, &register.shares());
+    let (resource, limit) = (Resource::Transactions, ids_limit(parameters));
+    let division = Some(Division::new(limit, &members).voted(&shares, resource));
+    let names = members.iter().map(|name| &**name).chain([UNNAMED]);
+    let (used, none) = (parts.shared_status.ids(), BTreeMap::new());
+    let mut report = report(resource, limit, division, names.collect(), &used, &none);
+    report.resource = IDS.into();
+    Some(report)
+}
+
+/// Returns whether a write of `client` with an id would be rejected for lack of room.
+pub(super) fn lacks_room_for_ids(parts: &Parts, client: &PublicKey) -> bool {
+    let (height, register) = parts.shared_status.register();
+    let signer = register.signer(client, height.next());
+    ids_report(parts).is_some_and(|it| !has_room(&it, signer.member(), false))
 }
 
 /// Returns whether the ledger has shares, and the account of `client` has room for more remembered
@@ -180,6 +211,9 @@ fn warnings(report: &ResourceUsage) -> Vec<String> {
     let resource = &report.resource;
     let remedy = if resource == Resource::Transactions.name() {
         "sign with an earlier expiry, or vote for a larger share with `consortium quota share`"
+    } else if resource == IDS {
+        "write fewer ids a day, or vote for a larger share of transactions with `consortium quota \
+         share`"
     } else {
         STORAGE_REMEDY
     };

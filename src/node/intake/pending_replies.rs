@@ -130,6 +130,9 @@ impl Asked {
             {
                 Settled::Answered(Verdict::Conflict, *block)
             }
+            Settled::Answered(Verdict::Completed(it), block) if it.operation != self.operation => {
+                Settled::Answered(Verdict::Conflict, *block)
+            }
             Settled::Ordered(_) | Settled::Answered(..) => settled,
         }
     }
@@ -170,6 +173,7 @@ impl PendingReply {
         let heights = self.transactions.iter().map(|asked| match &asked.settled {
             Some(Settled::Ordered(height)) => *height,
             Some(Settled::Answered(Verdict::Executed(e) | Verdict::Repeated(e), _)) => e.height,
+            Some(Settled::Answered(Verdict::Completed(completed), _)) => completed.height,
             Some(Settled::Answered(..)) | None => Height(0),
         });
         heights.max().unwrap_or_default()

@@ -13,7 +13,7 @@ fn application() -> Box<dyn Application> {
     Box::new(Kv::new())
 }
 
-/// A state of three keys, and two names that were used.
+/// A state of three keys, two names that were used, and one id.
 fn carried() -> (PredecessorState, Box<dyn Application>) {
     let mut kv = application();
     let puts: Vec<Vec<u8>> = (b'a'..=b'c')
@@ -33,8 +33,11 @@ fn carried() -> (PredecessorState, Box<dyn Application>) {
         sealed: true,
     });
     let name = |n: u8| ((PublicKey(Digest([n; 32])), u64::from(n)), Height(n.into()));
+    // The chunk's number and times are 0, and it has one account with one record.
+    let chunk = [&[0; 24][..], &[1, 0, 0, 0].repeat(3), &[7; 24]].concat();
     let carried = PredecessorState {
         names: Arc::new((1..=2).map(name).collect()),
+        ids: vec![Arc::new(IdChunk::from_bytes(&chunk).expect("a chunk"))],
         source: Source::Memory(kv.entries().collect()),
         register: None,
     };
@@ -70,7 +73,11 @@ fn a_state_file_reads_back_beside_the_document_that_names_it() {
     carried.write(&path).expect("it is new");
     assert!(carried.write(&path).is_err(), "nothing is overwritten");
     let read = load(&genesis).expect("it fits").expect("it is there");
-    assert_eq!(read.names, carried.names);
+    assert_eq!((&read.names, &read.ids), (&carried.names, &carried.ids));
+    assert_eq!(
+        read.pass_to(Ledger::genesis(&genesis)).id_chunks(),
+        read.ids
+    );
     assert!(read.entries().expect("it opens").flatten().eq(kv.entries()));
     let mut filled = application();
     read.fill(&mut *filled).expect("it fits");
@@ -98,7 +105,7 @@ fn a_state_file_reads_back_beside_the_document_that_names_it() {
 
     // With the note, a start skips the entries, but damaged ones are still never loaded.
     read.note_checked();
-    let (in_names, in_value) = (60, whole.len() - 1);
+    let (in_names, in_value) = (145, whole.len() - 1);
     for place in [in_names, in_value] {
         let mut bytes = whole.clone();
         bytes[place] ^= 1;

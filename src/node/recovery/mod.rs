@@ -338,6 +338,9 @@ fn index_records(
         start.files.clone(),
     );
     let mut table_writer = table_writer.map_err(IndexError::from)?;
+    if start.is_fresh {
+        table_writer.inherit_ids(start.ledger.id_chunks());
+    }
     if opening.carried.is_some() && start.is_fresh && start.pages.is_none() {
         let entries = start.application.entries();
         let changes = entries.map(|(key, value)| (key, Some(value)));

@@ -11,7 +11,7 @@ use consortium_blocks::codec;
 use consortium_committee::Height;
 use consortium_host::snapshots::{StoredSnapshot, UnreadableError};
 use consortium_replica::Ledger;
-use consortium_replica::ledger::RestoreError;
+use consortium_replica::ledger::{IdScope, RestoreError};
 use consortium_replica::snapshot::Content;
 use consortium_storage::{Batch, PageFile, Position, Range, TableError, Tables};
 
@@ -20,17 +20,19 @@ use crate::error::{NodeError, damaged};
 use crate::predecessor_state::PredecessorState;
 use crate::store::audit_notes::AUDIT_NOTES;
 use crate::store::index::{self, StoredResult};
-use crate::store::receipt_tiles;
 use crate::store::result_rows::result_rows;
 use crate::store::saved_state::save_whole;
 use crate::store::snapshot_store::SnapshotStore;
 use crate::store::state_runs::StateRuns;
 use crate::store::table_writer::{Boundary, Files, STANDING, Standing, thin_out};
+use crate::store::{ids, receipt_tiles};
 
 /// The maximum number of rows in one database commit.
 const ROWS_AT_ONCE: usize = 8192;
 /// The maximum size of one database commit, in bytes.
 const BYTES_AT_ONCE: usize = 16 << 20;
+/// The number of chunks of ids in one database commit. Each has up to 32 KiB.
+const ID_CHUNKS_AT_ONCE: usize = 512;
 /// The memory overhead of one application entry.
 const ENTRY_BYTES: usize = 128;
 
@@ -132,9 +134,11 @@ fn ledger(opening: &Opening<'_>, content: Content) -> Result<(Ledger, Height), R
         parts,
         register,
         memory,
+        ids,
     } = content;
     let height = parts.tip.height;
     let ledger = Ledger::restore(opening.genesis, parts, Some(register), memory)?;
+    let ledger = ledger.with_ids(IdScope::Agreed, ids)?;
     let ledger = match opening.carried.map(PredecessorState::names) {
         Some(names) => ledger.inheriting(names),
         None => ledger,
@@ -231,6 +235,14 @@ fn fill(
         });
     }
     write(results)?;
+    for chunks in content.ids.chunks(ID_CHUNKS_AT_ONCE) {
+        for chunk in chunks {
+            let key = ids::key(IdScope::Agreed, chunk.number());
+            batch.put(index::META, key, chunk.to_bytes());
+        }
+        tables.commit(std::mem::take(&mut batch))?;
+        waited_for(opening)?;
+    }
     for (key, row) in content.register.to_table_rows() {
         batch.put(index::META, key, row);
     }

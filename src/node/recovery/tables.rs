@@ -22,11 +22,11 @@ use super::remove_damaged_tables::make_way;
 use super::{Opening, Start};
 use crate::error::NodeError;
 use crate::store::application_entries::{ApplicationEntries, UNREAD};
-use crate::store::index;
 use crate::store::receipt_tiles;
 use crate::store::result_rows::{decode_results, expiry};
 use crate::store::saved_state::{is_paged, reopen};
 use crate::store::table_writer::{Files, STANDING, Standing, affirm, remembered_from};
+use crate::store::{ids, index};
 
 /// The names of all tables.
 pub const TABLES: [&str; 10] = [
@@ -89,7 +89,7 @@ pub(super) fn fresh(opening: &Opening<'_>, pages: Option<PageFile>) -> Start {
     let application = opening.application(pages.as_ref());
     let mut ledger = Ledger::genesis(opening.genesis);
     if let Some(carried) = opening.carried {
-        ledger = ledger.inheriting(carried.names());
+        ledger = carried.pass_to(ledger);
     }
     Start {
         ledger,
@@ -148,6 +148,10 @@ fn load(
             None => ledger,
         },
         Err(error) => return Ok(Err(error.to_string())),
+    };
+    let ledger = match ids::load(tables, ledger, &should_continue)? {
+        Ok(ledger) => ledger,
+        Err(why) => return Ok(Err(why)),
     };
     let mut application = opening.application(pages.as_ref());
     let loaded = if is_paged {

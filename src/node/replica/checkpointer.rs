@@ -408,6 +408,7 @@ mod tests {
             let base = Base {
                 parts: ledger.parts().clone(),
                 register: ledger.register().clone(),
+                ids: Vec::new(),
             };
             let snapshot = application::Snapshot {
                 height,

@@ -261,6 +261,10 @@ impl Driver {
                 // The caller may have stopped waiting.
                 reply.send(known).ok();
             }
+            ToReplica::RecallId(client, sequence, reply) => {
+                let height = self.replica.ledger().height_of_id(&(client, sequence));
+                reply.send(height).ok();
+            }
             ToReplica::Command(command) => self.handle(Input::Command(command)),
             ToReplica::Computed(job) => {
                 let now = self.clock.now();

@@ -115,7 +115,11 @@ pub fn kept_whole(applied: &Applied) -> Vec<StoredResult> {
                 (executed, Some((receipt.group, receipt.index)))
             }
             Verdict::Repeated(executed) => (executed, None),
-            Verdict::Conflict | Verdict::Expired | Verdict::Busy | Verdict::NotListed => continue,
+            Verdict::Completed(_)
+            | Verdict::Conflict
+            | Verdict::Expired
+            | Verdict::Busy
+            | Verdict::NotListed => continue,
         };
         kept.push(StoredResult {
             client: answer.client,

@@ -19,7 +19,7 @@ use consortium_committee::Height;
 use consortium_crypto::Digest;
 use consortium_membership::register::Register;
 use consortium_replica::Applied;
-use consortium_replica::ledger::{Parts, Snapshots, Views};
+use consortium_replica::ledger::{IdChange, IdChunk, IdScope, Parts, Snapshots, Views};
 use consortium_replica::log_records::Name;
 use consortium_storage::{Batch, Direction, PageFile, Position, Range, TableError, Tables};
 use serde::{Deserialize, Serialize};
@@ -147,6 +147,7 @@ struct Waiting {
     snapshots: Snapshots,
     kept: Arc<Vec<StoredResult>>,
     nodes: Arc<Vec<Digest>>,
+    ids: Vec<IdChange>,
     /// The digests of the block's batches. The flag is true if the block only refers to the batch,
     /// and false if it contains it.
     batches: Vec<(Digest, bool)>,
@@ -199,6 +200,8 @@ pub struct TableWriter {
     /// The height of each block and the highest expiry among its transactions, starting at the
     /// oldest block that has an unexpired transaction.
     remembered: VecDeque<(Height, Height)>,
+    /// The changes to the ids that the next commit writes.
+    ids: Vec<IdChange>,
 }
 
 impl TableWriter {
@@ -242,6 +245,7 @@ impl TableWriter {
             long_result_bytes: 0,
             span,
             remembered: [remembered].into(),
+            ids: Vec::new(),
         })
     }
 
@@ -253,6 +257,15 @@ impl TableWriter {
     ) -> Result<(), TableError> {
         let tables = &**self.index.tables();
         self.state.use_pages(application, pages, tables)
+    }
+
+    /// Buffers the ids with which a successor ledger starts.
+    pub(crate) fn inherit_ids(&mut self, chunks: Vec<Arc<IdChunk>>) {
+        self.ids.extend(chunks.into_iter().map(|chunk| IdChange {
+            scope: IdScope::Agreed,
+            number: chunk.number(),
+            chunk: Some(chunk),
+        }));
     }
 
     /// Records a durable log record.
@@ -332,6 +345,7 @@ impl TableWriter {
             snapshots: applied.snapshots,
             kept,
             nodes: Arc::clone(&applied.nodes),
+            ids: applied.ids.clone(),
             register: applied.register.clone(),
             batches: applied
                 .block
@@ -387,8 +401,10 @@ impl TableWriter {
                 .pop_front()
                 .expect("the queue must not be empty here");
             register = block.register.take().or(register);
+            self.ids.append(&mut block.ids);
             self.put_block(&mut batch, block)?;
         }
+        super::ids::put(&mut batch, std::mem::take(&mut self.ids));
         if let Some(register) = register {
             put_register(&mut batch, &register);
         }

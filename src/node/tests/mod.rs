@@ -7,6 +7,7 @@ mod cluster;
 mod damage;
 mod files;
 mod halts;
+mod ids;
 #[cfg(feature = "threshold")]
 mod links;
 mod long_results;

@@ -29,6 +29,7 @@ fn a_snapshot_is_cut_only_as_long_as_the_process_goes_on() {
             base: ledger::Base {
                 parts: ledger.parts().clone(),
                 register: ledger.register().clone(),
+                ids: ledger.id_chunks(),
             },
             memory: std::iter::empty::<(ledger::Name, Executed)>(),
             pieces: (0..PIECES).map(|number| Bytes::from(vec![number; PIECE])),
@@ -72,6 +73,7 @@ fn reusing_the_previous_pieces_gives_the_same_snapshot_even_after_they_were_dele
             base: ledger::Base {
                 parts: ledger.parts().clone(),
                 register: ledger.register().clone(),
+                ids: ledger.id_chunks(),
             },
             memory: std::iter::empty::<(ledger::Name, Executed)>(),
             pieces,

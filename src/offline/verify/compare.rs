@@ -16,6 +16,7 @@ use consortium_crypto::Digest;
 use consortium_membership::register::Register;
 use consortium_node::recovery;
 use consortium_node::store::audit_notes::AUDIT_NOTES;
+use consortium_node::store::ids;
 use consortium_node::store::index::{
     BATCHES, BLOCKS, CERTIFICATES, LONG_RESULTS, META, RESULTS, RUNS, SEQUENCES, row,
 };
@@ -24,7 +25,7 @@ use consortium_node::store::result_rows::result_rows;
 use consortium_node::store::saved_state::{PAGED, is_paged};
 use consortium_node::store::state_runs::{self, NAMED};
 use consortium_node::store::table_writer::{REMEMBERED, STANDING, Standing};
-use consortium_replica::ledger::{Parts, remembered};
+use consortium_replica::ledger::{IdChunk, IdScope, Parts, remembered};
 use consortium_replica::log_records::Name;
 use consortium_replica::{Applied, Ledger};
 use consortium_storage::{
@@ -149,6 +150,8 @@ pub(super) struct Compare {
     /// The membership list, and the Merkle frontier of the receipts, at the database's height. It
     /// is `None` until the replay has reached that height.
     reached: Option<(Arc<Register>, Frontier)>,
+    /// The agreed ids at the same height.
+    ids: Vec<Arc<IdChunk>>,
 }
 
 /// The batches in the part of the log that the database covers.
@@ -220,6 +223,7 @@ impl Compare {
             needed: BTreeMap::new(),
             base: None,
             reached: None,
+            ids: Vec::new(),
         };
         if floor > Height(0) {
             // Skip the pruned heights, because leftovers there are harmless. The log may still
@@ -330,6 +334,7 @@ impl Compare {
         self.memory(ledger, findings);
         let edge = ledger.parts().frontier.clone();
         self.reached = Some((Arc::clone(ledger.register()), edge));
+        self.ids = ledger.id_chunks();
     }
 
     /// Notes the batches of a block that the replay skips because it starts from a later snapshot.
@@ -607,6 +612,16 @@ impl Compare {
             // extra rows.
             let value = codec::encode(standing);
             cursor.expect(&*self.tables, STANDING, &value, &mut self.found);
+        }
+        for chunk in &self.ids {
+            let key = ids::key(IdScope::Agreed, chunk.number());
+            cursor.expect(&*self.tables, &key, &chunk.to_bytes(), &mut self.found);
+        }
+        // The local ids depend on when the member started, so a replay cannot reproduce them. The
+        // cursor itself reports a table that cannot be read.
+        let local = ids::rows(&*self.tables, IdScope::Local).map_while(Result::ok);
+        for (key, value) in local.flatten() {
+            cursor.expect(&*self.tables, &key, &value, &mut self.found);
         }
         cursor.finish(&*self.tables, &mut self.found);
     }

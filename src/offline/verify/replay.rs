@@ -14,7 +14,7 @@ use consortium_committee::Height;
 use consortium_crypto::Digest;
 use consortium_host::execute;
 use consortium_host::snapshots::{StoredSnapshot, UnreadableError};
-use consortium_replica::ledger::{ExternalMemory, Unsupported};
+use consortium_replica::ledger::{ExternalMemory, IdScope, Unsupported};
 use consortium_replica::{Applied, Block, Decided, Ledger};
 
 use super::VerifyError;
@@ -51,7 +51,7 @@ impl Replay {
 
     fn at(context: &Context, mut ledger: Ledger, application: Box<dyn Application>) -> Self {
         if let Some(carried) = context.carried() {
-            ledger = ledger.inheriting(carried.names());
+            ledger = carried.pass_to(ledger);
         }
         Self {
             good: (ledger.height(), ledger.tip_digest()),
@@ -122,6 +122,7 @@ impl Replay {
         let content = content.map_err(|error| error.to_string())?;
         let (parts, register) = (content.parts, Some(content.register));
         let ledger = Ledger::restore(&context.genesis, parts, register, content.memory);
+        let ledger = ledger.and_then(|it| it.with_ids(IdScope::Agreed, content.ids));
         let ledger = ledger.map_err(|error| error.to_string())?;
         let tip = ledger.tip().clone();
         if let Some(root) = &tip.state {

@@ -5,8 +5,11 @@
 //! different operations, or have an expiry that is out of range. The clients record which member
 //! admitted each transaction group, so that the liveness oracle can require those transactions to
 //! commit.
+//!
+//! A transaction whose expiry happens to mark it as having an id is signed again after it has
+//! expired, if the ledger was founded with format 4. It must still execute at most once.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use consortium_application::kv::Operation;
@@ -14,6 +17,8 @@ use consortium_blocks::{Genesis, Group, INLINE_BYTES_MAX, SignedGroup, Transacti
 use consortium_committee::Height;
 use consortium_crypto::internal::vouch;
 use consortium_crypto::{Digest, SecretKey, Verified};
+use consortium_membership::register::is_own;
+use consortium_replica::ledger::id_step_blocks;
 
 use super::spaces::Spaces;
 use crate::oracles::ledger::Name;
@@ -34,6 +39,8 @@ struct Client {
     secret: SecretKey,
     next: u64,
     past: Vec<Vec<Transaction>>,
+    /// The transactions whose ids the ledger must remember.
+    ids: Vec<Transaction>,
 }
 
 /// A signed group of transactions that a member admitted to its pool.
@@ -86,6 +93,9 @@ pub(crate) struct Clients {
     /// For each submitted group of transactions, the identifiers of its transactions and the latest
     /// of their expiry heights.
     sent: BTreeMap<Digest, (Vec<Name>, Height)>,
+    /// The names that were used in a larger group or for a ledger operation, so that they may have
+    /// executed without recording an id.
+    unmarked: BTreeSet<Name>,
     pub(crate) admitted: Vec<Admitted>,
     pub(crate) submitted: u64,
     pub(crate) denied: u64,
@@ -97,6 +107,7 @@ impl Clients {
             secret,
             next: 0,
             past: Vec::new(),
+            ids: Vec::new(),
         });
         Self {
             clients: clients.collect(),
@@ -106,6 +117,7 @@ impl Clients {
             large,
             spaces: None,
             sent: BTreeMap::new(),
+            unmarked: BTreeSet::new(),
             admitted: Vec::new(),
             submitted: 0,
             denied: 0,
@@ -120,6 +132,7 @@ impl Clients {
             secret,
             next: 0,
             past: Vec::new(),
+            ids: Vec::new(),
         });
         self.clients.extend(founders);
     }
@@ -133,7 +146,12 @@ impl Clients {
             // Resubmit an earlier group of transactions unchanged: either a random one or the
             // oldest.
             0..=2 if has_past => self.past(who),
-            3 | 4 if has_past => self.clients[who].past[0].clone(),
+            3 | 4 if has_past => {
+                if let Some(retry) = self.late_retry(who, height) {
+                    return self.send(who, vec![retry]);
+                }
+                self.clients[who].past[0].clone()
+            }
             // Resubmit earlier transactions, but grouped under a new signature.
             5 if has_past => {
                 let mut again = self.past(who);
@@ -170,6 +188,21 @@ impl Clients {
         let who = self.rng.index(self.clients.len());
         let transactions = self.fresh(who, height);
         self.sign(who, transactions, height)
+    }
+
+    /// Returns one of the client's expired transactions with an id, with a new expiry.
+    fn late_retry(&self, who: usize, height: Height) -> Option<Transaction> {
+        let (parameters, ids) = (&self.genesis.parameters, &self.clients[who].ids);
+        let key = self.clients[who].secret.public();
+        let is_late =
+            |it: &&Transaction| it.expiry <= height && !self.unmarked.contains(&(key, it.sequence));
+        let late = Vec::from_iter(ids.iter().filter(is_late));
+        let first = late.get(self.submitted as usize % late.len().max(1))?;
+        let last = height.plus(u64::from(parameters.expiry_blocks_max) / 2).0;
+        Some(Transaction {
+            expiry: Height(last.next_multiple_of(id_step_blocks(parameters))),
+            ..(*first).clone()
+        })
     }
 
     fn past(&mut self, who: usize) -> Vec<Transaction> {
@@ -232,7 +265,6 @@ impl Clients {
 
     fn sign(&mut self, who: usize, transactions: Vec<Transaction>, height: Height) -> Submission {
         let client = &mut self.clients[who];
-        let submission = signed(&self.chain, &client.secret, transactions.clone());
         if !client.past.contains(&transactions) {
             // Keep the oldest group of transactions until it expires, so that very late
             // resubmissions are tested.
@@ -241,8 +273,19 @@ impl Clients {
             if client.past.len() == PAST_MAX {
                 client.past.remove(index);
             }
-            client.past.push(transactions);
+            client.past.push(transactions.clone());
+            if let [only] = &transactions[..]
+                && self.genesis.rules().has_format_4()
+                && (only.expiry.0).is_multiple_of(id_step_blocks(&self.genesis.parameters))
+            {
+                client.ids.push(only.clone());
+            }
         }
+        self.send(who, transactions)
+    }
+
+    fn send(&mut self, who: usize, transactions: Vec<Transaction>) -> Submission {
+        let submission = signed(&self.chain, &self.clients[who].secret, transactions);
         let group = &submission.1;
         let names = group
             .transactions
@@ -254,6 +297,9 @@ impl Clients {
             .map(|t| t.expiry)
             .max()
             .unwrap_or_default();
+        if group.transactions.len() > 1 || is_own(&group.transactions[0].operation) {
+            self.unmarked.extend(names.clone());
+        }
         self.sent.insert(group.digest, (names.collect(), expiry));
         submission
     }

@@ -11,6 +11,7 @@ use consortium_committee::{Certificate, Height, View};
 use consortium_crypto::{Digest, SecretKey};
 use consortium_host::recovery::{self, Database, LogScan, Replay, ReplayError, Storage};
 use consortium_host::snapshots::UnreadableError;
+use consortium_replica::ledger::IdScope;
 use consortium_replica::{Applied, Ledger, Record, Restored};
 
 use super::log::Disk;
@@ -143,6 +144,7 @@ impl Storage for Opened<'_> {
             Some(content.register),
             content.memory,
         );
+        let ledger = ledger.and_then(|it| it.with_ids(IdScope::Agreed, content.ids));
         let ledger = ledger.map_err(broken)?;
         self.disk.skip_to(ledger.height());
         self.begin_at(ledger.with_verifier(self.ground.verifier), 0);

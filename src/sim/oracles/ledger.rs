@@ -13,7 +13,7 @@ use consortium_committee::{Certificate, Height, MemberId, View, ViewId};
 use consortium_crypto::{Digest, PublicKey, Verifier};
 use consortium_replica::ledger::Effect;
 use consortium_replica::serve::Archive;
-use consortium_replica::{Answer, Applied, Executed, Verdict};
+use consortium_replica::{Answer, Applied, Completed, Executed, Verdict};
 
 use super::copies::Copies;
 
@@ -82,8 +82,10 @@ pub(crate) struct Oracle {
     /// The resubmitted transactions that a member answered from its cache of earlier results,
     /// without ordering them again.
     recalled: BTreeSet<Name>,
-    /// The expiry of each submitted transaction. Simulated clients never change it.
+    /// The expiry of each transaction's first attempt. Clients sign again only after it has passed.
     expiries: BTreeMap<Name, Height>,
+    /// How often a member has recognised a retry by its id alone.
+    pub(crate) late_retries: u64,
     pub(crate) copies: Copies,
     receipts: u64,
     /// The height that each member has applied since its last start.
@@ -118,6 +120,7 @@ impl Oracle {
             answered: BTreeMap::new(),
             recalled: BTreeSet::new(),
             expiries: BTreeMap::new(),
+            late_retries: 0,
             copies: Copies::default(),
             receipts: 0,
             applied: vec![Height(0); members],
@@ -182,9 +185,10 @@ impl Oracle {
 
     /// Records a submitted group of transactions.
     pub(crate) fn submitted(&mut self, group: &Group) {
-        let expiries = { group.transactions.iter() }
-            .map(|transaction| ((group.client, transaction.sequence), transaction.expiry));
-        self.expiries.extend(expiries);
+        for transaction in &group.transactions {
+            let name = (group.client, transaction.sequence);
+            self.expiries.entry(name).or_insert(transaction.expiry);
+        }
         self.copies.submitted(group);
     }
 
@@ -200,6 +204,10 @@ impl Oracle {
                 // the block durable.
                 Verdict::Repeated(executed) if executed.height > self.height() => true,
                 Verdict::Repeated(executed) => first.is_some_and(|first| is_same(first, executed)),
+                Verdict::Completed(it) => {
+                    self.late_retries += 1;
+                    it.height > self.height() || first.is_some_and(|first| describes(it, first))
+                }
                 Verdict::Executed(_) | Verdict::Busy | Verdict::NotListed => false,
                 Verdict::Conflict | Verdict::Expired => true,
             };
@@ -417,6 +425,8 @@ impl Oracle {
                 }
                 None => Err("the transaction was reported as a duplicate, but was never executed"),
             },
+            Verdict::Completed(it) if before.is_some_and(|first| describes(it, first)) => Ok(()),
+            Verdict::Completed(_) => Err("the record of the id differs from the first execution"),
             Verdict::Conflict if before.is_none() => Err(
                 "the transaction was rejected as a conflict, but no transaction with its \
                      sequence number was executed",
@@ -515,6 +525,13 @@ fn is_same(first: &Executed, repeat: &Executed) -> bool {
         && first.operation == repeat.operation
         && first.outcome.code == repeat.outcome.code
         && first.outcome_digest == repeat.outcome_digest
+}
+
+/// Returns whether the record of an id matches the first execution.
+fn describes(completed: &Completed, first: &Executed) -> bool {
+    completed.height == first.height
+        && completed.code == first.outcome.code
+        && completed.operation == first.operation
 }
 
 #[cfg(test)]

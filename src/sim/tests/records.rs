@@ -39,6 +39,20 @@ fn clients_are_named_ballots_pass_and_spaces_are_written_to() {
     );
 }
 
+#[test]
+fn a_retry_that_is_signed_again_after_its_expiry_does_not_execute_again() {
+    let options = |seed| Options {
+        steps: 15_000,
+        ..records(seed, "restart,crash")
+    };
+    let mut worlds = (1..).map(|seed| World::new(&options(seed)));
+    let expires_soon = |it: &World| it.ground.genesis.parameters.expiry_blocks_max == 64;
+    let mut world = worlds.find(expires_soon).expect("the seeds never end");
+    world.run();
+    assert!(world.oracle.broken.is_empty(), "{:#?}", world.oracle.broken);
+    assert!(world.oracle.late_retries > 0, "{:?}", world.report());
+}
+
 /// The kinds of operation, each with a result that the runs must produce.
 const EXPECTED: [(&str, &str); 14] = [
     ("write", "done"),

@@ -20,8 +20,10 @@ use super::*;
 
 const ADDRESS: &str = "https://door/openapi.json";
 
-/// Responses that only `api::tests` and `access` provoke, because they need a fault or a limit.
-const BEYOND: [&str; 16] = [
+/// Responses that only unit tests and `access` provoke, because they need a fault or a limit.
+const BEYOND: [&str; 18] = [
+    "already_executed",
+    "already_rejected",
     "behind",
     "bootstrapping",
     "busy",

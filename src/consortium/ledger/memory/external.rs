@@ -57,6 +57,7 @@ impl Ledger {
     /// result. It is therefore unfit for a member.
     #[doc(hidden)]
     pub fn remember_in(&mut self, table: Arc<dyn ExternalMemory>) {
+        self.ids.drop_local();
         self.memory.external = Some(table);
         self.memory.move_out();
     }

@@ -86,6 +86,7 @@ impl Run {
         let parts = ledger.parts().clone();
         let restored = Ledger::restore(&self.genesis, parts, register, ledger.all_executed());
         restored
+            .and_then(|it| it.with_ids(IdScope::Agreed, ledger.id_chunks()))
             .expect("the state is consistent")
             .with_verifier(simulated_verifier(WORLD))
     }

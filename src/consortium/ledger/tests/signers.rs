@@ -254,6 +254,7 @@ pub(super) fn through_a_snapshot(genesis: &Genesis, ledger: &Ledger) -> Ledger {
         base: Base {
             parts: ledger.parts().clone(),
             register: ledger.register().clone(),
+            ids: ledger.id_chunks(),
         },
         memory: memory.into_iter(),
         pieces: std::iter::once(Bytes::from_static(b"a piece")),
@@ -266,6 +267,7 @@ pub(super) fn through_a_snapshot(genesis: &Genesis, ledger: &Ledger) -> Ledger {
     cut.expect("its own segments");
     let read = reader.finish(&genesis.chain()).expect("its own ledger");
     let restored = Ledger::restore(genesis, read.parts, Some(read.register), read.memory);
+    let restored = restored.and_then(|it| it.with_ids(IdScope::Agreed, read.ids));
     let restored = restored.expect("its own parts");
     assert_eq!(restored.digest(), ledger.digest());
     restored

@@ -37,6 +37,7 @@ fn a_snapshot_of_fixed_inputs_is_frozen_and_reads_back() {
         base: Base {
             parts: ledger.parts().clone(),
             register: ledger.register().clone(),
+            ids: ledger.id_chunks(),
         },
         memory: [((client, 40), remembered(7)), ((client, 41), remembered(8))].into_iter(),
         pieces: std::iter::once(Bytes::from_static(b"a piece")),

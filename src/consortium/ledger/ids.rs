@@ -1,0 +1,196 @@
+//! Remembers the transactions that have an id for a day, so that a late retry does not execute.
+//!
+//! A client derives a transaction's sequence number from its id, and marks the transaction by
+//! signing it alone with an expiry that is a multiple of [`id_step_blocks`]. The mark is valid in
+//! every format, so a client never has to ask for the protection, and no member can talk it out of
+//! it. Transactions without the mark take no room here.
+//!
+//! There are two tables. The *agreed* table has the ids of blocks in format 4 or later. It is
+//! replicated state, and decides whether a transaction executes. The *local* table has the ids of
+//! the earlier blocks that this member has applied. What those formats compute cannot change, so
+//! it only lets a member answer a retry instead of ordering it.
+//!
+//! Invariants:
+//! - From format 4, a marked transaction either is recorded or does not execute.
+//! - An id stays for [`LIFETIME_US`] of block time, and then until every retry that was signed in
+//!   that time has expired.
+//! - No header, digest or snapshot depends on the local table.
+
+mod chunk;
+mod room;
+mod table;
+
+use std::sync::Arc;
+
+use consortium_blocks::{Parameters, Transaction};
+use consortium_committee::Height;
+use consortium_crypto::Digest;
+use consortium_membership::register::is_own;
+
+pub(crate) use self::chunk::CHUNK_BYTES_MAX;
+pub use self::chunk::IdChunk;
+use self::chunk::IdRecord;
+pub(super) use self::room::IdRoom;
+pub use self::room::{id_shares, ids_limit};
+use self::table::IdTable;
+use super::{Ledger, Name, RestoreError, UnderWay};
+use crate::contract::{Completed, Executed, Verdict};
+
+/// How long an id is kept. The promise is 24 hours, and the extra hour allows for blocks whose time
+/// is behind the clients' clocks.
+const LIFETIME_US: u64 = 25 * 3_600 * 1_000_000;
+/// How many blocks an id stays after its lifetime. A faulty member could hold back a retry that was
+/// signed in time, so this exceeds the 6,000 blocks for which clients sign by default.
+const GRACE_BLOCKS: u64 = 10_000;
+/// The step of marked expiries on a ledger with the default parameters.
+const STEP_BLOCKS_MAX: u64 = 1_000;
+
+/// Returns the number of which the expiry of a transaction with an id is a multiple. If it is 1,
+/// the ledger's expiries are too short for a mark, and no transaction counts as having an id.
+pub fn id_step_blocks(parameters: &Parameters) -> u64 {
+    (u64::from(parameters.expiry_blocks_max) / 20).clamp(1, STEP_BLOCKS_MAX)
+}
+
+/// Returns whether `transaction`, which was signed alone, is marked as having an id. The ledger's
+/// own operations never are, so that a vote cannot fail for lack of room.
+pub(super) fn is_marked(transaction: &Transaction, parameters: &Parameters) -> bool {
+    let step = id_step_blocks(parameters);
+    step > 1 && transaction.expiry.0.is_multiple_of(step) && !is_own(&transaction.operation)
+}
+
+/// One of a member's two tables of ids.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum IdScope {
+    /// The ids from format 4, on which all members agree.
+    Agreed,
+    /// The ids that this member saw under earlier formats.
+    Local,
+}
+
+/// A chunk that a block has added, changed or removed. A store must apply changes in order.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct IdChange {
+    /// The table of the chunk.
+    pub scope: IdScope,
+    /// The number of the chunk.
+    pub number: u64,
+    /// The new contents, or `None` if the chunk was removed.
+    pub chunk: Option<Arc<IdChunk>>,
+}
+
+/// Both tables of ids.
+#[derive(Clone, Debug)]
+pub(super) struct Ids {
+    agreed: IdTable,
+    /// It is `None` in a program that only replays blocks.
+    local: Option<IdTable>,
+}
+
+impl Default for Ids {
+    fn default() -> Self {
+        Self {
+            agreed: IdTable::new(IdScope::Agreed),
+            local: Some(IdTable::new(IdScope::Local)),
+        }
+    }
+}
+
+impl Ids {
+    /// Stops keeping the local table, which only a member needs.
+    pub(super) fn drop_local(&mut self) {
+        self.local = None;
+    }
+
+    /// Returns what the agreed table knows about `name`.
+    pub(super) fn agreed(&self, name: &Name) -> Option<IdRecord> {
+        self.agreed.get(name)
+    }
+
+    fn any(&self, name: &Name) -> Option<IdRecord> {
+        self.agreed(name).or_else(|| self.local(name))
+    }
+
+    fn local(&self, name: &Name) -> Option<IdRecord> {
+        self.local.as_ref()?.get(name)
+    }
+}
+
+impl IdRecord {
+    /// Describes the first execution, or returns `None` if that was of another operation than the
+    /// one with the digest `operation`.
+    pub(super) fn completed(&self, operation: Digest) -> Option<Completed> {
+        self.is_of(&operation).then(|| Completed {
+            height: self.height(),
+            code: self.code(),
+            operation,
+        })
+    }
+}
+
+impl Ledger {
+    /// Replaces one table of ids with stored chunks, which must be in ascending order.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`RestoreError::Ids`] if a chunk does not continue the previous one.
+    pub fn with_ids(
+        mut self,
+        scope: IdScope,
+        chunks: impl IntoIterator<Item = Arc<IdChunk>>,
+    ) -> Result<Self, RestoreError> {
+        let table = IdTable::restore(scope, chunks);
+        let table = table.map_err(|chunk| RestoreError::Ids { chunk })?;
+        match scope {
+            IdScope::Agreed => self.ids.agreed = table,
+            IdScope::Local => self.ids.local = Some(table),
+        }
+        Ok(self)
+    }
+
+    /// Returns the chunks of the agreed table of ids, in ascending order.
+    pub fn id_chunks(&self) -> Vec<Arc<IdChunk>> {
+        self.ids.agreed.chunks().cloned().collect()
+    }
+
+    /// Returns the chunks of ids with which a successor of this ledger starts.
+    pub fn ids_for_successor(&self) -> Vec<Arc<IdChunk>> {
+        let alive = self.ids.agreed.chunks().filter(|chunk| chunk.due.is_none());
+        alive.map(|chunk| Arc::new(chunk.inherited())).collect()
+    }
+
+    /// Returns the height at which a transaction with an id executed, if the id is remembered. It
+    /// is 0 if the transaction executed on a predecessor ledger.
+    pub fn height_of_id(&self, name: &Name) -> Option<Height> {
+        self.ids.any(name).map(|record| record.height())
+    }
+
+    /// Returns the verdict for a transaction that was signed alone, if a table has its name.
+    /// Earlier formats let another operation reuse a name, so the local table reports no conflict.
+    pub(super) fn recall_id(&self, name: &Name, transaction: &Transaction) -> Option<Verdict> {
+        let verdict = |it: IdRecord| it.completed(transaction.digest()).map(Verdict::Completed);
+        match self.ids.agreed(name) {
+            Some(record) => Some(verdict(record).unwrap_or(Verdict::Conflict)),
+            None => verdict(self.ids.local(name)?),
+        }
+    }
+
+    /// Ages both tables, and records the ids of `block`, whose results are `executed`.
+    pub(super) fn record_ids(&mut self, block: &UnderWay, executed: &[Executed]) -> Vec<IdChange> {
+        let grace_blocks = GRACE_BLOCKS.min(self.parameters.expiry_blocks_max.into());
+        let (Ids { agreed, local }, mut changes) = (&mut self.ids, Vec::new());
+        for table in local.iter_mut().chain([&mut *agreed]) {
+            table.mark_due(block.timestamp_us, block.height, &mut changes);
+            table.drop_due_before(block.height.minus(grace_blocks), &mut changes);
+        }
+        let records = block.judgement.fresh.iter().zip(executed);
+        let records = records.filter_map(|(fresh, executed)| {
+            Some((fresh.id_account?, IdRecord::new(&fresh.name, executed)))
+        });
+        if self.register.rules_in_effect().has_format_4() {
+            agreed.append(records, block.timestamp_us, &mut changes);
+        } else if let Some(local) = local {
+            local.append(records, block.timestamp_us, &mut changes);
+        }
+        changes
+    }
+}

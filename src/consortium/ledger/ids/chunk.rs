@@ -1,0 +1,172 @@
+//! The records of ids, and the chunks in which they are stored, hashed and forgotten.
+//!
+//! `docs/reference/formats.md` specifies the bytes.
+
+use std::collections::BTreeMap;
+
+use consortium_committee::Height;
+use consortium_crypto::{Digest, Domain, Hasher};
+use consortium_util::Reader;
+
+use crate::contract::Executed;
+use crate::ledger::Name;
+
+/// The number of records in a full chunk. A block that adds an id copies the last chunk, and the
+/// database rewrites it, so chunks are small.
+pub(super) const CHUNK_RECORDS: usize = 1_024;
+const RECORD_BYTES: usize = 24;
+/// The size of the longest encoding of a chunk, in which every record has its own account.
+pub(crate) const CHUNK_BYTES_MAX: usize = 28 + CHUNK_RECORDS * (8 + RECORD_BYTES);
+
+/// The serial number of the member that pays for an id, or one of the two values below.
+pub(super) type Account = u32;
+/// The account of the keys without a name.
+pub(super) const UNNAMED_ACCOUNT: Account = u32::MAX;
+/// The account of the ids that were inherited from a predecessor ledger.
+const INHERITED_ACCOUNT: Account = u32::MAX - 1;
+
+/// The first 96 bits of the hash of a transaction's name. To block one of a billion predictable ids
+/// of another client, an attacker would have to try about 2^66 names.
+pub(super) type Fingerprint = [u8; 12];
+
+/// Returns the fingerprint of a client's key and sequence number.
+pub(super) fn fingerprint((client, sequence): &Name) -> Fingerprint {
+    let mut hasher = Hasher::new(Domain::Operation);
+    hasher.update(b"name\0").update(client.as_bytes());
+    prefix(&hasher.update(&sequence.to_le_bytes()).finish().0)
+}
+
+fn prefix<const N: usize>(bytes: &[u8]) -> [u8; N] {
+    *bytes.first_chunk().expect("the prefix must fit")
+}
+
+/// What is remembered about one transaction with an id.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::ledger) struct IdRecord {
+    pub(super) name: Fingerprint,
+    /// The start of the operation's digest. It only chooses between two responses, neither of which
+    /// executes anything, and only the signer could search for a collision.
+    operation: [u8; 4],
+    height: [u8; 6],
+    code: [u8; 2],
+}
+
+impl IdRecord {
+    pub(super) fn new(name: &Name, executed: &Executed) -> Self {
+        Self {
+            name: fingerprint(name),
+            operation: prefix(&executed.operation.0),
+            height: prefix(&executed.height.0.to_le_bytes()),
+            code: executed.outcome.code.to_le_bytes(),
+        }
+    }
+
+    pub(super) fn is_of(&self, operation: &Digest) -> bool {
+        operation.0.starts_with(&self.operation)
+    }
+
+    pub(super) fn height(&self) -> Height {
+        let [a, b, c, d, e, f] = self.height;
+        Height(u64::from_le_bytes([a, b, c, d, e, f, 0, 0]))
+    }
+
+    pub(super) fn code(&self) -> u16 {
+        u16::from_le_bytes(self.code)
+    }
+}
+
+/// Up to 1,024 consecutive records of ids.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct IdChunk {
+    pub(super) number: u64,
+    /// The time of the block that added the last record.
+    pub(super) last_us: u64,
+    /// The block in which the lifetime of the last record was found to be over.
+    pub(super) due: Option<Height>,
+    /// The number of records for which each account pays.
+    pub(super) accounts: BTreeMap<Account, u32>,
+    pub(super) records: Vec<IdRecord>,
+}
+
+impl IdChunk {
+    pub(super) fn new(number: u64) -> Self {
+        Self {
+            number,
+            last_us: 0,
+            due: None,
+            accounts: BTreeMap::new(),
+            records: Vec::new(),
+        }
+    }
+
+    /// Returns the chunk as a successor ledger inherits it. Heights and members' numbers have no
+    /// meaning there.
+    pub(super) fn inherited(&self) -> Self {
+        let height = [0; 6];
+        let records = self.records.iter().map(|it| IdRecord { height, ..*it });
+        Self {
+            accounts: [(INHERITED_ACCOUNT, self.records.len() as u32)].into(),
+            records: records.collect(),
+            ..*self
+        }
+    }
+
+    /// Returns the chunk's number. The chunks of a table have consecutive numbers.
+    pub fn number(&self) -> u64 {
+        self.number
+    }
+
+    /// Returns the encoding, which is also what a state digest covers.
+    pub fn to_bytes(&self) -> Vec<u8> {
+        let size = 28 + 8 * self.accounts.len() + RECORD_BYTES * self.records.len();
+        let mut bytes = Vec::with_capacity(size);
+        for number in [self.number, self.last_us, self.due.unwrap_or_default().0] {
+            bytes.extend_from_slice(&number.to_le_bytes());
+        }
+        bytes.extend_from_slice(&(self.accounts.len() as u32).to_le_bytes());
+        for (account, count) in &self.accounts {
+            bytes.extend_from_slice(&account.to_le_bytes());
+            bytes.extend_from_slice(&count.to_le_bytes());
+        }
+        for record in &self.records {
+            bytes.extend_from_slice(&record.name);
+            bytes.extend_from_slice(&record.operation);
+            bytes.extend_from_slice(&record.height);
+            bytes.extend_from_slice(&record.code);
+        }
+        bytes
+    }
+
+    /// Decodes one chunk, or returns `None` if `bytes` is not a canonical encoding.
+    pub fn from_bytes(bytes: &[u8]) -> Option<Self> {
+        let mut reader = Reader::new(bytes);
+        Self::read(&mut reader).filter(|_| reader.is_empty())
+    }
+
+    /// Like [`IdChunk::from_bytes`], but other bytes may follow.
+    pub(crate) fn read(reader: &mut Reader<'_>) -> Option<Self> {
+        let mut chunk = Self::new(reader.u64().ok()?);
+        chunk.last_us = reader.u64().ok()?;
+        chunk.due = Some(Height(reader.u64().ok()?)).filter(|due| due.0 > 0);
+        let mut total = 0;
+        for _ in 0..reader.u32().ok()? {
+            let (account, count) = (reader.u32().ok()?, reader.u32().ok()?);
+            let is_sorted = chunk.accounts.keys().next_back() < Some(&account);
+            if !is_sorted || !(1..=CHUNK_RECORDS - total).contains(&(count as usize)) {
+                return None;
+            }
+            total += count as usize;
+            chunk.accounts.insert(account, count);
+        }
+        chunk.records.reserve_exact(total);
+        for _ in 0..total {
+            chunk.records.push(IdRecord {
+                name: reader.array().ok()?,
+                operation: reader.array().ok()?,
+                height: reader.array().ok()?,
+                code: reader.array().ok()?,
+            });
+        }
+        (total > 0).then_some(chunk)
+    }
+}

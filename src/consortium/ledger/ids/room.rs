@@ -1,0 +1,114 @@
+//! Divides the table of ids between the members, so that none can crowd out another.
+//!
+//! An id stays charged to the account under which it was signed, so changing keys frees nothing. If
+//! the members vote for a share of the remembered transactions, the account gets the same fraction
+//! of the ids.
+
+use std::collections::BTreeMap;
+
+use consortium_blocks::Parameters;
+use consortium_blocks::quota::{Division, Resource, Shares, UNNAMED};
+use consortium_crypto::PublicKey;
+
+use super::chunk::{Account, UNNAMED_ACCOUNT};
+use super::table::IdTable;
+use crate::ledger::Ledger;
+use crate::ledger::memory_shares::FORMER;
+
+/// The limit on a ledger with the default parameters. Any one account can reach three quarters of
+/// it, so 100 ids a second, which are 9 million, stay below the warning that room is running out.
+const IDS_MAX: u64 = 16_000_000;
+/// A ledger that was founded for small machines has this many ids for each remembered transaction.
+const IDS_PER_REMEMBERED: u64 = 8;
+
+/// Returns the number of ids that is divided between the accounts.
+pub fn ids_limit(parameters: &Parameters) -> u64 {
+    (IDS_PER_REMEMBERED * u64::from(parameters.remembered_max)).min(IDS_MAX)
+}
+
+/// Returns the shares of ids that follow from the `voted` shares. They are listed under
+/// [`Resource::Transactions`].
+pub fn id_shares(parameters: &Parameters, voted: &Shares) -> Shares {
+    let (limit, mut shares) = (u128::from(ids_limit(parameters)), Shares::default());
+    for (resource, account, share) in voted.iter().filter(|it| it.0 == Resource::Transactions) {
+        let scaled = u128::from(share) * limit / u128::from(parameters.remembered_max.max(1));
+        shares.set(
+            resource,
+            account,
+            Some(scaled.try_into().unwrap_or(u64::MAX)),
+        );
+    }
+    shares
+}
+
+/// The room for ids while the transactions of one block are judged.
+pub(in crate::ledger) struct IdRoom {
+    /// How many more ids the table takes whatever the shares are. It holds twice the limit,
+    /// including the ids that are due.
+    left: u64,
+    /// The unused part of the common room.
+    free: u64,
+    /// The unused part of each account's share. It is empty if the whole block fits into the common
+    /// room.
+    unused: BTreeMap<Account, u64>,
+}
+
+impl IdRoom {
+    /// Measures the room for the next block, which has `transactions` transactions.
+    pub(in crate::ledger) fn new(ledger: &Ledger, transactions: usize) -> Self {
+        let has_format_4 = ledger.rules_in_effect().has_format_4();
+        let local = ledger.ids.local.as_ref().filter(|_| !has_format_4);
+        let table = local.unwrap_or(&ledger.ids.agreed);
+        let limit = ids_limit(&ledger.parameters);
+        let shares = id_shares(&ledger.parameters, &ledger.shares);
+        let division = Division::new(limit, &ledger.voters).voted(&shares, Resource::Transactions);
+        let mut room = Self {
+            left: (2 * limit).saturating_sub(table.len()),
+            free: division
+                .common()
+                .saturating_sub(table.accounts().values().sum()),
+            unused: BTreeMap::new(),
+        };
+        // Naming the accounts visits every named key, so it is skipped while there is ample room.
+        if room.free < transactions as u64 {
+            let used = ledger.ids_in(table);
+            room.free = division.free(used.values().copied());
+            let unused = |(name, used): (&str, u64)| division.share(name).saturating_sub(used);
+            room.unused = used.into_iter().map(|(at, it)| (at, unused(it))).collect();
+        }
+        room
+    }
+
+    /// Takes the room for an id of `client`, and returns the account that pays, if it had room.
+    pub(in crate::ledger) fn take(&mut self, ledger: &Ledger, client: &PublicKey) -> Option<u32> {
+        let account = (ledger.register.account_of(client)).unwrap_or(UNNAMED_ACCOUNT);
+        let own = self.unused.get_mut(&account).filter(|own| **own > 0);
+        let room = own.unwrap_or(&mut self.free);
+        (*room, self.left) = (room.checked_sub(1)?, self.left.checked_sub(1)?);
+        Some(account)
+    }
+}
+
+impl Ledger {
+    /// Returns the number of agreed ids of each account that has any. Those of removed members
+    /// and of a predecessor ledger count for `former#keys`.
+    pub fn ids_by_account(&self) -> BTreeMap<String, u64> {
+        let mut counts = BTreeMap::new();
+        let used = self.ids_in(&self.ids.agreed).into_values();
+        for (name, count) in used.filter(|(_, count)| *count > 0) {
+            *counts.entry(name.to_owned()).or_default() += count;
+        }
+        counts
+    }
+
+    /// Returns the name of each present or former account, and its number of ids in `table`.
+    fn ids_in(&self, table: &IdTable) -> BTreeMap<Account, (&str, u64)> {
+        let named = self.register.accounts();
+        let named = named.map(|(_, number, name)| (number, (name, 0)));
+        let mut used: BTreeMap<_, _> = named.chain([(UNNAMED_ACCOUNT, (UNNAMED, 0))]).collect();
+        for (account, count) in table.accounts() {
+            used.entry(*account).or_insert((FORMER, 0)).1 = *count;
+        }
+        used
+    }
+}

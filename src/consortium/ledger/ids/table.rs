@@ -1,0 +1,204 @@
+//! A queue of chunks of ids, with an index by name.
+//!
+//! Ids are added at the end and forgotten from the start, a chunk at a time. The chunks between do
+//! not change, so snapshots and the database share them with the ledger and write them only once.
+//!
+//! Invariants:
+//! - The chunks have consecutive numbers, and those that are due come first.
+//! - No chunk is empty, and no two records have the same name.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+use consortium_committee::Height;
+
+use super::chunk::{Account, CHUNK_RECORDS, Fingerprint, IdChunk, IdRecord, fingerprint};
+use super::{IdChange, IdScope, LIFETIME_US};
+use crate::ledger::Name;
+use crate::lookup::Finder;
+
+/// The most chunks that one block marks as due, and the most that it drops. It bounds the work of
+/// the first blocks after a pause.
+const CHUNKS_PER_BLOCK: usize = 16;
+
+/// The number of a record, counted from the start of chunk 0, modulo 2^32. A table has far fewer
+/// records than that.
+type Position = u32;
+
+#[derive(Clone, Debug)]
+pub(super) struct IdTable {
+    scope: IdScope,
+    chunks: VecDeque<Arc<IdChunk>>,
+    index: Finder<Position>,
+    /// The number of records for which each account pays. No count is zero. A chunk that is due is
+    /// free, because a quiet ledger can take long to produce the blocks after which it is dropped.
+    accounts: BTreeMap<Account, u64>,
+    /// The number of all records.
+    len: u64,
+}
+
+fn position(chunk: &IdChunk, offset: usize) -> Position {
+    let first = (chunk.number as u32).wrapping_mul(CHUNK_RECORDS as u32);
+    first + offset as u32
+}
+
+fn record_at(chunks: &VecDeque<Arc<IdChunk>>, at: Position) -> &IdRecord {
+    let distance = at.wrapping_sub(position(&chunks[0], 0)) as usize;
+    &chunks[distance / CHUNK_RECORDS].records[distance % CHUNK_RECORDS]
+}
+
+impl IdTable {
+    pub(super) fn new(scope: IdScope) -> Self {
+        Self {
+            scope,
+            chunks: VecDeque::new(),
+            index: Finder::default(),
+            accounts: BTreeMap::new(),
+            len: 0,
+        }
+    }
+
+    /// Builds a table from stored chunks. The error is the number of the first chunk that breaks an
+    /// invariant.
+    pub(super) fn restore(
+        scope: IdScope,
+        chunks: impl IntoIterator<Item = Arc<IdChunk>>,
+    ) -> Result<Self, u64> {
+        let mut table = Self::new(scope);
+        for chunk in chunks {
+            let continues = |last: &Arc<IdChunk>| {
+                last.number.checked_add(1) == Some(chunk.number)
+                    && (last.due.is_some() || chunk.due.is_none())
+            };
+            if !table.chunks.back().is_none_or(continues) {
+                return Err(chunk.number);
+            }
+            table.chunks.push_back(Arc::clone(&chunk));
+            for (offset, record) in chunk.records.iter().enumerate() {
+                if table.find(record.name).is_some() {
+                    return Err(chunk.number);
+                }
+                table.add_to_index(position(&chunk, offset));
+            }
+            for (account, count) in chunk.accounts.iter().filter(|_| chunk.due.is_none()) {
+                *table.accounts.entry(*account).or_default() += u64::from(*count);
+            }
+        }
+        Ok(table)
+    }
+
+    pub(super) fn chunks(&self) -> impl Iterator<Item = &Arc<IdChunk>> {
+        self.chunks.iter()
+    }
+
+    pub(super) fn accounts(&self) -> &BTreeMap<Account, u64> {
+        &self.accounts
+    }
+
+    pub(super) fn len(&self) -> u64 {
+        self.len
+    }
+
+    pub(super) fn get(&self, name: &Name) -> Option<IdRecord> {
+        // A ledger without ids need not hash anything.
+        self.chunks.front()?;
+        self.find(fingerprint(name))
+    }
+
+    fn find(&self, name: Fingerprint) -> Option<IdRecord> {
+        let at = self
+            .index
+            .find(name, |at| record_at(&self.chunks, at).name)?;
+        Some(*record_at(&self.chunks, at))
+    }
+
+    fn add_to_index(&mut self, at: Position) {
+        self.index.insert(at, |at| record_at(&self.chunks, at).name);
+        self.len += 1;
+    }
+
+    /// Adds the records of a block with the time `now_us`. A name that is already present keeps its
+    /// first record, which happens if a retry executes again before format 4.
+    pub(super) fn append(
+        &mut self,
+        records: impl Iterator<Item = (Account, IdRecord)>,
+        now_us: u64,
+        changes: &mut Vec<IdChange>,
+    ) {
+        let mut first_changed = None;
+        for (account, record) in records {
+            if self.find(record.name).is_some() {
+                continue;
+            }
+            let last = self.chunks.back();
+            if last.is_none_or(|it| it.due.is_some() || it.records.len() == CHUNK_RECORDS) {
+                let number = last.map_or(0, |it| it.number + 1);
+                self.chunks.push_back(Arc::new(IdChunk::new(number)));
+            }
+            let last = self.chunks.len() - 1;
+            first_changed.get_or_insert(last);
+            let chunk = Arc::make_mut(&mut self.chunks[last]);
+            let at = position(chunk, chunk.records.len());
+            chunk.records.push(record);
+            if chunk.records.len() == CHUNK_RECORDS {
+                chunk.records.shrink_to_fit();
+            }
+            chunk.last_us = now_us;
+            *chunk.accounts.entry(account).or_default() += 1;
+            *self.accounts.entry(account).or_default() += 1;
+            self.add_to_index(at);
+        }
+        if let Some(first) = first_changed {
+            changes.extend((first..self.chunks.len()).map(|index| self.change(index)));
+        }
+    }
+
+    /// Marks the chunks whose lifetime is over in the block at `height`, whose time is `now_us`.
+    pub(super) fn mark_due(&mut self, now_us: u64, height: Height, changes: &mut Vec<IdChange>) {
+        let first = self.chunks.partition_point(|chunk| chunk.due.is_some());
+        for index in (first..self.chunks.len()).take(CHUNKS_PER_BLOCK) {
+            if now_us.saturating_sub(self.chunks[index].last_us) < LIFETIME_US {
+                break;
+            }
+            let chunk = Arc::make_mut(&mut self.chunks[index]);
+            chunk.due = Some(height);
+            for (account, count) in &chunk.accounts {
+                *self.accounts.entry(*account).or_default() -= u64::from(*count);
+            }
+            self.accounts.retain(|_, count| *count > 0);
+            changes.push(self.change(index));
+        }
+    }
+
+    /// Forgets the chunks that became due below `height`.
+    pub(super) fn drop_due_before(&mut self, height: Height, changes: &mut Vec<IdChange>) {
+        let is_over = |chunk: &mut Arc<IdChunk>| chunk.due.is_some_and(|due| due < height);
+        for _ in 0..CHUNKS_PER_BLOCK {
+            let Some(chunk) = self.chunks.pop_front_if(is_over) else {
+                return;
+            };
+            for (offset, record) in chunk.records.iter().enumerate() {
+                self.index.remove(position(&chunk, offset), record.name);
+            }
+            self.len -= chunk.records.len() as u64;
+            changes.push(IdChange {
+                scope: self.scope,
+                number: chunk.number,
+                chunk: None,
+            });
+            if self.chunks.is_empty() {
+                // This frees the index, which does not shrink by itself.
+                *self = Self::new(self.scope);
+            }
+        }
+    }
+
+    fn change(&self, index: usize) -> IdChange {
+        let chunk = &self.chunks[index];
+        IdChange {
+            scope: self.scope,
+            number: chunk.number,
+            chunk: Some(Arc::clone(chunk)),
+        }
+    }
+}

@@ -1,0 +1,56 @@
+//! Reads and writes the ids at the start of a state file. A file without ids does not have this
+//! part, so that the files of earlier formats do not change.
+
+use std::io::{self, BufRead, Read, Write};
+use std::sync::Arc;
+
+use consortium_replica::ledger::IdChunk;
+
+use super::file::require;
+
+const HEAD: &[u8] = b"consortium ids 1\n";
+
+/// The inherited chunks of ids, in ascending order.
+pub(super) type Ids = Vec<Arc<IdChunk>>;
+
+/// Reads the ids, if `input` starts with any.
+pub(super) fn read(input: &mut impl BufRead) -> io::Result<Ids> {
+    let mut ids = Ids::new();
+    if input.fill_buf()?.starts_with(HEAD) {
+        input.consume(HEAD.len());
+        for _ in 0..number(input)? {
+            // A chunk is far shorter than this limit, which only protects against a damaged length.
+            let length = u16::try_from(number(input)?).unwrap_or(0);
+            let chunk = IdChunk::from_bytes(&bytes(input, length)?);
+            require(chunk.is_some())?;
+            ids.extend(chunk.map(Arc::new));
+        }
+        require(!ids.is_empty())?;
+    }
+    Ok(ids)
+}
+
+fn bytes(input: &mut impl Read, length: u16) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::with_capacity(length.into());
+    input.take(length.into()).read_to_end(&mut bytes)?;
+    require(bytes.len() == usize::from(length)).map(|()| bytes)
+}
+
+fn number(input: &mut impl Read) -> io::Result<u32> {
+    let bytes = bytes(input, 4)?.try_into();
+    Ok(u32::from_le_bytes(bytes.expect("four bytes were read")))
+}
+
+/// Writes the ids, or nothing if there are none.
+pub(super) fn write(out: &mut impl Write, ids: &[Arc<IdChunk>]) -> io::Result<()> {
+    if !ids.is_empty() {
+        out.write_all(HEAD)?;
+        out.write_all(&(ids.len() as u32).to_le_bytes())?;
+    }
+    for chunk in ids {
+        let bytes = chunk.to_bytes();
+        out.write_all(&(bytes.len() as u32).to_le_bytes())?;
+        out.write_all(&bytes)?;
+    }
+    Ok(())
+}
