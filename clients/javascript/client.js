@@ -23,7 +23,7 @@ import { statement } from "./genesis.js";
 import { Deliveries, signGroup, unlessRejected } from "./groups.js";
 import { Guard } from "./guard.js";
 import { hash } from "./hashes.js";
-import { roundExpiry, submitUntilRemembered } from "./ids.js";
+import { adjustExpiry, submitUntilRemembered } from "./ids.js";
 import { randomBytes } from "./key.js";
 import { Keyring, remember } from "./keyring.js";
 import { backoffMs, isRefusal, Members, pause } from "./members.js";
@@ -98,7 +98,7 @@ export class Client {
       },
       present: () => this.#present(),
       presentPage: (query) => this.#presentPage(query),
-      expiryAfter: (height) => this.#expiryAfter(height),
+      expiryAfter: (height) => this.#expiryAfter(height, false),
       checkSize: (operation) => this.#checkSize(operation),
       convincing: () => this.#convincing(),
       saw: (proved) => this.#saw(proved),
@@ -307,7 +307,7 @@ export class Client {
 
   /**
    * The bytes that `send` takes. Kept, they can be sent again for ever and execute once; an id
-   * alone holds until the transaction expires, after 5,000 blocks.
+   * alone holds for 24 hours, or before format 4 for 5,000 blocks.
    * @param {Uint8Array} operation @param {Once} [once]
    */
   async sign(operation, once = {}, ...surplus) {
@@ -327,16 +327,17 @@ export class Client {
    * @param {bigint} [sequence]
    */
   async #sign(key, operation, height, sequence) {
-    const { chain, expiryBlocksMax } = this.verifier.genesis;
-    const usual = this.#expiryAfter(height);
-    const expiry = sequence === undefined ? usual : roundExpiry(usual, expiryBlocksMax);
+    const { chain } = this.verifier.genesis;
+    const expiry = this.#expiryAfter(height, sequence !== undefined);
     sequence ??= await sequenceOf(unhex(key.public));
     return (await signGroup(key, chain, [{ sequence, expiry, operation }])).encoded;
   }
 
-  /** @param {number} height */
-  #expiryAfter(height) {
-    return height + Math.min(EXPIRY_BLOCKS, Math.ceil(0.9 * this.verifier.genesis.expiryBlocksMax));
+  /** @param {number} height @param {boolean} hasId */
+  #expiryAfter(height, hasId) {
+    const { expiryBlocksMax } = this.verifier.genesis;
+    const usual = height + Math.min(EXPIRY_BLOCKS, Math.ceil(0.9 * expiryBlocksMax));
+    return adjustExpiry(usual, expiryBlocksMax, hasId);
   }
 
   /** @param {Uint8Array} operation */

@@ -1,7 +1,10 @@
 // @ts-check
 // Makes a write with an id execute once, although each attempt is signed again.
 //
-// The ledger remembers a transaction until the latest expiry with which it was ordered. A faulty
+// A rounded expiry marks a transaction as having an id, which the ledger remembers for 24 hours
+// from format 4. Writes without an id must avoid that mark.
+//
+// Earlier formats remember a transaction until the latest expiry that was ordered for it. A faulty
 // member could keep an attempt that expires later, and submit it when the first one is forgotten.
 // All clients therefore compute the same expiry, which rises in large steps, and an attempt that
 // outlives the executed one must reach f + 1 members. See docs/use/write-a-client.md.
@@ -12,12 +15,13 @@
 const EXPIRY_STEP_BLOCKS = 1000;
 
 /**
- * Rounds an expiry up, by at most half of the margin that it leaves below the ledger's maximum.
- * @param {number} expiry @param {number} expiryBlocksMax
+ * Raises an expiry so that it is a multiple of the ledger's step exactly if there is an id.
+ * @param {number} expiry @param {number} expiryBlocksMax @param {boolean} hasId
  */
-export function roundExpiry(expiry, expiryBlocksMax) {
+export function adjustExpiry(expiry, expiryBlocksMax, hasId) {
   const step = Math.min(Math.max(Math.floor(expiryBlocksMax / 20), 1), EXPIRY_STEP_BLOCKS);
-  return Math.ceil(expiry / step) * step;
+  if (hasId) return Math.ceil(expiry / step) * step;
+  return step > 1 && expiry % step === 0 ? expiry + 1 : expiry;
 }
 
 /**

@@ -34,12 +34,21 @@ pub(crate) enum Exit {
     Violation = 4,
 }
 
+/// What became of the first attempt of a write with an id, whose result has been pruned.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum FirstAttempt {
+    Succeeded,
+    Failed,
+}
+
 /// A failed command.
 #[derive(Clone, Debug)]
 pub(crate) struct Failure {
     pub(crate) exit: Exit,
     /// Whether the reader of standard output, such as `head`, closed it. The program exits quietly.
     pub(crate) is_output_closed: bool,
+    /// Set if the command has repeated a write whose result the members no longer have.
+    pub(crate) first_attempt: Option<FirstAttempt>,
     /// What failed, and why.
     pub(crate) what: String,
     pub(crate) next: NextStep,
@@ -50,6 +59,7 @@ impl Failure {
         Self {
             exit,
             is_output_closed: false,
+            first_attempt: None,
             what: what.to_string(),
             next: next.into(),
         }
@@ -138,7 +148,15 @@ impl From<&Problem> for Failure {
         } else {
             terminal::line(&problem.help).into()
         };
-        Self::refused(terminal::line(&problem.message), next)
+        let first_attempt = match &*problem.code {
+            "already_executed" => Some(FirstAttempt::Succeeded),
+            "already_rejected" => Some(FirstAttempt::Failed),
+            _ => None,
+        };
+        Self {
+            first_attempt,
+            ..Self::refused(terminal::line(&problem.message), next)
+        }
     }
 }
 
@@ -177,8 +195,11 @@ impl From<ClientError> for Failure {
                 "correct the key, or add --allow-near-miss if you mean it".into(),
             ),
             ClientError::Refused { problem } => {
-                let next = Self::from(problem).next;
-                (Exit::Refused, next)
+                let what = terminal::line(&error.to_string());
+                return Self {
+                    what,
+                    ..Self::from(problem)
+                };
             }
             ClientError::Conflict => (
                 Exit::Refused,

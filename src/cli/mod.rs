@@ -64,6 +64,7 @@ mod submit;
 mod submit_check;
 mod submit_line;
 mod submit_lines;
+mod submit_retry;
 mod system_errors;
 mod tables;
 mod target;

@@ -12,11 +12,12 @@ use super::confidential;
 use super::error_probability;
 use super::failure::{Failure, SIZE_LIMIT};
 use super::outcome::{Kind, describe};
-use super::output::{or_dash, pairs, say};
+use super::output::{Output, or_dash, pairs, say};
 use super::records::key_of;
 use super::rejection::judge;
 use super::submit_line::operation_of_json;
 use super::submit_lines::{self, Sender};
+use super::submit_retry;
 use super::target::Targets;
 use crate::api::{Submitted, Wait};
 use crate::application::kv::{KEY_BYTES_MAX, Operation};
@@ -112,9 +113,16 @@ pub(crate) async fn run(common: &Common, args: &SubmitArgs) -> Result<ExitCode, 
     let spaces = client.inspect(&operation).await?;
     super::rules::revision::warn_of_fractions(&targets, &operation).await;
     let named = keystore.as_ref().zip(args.id.as_deref());
-    let submitted = sealing
-        .submit(&spaces, named, operation.clone(), wait)
-        .await?;
+    let submitted = sealing.submit(&spaces, named, operation.clone(), wait);
+    let submitted = match submitted.await {
+        Err(failure)
+            if args.proof.is_none()
+                && submit_retry::has_succeeded(&failure, &spaces, &operation) =>
+        {
+            return submit_retry::print(Output::new(common)).map(|()| ExitCode::SUCCESS);
+        }
+        result => result?,
+    };
     if let Some(path) = &args.proof {
         let genesis = targets.genesis.as_ref();
         let proof = client.prove(&submitted, genesis, targets.limit).await?;

@@ -28,6 +28,7 @@ use super::rejection::{at_key, rejection};
 use super::submit::row;
 use super::submit_check::{Checked, LineCheck};
 use super::submit_line::operation_of_line;
+use super::submit_retry::{self, has_succeeded};
 use crate::api::{Outcome, Submitted, Wait};
 use crate::application::{kv, records};
 use crate::blocks::{Chance, WithChance, saved_text};
@@ -147,6 +148,12 @@ pub(crate) async fn submit(common: &Common, sender: &Sender) -> Result<ExitCode,
                             let key = sender.client.failed_key(&line.operation, &submitted).await;
                             code = at_line(line.number, at_key(rejected, key)).report(common);
                         }
+                    }
+                    Err(error) if has_succeeded(&error, &line.spaces, &line.operation) => {
+                        submit_retry::print(output)?;
+                    }
+                    Err(error) if error.first_attempt.is_some() => {
+                        code = at_line(line.number, error).report(common);
                     }
                     Err(error) => {
                         // Later lines may still execute, so keep waiting for their results.

@@ -1,6 +1,9 @@
 //! Makes a write with an idempotency id execute once, even if it is signed more than once.
 //!
-//! The ledger remembers an executed transaction until the latest expiry with which it was ordered.
+//! A transaction that is signed alone with a rounded expiry is *marked* as having an id, and from
+//! format 4 the ledger remembers it for 24 hours. Writes without an id must avoid that mark.
+//!
+//! Earlier formats remember a transaction until the latest expiry with which it was ordered.
 //! A retry from another machine is signed again, and may expire later than the first attempt. If a
 //! faulty member kept such a retry to itself, it could submit it after the ledger has forgotten the
 //! first attempt. Three rules prevent that:
@@ -33,13 +36,42 @@ use super::{ClientError, ID_BYTES_MAX, Kept, Keystore, Shared, sequence_of};
 /// for a tenth longer on average.
 const EXPIRY_STEP_BLOCKS: u64 = 1_000;
 
+/// How many blocks the ledger keeps an id after its 24 hours, so that retries can expire.
+const GRACE_BLOCKS: u64 = 10_000;
+
 /// Returns the step of expiries on a ledger. It takes at most half of the margin of 10% that a
-/// transaction's lifetime leaves below the ledger's maximum.
+/// transaction's lifetime leaves below the ledger's maximum. The ledger computes the same step.
 pub(super) fn expiry_step_blocks(expiry_blocks_max: u64) -> u64 {
     (expiry_blocks_max / 20).clamp(1, EXPIRY_STEP_BLOCKS)
 }
 
 impl Shared {
+    /// Returns the expiry for new transactions without an id, which is never a marked one.
+    pub(super) fn expiry_without_id(&self) -> Height {
+        let expiry = self.known_height().plus(self.expiry_blocks());
+        let step = self.expiry_step_blocks;
+        expiry.plus(u64::from(step > 1 && expiry.0.is_multiple_of(step)))
+    }
+
+    /// Returns the expiry for a new transaction with an id. A lifetime below one step is a deadline
+    /// that rounding would more than double, so it stays unmarked.
+    fn expiry_with_id(&self) -> Height {
+        let (blocks, step) = (self.options.expiry_blocks, self.expiry_step_blocks);
+        let earliest = self.known_height().plus(blocks);
+        if step == 1 || blocks < step {
+            self.warn("with such a short expiry, an id protects a retry only until it expires");
+            return earliest;
+        }
+        if blocks + step > GRACE_BLOCKS {
+            self.warn(
+                "with an expiry above 9,000 blocks, a faulty member could hold back a retry until \
+                 the ledger has forgotten its id",
+            );
+        }
+        let rounded = earliest.0.checked_next_multiple_of(step);
+        rounded.map_or(earliest, Height)
+    }
+
     /// Sends the transaction that is saved under `id`, after signing and saving it if necessary.
     pub(super) async fn send_with_id(
         self: &Arc<Self>,
@@ -88,11 +120,9 @@ impl Shared {
     ) -> Result<Kept, ClientError> {
         // A cached height could be lower than the one that another machine's attempt has used.
         self.ask_current_height().await?;
-        let earliest = self.known_height().plus(self.options.expiry_blocks);
-        let rounded = earliest.0.checked_next_multiple_of(self.expiry_step_blocks);
         let transaction = Transaction {
             sequence: sequence_of(&self.secret.public(), id),
-            expiry: rounded.map_or(earliest, Height),
+            expiry: self.expiry_with_id(),
             operation,
         };
         let transactions = std::slice::from_ref(&transaction);

@@ -198,7 +198,8 @@ pub struct Options {
     /// The timeout of a submission or a read. The default is 30 seconds.
     pub limit: Duration,
     /// The number of blocks after which a transaction expires, capped at 90% of the ledger's
-    /// maximum. Only the default, [`EXPIRY_BLOCKS`], adapts to the block rate.
+    /// maximum. Only the default, [`EXPIRY_BLOCKS`], adapts to the block rate. With an id, use
+    /// 1,000 to 9,000 blocks, or the id is not fully protected for 24 hours.
     pub expiry_blocks: u64,
 }
 
@@ -265,10 +266,6 @@ impl Client {
         // lag behind the one that reported the height, and would find the expiry too far ahead.
         let ahead_max = u64::from(parameters.expiry_blocks_max);
         options.expiry_blocks = options.expiry_blocks.min(ahead_max - ahead_max / 10).max(1);
-        let expiry_step_blocks = match pace {
-            Some(_) => ids::expiry_step_blocks(ahead_max),
-            None => 1,
-        };
         let shared = Arc::new(Shared {
             link: Mutex::new(Link::new(transport, &rules, &secret.public())),
             rules,
@@ -279,7 +276,7 @@ impl Client {
             height: AtomicU64::new(0),
             height_at: Mutex::new(None),
             surveyed_at: Default::default(),
-            expiry_step_blocks,
+            expiry_step_blocks: ids::expiry_step_blocks(ahead_max),
             pace,
             last_probe: Default::default(),
             guard: Default::default(),
@@ -340,14 +337,17 @@ impl Client {
 
     /// Submits `operation` with the idempotency key `id`.
     ///
-    /// A repeated call executes nothing new, and returns the same result until the transaction
-    /// expires. After that, it fails if it uses the same `keystore`, where the signed transaction
-    /// is saved, but executes again if it uses another. See `docs/use/write-a-client.md`.
+    /// A repeated call executes nothing new, and returns the first result. From format 4 this holds
+    /// for 24 hours. A later call fails if it uses the same `keystore`, where the signed
+    /// transaction is saved, but may execute again if it uses another.
+    /// `docs/use/write-a-client.md` has the details, and the guarantee of earlier formats.
     ///
     /// # Errors
     ///
     /// Fails like [`Client::submit`], and with [`ClientError::Conflict`] if `id` was already used
-    /// for a different operation.
+    /// for a different operation. If the members have pruned the first result, the error is
+    /// [`ClientError::Refused`] with the code `already_executed` if the write has succeeded, or
+    /// `already_rejected` if it has failed.
     pub async fn submit_named(
         &self,
         keystore: &Keystore,

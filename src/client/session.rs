@@ -142,7 +142,7 @@ async fn sign_and_send(shared: Arc<Shared>, jobs: Vec<Job>) {
 
 async fn sign(shared: &Shared, jobs: &mut [Job]) -> Result<(SignedGroup, Vec<u64>), ClientError> {
     shared.refresh_height().await?;
-    let expiry = shared.known_height().plus(shared.expiry_blocks());
+    let expiry = shared.expiry_without_id();
     // The numbers are random, so that several processes can sign with one key without coordinating
     // their numbers.
     let mut random = ChaCha12Rng::from_seed(random_bytes()?);

@@ -393,9 +393,7 @@ class Client:
         guard = Guard(self)
         guard.check(operation)
         present = guard.height
-        ahead = self._expiry_blocks()
-        if id is not None:
-            ahead = ids.round_expiry(self.genesis, present + ahead) - present
+        ahead = self._expiry(present, has_id=id is not None) - present
         return key.sign(self.genesis.chain, operation, present, ahead, id)
 
     def _check_size(self, operation: bytes) -> None:
@@ -407,9 +405,10 @@ class Client:
             room = f"the key and value of a put can have {most - PUT_OVERHEAD_BYTES} together"
             raise Refused(413, "too_large", f"{why} ({room}); nothing was sent")
 
-    def _expiry_blocks(self) -> int:
+    def _expiry(self, height: int, *, has_id: bool) -> int:
         most: int = self.genesis.parameters["expiry_blocks_max"]
-        return min(EXPIRY_BLOCKS, most - most // 10)
+        usual = height + min(EXPIRY_BLOCKS, most - most // 10)
+        return ids.adjust_expiry(self.genesis, usual, has_id=has_id)
 
     def _present(self) -> int:
         """Returns the current height, in a way that faulty members can neither raise nor lower.

@@ -1,6 +1,9 @@
 """Makes a write with an id execute once, even if it is signed on several machines.
 
-The ledger remembers a transaction until the latest expiry with which it was ordered. A faulty
+A rounded expiry marks a transaction as having an id, which the ledger remembers for 24 hours from
+format 4. Writes without an id must avoid that mark.
+
+Earlier formats remember a transaction until the latest expiry with which it was ordered. A faulty
 member could keep an attempt that expires later, and submit it when the first one is forgotten. All
 clients therefore compute the same expiry, which rises in large steps, and an attempt that outlives
 the executed one must reach f + 1 members. See docs/use/write-a-client.md.
@@ -18,11 +21,13 @@ from .view_chain import fetch_proof
 EXPIRY_STEP_BLOCKS = 1000
 
 
-def round_expiry(genesis: Genesis, expiry: int) -> int:
-    """Rounds an expiry up, by at most half of the margin that it leaves below the maximum."""
+def adjust_expiry(genesis: Genesis, expiry: int, *, has_id: bool) -> int:
+    """Raises an expiry so that it is a multiple of the ledger's step exactly if there is an id."""
     most: int = genesis.parameters["expiry_blocks_max"]
     step = min(max(most // 20, 1), EXPIRY_STEP_BLOCKS)
-    return expiry + -expiry % step
+    if has_id:
+        return expiry + -expiry % step
+    return expiry + 1 if step > 1 and expiry % step == 0 else expiry
 
 
 def remembered_until(result: Result) -> int:

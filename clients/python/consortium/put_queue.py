@@ -177,7 +177,7 @@ class PutQueue:
             # Otherwise each round of a long queue would wait for a timeout of its own.
             self._fail_before(count, error)
             raise
-        return guard.height + client._expiry_blocks()
+        return client._expiry(guard.height, has_id=False)
 
     def _fail_before(self, count: int, error: Error) -> None:
         """Fails the waiting puts among the first `count` that were queued."""

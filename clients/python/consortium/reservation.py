@@ -29,7 +29,9 @@ def is_unreserved(client: ClientInterface) -> bool:
     # A client without a key can still send what another one has signed.
     key, chain = client.key or Key(secrets.token_bytes(32)), client.genesis.chain
     try:
-        client._send(key.sign(chain, PROBE, client._present(), client._expiry_blocks(), None))
+        height = client._present()
+        ahead = client._expiry(height, has_id=False) - height
+        client._send(key.sign(chain, PROBE, height, ahead, None))
     except Rejected as error:
         return error.code == "unmet"
     except Refused as error:

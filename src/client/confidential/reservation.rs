@@ -124,7 +124,7 @@ impl Client {
         shared.refresh_height().await?;
         let transaction = consortium_blocks::Transaction {
             sequence,
-            expiry: shared.known_height().plus(shared.expiry_blocks()),
+            expiry: shared.expiry_without_id(),
             operation: probe.into(),
         };
         let group = SignedGroup::sign(shared.rules.chain(), &shared.secret, &[transaction]);

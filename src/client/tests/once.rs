@@ -99,6 +99,25 @@ async fn the_expiry_of_an_id_ignores_the_block_rate_and_a_cached_height() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn only_a_write_with_an_id_and_a_long_enough_life_gets_a_marked_expiry() {
+    for (height, expiry_blocks, with_id, without) in [
+        (1_000, 5_000, 6_000, 6_001),
+        (1_007, 2_000, 4_000, 3_007),
+        (1_007, 20, 1_027, 1_027),
+    ] {
+        let world = World::rotated(CORRECT, 0, |world| world.heights = [(height, 0); 4]);
+        let client = world.client(Options {
+            expiry_blocks,
+            ..Options::default()
+        });
+        client.submit(OPERATION, Wait::Durable).await.expect("sent");
+        assert_eq!(last_expiry(&world), without);
+        submit_with_id(&client, Wait::Durable).await.expect("sent");
+        assert_eq!(last_expiry(&world), with_id);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_retry_reaches_a_correct_member_unless_it_provably_expires_with_the_first_attempt() {
     for (first_expiry, wait, expected) in [
         (5_999, Wait::Ordered, 2),

@@ -13,6 +13,7 @@ from .leaks import Leaks
 from .limited import Limited
 from .people import People
 from .proofs import Proofs
+from .retries import Retries
 from .rights import Rights
 from .tables import Tables
 from .transfers import Transfers
@@ -22,6 +23,7 @@ FEATURES: list[type[Feature]] = [
     Till,
     Invoices,
     Transfers,
+    Retries,
     Agreements,
     Confidential,
     People,

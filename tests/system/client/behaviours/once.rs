@@ -15,9 +15,13 @@ use crate::client::calls::{create_space, put, read, with, write};
 use crate::client::liar::{Liar, fetch, submit_together};
 use crate::client::scene::Scene;
 use crate::client::topic::{Topic, rows};
+use crate::support::Place;
 
 /// The lifetime of a first attempt that a test lets expire.
 const SHORT_LIFE_BLOCKS: u64 = 12;
+
+/// The `expiry_blocks_max` of a ledger on which the clients' own attempts soon expire.
+const EXPIRY_BLOCKS_MAX: u64 = 40;
 
 #[test]
 fn all_clients_behave_alike() {
@@ -38,6 +42,71 @@ fn ledgers_of_earlier_formats_remember_a_retry_too() {
         Topic::new(&["--format", format, "--application", "kv"])
             .check(rows![a_retry_that_a_member_keeps_cannot_execute_later]);
     }
+}
+
+#[test]
+fn an_id_outlives_its_transaction_with_every_client() {
+    let place = Place::new();
+    place.done(&["init", "--names", "alice", "--dir", "ledger"]);
+    for file in ["ledger/genesis.json", "ledger/alice/genesis.json"] {
+        let text = fs::read(place.path(file)).expect("a genesis file");
+        let mut genesis: Value = serde_json::from_slice(&text).expect("JSON");
+        genesis["parameters"]["expiry_blocks_max"] = EXPIRY_BLOCKS_MAX.into();
+        fs::write(place.path(file), genesis.to_string()).expect("written");
+    }
+    let member = place.start("ledger/alice");
+    Topic::of(place, vec![member]).check(rows![a_late_retry_gets_the_first_result]);
+}
+
+fn a_late_retry_gets_the_first_result(scene: &mut Scene<'_>) {
+    let settings = fs::read_to_string(scene.place.path("ledger/alice/member.toml"));
+    let settings = settings.expect("the member's settings");
+    let address = settings
+        .lines()
+        .find_map(|it| it.strip_prefix("listen_api = "));
+    scene.members = vec![format!(
+        "http://{}",
+        address.expect("an address").trim_matches('"')
+    )];
+    scene.connect_to_all();
+    let ids = |scene: &Scene<'_>| {
+        let usage = fetch(&scene.members[0], "/v1/usage");
+        let mut resources = usage["resources"].as_array().into_iter().flatten();
+        let ids = resources.find(|it| it["resource"] == "ids");
+        ids.and_then(|it| it["used"].as_u64()).expect("a count")
+    };
+    let (key, before) = (scene.key("order"), ids(scene));
+    let open = with_id(put(&key, "open"), &key);
+    scene.ok(&open);
+    // The step is 2, so one of these would be marked as having an id if the client let it.
+    for _ in 0..2 {
+        scene.ok(&put(&key, "paid"));
+    }
+    scene
+        .place
+        .until("one more id", || (ids(scene) == before + 1).then_some(()));
+    for number in 0..=EXPIRY_BLOCKS_MAX {
+        let unmarked = (height(scene) + 10) | 1;
+        let other = sign(
+            scene,
+            &put("other", "work"),
+            &format!("{key}/{number}"),
+            unmarked,
+        );
+        submit_together(&scene.members[0], &[other]);
+    }
+    for machine in ["home", "elsewhere"] {
+        scene.move_to_home(machine);
+        scene.ok(&open);
+    }
+    scene.move_to_home("third");
+    scene.fails(&with_id(put(&key, "other"), &key), "conflict");
+    scene.settle();
+    assert_eq!(
+        scene.ok(&read("history", &key)),
+        json!(["paid", "paid", "open"])
+    );
+    assert_eq!(ids(scene), before + 1);
 }
 
 fn height(scene: &Scene<'_>) -> u64 {
