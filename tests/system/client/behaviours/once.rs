@@ -95,12 +95,12 @@ fn a_late_retry_gets_the_first_result(scene: &mut Scene<'_>) {
         );
         submit_together(&scene.members[0], &[other]);
     }
-    for machine in ["home", "elsewhere"] {
-        scene.move_to_home(machine);
-        scene.ok(&open);
-    }
+    scene.ok(&open);
+    scene.move_to_home("elsewhere");
+    scene.ok(&open);
     scene.move_to_home("third");
-    scene.fails(&with_id(put(&key, "other"), &key), "conflict");
+    let message = scene.fails(&with_id(put(&key, "other"), &key), "failed");
+    assert!(message.contains("another operation"), "{message}");
     scene.settle();
     assert_eq!(
         scene.ok(&read("history", &key)),
