@@ -8,7 +8,7 @@ use bytes::Bytes;
 use consortium_api::{self as api, Problem, RecordsQuery, Refusal, first_key};
 use consortium_application::Reader;
 use consortium_application::records::closed::{ClosedError, Fetch, Source};
-use consortium_application::records::{Closing, Phase, Query, Range};
+use consortium_application::records::{CLOSING_WAIT_SECONDS, Closing, Phase, Query, Range};
 use consortium_blocks::proof::Proof;
 use consortium_blocks::time;
 use consortium_crypto::Digest;
@@ -194,9 +194,14 @@ pub(super) fn warnings(parts: &Parts) -> Vec<String> {
     let Some(member) = own.as_ref().and_then(|it| it.member()) else {
         return Vec::new();
     };
+    let now_us = parts.shared_status.tip().header.timestamp_us;
     let is_waiting = |closing: &&Closing| {
         let mut confirmations = closing.confirmations.iter();
-        closing.phase <= Phase::Copying && confirmations.all(|it| it.member != member)
+        // A member that objects is not warned for ever. Dropping comes only after `ready_us`.
+        let age_seconds = now_us.saturating_sub(closing.closed_by.time_us) / 1_000_000;
+        closing.phase <= Phase::Copying
+            && (age_seconds < CLOSING_WAIT_SECONDS || closing.ready_us.is_some())
+            && confirmations.all(|it| it.member != member)
     };
     let prefixes = match unfinished.iter().flatten().filter(is_waiting).count() {
         0 => return Vec::new(),

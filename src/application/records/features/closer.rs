@@ -257,16 +257,27 @@ pub(crate) fn is_cancelled(closing: &Closing, spaces: &Spaces, removals: &Remova
             || space.is_some_and(|space| removals.has(Kind::Space, &space.prefix)))
 }
 
-/// Undoes a closing that has dropped nothing, and returns the work that this took.
-pub(crate) fn cancel(
-    closing: &Closing,
-    draft: &mut Draft,
-    spaces: &mut Spaces,
-    removals: &mut Removals,
-) -> u64 {
+/// Begins to cancel a closing: its rows can change again, but its keys stay frozen. Returns the
+/// work that this took.
+pub(crate) fn release_pins(closing: &Closing, draft: &mut Draft, spaces: &mut Spaces) -> u64 {
     for pinned in &closing.ranges {
         draft.unpin(&closed_range(&closing.prefix, pinned.key_length).start);
     }
+    let (prefix, closed_by) = (closing.prefix.clone(), closing.closed_by.clone());
+    let mut released = Closing::new(prefix, closed_by, &closing.account);
+    released.is_forgettable = closing.is_forgettable;
+    spaces.closings.store(draft, released);
+    PIN_WORK * closing.ranges.len() as u64
+}
+
+/// Removes a cancelled closing that has no pins.
+pub(crate) fn remove(
+    prefix: &[u8],
+    draft: &mut Draft,
+    spaces: &mut Spaces,
+    removals: &mut Removals,
+) {
+    let closing = &draft.closing(prefix).expect("a closing must have a row");
     if draft.head(&closing.prefix) == Some(marker()) {
         draft.set(rows::row(ENTRY, &closing.prefix), None);
     }
@@ -277,7 +288,6 @@ pub(crate) fn cancel(
     {
         removals.set(draft, Kind::Trim, &space.prefix, Some(Bytes::new()));
     }
-    PIN_WORK * (1 + closing.ranges.len() as u64)
 }
 
 /// Clears the confirmations of the closings that have dropped nothing. A successor ledger does this

@@ -14,7 +14,7 @@ use crate::records::encoding::closing::{
 };
 use crate::records::encoding::code::{Code, closed, refused};
 use crate::records::encoding::paid::Paid;
-use crate::records::encoding::rows::{self, APPROVALS, CLOSING, EARLIER, ERASURE};
+use crate::records::encoding::rows::{self, APPROVALS, CLOSING, EARLIER, ENTRY, ERASURE};
 use crate::records::state::removals::Kind;
 use crate::{Outcome, Signer};
 
@@ -145,6 +145,12 @@ impl Step<'_, '_> {
             let head = self.head(key, false)?.filter(|head| *head != marker());
             let head = head.ok_or(outcome(kv::Code::Absent, Bytes::new()))?;
             self.check_forget_rules(key, head.version.time_us)?;
+            // Without pins the entry can change. New rows could otherwise delay a cancellation.
+            if closing.ranges.is_empty() {
+                self.meter.touch(self.draft, &rows::row(ENTRY, key), true)?;
+                self.draft.forget(key, head);
+                return Ok(());
+            }
             head.version.number
         };
         let erasure = Erasure {

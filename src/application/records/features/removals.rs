@@ -97,10 +97,30 @@ impl Remover<'_> {
             return;
         }
         for closing in Arc::clone(self.spaces.closings.unfinished()).values() {
-            if self.work < BLOCK_WORK && closer::is_cancelled(closing, self.spaces, self.removals) {
-                self.work += closer::cancel(closing, self.draft, self.spaces, self.removals);
+            if self.work >= BLOCK_WORK || !closer::is_cancelled(closing, self.spaces, self.removals)
+            {
+                continue;
+            }
+            self.work += closer::release_pins(closing, self.draft, self.spaces);
+            if self.record_erasures(&closing.prefix).is_ok() {
+                closer::remove(&closing.prefix, self.draft, self.spaces, self.removals);
             }
         }
+    }
+
+    /// Moves the erasures under the prefix of a cancelled closing into their keys' entries. An
+    /// erasure that outlived its closing would appear to cover the key's later values.
+    fn record_erasures(&mut self, prefix: &[u8]) -> Result<(), Paused> {
+        let scanned = self.each_row(&rows::row(ERASURE, prefix), &[], |this, row, _| {
+            let key = &row[1..];
+            this.work += this.draft.row_work(row) + this.draft.row_work(&rows::row(ENTRY, key));
+            if let Some(head) = this.draft.head(key) {
+                this.draft.forget(key, head);
+            }
+            this.draft.remove_paid(row);
+            Ok(true)
+        });
+        scanned.map(drop)
     }
 
     fn claim(&mut self, prefix: &[u8], body: &[u8]) -> Result<(), Paused> {
@@ -372,11 +392,6 @@ impl Remover<'_> {
             let (row, number) = (rows::row(ERASED, key), head.version.number.to_le_bytes());
             self.work += self.draft.row_work(&row);
             self.draft.set(row, Some(Bytes::copy_from_slice(&number)));
-            // That row replaces an erasure from a closing that was cancelled.
-            let erasure = rows::row(ERASURE, key);
-            if self.draft.paid(&erasure).is_some() {
-                self.draft.remove_paid(&erasure);
-            }
         }
         self.work += self.draft.row_work(&rows::row(ENTRY, key));
         self.draft.purge(key, head);
