@@ -3,7 +3,7 @@
 
 use consortium::application::records::{
     Agreement, Condition, Keep, Mode, NewSpace, Operation, Proposal, Query, Records, Rules,
-    SpaceChange, Transaction, Who, stand_in,
+    SpaceChange, Transaction, Who, stand_in, with_size_class,
 };
 use consortium::application::{Application, kv};
 use consortium::blocks::ViewRules;
@@ -207,9 +207,11 @@ fn forgetting() -> Vec<u8> {
         is_forgettable: true,
         ..rules()
     };
+    let write = put(b"f/1", &stand_in(b"f/1", &[1; 32], b"v"));
     Seed::new(0)
         .records(0, Operation::CreateSpace("f/".into(), rules))
-        .by(0, &put(b"f/1", &stand_in(b"f/1", &[1; 32], b"v")))
+        .by(0, &with_size_class(&write, 1).expect("a class"))
+        .by(0, &write)
         .records(0, Operation::Forget("f/1".into()))
         .queries(b"f/1")
         .0

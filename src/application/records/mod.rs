@@ -68,6 +68,7 @@ pub use self::encoding::reader_rows::{
 };
 pub use self::encoding::rows::Version;
 pub use self::encoding::rule_rows::RuleVersion;
+pub use self::encoding::size_class::with_size_class;
 pub use self::encoding::space::{Keep, Mode, Rules, Space, WRITERS_MAX, Who, WhoError};
 pub use self::encoding::transaction::{Condition, KEYS_MAX, Transaction};
 use self::encoding::{json, private, rows};
@@ -264,6 +265,7 @@ impl Application for Records {
             "blocks must be executed once each, in order of height"
         );
         let Self { draft, spaces, .. } = self;
+        draft.begin_block(signers);
         if self.height == 0 && draft.state.tree.bytes() > 0 {
             let time = Bytes::copy_from_slice(&block.timestamp_us.to_le_bytes());
             draft.set(rows::SUCCEEDED.into(), Some(time));
@@ -279,9 +281,9 @@ impl Application for Records {
             block.timestamp_us,
             count,
             has_quotas.then_some(work_max),
-            &spaces.closings,
-            |key| spaces.of(key),
+            spaces,
         );
+        draft.find_old_markers(spaces, &mut self.removals);
         let mut budget = has_quotas.then(|| Budget::new(self.limits, self.tallies(), signers));
         let Self {
             draft,

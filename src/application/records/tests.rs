@@ -10,6 +10,7 @@ mod past;
 mod quotas;
 mod reads;
 mod removals;
+mod retired;
 mod rights;
 mod ruled;
 mod saved;

@@ -49,6 +49,7 @@ impl Derived {
         let (bytes, signer) = (*block.operations.first()?, signers.of(0));
         let mut keys = named_keys(bytes)?;
         let mut draft = Draft::new(state.clone(), Cache::full(), Counters::default());
+        draft.begin_block(signers);
         draft.counters.key_bytes = self.key_bytes.clone();
         draft.counters.stored_bytes = self.stored_bytes.clone();
         let used = [&self.key_bytes, &self.stored_bytes, &self.spaces.counts];
@@ -84,7 +85,8 @@ impl Derived {
 /// Returns the keys in the conditions and changes of `operation`, or `None` if it is not a write.
 fn named_keys(operation: &[u8]) -> Option<Vec<Bytes>> {
     use kv::Operation::{CompareAndSet, Delete, Get, Put, Raw};
-    if let Ok(Operation::Transact(all)) = Operation::from_bytes(operation) {
+    if let Ok(Operation::Transact(mut all)) = Operation::from_bytes(operation) {
+        all.take_declaration();
         let conditions = all.conditions.into_iter().map(|(key, _)| key);
         let changes = all.changes.into_iter().map(|(key, _)| key);
         return Some(conditions.chain(changes).collect());

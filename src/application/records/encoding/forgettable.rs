@@ -12,7 +12,7 @@ use consortium_crypto::{Digest, Domain, Hasher};
 
 /// The prefix of the text that the ledger stores instead of an erasable value. The salted digest
 /// follows as 64 lower-case hex digits.
-const MARK: &str = "forgettable:";
+pub(crate) const MARK: &str = "forgettable:";
 /// The length of a [`stand_in`].
 pub(crate) const STAND_IN_BYTES: usize = MARK.len() + 64;
 

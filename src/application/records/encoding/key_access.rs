@@ -47,7 +47,8 @@ impl Operation {
     }
 }
 
-fn of_transaction(transaction: Transaction) -> KeyAccess {
+fn of_transaction(mut transaction: Transaction) -> KeyAccess {
+    transaction.take_declaration();
     let Transaction {
         conditions,
         changes,

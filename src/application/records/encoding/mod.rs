@@ -21,5 +21,6 @@ pub(super) mod reader_operations;
 pub(super) mod reader_rows;
 pub(super) mod rows;
 pub(super) mod rule_rows;
+pub(super) mod size_class;
 pub(super) mod space;
 pub(super) mod transaction;

@@ -72,6 +72,45 @@ pub(crate) const RULE_SET: u8 = b'r';
 /// The first byte of an empty row that exists while the current rules of a space have the second
 /// revision of their language. The space's prefix follows.
 pub(crate) const RULE_REVISION: u8 = b'u';
+/// The first byte of the row for a range of removed keys. The range's last key follows, and the
+/// body is a version number (u64) and the range's first key. See `retired`.
+pub(crate) const RETIRED: u8 = b'v';
+/// The key of the row that counts the spaces that were created under format 4 (u64).
+pub(crate) const SPACES_CREATED: &[u8] = b"t";
+/// The start of the row for what an open agreement has seen of the spaces. Its id follows.
+pub(crate) const AGREED_SPACES: &[u8] = b"ta";
+/// The start of the rows with the size classes of forgettable values. See [`size_class`].
+pub(crate) const SIZE_CLASSES: &[u8] = b"tc";
+/// The start of the row with the serial number of a space (u64). The prefix follows.
+pub(crate) const SERIAL: &[u8] = b"ts";
+/// The start of the row for a space from before format 4 that has been removed since. The
+/// [end](end_of) of its prefix follows, and the body is the prefix.
+pub(crate) const FORMER_SPACE: &[u8] = b"tx";
+
+/// Returns the key of a row whose kind has several bytes.
+pub(crate) fn row_under(start: &[u8], rest: &[u8]) -> Bytes {
+    [start, rest].concat().into()
+}
+
+/// Returns the lowest bound that is above all keys with this prefix.
+pub(crate) fn end_of(prefix: &[u8]) -> Bytes {
+    static ABOVE_ALL_KEYS: [u8; KEY.max + 1] = [u8::MAX; KEY.max + 1];
+    match prefix.iter().rposition(|byte| *byte < u8::MAX) {
+        Some(last) => [&prefix[..last], &[prefix[last] + 1]].concat().into(),
+        None => Bytes::from_static(&ABOVE_ALL_KEYS),
+    }
+}
+
+/// Returns the key of the row with the size class of a version.
+pub(crate) fn size_class(key: &[u8], number: u64) -> Bytes {
+    [SIZE_CLASSES, key, &number.to_be_bytes()].concat().into()
+}
+
+/// Parses the output of [`size_class`].
+pub(crate) fn read_size_class(row: &[u8]) -> Option<(&[u8], u64)> {
+    let (key, number) = row.strip_prefix(SIZE_CLASSES)?.split_last_chunk()?;
+    Some((key, u64::from_be_bytes(*number)))
+}
 
 /// Returns the key of a row, which is the byte `kind` followed by the entry's key.
 pub(crate) fn row(kind: u8, key: &[u8]) -> Bytes {
@@ -190,7 +229,8 @@ pub(crate) fn member_of(name: &str) -> &str {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Version {
-    /// The version number, which counts the key's changes from 1.
+    /// The version number, which counts the key's changes. It begins at 1, unless a key that has
+    /// been removed may have used that number.
     pub number: u64,
     /// The height of the block that made the change.
     pub height: u64,

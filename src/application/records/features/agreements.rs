@@ -107,6 +107,7 @@ impl Step<'_, '_> {
         for (row, key) in proposed_rows(&agreement) {
             self.draft.set(row, Some(Bytes::copy_from_slice(key)));
         }
+        self.note_spaces(&agreement);
         Ok(agreement.id.to_string().into())
     }
 
@@ -136,6 +137,7 @@ impl Step<'_, '_> {
             ));
         };
         check_agrees(self.signers, &proposer, &transaction)?;
+        self.check_same_spaces(&agreement)?;
         let mut acceptors = Vec::new();
         for party in &mut agreement.parties {
             let mut acceptor = party
@@ -262,6 +264,7 @@ impl Step<'_, '_> {
         let mut rows = open_rows(agreement);
         let dropped_us = self.block.timestamp_us.saturating_add(RETAINED_US);
         rows.push(rows::deadline(dropped_us, &agreement.id));
+        rows.extend(self.draft.agreed_spaces_row(&agreement.id));
         self.meter.keys(rows.len())?;
         let mut rows = rows.iter();
         rows.try_for_each(|row| self.meter.touch(self.draft, row, true))
@@ -310,7 +313,8 @@ impl Draft {
 
     /// Stores an agreement that is no longer open, and schedules its removal.
     fn close_agreement(&mut self, mut paid: Paid, agreement: &Agreement) {
-        for row in open_rows(agreement) {
+        let seen = self.agreed_spaces_row(&agreement.id);
+        for row in open_rows(agreement).into_iter().chain(seen) {
             self.set(row, None);
         }
         self.set(drop_row(agreement), Some(Bytes::new()));
@@ -325,7 +329,8 @@ impl Draft {
             return 0;
         };
         let others = if agreement.state == AgreementState::Open {
-            open_rows(&agreement)
+            let seen = self.agreed_spaces_row(&agreement.id);
+            open_rows(&agreement).into_iter().chain(seen).collect()
         } else {
             vec![drop_row(&agreement)]
         };
@@ -412,6 +417,6 @@ fn join_names(names: impl Iterator<Item = String>) -> Result<String, Outcome> {
     }
 }
 
-fn rejection(why: impl Into<Bytes>) -> Outcome {
+pub(super) fn rejection(why: impl Into<Bytes>) -> Outcome {
     refused(Code::Agreement, why)
 }

@@ -23,6 +23,7 @@ use crate::records::encoding::closing::{
 };
 use crate::records::encoding::rows::{self, DUE, EARLIER, ENTRY, Head, Version};
 use crate::records::encoding::space::Keep;
+use crate::records::state::counters::Position;
 use crate::records::state::draft::Draft;
 use crate::records::state::removals::{Kind, Removals};
 use crate::records::state::spaces::Spaces;
@@ -204,6 +205,7 @@ impl<'a> Closer<'a> {
                 forgotten = (Bytes::copy_from_slice(key), number);
             }
             let version = Version::read(&body, forgotten.1).expect("a stored version must decode");
+            self.draft.remove_class(key, &version, Position::Earlier);
             self.draft.counters.remove_earlier(key, &version);
         }
         let after = self.draft.state.tree.pin_at(&low);

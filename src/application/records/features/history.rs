@@ -1,4 +1,4 @@
-//! Drops the earlier versions of keys when their retention time has passed.
+//! Drops earlier versions and deletion markers when their retention time has passed.
 //!
 //! A key with such versions has a row that says when to look at it again. A bounded number of these
 //! rows is processed before each block. The state depends on the constants, so they must not
@@ -7,14 +7,17 @@
 use bytes::Bytes;
 
 use crate::records::encoding::rows::{self, CHARGE, DUE, ENTRY, Head, Version};
-use crate::records::encoding::space::{Keep, Space};
-use crate::records::state::closings::Closings;
+use crate::records::encoding::space::Keep;
 use crate::records::state::counters::version_charge;
-use crate::records::state::draft::{DROPPED_MAX, Draft, after, keep};
+use crate::records::state::draft::{DROPPED_MAX, Draft, after, keep, marker_retention};
+use crate::records::state::removals::{Kind, Removals};
+use crate::records::state::spaces::Spaces;
 
 /// The maximum number of keys whose expired versions are dropped before a block executes. The limit
 /// is raised by one for each operation in the block.
 const EXPIRED_MAX: usize = 64;
+/// The same from format 4. It is higher because one transaction can change hundreds of keys.
+const EXPIRED_MAX_FROM_FORMAT_4: usize = 1024;
 
 /// Charges for expiry rows end on the hour, which bounds the number of their rows for one account.
 const CHARGE_STEP_US: u64 = 3_600_000_000;
@@ -23,19 +26,23 @@ impl Draft {
     /// Drops the old versions of keys whose retention time has passed. This runs before each block,
     /// and processes at most `EXPIRED_MAX + operations` keys. It also stops when its work reaches
     /// `work_max`, if that is given.
-    pub(crate) fn expire<'a>(
+    pub(crate) fn expire(
         &mut self,
         now_us: u64,
         operations: usize,
         mut work_max: Option<u64>,
-        closings: &Closings,
-        space_of: impl Fn(&[u8]) -> Option<&'a Space>,
+        spaces: &Spaces,
     ) {
+        let keys_max = if self.has_format_4() {
+            EXPIRED_MAX_FROM_FORMAT_4
+        } else {
+            EXPIRED_MAX
+        };
         let mut due = Vec::new();
         self.state.tree.scan(&[DUE], |row, _| {
             let is_due = rows::read_due(&row).is_some_and(|(at, _)| at <= now_us);
             due.extend(is_due.then_some(row));
-            is_due && due.len() < EXPIRED_MAX + operations
+            is_due && due.len() < keys_max + operations
         });
         for row in due {
             if work_max == Some(0) {
@@ -44,7 +51,7 @@ impl Draft {
             let (_, key) =
                 rows::read_due(&row).expect("an expiry row that parsed once must parse again");
             self.set(row.clone(), None);
-            if closings.of(key).is_some() {
+            if spaces.closings.of(key).is_some() {
                 continue;
             }
             let head = self.head(key);
@@ -56,15 +63,17 @@ impl Draft {
                     .take(DROPPED_MAX as usize + 1)
                     .map(|it| rows::earlier(key, it));
                 let rows = earlier.chain([rows::row(ENTRY, key)]);
+                let rows = rows.chain(self.retired_row(key));
                 *left = left.saturating_sub(rows.map(|row| self.row_work(&row)).sum());
             }
             if let Some(head) = head {
-                self.expire_key(key, space_of(key), head, now_us);
+                self.expire_key(key, spaces, head, now_us);
             }
         }
     }
 
-    fn expire_key(&mut self, key: &[u8], space: Option<&Space>, mut head: Head, now_us: u64) {
+    fn expire_key(&mut self, key: &[u8], spaces: &Spaces, mut head: Head, now_us: u64) {
+        let space = spaces.of(key);
         let keep = keep(space);
         let mut next = self.expiry(key, &head, keep);
         for _ in 0..DROPPED_MAX {
@@ -74,12 +83,15 @@ impl Draft {
             self.drop_oldest(key, &mut head);
             next = self.expiry(key, &head, keep);
         }
-        // Remove a deleted key completely once its history has expired, unless the key is in a
-        // space (an owned key prefix). Without this, the deletion markers of short-lived keys would
-        // eventually fill the state.
-        if next.is_none() && space.is_none() && head.version.value.is_none() {
-            return self.purge(key, head);
+        // Remove a deleted key completely once its history has expired. Without this, the deletion
+        // markers of short-lived keys would eventually fill the state.
+        let marker_us = self.marker_expiry(&head, space);
+        if next.is_none() && space.is_none() && head.version.value.is_none()
+            || marker_us.is_some_and(|at| at <= now_us)
+        {
+            return self.purge(key, head, spaces);
         }
+        let next = next.or(marker_us);
         head.is_due = next.is_some();
         if let Some(at) = next {
             self.set(rows::due(at, key), Some(Bytes::new()));
@@ -96,6 +108,18 @@ impl Draft {
         let next = self.row(&rows::earlier(key, head.oldest + 1));
         let next = next.and_then(|body| Version::read(&body, 0).ok());
         Some(after(next.as_ref().unwrap_or(&head.version).time_us, keep))
+    }
+
+    /// In the first block of format 4 that finds a space, starts to look for the deletion markers
+    /// that earlier formats have left without an expiry row.
+    pub(crate) fn find_old_markers(&mut self, spaces: &Spaces, removals: &mut Removals) {
+        if self.has_format_4()
+            && spaces.len() > 0
+            && self.start_serials()
+            && spaces.iter().any(|it| marker_retention(it).is_some())
+        {
+            removals.set(self, Kind::Trim, &[], Some(Bytes::new()));
+        }
     }
 
     /// Charges the last writer of a purged key for its expiry row. That row stays until it is due,

@@ -3,6 +3,7 @@
 //! `step` is the context of an operation, and `budget` enforces the quotas. `writes` and `spaces`
 //! consult `rights`, the business rules and `confidential`, and `agreements` builds on `writes`.
 
+mod agreed_spaces;
 mod agreements;
 pub(super) mod budget;
 pub(super) mod closer;

@@ -166,11 +166,23 @@ impl Remover<'_> {
     }
 
     fn trim(&mut self, prefix: &[u8], from: &[u8]) -> Result<(), Paused> {
+        if prefix.is_empty() {
+            let scheduled = self.each_head(&[], from, |this, key, mut head| {
+                if !head.is_due && this.schedule_marker(key, &mut head) {
+                    this.set_head(key, &head);
+                }
+                Ok(true)
+            });
+            return scheduled.map(drop);
+        }
         let Some(keep) = self.spaces.at(prefix).map(|space| space.rules.keep) else {
             return Ok(());
         };
         let trimmed = self.each_head(prefix, from, |this, key, mut head| {
             if head.oldest == head.version.number {
+                if this.schedule_marker(key, &mut head) {
+                    this.set_head(key, &head);
+                }
                 return Ok(true);
             }
             if keep.versions > 0 {
@@ -181,11 +193,26 @@ impl Remover<'_> {
                 head.is_due = true;
                 this.draft
                     .set(rows::due(this.block.timestamp_us, key), Some(Bytes::new()));
+            } else {
+                this.schedule_marker(key, &mut head);
             }
             this.set_head(key, &head);
             Ok(true)
         });
         trimmed.map(drop)
+    }
+
+    /// Adds an expiry row if `head` is a deletion marker that can expire, and returns whether it
+    /// is. The caller must then store `head`.
+    fn schedule_marker(&mut self, key: &[u8], head: &mut Head) -> bool {
+        let Some(at_us) = self.draft.marker_expiry(head, self.spaces.of(key)) else {
+            return false;
+        };
+        let row = rows::due(at_us, key);
+        self.work += self.draft.row_work(&row);
+        self.draft.set(row, Some(Bytes::new()));
+        head.is_due = true;
+        true
     }
 
     /// Removes the account's spaces, its paid rows, the keys that it wrote last, and then its older
@@ -394,7 +421,9 @@ impl Remover<'_> {
             self.draft.set(row, Some(Bytes::copy_from_slice(&number)));
         }
         self.work += self.draft.row_work(&rows::row(ENTRY, key));
-        self.draft.purge(key, head);
+        let range = self.draft.retired_row(key);
+        self.work += range.map_or(0, |row| self.draft.row_work(&row));
+        self.draft.purge(key, head, self.spaces);
         Ok(())
     }
 

@@ -74,7 +74,7 @@ impl Step<'_, '_> {
                 self.draft
                     .charge_expiry_row(&key, &head, self.block.timestamp_us);
             }
-            self.draft.purge(&key, head);
+            self.draft.purge(&key, head, self.spaces);
         }
         self.spaces.store(self.draft, space, None);
         self.store_paid(rows);
@@ -268,7 +268,9 @@ impl Step<'_, '_> {
             return Err(occupied());
         }
         let mut count = || {
-            self.meter.keys(found.len())?;
+            // From format 4, remembering a key's version number costs as much again.
+            let rows_per_key = 1 + usize::from(self.draft.has_format_4());
+            self.meter.keys(rows_per_key * found.len())?;
             found.iter().try_for_each(|(key, head)| {
                 let mut earlier =
                     (head.oldest..head.version.number).map(|it| rows::earlier(key, it));

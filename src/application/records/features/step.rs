@@ -18,7 +18,7 @@ use crate::records::encoding::code::{Code, closed, refused};
 use crate::records::encoding::paid::{Paid, Stamp};
 use crate::records::encoding::rows::{self, APPROVALS, Head};
 use crate::records::encoding::space::Space;
-use crate::records::state::counters::{key_charge, version_charge};
+use crate::records::state::counters::{class_refund, key_charge, version_charge};
 use crate::records::state::draft::Draft;
 use crate::records::state::removals::{Kind, Removals};
 use crate::records::state::spaces::Spaces;
@@ -53,6 +53,7 @@ impl Growth {
     /// Adds the change of `key` from `head` to `new`, which `account` makes.
     pub(crate) fn add(
         &mut self,
+        draft: &Draft,
         account: &str,
         key: &[u8],
         head: &Option<Head>,
@@ -60,7 +61,8 @@ impl Growth {
     ) {
         let is_own = |head: &Head| head.version.value.is_some() && head.version.is_by(account);
         if new.is_some() {
-            self.stored_bytes += version_charge(key, new);
+            let refund = draft.declared_class_of(new).map_or(0, class_refund);
+            self.stored_bytes += version_charge(key, new) - refund;
             self.key_bytes += u64::from(!head.as_ref().is_some_and(is_own)) * key_charge(key);
         }
     }

@@ -68,7 +68,7 @@ impl Step<'_, '_> {
         };
         self.check_rules(std::iter::once((key, new)))?;
         let mut growth = Growth::default();
-        growth.add(self.signer.account(), key, &head, new);
+        growth.add(self.draft, self.signer.account(), key, &head, new);
         self.take_room(growth)?;
         let new = new.map(|value| self.draft.buffer.concat(&[value]));
         self.write(key, head, new);
@@ -96,6 +96,18 @@ impl Step<'_, '_> {
     }
 
     pub(crate) fn transact(&mut self, mut transaction: Transaction) -> Result<Bytes, Outcome> {
+        let declared = self.has_format_4().then(|| transaction.take_declaration());
+        let declared = declared.flatten();
+        self.draft.declared_class = declared.map(|it| it.class);
+        let result = match declared.filter(|it| it.is_kv).and(transaction.as_kv()) {
+            Some(operation) => self.execute_kv(operation),
+            None => self.change_all(transaction),
+        };
+        self.draft.declared_class = None;
+        result
+    }
+
+    fn change_all(&mut self, mut transaction: Transaction) -> Result<Bytes, Outcome> {
         self.meter
             .keys(transaction.conditions.len() + transaction.changes.len())?;
         let mut growth = Growth::default();
@@ -106,7 +118,7 @@ impl Step<'_, '_> {
             let checked = self.check_write(key, new.as_deref());
             let head = checked.inspect_err(|_| *self.failed_key = Some(key.clone()))?;
             let new = new.as_deref().map(|value| self.as_stored(key, value));
-            growth.add(self.signer.account(), key, &head, new);
+            growth.add(self.draft, self.signer.account(), key, &head, new);
             let is_short = value(&head).is_none_or(|value| value.len() <= LEAF_BYTES_MAX);
             let is_kept = head.is_none() || is_short && heads_left > 0;
             heads_left -= usize::from(is_kept && head.is_some());
@@ -236,8 +248,14 @@ impl Step<'_, '_> {
                 return Err(refused(Code::Reserved, why));
             }
         }
+        // A put in a forgettable space can add one size class and drop older ones, side by side.
+        if self.has_format_4() && space.is_some_and(|it| it.rules.is_forgettable) {
+            let row = rows::size_class(key, head.map_or(0, |it| it.oldest));
+            self.meter.touch(self.draft, &row, true)?;
+        }
         let Some(head) = head else {
-            return Ok(());
+            let range = self.draft.retired_row(key);
+            return range.map_or(Ok(()), |row| self.meter.touch(self.draft, &row, false));
         };
         let dropped = (head.oldest..).take(versions_to_drop(head, space) as usize);
         for number in dropped.chain([head.version.number]) {

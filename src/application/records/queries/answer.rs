@@ -10,6 +10,7 @@ use bytes::Bytes;
 use super::answer_format_3 as format_3;
 use super::scan::{each_row, head, read_head};
 use crate::read::cursor_over;
+use crate::records::encoding::forgettable::MARK;
 use crate::records::encoding::closing::{Closing, Erasure};
 use crate::records::encoding::form::FormError;
 use crate::records::encoding::paid::Stamp;
@@ -25,30 +26,36 @@ use crate::tree::{Missing, Walk};
 pub(crate) fn answer(walk: &Walk, query: &Query) -> Result<Answer, Missing> {
     let past = Past::new(walk, query)?;
     let mut page = Answer::default();
+    // Older verifiers report `not_kept` where `Past::unless_unborn` finds that a key did not exist.
+    // They must read the same tree pages, so such keys count towards the limit.
+    let mut count = 0;
     page.next = match query {
         Query::Get(key, at) => {
             if let Some(head) = head(walk, key)? {
-                page.entries.extend(past.entry(key, &head, *at)?);
+                let entry = past.entry(key, &head, *at)?;
+                page.entries.extend(past.unless_unborn(entry, &head)?);
             }
             None
         }
         Query::List(range, at) => each_row(walk, ENTRY, range, |key, body| {
             let is_there = |entry: &Entry| entry.version.iter().all(|it| it.value.is_some());
-            let entry = past.entry(&key, &read_head(&body)?, *at)?;
-            page.entries.extend(entry.filter(is_there));
-            Ok(page.entries.len())
+            let head = read_head(&body)?;
+            let entry = past.entry(&key, &head, *at)?.filter(is_there);
+            count += usize::from(entry.is_some());
+            page.entries.extend(past.unless_unborn(entry, &head)?);
+            Ok(count)
         })?,
         Query::Diff(range, since, until) => each_row(walk, ENTRY, range, |key, body| {
             let head = read_head(&body)?;
             let before = past.entry(&key, &head, Some(*since))?;
             let after = past.entry(&key, &head, *until)?;
-            // Also report the key as changed if its versions at both compared moments have been
-            // pruned, because we cannot tell whether they differed.
-            let is_unknown = before.as_ref().is_some_and(|it| it.version.is_none());
-            if before != after || is_unknown {
+            count += usize::from(may_differ(before.as_ref(), after.as_ref()));
+            let before = past.unless_unborn(before, &head)?;
+            let after = past.unless_unborn(after, &head)?;
+            if may_differ(before.as_ref(), after.as_ref()) {
                 page.differences.push(Difference { key, before, after });
             }
-            Ok(page.differences.len())
+            Ok(count)
         })?,
         Query::Spaces(range) => {
             overlapping(walk, SPACE, range, Space::from_body, &mut page.spaces)?
@@ -107,6 +114,12 @@ pub(crate) fn answer(walk: &Walk, query: &Query) -> Result<Answer, Missing> {
         }
     };
     Ok(page)
+}
+
+/// Returns whether `diff` reports a key. If its versions at both moments have been dropped, we
+/// cannot tell whether they differed.
+fn may_differ(before: Option<&Entry>, after: Option<&Entry>) -> bool {
+    before != after || before.is_some_and(|it| it.version.is_none())
 }
 
 /// Lists the spaces or the closings that overlap the prefix of `range`.
@@ -198,6 +211,25 @@ impl<'a> Past<'a> {
             Some(Moment::Time(last_us)) => time_us <= last_us,
             Some(Moment::Height(last)) => height <= last || time_us < self.succeeded_us,
         }
+    }
+
+    /// Removes a `not_kept` entry if the key began above version 1 and has lost no version since.
+    /// Such a key counts the lower numbers as erased, which otherwise only a forgettable key does.
+    /// This reads no row that [`Past::entry`] has not read.
+    fn unless_unborn(&self, entry: Option<Entry>, head: &Head) -> Result<Option<Entry>, Missing> {
+        let may_be_unborn = |it: &&Entry| it.version.is_none() && head.forgotten == head.oldest - 1;
+        let Some(Entry { key, .. }) = entry.as_ref().filter(may_be_unborn) else {
+            return Ok(entry);
+        };
+        let first = if head.oldest == head.version.number {
+            head.version.value.clone()
+        } else {
+            let body = self.walk.get(&rows::earlier(key, head.oldest))?;
+            let version = Version::read(&body.ok_or(Missing)?, head.forgotten);
+            version.or(Err(Missing))?.value
+        };
+        let is_unborn = first.is_some_and(|value| !value.starts_with(MARK.as_bytes()));
+        Ok(entry.filter(|_| !is_unborn))
     }
 
     /// Returns the entry for `key` at `moment`, or `None` if the key had no version yet.

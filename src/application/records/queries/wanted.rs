@@ -19,6 +19,7 @@ use crate::records::encoding::closing::{Closing, Erasure, Phase, marker};
 use crate::records::encoding::forgettable::digest_in;
 use crate::records::encoding::operation::Operation;
 use crate::records::encoding::rows::{self, CLOSING, ENTRY, ERASED, ERASURE, Head, SPACE, Version};
+use crate::records::encoding::size_class::SizeClass;
 use crate::records::encoding::space::Space;
 use crate::records::encoding::transaction::Condition;
 use crate::tree::{Tree, read_row, write_row};
@@ -85,14 +86,19 @@ fn read_body(reader: &dyn Reader, row: &[u8]) -> Option<Bytes> {
 /// are erasable.
 #[doc(hidden)]
 pub fn forgettable_space<'a>(reader: &dyn Reader, key: &'a [u8]) -> Option<&'a [u8]> {
-    for length in 1..=key.len() {
-        let (prefix, row) = (&key[..length], rows::row(SPACE, &key[..length]));
+    let mut length = 1;
+    while length <= key.len() {
+        let row = rows::row(SPACE, &key[..length]);
         // Stop if no space's prefix starts with these bytes of the key. A longer part of the key
         // cannot match a space either.
         let (found, body) = read_rows(reader, &row, row.len(), 1).pop()?;
-        if found == row {
-            return is_forgettable(prefix, &body).then_some(prefix);
+        let pairs = found[1..].iter().zip(key);
+        let shared = pairs.take_while(|(one, other)| one == other).count();
+        if shared == found.len() - 1 {
+            return is_forgettable(&key[..shared], &body).then_some(&key[..shared]);
         }
+        // Spaces do not overlap, so no space ends within the bytes that both have in common.
+        length = shared + 1;
     }
     None
 }
@@ -298,6 +304,16 @@ impl<'a> StandIns<'a> {
         }
         let body = read_body(self.reader, &rows::earlier(self.key, number))?;
         digest_in(&Version::read(&body, 0).ok()?.value?)
+    }
+
+    /// Returns whether the size class of version `number` admits a value of `value_bytes`.
+    pub fn admits(&self, number: u64, value_bytes: u64) -> bool {
+        let class = || {
+            let body = read_body(self.reader, &rows::size_class(self.key, number))?;
+            SizeClass::parse(&body)
+        };
+        value_bytes <= SizeClass::ALL[0].bytes()
+            || class().is_none_or(|class| value_bytes <= class.bytes())
     }
 
     /// Returns the highest version number whose value has been erased at the owner's request.

@@ -15,6 +15,7 @@ use consortium_crypto::{Digest, Domain, Hasher};
 use crate::map::VALUE_BYTES_MAX;
 use crate::records::encoding::forgettable::{STAND_IN_BYTES, digest_in};
 use crate::records::encoding::rows::{Head, Version};
+use crate::records::encoding::size_class::SizeClass;
 
 /// Identifies the way of counting in a saved state. If the charges or the counting ever change,
 /// this must change too, or members that reopen their state would disagree with those that recount.
@@ -25,7 +26,7 @@ const KEY_BYTES: u64 = 128;
 /// The charge for a version's metadata, in addition to its key and value.
 const VERSION_BYTES: u64 = 128;
 /// The charge for a forgettable value until it is erased. The ledger sees only the value's digest,
-/// so it must assume the maximum size.
+/// so it must assume the maximum size, unless the writer has declared a size class.
 const FORGETTABLE_BYTES: u64 = VALUE_BYTES_MAX as u64;
 
 /// Returns the charge in `key_bytes` for a key that has a value.
@@ -37,6 +38,17 @@ pub(crate) fn key_charge(key: &[u8]) -> u64 {
 pub(crate) fn version_charge(key: &[u8], value: Option<&[u8]>) -> u64 {
     let elsewhere = u64::from(value.is_some_and(is_stand_in)) * FORGETTABLE_BYTES;
     (key.len() + value.map_or(0, <[u8]>::len)) as u64 + VERSION_BYTES + elsewhere
+}
+
+/// Returns by how much `class` lowers the charge for a forgettable value.
+pub(crate) fn class_refund(class: SizeClass) -> u64 {
+    FORGETTABLE_BYTES - class.bytes()
+}
+
+/// Returns the name under which `Counters::unerased` counts an account's values of one class. No
+/// account has a `/` in its name.
+fn with_class(account: &str, class: SizeClass) -> String {
+    format!("{account}/{}", class.name())
 }
 
 pub(crate) fn is_stand_in(value: &[u8]) -> bool {
@@ -63,6 +75,13 @@ fn stored_charge(key: &[u8], version: &Version) -> u64 {
 
 fn short_name(key: &[u8]) -> Digest {
     Digest::of(Domain::Operation, key)
+}
+
+/// Where a version is in its key's history.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Position {
+    Newest,
+    Earlier,
 }
 
 /// An amount for each account that has any. Cloning it takes constant time.
@@ -110,6 +129,7 @@ pub(crate) struct Counters {
     /// For each key, the accounts of its earlier versions whose forgettable values are still kept,
     /// with their numbers. With this, `forget` releases them without reading the key's history.
     /// Keys are replaced by their [`short_name`], because format 2 does not bound their total size.
+    /// Values with a size class are counted separately, under the name from [`with_class`].
     unerased: BTreeMap<Digest, Vec<(Box<str>, u64)>>,
     /// The keys whose entries in `unerased` have changed, if the member saves images.
     changed: Option<BTreeSet<Digest>>,
@@ -201,17 +221,59 @@ impl Counters {
         let account = version.account();
         self.stored_bytes
             .subtract(account, stored_charge(key, version));
-        if is_kept_elsewhere(version)
-            && let Some(accounts) = self.unerased.get_mut(&short_name(key))
-        {
+        if is_kept_elsewhere(version) {
+            self.remove_unerased(short_name(key), account);
+        }
+    }
+
+    fn remove_unerased(&mut self, name: Digest, account: &str) {
+        if let Some(accounts) = self.unerased.get_mut(&name) {
             accounts.retain_mut(|(other, count)| {
                 *count -= u64::from(**other == *account);
                 *count > 0
             });
             if accounts.is_empty() {
-                self.unerased.remove(&short_name(key));
+                self.unerased.remove(&name);
             }
-            self.note_change(short_name(key));
+            self.note_change(name);
+        }
+    }
+
+    /// Lowers the charge for a `version` that has been counted to that of its size class.
+    pub(super) fn apply_class(
+        &mut self,
+        key: &[u8],
+        version: &Version,
+        class: SizeClass,
+        position: Position,
+    ) {
+        if !is_kept_elsewhere(version) {
+            return;
+        }
+        let account = version.account();
+        self.stored_bytes.subtract(account, class_refund(class));
+        if position == Position::Earlier {
+            self.remove_unerased(short_name(key), account);
+            self.add_unerased(short_name(key), &with_class(account, class), 1);
+        }
+    }
+
+    /// Reverses [`Counters::apply_class`].
+    pub(super) fn revert_class(
+        &mut self,
+        key: &[u8],
+        version: &Version,
+        class: SizeClass,
+        position: Position,
+    ) {
+        if !is_kept_elsewhere(version) {
+            return;
+        }
+        let account = version.account();
+        self.stored_bytes.add(account, class_refund(class));
+        if position == Position::Earlier {
+            self.remove_unerased(short_name(key), &with_class(account, class));
+            self.add_unerased(short_name(key), account, 1);
         }
     }
 
@@ -222,9 +284,11 @@ impl Counters {
                 .subtract(head.version.account(), FORGETTABLE_BYTES);
         }
         self.note_change(short_name(key));
-        for (account, count) in self.unerased.remove(&short_name(key)).unwrap_or_default() {
-            self.stored_bytes
-                .subtract(&account, count * FORGETTABLE_BYTES);
+        for (payer, count) in self.unerased.remove(&short_name(key)).unwrap_or_default() {
+            let (account, class) = payer.split_once('/').unwrap_or((&payer, ""));
+            let class = SizeClass::parse(class.as_bytes());
+            let bytes = class.map_or(FORGETTABLE_BYTES, SizeClass::bytes);
+            self.stored_bytes.subtract(account, count * bytes);
         }
     }
 }

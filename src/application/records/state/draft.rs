@@ -15,15 +15,18 @@ use bytes::Bytes;
 use consortium_crypto::Digest;
 use consortium_lanes::Region;
 
-use super::counters::Counters;
+use super::counters::{Counters, Position};
+use super::retired::Retired;
+use super::spaces::Spaces;
 use super::waiting::{RowBuffer, Waiting};
-use crate::Change;
 use crate::kv::{ENTRY_BYTES, STATE_BYTES_MAX};
 use crate::map::{Edit, Map};
 use crate::records::encoding::paid::Paid;
 use crate::records::encoding::rows::{self, ENTRY, ERASED, Head, Version};
+use crate::records::encoding::size_class::SizeClass;
 use crate::records::encoding::space::{Keep, Space};
 use crate::tree::{Cache, Pin, Place, Tree};
+use crate::{Change, Signers};
 
 /// The limit on the total size of all rows, including history. Above it, a put fails with `Full`.
 /// Results depend on this limit, so it must not change.
@@ -87,6 +90,10 @@ pub(crate) struct Draft {
     pub(crate) digests: Option<Vec<ChangedDigest>>,
     /// [`ROWS_BYTES_MAX`], except in tests.
     pub(crate) rows_bytes_max: u64,
+    has_format_4: bool,
+    pub(super) retired: Retired,
+    /// The size class that the operation which is executing has declared.
+    pub(crate) declared_class: Option<SizeClass>,
 }
 
 impl Draft {
@@ -104,7 +111,22 @@ impl Draft {
             changes: Vec::new(),
             digests: None,
             rows_bytes_max: ROWS_BYTES_MAX,
+            has_format_4: false,
+            retired: Retired::default(),
+            declared_class: None,
         }
+    }
+
+    /// Takes note of the format and the members of the block that is about to execute.
+    pub(crate) fn begin_block(&mut self, signers: &Signers) {
+        self.has_format_4 = signers.rules().has_format_4();
+        if self.has_format_4 {
+            self.prepare_ranges(signers.members());
+        }
+    }
+
+    pub(crate) fn has_format_4(&self) -> bool {
+        self.has_format_4
     }
 
     /// Returns whether puts must be rejected. The Merkle map has the same size limit as in `kv`,
@@ -182,60 +204,93 @@ impl Draft {
         self.counters.add_newest(key, &next);
         let now_us = next.time_us;
         let number = self.next_number(key, space, head.as_ref());
+        let next = Version { number, ..next };
+        self.add_class(key, &next);
         let Some(mut head) = head else {
             let head = Head {
                 oldest: number,
                 forgotten: number - 1,
                 is_due: false,
-                version: Version { number, ..next },
+                version: next,
             };
             return self.set_head(key, &head);
         };
         let beyond = versions_to_drop(&head, space);
-        let replaced = mem::replace(&mut head.version, Version { number, ..next });
-        self.counters.remove_newest(key, &replaced);
-        self.counters.add_earlier(key, &replaced);
+        let replaced = mem::replace(&mut head.version, next);
+        self.count_as_earlier(key, &replaced);
         self.scratch.clear();
         replaced.write_metadata(&mut self.scratch);
         self.set_version(rows::earlier(key, replaced.number), &replaced);
         let keep = keep(space);
         (0..beyond).for_each(|_| self.drop_oldest(key, &mut head));
-        if keep.seconds > 0 && !mem::replace(&mut head.is_due, true) {
-            self.set(rows::due(after(now_us, keep), key), Some(Bytes::new()));
+        let due_us = (keep.seconds > 0).then(|| after(now_us, keep));
+        if let Some(due_us) = due_us.or_else(|| self.marker_expiry(&head, space))
+            && !mem::replace(&mut head.is_due, true)
+        {
+            self.set(rows::due(due_us, key), Some(Bytes::new()));
         }
         self.set_head(key, &head);
     }
 
+    fn count_as_earlier(&mut self, key: &[u8], replaced: &Version) {
+        let (class, counters) = (self.class_of(key, replaced), &mut self.counters);
+        if let Some(class) = class {
+            counters.revert_class(key, replaced, class, Position::Newest);
+        }
+        counters.remove_newest(key, replaced);
+        counters.add_earlier(key, replaced);
+        if let Some(class) = class {
+            counters.apply_class(key, replaced, class, Position::Earlier);
+        }
+    }
+
+    /// Returns when a key in `space` is removed, if only its deletion marker is left.
+    pub(crate) fn marker_expiry(&self, head: &Head, space: Option<&Space>) -> Option<u64> {
+        let is_marker = head.version.value.is_none() && head.oldest == head.version.number;
+        let keep = marker_retention(space.filter(|_| is_marker && self.has_format_4)?)?;
+        Some(after(head.version.time_us, keep))
+    }
+
     /// Returns the number of the next version of `key`. If a vote has removed the key from a
     /// forgettable space, its numbers continue, because members erase all values up to that number.
+    /// From format 4, the numbers of every removed key continue.
     pub(crate) fn next_number(
-        &self,
+        &mut self,
         key: &[u8],
         space: Option<&Space>,
         head: Option<&Head>,
     ) -> u64 {
+        if let Some(head) = head {
+            return head.version.number + 1;
+        }
         let erased = || {
             space.filter(|space| space.rules.is_forgettable)?;
             rows::read_erased(&self.row(&rows::row(ERASED, key))?)
         };
-        head.map(|head| head.version.number)
-            .or_else(erased)
-            .unwrap_or(0)
-            + 1
+        let erased = erased().unwrap_or(0);
+        erased.max(self.retired_number(key)) + 1
     }
 
     /// Marks all values of `key` as erased.
     pub(crate) fn forget(&mut self, key: &[u8], mut head: Head) {
+        if let Some(class) = self.class_of(key, &head.version) {
+            self.counters
+                .revert_class(key, &head.version, class, Position::Newest);
+        }
         self.counters.forget(key, &head);
         head.forgotten = head.version.number;
         self.set_head(key, &head);
     }
 
     /// Removes a key with all its versions.
-    pub(crate) fn purge(&mut self, key: &[u8], mut head: Head) {
+    pub(crate) fn purge(&mut self, key: &[u8], mut head: Head, spaces: &Spaces) {
+        if self.has_format_4 {
+            self.retire(key, head.version.number, spaces);
+        }
         while head.oldest < head.version.number {
             self.drop_oldest(key, &mut head);
         }
+        self.remove_class(key, &head.version, Position::Newest);
         if head.version.value.is_some() {
             self.edits.push((Bytes::copy_from_slice(key), None));
         }
@@ -266,6 +321,7 @@ impl Draft {
 
     /// Refunds the newest `version` of a dropped key, and removes the key from the map.
     pub(crate) fn release_newest(&mut self, key: &[u8], version: &Version) {
+        self.remove_class(key, version, Position::Newest);
         if version.value.is_some() {
             self.edits.push((self.buffer.concat(&[key]), None));
         }
@@ -316,6 +372,7 @@ impl Draft {
     /// Drops the oldest version of `key`. The caller must store the changed `head`.
     pub(crate) fn drop_oldest(&mut self, key: &[u8], head: &mut Head) {
         if let Some(version) = self.oldest(key, head) {
+            self.remove_class(key, &version, Position::Earlier);
             self.counters.remove_earlier(key, &version);
         }
         self.set(rows::earlier(key, head.oldest), None);
@@ -345,6 +402,7 @@ impl Draft {
             return;
         }
         let rows = self.rows.take();
+        self.retired.on_apply();
         let tree = &mut self.state.tree;
         tree.apply(&rows, &mut self.cache, &mut self.changes);
         self.changes.extend(rows);
@@ -415,6 +473,21 @@ pub(crate) fn versions_to_drop(head: &Head, space: Option<&Space>) -> u64 {
 
 pub(crate) fn keep(space: Option<&Space>) -> Keep {
     space.map_or(Keep::OUTSIDE, |space| space.rules.keep)
+}
+
+/// Returns how long `space` retains a deletion marker from format 4, or `None` if it does for ever.
+///
+/// In a forgettable space, the marker tells a member that was offline which values to erase. It
+/// also pays for the file that tells the archives.
+pub(crate) fn marker_retention(space: &Space) -> Option<Keep> {
+    let keep = space.rules.keep;
+    if space.rules.is_forgettable {
+        None
+    } else if keep.seconds > 0 {
+        Some(keep)
+    } else {
+        (keep.versions == 1).then_some(Keep::OUTSIDE)
+    }
 }
 
 /// Returns when a version that was replaced at `time_us` expires.

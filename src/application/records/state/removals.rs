@@ -23,7 +23,7 @@ pub(crate) enum Kind {
     /// closed keys. It is then the row key at which to continue.
     Space = b's',
     /// Drops the versions that a space no longer retains. The body is the row key at which to
-    /// continue.
+    /// continue. With an empty prefix, it schedules the expiry of all old deletion markers.
     Trim = b't',
 }
 

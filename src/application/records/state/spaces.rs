@@ -40,9 +40,18 @@ impl Spaces {
 
     /// Returns the space that contains `key`.
     pub(crate) fn of(&self, key: &[u8]) -> Option<&Space> {
+        let space = self.last_up_to(key)?;
+        key.starts_with(&space.prefix).then_some(space)
+    }
+
+    /// Returns the last space whose prefix is not above `key`.
+    pub(crate) fn last_up_to(&self, key: &[u8]) -> Option<&Space> {
         let mut below = self.by_prefix.range::<[u8], _>((Unbounded, Included(key)));
-        let (prefix, space) = below.next_back()?;
-        key.starts_with(prefix).then_some(&**space)
+        below.next_back().map(|(_, space)| &**space)
+    }
+
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &Space> {
+        self.by_prefix.values().map(Arc::as_ref)
     }
 
     /// Returns the space with exactly this prefix.
@@ -88,6 +97,9 @@ impl Spaces {
     /// Adds or replaces a space and its rows.
     pub(crate) fn store(&mut self, draft: &mut Draft, space: Space, payer: Option<String>) {
         let before = self.at(&space.prefix);
+        if before.is_none() && draft.has_format_4() {
+            draft.add_serial(&space.prefix);
+        }
         if before.is_some_and(|it| it.owner.is_joint() && it.owner != space.owner) {
             self.ruled.on_new_owner(draft, &space);
         }
@@ -113,9 +125,16 @@ impl Spaces {
         if let Some(space) = self.by_prefix.get(prefix) {
             self.ruled.on_remove(draft, space, by);
             self.confidential.on_remove(draft, space);
+            if draft.has_format_4() {
+                draft.remove_serial(prefix);
+            }
         }
         self.take_out(draft, prefix);
         draft.set(rows::row(SPACE, prefix), None);
+        if draft.has_format_4() {
+            // The space's region joins those on both sides of it.
+            draft.merge_ranges(prefix, self);
+        }
     }
 
     /// Forgets the space at `prefix`, its payer, and the changes that its owners have asked for.

@@ -16,6 +16,7 @@ use super::counters::Counters;
 use super::draft::State;
 use super::removals::Removals;
 use super::rule_sets::is_superseded;
+use super::size_classes;
 use super::spaces::Spaces;
 use crate::map::{self, Edit, KEY};
 use crate::read::{Cursor, ReadError, check_end, cursor_over, unknown};
@@ -242,6 +243,7 @@ impl<'a> StateBuilder<'a> {
         }
         let (tree, used) = (self.loader.finish(), &mut self.counters.key_bytes);
         self.spaces.closings = Closings::load(&tree, |it| used.add(&it.account, it.charge()))?;
+        size_classes::recount(&tree, &mut self.counters);
         Ok(Loaded {
             state: State::new(self.map.finish(self.map_bytes), tree),
             spaces: self.spaces,

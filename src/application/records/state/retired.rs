@@ -1,0 +1,203 @@
+//! Remembers the version numbers of removed keys, so that no number stands for two values.
+//!
+//! A row for each removed key would grow without limit. The rows therefore describe *ranges* of
+//! keys, each with the highest number that a removed key in it had. A key without an entry begins
+//! above the number of its range, and at 1 if it lies in none.
+//!
+//! A range starts as a single key, and ranges merge only when their *region* has too many. Regions
+//! end wherever a space or a member's reserved prefix begins or ends, so a writer affects only the
+//! keys that it could write anyway. The most similar neighbours merge first, so ascending keys,
+//! such as those of a queue, always begin at 1.
+//!
+//! Invariants:
+//! - Ranges do not overlap, and the number for a key never decreases.
+//! - After a key or a space has been removed, its region has at most [`RANGES_MAX`] ranges.
+//! - The state depends on the constants, so they must not change.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound::{Included, Unbounded};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use consortium_confidential::PRIVATE;
+
+use super::draft::Draft;
+use super::spaces::Spaces;
+use crate::records::encoding::rows::{self, RETIRED, end_of};
+
+/// The number of ranges in one region. They fill about one page at most.
+const RANGES_MAX: usize = 16;
+/// Ranges compare only this many bytes of a key, so they cover all keys that begin alike.
+const BOUND_BYTES_MAX: usize = 128;
+/// What precedes `MEMBER/` in the prefixes that are reserved for a member.
+const RESERVED_UNDER: [&str; 3] = ["", "_tables/", PRIVATE];
+
+#[derive(Clone, Debug)]
+struct Range {
+    low: Bytes,
+    /// The last key in the range.
+    high: Bytes,
+    number: u64,
+}
+
+impl Range {
+    fn read(row: &Bytes, body: &Bytes) -> Self {
+        let (number, low) = body
+            .split_first_chunk()
+            .expect("a stored range must decode");
+        Self {
+            low: body.slice_ref(low),
+            high: row.slice(1..),
+            number: u64::from_le_bytes(*number),
+        }
+    }
+}
+
+/// What a [`Draft`] keeps in memory about the ranges. It follows from the rows and the members.
+#[derive(Debug, Default)]
+pub(super) struct Retired {
+    /// Whether there is any range. Until then, a new key needs no lookup.
+    has_ranges: bool,
+    /// The ranges that have been set since the rows were last applied, by their last keys. They are
+    /// also among the buffered rows, but sorting all of those would slow down every put.
+    buffered: BTreeMap<Bytes, Range>,
+    members: BTreeSet<Arc<str>>,
+    /// The starts and ends of the members' reserved prefixes, in ascending order.
+    borders: Vec<Bytes>,
+}
+
+impl Retired {
+    /// Takes note that the buffered rows are now in the tree.
+    pub(super) fn on_apply(&mut self) {
+        self.buffered.clear();
+    }
+}
+
+impl Draft {
+    /// Prepares the ranges for a block in which `members` have a vote.
+    pub(super) fn prepare_ranges(&mut self, members: &BTreeSet<Arc<str>>) {
+        let retired = &mut self.retired;
+        if !retired.has_ranges {
+            self.state.tree.scan(&[RETIRED], |_, _| {
+                retired.has_ranges = true;
+                false
+            });
+        }
+        if retired.members != *members {
+            retired.members.clone_from(members);
+            retired.borders.clear();
+            for member in members {
+                for start in RESERVED_UNDER {
+                    let prefix = Bytes::from(format!("{start}{member}/"));
+                    retired.borders.extend([end_of(&prefix), prefix]);
+                }
+            }
+            retired.borders.sort_unstable();
+        }
+    }
+
+    /// Returns the row at which the lookup of `key` starts, unless there are no ranges.
+    pub(crate) fn retired_row(&self, key: &[u8]) -> Option<Bytes> {
+        let has_ranges = self.retired.has_ranges;
+        has_ranges.then(|| rows::row(RETIRED, bound(key)))
+    }
+
+    /// Returns a number that no removed version of `key` has exceeded.
+    pub(super) fn retired_number(&mut self, key: &[u8]) -> u64 {
+        self.range_of(bound(key)).map_or(0, |range| range.number)
+    }
+
+    /// Records that `key` is being removed, and that its last version had this `number`.
+    pub(super) fn retire(&mut self, key: &[u8], number: u64, spaces: &Spaces) {
+        let key = bound(key);
+        match self.range_of(key) {
+            Some(range) if range.number >= number => {}
+            Some(range) => self.set_range(&Range { number, ..range }),
+            None => {
+                let high = Bytes::copy_from_slice(key);
+                let low = high.clone();
+                self.set_range(&Range { low, high, number });
+                self.merge_ranges(key, spaces);
+            }
+        }
+    }
+
+    /// Merges ranges until the region of `key` has no more than it may.
+    pub(super) fn merge_ranges(&mut self, key: &[u8], spaces: &Spaces) {
+        let (start, end) = self.region(key, spaces);
+        let mut ranges = self.ranges(&start, &end, usize::MAX);
+        while ranges.len() > RANGES_MAX {
+            let shared_bytes = |index: &usize| {
+                let pairs = ranges[*index].high.iter().zip(&ranges[index + 1].low);
+                pairs.take_while(|(one, other)| one == other).count()
+            };
+            // Of equally similar neighbours, this selects the first.
+            let index = (0..ranges.len() - 1).rev().max_by_key(shared_bytes);
+            let index = index.expect("a full region must have neighbours");
+            let Range { low, high, number } = ranges.remove(index);
+            let merged = &mut ranges[index];
+            (merged.low, merged.number) = (low, merged.number.max(number));
+            self.retired.buffered.remove(&high);
+            self.set(rows::row(RETIRED, &high), None);
+            self.set_range(merged);
+        }
+    }
+
+    /// Returns the first key of the region of `key`, and the first key after it.
+    fn region(&self, key: &[u8], spaces: &Spaces) -> (Bytes, Bytes) {
+        let near = [spaces.last_up_to(key), spaces.first_from(key)];
+        let of_spaces = near.into_iter().flatten();
+        let of_spaces = of_spaces.flat_map(|it| [it.prefix.clone(), end_of(&it.prefix)]);
+        let all = &self.retired.borders;
+        let next = all.partition_point(|border| border[..] <= *key);
+        let of_members = all.iter().skip(next.saturating_sub(1)).take(2).cloned();
+        let (mut start, mut end) = (Bytes::new(), end_of(&[]));
+        for border in of_spaces.chain(of_members) {
+            if border[..] <= *key {
+                start = start.max(border);
+            } else {
+                end = end.min(border);
+            }
+        }
+        (start, end)
+    }
+
+    fn range_of(&mut self, key: &[u8]) -> Option<Range> {
+        let row = self.retired_row(key)?;
+        // This keeps the page in memory, because the next new key probably needs it too.
+        self.state.tree.find(&row).load(&mut self.cache);
+        let first = self.ranges(key, &end_of(&[]), 1).pop();
+        first.filter(|range| range.low[..] <= *key)
+    }
+
+    /// Returns the first `count` ranges whose last keys lie from `start` to before `end`.
+    fn ranges(&self, start: &[u8], end: &[u8], count: usize) -> Vec<Range> {
+        let (from, mut found) = (rows::row(RETIRED, start), Vec::new());
+        self.state.tree.scan_from(&from, &[RETIRED], |row, body| {
+            let is_within = row[1..] < *end;
+            if is_within && self.buffered_bytes(&row).is_none() {
+                found.push(Range::read(&row, &body));
+            }
+            is_within && found.len() < count
+        });
+        let buffered = &self.retired.buffered;
+        let later = buffered.range::<[u8], _>((Included(start), Unbounded));
+        let within = later.take_while(|(high, _)| high[..] < *end);
+        found.extend(within.map(|(_, range)| range.clone()).take(count));
+        found.sort_unstable_by(|one, other| one.high.cmp(&other.high));
+        found.truncate(count);
+        found
+    }
+
+    fn set_range(&mut self, range: &Range) {
+        self.retired.has_ranges = true;
+        let high = range.high.clone();
+        self.retired.buffered.insert(high, range.clone());
+        let body = [&range.number.to_le_bytes()[..], &range.low].concat();
+        self.set(rows::row(RETIRED, &range.high), Some(body.into()));
+    }
+}
+
+fn bound(key: &[u8]) -> &[u8] {
+    &key[..key.len().min(BOUND_BYTES_MAX)]
+}
