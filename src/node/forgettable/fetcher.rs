@@ -22,9 +22,11 @@ pub(super) const OPEN_MAX: usize = 16;
 pub(super) const FIRST_PAUSE: Duration = Duration::from_millis(500);
 /// The timeout after which a peer is assumed not to have the value.
 pub(super) const ANSWER_LIMIT: Duration = Duration::from_secs(2);
-/// How many times all peers are asked for a value. After that, it is not requested again until the
-/// next scan of all keys.
+/// How many times all peers are asked for a value. After that, it is set aside until
+/// [`Fetcher::resume`].
 pub(super) const ROUNDS_MAX: u32 = 7;
+/// The maximum number of values that are set aside. Only a scan of all keys finds further ones.
+pub(super) const SET_ASIDE_MAX: usize = SOUGHT_MAX / 2;
 
 /// A version of a key whose value this member does not have.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -49,6 +51,8 @@ pub(super) struct Fetcher {
     due: BTreeSet<(Instant, Digest)>,
     /// The outstanding requests, each with its peer and deadline.
     open: BTreeMap<Digest, (PeerId, Instant)>,
+    /// The values that no peer had, for example because their writers never uploaded them.
+    set_aside: BTreeMap<Digest, Lacking>,
     /// Whether a missing value has been dropped from the schedule since this flag was last reset.
     pub(super) has_left_out: bool,
 }
@@ -70,6 +74,18 @@ impl Fetcher {
         } else {
             self.has_left_out = true;
         }
+    }
+
+    /// Starts fetching the values that have been set aside again.
+    pub(super) fn resume(&mut self, now: Instant) {
+        for lacking in std::mem::take(&mut self.set_aside).into_values() {
+            self.seek(now, lacking);
+        }
+    }
+
+    /// Returns whether no value is known to be missing.
+    pub(super) fn is_idle(&self) -> bool {
+        self.sought.is_empty() && self.set_aside.is_empty() && !self.has_left_out
     }
 
     /// Returns the number of values that are being fetched.
@@ -127,8 +143,12 @@ impl Fetcher {
                 let pause = FIRST_PAUSE * (1 << sought.round);
                 self.due.insert((now + pause, digest));
             } else {
+                if self.set_aside.len() < SET_ASIDE_MAX {
+                    self.set_aside.insert(digest, sought.lacking.clone());
+                } else {
+                    self.has_left_out = true;
+                }
                 self.sought.remove(&digest);
-                self.has_left_out = true;
             }
         }
         questions

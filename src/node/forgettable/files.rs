@@ -1,6 +1,7 @@
 //! Stores forgettable values as files, with one directory per key and one file per value.
 //!
-//! The caller must make sure that only one thread writes to a key's directory (see `holdings`).
+//! The caller must make sure that only one thread at a time writes to a *shard*, which is one of
+//! the 256 directories at the top (see `holdings`).
 //!
 //! ```text
 //! 3f/3f…e1/7.9a…0c    version 7, named with its salted digest: key length (u16), key, salt, value
@@ -186,11 +187,14 @@ impl Files {
         failed.into_iter().chain(shards.into_iter().flat_map(below))
     }
 
-    /// Lists the directories whose hashes start with the byte `shard`.
-    pub(super) fn places_in(&self, shard: u8) -> io::Result<Vec<Place>> {
-        let names = listed(&self.0.join(format!("{shard:02x}")))?;
-        let place = |name: &String| Place::parse(&format!("{shard:02x}/{name}"));
-        Ok(names.iter().filter_map(place).collect())
+    /// Lists the directories of the keys whose hashes begin with the byte `shard`.
+    pub fn places_in(&self, shard: u8) -> io::Result<Vec<Place>> {
+        let names = match listed(&self.0.join(format!("{shard:02x}"))) {
+            Err(error) if error.kind() == io::ErrorKind::NotADirectory => Vec::new(),
+            names => names?,
+        };
+        let texts = names.iter().map(|name| format!("{shard:02x}/{name}"));
+        Ok(texts.filter_map(|text| Place::parse(&text)).collect())
     }
 
     /// Returns the names of all files in a key's directory, including unrecognised ones.
@@ -226,6 +230,12 @@ impl Files {
             }
             found => Ok(found),
         }
+    }
+
+    /// Returns the size of a stored value of `key` without reading it.
+    pub(super) fn value_bytes(&self, key: &[u8], number: u64, digest: Digest) -> io::Result<u64> {
+        let file = fs::metadata(self.path(&Place::of(key), Name::Value(number, digest)))?;
+        Ok(file.len().saturating_sub((2 + key.len() + 32) as u64))
     }
 
     /// Durably stores a value, with its key and salt, as version `number` of that key.
@@ -298,10 +308,16 @@ impl Files {
     fn made(&self, place: &Place) -> io::Result<PathBuf> {
         let folder = self.folder(place);
         if !folder.is_dir() {
+            // One thread at a time writes to a shard, so a shard that exists has been synced.
+            let is_first = !folder.parent().is_some_and(Path::is_dir);
             let mut builder = DirBuilder::new();
             builder.recursive(true).mode(0o700).create(&folder)?;
-            // Sync all parents, because another thread may have created them without syncing yet.
-            let above = folder.ancestors().skip(1).take(3);
+            // For a new shard, sync all parents, because another thread may have created them
+            // without syncing yet.
+            let above = folder
+                .ancestors()
+                .skip(1)
+                .take(if is_first { 3 } else { 1 });
             let mut above = above.filter(|path| !path.as_os_str().is_empty());
             above.try_for_each(sync_dir)?;
         }

@@ -8,6 +8,8 @@
 //! reads the state and changes the key's files. Every key is also settled after each change. A
 //! value that arrives after the `forget` is therefore rejected, and a value that arrives just
 //! before it is erased when the key is settled.
+//!
+//! Invariant: a file belongs to a version whose size class admits its value.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,6 +25,7 @@ use consortium_crypto::Digest;
 use super::fetcher::SOUGHT_MAX;
 use super::files::{Files, Name, Place, Salted};
 use super::inbox::Inbox;
+use super::journal::Journal;
 use super::proposed::Proposed;
 
 /// The number of lock stripes, which is how many keys can wait for the disk concurrently.
@@ -31,6 +34,10 @@ const LOCKS: usize = 32;
 /// fetcher can track, so that the fetcher notices an overflow and looks for the remaining values
 /// later.
 const LACKING_MAX: usize = SOUGHT_MAX + 1;
+/// A key with more retained versions than this is not read again in full after each write.
+const SHORT_HISTORY_MAX: u64 = 64;
+/// The number of such keys that are remembered.
+const LONG_HISTORIES_MAX: usize = 16_384;
 
 /// A function that returns the newest state.
 pub(crate) type State = Box<dyn Fn() -> Arc<dyn Reader> + Send + Sync>;
@@ -46,6 +53,15 @@ pub(crate) enum Found<T> {
     Forgotten,
     /// No retained version of the key has this digest.
     Absent,
+    /// The value is longer than the size class that its writer declared.
+    TooLong,
+}
+
+/// The versions that a key had when it was last settled.
+#[derive(Clone, Copy)]
+struct Settled {
+    floor: u64,
+    newest: u64,
 }
 
 /// A member's forgettable values.
@@ -53,6 +69,8 @@ pub(crate) struct Holdings {
     files: Files,
     state: State,
     locks: [Mutex<()>; LOCKS],
+    long_histories: Mutex<BTreeMap<Place, Settled>>,
+    journal: Option<Journal>,
     /// The queue of the `forgettable` thread.
     pub(crate) inbox: Inbox,
     pub(super) proposed: Proposed,
@@ -66,8 +84,16 @@ impl Holdings {
             files,
             state,
             locks: Default::default(),
+            long_histories: Mutex::default(),
+            journal: None,
             inbox: Inbox::default(),
         }
+    }
+
+    /// Records all changes to the files in `journal`.
+    pub(crate) fn with_journal(self, journal: Journal) -> Self {
+        let journal = Some(journal);
+        Self { journal, ..self }
     }
 
     /// Returns the newest state.
@@ -82,12 +108,15 @@ impl Holdings {
             return Ok(Found::Absent);
         }
         let (place, digest) = (Place::of(&salted.key), salted.digest());
-        let (number, _lock) = match self.lock_wanted(&place, &salted.key, &digest) {
-            Ok(locked) => locked,
+        let admits = |it: &StandIns<'_>, number| it.admits(number, salted.value.len() as u64);
+        let (number, _lock) = match self.lock_wanted(&place, &salted.key, &digest, admits) {
+            Ok(Some(locked)) => locked,
+            Ok(None) => return Ok(Found::TooLong),
             Err(found) => return Ok(found),
         };
         if self.checked(&place, number, digest)?.is_none() {
             self.files.write(number, salted)?;
+            self.note_change(&place);
         }
         Ok(Found::Held(()))
     }
@@ -95,13 +124,15 @@ impl Holdings {
     /// Returns the value of `key` that has the salted digest `digest`.
     pub(crate) fn read(&self, key: &Bytes, digest: &Digest) -> io::Result<Found<Salted>> {
         let place = Place::of(key);
-        let (number, _lock) = match self.lock_wanted(&place, key, digest) {
-            Ok(locked) => locked,
+        let has_file = |_: &StandIns<'_>, number| self.has(key, number, *digest);
+        let (number, _lock) = match self.lock_wanted(&place, key, digest, has_file) {
+            Ok(Some(locked)) => locked,
+            Ok(None) => return Ok(Found::Lacking),
             Err(found) => return Ok(found),
         };
-        let was_there = self.has(key, number, *digest);
         let found = self.checked(&place, number, *digest)?;
-        if was_there && found.is_none() {
+        if found.is_none() {
+            self.long_histories().remove(&place);
             self.inbox.touch([key.clone()]);
         }
         Ok(found.map_or(Found::Lacking, Found::Held))
@@ -121,7 +152,8 @@ impl Holdings {
         let _lock = self.lock(&place);
         let state = self.state();
         let forgotten = StandIns::of(&*state, key).map_or(0, |it| it.forgotten());
-        if forgotten == 0 {
+        let settled = self.long_histories().get(&place).copied();
+        if forgotten < settled.map_or(1, |it| it.floor) {
             return Ok(());
         }
         let names = self.files.names(&place)?;
@@ -134,6 +166,28 @@ impl Holdings {
         Ok(())
     }
 
+    /// Like [`Holdings::settle`], but if a long history has only grown since the key was last
+    /// settled, this looks only at the new versions.
+    pub(crate) fn settle_changes(&self, key: &[u8]) -> io::Result<Vec<(u64, Digest)>> {
+        let (place, state) = (Place::of(key), self.state());
+        let settled = self.long_histories().get(&place).copied();
+        let both = settled.and_then(|settled| Some((settled, StandIns::of(&*state, key)?)));
+        let has_only_grown = |(then, now): &(Settled, StandIns<'_>)| {
+            then.floor == now.floor() && then.newest <= now.newest()
+        };
+        let Some((settled, stand_ins)) = both.filter(has_only_grown)
+        else {
+            return self.settle(key);
+        };
+        let newest = stand_ins.newest();
+        let added = stand_ins.digests(settled.newest + 1..=newest);
+        let lacking = added.filter(|(number, digest)| !self.has(key, *number, *digest));
+        let lacking = lacking.take(LACKING_MAX).collect();
+        let mut all = self.long_histories();
+        all.entry(place).and_modify(|it| it.newest = newest);
+        Ok(lacking)
+    }
+
     /// Erases the values of `key` that are forgotten or no longer retained, and returns the newest
     /// versions whose bytes are missing. It reads each retained version at most once.
     ///
@@ -142,6 +196,7 @@ impl Holdings {
     pub(crate) fn settle(&self, key: &[u8]) -> io::Result<Vec<(u64, Digest)>> {
         let place = Place::of(key);
         let _lock = self.lock(&place);
+        self.long_histories().remove(&place);
         let state = self.state();
         if is_released(&*state, key) && !self.files.release(&place)? {
             self.inbox.touch([Bytes::copy_from_slice(key)]);
@@ -167,6 +222,12 @@ impl Holdings {
             if numbers.contains(&number) || unfiled.contains_key(&digest) {
                 continue;
             }
+            // Otherwise a writer could keep a long value at the price of a short one.
+            if let Some(filed) = held.get(&digest)
+                && !stand_ins.admits(number, self.files.value_bytes(key, *filed, digest)?)
+            {
+                continue;
+            }
             let is_lacking = !held.contains_key(&digest);
             if !is_lacking || lacking_count < LACKING_MAX {
                 lacking_count += usize::from(is_lacking);
@@ -187,13 +248,21 @@ impl Holdings {
                 Some(lower) if *lower < number => {
                     let path = |number| self.files.path(&place, Name::Value(number, digest));
                     fs::rename(path(*lower), path(number))?;
+                    self.note_change(&place);
                 }
                 Some(_) => {}
                 None => lacking.push((number, digest)),
             }
         }
         lacking.sort_unstable_by_key(|(number, _)| Reverse(*number));
-        self.raise(key, floor, &names)?;
+        let newest = stand_ins.newest();
+        if self.raise(key, floor, &names)? && newest.saturating_sub(floor) >= SHORT_HISTORY_MAX {
+            let mut all = self.long_histories();
+            if all.len() >= LONG_HISTORIES_MAX {
+                all.pop_first();
+            }
+            all.insert(place, Settled { floor, newest });
+        }
         Ok(lacking)
     }
 
@@ -221,16 +290,35 @@ impl Holdings {
         &self.files
     }
 
-    /// Erases some of the files of versions below `floor`, and queues `key` again if more remain.
-    fn raise(&self, key: &[u8], floor: u64, names: &[Name]) -> io::Result<()> {
-        if !self.files.raise(&Place::of(key), floor, names)? {
+    /// Erases some of the files of versions below `floor`, and returns whether none is left.
+    /// Otherwise it queues `key` again.
+    fn raise(&self, key: &[u8], floor: u64, names: &[Name]) -> io::Result<bool> {
+        let place = Place::of(key);
+        let is_done = self.files.raise(&place, floor, names);
+        if floor > Name::floor(names) {
+            self.note_change(&place);
+        }
+        let is_done = is_done?;
+        if !is_done {
             self.inbox.touch([Bytes::copy_from_slice(key)]);
         }
-        Ok(())
+        Ok(is_done)
     }
 
-    /// Locks `key`, and returns the number of the version whose value has the salted digest
-    /// `digest`.
+    fn note_change(&self, place: &Place) {
+        // An archive also finds the change without the journal, only later.
+        if let Some(Err(error)) = self.journal.as_ref().map(|it| it.note(place)) {
+            tracing::debug!(%error, "cannot write the journal of forgettable values");
+        }
+    }
+
+    fn long_histories(&self) -> MutexGuard<'_, BTreeMap<Place, Settled>> {
+        let locked = self.long_histories.lock();
+        locked.unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Locks `key`, and returns the number of the newest version that has the salted digest
+    /// `digest` and for which `is_suitable` is true. Returns `None` if no such version is suitable.
     ///
     /// Finding that version may mean reading all versions, and any caller can trigger this search.
     /// The search therefore runs before the lock is taken, so that it cannot delay the erasure of
@@ -240,23 +328,28 @@ impl Holdings {
         place: &Place,
         key: &[u8],
         digest: &Digest,
-    ) -> Result<(u64, MutexGuard<'_, ()>), Found<T>> {
+        is_suitable: impl Fn(&StandIns<'_>, u64) -> bool,
+    ) -> Result<Option<(u64, MutexGuard<'_, ()>)>, Found<T>> {
         loop {
             let searched = self.state();
             let searched = StandIns::of(&*searched, key).ok_or(Found::Absent)?;
-            let number = searched.find(1..=searched.newest(), digest);
-            let number = number.ok_or(Found::Absent)?;
-            if number < searched.floor() || searched.was_forgotten(digest) {
+            let all = searched.digests(1..=searched.newest());
+            let same = all.filter(|(_, other)| other == digest);
+            let mut numbers = same.map(|(number, _)| number).peekable();
+            let newest = *numbers.peek().ok_or(Found::Absent)?;
+            if newest < searched.floor() || searched.was_forgotten(digest) {
                 return Err(Found::Forgotten);
             }
+            let Some(number) = numbers.find(|number| is_suitable(&searched, *number)) else {
+                return Ok(None);
+            };
             let lock = self.lock(place);
             let state = self.state();
             let now = StandIns::of(&*state, key).ok_or(Found::Absent)?;
             // A `forget` operation erases all earlier versions. So if this version is still
             // retained, no `forget` has executed since the search.
             if number >= now.floor() {
-                let later = now.find(searched.newest() + 1..=now.newest(), digest);
-                return Ok((later.unwrap_or(number), lock));
+                return Ok(Some((number, lock)));
             }
         }
     }

@@ -9,7 +9,9 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use consortium_application::records::closed::Source;
 use consortium_application::records::wanted::Prefixes;
-use consortium_application::records::{Keep, Operation, Records, Rules, Who, stand_in};
+use consortium_application::records::{
+    Keep, Operation, Records, Rules, Who, stand_in, with_size_class,
+};
 use consortium_application::{Application, Block, QueryError, Reader, Signer, Signers, kv};
 use consortium_blocks::LedgerRules;
 use consortium_crypto::{Digest, PublicKey};
@@ -19,8 +21,9 @@ use rand::{RngExt, SeedableRng};
 use super::fetcher::{ANSWER_LIMIT, FIRST_PAUSE, Fetcher, Lacking, OPEN_MAX, SOUGHT_MAX};
 use super::files::{ERASED_AT_ONCE, Files, Name, Place};
 use super::frame::{Frame, MARK};
+use super::journal::SLOTS;
 use super::released::ReleaseScan;
-use super::{Found, Holdings, Salted, Watch};
+use super::{Found, Holdings, Journal, Salted, Watch};
 use crate::messages::{FORGETTABLE_FRAMES_OF_ONE_MAX, FORGETTABLE_KEYS_MAX};
 
 /// An application with the forgettable space `p/` and the plain one `q/`, and its holdings.
@@ -30,6 +33,7 @@ struct Member {
     state: Arc<Mutex<Arc<dyn Reader>>>,
     holdings: Arc<Holdings>,
     watch: Watch,
+    format: u8,
 }
 
 impl Member {
@@ -39,13 +43,15 @@ impl Member {
         let seen = Arc::clone(&state);
         let newest = move || Arc::clone(&seen.lock().expect("a state"));
         let files = Files(folder.path().join("forgettable"));
-        let holdings = Arc::new(Holdings::new(files, Box::new(newest)));
+        let holdings = Holdings::new(files, Box::new(newest));
+        let holdings = Arc::new(holdings.with_journal(Journal::of(folder.path())));
         let mut member = Self {
             watch: Watch::new(Arc::clone(&holdings)),
             folder,
             application,
             state,
             holdings,
+            format: 2,
         };
         member.space("p/", versions, true);
         member.space("q/", versions, false);
@@ -67,14 +73,15 @@ impl Member {
     }
 
     fn execute(&mut self, operation: &[u8]) {
-        self.execute_under(LedgerRules::default(), operation);
+        self.execute_all(&[operation]);
     }
 
     /// Closes `prefix`, and confirms the closing as the only member.
     fn close(&mut self, prefix: &'static str) {
-        let (rules, prefix) = (LedgerRules::new(4, 0), Bytes::from(prefix));
+        self.format = 4;
+        let prefix = Bytes::from(prefix);
         let close = Operation::Close(prefix.clone());
-        self.execute_under(rules, &close.to_bytes().expect("short"));
+        self.execute(&close.to_bytes().expect("short"));
         let source = Source::of(&*self.application.reader()).expect("records");
         let content = source.closing_of(&prefix).and_then(|it| it.content);
         let confirm = Operation::ConfirmClosing {
@@ -82,33 +89,35 @@ impl Member {
             content: content.expect("it is sealed"),
             location: Some("here".into()),
         };
-        self.execute_under(rules, &confirm.to_bytes().expect("short"));
+        self.execute(&confirm.to_bytes().expect("short"));
     }
 
-    fn execute_under(&mut self, rules: LedgerRules, operation: &[u8]) {
+    fn execute_all(&mut self, operations: &[&[u8]]) {
         let (height, member) = (self.application.height() + 1, Arc::<str>::from("alice"));
         let block = Block {
             height,
             timestamp_us: height,
-            operations: &[operation],
+            operations,
             sealed: true,
         };
-        let (members, key) = (BTreeSet::from([member.clone()]), PublicKey(Digest::ZERO));
-        let signers = Signers::new(vec![Signer::Member { key, member }], members.into());
-        let executed = self
-            .application
-            .execute_signed(&block, &signers.under(rules));
-        assert_eq!(executed.results[0].code, 0);
+        let (members, key) = (BTreeSet::from([member.clone()]), PublicKey(Digest([1; 32])));
+        let each = vec![Signer::Member { key, member }; operations.len()];
+        let signers = Signers::new(each, members.into()).under(LedgerRules::new(self.format, 0));
+        let executed = self.application.execute_signed(&block, &signers);
+        assert!(executed.results.iter().all(|result| result.code == 0));
+        self.application.release(height);
         *self.state.lock().expect("a state") = self.application.reader();
         self.watch.changed(&self.application.drain_changes());
     }
 
     fn put(&mut self, salted: &Salted) {
-        let (key, value) = (
-            &salted.key[..],
-            &stand_in(&salted.key, &salted.salt, &salted.value)[..],
-        );
-        self.execute(&kv::Operation::Put { key, value }.to_bytes().expect("short"));
+        self.execute(&put_of(salted));
+    }
+
+    /// Puts the stand-in with the size class for `value_bytes`.
+    fn put_sized(&mut self, salted: &Salted, value_bytes: usize) {
+        self.format = 4;
+        self.execute(&with_size_class(&put_of(salted), value_bytes).expect("a class"));
     }
 
     fn put_and_take(&mut self, salted: &Salted) {
@@ -133,7 +142,7 @@ impl Member {
     fn settle(&self) -> Vec<u64> {
         let mut keys = self.holdings.inbox.next(Duration::ZERO).keys;
         let keys = std::iter::from_fn(|| keys.pop());
-        let lacking = keys.flat_map(|key| self.holdings.settle(&key).expect("a disk"));
+        let lacking = keys.flat_map(|key| self.holdings.settle_changes(&key).expect("a disk"));
         lacking.map(|(number, _)| number).collect()
     }
 
@@ -145,6 +154,14 @@ impl Member {
         let names = self.files().names(&Place::of(key.as_bytes()));
         names.expect("a disk").into_iter().collect()
     }
+}
+
+fn put_of(salted: &Salted) -> Vec<u8> {
+    let (key, value) = (
+        &salted.key,
+        &stand_in(&salted.key, &salted.salt, &salted.value),
+    );
+    kv::Operation::Put { key, value }.to_bytes().expect("short")
 }
 
 fn salted(key: impl Into<Bytes>, number: u8) -> Salted {
@@ -339,6 +356,115 @@ fn erasing_reads_no_history_and_settling_reads_each_version_once() {
 }
 
 #[test]
+fn a_write_to_a_long_history_reads_only_its_own_version_until_the_key_is_forgotten() {
+    let mut member = Member::new(0);
+    member.put_and_take(&salted("p/a", 0));
+    (1..100).for_each(|number| member.put(&salted("p/a", number)));
+    assert_eq!(member.settle().len(), 99);
+    member.put(&salted("p/a", 100));
+    let state = Arc::new(Metered(member.application.reader(), AtomicUsize::new(0)));
+    *member.state.lock().expect("a state") = state.clone();
+    assert_eq!(member.settle(), [101]);
+    assert!(state.1.load(Ordering::Relaxed) < 600);
+
+    member.forget("p/a");
+    member.holdings.erase_forgotten(b"p/a").expect("a disk");
+    assert_eq!(member.names("p/a"), [Name::Floor(102)].into());
+}
+
+#[test]
+fn a_value_is_stored_only_for_a_version_whose_size_class_admits_it() {
+    let of_size = |key, bytes| Salted {
+        value: vec![7; bytes].into(),
+        ..salted(key, 1)
+    };
+    let (mut member, fitting) = (Member::new(2), of_size("p/a", 4096));
+    member.put_sized(&fitting, 4096);
+    assert_eq!(member.take(&fitting), Found::Held(()));
+    let long = of_size("p/b", 4097);
+    member.put_sized(&long, 4096);
+    assert_eq!(member.take(&long), Found::TooLong);
+    member.put_sized(&long, 4097);
+
+    // A later version with a smaller class neither hides the value nor inherits it.
+    member.put_sized(&long, 1);
+    assert_eq!(member.take(&long), Found::Held(()));
+    assert!(member.settle().is_empty());
+    assert_eq!(member.read(&long), Found::Held(long.clone()));
+    member.put_sized(&long, 1);
+    member.settle();
+    assert_eq!(member.names("p/b"), [Name::Floor(3)].into());
+    assert_eq!(member.take(&long), Found::TooLong);
+}
+
+#[test]
+fn the_journal_has_the_changed_keys_until_it_wraps_around() {
+    let mut member = Member::new(0);
+    let journal = Journal::of(member.folder.path());
+    assert_eq!(journal.count(), None);
+    member.put_and_take(&salted("p/a", 1));
+    member.put_and_take(&salted("p/b", 1));
+    member.forget("p/a");
+    member.settle();
+    let [a, b] = [b"p/a", b"p/b"].map(|key| Place::of(key));
+    assert_eq!(journal.count(), Some(3));
+    assert_eq!(journal.between(1, 3), Some([a, b].into()));
+    assert_eq!(journal.between(2, 3), Some([a].into()));
+    assert_eq!(journal.between(4, 3), None);
+    (0..SLOTS).for_each(|_| journal.note(&b).expect("a disk"));
+    assert_eq!(journal.between(2, 3), None);
+    assert_eq!(journal.between(4, SLOTS + 3), Some([b].into()));
+}
+
+/// Prints the time for each value in each phase. `VALUES` sets their number.
+#[test]
+#[ignore = "writes 100,000 files"]
+fn many_values_are_stored_read_scanned_and_erased() {
+    let count = std::env::var("VALUES").map_or(100_000, |it| it.parse().expect("a number"));
+    let value = |number: u32| Salted {
+        value: vec![7; 200].into(),
+        ..salted(format!("p/{number:022}"), 1)
+    };
+    let (mut member, all) = (Member::new(0), Vec::from_iter(0..count));
+    member.format = 4;
+    let mut phase = |name: &str, numbers: &[u32], step: &dyn Fn(&mut Member, &[u32])| {
+        let start = Instant::now();
+        numbers.chunks(1000).for_each(|it| step(&mut member, it));
+        println!("{name}: {:?}", start.elapsed() / numbers.len() as u32);
+    };
+    let execute = |member: &mut Member, operations: Vec<Vec<u8>>| {
+        member.execute_all(&Vec::from_iter(operations.iter().map(Vec::as_slice)));
+    };
+    phase("store", &all, &|member, numbers| {
+        let put = |it: &u32| with_size_class(&put_of(&value(*it)), 200).expect("a class");
+        execute(member, numbers.iter().map(put).collect());
+        for number in numbers {
+            assert_eq!(member.take(&value(*number)), Found::Held(()));
+        }
+        assert!(member.settle().is_empty());
+    });
+    let sample = Vec::from_iter((0..count).step_by(10));
+    phase("read", &sample, &|member, numbers| {
+        for salted in numbers.iter().map(|it| value(*it)) {
+            assert_eq!(member.read(&salted), Found::Held(salted));
+        }
+    });
+    phase("scan", &all, &|member, numbers| {
+        for salted in numbers.iter().map(|it| value(*it)) {
+            assert_eq!(member.holdings.settle(&salted.key).expect("a disk"), []);
+        }
+    });
+    phase("erase", &sample, &|member, numbers| {
+        let forget = |it: &u32| Operation::Forget(value(*it).key).to_bytes().expect("short");
+        execute(member, numbers.iter().map(forget).collect());
+        member.settle();
+        for salted in numbers.iter().map(|it| value(*it)) {
+            assert!(!member.holdings.has(&salted.key, 1, salted.digest()));
+        }
+    });
+}
+
+#[test]
 fn a_key_with_many_values_is_erased_in_turns() {
     let mut member = Member::new(0);
     (0..=ERASED_AT_ONCE as u8).for_each(|number| member.put_and_take(&salted("p/a", number)));
@@ -389,7 +515,9 @@ fn each_member_is_asked_in_turn_and_rounds_grow_apart_until_they_end() {
         asked.extend((round.len() == peers.len()).then_some(pauses));
     }
     assert_eq!(asked, [1, 3, 7, 15, 31, 63, 127]);
-    assert_eq!((fetcher.count(), fetcher.has_left_out), (0, true));
+    assert_eq!((fetcher.count(), fetcher.has_left_out), (0, false));
+    fetcher.resume(start);
+    assert_eq!(fetcher.count(), 1, "it is found without a scan of all keys");
 }
 
 #[test]

@@ -19,6 +19,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use consortium_application::records::wanted::{Prefixes, StandIns};
 use consortium_committee::MemberId;
+use consortium_crypto::Digest;
 use consortium_net::{Lane, Net, PeerId};
 
 use super::fetcher::{Fetcher, Lacking, SOUGHT_MAX};
@@ -33,8 +34,8 @@ use crate::status::SharedStatus;
 
 /// The longest wait for work before the thread checks its timers and whether to stop.
 const TICK: Duration = Duration::from_millis(100);
-/// The interval between scans of all forgettable keys, while values are missing or the disk is
-/// failing.
+/// The interval between attempts to fetch the values that no peer had. It is also that between
+/// scans of all forgettable keys, while the disk is failing or too many values are missing to list.
 const SWEEP_EVERY: Duration = Duration::from_secs(300);
 /// The number of bytes per second that one peer is served. Further requests are ignored.
 const SERVED_BYTES_MAX: usize = 16 << 20;
@@ -81,6 +82,8 @@ struct Running {
     release_scan: Option<ReleaseScan>,
     /// When the last scan of all keys ended, or `None` if the next one may start immediately.
     swept: Option<Instant>,
+    /// When the values that no peer had were last sought again.
+    resumed: Instant,
     /// Whether changed keys may have been missed. All keys must then be scanned immediately.
     has_lost_keys: bool,
     /// Whether a disk operation has failed since the last scan of all keys started.
@@ -114,6 +117,7 @@ impl Worker {
             sweep: None,
             release_scan: None,
             swept: None,
+            resumed: Instant::now(),
             has_lost_keys: true,
             has_failed: false,
             peers: Vec::new(),
@@ -143,7 +147,7 @@ impl Running {
         while began.elapsed() < SETTLE_SLICE
             && let Some(key) = self.unsettled.pop()
         {
-            self.settle(&key);
+            self.seek(&key, self.worker.holdings.settle_changes(&key));
         }
         if self.served_since.elapsed() >= Duration::from_secs(1) {
             self.served_bytes.clear();
@@ -216,7 +220,7 @@ impl Running {
         }
         let began = Instant::now();
         for key in keys {
-            self.settle(&key);
+            self.seek(&key, self.worker.holdings.settle(&key));
             if let Some(sweep) = &mut self.sweep {
                 sweep.from = [&key, &[0][..]].concat().into();
             }
@@ -227,8 +231,9 @@ impl Running {
         true
     }
 
-    fn settle(&mut self, key: &Bytes) {
-        let (settled, now) = (self.worker.holdings.settle(key), Instant::now());
+    /// Starts fetching the values that were found missing when `key` was settled.
+    fn seek(&mut self, key: &Bytes, settled: io::Result<Vec<(u64, Digest)>>) {
+        let now = Instant::now();
         for (number, digest) in self.unless_failed(settled).unwrap_or_default() {
             let lacking = Lacking {
                 key: key.clone(),
@@ -249,9 +254,8 @@ impl Running {
                 let found = self.worker.holdings.read_any(&key, &digest);
                 let answer = match self.unless_failed(found) {
                     Some(Found::Held(salted)) => Frame::Have(salted).to_bytes(),
-                    Some(Found::Lacking | Found::Forgotten | Found::Absent) | None => {
-                        Frame::Lack(digest).to_bytes()
-                    }
+                    Some(Found::Lacking | Found::Forgotten | Found::Absent | Found::TooLong)
+                    | None => Frame::Lack(digest).to_bytes(),
                 };
                 let time_charge = now.elapsed().as_micros() as usize * CHARGE_BYTES_PER_US;
                 let charge = answer.len() + time_charge.max(ANSWER_CHARGE_BYTES);
@@ -280,12 +284,18 @@ impl Running {
 
     fn ask(&mut self) {
         let Worker { holdings, net, .. } = &self.worker;
-        if self.fetcher.count() == 0 && !self.fetcher.has_left_out {
+        if self.fetcher.is_idle() {
             return;
         }
         let peers = net.connected();
-        if peers.iter().any(|peer| !self.met.contains(peer)) {
-            self.swept = None; // The new peer may have values that the others lacked.
+        // A new peer may have values that the others lacked.
+        let has_new_peer = peers.iter().any(|peer| !self.met.contains(peer));
+        if has_new_peer {
+            self.swept = None;
+        }
+        if has_new_peer || self.resumed.elapsed() >= SWEEP_EVERY {
+            self.resumed = Instant::now();
+            self.fetcher.resume(self.resumed);
         }
         self.met = &self.met & &net.unlinked();
         self.met.extend(&peers);

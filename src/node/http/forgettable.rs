@@ -71,6 +71,11 @@ fn to_response<T, U>(
         Ok(Found::Lacking) => Ok(Holding::Lacking),
         Ok(Found::Forgotten) => Ok(Holding::Forgotten),
         Ok(Found::Absent) => Ok(Holding::Absent),
+        Ok(Found::TooLong) => Err(Refusal::Invalid {
+            reason: "the value is longer than the size class that its transaction declared: write \
+                     it again with a larger class"
+                .into(),
+        }),
         Err(error) => {
             tracing::error!(%error, "cannot read or write data/forgettable");
             let reason = "its forgettable values cannot be read or written".into();

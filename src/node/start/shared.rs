@@ -77,7 +77,8 @@ impl Shared {
         let validator = (files.plugin.make)();
         let holdings = validator.offers(Service::ForgettableValues).then(|| {
             let (files, latest) = (Files(data.join(forgettable::FOLDER)), Arc::clone(&latest));
-            Arc::new(Holdings::new(files, Box::new(move || latest.get())))
+            let holdings = Holdings::new(files, Box::new(move || latest.get()));
+            Arc::new(holdings.with_journal(forgettable::Journal::of(&options.dir)))
         });
         let (wakeup, dropped) = (Arc::<Wakeup>::default(), Arc::<DroppedFrames>::default());
         let checks = Checks::new(replica.frame_checker(), validator, Arc::clone(&dropped));

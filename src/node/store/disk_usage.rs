@@ -18,6 +18,10 @@ const AGE_MAX: Duration = Duration::from_secs(1);
 /// Each erasable (forgettable) value is a separate file, so measuring their total size can be slow.
 /// A measurement that took one second is reused for this many seconds.
 const REST_FACTOR: u32 = 100;
+/// The keys of forgettable values are spread evenly over 256 directories. If one has more keys than
+/// this, which means about 65,000 in all, the total is estimated from [`SAMPLED_SHARDS`] of them.
+const SHARD_KEYS_MAX: usize = 256;
+const SAMPLED_SHARDS: u64 = 4;
 /// The unit of `st_blocks`, which does not depend on the file system.
 const STAT_BLOCK_BYTES: u64 = 512;
 
@@ -66,7 +70,14 @@ impl DiskUsage {
         let (bytes, _) = *match known.filter(|(_, until)| start < *until) {
             Some(fresh) => known.insert(fresh),
             None => {
-                let bytes = measure(&values, &self.data);
+                let shard = |index: u64| values.join(format!("{index:02x}"));
+                let mut keys = fs::read_dir(shard(0)).into_iter().flatten();
+                let bytes = if keys.nth(SHARD_KEYS_MAX).is_some() {
+                    let sample = (0..SAMPLED_SHARDS).map(|it| measure(&shard(it), &self.data));
+                    sample.sum::<u64>() * (256 / SAMPLED_SHARDS)
+                } else {
+                    measure(&values, &self.data)
+                };
                 known.insert((bytes, start + start.elapsed() * REST_FACTOR))
             }
         };

@@ -2,69 +2,147 @@
 //! be erased) to an archive.
 //!
 //! Each value is a separate object with the same name as its file, so that it can be deleted when
-//! it is forgotten.
+//! it is forgotten. The first round compares all keys. Later rounds follow the member's journal of
+//! changed keys, and repeat the comparison slowly, because the journal is only a hint.
 //!
 //! Invariants:
 //! - An object is deleted only because its version is below the key's *floor* (the oldest version
 //!   that is not erased), never because this member lacks it.
-//! - Floors only rise. If a lagging member uploads a forgotten value, the next round deletes it
-//!   again.
+//! - Floors only rise. If a lagging member uploads a forgotten value, the next comparison deletes
+//!   it again.
 //! - A failure for one key does not block the other keys.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use consortium_crypto::Digest;
+use consortium_node::forgettable::Journal;
 use consortium_node::forgettable::files::{FILE_BYTES_MAX, FOLDER, Files, Name, Place, Salted};
 use consortium_storage::{Objects, ObjectsError};
 
 use super::ArchiveError;
 
-/// The pause after scanning all values, as a multiple of the time that the scan took.
-const REST_FACTOR: u32 = 10;
+/// The pause after a comparison, as a multiple of the time that it took.
+const REST_FACTOR: u32 = 100;
+/// The same if the member writes no journal, so that only comparisons find its changes.
+const REST_FACTOR_WITHOUT_JOURNAL: u32 = 10;
+/// The keys are spread evenly over 256 shards. If one has more keys than this, each shard is listed
+/// and compared on its own, which bounds the memory and the pause in archiving blocks.
+const SHARD_KEYS_MAX: usize = if cfg!(test) { 1 } else { 64 };
 
 /// Keeps an archive's forgettable (erasable) values in step with the values that a member stores.
 pub(crate) struct Mirror {
     files: Files,
+    journal: Journal,
+    /// The journal's count when the last round began, or `None` before the first round.
+    count: Option<u64>,
+    /// The shard to compare next.
+    shard: u8,
     rests_until: Instant,
 }
 
+/// What one round has done. It continues after a failure.
+#[derive(Default)]
+struct Tally {
+    bytes: u64,
+    writing: Duration,
+    failure: Option<ArchiveError>,
+}
+
 impl Mirror {
-    pub(crate) fn new(files: Files) -> Self {
-        let rests_until = Instant::now();
-        Self { files, rests_until }
+    pub(crate) fn new(files: Files, journal: Journal) -> Self {
+        Self {
+            files,
+            journal,
+            count: None,
+            shard: 0,
+            rests_until: Instant::now(),
+        }
     }
 
-    /// Deletes erased values from the archive and uploads new values. Does nothing during the pause
-    /// after a scan. Returns the number of bytes written.
+    /// Deletes erased values from the archive and uploads new values. Returns the number of bytes
+    /// written.
     pub(crate) fn round(&mut self, objects: &Objects, chain: &Digest) -> Result<u64, ArchiveError> {
-        let start = Instant::now();
-        if start < self.rests_until || !self.files.0.exists() {
+        if !self.files.0.exists() {
             return Ok(0);
         }
-        let (mut held, mut bytes) = (listed(objects, chain)?, 0);
-        let (mut writing, mut failure) = (Duration::ZERO, None);
-        let mut note = |done: Result<u64, ArchiveError>| match done {
-            Ok(written) => bytes += written,
-            Err(error) => failure = failure.take().or(Some(error)),
+        let (count, mut tally) = (self.journal.count(), Tally::default());
+        let until = count.unwrap_or(0);
+        let changed = match self.count.take() {
+            Some(from) if from == until => Some(BTreeSet::new()),
+            from => from.and_then(|from| self.journal.between(from, until)),
         };
-        for place in self.files.places() {
-            if let Ok(place) = place.map_err(|source| self.unreadable(source))? {
-                let theirs = held.remove(&place).unwrap_or_default();
-                let ours = self.files.names(&place);
-                let ours = ours.map_err(|source| self.unreadable(source))?;
-                let began = Instant::now();
-                note(self.mirror(objects, chain, &place, &ours, &theirs));
-                writing += began.elapsed();
+        for place in changed.iter().flatten() {
+            let mut held = listed_under(objects, chain, &format!("/{place}"))?;
+            let theirs = held.remove(place).unwrap_or_default();
+            self.update(objects, chain, place, &theirs, &mut tally)?;
+        }
+        let start = Instant::now();
+        if changed.is_none() || start >= self.rests_until {
+            tally.writing = Duration::ZERO;
+            let mut compared = 1;
+            if self.places_in(0)?.len() <= SHARD_KEYS_MAX {
+                self.compare(objects, chain, None, &mut tally)?;
+            } else {
+                compared = if changed.is_none() { 256 } else { 1 };
+                for _ in 0..compared {
+                    self.compare(objects, chain, Some(self.shard), &mut tally)?;
+                    self.shard = self.shard.wrapping_add(1);
+                }
+            }
+            let factor = count.map_or(REST_FACTOR_WITHOUT_JOURNAL, |_| REST_FACTOR);
+            let rest = start.elapsed().saturating_sub(tally.writing) * factor / compared;
+            self.rests_until = Instant::now() + rest;
+        }
+        // After a failure, the next round compares everything again.
+        self.count = tally.failure.is_none().then_some(until);
+        tally.failure.map_or(Ok(tally.bytes), Err)
+    }
+
+    /// Mirrors all keys of one shard, or of all shards.
+    fn compare(
+        &self,
+        objects: &Objects,
+        chain: &Digest,
+        shard: Option<u8>,
+        tally: &mut Tally,
+    ) -> Result<(), ArchiveError> {
+        let folder = shard.map(|shard| format!("/{shard:02x}"));
+        let mut held = listed_under(objects, chain, &folder.unwrap_or_default())?;
+        for shard in shard.unwrap_or(0)..=shard.unwrap_or(u8::MAX) {
+            for place in self.places_in(shard)? {
+                held.entry(place).or_default();
             }
         }
-        for (place, theirs) in &held {
-            note(self.mirror(objects, chain, place, &[], theirs));
+        let mut all = held.iter();
+        all.try_for_each(|(place, theirs)| self.update(objects, chain, place, theirs, tally))
+    }
+
+    fn places_in(&self, shard: u8) -> Result<Vec<Place>, ArchiveError> {
+        let places = self.files.places_in(shard);
+        places.map_err(|source| self.unreadable(source))
+    }
+
+    /// Mirrors one key, and records a failure of the archive in `tally`.
+    fn update(
+        &self,
+        objects: &Objects,
+        chain: &Digest,
+        place: &Place,
+        theirs: &[Name],
+        tally: &mut Tally,
+    ) -> Result<(), ArchiveError> {
+        let ours = self.files.names(place);
+        let ours = ours.map_err(|source| self.unreadable(source))?;
+        let began = Instant::now();
+        match self.mirror(objects, chain, place, &ours, theirs) {
+            Ok(written) => tally.bytes += written,
+            Err(error) => tally.failure = tally.failure.take().or(Some(error)),
         }
-        self.rests_until = Instant::now() + start.elapsed().saturating_sub(writing) * REST_FACTOR;
-        failure.map_or(Ok(bytes), Err)
+        tally.writing += began.elapsed();
+        Ok(())
     }
 
     /// Mirrors the values of one key. `ours` contains the names of this member's files, and
@@ -129,8 +207,17 @@ pub(crate) fn listed(
     objects: &Objects,
     chain: &Digest,
 ) -> Result<BTreeMap<Place, Vec<Name>>, ObjectsError> {
+    listed_under(objects, chain, "")
+}
+
+/// Like [`listed`], for a `folder` that is empty or begins with `/`.
+fn listed_under(
+    objects: &Objects,
+    chain: &Digest,
+    folder: &str,
+) -> Result<BTreeMap<Place, Vec<Name>>, ObjectsError> {
     let mut held = BTreeMap::<Place, Vec<Name>>::new();
-    for listed in objects.list(&format!("{chain}/{FOLDER}"))? {
+    for listed in objects.list(&format!("{chain}/{FOLDER}{folder}"))? {
         if let Some((place, name)) = parse(chain, &listed.name) {
             held.entry(place).or_default().push(name);
         }
@@ -185,7 +272,8 @@ mod tests {
         let dir = tempfile::tempdir().expect("a directory");
         let files = |member: &str| Files(dir.path().join(member));
         let archive = |member: &str| {
-            let round = Mirror::new(files(member)).round(&objects, &Digest::ZERO);
+            let mut mirror = Mirror::new(files(member), Journal::of(dir.path()));
+            let round = mirror.round(&objects, &Digest::ZERO);
             round.expect("archived");
             let mut held = listed(&objects, &Digest::ZERO).expect("listed");
             held.remove(&place).unwrap_or_default()
@@ -204,5 +292,44 @@ mod tests {
         files("ahead").raise(&place, 2, &value).expect("erased");
         assert_eq!(archive("ahead"), [Name::Floor(2)]);
         assert_eq!(archive("lagging"), [Name::Floor(2)]);
+    }
+
+    #[test]
+    fn later_rounds_mirror_only_the_journals_keys_and_then_one_shard_at_a_time() {
+        let objects = Objects::in_memory(1).remove(0);
+        let dir = tempfile::tempdir().expect("a directory");
+        let (files, journal) = (Files(dir.path().join(FOLDER)), Journal::of(dir.path()));
+        let mut keys = (0_u32..).map(|number| Bytes::from(number.to_string()));
+        let mut write = |shard: &str| {
+            let key = keys.find(|key| Place::of(key).to_string().starts_with(shard));
+            let salted = Salted {
+                key: key.expect("a key"),
+                salt: [1; 32],
+                value: "value".into(),
+            };
+            files.write(1, &salted).expect("written");
+            Place::of(&salted.key)
+        };
+        let mut mirror = Mirror::new(files.clone(), Journal::of(dir.path()));
+        let mut round = |rest: Duration| {
+            mirror.rests_until = Instant::now() + rest;
+            mirror.round(&objects, &Digest::ZERO).expect("archived");
+            listed(&objects, &Digest::ZERO).expect("listed")
+        };
+        let hour = Duration::from_secs(3600);
+        let first = ["00", "00", "ff"].map(&mut write);
+        assert_eq!(round(hour).len(), 3);
+
+        let [noted, unnoted] = ["80", "01"].map(&mut write);
+        let names = files.names(&first[2]).expect("listed");
+        files.raise(&first[2], 2, &names).expect("erased");
+        for place in [noted, first[2]] {
+            journal.note(&place).expect("noted");
+        }
+        let held = round(hour);
+        assert_eq!(held[&first[2]], [Name::Floor(2)]);
+        assert!(held.contains_key(&noted) && !held.contains_key(&unnoted));
+        assert!(!round(Duration::ZERO).contains_key(&unnoted), "shard 00");
+        assert!(round(Duration::ZERO).contains_key(&unnoted), "shard 01");
     }
 }

@@ -22,6 +22,7 @@ use bytes::Bytes;
 use consortium_blocks::{Genesis, Header, Link};
 use consortium_committee::Height;
 use consortium_crypto::{Digest, Domain};
+use consortium_node::forgettable::Journal;
 use consortium_node::forgettable::files::{FOLDER, Files};
 use consortium_node::{Config, read_genesis};
 use consortium_replica::{Record as Logged, log_records};
@@ -173,7 +174,7 @@ impl Archiver {
             height: Height(0),
             time_us: None,
             tails: Tails::new(chain, extent_bytes_max),
-            mirror: Mirror::new(Files(data.join(FOLDER))),
+            mirror: Mirror::new(Files(data.join(FOLDER)), Journal::of(dir)),
             schedule: Schedule::new(data),
         };
         archiver.restart()?;
