@@ -256,7 +256,8 @@ export class Client {
     // Before the digest is in the ledger, where it would stand for nothing.
     operations.checkForgettable(key, value);
     const signer = this.#ownKey();
-    const [space] = await this.#connection.guard().inspect([{ key: bytes(key), value: bytes("") }]);
+    const guard = this.#connection.guard();
+    const [space] = await guard.inspect([{ key: bytes(key), value: bytes("") }]);
     if (!space) {
       throw new LedgerError("no_space", "this key is not in a forgettable space", "Use put.");
     }
@@ -275,8 +276,11 @@ export class Client {
         if (await this.#isWanted(key, digest)) throw error;
         return 0;
       });
+    const operation = (await guard.hasFormat4())
+      ? operations.sizedPut(key, digest, given.value.length)
+      : operations.put(key, digest);
     // `put` would seal the digest if the key is confidential after all, and succeed.
-    const proved = await this.submit(operations.put(key, digest), { id }).catch(async (error) => {
+    const proved = await this.submit(operation, { id }).catch(async (error) => {
       // The first attempt may have stored the digest and stopped before it delivered the value.
       if (isOnce && error.code === "fixed" && (await this.#isWanted(key, digest))) await deliver();
       throw error;

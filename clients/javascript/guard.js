@@ -28,6 +28,7 @@ import { firstSegment, pageQuery, Spaces } from "./space-search.js";
  * @property {boolean} allowNearMiss
  * @property {Map<string, number>} creations Until when the client expects each forgettable space
  *   that it has asked for, by its prefix in hex.
+ * @property {boolean} [hasFormat4] Whether the ledger is known to have format 4.
  */
 
 /** The tags of `create_space` without and with `evict`, which have the same fields. */
@@ -119,6 +120,23 @@ export class Guard {
       if (isPlain && space?.forgettable) forgettable.push(space);
     }
     return forgettable;
+  }
+
+  /** Returns whether the genesis file or f + 1 members say that the ledger has format 4. */
+  async hasFormat4() {
+    if (this.#ledger.verifier.format >= 4 || this.#settings.hasFormat4) return true;
+    const { answer } = await this.#ledger.agreed(async (ask) => {
+      try {
+        const { json } = await ask("v1/upgrade");
+        return { answer: json.rules.format >= 4, height: json.height };
+      } catch (error) {
+        // Members of earlier releases lack the route, or require the scope `monitor`.
+        const isUnknown = error instanceof LedgerError && error.code === "unknown_path";
+        if (!isUnknown && !(error instanceof AccessError)) throw error;
+        return { answer: false, height: await this.height() };
+      }
+    });
+    return (this.#settings.hasFormat4 = answer);
   }
 
   /**
@@ -268,7 +286,10 @@ export class Guard {
    */
   async #agreement(steps, id) {
     const ledger = this.#ledger;
-    if ([...steps.if, ...steps.do].some(({ key }) => isPrivate(key))) {
+    const isConfidential = [...steps.if, ...steps.do].some(({ key }) => isPrivate(key));
+    const hasVersion = steps.if.some(({ version }) => version);
+    if (!(isConfidential || hasVersion) || (await this.hasFormat4())) return;
+    if (isConfidential) {
       ledger.warn(
         "an agreement can execute even if its confidential space is replaced while it is open, " +
           "and its values are then unreadable. The owner can replace a space that has never had " +

@@ -44,6 +44,7 @@ const CODES = `done absent mismatch full malformed raw denied fixed unmet occupi
   closed`.split(/\s+/);
 /** What a value of a forgettable space begins with. */
 const MARK = "forgettable:";
+const SIZE_CLASSES_KIB = [4, 16, 64];
 
 /** Whether the operations of `application` are those of this file. @param {string} application */
 export const hasKeys = (application) => application === "kv" || application === "records";
@@ -198,6 +199,17 @@ export function standIn(key, salt, value) {
   if (!(salt instanceof Uint8Array)) throw new TypeError("a salt must be a Uint8Array");
   if (salt.length !== 32) throw new RangeError("a salt must have 32 bytes");
   return bytes(MARK + hex(hash("map", [8], keyPart(key), salt, bytes(value))));
+}
+
+/**
+ * Encodes the put of a stand-in, with the size class of its value. This needs format 4.
+ * @param {Data} key @param {Uint8Array} standing @param {number} valueBytes
+ */
+export function sizedPut(key, standing, valueBytes) {
+  const kib = SIZE_CLASSES_KIB.find((it) => valueBytes <= it * 1024);
+  if (!kib) return put(key, standing);
+  const declaration = { key: `_size/${kib}k/kv`, value: null };
+  return transact({ if: [declaration], do: [{ key, value: standing }] });
 }
 
 /** The salted digest that `value` is, if it has that form. @param {Uint8Array | null} value */

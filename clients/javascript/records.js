@@ -67,30 +67,36 @@ export function checkAnswer(root, proof, answerOther) {
 
 /** Fills `page`, and gives where the next one begins. @param {Walk} walk @param {Answer} page */
 function answer(walk, { query, entries, differences, spaces }) {
+  // Older verifiers report `not_kept` where `unlessUnborn` finds that a key did not exist. They
+  // must read the same pages, so such keys count towards the limit.
+  let count = 0;
   switch (query.name) {
     case "record": {
       const [entryAt, body] = [past(walk, [query.at]), walk.get(join([ENTRY, query.key]))];
-      const entry = body && entryAt(readHead(query.key, body), query.at);
+      const head = body && readHead(query.key, body);
+      const entry = head && unlessUnborn(walk, entryAt(head, query.at), head);
       if (entry) entries.push(entry);
       return null;
     }
     case "list": {
       const entryAt = past(walk, [query.at]);
       return eachRow(walk, ENTRY, query, (key, body) => {
-        const entry = entryAt(readHead(key, body), query.at);
-        if (entry && entry.state !== "deleted") entries.push(entry);
-        return entries.length;
+        const head = readHead(key, body);
+        const entry = entryAt(head, query.at);
+        if (!entry || entry.state === "deleted") return count;
+        if (unlessUnborn(walk, entry, head)) entries.push(entry);
+        return ++count;
       });
     }
     case "diff": {
       const entryAt = past(walk, [query.since, query.until]);
       return eachRow(walk, ENTRY, query, (key, body) => {
         const head = readHead(key, body);
-        const [before, after] = [entryAt(head, query.since), entryAt(head, query.until)];
-        // Two versions that are kept no longer may have been different ones.
-        const differs = before?.version !== after?.version || before?.state === "not_kept";
-        if (differs) differences.push({ key, before, after });
-        return differences.length;
+        const both = [entryAt(head, query.since), entryAt(head, query.until)];
+        if (!mayDiffer(both[0], both[1])) return count;
+        const [before, after] = both.map((entry) => unlessUnborn(walk, entry, head));
+        if (mayDiffer(before, after)) differences.push({ key, before, after });
+        return ++count;
       });
     }
     case "spaces":
@@ -114,6 +120,24 @@ export function overlapping(walk, kind, range, each) {
     return null;
   }
   return eachRow(walk, kind, range, each);
+}
+
+/**
+ * Returns whether `diff` reports a key. Versions that are not retained may have differed.
+ * @param {Entry | null} before @param {Entry | null} after
+ */
+const mayDiffer = (before, after) =>
+  before?.version !== after?.version || before?.state === "not_kept";
+
+/**
+ * Removes a `not_kept` entry if the key began above version 1 and has lost no version since.
+ * @param {Walk} walk @param {Entry | null} entry @param {Head} head
+ */
+function unlessUnborn(walk, entry, { oldest, forgotten, newest }) {
+  if (entry?.state !== "not_kept" || forgotten !== oldest - 1) return entry;
+  const body = oldest < newest.version && walk.get(earlier(entry.key, oldest));
+  const { value } = body ? readVersion(entry.key, new Reader(body), forgotten) : newest;
+  return !value || startsWith(value, bytes("forgettable:")) ? entry : null;
 }
 
 /**

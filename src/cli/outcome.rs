@@ -153,8 +153,9 @@ fn describe_as(kind: Kind, outcome: &Outcome, known: Option<&str>) -> String {
 /// Explains the bytes of a successful result, or returns `None` if their encoding is unknown.
 fn success(kind: Kind, bytes: &[u8]) -> Option<String> {
     match (kind, bytes) {
-        (Kind::Put, [0]) => Some("created".into()),
-        (Kind::Put, [1]) => Some("updated".into()),
+        // A put that declares a size class is sent as a transaction.
+        (Kind::Put | Kind::Transact, [0]) => Some("created".into()),
+        (Kind::Put | Kind::Transact, [1]) => Some("updated".into()),
         (Kind::Put | Kind::Other, _) => None,
         (Kind::Transact, _) => count_effects(str::from_utf8(bytes).ok()?),
         (Kind::Ledger, _) => Some(match Done::from_bytes(bytes)? {

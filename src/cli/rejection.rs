@@ -52,7 +52,11 @@ pub(super) async fn rejection(client: &Client, operation: &[u8], outcome: &Outco
     if code_name(outcome.code) == Some(kv::Code::Full.name()) {
         return Failure::refused(
             what,
-            next!["see who uses the room with ", on_ledger("quota")],
+            next![
+                "see who uses the room with ",
+                on_ledger("quota"),
+                ". Deleted keys free their room only in a space with --keep-for"
+            ],
         );
     }
     if outcome.code == LimitRefusal::Limited.code() {

@@ -15,7 +15,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use consortium_api::{ForgettableValue, Submitted, Wait};
 use consortium_application::kv;
-use consortium_application::records::{LIMIT_MAX, Operation, Query, Version, digest_in, stand_in};
+use consortium_application::records::{
+    LIMIT_MAX, Operation, Query, Version, digest_in, stand_in, with_size_class,
+};
 use consortium_committee::Height;
 use consortium_util::Backoff;
 use hyper::Method;
@@ -173,6 +175,8 @@ impl Client {
         let salted = self.salt(space, named.map(|(_, id)| id), key, value)?;
         let stored = salted.stand_in.clone();
         let operation = put(&stored).map_err(invalid)?;
+        let sized = with_size_class(&operation, value.len()).filter(|_| space.has_size_classes);
+        let operation = sized.unwrap_or(operation);
         client.submit_with(named, operation.into(), &[salted]).await
     }
 

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use consortium_api::{Submitted, Wait};
 use consortium_application::kv;
 use consortium_application::records::wanted::plain_keys;
-use consortium_application::records::{Condition, Operation, digest_in, stand_in};
+use consortium_application::records::{Condition, Operation, digest_in, stand_in, with_size_class};
 use consortium_crypto::{Domain, Hasher};
 
 use super::error::invalid;
@@ -24,6 +24,8 @@ pub struct ForgettableSpace {
     pub prefix: Bytes,
     /// Whether a key may be written only once.
     pub(super) is_once: bool,
+    /// Whether a write should declare the size class of its values.
+    pub(super) has_size_classes: bool,
 }
 
 /// A forgettable value, its salt, and the salted digest that the ledger stores in its place.
@@ -42,6 +44,8 @@ struct Salting<'a> {
     spaces: &'a [ForgettableSpace],
     id: Option<&'a str>,
     values: Vec<Salted>,
+    /// Whether the caller has salted a value itself, so that its size is unknown.
+    has_unknown_size: bool,
 }
 
 impl Client {
@@ -64,6 +68,7 @@ impl Client {
             spaces,
             id: named.map(|(_, id)| id),
             values: Vec::new(),
+            has_unknown_size: false,
         };
         let salted = salting.operation(&operation).await?;
         assert!(
@@ -87,6 +92,7 @@ impl Client {
             spaces: &spaces,
             id: None,
             values: Vec::new(),
+            has_unknown_size: false,
         };
         salting.operation(operation).await
     }
@@ -141,6 +147,15 @@ impl Client {
 
 impl<'a> Salting<'a> {
     async fn operation(&mut self, operation: &[u8]) -> Result<Vec<u8>, ClientError> {
+        let salted = self.replace_values(operation).await?;
+        let has_classes = self.spaces.iter().any(|space| space.has_size_classes);
+        let longest = self.values.iter().map(|it| it.value.len()).max();
+        let longest = longest.filter(|_| has_classes && !self.has_unknown_size);
+        let sized = longest.and_then(|bytes| with_size_class(&salted, bytes));
+        Ok(sized.unwrap_or(salted))
+    }
+
+    async fn replace_values(&mut self, operation: &[u8]) -> Result<Vec<u8>, ClientError> {
         if let Ok(Operation::Transact(mut transaction)) = Operation::from_bytes(operation) {
             for (key, value) in &mut transaction.changes {
                 if let Some(value) = value {
@@ -178,6 +193,7 @@ impl<'a> Salting<'a> {
     /// Returns the bytes to sign for writing `value` to `key`, and records any value to upload.
     fn written(&mut self, key: &[u8], value: &[u8]) -> Result<Bytes, ClientError> {
         let Some(space) = self.space(key, value) else {
+            self.has_unknown_size |= value.starts_with(b"forgettable:");
             return Ok(Bytes::copy_from_slice(value));
         };
         let salted = self.client.salt(space, self.id, key, value)?;

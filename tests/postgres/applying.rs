@@ -4,7 +4,7 @@ use consortium::tables::{LargeRow, Row, Schema};
 use serde_json::json;
 
 use super::destination::{put, schema};
-use super::{assert_says, rig};
+use super::{Rig, assert_says, rig};
 
 #[test]
 fn a_copy_is_read_only_and_one_that_was_changed_is_found_named_and_filled_again() {
@@ -127,6 +127,30 @@ fn history_reads_a_table_as_it_was_and_knows_where_it_has_a_gap() {
         rig.bob.sql("bob", versions),
         "1|alice|due\n2|alice|paid\n4|alice|last"
     );
+
+    // With a bounded history, a deleted row leaves the ledger. If it returns, its numbers continue.
+    let shorten = "space change _tables/alice/ --keep-for 1s --vote --dir alice";
+    let proposed = rig.json(&Vec::from_iter(shorten.split(' ')));
+    let ballot = proposed["ballot"].as_str().expect("a ballot");
+    let succeeds = |rig: &Rig, words: &[&str]| {
+        let output = rig.command(words).output();
+        output.expect("the program runs").status.success()
+    };
+    let history = ["history", "_tables/alice/table/t/2", "--dir", "bob"];
+    assert!(succeeds(&rig, &history));
+    for voter in ["bob", "carol"] {
+        let approve = ["ballot", "approve", ballot, "--dir", voter];
+        rig.until("an approval", |rig| succeeds(rig, &approve));
+    }
+    rig.until("the marker to expire", |rig| {
+        rig.done(&["submit", "--dir", "bob", "put", "tick", "tock"]);
+        !succeeds(rig, &history)
+    });
+    rig.alice.sql("alice", "INSERT INTO t VALUES (2, 'again')");
+    rig.equal("t");
+    let versions = "SELECT version, value ->> 'a' FROM consortium.history \
+        WHERE key = '2' ORDER BY version";
+    assert_eq!(rig.bob.sql("bob", versions), "1|due\n2|\n3|again");
 }
 
 #[test]

@@ -76,6 +76,10 @@ const CALLS = {
     }
     return { keys, closed };
   },
+  async list_at({ key, at }) {
+    const { value: page } = await client.list(key, { at }).next();
+    return page.entries.map(({ state }) => state);
+  },
   printable: ({ value }) => printable(value),
   async propose(call) {
     const result = await client.agreements.propose(call.parties, transaction(call), options(call));

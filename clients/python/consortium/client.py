@@ -51,7 +51,7 @@ from .many_puts import put_many
 from .member import Member
 from .members import PAUSE, Members
 from .opening import Opener
-from .operations import STAND_IN, encode_put
+from .operations import STAND_IN, encode_put, encode_sized_put
 from .proofs import Genesis, Json, Page, Result, Value, read_group, value_in
 from .put_queue import Grouping, PutQueue, check_grouping, waiting_for
 from .readers import create_confidential
@@ -159,6 +159,7 @@ class Client:
         self._puts = PutQueue(self)
         # Until when this client expects each forgettable space that it has asked for.
         self._creations: dict[bytes, float] = {}
+        self._has_format_4 = False
         self._caches: dict[str | None, Cache] = {}
         self._lock = threading.RLock()
 
@@ -311,7 +312,8 @@ class Client:
         if len(value) > FORGETTABLE_BYTES_MAX:
             most = f"a forgettable value has at most {FORGETTABLE_BYTES_MAX} bytes"
             raise Refused(413, "too_large", f"{most}, not {len(value)}; nothing was sent")
-        spaces = Guard(self).inspect((format3.Step(key, b""),))
+        guard = Guard(self)
+        spaces = guard.inspect((format3.Step(key, b""),))
         if not spaces:
             raise Error(f"{key!r} is in no forgettable space, so write it with put")
         # A repeated call must arrive at the same stand-in if the ledger will not accept a second.
@@ -320,9 +322,11 @@ class Client:
         if salt_id is not None:
             salt = signer.derive_salt(self.genesis.chain, salt_id, key, value)
         held = stand_in(key, salt, value)
+        is_sized = guard.has_format_4()
+        operation = encode_sized_put(key, held, len(value)) if is_sized else encode_put(key, held)
         try:
             # `put` would seal the stand-in if the key is confidential after all, and succeed.
-            result = self.submit(encode_put(key, held), id=id)
+            result = self.submit(operation, id=id)
         except Rejected as error:
             # The first attempt may have stored the stand-in and stopped before the delivery.
             if is_once and error.code == "fixed" and self._is_wanted(key, held):

@@ -123,6 +123,24 @@ class Guard:
                 forgettable += [space] if space and space.forgettable else []
         return forgettable
 
+    def has_format_4(self) -> bool:
+        """Returns whether the genesis file or f + 1 members say that the ledger has format 4."""
+
+        def ask(member: Member, seconds: float) -> tuple[bool, int]:
+            try:
+                told = member.ask("/v1/upgrade", seconds)
+            except (AccessError, Refused) as error:
+                # Members of earlier releases lack the route, or require the scope `monitor`.
+                if isinstance(error, AccessError) or error.code == "unknown_path":
+                    return False, self._client._seen
+                raise
+            return told["rules"]["format"] >= 4, told["height"]
+
+        client = self._client
+        if not client._has_format_4:
+            client._has_format_4 = client.genesis.format >= 4 or self._spaces.agreed(ask)
+        return client._has_format_4
+
     def near_miss(self, key: bytes) -> str | None:
         """Describes the confidential or forgettable space that `key` nearly matches, if any."""
         own = self._spaces.covering(key)
@@ -235,7 +253,11 @@ class Guard:
 
     def _agreement(self, transaction: Transaction, accepted: str | None) -> None:
         """Warns if an agreement can execute on other terms than its parties see."""
-        if any(it.key.startswith(PRIVATE) for it in transaction.steps):
+        is_confidential = any(it.key.startswith(PRIVATE) for it in transaction.steps)
+        has_version = any(it.version for it in transaction.conditions)
+        if not (is_confidential or has_version) or self.has_format_4():
+            return
+        if is_confidential:
             self._warn(
                 "an agreement can execute even if its confidential space is replaced while it is "
                 "open, and its values are then unreadable. The owner can replace a space that has "

@@ -28,6 +28,7 @@ class ClientInterface(Protocol):
     _allows_near_misses: bool
     _grouping: str | None
     _creations: dict[bytes, float]
+    _has_format_4: bool
     _caches: dict[str | None, Cache]
 
     def page(self, query: Query, state: int | None = None) -> Page[Any]: ...

@@ -15,6 +15,7 @@ from .records import MODES
 PUT, GET, DELETE, CAS, RAW = 1, 2, 3, 4, 5
 TRANSACT, CREATE_SPACE, CHANGE_SPACE, FORGET, REMOVE_SPACE = 0x10, 0x11, 0x12, 0x13, 0x14
 STAND_IN = re.compile(b"forgettable:([0-9a-f]{64})")
+SIZE_CLASSES_KIB = (4, 16, 64)
 
 Operation = dict[str, dict[str, Any]]
 """An operation in the shape of its JSON, but with keys and values as bytes."""
@@ -22,6 +23,16 @@ Operation = dict[str, dict[str, Any]]
 
 def encode_put(key: Text, value: Text) -> bytes:
     return bytes([PUT]) + part(key) + part(value)
+
+
+def encode_sized_put(key: Text, stand_in: bytes, value_bytes: int) -> bytes:
+    """Encodes the put of a stand-in, with the size class of its value. This needs format 4."""
+    for kib in SIZE_CLASSES_KIB:
+        if value_bytes <= kib << 10:
+            condition = part(f"_size/{kib}k/kv") + b"\0"
+            change = part(key) + b"\1" + part(stand_in)
+            return bytes([TRANSACT]) + b"\1\0" + condition + b"\1\0" + change
+    return encode_put(key, stand_in)
 
 
 def read_operation(data: bytes, application: str) -> Operation | None:

@@ -343,12 +343,20 @@ def earlier(key: bytes, number: int) -> bytes:
     return b"h" + len(key).to_bytes(2, "big") + key + (~number % 2**64).to_bytes(8, "big")
 
 
+def may_differ(before: Entry | None, after: Entry | None) -> bool:
+    """Returns whether `diff` reports a key. Versions that are not retained may have differed."""
+    return before != after or (before is not None and before.state == "not_kept")
+
+
 class Reads:
     """Runs one query on a partial tree."""
 
     def __init__(self, tree: Tree, query: Query) -> None:
         self.tree, self.query = tree, query
         self.items: list[Any] = []
+        # Older verifiers report `not_kept` where `unless_unborn` finds that a key did not exist.
+        # They must read the same pages, so such keys count towards the limit.
+        self.omitted = 0
         # Versions before this time come from a predecessor ledger, so they precede every height.
         row = None if query.height() is None else tree.get(b"m")
         self.succeeded_us = Reader(row).u(64) if row else 0
@@ -363,7 +371,8 @@ class Reads:
         body = self.tree.get(b"e" + key)
         if body and name == "history":
             return self.history(read_head(key, body))
-        if body and (entry := self.entry(read_head(key, body), self.query.at)):
+        head = read_head(key, body) if body else None
+        if head and (entry := self.unless_unborn(self.entry(head, self.query.at), head)):
             self.items.append(entry)
         return None
 
@@ -385,7 +394,7 @@ class Reads:
             for row, body in self.tree.scan(max(kind + start, prefix)):
                 if not row.startswith(prefix):
                     break
-                if len(self.items) >= self.query.limit:
+                if len(self.items) + self.omitted >= self.query.limit:
                     return row[1:]
                 if found := item(row[1:], body):
                     self.items.append(found)
@@ -398,15 +407,33 @@ class Reads:
         return None
 
     def listed(self, key: bytes, body: bytes) -> Entry | None:
-        entry = self.entry(read_head(key, body), self.query.at)
-        return entry if entry and entry.state != "deleted" else None
+        head = read_head(key, body)
+        entry = self.entry(head, self.query.at)
+        if not entry or entry.state == "deleted":
+            return None
+        entry = self.unless_unborn(entry, head)
+        self.omitted += entry is None
+        return entry
 
     def difference(self, key: bytes, body: bytes) -> Difference | None:
         head = read_head(key, body)
         before, after = self.entry(head, self.query.since), self.entry(head, self.query.at)
-        # If neither version is retained, they may have differed.
-        is_unknown = before is not None and before.state == "not_kept"
-        return Difference(key, before, after) if before != after or is_unknown else None
+        if not may_differ(before, after):
+            return None
+        before, after = self.unless_unborn(before, head), self.unless_unborn(after, head)
+        self.omitted += not may_differ(before, after)
+        return Difference(key, before, after) if may_differ(before, after) else None
+
+    def unless_unborn(self, entry: Entry | None, head: Head) -> Entry | None:
+        """Removes a `not_kept` entry if the key began above version 1 and has lost no version."""
+        if not entry or entry.state != "not_kept" or head.forgotten != head.oldest - 1:
+            return entry
+        first = head.newest
+        if head.oldest < first.number:
+            body = self.tree.get(earlier(entry.key, head.oldest))
+            first = read_version(entry.key, Reader(body or b""), head.forgotten)
+        value = first.entry.value
+        return entry if value is None or value.startswith(b"forgettable:") else None
 
     def history(self, head: Head) -> Next:
         key, start, newest = self.query.key, self.query.start, head.newest.number

@@ -87,6 +87,8 @@ def perform(client: Client, call: dict[str, Any]) -> object:
             listing = client.list(key, limit=2, skip_closed=call.get("skip_closed", False))
             keys = [entry.key for entry in listing]
             return {"keys": keys, "closed": [closing.prefix for closing in listing.closed]}
+        case "list_at":
+            return [entry.state for entry in client.list(key, at=call["at"])]
         case "printable":
             return printable(value)
         case "propose":

@@ -72,7 +72,7 @@ pub(super) const ROUTES: &[Route] = &[
     route("/v1/identity", Nothing, || get(directory::identity)),
     route("/v1/access", Credential, || get(directory::list)),
     route("/v1/access", Submit, || post(directory::grant)),
-    route("/v1/upgrade", Monitor, || get(reads::upgrade)),
+    route("/v1/upgrade", Credential, || get(reads::upgrade)),
     route("/v1/usage", Monitor, || get(reads::usage)),
     route("/v1/replication", Monitor, || get(reads::replication)),
     route("/v1/jobs", Credential, || post(super::jobs::report)),

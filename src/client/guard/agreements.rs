@@ -15,7 +15,13 @@ impl Checker<'_> {
         };
         let read = all.conditions.iter().map(|(key, _)| key);
         let mut keys = read.chain(all.changes.iter().map(|(key, _)| key));
-        if keys.any(|key| is_private(key)) {
+        let is_confidential = keys.any(|key| is_private(key));
+        let mut conditions = all.conditions.iter();
+        let has_version = conditions.any(|(_, it)| matches!(it, Condition::Version(1..)));
+        if !(is_confidential || has_version) || self.has_format_4().await? {
+            return Ok(());
+        }
+        if is_confidential {
             self.shared.warn(
                 "an agreement can execute even if its confidential space is replaced while it is \
                  open, and its values are then unreadable. The owner can replace a space that has \

@@ -2,6 +2,7 @@
 //! them to users, and the Python and JavaScript clients have the same ones.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -159,8 +160,21 @@ impl Checker<'_> {
             )
             .await;
         }
-        let space = |(prefix, is_once)| ForgettableSpace { prefix, is_once };
+        let has_size_classes = !forgettable.is_empty() && self.has_format_4().await?;
+        let space = |(prefix, is_once)| ForgettableSpace {
+            prefix,
+            is_once,
+            has_size_classes,
+        };
         Ok(forgettable.into_iter().map(space).collect())
+    }
+
+    pub(super) async fn has_format_4(&mut self) -> Result<bool, AskError> {
+        let is_known = &self.shared.guard.has_format_4;
+        if !is_known.load(Ordering::Relaxed) && self.spaces.source.has_format_4().await? {
+            is_known.store(true, Ordering::Relaxed);
+        }
+        Ok(is_known.load(Ordering::Relaxed))
     }
 
     fn stays_plain(&self, key: &[u8], value: &[u8]) -> bool {

@@ -20,6 +20,7 @@ mod tests;
 
 use std::collections::BTreeSet;
 use std::io::Write;
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -70,6 +71,8 @@ pub(crate) struct Guard {
     expired_at: Mutex<Option<Instant>>,
     on_warning: Mutex<Option<WarningHandler>>,
     warned: Mutex<BTreeSet<String>>,
+    /// Whether the ledger is known to have format 4, which it then never loses.
+    has_format_4: AtomicBool,
 }
 
 #[derive(Default)]

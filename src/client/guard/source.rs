@@ -37,6 +37,7 @@ pub(super) struct Ledger {
     failure: Option<(Instant, AskError)>,
     names: BTreeMap<Bytes, Option<Names>>,
     lists: BTreeMap<(String, Option<String>), bool>,
+    has_format_4: Option<bool>,
 }
 
 impl Ledger {
@@ -51,6 +52,7 @@ impl Ledger {
             failure: None,
             names: BTreeMap::new(),
             lists: BTreeMap::new(),
+            has_format_4: None,
         }
     }
 
@@ -95,6 +97,30 @@ impl Ledger {
     pub(super) fn has_older_data(&self) -> bool {
         let genesis = self.rules.genesis();
         genesis.is_none_or(|it| it.version < 3 || it.successor_of.is_some())
+    }
+
+    /// Returns whether the genesis file or f + 1 members say that the ledger has format 4.
+    pub(super) async fn has_format_4(&mut self) -> Result<bool, AskError> {
+        if self.rules.genesis().is_some_and(|it| it.version >= 4) {
+            return Ok(true);
+        }
+        if let Some(has_format_4) = self.has_format_4 {
+            return Ok(has_format_4);
+        }
+        let (members, faults) = (self.members.clone(), self.rules.faults());
+        let limit = members.limit;
+        let question = |api: Api| async move {
+            match api.upgrade(limit).await {
+                // Members of earlier releases lack the route, or require the scope `monitor`.
+                Err(error) if error.has_code("unknown_path") || error.is_access_denied() => {
+                    Ok(false)
+                }
+                status => Ok(status?.rules.has_format_4()),
+            }
+        };
+        let agreed = self.retry(|| members.agreed(faults, question, bool::eq));
+        let has_format_4 = Box::pin(agreed).await?.contains(&true);
+        Ok(*self.has_format_4.insert(has_format_4))
     }
 
     pub(super) async fn has_entries(&mut self, prefix: &[u8]) -> Result<bool, AskError> {
@@ -234,6 +260,7 @@ impl Members {
         let convert = |it: Space| ForgettableSpace {
             prefix: it.prefix,
             is_once: it.is_once,
+            has_size_classes: false,
         };
         Ok(forgettable.map(convert).collect())
     }

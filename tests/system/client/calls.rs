@@ -15,6 +15,7 @@
 //! | `get`, `get_forgettable` | `key` | the value |
 //! | `history` | `key` | the values, newest first |
 //! | `list` | `key`, (`skip_closed`) | the `keys`, and the `closed` prefixes that were skipped |
+//! | `list_at` | `key` (a prefix), `at` (a height) | the states of the first page's entries |
 //! | `printable` (libraries only) | `value` | the escaped text |
 //! | `propose` | `parties`, a transaction, (`id`) | the agreement's id |
 //! | `put`, `put_forgettable` | `key`, `value`, (`id`) | |

@@ -19,6 +19,7 @@ fn all_clients_behave_alike() {
     Topic::new(&[]).check(rows![
         a_plain_value_stays_out_of_a_recreated_space,
         the_stated_size_limits_are_the_real_ones,
+        a_short_value_is_charged_by_its_size_class,
         an_interrupted_forgettable_write_can_be_repeated,
         a_forgettable_value_is_checked_against_its_digest,
         a_secret_value_is_agreed_disclosed_and_erased,
@@ -89,6 +90,20 @@ fn the_stated_size_limits_are_the_real_ones(scene: &mut Scene<'_>) {
     assert_eq!(scene.settle(), count);
     let value = scene.ok(&read("get_forgettable", &secret));
     assert_eq!(value.as_str().map(str::len), Some(LIMIT_BYTES));
+}
+
+fn a_short_value_is_charged_by_its_size_class(scene: &mut Scene<'_>) {
+    let (space, key) = (scene.key("sized/"), scene.key("sized/1"));
+    let rules = "--writers everybody --forgettable";
+    scene.run(&format!("space create {space} {rules}"));
+    let count = scene.settle();
+    for bytes in [4096, 4097] {
+        scene.ok(&write("put_forgettable", &key, &"x".repeat(bytes)));
+    }
+    scene.settle();
+    let sent = scene.run(&format!("tail --from {count}"));
+    assert!(sent.contains("_size/4k/kv"), "{sent}");
+    assert!(sent.contains("_size/16k/kv"), "{sent}");
 }
 
 fn an_interrupted_forgettable_write_can_be_repeated(scene: &mut Scene<'_>) {

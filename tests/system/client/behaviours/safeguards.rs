@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use crate::client::calls::{
     accept, create_space, propose, put, read, submit, transact, with, write,
 };
-use crate::client::liar::Liar;
+use crate::client::liar::{Liar, fetch};
 use crate::client::scene::Scene;
 use crate::client::topic::{Topic, rows};
 use crate::support::Running;
@@ -31,9 +31,20 @@ fn all_clients_behave_alike() {
         a_hidden_name_is_never_sent,
         a_space_that_was_just_created_gets_no_plain_value,
         a_replaced_space_is_noticed_whatever_its_prefix,
+        an_agreement_fails_after_its_space_has_changed,
+        a_write_does_not_read_the_spaces_of_other_members,
+    ]);
+}
+
+#[test]
+fn all_clients_behave_alike_before_format_4() {
+    let topic = Topic::new(&["--names", "alice,mallory", "--format", "3"]);
+    let topic = topic.prepare(|scene| {
+        scene.run("space create stock/ --writers everybody --as alice");
+    });
+    topic.check(rows![
         an_agreement_on_a_version_that_can_repeat_gets_a_warning,
         an_agreement_in_a_confidential_space_gets_a_warning,
-        a_write_does_not_read_the_spaces_of_other_members,
     ]);
 }
 
@@ -261,6 +272,30 @@ fn a_replaced_space_is_noticed_whatever_its_prefix(scene: &mut Scene<'_>) {
         scene.connect_to_all();
         scene.ok(&write("put", &key.replace(SECRET, "public"), "1"));
     }
+}
+
+fn an_agreement_fails_after_its_space_has_changed(scene: &mut Scene<'_>) {
+    let key = scene.key("offers/1");
+    scene.sign_as_client_of("alice", "owner");
+    scene.ok(&put(&key, "price 100"));
+    let order = propose("mallory", &json!([[scene.key("order"), "as offered"]]));
+    let id = warns(scene, &with(order, &json!({ "if": [[key, 1]] })), None);
+    scene.ok(&read("delete", &key));
+    scene.ok(&create_space(&scene.key("offers/"), &json!({})));
+    scene.ok(&put(&scene.key("offers/2"), "price 200"));
+    scene.settle();
+    let before = fetch(&scene.members[0], "/v1/status")["height"].clone();
+    scene.ok(&put(&key, "price 900"));
+    scene.settle();
+    // The key begins at version 3, and is absent before that instead of `not_kept`.
+    let listed = with(
+        read("list_at", &scene.key("offers/")),
+        &json!({ "at": before }),
+    );
+    assert_eq!(scene.ok(&listed), json!(["present"]));
+    scene.sign_as_client_of("mallory", "partner");
+    let message = scene.fails(&accept(&id), "rejected");
+    assert!(message.contains("created after the proposal"), "{message}");
 }
 
 fn an_agreement_on_a_version_that_can_repeat_gets_a_warning(scene: &mut Scene<'_>) {

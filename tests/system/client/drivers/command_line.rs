@@ -105,6 +105,11 @@ impl<'a> CommandLine<'a> {
                 let (keys, closed) = (column("entries", "key"), column("closed", "prefix"));
                 Ok(serde_json::json!({ "keys": keys, "closed": closed }))
             }
+            "list_at" => {
+                let page = run(&["list", key, "--at", &call["at"].to_string()])?;
+                let states = items(&page["entries"]).map(|entry| entry["state"].clone());
+                Ok(states.collect())
+            }
             "propose" => {
                 let parties = list(&call["parties"]);
                 Ok(run(&["propose", "--with", &parties, &transact()])?["id"].take())

@@ -172,6 +172,13 @@ impl Connection {
                 let closed = Value::from_iter(skipped.iter().map(|it| show(&it.prefix)));
                 Ok(serde_json::json!({ "keys": keys, "closed": closed }))
             }
+            "list_at" => {
+                let at = call["at"].as_u64().map(records::Moment::Height);
+                let query = Query::List(records::Range::of(key.to_vec()), at);
+                let entries = client.query(query).await?.answer.entries.into_iter();
+                let states = entries.map(|it| it.version.map_or("not_kept", |_| "present"));
+                Ok(states.collect())
+            }
             "printable" => Ok(printable(text(&call["value"])).into()),
             "propose" => {
                 let parties = names(&call["parties"])?;
