@@ -13,6 +13,7 @@ from .leaks import Leaks
 from .limited import Limited
 from .people import People
 from .proofs import Proofs
+from .queues import Queues
 from .retries import Retries
 from .rights import Rights
 from .tables import Tables
@@ -29,6 +30,7 @@ FEATURES: list[type[Feature]] = [
     People,
     Limited,
     Books,
+    Queues,
     Proofs,
     Rights,
     Follower,

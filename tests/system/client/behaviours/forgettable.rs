@@ -101,7 +101,9 @@ fn a_short_value_is_charged_by_its_size_class(scene: &mut Scene<'_>) {
         scene.ok(&write("put_forgettable", &key, &"x".repeat(bytes)));
     }
     scene.settle();
-    let sent = scene.run(&format!("tail --from {count}"));
+    let sent = scene
+        .place
+        .done(&["tail", "--dir=ledger", "--from", &count.to_string()]);
     assert!(sent.contains("_size/4k/kv"), "{sent}");
     assert!(sent.contains("_size/16k/kv"), "{sent}");
 }
