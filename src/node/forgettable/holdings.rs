@@ -175,8 +175,7 @@ impl Holdings {
         let has_only_grown = |(then, now): &(Settled, StandIns<'_>)| {
             then.floor == now.floor() && then.newest <= now.newest()
         };
-        let Some((settled, stand_ins)) = both.filter(has_only_grown)
-        else {
+        let Some((settled, stand_ins)) = both.filter(has_only_grown) else {
             return self.settle(key);
         };
         let newest = stand_ins.newest();
