@@ -7,11 +7,12 @@
 //! A range starts as a single key, and ranges merge only when their *region* has too many. Regions
 //! end wherever a space or a member's reserved prefix begins or ends, so a writer affects only the
 //! keys that it could write anyway. The most similar neighbours merge first, so ascending keys,
-//! such as those of a queue, always begin at 1.
+//! such as those of a queue, begin at 1. A new space inherits the ranges that cover its prefix.
 //!
 //! Invariants:
 //! - Ranges do not overlap, and the number for a key never decreases.
-//! - After a key or a space has been removed, its region has at most [`RANGES_MAX`] ranges.
+//! - After a key or a space has been removed, its region has at most [`RANGES_MAX`] ranges. A cut
+//!   at its end can later add one more.
 //! - The state depends on the constants, so they must not change.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -110,22 +111,46 @@ impl Draft {
     /// Records that `key` is being removed, and that its last version had this `number`.
     pub(super) fn retire(&mut self, key: &[u8], number: u64, spaces: &Spaces) {
         let key = bound(key);
-        match self.range_of(key) {
-            Some(range) if range.number >= number => {}
-            Some(range) => self.set_range(&Range { number, ..range }),
-            None => {
-                let high = Bytes::copy_from_slice(key);
-                let low = high.clone();
-                self.set_range(&Range { low, high, number });
-                self.merge_ranges(key, spaces);
-            }
+        if self.retired_number(key) >= number {
+            return;
         }
+        let (start, end) = self.isolate_region(key, spaces);
+        let range = self.range_of(key).unwrap_or_else(|| {
+            let high = Bytes::copy_from_slice(key);
+            let low = high.clone();
+            Range { low, high, number }
+        });
+        self.set_range(&Range { number, ..range });
+        self.merge_between(&start, &end);
     }
 
     /// Merges ranges until the region of `key` has no more than it may.
     pub(super) fn merge_ranges(&mut self, key: &[u8], spaces: &Spaces) {
+        let (start, end) = self.isolate_region(key, spaces);
+        self.merge_between(&start, &end);
+    }
+
+    /// Like [`Draft::region`], but also cuts the ranges that cross the region's ends. Such a range
+    /// is older than a space or a member, and raising its number would affect other regions.
+    fn isolate_region(&mut self, key: &[u8], spaces: &Spaces) -> (Bytes, Bytes) {
         let (start, end) = self.region(key, spaces);
-        let mut ranges = self.ranges(&start, &end, usize::MAX);
+        for border in [&start, &end] {
+            if border.len() <= BOUND_BYTES_MAX
+                && let Some(range) = self.range_of(border).filter(|it| it.low < *border)
+            {
+                let (low, high) = (border.clone(), last_before(border));
+                self.set_range(&Range {
+                    low,
+                    ..range.clone()
+                });
+                self.set_range(&Range { high, ..range });
+            }
+        }
+        (start, end)
+    }
+
+    fn merge_between(&mut self, start: &[u8], end: &[u8]) {
+        let mut ranges = self.ranges(start, end, usize::MAX);
         while ranges.len() > RANGES_MAX {
             let shared_bytes = |index: &usize| {
                 let pairs = ranges[*index].high.iter().zip(&ranges[index + 1].low);
@@ -196,6 +221,16 @@ impl Draft {
         let body = [&range.number.to_le_bytes()[..], &range.low].concat();
         self.set(rows::row(RETIRED, &range.high), Some(body.into()));
     }
+}
+
+/// Returns the highest possible end of a range that is below `border`.
+fn last_before(border: &[u8]) -> Bytes {
+    let mut last = border.to_vec();
+    if let Some(byte) = last.pop().and_then(|byte| byte.checked_sub(1)) {
+        last.push(byte);
+        last.resize(BOUND_BYTES_MAX, u8::MAX);
+    }
+    last.into()
 }
 
 fn bound(key: &[u8]) -> &[u8] {

@@ -106,3 +106,16 @@ fn removed_spaces_leave_a_bounded_number_of_rows() {
         assert_eq!([b"v", b"t"].map(|it| count_rows(&ledger, it)), [16, 1]);
     }
 }
+
+#[test]
+fn a_space_inherits_a_number_that_strangers_cannot_raise() {
+    let mut ledger = Ledger::of(4, Records::new());
+    // The first nine keys merge into the range from `c` to `k`.
+    use_up(&mut ledger, ('c'..='z').map(String::from));
+    assert_eq!(ledger.says("alice", queue("e/")), "done");
+    use_up(&mut ledger, ["d", "f"].into_iter().map(String::from));
+    for (key, expected) in [("d", 5), ("e/1", 3), ("f", 5)] {
+        assert_eq!(ledger.says("alice", put(key, "v")), "done");
+        assert_eq!(number(&ledger, key), Some(expected), "{key}");
+    }
+}
