@@ -38,6 +38,9 @@ const WORK_PER_OPERATION: u64 = 1 << 10;
 const LIMIT_DIVISOR: u64 = 64;
 /// The work of looking at one row, closing or member, in addition to its size.
 const ITEM_WORK: u64 = 256;
+/// The further work of dropping a version in a forgettable space, which reads the pages with its
+/// size class and its key's entry.
+const FORGETTABLE_WORK: u64 = 4 << 10;
 /// The work of pinning or releasing one range, which rewrites up to three paths in the tree.
 const PIN_WORK: u64 = 32 << 10;
 /// The size of the rows that are read together.
@@ -190,7 +193,7 @@ impl<'a> Closer<'a> {
         // The key of the previous earlier version, and up to which number its values are erased.
         let mut forgotten = (Bytes::new(), 0);
         for (row, body) in self.draft.drop_leaves(&low, self.batch_bytes()) {
-            self.work += ITEM_WORK;
+            self.work += ITEM_WORK + u64::from(closing.is_forgettable) * FORGETTABLE_WORK;
             if let [ENTRY, key @ ..] = &row[..] {
                 let head = Head::from_body(&body).expect("a stored entry must decode");
                 closing.dropped_keys += 1;
@@ -200,7 +203,6 @@ impl<'a> Closer<'a> {
             }
             let key = rows::key_in_earlier(&row).unwrap_or_default();
             if closing.is_forgettable && forgotten.0 != key {
-                self.work += ITEM_WORK;
                 let number = self.draft.head(key).map_or(0, |head| head.forgotten);
                 forgotten = (Bytes::copy_from_slice(key), number);
             }

@@ -142,7 +142,7 @@ impl Step<'_, '_> {
             self.check_forget_rules(key, closing.closed_by.time_us)?;
             u64::MAX
         } else {
-            let head = self.head(key, false)?.filter(|head| *head != marker());
+            let head = self.head(key, false)?;
             let head = head.ok_or(outcome(kv::Code::Absent, Bytes::new()))?;
             self.check_forget_rules(key, head.version.time_us)?;
             // Without pins the entry can change. New rows could otherwise delay a cancellation.

@@ -13,7 +13,7 @@ use consortium_crypto::{Digest, Domain};
 use super::budget::Meter;
 use super::reserved::{self, is_reserved};
 use crate::read::cursor_over;
-use crate::records::encoding::closing::Phase;
+use crate::records::encoding::closing::{Phase, marker};
 use crate::records::encoding::code::{Code, closed, refused};
 use crate::records::encoding::paid::{Paid, Stamp};
 use crate::records::encoding::rows::{self, APPROVALS, Head};
@@ -88,15 +88,18 @@ impl Step<'_, '_> {
     /// A frozen key can be read until the members agree to drop it. An owner alone could otherwise
     /// block all writes whose rules read its keys.
     pub(crate) fn head(&mut self, key: &[u8], is_written: bool) -> Result<Option<Head>, Outcome> {
-        if let Some((prefix, phase)) = self.spaces.closings.of(key)
+        let frozen = self.spaces.closings.of(key);
+        if let Some((prefix, phase)) = frozen
             && (is_written || phase >= Phase::Dropping)
         {
             return Err(closed(prefix));
         }
         let (meter, applications) = (&mut self.meter, self.draft.applications);
-        self.draft.metered_head(key, |place, buffered| {
+        let head = self.draft.metered_head(key, |place, buffered| {
             meter.touch_at(applications, place, buffered, is_written)
-        })
+        })?;
+        // A closing's marker is not a version, so it must not satisfy a condition on one.
+        Ok(head.filter(|head| frozen.is_none() || *head != marker()))
     }
 
     /// Takes the room that `growth` needs. This must be the last check of an operation.

@@ -144,7 +144,11 @@ impl Run {
                 Some(value) => Transaction::default().put(key.clone(), value.clone()),
                 None => Transaction::default().delete(key.clone()),
             };
-            operations.push(("bob", encoded(&Operation::Transact(transaction))));
+            let operation = encoded(&Operation::Transact(transaction));
+            let has_class = key.starts_with(b"f/") && self.ledger.format == 4;
+            let value_bytes = [1, 10_000, usize::MAX][self.rng.random_range(0..3)];
+            let declared = with_size_class(&operation, value_bytes).filter(|_| has_class);
+            operations.push(("bob", declared.unwrap_or(operation)));
         }
         let forgotten = writes.iter().filter(|(key, _)| key.starts_with(b"f/"));
         for (key, _) in forgotten.filter(|_| self.rng.random_bool(0.3)) {
