@@ -335,7 +335,7 @@ fn seeds() -> Vec<Vec<u8>> {
 }
 
 /// Returns one query of each kind about `key`.
-pub(crate) fn queries(key: &'static [u8]) -> [Query; 13] {
+pub(crate) fn queries(key: &'static [u8]) -> [Query; 14] {
     [
         Query::Get(key.into(), Some(Moment::Height(1))),
         Query::List(Range::of(key), None),

@@ -126,7 +126,7 @@ fn goes_on(place: &Place, expected: &Value) {
         dave["listen_api"].as_str().expect("an address")
     );
     let get = format!("get greeting --api {api} --genesis ledger/genesis.json");
-    assert_eq!(code(place.run(&words(&get))), 1, "dave requires a token");
+    assert_eq!(code(&place.run(&words(&get))), 1, "dave requires a token");
     let get = format!("{get} --token-file auditor.token");
     assert_eq!(place.done(&words(&get)), "hello\n");
 
