@@ -9,9 +9,10 @@ import { bytes, hex, join, same, unhex } from "./bytes.js";
 import { ConfidentialError, ENVELOPE_SALT, shown, standInOf } from "./disclosure.js";
 import { need } from "./errors.js";
 import { fetchValue, handOver } from "./forgettable.js";
+import { stepsOf } from "./format3.js";
 import { randomBytes } from "./key.js";
 import { pause } from "./members.js";
-import { standIn } from "./operations.js";
+import { digestIn, readOperation, SIZE_CLASSES_KIB, standIn, transact } from "./operations.js";
 import { fileOf } from "./pins.js";
 
 /** @import { Connection } from "./connection.js" */
@@ -23,6 +24,9 @@ export const PENDING = "pending-";
 const [WAIT_MS, PAUSE_MS] = [3000, 100];
 /** How long it does not wait again after waiting in vain, which a hostile writer can cause. */
 const IMPATIENT_MS = 30_000;
+
+/** The most conditions and changes of a transaction. */
+const KEYS_MAX = 4096;
 
 /** The members do not have an envelope. */
 export class NotHeld extends ConfidentialError {
@@ -41,6 +45,19 @@ export class NotHeld extends ConfidentialError {
  */
 export const sealedStandIn = (key, envelope, epoch) =>
   join([standIn(key, ENVELOPE_SALT, envelope), bytes(`@${epoch}`)]);
+
+/**
+ * Adds the size class of its envelopes to a write, unless that would cover other stand-ins.
+ * @param {Uint8Array} sealed @param {number} longestBytes
+ */
+export function sized(sealed, longestBytes) {
+  const kib = longestBytes > 0 && SIZE_CLASSES_KIB.find((it) => longestBytes <= it * 1024);
+  const [name, steps] = kib ? [readOperation(sealed)?.name, stepsOf(sealed)] : [];
+  if (!name || !steps || steps.if.length + steps.do.length >= KEYS_MAX) return sealed;
+  if (steps.do.some(({ value }) => value && digestIn(value))) return sealed;
+  const declaration = { key: `_size/${kib}k${name === "transact" ? "" : "/kv"}`, value: null };
+  return transact(/** @type {any} */ ({ if: [...steps.if, declaration], do: steps.do }));
+}
 
 /**
  * Returns the nonce of the write with `id`, and its name. Only a first attempt makes one.

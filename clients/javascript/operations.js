@@ -44,7 +44,7 @@ const CODES = `done absent mismatch full malformed raw denied fixed unmet occupi
   closed`.split(/\s+/);
 /** What a value of a forgettable space begins with. */
 const MARK = "forgettable:";
-const SIZE_CLASSES_KIB = [4, 16, 64];
+export const SIZE_CLASSES_KIB = [4, 16, 64];
 
 /** Whether the operations of `application` are those of this file. @param {string} application */
 export const hasKeys = (application) => application === "kv" || application === "records";

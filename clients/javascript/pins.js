@@ -19,9 +19,10 @@ import { sha256 } from "./hashes.js";
  * @property {(name: string) => unknown} [delete]
  */
 /**
- * @typedef {{revision: number, digest: string, signed: boolean, approved: string[]}} PinnedList
+ * @typedef {{revision: number, digest: string, signed: boolean, approved: string[],
+ *   owners: string[]}} PinnedList
  *   Only the approved readers may sign the next list, or get an epoch from this client. For them,
- *   it has more than the members' word.
+ *   it has more than the members' word. Only an owner's signature approves a new reader.
  */
 /**
  * @typedef {{id: string, epoch: number, readers: Record<string, string>, trusted: boolean,
@@ -87,7 +88,7 @@ export class Pins {
       const keys = [
         id,
         ...Object.values(readers),
-        ...(list ? [list.digest, ...list.approved] : []),
+        ...(list ? [list.digest, ...list.approved, ...list.owners] : []),
       ];
       const numbers = [epoch, list ? list.revision : 0];
       if (numbers.every(Number.isSafeInteger) && keys.every((it) => /^[0-9a-f]{64}$/.test(it))) {
@@ -122,9 +123,10 @@ export class Pins {
 
   /**
    * Pins a list that the members show, unless nobody whom the client knows has signed it.
-   * @param {List} list @param {string | undefined} signer @param {boolean} isStrict
+   * @param {List} list @param {string | undefined} signer
+   * @param {string} own The client's key. @param {boolean} isStrict
    */
-  async advance(list, signer, isStrict) {
+  async advance(list, signer, own, isStrict) {
     const earlier = await this.#consistent(list);
     if (!signer && (isStrict || earlier?.list?.signed)) throw changed(list.prefix, UNSIGNED);
     const isApproved = (/** @type {string} */ key) => !earlier || approvedIn(earlier).includes(key);
@@ -132,7 +134,16 @@ export class Pins {
       const what = `has readers that are signed by ${signer}, which this client does not know`;
       throw changed(list.prefix, what);
     }
-    const pin = pinOf(list, Boolean(signer), earlier);
+    // The first signer that the client sees counts as an owner.
+    const owners = earlier?.list?.owners ?? [];
+    const isOwner = owners.length === 0 || [own, ...owners].includes(signer ?? "");
+    // A reader could otherwise add an accomplice, who would outlast its own removal.
+    const added = signer && !isOwner && list.readers.find(({ key }) => !isApproved(key));
+    if (added) {
+      const what = `has got the reader ${added.name} from ${signer}, who is not known as an owner`;
+      throw changed(list.prefix, what);
+    }
+    const pin = pinOf(list, Boolean(signer), isOwner ? signer : undefined, earlier);
     if (!signer) pin.list.approved = pin.list.approved.filter(isApproved);
     await this.write(fileOf(list.prefix), pin);
   }
@@ -156,10 +167,15 @@ export class Pins {
 
   /**
    * Remembers a list that the client has made, or that the user has trusted.
-   * @param {List} list @param {boolean} isSigned
+   * @param {List} list @param {boolean} isSigned @param {string | undefined} owner
    */
-  async update(list, isSigned, isTrusted = false) {
-    const pin = pinOf(list, isSigned, isTrusted ? null : await this.load(list.prefix));
+  async update(list, isSigned, owner, isTrusted = false) {
+    const earlier = await this.load(list.prefix).catch((error) => {
+      // A damaged pin is replaced too.
+      if (error instanceof ConfidentialError) return null;
+      throw error;
+    });
+    const pin = pinOf(list, isSigned, owner, earlier);
     await this.write(fileOf(list.prefix), { ...pin, trusted: isTrusted || pin.trusted });
     for (const { name, key } of list.readers) {
       if ((await this.keyOf(name)) !== key) await this.write(fileOf(bytes(name), "name-"), key);
@@ -215,15 +231,18 @@ export class Pins {
 
 /**
  * Returns the pin for `list`, with the names of the former readers in `earlier`.
- * @param {List} list @param {boolean} signed @param {Pin | null} earlier
+ * @param {List} list @param {boolean} signed @param {string | undefined} owner
+ * @param {Pin | null} earlier
  */
-function pinOf(list, signed, earlier) {
+function pinOf(list, signed, owner, earlier) {
   const { id, epoch, revision, readers } = list;
   const former = earlier?.id === id ? earlier : null;
   const current = new Map(readers.map(({ name, key }) => [name, key]));
   const others = Object.entries(former?.readers ?? {}).filter(([name]) => !current.has(name));
   const names = Object.fromEntries([...current, ...others].slice(0, NAMES_MAX));
-  const pinned = { revision, digest: digestOf(list), signed, approved: [...current.values()] };
+  const approved = [...current.values()];
+  const owners = approved.filter((key) => key === owner || former?.list?.owners.includes(key));
+  const pinned = { revision, digest: digestOf(list), signed, approved, owners };
   return { id, epoch, readers: names, trusted: former?.trusted ?? false, list: pinned };
 }
 

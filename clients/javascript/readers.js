@@ -54,7 +54,7 @@ export async function createConfidential(ledger, keyring, prefix, space, id) {
   const first = { origin, hidesNames, ...facts, grants, ...secrets };
   const operation = format3.createSpace(prefix, settings, rules, first);
   const proved = await ledger.submit(format3.signed(operation, signature), { id });
-  if (!made) await keyring.pins.update(list, Boolean(signature), true);
+  if (!made) await keyring.pins.update(list, Boolean(signature), ledger.ownKey().public, true);
   return proved;
 }
 
@@ -157,7 +157,7 @@ export class Confidential {
       await keyring.pins.approve(after);
       return proved;
     }
-    await keyring.pins.update(after, Boolean(signature));
+    await keyring.pins.update(after, Boolean(signature), ledger.ownKey().public);
     if (add.length > 0) await this.#grant(space.prefix, add, change.fromNow ? epoch : 0);
     return proved;
   }

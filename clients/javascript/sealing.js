@@ -16,7 +16,7 @@ import {
   sealedEpoch,
   VISIBLE,
 } from "./disclosure.js";
-import { NotHeld, pendingNonce, sealedStandIn, upload } from "./erasable.js";
+import { NotHeld, pendingNonce, sealedStandIn, sized, upload } from "./erasable.js";
 import { LedgerError } from "./errors.js";
 import { describeOperation, hasPlainPrivateValue, propose, stepsOf } from "./format3.js";
 import { sha256 } from "./hashes.js";
@@ -33,6 +33,7 @@ import { isUnreserved, mayBeUnreserved } from "./reservation.js";
  * @property {Uint8Array} [nonce]
  * @property {Steps | null} [saved] What an earlier call with the same id has sent.
  * @property {boolean} [isBlank] Zeros take the place of ciphertext, for a dry run.
+ * @property {number} [longestBytes] The size of the longest forgettable envelope.
  * @property {{name: string, nonce?: Uint8Array}} [pending] The nonce of forgettable values.
  * @property {{key: Uint8Array, held: Uint8Array, value: Uint8Array, envelope?: Uint8Array}[]}
  *   erasable The forgettable values. One whose stand-in is from an earlier call has no envelope.
@@ -180,7 +181,7 @@ export class Sealer {
   /** @param {Uint8Array} plain @param {Attempt} attempt */
   async #seal(plain, attempt) {
     try {
-      return await this.#sealSteps(plain, attempt);
+      return sized(await this.#sealSteps(plain, attempt), attempt.longestBytes ?? 0);
     } catch (error) {
       if (!(error instanceof ConfidentialError && error.code === "no_space")) throw error;
       const [steps, guard] = [/** @type {Steps} */ (stepsOf(plain)), this.#ledger.guard()];
@@ -261,6 +262,7 @@ export class Sealer {
     const used = keys.isErasable ? attempt.pending?.nonce : nonce;
     const { storedKey, envelope } = await keys.seal(key, signer, value, used);
     if (!keys.isErasable) return { key: storedKey, value: envelope };
+    attempt.longestBytes = Math.max(attempt.longestBytes ?? 0, envelope.length);
     const own = sealedStandIn(storedKey, envelope, keys.epoch.number);
     const held = before ?? own;
     attempt.erasable.push({ key: storedKey, held, value, ...(same(held, own) && { envelope }) });

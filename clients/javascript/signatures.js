@@ -10,7 +10,7 @@ import { ConfidentialError, shown } from "./disclosure.js";
 import { isSigned } from "./ed25519.js";
 import * as format3 from "./format3.js";
 import { statement } from "./genesis.js";
-import { changed, listStatement } from "./pins.js";
+import { listStatement } from "./pins.js";
 
 /** @import { AnnouncedKey, StoredSignature } from "./answers.js" */
 /** @import { ReadingSecret } from "./confidential.js" */
@@ -50,17 +50,23 @@ export class Signatures {
   async checkList(list) {
     if (await this.#pins.has(list)) return;
     const signer = await this.#signerOf(list);
-    await this.#pins.advance(list, signer, this.#isStrict);
+    await this.#pins.advance(list, signer, this.#ledger.ownKey().public, this.#isStrict);
     if (!signer) this.#warnOfUnsigned(list);
   }
 
   /** Accepts `list` and the reading keys of its readers. @param {List} list */
   async trust(list) {
     const signer = await this.#signerOf(list);
-    await this.#pins.update(list, Boolean(signer), true);
+    await this.#pins.update(list, Boolean(signer), signer, true);
     if (!signer) this.#warnOfUnsigned(list);
-    for (const { reader, now } of await this.#unknownKeys(await this.#announced(list.readers))) {
-      if (now.signed || !this.#isStrict) await this.#remember(reader, now);
+    for (const { reader, known, now } of await this.#unknownKeys(
+      await this.#announced(list.readers),
+    )) {
+      // The user has not seen the reading keys, so this must not undo a signature.
+      const isAcceptable = known?.signed
+        ? now.signed && now.generation >= known.generation
+        : now.signed || !this.#isStrict;
+      if (isAcceptable) await this.#remember(reader, now);
     }
   }
 
@@ -122,11 +128,19 @@ export class Signatures {
         const what = `the members show a reading key for ${name} that ${name} has not signed`;
         throw new ConfidentialError("no_reading_key", `${what}: ${ANNOUNCE}`);
       }
-      const isSuspect = now.signed
-        ? other?.signed && now.generation < other.generation
-        : other && present.some((it) => it.key === key);
-      if (isSuspect)
-        throw changed(prefix, `has a reader ${name} that now has the reading key ${now.key}`);
+      if (other?.signed && now.generation < other.generation) {
+        const what = `the members show an older reading key of ${name} than this client has seen`;
+        const advice = `if the ledger was restored, ${name} must replace its reading key again`;
+        throw new ConfidentialError("changed", `${what}: ${advice}`);
+      }
+      if (other && !now.signed) {
+        const what = `${name} now has the unsigned reading key ${now.key}`;
+        const space = present.some((it) => it.key === key)
+          ? shown(prefix)
+          : "a space that it reads";
+        const advice = `if it confirms that, trust ${space}, or delete the pin key-${key}.json`;
+        throw new ConfidentialError("changed", `${what}: ${advice}`);
+      }
       await this.#remember(reader, now);
     }
     return found;

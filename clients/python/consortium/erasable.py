@@ -8,16 +8,21 @@ keeps that nonce in a file, but only until the envelope is delivered.
 import secrets
 import time
 
+from . import format3
 from .cancellation import sleep
 from .disclosure import ENVELOPE_SALT, ConfidentialError
 from .encoding import decode, fixed
 from .errors import Refused, Unreachable, need
+from .format3 import Step, Transaction, transaction_of
 from .interface import ClientInterface
 from .member import Member
+from .operations import CAS, PUT, SIZE_CLASSES_KIB, STAND_IN, TRANSACT
 from .pins import Pins, file_of
 from .records import Query, stand_in
 from .space_cache import Cache
 
+KEYS_MAX = 4096
+"""The most conditions and changes of a transaction."""
 PENDING = "pending-"
 PENDING_SECONDS = 24 * 3600
 """How long the nonce of an interrupted write is kept, which is as long as its id lasts."""
@@ -48,6 +53,18 @@ def pending_nonce(pins: Pins, signer: str, id: str, is_first: bool) -> tuple[byt
         nonce = secrets.token_bytes(32)
         pins.write(name, nonce.hex())
     return nonce, name
+
+
+def sized(sealed: bytes, longest_bytes: int) -> bytes:
+    """Adds the size class of its envelopes to a write, unless that would cover other stand-ins."""
+    kib = next((it for it in SIZE_CLASSES_KIB if longest_bytes <= it << 10), None)
+    write = transaction_of(format3.decode(sealed)) if sealed[0] in (PUT, CAS, TRANSACT) else None
+    if not (longest_bytes and kib and write and len(write.steps) < KEYS_MAX):
+        return sealed
+    if any(STAND_IN.fullmatch(it.value or b"") for it in write.changes):
+        return sealed
+    declaration = Step(b"_size/%dk%s" % (kib, b"" if sealed[0] == TRANSACT else b"/kv"))
+    return Transaction((*write.conditions, declaration), write.changes).to_bytes()
 
 
 def path_of(key: bytes) -> str:

@@ -69,6 +69,8 @@ class PinnedList:
     approved: list[str]
     """The readers for which the client has more than the members' word. Only these may sign the
     next list, or get an epoch from this client."""
+    owners: list[str]
+    """The readers that the client knows as owners. Only their signature approves a new reader."""
 
 
 @dataclass(frozen=True)
@@ -92,8 +94,13 @@ class Pin:
     """The files of earlier releases lack it."""
 
     @classmethod
-    def of(cls, now: ReaderList, is_signed: bool) -> Self:
-        pinned = PinnedList(now.revision, now.digest, is_signed, sorted(now.readers))
+    def of(cls, now: ReaderList, is_signed: bool, owner: str | None, earlier: "Pin | None") -> Self:
+        """Returns the pin for `now`. It keeps those owners in `earlier` that are still readers."""
+        known = (
+            earlier.list.owners if earlier and earlier.list and earlier.id == now.id.hex() else []
+        )
+        owners = [key for key in sorted(now.readers) if key == owner or key in known]
+        pinned = PinnedList(now.revision, now.digest, is_signed, sorted(now.readers), owners)
         readers = {name: key for key, name in now.readers.items()}
         return cls(now.id.hex(), now.epoch, readers, list=pinned)
 
@@ -134,7 +141,9 @@ def changed(prefix: bytes, what: str) -> ConfidentialError:
 def read_pin(fields: Any) -> Pin:
     readers = {name: fixed(key).hex() for name, key in fields["readers"].items()}
     it, trusted = fields.get("list"), fields.get("trusted") is True
-    pinned = it and PinnedList(int(it["revision"]), it["digest"], it["signed"], [*it["approved"]])
+    pinned = it and PinnedList(
+        int(it["revision"]), it["digest"], it["signed"], [*it["approved"]], [*it["owners"]]
+    )
     return Pin(fixed(fields["id"]).hex(), int(fields["epoch"]), readers, trusted, pinned or None)
 
 
@@ -165,14 +174,22 @@ class Pins:
         pin = self._consistent(now)
         return bool(pin and pin.list and pin.list.digest == now.digest)
 
-    def advance(self, now: ReaderList, signer: str | None, is_strict: bool) -> None:
+    def advance(self, now: ReaderList, signer: str | None, own: str, is_strict: bool) -> None:
         """Pins a list that the members show, unless nobody whom the client knows has signed it."""
-        earlier, pin = self._consistent(now), Pin.of(now, bool(signer))
+        earlier = self._consistent(now)
+        # The first signer that the client sees counts as an owner.
+        owners = earlier.list.owners if earlier and earlier.list else []
+        owner = signer if not owners or signer in (own, *owners) else None
+        pin = Pin.of(now, bool(signer), owner, earlier)
         if not signer and (is_strict or self.is_signed(now.prefix)):
             raise changed(now.prefix, UNSIGNED)
         if earlier and signer and signer not in earlier.approved:
             what = f"has readers that are signed by {signer}, which this client does not know"
             raise changed(now.prefix, what)
+        # A reader could otherwise add an accomplice, who would outlast its own removal.
+        if earlier and signer and not owner and (added := pin.approved - earlier.approved):
+            what = f"has got the reader {now.readers[min(added)]} from {now.readers[signer]}"
+            raise changed(now.prefix, f"{what}, who is not known as an owner")
         if earlier and not signer:
             pin = pin.approving(pin.approved & earlier.approved)
         self.write(file_of(now.prefix), asdict(pin.keeping(earlier)))
@@ -196,10 +213,16 @@ class Pins:
                 file_of(asked.prefix), asdict(pin.approving({*pin.approved, *asked.readers}))
             )
 
-    def update(self, now: ReaderList, is_signed: bool, *, is_trusted: bool = False) -> None:
+    def update(
+        self, now: ReaderList, is_signed: bool, owner: str | None, *, is_trusted: bool = False
+    ) -> None:
         """Remembers a list that the client has made, or that the user has trusted."""
-        pin = Pin.of(now, is_signed)
-        pin = replace(pin, trusted=True) if is_trusted else pin.keeping(self.load(now.prefix))
+        earlier = None
+        # A damaged file is replaced too.
+        with suppress(ConfidentialError):
+            earlier = self.load(now.prefix)
+        pin = Pin.of(now, is_signed, owner, earlier)
+        pin = replace(pin, trusted=True) if is_trusted else pin.keeping(earlier)
         self.write(file_of(now.prefix), asdict(pin))
         for key, name in now.readers.items():
             if self.key_of(name) != key:

@@ -106,7 +106,7 @@ def change_readers(
     if result.value.startswith(b"waiting for"):
         signatures.pins.approve(after)
         return result
-    signatures.pins.update(after, bool(signature))
+    signatures.pins.update(after, bool(signature), self._own_key().public)
     if added:
         grant_past(keyring, space.prefix, added, after.epoch if from_now else 0)
     return result
@@ -169,7 +169,7 @@ def create_confidential(
     operation = start + b"\1" + facts + format3.readers_and_grants(readers, grants)
     result = client.submit(format3.signed(operation, signature), id=id)
     if not made:
-        signatures.pins.update(first, bool(signature), is_trusted=True)
+        signatures.pins.update(first, bool(signature), client._own_key().public, is_trusted=True)
     return result
 
 

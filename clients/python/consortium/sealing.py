@@ -121,6 +121,7 @@ class Sealer(Opener):
         super().__init__(client)
         self._nonce, self._saved = nonce, saved
         self._views: list[View] = []
+        self._longest_bytes = 0
         self._pending: tuple[bytes | None, str] = None, ""
         # The envelopes to upload, and the values whose stand-ins come from an earlier attempt.
         self._envelopes: dict[bytes, bytes] = {}
@@ -159,7 +160,7 @@ class Sealer(Opener):
 
     def seal(self, plain: bytes) -> bytes:
         try:
-            return self._seal(plain)
+            return erasable.sized(self._seal(plain), self._longest_bytes)
         except ConfidentialError as error:
             given, guard = format3.transaction_of(format3.decode(plain)), Guard(self.client)
             for step in given.steps if given and error.code == "no_space" else ():
@@ -172,8 +173,9 @@ class Sealer(Opener):
         given = format3.transaction_of(operation)
         assert operation
         assert given
+        # The saved operation can have one more condition, which declares a size class.
         if self._saved and (
-            len(self._saved.conditions) != len(given.conditions)
+            len(self._saved.conditions) - len(given.conditions) not in (0, 1)
             or len(self._saved.changes) != len(given.changes)
         ):
             raise conflict()
@@ -221,6 +223,7 @@ class Sealer(Opener):
             if before and before != sealed.envelope:
                 raise conflict()
             return Step(sealed.stored_key, sealed.envelope)
+        self._longest_bytes = max(self._longest_bytes, len(sealed.envelope))
         held = stand_in(sealed.stored_key, ENVELOPE_SALT, sealed.envelope)
         held += b"@%d" % keys.epoch.number
         step = Step(sealed.stored_key, before or held)

@@ -15,7 +15,7 @@ from .encoding import fixed, part, statement
 from .errors import Refused, Rejected, warn_signer
 from .format3 import Readers
 from .interface import ClientInterface
-from .pins import KnownKey, Pins, ReaderList, changed
+from .pins import KnownKey, Pins, ReaderList
 from .records import Query
 
 
@@ -50,18 +50,22 @@ class Signatures:
         """Raises unless `now` follows from what the client remembers, and then remembers it."""
         if not self.pins.has(now):
             signer = self._signer_of(now)
-            self.pins.advance(now, signer, self._is_strict)
+            self.pins.advance(now, signer, self._key.public, self._is_strict)
             if not signer:
                 warn_of_unsigned(now)
 
     def trust(self, now: ReaderList) -> None:
         """Accepts `now` and the reading keys of its readers."""
         signer = self._signer_of(now)
-        self.pins.update(now, bool(signer), is_trusted=True)
+        self.pins.update(now, bool(signer), signer, is_trusted=True)
         if not signer:
             warn_of_unsigned(now)
         for holder, key in self._unknown_keys(self._announced(now.readers)).items():
-            if key.signed or not self._is_strict:
+            known, is_acceptable = self.pins.reading_key(holder), key.signed or not self._is_strict
+            # The user has not seen the reading keys, so this must not undo a signature.
+            if known and known.signed:
+                is_acceptable = key.signed and key.generation >= known.generation
+            if is_acceptable:
                 self._remember(holder, now.readers[holder], key)
 
     def sign_list(self, now: ReaderList) -> bytes | None:
@@ -114,12 +118,15 @@ class Signatures:
             if not now.signed and (self._is_strict or is_own or was_signed):
                 what = f"the members show a reading key for {name} that {name} has not signed"
                 raise ConfidentialError("no_reading_key", f"{what}: {advice}")
-            if other and (
-                other.signed and now.generation < other.generation
-                if now.signed
-                else holder in present
-            ):
-                raise changed(prefix, f"has a reader {name} that now has the reading key {now.key}")
+            if other and other.signed and now.generation < other.generation:
+                what = f"the members show an older reading key of {name} than this client has seen"
+                advice = f"if the ledger was restored, {name} must replace its reading key again"
+                raise ConfidentialError("changed", f"{what}: {advice}")
+            if other and not now.signed:
+                what = f"{name} now has the unsigned reading key {now.key}"
+                space = repr(prefix) if holder in present else "a space that it reads"
+                advice = f"if it confirms that, trust {space}, or delete the pin key-{holder}.json"
+                raise ConfidentialError("changed", f"{what}: {advice}")
             self._remember(holder, name, now)
         return found
 

@@ -108,12 +108,12 @@ impl Sealing {
         Ok(keyring.secure_values(agreement).await?)
     }
 
-    /// Returns `operation` with its confidential keys and values encrypted.
+    /// Returns `operation` with its confidential keys and values encrypted, for a dry run.
     pub(crate) async fn sealed(&self, operation: Bytes) -> Result<Bytes, Failure> {
         let Some(keyring) = self.keyring_for(&operation)? else {
             return Ok(operation);
         };
-        let sealed = keyring.seal(&operation).await;
+        let sealed = keyring.seal_for_dry_run(&operation).await;
         sealed.map_err(|error| explain(error, Some(&self.signer)))
     }
 

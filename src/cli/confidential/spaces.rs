@@ -15,7 +15,7 @@ use crate::cli::records::read::Reader;
 use crate::cli::records::{key_of, show};
 use crate::cli::rejection::judge;
 use crate::cli::signing::Signing;
-use crate::client::confidential::{Change, Keyring, Names, PRIVATE};
+use crate::client::confidential::{Change, Keyring, Names, PRIVATE, fingerprint};
 use crate::crypto::PublicKey;
 
 /// The options of `space create` that make the space confidential.
@@ -276,6 +276,7 @@ fn print_space(common: &Common, space: &ConfidentialSpace) -> Result<(), Failure
         "hides_keys": hides_keys,
         "removed": space.is_removed,
         "epoch": space.epoch,
+        "fingerprint": fingerprint(space),
         "readers": Vec::from_iter(all),
     });
     Output::new(common).document(&document, |_| {
@@ -285,6 +286,7 @@ fn print_space(common: &Common, space: &ConfidentialSpace) -> Result<(), Failure
             ("id", id.clone()),
             ("keys", if hides_keys { "hidden" } else { "visible" }.into()),
             ("epoch", space.epoch.to_string()),
+            ("fingerprint", fingerprint(space).to_string()),
         ]);
         let rows = readers.iter().map(|(key, reader)| {
             let name = show::text(reader.who.to_string().as_bytes());

@@ -10,7 +10,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use consortium_api::Submitted;
-use consortium_application::records::{Agreement, ENVELOPE_SALT, Query, sealed_stand_in, stand_in};
+use consortium_application::records::{
+    Agreement, ENVELOPE_SALT, Query, digest_in, sealed_stand_in, stand_in, with_size_class,
+};
 use consortium_committee::Height;
 use consortium_confidential::{Names, Space};
 use consortium_crypto::{Digest, sha256};
@@ -37,6 +39,7 @@ pub(super) struct Deliveries {
     envelopes: Vec<(Bytes, Bytes)>,
     /// The values for which the stand-in of an earlier attempt is repeated.
     repeated: Vec<Repeated>,
+    longest_bytes: usize,
 }
 
 struct Repeated {
@@ -50,6 +53,31 @@ impl Deliveries {
         self.envelopes.is_empty() && self.repeated.is_empty()
     }
 
+    /// Adds the size class of the envelopes to `sealed`, unless it has other stand-ins, which the
+    /// class would cover too.
+    pub(super) fn sized(&self, sealed: Bytes) -> Bytes {
+        let has_others = || {
+            let changes = forms::split(&sealed)
+                .into_iter()
+                .flat_map(|it| it.1.changes);
+            changes
+                .filter_map(|(_, value)| value)
+                .any(|it| digest_in(&it).is_some())
+        };
+        if self.is_empty() || has_others() {
+            return sealed;
+        }
+        with_size_class(&sealed, self.longest_bytes).map_or(sealed, Bytes::from)
+    }
+
+    /// Fails if there is a value that the caller would have to upload.
+    pub(super) fn require_none(&self) -> Result<(), ConfidentialError> {
+        let reason = "a forgettable value would be lost: write it with Keyring::submit";
+        self.is_empty()
+            .then_some(())
+            .ok_or_else(|| ConfidentialError::invalid(reason))
+    }
+
     /// Returns the stored key and the stand-in for a value. `saved` is what an earlier attempt with
     /// the same id has signed in its place.
     pub(super) fn seal(
@@ -61,6 +89,7 @@ impl Deliveries {
     ) -> Result<(Bytes, Bytes), ConfidentialError> {
         let nonce = self.nonce.map_or_else(random_bytes, |it| Ok(it.0))?;
         let sealed = sealer.envelope(key, value, &nonce)?;
+        self.longest_bytes = self.longest_bytes.max(sealed.envelope.len());
         let stored_key = Bytes::from(sealed.stored_key);
         let stand_in = sealed_stand_in(&stored_key, &sealed.envelope);
         let stand_in = stand_in.expect("a new envelope must have the form of one");

@@ -54,6 +54,7 @@ pub use self::{
     opening::OpenedAnswer,
     readers::Change,
     sealing::Sealer,
+    signatures::fingerprint,
 };
 #[cfg(feature = "confidential")]
 #[doc(hidden)]

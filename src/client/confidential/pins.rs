@@ -46,6 +46,8 @@ struct PinnedList {
     /// The readers for which the client has more than the members' word. Only these may sign the
     /// next list, or get an epoch from this client.
     approved: BTreeSet<PublicKey>,
+    /// The readers that the client knows as owners. Only their signature approves a new reader.
+    owners: BTreeSet<PublicKey>,
 }
 
 /// The reading key to which the client has last granted something for one holder.
@@ -92,7 +94,7 @@ impl Predecessors {
 }
 
 impl Pin {
-    fn of(list: &List, signed: bool) -> Self {
+    fn of(list: &List, signed: bool, owner: Option<PublicKey>) -> Self {
         let readers = list.readers.iter();
         Self {
             id: list.id,
@@ -104,6 +106,7 @@ impl Pin {
                 digest: list.digest(),
                 signed,
                 approved: list.readers.keys().copied().collect(),
+                owners: owner.into_iter().collect(),
             }),
         }
     }
@@ -137,9 +140,14 @@ impl Pin {
             .map_or_else(all, |it| it.approved.clone())
     }
 
-    /// Adds the former readers in `earlier`, so that a name cannot return with another key.
+    /// Adds the former readers in `earlier`, so that a name cannot return with another key, and the
+    /// owners that are still readers.
     fn keeping(mut self, earlier: Self) -> Self {
         self.trusted = earlier.trusted;
+        if let Some((now, earlier)) = self.list.as_mut().zip(earlier.list) {
+            now.owners
+                .extend(earlier.owners.intersection(&now.approved));
+        }
         for (who, key) in earlier.readers {
             if self.readers.len() < NAMES_MAX {
                 self.readers.entry(who).or_insert(key);
@@ -161,11 +169,12 @@ impl Pins {
     }
 
     /// Pins a list that the members show, or fails if nobody whom the client knows stands behind
-    /// it. `signer` is the reader that has signed it.
+    /// it. `signer` is the reader that has signed it, and `own` is the client's key.
     pub(super) fn advance(
         &self,
         list: &List,
         signer: Option<PublicKey>,
+        own: &PublicKey,
         is_strict: bool,
     ) -> Result<(), ConfidentialError> {
         let earlier = self.consistent(list)?;
@@ -173,7 +182,10 @@ impl Pins {
         if signer.is_none() && (is_strict || pinned.is_some_and(|it| it.signed)) {
             return Err(changed(list, UNSIGNED.to_owned()));
         }
-        let mut now = Pin::of(list, signer.is_some());
+        // The first signer that the client sees counts as an owner.
+        let owners = pinned.map(|it| &it.owners).filter(|it| !it.is_empty());
+        let owner = signer.filter(|key| key == own || owners.is_none_or(|it| it.contains(key)));
+        let mut now = Pin::of(list, signer.is_some(), owner);
         if let Some(earlier) = earlier {
             let approved = earlier.approved();
             if let Some(signer) = signer.filter(|it| !approved.contains(it)) {
@@ -181,6 +193,13 @@ impl Pins {
                     list,
                     format!("its readers are signed by {signer}, which this client does not know"),
                 ));
+            }
+            // A reader could otherwise add an accomplice, who would outlast its own removal.
+            let added = list.readers.iter().find(|(key, _)| !approved.contains(key));
+            if let Some((signer, (_, who))) = signer.filter(|_| owner.is_none()).zip(added) {
+                let by = &list.readers[&signer];
+                let what = format!("{who} was added by {by}, who is not known as an owner");
+                return Err(changed(list, what));
             }
             if let Some(unsigned) = now.list.as_mut().filter(|it| !it.signed) {
                 unsigned.approved.retain(|key| approved.contains(key));
@@ -250,16 +269,26 @@ impl Pins {
     }
 
     /// Replaces the pin with `list`, and lets it supersede overlapping pins.
-    pub(super) fn trust(&self, list: &List, is_signed: bool) -> Result<(), ClientError> {
-        let mut pin = self.updated(list, is_signed);
+    pub(super) fn trust(
+        &self,
+        list: &List,
+        is_signed: bool,
+        owner: Option<PublicKey>,
+    ) -> Result<(), ClientError> {
+        let mut pin = self.updated(list, is_signed, owner);
         pin.trusted = true;
         self.write(&list.prefix, &pin)?;
         self.remember_names(list)
     }
 
     /// Remembers a list that the client has made itself.
-    pub(super) fn update(&self, list: &List, is_signed: bool) -> Result<(), ClientError> {
-        self.write(&list.prefix, &self.updated(list, is_signed))?;
+    pub(super) fn update(
+        &self,
+        list: &List,
+        is_signed: bool,
+        own: PublicKey,
+    ) -> Result<(), ClientError> {
+        self.write(&list.prefix, &self.updated(list, is_signed, Some(own)))?;
         self.remember_names(list)
     }
 
@@ -295,12 +324,12 @@ impl Pins {
         self.0.write(&format!("key-{holder}.json"), key)
     }
 
-    fn updated(&self, list: &List, is_signed: bool) -> Pin {
+    fn updated(&self, list: &List, is_signed: bool, owner: Option<PublicKey>) -> Pin {
         // A damaged file is replaced too.
         let earlier = self.read(&list.prefix).unwrap_or_default();
         match earlier.filter(|it| it.id == list.id) {
-            Some(earlier) => Pin::of(list, is_signed).keeping(earlier),
-            None => Pin::of(list, is_signed),
+            Some(earlier) => Pin::of(list, is_signed, owner).keeping(earlier),
+            None => Pin::of(list, is_signed, owner),
         }
     }
 
@@ -356,8 +385,10 @@ mod tests {
     /// Returns pins that have seen alice remove bob.
     fn pins(is_signed: bool) -> Pins {
         let pins = Pins(Memory::new(None, Digest::ZERO, None));
-        pins.trust(&list(0, 1, &[ALICE, BOB]), is_signed).unwrap();
-        pins.update(&list(2, 2, &[ALICE]), is_signed).unwrap();
+        pins.trust(&list(0, 1, &[ALICE, BOB]), is_signed, Some(key(1)))
+            .unwrap();
+        pins.update(&list(2, 2, &[ALICE]), is_signed, key(1))
+            .unwrap();
         pins
     }
 
@@ -383,22 +414,35 @@ mod tests {
             (list(3, 2, &[ALICE, CAROL]), Some(3), "does not know"),
             (list(3, 2, &[ALICE, CAROL]), None, "has not signed"),
         ] {
-            let verdict = verdict(pins(true).advance(&now, signer.map(key), false));
+            let verdict = verdict(pins(true).advance(&now, signer.map(key), &key(7), false));
             assert!(verdict.contains(expected), "{now:?}: {verdict}");
         }
     }
 
     #[test]
+    fn a_reader_that_is_not_known_as_an_owner_cannot_add_one() {
+        let (pins, bob) = (pins(true), Some(key(2)));
+        let advance = |list: List, signer| verdict(pins.advance(&list, signer, &key(1), true));
+        assert_eq!(advance(list(3, 2, &[ALICE, BOB]), Some(key(1))), "accepted");
+        assert_eq!(advance(list(4, 3, &[ALICE, BOB]), bob), "accepted");
+        assert!(advance(list(5, 3, &[ALICE, BOB, CAROL]), bob).contains("carol was added by bob"));
+        pins.trust(&list(4, 3, &[ALICE, BOB]), true, bob).unwrap();
+        assert_eq!(advance(list(5, 3, &[ALICE, BOB, CAROL]), bob), "accepted");
+    }
+
+    #[test]
     fn a_reader_that_appears_without_a_signature_gets_no_epoch_and_cannot_sign() {
         let (pins, shown) = (pins(false), list(3, 2, &[ALICE, CAROL]));
-        assert!(verdict(pins.advance(&shown, None, true)).contains("has not signed"));
-        assert_eq!(pins.advance(&shown, None, false), Ok(()));
+        assert!(verdict(pins.advance(&shown, None, &key(1), true)).contains("has not signed"));
+        assert_eq!(pins.advance(&shown, None, &key(1), false), Ok(()));
         assert_eq!(pins.has(&shown), Ok(true));
         assert!(verdict(pins.check_approved(&shown, |_| false)).contains("carol has become"));
         assert_eq!(pins.check_approved(&shown, |it| *it == key(3)), Ok(()));
         let next = list(4, 3, &[ALICE, CAROL]);
-        assert!(verdict(pins.advance(&next, Some(key(3)), false)).contains("does not know"));
-        pins.trust(&shown, false).unwrap();
+        assert!(
+            verdict(pins.advance(&next, Some(key(3)), &key(1), false)).contains("does not know")
+        );
+        pins.trust(&shown, false, None).unwrap();
         assert_eq!(pins.check_approved(&shown, |_| false), Ok(()));
     }
 }

@@ -152,7 +152,9 @@ impl Keyring {
             .execute(&Operation::CreateSpaceWith(Box::new(space)))
             .await?;
         if is_applied(&submitted) {
-            self.0.pins.trust(&list, is_signed)?;
+            self.0
+                .pins
+                .trust(&list, is_signed, Some(self.client().public()))?;
             self.read_own(&list.prefix, list.id.0).await?;
         }
         Ok(submitted)
@@ -217,7 +219,7 @@ impl Keyring {
             .execute(&Operation::ChangeReaders(list.prefix.clone(), step))
             .await?;
         if is_applied(&submitted) {
-            pins.update(&list, is_signed)?;
+            pins.update(&list, is_signed, own)?;
         } else if submitted.result.as_ref().is_some_and(|it| it.code == 0) {
             pins.approve(&list)?;
         }
@@ -303,8 +305,8 @@ impl Keyring {
         id: [u8; 32],
     ) -> Result<Arc<Seen>, ConfidentialError> {
         self.expire();
-        let seen = self.0.opener.load(prefix, 1).await?;
-        let seen = seen.filter(|it| it.space.id == id && !it.space.is_removed);
+        // An older or invented epoch would decide how much of the past a new reader gets.
+        let seen = Some(self.checked(prefix).await?).filter(|it| it.space.id == id);
         seen.ok_or_else(|| ConfidentialError::no_space(prefix))
     }
 

@@ -170,7 +170,10 @@ impl Keyring {
                 }
             }
             let sealed = self.seal_like(&operation, &nonce, earlier.as_ref(), &mut deliveries);
-            let sealed = sealed.await?;
+            let mut sealed = sealed.await?;
+            if forgettable.is_empty() {
+                sealed = deliveries.sized(sealed);
+            }
             if let Some((submitted, _)) = rejected.take_if(|(_, old)| *old == epochs(&sealed)) {
                 return Ok(submitted);
             }
@@ -221,12 +224,21 @@ impl Keyring {
     /// Returns `operation` with its confidential keys and values encrypted. A condition on such a
     /// value is checked here, and becomes a condition on the key's version.
     ///
-    /// A forgettable value is replaced with a stand-in and is then lost, which suits only a dry
-    /// run. Write such values with [`Keyring::submit`].
+    /// # Errors
+    ///
+    /// Fails for a forgettable value, which only [`Keyring::submit`] can deliver.
     pub async fn seal(&self, operation: &[u8]) -> Result<Bytes, ConfidentialError> {
-        let nonce = random_bytes::<32>()?;
-        self.seal_like(operation, &nonce, None, &mut Deliveries::default())
-            .await
+        let (nonce, mut deliveries) = (random_bytes::<32>()?, Deliveries::default());
+        let sealed = self.seal_like(operation, &nonce, None, &mut deliveries);
+        let sealed = sealed.await?;
+        deliveries.require_none().map(|()| sealed)
+    }
+
+    /// Like [`Keyring::seal`], but replaces forgettable values with stand-ins and drops them. Pass
+    /// the result only to [`Client::dry_run`](crate::Client::dry_run).
+    pub async fn seal_for_dry_run(&self, operation: &[u8]) -> Result<Bytes, ConfidentialError> {
+        let (nonce, mut dropped) = (random_bytes::<32>()?, Deliveries::default());
+        self.seal_like(operation, &nonce, None, &mut dropped).await
     }
 
     /// Like [`Keyring::seal`], for a transaction.
@@ -234,13 +246,9 @@ impl Keyring {
         &self,
         all: Transaction,
     ) -> Result<Transaction, ConfidentialError> {
-        self.seal_all(
-            all,
-            &random_bytes::<32>()?,
-            None,
-            &mut Deliveries::default(),
-        )
-        .await
+        let (nonce, mut deliveries) = (random_bytes::<32>()?, Deliveries::default());
+        let sealed = self.seal_all(all, &nonce, None, &mut deliveries).await?;
+        deliveries.require_none().map(|()| sealed)
     }
 
     /// Returns the sealer for the current epoch of the space that contains `key`.

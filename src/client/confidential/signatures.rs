@@ -87,6 +87,12 @@ impl List {
     }
 }
 
+/// Returns a digest of the id, the epoch's secret and the readers of `space`, with which two
+/// parties can check that they see the same.
+pub fn fingerprint(space: &ConfidentialSpace) -> Digest {
+    List::of(space).digest()
+}
+
 fn key_statement(holder: &PublicKey, key: &ReadingKey) -> SignBytes {
     SignBytes::of_readers(&holder.0)
         .u8(0)
@@ -200,7 +206,7 @@ impl Keyring {
             return Ok(());
         }
         let signer = self.signer_of(seen).await?;
-        pins.advance(&list, signer, self.is_strict())?;
+        pins.advance(&list, signer, &self.client().public(), self.is_strict())?;
         if signer.is_none() {
             self.warn_of_unsigned(&list);
         }
@@ -220,13 +226,19 @@ impl Keyring {
     pub async fn trusted(&self, prefix: &[u8]) -> Result<ConfidentialSpace, ConfidentialError> {
         let seen = self.current(prefix).await?;
         let (list, signer) = (List::of(&seen.space), self.signer_of(&seen).await?);
-        self.0.pins.trust(&list, signer.is_some())?;
+        self.0.pins.trust(&list, signer.is_some(), signer)?;
         if signer.is_none() {
             self.warn_of_unsigned(&list);
         }
         let found = self.announced_keys(&list.readers).await?;
         for (holder, now) in self.unknown_keys(&found).await? {
-            if now.signed || !self.is_strict() {
+            // The user has not seen the reading keys, so this must not undo a signature.
+            let known = self.0.pins.reading_key(&holder)?.filter(|it| it.signed);
+            let is_acceptable = match known {
+                Some(known) => now.signed && now.generation >= known.generation,
+                None => now.signed || !self.is_strict(),
+            };
+            if is_acceptable {
                 self.remember_key(&holder, &list.readers[&holder], &now)?;
             }
         }
@@ -253,18 +265,25 @@ impl Keyring {
             if must_be_signed && !now.signed {
                 return Err(ConfidentialError::UnsignedReadingKey { who: who.clone() });
             }
-            let is_suspect = |other: KnownKey| {
-                if now.signed {
-                    other.signed && now.generation < other.generation
-                } else {
-                    list.readers.contains_key(&holder)
+            if other
+                .as_ref()
+                .is_some_and(|it| it.signed && now.generation < it.generation)
+            {
+                return Err(ConfidentialError::invalid(format!(
+                    "the members show an older reading key of {who} than this client has seen. If \
+                     the ledger was restored, {who} must replace its reading key again"
+                )));
+            }
+            if other.is_some() && !now.signed {
+                let (prefix, key) = (list.prefix.clone(), &now.key);
+                let what = format!("{who} now has the unsigned reading key {key}");
+                if list.readers.contains_key(&holder) {
+                    return Err(ConfidentialError::Changed { prefix, what });
                 }
-            };
-            if other.is_some_and(is_suspect) {
-                return Err(ConfidentialError::Changed {
-                    prefix: list.prefix.clone(),
-                    what: format!("{who} now has the reading key {}", now.key),
-                });
+                return Err(ConfidentialError::invalid(format!(
+                    "{what}. If {who} confirms that, trust a space that it reads, or delete the \
+                     file key-{holder}.json under $CONSORTIUM_HOME/confidential"
+                )));
             }
             self.remember_key(&holder, who, &now)?;
         }

@@ -60,6 +60,9 @@ def _take_over(life: Life, space: Space, heir: Key) -> None:
     space.owner = heir
     heir.company.await_warning("space repair")
     life.follow(REPAIR, heir.company)
+    life.await_level()
+    for writer in space.readers:
+        life.follow_as(TRUST, writer, SPACE=space.prefix)
 
 
 def accept_new_key(life: Life, key: Key, cause: Outcome) -> None:

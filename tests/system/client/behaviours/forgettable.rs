@@ -177,6 +177,9 @@ fn a_secret_value_is_agreed_disclosed_and_erased(scene: &mut Scene<'_>) {
     let count = scene.settle();
     let named = |value| with(write("put", &first, value), &json!({ "id": first }));
     scene.ok(&named("flu"));
+    scene.settle();
+    let sent = scene.ok(&events(count, 1, "")).to_string();
+    assert!(sent.contains("_size/4k/kv"), "{sent}");
     // The nonce is gone, so a retry can only compare the value.
     scene.ok(&named("flu"));
     scene.fails(&named("gout"), "failed");

@@ -217,7 +217,7 @@ impl Connection {
         let plain = encode(&Operation::Transact(transaction(call)))?;
         let mut operation = plain.clone();
         if uses_keyring(call) {
-            operation = self.keyring.seal(&plain).await?.into();
+            operation = self.keyring.seal_for_dry_run(&plain).await?.into();
         }
         let tried = self.client.dry_run(&operation).await?;
         let key = failed_key_of(&plain, &tried);
