@@ -13,6 +13,27 @@ pub(crate) fn uses_key_name(node: &Node) -> bool {
     is_key(node) || !is_lookup && node.children().iter().any(uses_key_name)
 }
 
+/// Returns whether the expression divides something that it has read from a value.
+pub(crate) fn divides_amount(node: &Node) -> bool {
+    let is_division = matches!(node, Node::Binary(Binary::Divide, parts) if is_amount(&parts[0]));
+    is_division || node.children().iter().any(divides_amount)
+}
+
+fn is_amount(node: &Node) -> bool {
+    let is_stored = matches!(
+        node,
+        Node::Input(Input::Old | Input::New | Input::Changes)
+            | Node::Variable(..)
+            | Node::Unary(Unary::Get | Unary::After, _)
+    );
+    // With these functions, the author has asked for an integer.
+    let is_whole = matches!(
+        node,
+        Node::Unary(Unary::Int | Unary::Size, _) | Node::Binary(Binary::Decimal, _)
+    );
+    is_stored || !is_whole && node.children().iter().any(is_amount)
+}
+
 /// Returns the name whose signature `node` tests, in `signed(name)` or in `name in signers`.
 fn tested_name(node: &Node) -> Option<&Node> {
     let is_test = matches!(node, Node::Unary(Unary::Signed, _))

@@ -4,7 +4,7 @@ use std::fmt::Write;
 
 use crate::context::Context;
 use crate::evaluate::Evaluator;
-use crate::mentions::{collect_signers, uses_key_name};
+use crate::mentions::{collect_signers, divides_amount, uses_key_name};
 use crate::parser::parse;
 use crate::reads::{Analysis, Read};
 use crate::rejection::{Reason, Rejection};
@@ -75,6 +75,12 @@ impl Rule {
     pub fn depends_on_transaction(&self) -> bool {
         self.root.uses_contents(&[Input::Old])
             || self.root.mentions(&[Input::Changes, Input::Signers])
+    }
+
+    /// Returns whether the rule divides a stored number without converting it to an integer first.
+    #[doc(hidden)]
+    pub fn divides_amount(&self) -> bool {
+        divides_amount(&self.root)
     }
 
     /// Returns whether the rule has the form `onForget(...)`, so that it applies to the erasure of

@@ -213,6 +213,7 @@ pub(super) async fn warn(
             output::warn(&warning);
         }
     }
+    warnings::of_divisions(rules);
     if own.hides_values() {
         warnings::of_hidden_values(rules);
     }

@@ -66,8 +66,8 @@ pub(in crate::cli) fn as_stored(
         return Ok(rules);
     };
     file::rules(path, Revision::First).map_err(|failure| {
-        let next = "this needs revision 2 of the language, and so a ledger of format 4. Rewrite the \
-                    rule, or see `consortium upgrade --help`";
+        let next = "this needs revision 2 of the language, and so a ledger of format 4. Rewrite \
+                    the rule, or see `consortium upgrade --help`";
         Failure::usage(failure.what, next)
     })
 }

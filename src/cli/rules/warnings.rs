@@ -4,7 +4,7 @@
 //! that they read can change later.
 
 use consortium_confidential::PRIVATE;
-use consortium_rules::{Read, RuleSet};
+use consortium_rules::{Read, Revision, RuleSet};
 
 use super::super::output::say;
 use super::super::terminal;
@@ -25,12 +25,26 @@ impl Access<'_> {
 
 /// Prints the warnings that need no ledger. `is_hidden` says whether the values are hidden.
 pub(super) fn offline(rules: &RuleSet, is_hidden: bool) {
+    of_divisions(rules);
     if is_hidden {
         of_hidden_values(rules);
     }
     // With any prefix for the rules' own space, only reads that can reach any key have none.
     for read in rules.reads(b"/").iter().filter(|it| it.prefix.is_empty()) {
         of_read(rules, read, None).into_iter().for_each(say);
+    }
+}
+
+/// Prints a warning for each rule that would silently drop the cents of an amount such as `13.00`.
+/// The first revision fails on such a number instead.
+pub(in crate::cli) fn of_divisions(rules: &RuleSet) {
+    let has_decimals = rules.revision() >= Revision::Second;
+    for rule in (rules.rules().iter()).filter(|it| has_decimals && it.divides_amount()) {
+        say(format!(
+            "warning: rule \"{}\" divides a value, which drops the remainder even for 13.00 / 2, \
+             and fails for 12.50. Multiply instead, or write int(x) / 2 if you mean that",
+            rule.message()
+        ));
     }
 }
 

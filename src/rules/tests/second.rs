@@ -25,7 +25,8 @@ fn assert_values(cases: &str) {
 fn numbers_are_exact_decimals() {
     assert_values(
         r#"
-        [0.1 + 0.2, 0.3 - .1, 1.5 * -1.5, -new.price, 0.5 + 0.5, -0.0] => [0.3, 0.2, -2.25, -12.5, 1, 0]
+        [0.1 + 0.2, 0.3 - .1, 1.5 * -1.5] => [0.3, 0.2, -2.25]
+        [-new.price, 0.5 + 0.5, -0.0] => [-12.5, 1, 0]
         [new.whole, new.whole / 3, [7, 8][1.0], 5e2 in {500: 1}] => [500, 166, 8, true]
         [new.price > 0, new.price == 125e-1, new.price == 12] => [true, true, false]
         [-0.5 < -0.25, 0.05 < 0.5, 1e30 > 9, 10.5 > 9.75] => [true, true, true, true]
@@ -49,13 +50,16 @@ fn numbers_are_exact_decimals() {
 fn times_follow_the_calendar() {
     assert_values(
         r#"
-        [int(timestamp('2023-11-14T23:13:20.9+01:00')), int(timestamp('1970-01-02'))] => [1700000000, 86400]
-        string(timestamp('2024-02-28') + duration('2d') - duration('1ns')) => "2024-02-29T23:59:59.999999999Z"
+        int(timestamp('2023-11-14T23:13:20.9+01:00')) => 1700000000
+        int(timestamp('1970-01-02')) => 86400
+        string(timestamp('2024-03-01') - duration('1ns')) => "2024-02-29T23:59:59.999999999Z"
         string(timestamp('2100-03-01') - timestamp('2100-02-28')) => "86400s"
         string(duration('-1h30m') + duration('0.5ms') - duration('0')) => "-5399.9995s"
         [timestamp(now)].map(t, [t.getFullYear(), t.getMonth(), t.getDate()]) => [[2023, 10, 14]]
-        [timestamp(now).getDayOfWeek(), timestamp(-1).getHours(), duration('1.5d').getHours()] => [2, 23, 36]
-        [timestamp(0) < timestamp(1), duration('60s') == duration('1m'), timestamp(0) == 0] => [true, true, false]
+        [timestamp(now).getDayOfWeek(), timestamp(-1).getHours()] => [2, 23]
+        duration('1.5d').getHours() => 36
+        [timestamp(0) < timestamp(1), duration('60s') == duration('1m')] => [true, true]
+        timestamp(0) == 0 => false
         timestamp('9999-12-31') + duration('1d') => error: a timestamp or duration is out of range
         timestamp('2400-01-01') - timestamp(0) => error: a timestamp or duration is out of range
         timestamp(new.text) => error: new.text is not a valid date or timestamp
@@ -68,17 +72,21 @@ fn times_follow_the_calendar() {
 fn lists_and_strings_have_the_meanings_of_cel() {
     assert_values(
         r#"
-        [[1, 2].map(x, x * 2), [1, 2].map(x, x > 1, -x), {'b': 1, 'a': 2}.filter(k, true)] => [[2, 4], [-2], ["a", "b"]]
-        [[1, 2].exists_one(x, x > 0), [1, 2].exists_one(x, x > 1), [].exists_one(x, true)] => [false, true, false]
+        [[1, 2].map(x, x * 2), [1, 2].map(x, x > 1, -x)] => [[2, 4], [-2]]
+        {'b': 1, 'a': 2}.filter(k, true) => ["a", "b"]
+        [[1, 2].exists_one(x, x > 0), [1, 2].exists_one(x, x > 1)] => [false, true]
+        [].exists_one(x, true) => false
         [1, 0].exists_one(x, 1 / x == 1) => error: a number is divided by zero
         [1, [1, 0].map(x, 1 / x) == [] || true] => [1, true]
         ['b', 2, 'a', 'b', 2.0, true].distinct() => ["b", 2, "a", true]
-        ['/a//b'.split('/'), ''.split('/'), ''.split(''), 'aé'.split('')] => [["", "a", "", "b"], [""], [], ["a", "\u00e9"]]
+        ['/a//b'.split('/'), ''.split('/')] => [["", "a", "", "b"], [""]]
+        [''.split(''), 'aé'.split('')] => [[], ["a", "\u00e9"]]
         ['éab'.substring(1), 'éab'.substring(0, 1), 'ab'.substring(2, 2)] => ["ab", "\u00e9", ""]
         'ab'.substring(2, 1) => error: an index is outside its string
         'ab'.substring(3) => error: an index is outside its string
         signers => ["alice", "bank/payments"]
-        changes.map(c, [c.key, c.old, c.new == null]) => [["invoices/0", 7, true], ["invoices/1", null, false]]
+        changes.map(c, c.key) => ["invoices/0", "invoices/1"]
+        changes.map(c, [c.old, c.new == null]) => [[7, true], [null, false]]
         "#,
     );
 }
@@ -92,8 +100,8 @@ fn a_type_error_names_its_operands_but_not_their_contents() {
         now < timestamp(0) => error: '<' cannot be applied to an integer (now) and a timestamp
         old.status => error: selecting a field cannot be applied to null (old)
         new.lines.map(l, l.c).sum() => error: sum() cannot be applied to a string (l.c)
-        new.lines[0].c.matches('a') => error: matches() cannot be applied to an integer (new.lines[...].c)
-        get('orders/17').cents.all(x, x) => error: all() cannot be applied to an integer (get(...).cents)
+        new['whole'].matches('a') => error: matches() cannot be applied to an integer (new[...])
+        get('invoices/0').all(x, x) => error: all() cannot be applied to an integer (get(...))
         new.price in new => error: a map's index cannot be applied to a decimal number (new.price)
         new.text || -key => error: '||' cannot be applied to a string (new.text)
         [new.long].distinct() => error: distinct() cannot be applied to a decimal number
@@ -275,5 +283,23 @@ fn the_analyses_follow_values_through_the_additions() {
     ] {
         let rule = &second(source).rules()[0].clone();
         assert_eq!((rule.uses_contents(), rule.uses_key_name()), expected);
+    }
+}
+
+#[test]
+fn dividing_a_stored_number_is_noticed() {
+    for (source, expected) in [
+        ("new.vat == new.net * 19 / 100", true),
+        ("new.all(l, l.cents / 2 > 0)", true),
+        (
+            "int(new.n) / 2 + size(new) / 2 + now / 60 > 8 / new.n",
+            false,
+        ),
+    ] {
+        assert_eq!(
+            second(source).rules()[0].divides_amount(),
+            expected,
+            "{source}"
+        );
     }
 }

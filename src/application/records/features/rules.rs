@@ -168,8 +168,8 @@ impl Step<'_, '_> {
         self.check_erasure_rules(space, &rules).map(|()| rules)
     }
 
-    /// Refuses a space's first rule about erasure if it would promise more than it can keep. Under a
-    /// limited history, a writer erases a value by replacing it.
+    /// Refuses a space's first rule about erasure if it would promise more than it can keep. Under
+    /// a limited history, a writer erases a value by replacing it.
     fn check_erasure_rules(&self, space: &Space, rules: &RuleSet) -> Result<(), Outcome> {
         let has_any = |rules: &RuleSet| rules.rules().iter().any(Rule::is_for_forget);
         let had_any = (self.spaces.ruled.of(&space.prefix)).is_some_and(|it| has_any(it));

@@ -111,8 +111,8 @@ impl RuleSets {
         Ok(())
     }
 
-    /// Takes note of the [`RULE_REVISION`] row of `prefix`, after its rules have been loaded. Returns
-    /// whether it has any.
+    /// Takes note of the [`RULE_REVISION`] row of `prefix`, after its rules have been loaded.
+    /// Returns whether it has any.
     pub(crate) fn load_revision(&mut self, prefix: &[u8]) -> bool {
         let Some(current) = Arc::make_mut(&mut self.0).get_mut(prefix) else {
             return false;
