@@ -29,6 +29,10 @@ pub const JUMP_MAX: Span = Span::from_ms(60 * 86_400_000);
 /// another round of leaders, which replaces a slow leader if the missing members have returned.
 const LENIENCE: Span = Span::from_ms(3_600_000);
 
+/// The longest that we expect a leader to last without ordering a block. If a round of leaders took
+/// longer than this for each seat, the ledger was idle and not stuck.
+const TERM_MAX: Span = Span::from_ms(600_000);
+
 /// A leader whose new proposals we reject, because its clock is too far ahead of ours.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Untimely {
@@ -57,8 +61,9 @@ pub(crate) struct WallClock {
     ahead_us: i64,
     trusted: Option<Time>,
     untimely: Option<Untimely>,
-    /// The first leader term since the last block in which we refused a past time.
-    refusing_since: Option<Regency>,
+    /// The leader term and the monotonic time at which we first refused a past time, if no block
+    /// has followed.
+    refusing_since: Option<(Regency, Time)>,
     /// The monotonic time until which we accept past times.
     lenient_until: Option<Time>,
 }
@@ -116,8 +121,11 @@ impl WallClock {
         if self.lenient_until.is_some_and(|until| now < until) {
             return true;
         }
-        let since = *self.refusing_since.get_or_insert(regency);
-        let has_everyone_led = regency.0.saturating_sub(since.0) >= view.sizes().n as u64;
+        let seats = view.sizes().n as u64;
+        let is_recent = |(_, at): &(Regency, Time)| now - *at <= Span(seats * TERM_MAX.0);
+        self.refusing_since = self.refusing_since.filter(is_recent);
+        let (since, _) = *self.refusing_since.get_or_insert((regency, now));
+        let has_everyone_led = regency.0.saturating_sub(since.0) >= seats;
         if has_everyone_led {
             (self.refusing_since, self.lenient_until) = (None, Some(now + LENIENCE));
         }

@@ -247,8 +247,7 @@ impl Register {
         if self.is_needed(&id) {
             self.member_mut(&id).status = status;
         } else {
-            self.members.remove(&id);
-            self.note(height, Some(by), Some(id), Deed::Dropped);
+            self.drop_member(height, Some(by), id);
         }
     }
 

@@ -144,8 +144,10 @@ pub(super) struct Origin {
 /// Who has a share of the audit trail.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 enum Holder {
-    /// The views and the removals from the list, which are looked up together.
+    /// The views, which one member can cause.
     Views,
+    /// The ends of memberships, each with the next view. A removed member is served from both.
+    Removals,
     /// The decisions of ballots and their effects, which one member cannot cause alone.
     Decisions,
     /// The requests to join, which one member can cause with keys of its own.
@@ -155,7 +157,7 @@ enum Holder {
 }
 
 /// The number of holders besides the members.
-const OTHER_HOLDERS: usize = 3;
+const OTHER_HOLDERS: usize = 4;
 
 impl Holder {
     fn of(entry: &Entry, members: &BTreeMap<MemberId, Member>) -> Self {
@@ -163,10 +165,13 @@ impl Holder {
             let found = id.and_then(|id| members.get(&id));
             found.map_or(Self::Decisions, |it| Self::Member(it.number))
         };
+        let is_about_stranger = entry.member.is_some_and(|id| !members.contains_key(&id));
         match entry.deed {
-            Deed::View(_) | Deed::Dropped => Self::Views,
+            Deed::View(_) => Self::Views,
+            Deed::Dropped => Self::Removals,
             Deed::Requested => Self::Applicants,
-            Deed::Ballot(_, Say::Fell) if entry.by.is_none() => Self::Applicants,
+            // Among fewer than four members, one rejection is enough to end a ballot.
+            Deed::Ballot(_, Say::Fell) if is_about_stranger => Self::Applicants,
             Deed::Status(_) if entry.by == entry.member => member(entry.by),
             Deed::Key(_) => member(entry.member),
             Deed::Ballot(_, Say::Opened | Say::Approved | Say::Rejected)
@@ -230,6 +235,13 @@ impl Audit {
         })
     }
 
+    /// Returns whether a membership has ended since the last view before the entry at `index`.
+    fn follows_removal(&self, index: usize) -> bool {
+        let earlier = self.entries.iter().zip(&self.origins).take(index).rev();
+        let mut same_view = earlier.take_while(|(it, _)| !matches!(it.deed, Deed::View(_)));
+        same_view.any(|(_, origin)| origin.holder == Holder::Removals)
+    }
+
     /// Returns whether `origins` fits the entries, as it does unless the stored rows are damaged.
     pub(super) fn is_consistent(&self) -> bool {
         self.origins.is_empty() || self.origins.len() == self.entries.len()
@@ -239,6 +251,29 @@ impl Audit {
 impl Register {
     /// Adds `entry` to the audit trail, and drops an older one if the trail is full.
     pub(super) fn record(&mut self, entry: Entry) {
+        self.record_as(entry, None);
+    }
+
+    /// Removes the entry `id` from the list of members, and records that in the audit trail.
+    pub(super) fn drop_member(&mut self, height: Height, by: Option<MemberId>, id: MemberId) {
+        let number = self.members.remove(&id).map(|it| it.number);
+        // A member that has only changed its identity key is still there.
+        let stays = |number: &u32| self.members.values().any(|it| it.number == *number);
+        let holder = number.filter(stays).map(Holder::Member);
+        let (member, deed) = (Some(id), Deed::Dropped);
+        self.record_as(
+            Entry {
+                height,
+                by,
+                member,
+                deed,
+            },
+            holder,
+        );
+    }
+
+    /// Like [`Register::record`]. `given` is the holder, if it does not follow from the entry.
+    fn record_as(&mut self, entry: Entry, given: Option<Holder>) {
         let (audit, members) = (&mut self.audit, &self.members);
         audit.next += 1;
         audit.entries.push_back(entry);
@@ -250,10 +285,13 @@ impl Register {
         }
         // The entries of earlier formats get their origins together with the first new entry.
         for index in audit.origins.len()..audit.entries.len() {
-            audit.origins.push_back(Origin {
-                place: audit.next - (audit.entries.len() - index) as u64,
-                holder: Holder::of(&audit.entries[index], members),
-            });
+            let place = audit.next - (audit.entries.len() - index) as u64;
+            let given = given.filter(|_| place + 1 == audit.next);
+            let mut holder = given.unwrap_or_else(|| Holder::of(&audit.entries[index], members));
+            if holder == Holder::Views && audit.follows_removal(index) {
+                holder = Holder::Removals;
+            }
+            audit.origins.push_back(Origin { place, holder });
         }
         if let Some(index) = audit.surplus(members) {
             audit.origins.remove(index);

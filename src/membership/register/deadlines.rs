@@ -20,11 +20,10 @@ use super::{Asked, BALLOT_BLOCKS_MAX, Register};
 pub const BALLOT_LIFETIME_US: u64 = 14 * 86_400 * 1_000_000;
 
 impl Register {
-    /// Returns the height at which the age in blocks is judged. From format 4 that age no longer
-    /// grows, but what had expired before stays expired.
+    /// Returns the height at which the age in blocks is judged. From format 4, nothing has such an age.
     pub(super) fn aged_height(&self, height: Height) -> Height {
         if self.rules_in_effect.has_format_4() {
-            self.since
+            Height(0)
         } else {
             height
         }
@@ -50,8 +49,10 @@ impl Register {
     /// Returns whether the ballot `id`, which was opened at the height `opened`, has expired for a
     /// block with this height and time.
     pub fn has_expired(&self, id: &Digest, opened: Height, height: Height, time_us: u64) -> bool {
-        opened.plus(BALLOT_BLOCKS_MAX) < self.aged_height(height)
-            || self.deadline_us(id).is_some_and(|it| it <= time_us)
+        match self.deadline_us(id) {
+            Some(deadline_us) => deadline_us <= time_us,
+            None => opened.plus(BALLOT_BLOCKS_MAX) < height,
+        }
     }
 
     /// Returns the register in which the block at `height` begins, if it differs from this one.
@@ -59,24 +60,25 @@ impl Register {
     #[doc(hidden)]
     pub fn before_block(&self, height: Height, previous_us: u64, time_us: u64) -> Option<Self> {
         let is_due = |opened_us: &u64| opened_us.saturating_add(BALLOT_LIFETIME_US) <= time_us;
-        let oldest_us = self.additions()?.opened_us.values().next();
-        if height != self.since && !oldest_us.is_some_and(is_due) {
+        let times = &self.additions()?.opened_us;
+        if height != self.since && !times.values().next().is_some_and(is_due) {
             return None;
         }
         let mut next = self.clone();
-        next.note_times(previous_us);
-        let times = next.additions()?.opened_us.clone();
-        let is_open = |opened: Height| !times.get(&opened).is_some_and(is_due);
+        let is_open = |opened: Height| match times.get(&opened) {
+            Some(opened_us) => !is_due(opened_us),
+            // It is from before the switch, so it may already have expired by its age in blocks.
+            None => opened.plus(BALLOT_BLOCKS_MAX) >= height && !is_due(&previous_us),
+        };
         let is_over = |(_, asked): &(&MemberId, &Asked)| !is_open(asked.height);
         let over = next.requests.iter().filter(is_over).map(|(id, _)| *id);
         for id in over.collect::<Vec<_>>() {
             next.drop_request(height, &id);
         }
         next.ballots.retain(|_, ballot| is_open(ballot.opened));
-        next.drop_over(height);
         next.drop_ended_invitations();
         let ballots = &mut Arc::make_mut(next.roster.as_mut()?).ballots;
-        ballots.retain(|_, ballot| is_open(ballot.opened) && !ballot.is_over(self.since));
+        ballots.retain(|_, ballot| is_open(ballot.opened));
         next.note_times(previous_us);
         Some(next)
     }

@@ -179,8 +179,7 @@ impl Register {
             }
         }
         for id in gone {
-            self.members.remove(&id);
-            self.note(height, None, Some(id), Deed::Dropped);
+            self.drop_member(height, None, id);
         }
     }
 }

@@ -3,6 +3,7 @@
 use consortium_committee::{Kind, Regency};
 
 use super::*;
+use crate::wall_clock::{FreshProposal, WallClock};
 
 const HOUR_US: u64 = 3_600_000_000;
 
@@ -174,5 +175,23 @@ fn a_proposal_that_we_refused_gets_our_vote_once_it_may_have_been_decided() {
         bench.pass_without_first_accepts(60_000);
         assert_eq!(bench.replicas[wrong].ledger().height(), Height(1));
         assert!(bench.newest_timestamp(wrong) < YEAR_US + 1_000_000);
+    }
+}
+
+#[test]
+fn a_refusal_from_long_ago_does_not_count_as_a_round_of_leaders() {
+    let view = genesis().view().expect("a view");
+    for (pause_us, is_accepted) in [(HOUR_US / 60, true), (24 * HOUR_US, false)] {
+        let mut wall = WallClock::default();
+        let past = |regency| FreshProposal {
+            regency: Regency(regency),
+            time: Time(0),
+            newest_block: Time(0),
+            is_only_leader: false,
+        };
+        assert!(!wall.accepts(Time(YEAR_US), &view, past(0)));
+        assert!(!wall.accepts(Time(YEAR_US), &view, past(3)));
+        let later = Time(YEAR_US + pause_us);
+        assert_eq!(wall.accepts(later, &view, past(4)), is_accepted);
     }
 }

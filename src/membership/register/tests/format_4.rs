@@ -80,6 +80,15 @@ fn a_ballot_that_is_open_at_the_switch_gets_14_days_and_an_expired_one_stays_exp
 }
 
 #[test]
+fn a_later_upgrade_expires_no_ballot() {
+    let mut land = Land::fourth(4);
+    let ballots = open_ballots(&mut land, DAY);
+    land.height = land.height.plus(2 * BALLOT_BLOCKS_MAX);
+    (land.register).switch_to(LedgerRules::new(4, 1), land.height.next());
+    assert_open_until(&mut land, ballots, 15 * DAY);
+}
+
+#[test]
 fn a_register_whose_only_request_has_expired_still_counts_as_changed() {
     let mut land = Land::fourth(4);
     let join = Operation::Join(land.request(&secret(100), 101));
@@ -142,11 +151,45 @@ fn a_member_pushes_only_its_own_entries_out_of_the_audit_trail() {
     assert_eq!(places(&land), Vec::from_iter(0..907));
     moves(&mut land, 3, 2 * AUDIT_MAX);
 
-    // Of the earlier entries, only its own approval is gone. Its share is 1,024 / 7.
+    // Of the earlier entries, only its own approval is gone. Its share is 1,024 / 8.
     let earlier = (0..907).filter(|place| *place != 903);
     let end = land.register.audit().count();
-    assert_eq!(places(&land), Vec::from_iter(earlier.chain(end - 146..end)));
+    assert_eq!(places(&land), Vec::from_iter(earlier.chain(end - 128..end)));
     assert_eq!(reread(&land.register).as_ref(), Ok(&land.register));
+}
+
+#[test]
+fn a_members_views_and_applicants_push_out_neither_a_decision_nor_a_removal() {
+    let mut land = Land::fourth(4);
+    land.pass(Motion::Exclude(land.id(3)));
+    land.reconfigure();
+    let deeds = |land: &Land| {
+        let entries = land.register.audit().entries();
+        Vec::from_iter(entries.map(|(_, it)| it.deed.clone()))
+    };
+    let before = deeds(&land);
+    assert_eq!(before[6..], [Deed::Dropped, Deed::View(ViewId(1))]);
+    // With three members left, one can reject an applicant alone.
+    let mut own = 2;
+    for number in 0..300 {
+        let asked = land.join(&secret(100), 101);
+        let Ok(Done::Open { ballot, .. }) = asked else {
+            panic!("no ballot: {asked:?}");
+        };
+        assert_eq!(
+            land.founder_does(own, Operation::Reject(ballot)),
+            Ok(Done::Fell)
+        );
+        let next = 5_000 + 2 * number;
+        let proof = land.proof(&secret(next), next + 1);
+        let identity = Operation::Identity(secret(next).public(), proof);
+        land.founder_does(own, identity).expect("a new key");
+        own = next;
+        land.reconfigure();
+    }
+    assert!(land.register.audit().count() > 2 * AUDIT_MAX as u64);
+    // Only its own approval, the fourth entry, is gone.
+    assert_eq!(deeds(&land)[..7], [&before[..3], &before[4..]].concat());
 }
 
 #[test]
