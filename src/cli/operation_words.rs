@@ -8,7 +8,7 @@ use crate::blocks::Genesis;
 use crate::committee::MemberId;
 use crate::membership::register::describe::operation_json;
 use crate::membership::register::upgrade::Payload;
-use crate::membership::register::{self, is_own};
+use crate::membership::register::{self, Act, is_own};
 
 /// The operations of the built-in applications that act on one key.
 const KEY_OPERATIONS: [&str; 5] = ["put", "del", "get", "cas", "forget"];
@@ -85,6 +85,9 @@ impl Explainer {
 
     /// Returns the name of an operation, such as `put`.
     pub(crate) fn name(json: &Value) -> &str {
+        if let Some(act) = unlabelled_act(json) {
+            return act.name();
+        }
         let first = || Some(json.as_object()?.keys().next()?.as_str());
         let own = json.get("ledger").and_then(Value::as_str);
         own.or_else(first).unwrap_or("unknown")
@@ -119,6 +122,12 @@ impl Explainer {
             None => key_use(json).into_iter().collect(),
         }
     }
+}
+
+/// Decodes an operation of format 4, which events call `malformed` for the sake of older clients.
+pub(crate) fn unlabelled_act(json: &Value) -> Option<Act> {
+    let act = Act::from_bytes(&own_bytes(json)?).ok();
+    act.filter(|act| act.first_format() >= 4)
 }
 
 /// Returns the bytes of an operation in JSON, if it is one of the ledger's own.

@@ -110,7 +110,13 @@ pub(crate) fn describe_ordered(operation: &Value, outcome: Option<&Outcome>) -> 
             format!("switch to {}", upgrade.to),
             Some("no effect (the switch is invalid, or another one came first)"),
         ),
-        None => (operation.to_string(), None),
+        None => {
+            let mut labelled = operation.clone();
+            if let Some(act) = super::operation_words::unlabelled_act(operation) {
+                labelled["ledger"] = act.name().into();
+            }
+            (labelled.to_string(), None)
+        }
     };
     let result = outcome.map(|outcome| match unchanged {
         Some(text) if outcome.code == Refusal::BadEvidence.code() => text.to_owned(),

@@ -148,6 +148,9 @@ export const listed = (names) => names.map((name, i) => [i > 0 && ", ", words(na
 /** An operation as a member writes it, in a few words. @param {any} operation @returns {Content} */
 export function summary(operation) {
   if (operation?.ledger) {
+    // Members call the operations of format 4 malformed, because older clients cannot read them.
+    if (/^0022/.test(operation.bytes)) return "ledger: invite";
+    if (/^0023/.test(operation.bytes)) return "ledger: limit client";
     const about = operation.moved ? summary(operation.moved) : words(operation.name ?? "");
     return [
       "ledger: ",

@@ -20,6 +20,10 @@ pub fn operation_json(operation: &[u8], to_json: impl Fn(&[u8]) -> Value) -> Val
         let name = Operation::from_bytes(operation).map(|own| own.name());
         return json!({ "ledger": name.unwrap_or("malformed"), "bytes": bytes });
     };
+    // Older clients compare their own rendering with the members', and cannot decode these.
+    if act.first_format() >= 4 {
+        return json!({ "ledger": "malformed", "bytes": bytes });
+    }
     // Older clients reject fields that they do not know, so a new operation must add none.
     let mut shown = json!({ "ledger": act.name(), "bytes": bytes });
     match act {
@@ -27,7 +31,8 @@ pub fn operation_json(operation: &[u8], to_json: impl Fn(&[u8]) -> Value) -> Val
             shown["name"] = name.into();
             shown["client"] = consent.key.to_string().into();
         }
-        Act::StrikeClient(name) | Act::LimitClient(name, _) => shown["name"] = name.into(),
+        Act::StrikeClient(name) => shown["name"] = name.into(),
+        Act::LimitClient(..) => {}
         Act::MoveApplication(moved) => shown["moved"] = to_json(&moved),
         Act::MoveShares(change) => shown["name"] = change.account.into(),
         Act::MoveInvitation(invitation) => {

@@ -317,3 +317,13 @@ fn a_limit_stays_with_its_name_and_is_never_dropped_to_make_room() {
         assert_eq!(act(&mut land, 0, &Act::StrikeClient("audit".into())), 0);
     }
 }
+
+#[test]
+fn events_show_the_new_operations_as_older_clients_render_them() {
+    let invited = invitation("newcomer.example:7000").to_bytes();
+    for bytes in [invited, Act::LimitClient("c".into(), None).to_bytes()] {
+        let shown = super::super::describe::operation_json(&bytes, |_| unreachable!());
+        let expected = serde_json::json!({ "ledger": "malformed", "bytes": hex::encode(&bytes) });
+        assert_eq!(shown, expected);
+    }
+}
