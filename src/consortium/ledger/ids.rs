@@ -11,7 +11,7 @@
 //! it only lets a member answer a retry instead of ordering it.
 //!
 //! Invariants:
-//! - From format 4, a marked transaction either is recorded or does not execute.
+//! - From format 4, a marked transaction of a key that may write is recorded or does not execute.
 //! - An id stays for [`LIFETIME_US`] of block time, and then until every retry that was signed in
 //!   that time has expired.
 //! - No header, digest or snapshot depends on the local table.

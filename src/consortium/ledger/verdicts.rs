@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use consortium_blocks::{Group, Transaction};
+use consortium_blocks::{Group, Transaction, WriteLimit};
 use consortium_committee::Height;
 use consortium_crypto::{Digest, Domain, PublicKey};
 use consortium_machine::mutants::{self, Mutant};
@@ -238,7 +238,11 @@ impl<'a> BlockJudge<'a> {
                 self.judgement.completed.push(completed);
                 return Fate::Completed(self.judgement.completed.len() as u32 - 1);
             }
-            if is_marked(&transaction, &ledger.parameters) {
+            // A key that cannot write needs no protection, and must not use up its member's room.
+            let limit = || ledger.register.write_limit(&name.0);
+            if is_marked(&transaction, &ledger.parameters)
+                && !limit().is_some_and(WriteLimit::is_read_only)
+            {
                 let room = (self.id_room).get_or_insert_with(|| IdRoom::new(ledger, self.count));
                 id_account = room.take(ledger, &name.0);
                 if id_account.is_none() && ledger.rules_in_effect().has_format_4() {

@@ -95,7 +95,9 @@ fn ids_report(parts: &Parts) -> Option<ResourceUsage> {
     let division = Some(Division::new(limit, &members).voted(&shares, resource));
     let names = members.iter().map(|name| &**name).chain([UNNAMED]);
     let (used, none) = (parts.shared_status.ids(), BTreeMap::new());
-    let mut report = report(resource, limit, division, names.collect(), &used, &none);
+    // The same part of the common room is held back from keys without a name as for storage.
+    let like = Resource::StoredBytes;
+    let mut report = report(like, limit, division, names.collect(), &used, &none);
     report.resource = IDS.into();
     Some(report)
 }

@@ -2,7 +2,8 @@
 //!
 //! An id stays charged to the account under which it was signed, so changing keys frees nothing. If
 //! the members vote for a share of the remembered transactions, the account gets the same fraction
-//! of the ids.
+//! of the ids. Room returns slowly, so keys without a name cannot take the last half of the common
+//! room, as with storage.
 
 use std::collections::BTreeMap;
 
@@ -15,11 +16,11 @@ use super::table::IdTable;
 use crate::ledger::Ledger;
 use crate::ledger::memory_shares::FORMER;
 
-/// The limit on a ledger with the default parameters. Any one account can reach three quarters of
-/// it, so 100 ids a second, which are 9 million, stay below the warning that room is running out.
-const IDS_MAX: u64 = 16_000_000;
+/// The limit on a ledger with the default parameters. Each half of its common room holds 9
+/// million ids, which is 100 a second.
+const IDS_MAX: u64 = 24_000_000;
 /// A ledger that was founded for small machines has this many ids for each remembered transaction.
-const IDS_PER_REMEMBERED: u64 = 8;
+const IDS_PER_REMEMBERED: u64 = 12;
 
 /// Returns the number of ids that is divided between the accounts.
 pub fn ids_limit(parameters: &Parameters) -> u64 {
@@ -48,6 +49,8 @@ pub(in crate::ledger) struct IdRoom {
     left: u64,
     /// The unused part of the common room.
     free: u64,
+    /// The part of the common room that keys without a name must leave.
+    held_back: u64,
     /// The unused part of each account's share. It is empty if the whole block fits into the common
     /// room.
     unused: BTreeMap<Account, u64>,
@@ -67,10 +70,11 @@ impl IdRoom {
             free: division
                 .common()
                 .saturating_sub(table.accounts().values().sum()),
+            held_back: Resource::StoredBytes.held_back(UNNAMED, division.common()),
             unused: BTreeMap::new(),
         };
         // Naming the accounts visits every named key, so it is skipped while there is ample room.
-        if room.free < transactions as u64 {
+        if room.free < room.held_back + transactions as u64 {
             let used = ledger.ids_in(table);
             room.free = division.free(used.values().copied());
             let unused = |(name, used): (&str, u64)| division.share(name).saturating_sub(used);
@@ -83,6 +87,9 @@ impl IdRoom {
     pub(in crate::ledger) fn take(&mut self, ledger: &Ledger, client: &PublicKey) -> Option<u32> {
         let account = (ledger.register.account_of(client)).unwrap_or(UNNAMED_ACCOUNT);
         let own = self.unused.get_mut(&account).filter(|own| **own > 0);
+        if own.is_none() && account == UNNAMED_ACCOUNT && self.free <= self.held_back {
+            return None;
+        }
         let room = own.unwrap_or(&mut self.free);
         (*room, self.left) = (room.checked_sub(1)?, self.left.checked_sub(1)?);
         Some(account)

@@ -1,7 +1,8 @@
 //! An id protects a retry for a day of block time, however many blocks pass.
 
+use consortium_blocks::WriteLimit;
 use consortium_blocks::quota::{Resource, UNNAMED};
-use consortium_membership::register::{Act, ShareChange};
+use consortium_membership::register::{Act, Consent, ShareChange};
 
 use super::own::{founded, of, secret};
 use super::signers::through_a_snapshot;
@@ -21,7 +22,7 @@ struct Run {
 }
 
 impl Run {
-    /// With four members, the limit of 1,360 ids gives shares of 80 and 20, and 1,020 in common.
+    /// With four members, the limit of 2,040 ids gives shares of 120 and 30, and 1,530 in common.
     fn new(version: u8) -> Self {
         let mut genesis = founded(Clients::Open);
         genesis.version = version;
@@ -182,18 +183,41 @@ fn only_a_lone_and_marked_transaction_that_has_executed_is_recorded() {
 }
 
 #[test]
+fn a_key_that_may_only_read_takes_no_room() {
+    let mut run = Run::new(4);
+    let consent = Consent::make(
+        &run.ledger.tip().chain,
+        "member-0",
+        "audit",
+        &secret(STRANGER),
+    );
+    let acts = [
+        Act::ListClient("audit".into(), consent),
+        Act::LimitClient("audit".into(), Some(WriteLimit::READ_ONLY)),
+    ];
+    for (sequence, act) in (0..).zip(acts) {
+        let mut group = run.without_id(0, sequence);
+        group.transactions[0].operation = act.to_bytes().into();
+        assert_eq!(told(&run.apply(vec![group]).answers[0]).outcome.code, 0);
+    }
+    assert_eq!(run.send(STRANGER, 1, "x"), "executed");
+    assert_eq!(run.ledger.id_chunks(), []);
+}
+
+#[test]
 fn a_flood_of_ids_takes_neither_a_share_nor_the_writes_without_an_id() {
     let mut run = Run::new(4);
-    assert_eq!(run.flood(STRANGER, 0), 1_020 + 20);
+    assert_eq!(run.flood(STRANGER, 0), 1_530 / 2 + 30);
     assert_eq!(run.send(STRANGER + 1, 0, "x"), "busy");
     let plain = run.without_id(STRANGER, 5_000);
     assert_eq!(kinds(&run.apply(vec![plain])), ["executed"]);
     assert_eq!(run.send(STRANGER, 0, "x"), "completed");
     run.restart();
-    assert_eq!([0, 1, 2, 3].map(|member| run.flood(member, 0)), [80; 4]);
-    assert_eq!(run.ledger.ids_by_account()[UNNAMED], 1_040);
+    assert_eq!(run.flood(3, 0), 1_530 / 2 + 120);
+    assert_eq!([0, 1, 2].map(|member| run.flood(member, 0)), [120; 3]);
+    assert_eq!(run.ledger.ids_by_account()[UNNAMED], 795);
 
-    // A share of 20 of the 170 remembered transactions is one of 160 ids.
+    // A share of 20 of the 170 remembered transactions is one of 240 ids.
     let change = ShareChange::new(
         "member-0".into(),
         [(Resource::Transactions, Some(20))].into(),
@@ -203,7 +227,7 @@ fn a_flood_of_ids_takes_neither_a_share_nor_the_writes_without_an_id() {
         vote.transactions[0].operation = Act::MoveShares(change.clone()).to_bytes().into();
         assert_eq!(told(&run.apply(vec![vote]).answers[0]).outcome.code, 0);
     }
-    assert_eq!(run.flood(0, 1_000), 80);
+    assert_eq!(run.flood(0, 1_000), 120);
 
     // The room returns with time, without waiting for the blocks of the grace.
     run.pass(26, 1);
@@ -277,7 +301,7 @@ fn positions_wrap_around_after_four_billion_ids() {
     let mut run = Run::new(4);
     let ledger = (run.ledger).with_ids(IdScope::Agreed, [numbered((1 << 22) - 1)]);
     run.ledger = ledger.expect("the chunk fits");
-    assert_eq!(run.flood(0, 2), 1_020 + 80 - 1);
+    assert_eq!(run.flood(0, 2), 1_530 + 120 - 1);
     assert_eq!(run.ledger.id_chunks()[1].number(), 1 << 22);
     run.pass(0, 6);
     assert_eq!([1, 1_100].map(|id| run.send(0, id, "x")), ["completed"; 2]);
