@@ -29,11 +29,7 @@ fn the_supply_chain_runs_and_its_three_abuses_are_rejected_by_their_rules() {
         assert!(printed.contains(&rejection), "{printed}");
     }
     assert!(printed.contains("buyer,maker"), "{printed}");
-    // Both parties to the confidential price are told that its space could be replaced.
-    let errors = err(&output);
-    let replaced = "warning: an agreement can execute even if its confidential space is replaced";
-    assert_eq!(errors.matches(replaced).count(), 2, "{errors}");
-    assert_eq!(errors.matches("warning").count(), 2, "{errors}");
+    assert!(!err(&output).contains("warning"), "{}", err(&output));
 }
 
 #[test]
