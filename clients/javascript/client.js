@@ -276,11 +276,16 @@ export class Client {
         if (await this.#isWanted(key, digest)) throw error;
         return 0;
       });
-    const operation = (await guard.hasFormat4())
-      ? operations.sizedPut(key, digest, given.value.length)
-      : operations.put(key, digest);
+    const plain = operations.put(key, digest);
+    const isSized = await guard.hasFormat4();
+    const operation = isSized ? operations.sizedPut(key, digest, given.value.length) : plain;
     // `put` would seal the digest if the key is confidential after all, and succeed.
-    const proved = await this.submit(operation, { id }).catch(async (error) => {
+    const submitted = this.submit(operation, { id }).catch((error) => {
+      // An earlier attempt with this id can be from before format 4, or from an older client.
+      if (isSized && error.code === "conflict") return this.submit(plain, { id });
+      throw error;
+    });
+    const proved = await submitted.catch(async (error) => {
       // The first attempt may have stored the digest and stopped before it delivered the value.
       if (isOnce && error.code === "fixed" && (await this.#isWanted(key, digest))) await deliver();
       throw error;

@@ -176,18 +176,29 @@ impl Client {
         let stored = salted.stand_in.clone();
         let operation = put(&stored).map_err(invalid)?;
         let sized = with_size_class(&operation, value.len()).filter(|_| space.has_size_classes);
-        let operation = sized.unwrap_or(operation);
-        client.submit_with(named, operation.into(), &[salted]).await
+        client
+            .submit_with(named, operation.into(), sized, &[salted])
+            .await
     }
 
     /// Submits `operation`, waits until it is durable, and then uploads its erasable values.
+    /// `sized` is the same operation with a size class, which is tried first.
     pub(super) async fn submit_with(
         &self,
         named: Option<(&Keystore, &str)>,
         operation: Bytes,
+        sized: Option<Vec<u8>>,
         values: &[Salted],
     ) -> Result<Submitted, ClientError> {
-        let submitted = self.submit_as(named, operation, Wait::Durable).await?;
+        let mut forms = sized.map(Bytes::from).into_iter().chain([operation]);
+        let mut submitted = Err(ClientError::Conflict);
+        // An earlier attempt with this id can be from before format 4, or from an older client.
+        while matches!(submitted, Err(ClientError::Conflict))
+            && let Some(operation) = forms.next()
+        {
+            submitted = self.submit_as(named, operation, Wait::Durable).await;
+        }
+        let submitted = submitted?;
         let is_done = submitted.result.as_ref().is_none_or(|it| it.code == 0);
         for salted in values {
             // A write to a write-once key is rejected if an earlier attempt already committed the

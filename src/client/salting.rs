@@ -75,7 +75,8 @@ impl Client {
             !needs_salt(spaces, &salted),
             "forgettable values must be replaced with salted digests before signing"
         );
-        self.submit_with(named, salted.into(), &salting.values)
+        let sized = salting.sized(&salted);
+        self.submit_with(named, salted.into(), sized, &salting.values)
             .await
     }
 
@@ -94,7 +95,8 @@ impl Client {
             values: Vec::new(),
             has_unknown_size: false,
         };
-        salting.operation(operation).await
+        let salted = salting.operation(operation).await?;
+        Ok(salting.sized(&salted).unwrap_or(salted))
     }
 
     pub(super) async fn submit_as(
@@ -146,16 +148,15 @@ impl Client {
 }
 
 impl<'a> Salting<'a> {
-    async fn operation(&mut self, operation: &[u8]) -> Result<Vec<u8>, ClientError> {
-        let salted = self.replace_values(operation).await?;
+    /// Returns the `salted` operation with the size class of its values, if it can have one.
+    fn sized(&self, salted: &[u8]) -> Option<Vec<u8>> {
         let has_classes = self.spaces.iter().any(|space| space.has_size_classes);
         let longest = self.values.iter().map(|it| it.value.len()).max();
-        let longest = longest.filter(|_| has_classes && !self.has_unknown_size);
-        let sized = longest.and_then(|bytes| with_size_class(&salted, bytes));
-        Ok(sized.unwrap_or(salted))
+        let longest = longest.filter(|_| has_classes && !self.has_unknown_size)?;
+        with_size_class(salted, longest)
     }
 
-    async fn replace_values(&mut self, operation: &[u8]) -> Result<Vec<u8>, ClientError> {
+    async fn operation(&mut self, operation: &[u8]) -> Result<Vec<u8>, ClientError> {
         if let Ok(Operation::Transact(mut transaction)) = Operation::from_bytes(operation) {
             for (key, value) in &mut transaction.changes {
                 if let Some(value) = value {

@@ -322,11 +322,11 @@ class Client:
         if salt_id is not None:
             salt = signer.derive_salt(self.genesis.chain, salt_id, key, value)
         held = stand_in(key, salt, value)
-        is_sized = guard.has_format_4()
-        operation = encode_sized_put(key, held, len(value)) if is_sized else encode_put(key, held)
+        plain = encode_put(key, held)
+        sized = encode_sized_put(key, held, len(value)) if guard.has_format_4() else plain
         try:
             # `put` would seal the stand-in if the key is confidential after all, and succeed.
-            result = self.submit(operation, id=id)
+            result = self._submit_sized(sized, plain, id)
         except Rejected as error:
             # The first attempt may have stored the stand-in and stopped before the delivery.
             if is_once and error.code == "fixed" and self._is_wanted(key, held):
@@ -334,6 +334,15 @@ class Client:
             raise
         self._deliver(key, salt, value)
         return result
+
+    def _submit_sized(self, sized: bytes, plain: bytes, id: str | None) -> Result:
+        try:
+            return self.submit(sized, id=id)
+        except Refused as error:
+            if error.code != "conflict" or sized == plain:
+                raise
+        # An earlier attempt with this id can be from before format 4, or from an older client.
+        return self.submit(plain, id=id)
 
     def _deliver(self, key: bytes, salt: bytes, value: bytes) -> None:
         """Sends a forgettable value to all members, and requires that f + 1 of them store it."""

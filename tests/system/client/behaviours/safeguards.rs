@@ -41,10 +41,12 @@ fn all_clients_behave_alike_before_format_4() {
     let topic = Topic::new(&["--names", "alice,mallory", "--format", "3"]);
     let topic = topic.prepare(|scene| {
         scene.run("space create stock/ --writers everybody --as alice");
+        scene.run("space create people/ --writers everybody --forgettable --as alice");
     });
     topic.check(rows![
         an_agreement_on_a_version_that_can_repeat_gets_a_warning,
         an_agreement_in_a_confidential_space_gets_a_warning,
+        a_forgettable_write_is_repeated_with_its_id_after_the_upgrade,
     ]);
 }
 
@@ -272,6 +274,25 @@ fn a_replaced_space_is_noticed_whatever_its_prefix(scene: &mut Scene<'_>) {
         scene.connect_to_all();
         scene.ok(&write("put", &key.replace(SECRET, "public"), "1"));
     }
+}
+
+fn a_forgettable_write_is_repeated_with_its_id_after_the_upgrade(scene: &mut Scene<'_>) {
+    let key = format!("people/{}", scene.name);
+    let call = write("put_forgettable", &key, "Ann");
+    let named = with(call.clone(), &json!({ "id": scene.key("id") }));
+    scene.ok(&named);
+    let count = scene.settle();
+    let (old, new) = (r#""format":3"#.into(), r#""format":4"#.into());
+    let upgraded = Liar::replacing(&scene.members[0], old, new);
+    scene.connect_only_to(upgraded.url());
+    scene.ok(&named);
+    assert_eq!(scene.settle(), count);
+
+    // A new write declares its class, which format 3 takes for an ordinary condition.
+    scene.ok(&call);
+    scene.settle();
+    let tail = ["tail", "--dir=ledger", "--from", &count.to_string()];
+    assert!(scene.place.done(&tail).contains("_size/4k/kv"));
 }
 
 fn an_agreement_fails_after_its_space_has_changed(scene: &mut Scene<'_>) {
