@@ -155,6 +155,7 @@ impl Keyring {
             self.0
                 .pins
                 .trust(&list, is_signed, Some(self.client().public()))?;
+            self.notify_earlier_releases(&list).await?;
             self.read_own(&list.prefix, list.id.0).await?;
         }
         Ok(submitted)
@@ -220,6 +221,7 @@ impl Keyring {
             .await?;
         if is_applied(&submitted) {
             pins.update(&list, is_signed, own)?;
+            self.notify_earlier_releases(&list).await?;
         } else if submitted.result.as_ref().is_some_and(|it| it.code == 0) {
             pins.approve(&list)?;
         }

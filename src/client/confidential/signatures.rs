@@ -130,6 +130,21 @@ impl Keyring {
         Ok(None)
     }
 
+    /// Follows a signed change of an audience's space with an unsigned one that changes nothing.
+    /// The `apply` of an earlier release cannot decode the former, and would miss the audience.
+    pub(super) async fn notify_earlier_releases(
+        &self,
+        list: &List,
+    ) -> Result<(), ConfidentialError> {
+        let is_audience = list.prefix.split(|byte| *byte == b'/').nth(2) == Some(&b"_tables"[..]);
+        if is_audience && !self.is_strict() && self.0.pins.is_signed(list) {
+            let nothing = ReaderChange::new(list.revision);
+            self.execute(&Operation::ChangeReaders(list.prefix.clone(), nothing))
+                .await?;
+        }
+        Ok(())
+    }
+
     /// Announces our `key` with its signature. Returns `None` if the ledger's format has no
     /// signatures yet.
     pub(super) async fn announce_signed(
