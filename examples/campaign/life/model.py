@@ -9,7 +9,7 @@ from .companies import Key
 from .machines import Machine
 
 MARK = "SECRET-"
-UNMODELLED = ("people/", "closed/")
+UNMODELLED = ("people/", "closed/", "queue/")
 
 
 class Entry(NamedTuple):
