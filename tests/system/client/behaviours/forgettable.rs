@@ -267,16 +267,21 @@ fn an_interrupted_secret_write_can_be_repeated_and_leaves_no_nonce(scene: &mut S
 
 /// The ledger accepts unsigned operations for earlier clients, so they stand in for a quorum here.
 fn unsigned_readers_and_reading_keys_stop_a_client(scene: &mut Scene<'_>) {
-    let unsigned = |operation: Operation| {
-        let bytes = operation.to_bytes().expect("in bounds");
-        json!({ "call": "submit", "operation": hex::encode(bytes) })
+    // The command line cannot submit these operations.
+    let unsigned = |scene: &Scene<'_>, operation: Operation| {
+        let (bytes, mut rust) = (
+            operation.to_bytes().expect("in bounds"),
+            Rust::new(scene.place),
+        );
+        let mut other = Scene::new(scene.place, "rust", &mut rust);
+        other.signer.clone_from(&scene.signer);
+        other.connect_to_all();
+        other.ok(&json!({ "call": "submit", "operation": hex::encode(bytes) }));
     };
     let other = scene.sign_as_client_of("member-1", "unsigned");
     let other_key = scene.store_key().public();
     let announcement = [&[0x1a, 1, 0, 0, 0, 0][..], &[9; 32]].concat();
-    scene.ok(&unsigned(
-        Operation::from_bytes(&announcement).expect("valid"),
-    ));
+    unsigned(scene, Operation::from_bytes(&announcement).expect("valid"));
     scene.sign_as_client_of("member-0", "owner");
     let space = format!("_private/member-0/{}", scene.key("signed/"));
     scene.settle();
@@ -289,10 +294,10 @@ fn unsigned_readers_and_reading_keys_stop_a_client(scene: &mut Scene<'_>) {
     scene.ok(&create_space(&space, &json!({ "readers": [] })));
     let mut change = ReaderChange::new(0);
     change.add.insert(other_key, other.parse().expect("a name"));
-    scene.ok(&unsigned(Operation::ChangeReaders(
-        space.clone().into(),
-        change,
-    )));
+    unsigned(
+        scene,
+        Operation::ChangeReaders(space.clone().into(), change),
+    );
     scene.settle();
     let call = write("put", &format!("{space}1"), "120");
     for home in [None, Some("new")] {
