@@ -7,6 +7,7 @@ import { AccessError, isWithheld } from "./access.js";
 import { agreed, isAbsent } from "./agreement.js";
 import { checkCall, checkNoSurplus, checkOptions } from "./arguments.js";
 import { bytes, hex, littleEndian, part, Reader, same, timeOf, unhex } from "./bytes.js";
+import { startsWith } from "./bytes.js";
 import { followChanges } from "./changes.js";
 import { closingOf, endOf, isClosed } from "./closed.js";
 import { isBare } from "./credentials.js";
@@ -435,7 +436,9 @@ export class Client {
       try {
         const found = await this.#newest(prove, true);
         // The map also proves a closed key absent, but the ordered tree cannot.
-        return found.value === null && hasTree ? inTree() : found;
+        if (found.value !== null || !hasTree) return found;
+        // Older verifiers expect the map's proof of an absence.
+        return inTree().then((it) => (it.value === null && this.verifier.format < 4 ? found : it));
       } catch (error) {
         if (isClosed(error)) {
           return inTree().catch((other) => Promise.reject(isWithheld(other) ? error : other));
@@ -591,7 +594,7 @@ export class Client {
       const next = /** @type {Query} */ ({ ...page.query, from: page.next });
       page = await resume(next).catch(async (error) => {
         if (!skipsClosed) throw error;
-        const closing = await closingOf((it) => this.#page(it), next, error);
+        const { closing } = await closingOf((it) => this.#page(it), next, error);
         const from = endOf(closing);
         if (!from) throw error;
         return { ...(await resume({ ...next, from })), closed: [closing] };
@@ -613,11 +616,14 @@ export class Client {
     // If the height is fixed, one valid proof is enough.
     if (state !== undefined) return this.#members.any(prove);
     return this.#newest(prove).catch(async (error) => {
-      const { closedBy } = await closingOf((it) => this.#page(it), query, error);
+      const { closing, time } = await closingOf((it) => this.#page(it), query, error);
+      // A wider listing goes on to keys that are still open.
+      const isInside = startsWith(query.key ?? query.prefix, closing.prefix);
+      const since = isInside ? closing.closedBy.time : time;
       // Few members may have the archive. Closed keys never change, so one proof is enough.
       return this.#members.any(async (ask) => {
         const page = await prove(ask);
-        need(page.certified.time >= closedBy.time, "the proof is from before the key was closed");
+        need(page.certified.time >= since, "the proof is from an old state");
         return page;
       });
     });

@@ -23,7 +23,7 @@ function firstKey(/** @type {Query} */ query) {
 }
 
 /**
- * Returns the proved closing in which `query` starts. Throws `error` if there is none.
+ * Returns the closing in which `query` starts and the time of its proof, or throws `error`.
  * @param {(query: Query) => Promise<ProvedPage>} read @param {Query} query @param {unknown} error
  */
 export async function closingOf(read, query, error) {
@@ -35,7 +35,7 @@ export async function closingOf(read, query, error) {
   });
   const [closing] = page.closings ?? [];
   const isDropped = closing?.phase === "dropping" || closing?.phase === "closed";
-  if (isDropped && startsWith(key, closing.prefix)) return closing;
+  if (isDropped && startsWith(key, closing.prefix)) return { closing, time: page.certified.time };
   throw error;
 }
 

@@ -23,7 +23,8 @@ impl Problem {
 #[doc(hidden)]
 pub fn first_key(query: &Query) -> Option<&Bytes> {
     if let Query::List(range, _) | Query::Diff(range, ..) = query {
-        Some((&range.prefix).max(&range.from))
+        // A start after the prefix selects nothing, and may be outside the caller's scope.
+        Some((&range.prefix).max(&range.from)).filter(|key| key.starts_with(&range.prefix))
     } else if let Query::Get(key, _) | Query::History { key, .. } | Query::Provenance { key, .. } =
         query
     {

@@ -44,9 +44,23 @@ pub fn dropped_at<'a>(query: &Query, closings: &'a Page) -> Option<&'a Closing> 
     (key.starts_with(&closing.prefix) && closing.phase >= Phase::Dropping).then_some(closing)
 }
 
-/// Returns the first page that any member proves in a state from after `closing`.
+/// Returns the time from which on any state gives the current answer to `query`, if the query
+/// starts in a dropped prefix. `is_pinned` says whether the request names its state.
+pub(super) fn current_since_us(query: &Query, is_pinned: bool, closings: &Page) -> Option<u64> {
+    let closing = dropped_at(query, closings)?;
+    // A wider listing goes on to keys that are still open.
+    let is_wider = matches!(query, Query::List(range, _) | Query::Diff(range, ..)
+        if !range.prefix.starts_with(&closing.prefix));
+    Some(if is_wider && !is_pinned {
+        closings.time_us
+    } else {
+        closing.closed_by.time_us
+    })
+}
+
+/// Returns the first page that any member proves in a state that is not older than `since_us`.
 pub(super) async fn frozen_page<F>(
-    closing: &Closing,
+    since_us: u64,
     hedge: &Hedge,
     limit: Duration,
     prove: impl Fn(usize, Duration) -> F,
@@ -54,12 +68,11 @@ pub(super) async fn frozen_page<F>(
 where
     F: Future<Output = Result<Page, AskError>>,
 {
-    let since_us = closing.closed_by.time_us;
     let current = |member, limit| {
         let page = prove(member, limit);
         async move {
             let page = Some(page.await?).filter(|it| it.time_us >= since_us);
-            page.ok_or_else(|| malformed("its proof is from before the key was closed"))
+            page.ok_or_else(|| malformed("its proof is from an old state"))
         }
     };
     Some(hedge.first(limit, current).await.ok()?.1)
@@ -72,10 +85,17 @@ impl CertifiedValue {
         self.value.is_none() && application.is_some_and(|it| offers(it, Service::Queries))
     }
 
-    /// Returns the value in the result of [`Query::Get`].
-    fn of_page(mut page: Page) -> Self {
+    /// Returns the value in the result of [`Query::Get`]. If that confirms the map's `absence` on a
+    /// ledger of an earlier format, the map's proof is kept, because older verifiers expect it.
+    fn of_page(mut page: Page, absence: Option<Self>, rules: &TrustRoot) -> Self {
+        let value = page.answer.entries.pop().and_then(|it| it.version?.value);
+        let is_older = rules.genesis().is_some_and(|it| it.version < 4);
+        if let Some(mut absence) = absence.filter(|_| is_older && value.is_none()) {
+            absence.stale_for = absence.stale_for.or(page.stale_for);
+            return absence;
+        }
         Self {
-            value: page.answer.entries.pop().and_then(|it| it.version?.value),
+            value,
             height: page.height,
             state_root: page.header().state.unwrap_or_default(),
             stale_for: page.stale_for,
@@ -145,7 +165,11 @@ impl Client {
             .query(Query::Get(Bytes::copy_from_slice(key), None))
             .await
         {
-            Ok(page) => Ok(CertifiedValue::of_page(page)),
+            Ok(page) => Ok(CertifiedValue::of_page(
+                page,
+                found.ok(),
+                &self.shared.rules,
+            )),
             Err(error) if error.is_closed_key() => Err(error),
             // A custom transport need not support queries.
             Err(_) if self.shared.link().transport.doors().is_empty() => found,
@@ -178,9 +202,10 @@ impl Members {
             Ok(_) | Err(_) => return found,
         };
         let query = Query::Get(Bytes::copy_from_slice(key), None);
-        let page = self.query_since(height, query, rules).await;
-        page.map(CertifiedValue::of_page)
-            .map_err(|error| found.err().unwrap_or(error))
+        match self.query_since(height, query, rules).await {
+            Ok(page) => Ok(CertifiedValue::of_page(page, found.ok(), rules)),
+            Err(error) => Err(found.err().unwrap_or(error)),
+        }
     }
 
     /// Requests the anchor of the closed `prefix`, and returns the first one that `check` accepts.

@@ -15,7 +15,7 @@ use consortium_blocks::proof::Proof;
 use consortium_committee::Height;
 use consortium_crypto::{Digest, PublicKey};
 
-use super::closed::{closing_query, dropped_at, frozen_page};
+use super::closed::{closing_query, current_since_us, frozen_page};
 use super::error::{invalid, malformed, unproved};
 use super::freshness::{Proved, State};
 use super::prover::Prover;
@@ -137,6 +137,10 @@ impl PageRequest {
         closing_query(&self.query).map(Self::newest)
     }
 
+    fn current_since_us(&self, closings: &Page) -> Option<u64> {
+        current_since_us(&self.query, self.state.is_some(), closings)
+    }
+
     /// Returns which state to read: the height that the request specifies, or else the newest
     /// state. `known` is the greatest height that the client has seen.
     fn state(&self, known: Height) -> State {
@@ -221,13 +225,10 @@ impl Members {
         let prove_closing = |member, limit| prover.page(member, asked, limit);
         let closings = members.read(rules.faults(), asked.state(known), prove_closing);
         let closings = closings.await.ok();
-        let Some(closing) = closings
-            .as_ref()
-            .and_then(|it| dropped_at(&request.query, it))
-        else {
+        let Some(since_us) = closings.and_then(|it| request.current_since_us(&it)) else {
             return found;
         };
-        frozen_page(closing, &members.hedge, self.limit, prove)
+        frozen_page(since_us, &members.hedge, self.limit, prove)
             .await
             .map_or(found, Ok)
     }
@@ -388,14 +389,11 @@ impl Client {
             .read_from(link, asked.state(known), prove_closing)
             .await
             .ok();
-        let Some(closing) = closings
-            .as_ref()
-            .and_then(|it| dropped_at(&request.query, it))
-        else {
+        let Some(since_us) = closings.and_then(|it| request.current_since_us(&it)) else {
             return found;
         };
         let limit = self.shared.options.limit;
-        frozen_page(closing, &link.hedge, limit, prove)
+        frozen_page(since_us, &link.hedge, limit, prove)
             .await
             .map_or(found, Ok)
     }

@@ -572,7 +572,9 @@ fn shown(proof: &Proof, genesis: &Genesis, trust: &TrustRoot) -> Result<Shown, C
                 let rules = TrustRoot::unchecked(header.chain, 1);
                 let mut page = Page::of(Proof::State(proof.clone()), &rules)?;
                 // This is how `get` proves a key that is absent or closed.
-                if let Query::Get(read, None) = page.query {
+                if let Query::Get(read, None) = page.query
+                    && genesis.version >= 4
+                {
                     key = read;
                     value = page.answer.entries.pop().and_then(|it| it.version?.value);
                 }

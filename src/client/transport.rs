@@ -96,7 +96,8 @@ pub trait Transport: Send + Sync + 'static {
     /// Sends a query of the `records` application, given as the path of a `GET` request.
     ///
     /// The default implementation returns an error. Override it to support
-    /// [`Client::query`](super::Client::query).
+    /// [`Client::query`](super::Client::query). Without it, [`Client::get`](super::Client::get)
+    /// cannot confirm an absence, so a dishonest member can call a closed key absent.
     fn records<'a>(
         &'a self,
         _member: usize,

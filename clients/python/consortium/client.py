@@ -555,7 +555,10 @@ class Client:
                 found = self._read(path, check, None, may_be_absent=True)
                 # The map also proves a closed key absent, but the ordered tree cannot.
                 if found.value is None and self.genesis.parameters["application"] == "records":
-                    return value_in(self.page(Query("record", key)))
+                    confirmed = value_in(self.page(Query("record", key)))
+                    # Older verifiers expect the map's proof of an absence.
+                    if confirmed.value is not None or self.genesis.format >= 4:
+                        return confirmed
                 return found
             except Refused as error:
                 if error.code != "closed":
@@ -663,11 +666,13 @@ class Client:
         except Refused as error:
             if state is not None:
                 raise
-            since = closing_of(self, query, error).closed_by.time
+            closing, now = closing_of(self, query, error)
+        # A wider listing goes on to keys that are still open.
+        since = closing.closed_by.time if query.key.startswith(closing.prefix) else now
 
         def check_frozen(shown: object) -> Page[Any]:
             page = check(shown)
-            need(page.time >= since, "the proof is from before the key was closed")
+            need(page.time >= since, "the proof is from an old state")
             return page
 
         # Few members may have the archive. Closed keys never change, so one proof is enough.

@@ -1,5 +1,6 @@
 """Finds the closing that has made members reject a read (see docs/use/closing.md)."""
 
+from datetime import datetime
 from typing import cast
 
 from .answers import Closing
@@ -9,8 +10,8 @@ from .interface import ClientInterface
 from .records import Query
 
 
-def closing_of(client: ClientInterface, query: Query, error: Refused) -> Closing:
-    """Returns the proved closing in which `query` starts. Raises `error` if there is none."""
+def closing_of(client: ClientInterface, query: Query, error: Refused) -> tuple[Closing, datetime]:
+    """Returns the closing in which `query` starts and the time of its proof, or raises `error`."""
     key = query.first_key()
     if error.code != "closed" or key is None:
         raise error
@@ -20,5 +21,5 @@ def closing_of(client: ClientInterface, query: Query, error: Refused) -> Closing
         raise error from None
     for closing in cast(tuple[Closing, ...], page.items):
         if key.startswith(closing.prefix) and closing.phase in ("dropping", "closed"):
-            return closing
+            return closing, page.time
     raise error

@@ -44,7 +44,7 @@ class Listing(Generic[T]):
             except Refused as error:
                 if not self._skips_closed:
                     raise
-                closing = closing_of(self._client, query, error)
+                closing, _ = closing_of(self._client, query, error)
                 if closing.end is None:
                     raise
                 if closing not in self.closed:

@@ -176,7 +176,7 @@ class Genesis:
             shown = self._shown(proof, self.certified(proof))
         # This is how `Client.get` proves that a key is absent.
         is_get = isinstance(shown, Page) and shown.query == Query("record", shown.query.key)
-        if isinstance(shown, Page) and is_get and value_in(shown).value is None:
+        if isinstance(shown, Page) and is_get and not shown.items and self.format >= 4:
             return value_in(shown)
         return shown
 

@@ -230,7 +230,7 @@ export async function keys(member, { subject, options }) {
   const query = { name: "list", ...rangeOf(subject, { from, limit: PAGE }), at: moment };
   let skipped = null;
   const page = await member.page(query).catch(async (error) => {
-    skipped = await closingOf((it) => member.page(it), query, error);
+    skipped = (await closingOf((it) => member.page(it), query, error)).closing;
     if (!endOf(skipped)) throw error;
     return member.page({ ...query, from: endOf(skipped) });
   });

@@ -12,7 +12,7 @@ use consortium_node::forgettable::Salted;
 use tokio::task::block_in_place;
 
 use super::book::{Book, StandIn, batch_bytes};
-use super::erase::{Erased, erase_all};
+use super::erase::Erased;
 use crate::application::records::Closing;
 use crate::application::records::closed::PageId;
 use crate::cli::args::Common;
@@ -164,8 +164,10 @@ impl<'a> Copier<'a> {
         let name = Books::anchor_name(&book.genesis.chain(), prefix);
         let stored = Book::stored(&book.books, &book.genesis, &name).ok();
         match stored {
-            // A vote has cancelled the earlier closing, and has thereby erased its values.
-            Some(stored) if stored.content != book.content => erase_all(&stored)?,
+            // A vote has cancelled the earlier closing.
+            Some(stored) if stored.content != book.content => {
+                block_in_place(|| book.books.discard(&stored.content, &name))?
+            }
             // In a confidential space, a newer anchor has the grants of later readers.
             Some(_) if !is_private(prefix) => return Ok(()),
             Some(_) | None => {}

@@ -70,11 +70,6 @@ impl Erased {
     }
 }
 
-pub(super) fn erase_all(book: &Book) -> Result<(), Failure> {
-    let erase = || book.books.erase_all(&book.content, &book.genesis.chain());
-    Ok(block_in_place(erase)?)
-}
-
 async fn each_page(
     reader: &Reader,
     query: Query,
@@ -93,7 +88,9 @@ async fn each_page(
 /// is contacted.
 pub(crate) async fn erase_forgotten(common: &Common, url: &str) -> Result<(), Failure> {
     let books = book::open(url, Access::Write)?;
-    if block_in_place(|| books.anchors(None))?.is_empty() {
+    if block_in_place(|| books.anchors(None))?.is_empty()
+        && !block_in_place(|| books.may_have_values())?
+    {
         return Ok(());
     }
     let reader = Reader::find(common, true).await?;
@@ -109,12 +106,12 @@ pub(crate) async fn erase_forgotten(common: &Common, url: &str) -> Result<(), Fa
     for closing in closings.values().filter(|it| it.is_forgettable) {
         Erased::read(&reader, closing).await?.apply(&books, false)?;
     }
-    // A vote that cancels a closing removes its entries too.
+    // Nothing would erase values from the book of a cancelled closing, and it could mislead.
     for name in block_in_place(|| books.anchors(Some(&chain)))? {
         if !closings.contains_key(&name) {
             let book = Book::stored(&books, genesis, &name)?;
             if Some(book.anchor.header.height) < height {
-                erase_all(&book)?;
+                block_in_place(|| books.discard(&book.content, &name))?;
             }
         }
     }

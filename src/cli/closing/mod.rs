@@ -244,7 +244,8 @@ impl Run<'_> {
                 .map(of_dev)
                 .or(location.clone());
             let mut confirmations = closing.confirmations.iter();
-            if confirmations.any(|it| it.member == *name && it.location == location) {
+            let is_new = |known: &Option<String>| location.is_some() && *known != location;
+            if confirmations.any(|it| it.member == *name && !is_new(&it.location)) {
                 continue;
             }
             let operation = Operation::ConfirmClosing {

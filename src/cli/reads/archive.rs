@@ -267,7 +267,9 @@ impl Archive {
         let Shown::State { value, .. } = self.rules.check_proof(&proof)? else {
             unreachable!("the proof of a value must show a state");
         };
-        Ok((value.is_some() || source.is_none()).then_some((proof, value)))
+        // Older verifiers expect the map's proof of an absence.
+        let is_enough = value.is_some() || source.is_none() || self.genesis.version < 4;
+        Ok(is_enough.then_some((proof, value)))
     }
 
     /// Runs a query of `records`, and returns one page.

@@ -243,8 +243,8 @@ impl Report {
             } => {
                 // `get` proves an absence with a query, which is reported like any other absence.
                 if let Proof::State(StateProof { map, .. }) = proof
-                    && (value.is_some() || is_private(&key))
                     && let Ok((query, answer)) = check_answer(&root, map)
+                    && (key.is_empty() || is_private(&key) || !answer.entries.is_empty())
                 {
                     let (statement, table) = statement::page(&query, &answer, header);
                     self.statement = Some(statement);
@@ -257,8 +257,7 @@ impl Report {
                 let mut statement = statement::value(&key, value.as_deref(), header);
                 if is_map_absence {
                     statement += " This kind of proof does not exclude that the key was closed \
-                                  after an upgrade to format 4. A proof from `get --proof` of \
-                                  this release does.";
+                                  after an upgrade to format 4. A proof from `history` does.";
                 }
                 self.statement = Some(statement);
                 let (key, key_encoding) = Encoding::write(&key);

@@ -11,7 +11,23 @@ use consortium_crypto::Digest;
 use super::{BookError, Books, invalid};
 use crate::forgettable::files::{FILE_BYTES_MAX, FOLDER, Place, Salted};
 
+const WITH_VALUES: &str = "books/with-values";
+
 impl Books {
+    /// Returns whether any book, even an unfinished one, may have values.
+    pub fn may_have_values(&self) -> Result<bool, BookError> {
+        Ok(!self.objects().list(WITH_VALUES)?.is_empty())
+    }
+
+    /// Gives up the book of a closing that a vote has cancelled. Its keys may still be in use, so
+    /// nothing is marked as erased.
+    pub fn discard(&self, content: &Digest, anchor_name: &str) -> Result<(), BookError> {
+        for listed in self.objects().list(&values(content))? {
+            self.objects().erase(&listed.name)?;
+        }
+        Ok(self.objects().remove(anchor_name)?)
+    }
+
     /// Returns the value of `key` that has the salted digest `digest`, if the book has it.
     pub fn value(
         &self,
@@ -101,7 +117,7 @@ impl Books {
     }
 
     fn values_name(content: &Digest) -> String {
-        format!("books/{content}/has-values")
+        format!("{WITH_VALUES}/{content}")
     }
 }
 
