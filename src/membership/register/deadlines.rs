@@ -20,7 +20,7 @@ use super::{Asked, BALLOT_BLOCKS_MAX, Register};
 pub const BALLOT_LIFETIME_US: u64 = 14 * 86_400 * 1_000_000;
 
 impl Register {
-    /// Returns the height at which the age in blocks is judged. From format 4, nothing has such an age.
+    /// Returns the height at which the age in blocks is judged. From format 4, it is always 0.
     pub(super) fn aged_height(&self, height: Height) -> Height {
         if self.rules_in_effect.has_format_4() {
             Height(0)
