@@ -150,7 +150,16 @@ impl Run {
             let declared = with_size_class(&operation, value_bytes).filter(|_| has_class);
             operations.push(("bob", declared.unwrap_or(operation)));
         }
-        let forgotten = writes.iter().filter(|(key, _)| key.starts_with(b"f/"));
+        // Until a frozen key is pinned, erasing it changes the results that have been noted.
+        let source = self.ledger.source();
+        let is_unpinned = |key: &[u8]| {
+            source
+                .closing_of(key)
+                .is_some_and(|it| it.ranges.is_empty())
+        };
+        let forgotten = writes
+            .iter()
+            .filter(|(key, _)| key.starts_with(b"f/") && !is_unpinned(key));
         for (key, _) in forgotten.filter(|_| self.rng.random_bool(0.3)) {
             operations.push(("alice", encoded(&Operation::Forget(key.clone()))));
         }
