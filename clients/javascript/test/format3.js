@@ -475,7 +475,7 @@ test("a writer stops at a space that contradicts its pin, until it trusts it", a
   const pins = new Map();
   const client = await ledger.client({ key: keys[MAKER], pins });
   await client.createSpace(space, { writers: ["alice"], readers: [BANK] });
-  const [[name, pin]] = pins;
+  const [name, pin] = [...pins].find(([name]) => /\/[0-9a-f]{64}\.json$/.test(name));
   const others = [
     pin.replace(JSON.parse(pin).id, "0".repeat(64)),
     pin.replace('"epoch": 1', '"epoch": 2'),

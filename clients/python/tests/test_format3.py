@@ -517,7 +517,7 @@ class Format3(Ledger):
         key = Key.load(Path(self.members[0]["dir"], "identity.key"), home)
         alice = self.enterContext(Client(self.urls, self.genesis(), key, timeout=TIMEOUT))
         alice.create_space(space, "alice", readers="bob")
-        [path] = home.glob("confidential/*/*.json")
+        [path] = home.glob(f"confidential/*/{'?' * 64}.json")
         pin = json.loads(path.read_text())
         others = {"id": "0" * 64}, {"epoch": 2}, {"readers": {"bob": "0" * 64}}, {"readers": 1}
         for other in others:

@@ -174,7 +174,7 @@ class Records(Ledger):
             {b"ev\xff": None}, if_value={"ev-a": None}, if_version={"ev-b": 0, "ev-c": 0}
         )
         names = [name for it in alice.events(first.event, last.event + 1) for name in it.operation]
-        self.assertEqual(names, ["create_space", "put", "forget", "change_space", "transact"])
+        self.assertEqual(names, ["create_space", "transact", "forget", "change_space", "transact"])
 
     def test_a_key_that_others_may_read_is_refused(self) -> None:
         public = Key.named("open", self.folder / "home").public
