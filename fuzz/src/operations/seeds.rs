@@ -21,7 +21,7 @@ use crate::{input, proofs};
 
 pub(super) fn all() -> Vec<Vec<u8>> {
     let mut seeds = vec![large_reads(), spaces(), forgetting(), tables(), clients()];
-    seeds.extend([agreements(), readers(), closing()]);
+    seeds.extend([agreements(), readers(false), readers(true), closing()]);
     seeds.extend([0, USES_KV].map(values));
     for flags in [0, USES_KV | USES_FORMAT_1] {
         seeds.extend([joining(flags), conviction(flags)]);
@@ -49,11 +49,6 @@ impl Seed {
 
     fn records(self, signer: usize, operation: Operation) -> Self {
         self.by(signer, &operation.to_bytes().expect("a valid operation"))
-    }
-
-    fn json(self, signer: usize, operation: Value) -> Self {
-        let bytes = Records::new().operation_from_json(&operation);
-        self.by(signer, &bytes.expect("a valid operation"))
     }
 
     fn ledger(self, signer: usize, operation: register::Operation) -> Self {
@@ -179,8 +174,9 @@ fn agreements() -> Vec<u8> {
         .0
 }
 
-/// Returns an input with a confidential space. Members cannot check grants, so any bytes will do.
-fn readers() -> Vec<u8> {
+/// Returns an input with a confidential space. Members check neither grants nor signatures, so any
+/// bytes will do.
+fn readers(is_signed: bool) -> Vec<u8> {
     let (prefix, key) = ("_private/a/", KEYS[0].identity.public());
     let grant = "07".repeat(112);
     let grants = |epoch| json!([{"reader": key, "generation": 0, "epoch": epoch, "grant": grant}]);
@@ -193,10 +189,23 @@ fn readers() -> Vec<u8> {
     let change =
         json!({"prefix": prefix, "revision": 0, "check": Digest([3; 32]), "grants": grants(2)});
     let envelope = [&[1, 2, 0, 0, 0][..], &[9; 144]].concat();
-    Seed::new(0)
-        .json(0, json!({"announce_reading_key": {"key": reading_key}}))
-        .json(0, json!({ "create_space": create }))
-        .json(0, json!({ "change_readers": change }))
+    let operations = [
+        (0x36, json!({"announce_reading_key": {"key": reading_key}})),
+        (0x37, json!({ "create_space": create })),
+        (0x38, json!({ "change_readers": change })),
+    ];
+    let add = |seed: Seed, (signed_tag, operation): (u8, Value)| {
+        let bytes = Records::new().operation_from_json(&operation);
+        let mut bytes = bytes.expect("a valid operation");
+        if is_signed {
+            bytes[0] = signed_tag;
+            bytes.extend([5; 64]);
+        }
+        seed.by(0, &bytes)
+    };
+    operations
+        .into_iter()
+        .fold(Seed::new(0), add)
         .by(0, &put(b"_private/a/1", &envelope))
         .queries(b"_private/a/1")
         .0
