@@ -302,6 +302,7 @@ export class Client {
       (await this.#opener.isConfidential(bytes(key))) && (await this.#keyring.find(bytes(key)));
     if (!view) return this.submit(operations.forget(key), once);
     await this.#keyring.pins.checkKey(view.space, bytes(key));
+    await this.#connection.guard().needForgettable(bytes(key));
     return this.submit(operations.forget(await this.#keyring.storedKey(view, bytes(key))), once);
   }
 
@@ -427,7 +428,7 @@ export class Client {
   async #storedValue(key) {
     const path = `v1/kv?certified=true&encoding=hex&key=${hex(bytes(key))}`;
     const prove = async (/** @type {Ask} */ ask) =>
-      this.verifier.value(await fetchProof(ask, this.verifier, path), key);
+      this.verifier.__unconfirmedValue(await fetchProof(ask, this.verifier, path), key);
     const inTree = () => this.#page({ name: "record", key: bytes(key), at: null }).then(valueIn);
     const hasTree = this.verifier.genesis.application === "records";
     const deadline = performance.now() + this.#members.timeoutMs;
@@ -706,7 +707,8 @@ export class Client {
       // Any proof will do: none is of a block to come, and a correct member gives its newest.
       const prove = async (/** @type {Ask} */ ask) => {
         const path = "v1/kv?certified=true&encoding=hex&key=00";
-        this.#saw(this.verifier.check(await fetchProof(ask, this.verifier, path)));
+        const proof = await fetchProof(ask, this.verifier, path);
+        this.#saw(this.verifier.__unconfirmedValue(proof, Uint8Array.of(0)));
       };
       try {
         await this.#members.several(convincing, prove, convincing);

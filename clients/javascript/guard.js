@@ -254,13 +254,20 @@ export class Guard {
   async #forget(key) {
     if (!looksPrivate(key)) return;
     await this.#refuseNearMiss(key);
-    if (!isPrivate(key)) return;
+    if (isPrivate(key)) await this.#privateKey(key, await this.needForgettable(key));
+  }
+
+  /**
+   * Returns the space of a key under `_private/`, or throws if it is not forgettable.
+   * @param {Uint8Array} key
+   */
+  async needForgettable(key) {
     const space = await this.#covering(key);
     if (!space?.forgettable) {
       const what = `${shown(key)} is not in a forgettable space, so nothing was sent`;
       throw new LedgerError("no_space", what, "Its values can only be deleted.");
     }
-    await this.#privateKey(key, space);
+    return space;
   }
 
   /**

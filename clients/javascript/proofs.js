@@ -99,6 +99,27 @@ export class Verifier {
    */
   check(proof, ...surplus) {
     checkNoSurplus("check(proof)", surplus);
+    const checked = this.#shown(proof);
+    const mayBeClosed = this.format >= 4 && this.genesis.application === "records";
+    need(
+      !(mayBeClosed && checked.kind === "value" && checked.value === null),
+      "the proof does not show that the key is absent, because the key may be closed",
+    );
+    return checked;
+  }
+
+  /**
+   * Like `value`, for our own callers, which confirm an absence with a query.
+   * @param {Proof} proof @param {import("./bytes.js").Data} key
+   */
+  __unconfirmedValue(proof, key) {
+    return valueOf(this.#shown(proof), key);
+  }
+
+  /**
+   * @param {Proof} proof @returns {ProvedTransaction | ProvedValue | ProvedPage | ProvedDisclosure}
+   */
+  #shown(proof) {
     return refusing("the proof is malformed", () => {
       const { file, fields } = canonical(proof);
       const { header, certificate, views = [], ...rest } = fields;
@@ -131,12 +152,7 @@ export class Verifier {
   /** @param {Proof} proof @param {import("./bytes.js").Data} key */
   value(proof, key, ...surplus) {
     checkNoSurplus("value(proof, key)", surplus);
-    const checked = this.check(proof);
-    // This is how `get` proves a key that is absent or closed.
-    const isGet = checked.kind === "page" && checked.query.name === "record" && !checked.query.at;
-    const proved = isGet ? valueIn(checked) : checked;
-    need(proved.kind === "value" && same(proved.key, bytes(key)), "the proof is for another key");
-    return proved;
+    return valueOf(this.check(proof), key);
   }
 
   /** @param {Proof} proof @param {import("./queries.js").Query} query */
@@ -402,6 +418,19 @@ function stateIn(proof, { state, height, timestamp_us }, application) {
     need(!isAhead, "the state is from before the height that was asked for");
   }
   return { kind: /** @type {const} */ ("page"), ...answer };
+}
+
+/**
+ * Returns the value of `key` that a verified proof shows.
+ * @param {ProvedTransaction | ProvedValue | ProvedPage | ProvedDisclosure} checked
+ * @param {import("./bytes.js").Data} key
+ */
+function valueOf(checked, key) {
+  // This is how `get` proves a key that is absent or closed.
+  const isGet = checked.kind === "page" && checked.query.name === "record" && !checked.query.at;
+  const proved = isGet ? valueIn(checked) : checked;
+  need(proved.kind === "value" && same(proved.key, bytes(key)), "the proof is for another key");
+  return proved;
 }
 
 /** Returns the value that the result of a `record` query shows. @param {ProvedPage} page */

@@ -148,7 +148,7 @@ pub use self::member_api::Api;
 #[doc(hidden)]
 pub use self::member_api::{StatusDetails, Surroundings};
 pub use self::members::Members;
-pub use self::proof_file::{ProofFile, check_proof_file};
+pub use self::proof_file::{ProofFile, check_proof_file, is_map_absence};
 pub use self::proposals::{AgreementEvent, AgreementStep};
 pub use self::records::Page;
 pub use self::resend_timer::{TIMEOUT_MS_MAX, TIMEOUT_MS_MIN};

@@ -9,6 +9,7 @@
 use std::collections::BTreeMap;
 use std::io::{BufRead, Read};
 
+use consortium_application::{Service, offers};
 use consortium_blocks::proof::{PROOF_BYTES_MAX, Proof, ProofError};
 use consortium_blocks::{Chance, Genesis, Step, ViewChain};
 use consortium_consensus::{ChoiceError, EngineChoice};
@@ -185,7 +186,21 @@ fn check_text(
              consensus engine guarantees",
         ));
     }
+    if genesis.version >= 4 && is_map_absence(&proof, &shown, genesis) {
+        return Err(unproved(
+            "the proof does not show that the key is absent, because the key may be closed",
+        ));
+    }
     Ok((proof, shown))
+}
+
+/// Returns whether `proof` shows only that a key is not in the Merkle map. That is also true of a
+/// closed key.
+#[doc(hidden)]
+pub fn is_map_absence(proof: &Proof, shown: &Shown, genesis: &Genesis) -> bool {
+    matches!(proof, Proof::State(it) if !it.key.is_empty())
+        && matches!(shown, Shown::State { value: None, .. })
+        && offers(genesis.parameters.application_name(), Service::Queries)
 }
 
 fn is_guaranteed(stated: Chance, genesis: &Genesis, members: usize) -> bool {

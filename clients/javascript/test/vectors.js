@@ -65,7 +65,7 @@ test("the chain id is of what a document says, with all 64 bits", () => {
     chainOf(JSON.stringify({ ...document, version: 3, parameters: { clients } }));
   const entry = Buffer.from("every client that a member names").toString("hex");
   assert.equal(admitting("members"), admitting({ listed: [entry] }));
-  for (const wrong of ["", "null", "{}", JSON.stringify({ ...document, version: 4 })]) {
+  for (const wrong of ["", "null", "{}", JSON.stringify({ ...document, version: 5 })]) {
     assert.throws(() => new Verifier(wrong), ProofError);
   }
   assert.throws(() => new Verifier(golden("genesis.json"), "00".repeat(32)), /another ledger/);

@@ -390,6 +390,7 @@ class Client:
         if opener.is_confidential(key):
             view = opener.find(key)
             opener.check_key(view, key)
+            Guard(self).need_forgettable(key)
             opener.pins.expire(erasable.PENDING, erasable.PENDING_SECONDS)
             key = opener.stored_key(view, key)
         return self.submit(b"\x13" + part(key), id=id)

@@ -234,12 +234,16 @@ class Guard:
         if not looks_private(key):
             return
         self._refuse_near_miss(key)
+        if key.startswith(PRIVATE):
+            self._private_key(key, self.need_forgettable(key))
+
+    def need_forgettable(self, key: bytes) -> Found:
+        """Returns the space of a key under `_private/`, or raises if it is not forgettable."""
         space = self._spaces.covering(key)
-        if key.startswith(PRIVATE) and not (space and space.forgettable):
+        if not (space and space.forgettable):
             what = f"{quoted(key)} is not in a forgettable space, so nothing was sent"
             raise Refused(422, "no_space", f"{what}: its values can only be deleted")
-        if key.startswith(PRIVATE):
-            self._private_key(key, space)
+        return space
 
     def _expected_space(self, key: bytes, space: Found | None) -> None:
         """Raises if this client has asked for a forgettable space for `key` that is not there."""

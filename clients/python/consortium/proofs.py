@@ -174,6 +174,11 @@ class Genesis:
             proof = read_proof(proof)
             need(proof["proof"] != DISCLOSURE, "this is a disclosure: use check_disclosure")
             shown = self._shown(proof, self.certified(proof))
+        if self.format >= 4 and self.parameters["application"] == "records":
+            need(
+                not isinstance(shown, Value) or shown.value is not None,
+                "the proof does not show that the key is absent, because the key may be closed",
+            )
         # This is how `Client.get` proves that a key is absent.
         is_get = isinstance(shown, Page) and shown.query == Query("record", shown.query.key)
         if isinstance(shown, Page) and is_get and not shown.items and self.format >= 4:

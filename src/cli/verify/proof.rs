@@ -9,7 +9,6 @@ use serde::Serialize;
 use super::{Found, Report, disclosure, statement};
 use crate::api::{Encoding, Outcome};
 use crate::application::records::check_answer;
-use crate::application::{Service, offers};
 use crate::blocks::proof::{PROOF_BYTES_MAX, Proof, StateProof};
 use crate::blocks::{Genesis, saved_text, time};
 use crate::cli::documents::{self, Document, kind_of};
@@ -102,17 +101,6 @@ pub(super) fn of_proof(path: &Path, genesis: &Genesis) -> Result<Report, Failure
         return Ok(report);
     }
     match file.and_then(|file| Ok((file.check()?, file))) {
-        Ok(((proof, shown), _))
-            if is_map_absence(&proof, &shown, genesis) && genesis.version >= 4 =>
-        {
-            report.next = Some("get a new proof with `consortium get KEY --proof FILE`");
-            report.faults.push(Found {
-                file: path.display().to_string(),
-                height: None,
-                what: "it does not prove that the key is absent, because the key may be closed"
-                    .into(),
-            });
-        }
         Ok(((proof, shown), file)) => {
             report.members = Some(proof.members_count(genesis));
             report.fill(&file, &proof, shown, genesis);
@@ -129,14 +117,6 @@ pub(super) fn of_proof(path: &Path, genesis: &Genesis) -> Result<Report, Failure
         }
     }
     Ok(report)
-}
-
-/// Returns whether `proof` shows only that a key is not in the Merkle map. That is also true of a
-/// closed key.
-fn is_map_absence(proof: &Proof, shown: &Shown, genesis: &Genesis) -> bool {
-    matches!(proof, Proof::State(it) if !it.key.is_empty())
-        && matches!(shown, Shown::State { value: None, .. })
-        && offers(genesis.parameters.application_name(), Service::Queries)
 }
 
 pub(super) const DISTRUST: &str = "do not trust this file; get a new proof from a member";
@@ -210,7 +190,7 @@ impl Report {
         self.time = Some(time::write(header.timestamp_us));
         (self.blocks, self.views) = (1, header.view.0 + 1);
         self.signatures = certificate.signatures.len() as u64 + file.signatures();
-        let is_map_absence = is_map_absence(proof, &shown, genesis);
+        let is_map_absence = consortium_client::is_map_absence(proof, &shown, genesis);
         self.proof = Some(match shown {
             Shown::Transaction(proved) => {
                 self.signatures += 1;

@@ -135,7 +135,8 @@ impl Keyring {
             space.is_some_and(|it| Space::has_stored_form(&it.prefix, it.names, key));
         let stored_key = match self.stored_key(key).await {
             Err(error) if may_be_stored && error.is_about_content() => None,
-            stored_key => Some(stored_key?),
+            Err(error) => return Err(self.why_not_erased(key, error).await),
+            Ok(stored_key) => Some(stored_key),
         };
         if let Some(stored_key) = stored_key {
             let query = Query::Get(stored_key.clone(), None);
@@ -144,6 +145,19 @@ impl Keyring {
             }
         }
         Ok(Bytes::copy_from_slice(key))
+    }
+
+    /// Replaces `error` if the space is not forgettable, because then no reader could erase `key`.
+    async fn why_not_erased(&self, key: &[u8], error: ConfidentialError) -> ConfidentialError {
+        let Ok(operation) = Operation::Forget(Bytes::copy_from_slice(key)).to_bytes() else {
+            return error;
+        };
+        match self.client().inspect(&operation.into()).await {
+            Err(ClientError::Refused { problem }) if problem.code == "no_space" => {
+                ClientError::Refused { problem }.into()
+            }
+            Ok(_) | Err(_) => error,
+        }
     }
 
     /// Returns whether `operation` names a key in a confidential and forgettable space.

@@ -61,7 +61,7 @@ fn save_proofs(scene: &mut Scene<'_>) {
 
     let (member, id) = (&scene.members[0], id.as_str().expect("an id"));
     let prove = |path: &str| fetch(member, &format!("/v1/{path}&certified=true"))["proof"].take();
-    for (name, path) in [("present", "kv?key=a/1"), ("absent", "kv?key=a/3")] {
+    for (name, path) in [("present", "kv?key=a/1"), ("absent", "record?key=a/3")] {
         let proof: Proof = serde_json::from_value(prove(path)).expect("a proof");
         fs::write(scene.place.path(name), proof.to_json()).expect("written");
     }
