@@ -11,7 +11,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use consortium_api::Submitted;
 use consortium_application::records::{
-    Agreement, ENVELOPE_SALT, Query, digest_in, sealed_stand_in, stand_in, with_size_class,
+    Agreement, ENVELOPE_SALT, Operation, Query, digest_in, sealed_stand_in, stand_in,
+    with_size_class,
 };
 use consortium_committee::Height;
 use consortium_confidential::{Names, Space};
