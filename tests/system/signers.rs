@@ -42,7 +42,7 @@ fn names_and_a_ballot_outlast_a_checkpoint_and_a_restart_and_a_vote_loosens_a_sp
     let place = Place::new();
     let json = |line: &str| place.json(&words(line));
     let dev = Dev::start(&place, &["--names", &NAMES.join(",")]);
-    assert_eq!(genesis(&place, "ledger"), (json!(3), json!("records")));
+    assert_eq!(genesis(&place, "ledger"), (json!(4), json!("records")));
     assert_eq!(
         json("client add billing --dir ledger/alice")["name"],
         "alice/billing"
@@ -140,7 +140,7 @@ fn members_are_called_as_asked_or_nothing_is_made() {
         ("--names everybody", "not a valid member name"),
         ("--names genesis.json", "not a valid member name"),
         ("--names alice,bob --members 3", "--names has 2"),
-        ("--names alice --format 4", "--format"),
+        ("--names alice --format 5", "--format"),
     ] {
         refused(&place, &format!("init --dir ledger {flags}"), says);
         assert!(!place.path("ledger").exists(), "{flags}");
