@@ -233,7 +233,9 @@ fn a_successor_goes_on_with_the_state_of_a_ledger_that_lost_two_of_four() {
     let again = ledger
         .place
         .run(&[&put[..], &["--api", &ledger.apis()]].concat());
-    assert_eq!(code(&again), 1, "{}", err(&again));
+    assert_eq!(code(&again), 0, "{}", err(&again));
+    let said = String::from_utf8_lossy(&again.stdout);
+    assert!(said.contains("has already succeeded"), "{said}");
     ledger.write(20);
     ledger.settle();
     let certified = ledger
