@@ -148,7 +148,7 @@ fn members_are_called_as_asked_or_nothing_is_made() {
     place.done(&words(
         "init --dir ledger --names alice,bob --application kv",
     ));
-    assert_eq!(genesis(&place, "ledger"), (json!(3), json!("kv")));
+    assert_eq!(genesis(&place, "ledger"), (json!(4), json!("kv")));
     assert!(place.path("ledger/bob/member.toml").exists());
     refused(&place, "start --dir ledger", "ledger/alice");
     refused(&place, "dev --dir ledger --names carol,dave", "alice,bob");
