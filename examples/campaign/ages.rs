@@ -45,7 +45,7 @@ const PUTS: usize = 1000;
 /// The number of transactions in flight.
 const UNDER_WAY: usize = 16;
 /// The number of starts of which the fastest counts, because other processes only add time.
-const STARTS: usize = 5;
+const STARTS: usize = 3;
 /// The number of entries of each period that are verified.
 const SAMPLES: u64 = 3;
 /// What the ledger charges for a version in addition to its key and value.
@@ -67,9 +67,14 @@ fn entry(period: u64, number: u64) -> (String, String) {
 struct Tenth {
     seconds: f64,
     processor_seconds: f64,
-    /// The sums of one sample for each period, taken when the period is full.
+    /// The largest of the samples that are taken when a period is full. A restart would hide a leak
+    /// from the later ones.
     resident_mib: f64,
+    /// The sum of those samples for the disk.
     disk_mib: f64,
+    /// The start time after each closing. One alone would depend on the merges that are due in the
+    /// database at that moment.
+    starts_seconds: Vec<f64>,
 }
 
 pub(crate) fn run(plan: &Plan, arguments: &Arguments) -> Value {
@@ -100,24 +105,28 @@ pub(crate) fn run(plan: &Plan, arguments: &Arguments) -> Value {
         for period in number * PERIODS_PER_TENTH..(number + 1) * PERIODS_PER_TENTH {
             let (begun, before) = (Instant::now(), members.processor_seconds(0));
             writer.fill(period, per_period);
-            tenth.resident_mib += members.resident_mib(0).unwrap_or_default() as f64;
+            let resident_mib = members.resident_mib(0).unwrap_or_default() as f64;
+            tenth.resident_mib = tenth.resident_mib.max(resident_mib);
             tenth.disk_mib += du(&members.at(0).dir.join("data")) as f64 / f64::from(1 << 20);
             close(&members, folder.path(), period);
             tenth.seconds += begun.elapsed().as_secs_f64();
             tenth.processor_seconds += members.processor_seconds(0) - before;
+            // A restart would hide a leak, so there is none between the two compared tenths.
+            if [1, 9].contains(&number) {
+                tenth.starts_seconds.push(start_seconds(&mut members));
+            }
         }
         let (periods, entries) = (
             PERIODS_PER_TENTH as f64,
             (PERIODS_PER_TENTH * per_period) as f64,
         );
-        // A restart would hide a leak, so there is none between the two tenths that are compared.
-        let start_seconds = [1, 9]
-            .contains(&number)
-            .then(|| start_seconds(&mut members));
+        let starts = &tenth.starts_seconds;
+        let start_seconds = (!starts.is_empty()).then(|| starts.iter().sum::<f64>() / periods);
         let facts = json!({
-            "resident_mib": tenth.resident_mib / periods,
+            "resident_mib": tenth.resident_mib,
             "disk_mib": tenth.disk_mib / periods,
             "start_seconds": start_seconds,
+            "starts_seconds": starts,
             "entries_per_second": entries / tenth.seconds,
             "processor_us_per_entry": tenth.processor_seconds * 1e6 / entries,
         });
