@@ -19,6 +19,8 @@ fn is_ambiguous(command: &str, option: &str) -> bool {
         | "schema" | "tables" => true,
         "may" => command == "client restore",
         "key" => command == "key",
+        "dry-run" => command == "space change",
+        "revision" => command.starts_with("rules"),
         // In these commands it is the member's own name, like the setting.
         "name" => !matches!(command, "key" | "member join"),
         _ => false,
@@ -35,6 +37,8 @@ fn can_be_meant(command: &str, option: &str, value: &str) -> bool {
         ("share", "for") | ("list" | "diff", "from") => true,
         // The signing key in a shell must not decide which file `key protect` changes.
         ("key", "key") => false,
+        // These options never had the short variable.
+        (_, "dry-run" | "revision") => false,
         ("tail", "format") | ("init", "clients") => !is_numeric,
         (_, "for" | "format" | "from" | "clients") => is_numeric,
         (_, "may") => value.contains('='),

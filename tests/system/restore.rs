@@ -145,7 +145,12 @@ fn verified(ledger: &Ledger, door: &str, old: &Value) {
     let state = ledger.place.path("new-3/genesis.state");
     crate::support::with_changed(
         &state,
-        |bytes| bytes[60] ^= 1,
+        |bytes| {
+            // The byte is in the name of the first transaction, which follows the ids.
+            let head = b"consortium state 1";
+            let start = bytes.windows(head.len()).position(|it| it == head);
+            bytes[start.expect("a state file") + 60] ^= 1;
+        },
         || {
             refused(
                 ledger,

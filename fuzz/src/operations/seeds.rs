@@ -158,14 +158,14 @@ fn agreements() -> Vec<u8> {
     let propose = Operation::Propose(proposal).to_bytes();
     let propose = propose.expect("a valid operation");
     let id = |height| Agreement::id_of(&KEYS[0].identity.public(), height, &propose);
-    let query = Query::Agreement(id(1)).to_bytes().expect("a valid query");
+    let query = Query::Agreement(id(2)).to_bytes().expect("a valid query");
     Seed::new(0)
-        .by(0, &propose)
-        .by(0, &propose)
         .records(0, Operation::CreateSpaceWith(Box::new(space)))
+        .by(0, &propose)
+        .by(0, &propose)
         .records(0, set_rules)
-        .records(1, Operation::Accept(id(1), order))
-        .records(1, Operation::Reject(id(2)))
+        .records(1, Operation::Accept(id(2), order))
+        .records(1, Operation::Reject(id(3)))
         .item(SIGNER, &query)
         .by(0, &propose)
         .queries(b"o/1")
