@@ -1,4 +1,4 @@
-//! What members store for a space that is both confidential and forgettable, and when they erase it.
+//! What members store for a space that is confidential and forgettable, and when they erase it.
 
 use std::io::Read;
 use std::net::TcpStream;

@@ -23,7 +23,8 @@ const CREATED: &str = "it was created after the proposal, so the agreement canno
 const REMOVED: &str = "a space was removed after the proposal, so the agreement cannot execute: \
                        reject it, and propose it again";
 const REWRITTEN: &str = "a version in a condition was written after the proposal, which predates \
-                         format 4, so the agreement cannot execute: reject it, and propose it again";
+                         format 4, so the agreement cannot execute: reject it, and propose \
+                         it again";
 
 impl Draft {
     /// Returns the key of the row that an open agreement has from format 4.

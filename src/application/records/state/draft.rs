@@ -16,8 +16,7 @@ use consortium_crypto::Digest;
 use consortium_lanes::Region;
 
 use super::counters::{Counters, Position};
-use super::retired::Retired;
-use super::spaces::Spaces;
+use super::ranges::{self, Retired};
 use super::waiting::{RowBuffer, Waiting};
 use crate::kv::{ENTRY_BYTES, STATE_BYTES_MAX};
 use crate::map::{Edit, Map};
@@ -90,7 +89,7 @@ pub(crate) struct Draft {
     pub(crate) digests: Option<Vec<ChangedDigest>>,
     /// [`ROWS_BYTES_MAX`], except in tests.
     pub(crate) rows_bytes_max: u64,
-    has_format_4: bool,
+    pub(super) has_format_4: bool,
     pub(super) retired: Retired,
     /// The size class that the operation which is executing has declared.
     pub(crate) declared_class: Option<SizeClass>,
@@ -282,11 +281,33 @@ impl Draft {
         self.set_head(key, &head);
     }
 
-    /// Removes a key with all its versions.
-    pub(crate) fn purge(&mut self, key: &[u8], mut head: Head, spaces: &Spaces) {
-        if self.has_format_4 {
-            self.retire(key, head.version.number, spaces);
-        }
+    /// Returns the row at which the lookup of a removed `key` starts, unless there are no ranges.
+    pub(crate) fn retired_row(&self, key: &[u8]) -> Option<Bytes> {
+        self.retired.row_of(key)
+    }
+
+    /// Returns a number that no removed version of `key` has exceeded.
+    pub(super) fn retired_number(&mut self, key: &[u8]) -> u64 {
+        self.range_of(ranges::bound(key)).map_or(0, |it| it.number)
+    }
+
+    /// Returns the range of removed keys that contains `key`.
+    pub(super) fn range_of(&mut self, key: &[u8]) -> Option<ranges::Range> {
+        let row = self.retired_row(key)?;
+        // This keeps the page in memory, because the next new key probably needs it too.
+        self.state.tree.find(&row).load(&mut self.cache);
+        let first = self.ranges(key, &rows::end_of(&[]), 1).pop();
+        first.filter(|range| range.low[..] <= *key)
+    }
+
+    /// Returns the first `count` ranges whose last keys lie from `start` to before `end`.
+    pub(super) fn ranges(&self, start: &[u8], end: &[u8], count: usize) -> Vec<ranges::Range> {
+        self.retired
+            .within(&self.state.tree, &self.rows, start..end, count)
+    }
+
+    /// Removes a key with all its versions, without remembering its version number.
+    pub(super) fn drop_key(&mut self, key: &[u8], mut head: Head) {
         while head.oldest < head.version.number {
             self.drop_oldest(key, &mut head);
         }

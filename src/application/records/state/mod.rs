@@ -5,6 +5,7 @@ pub(super) mod closings;
 pub(super) mod counters;
 pub(super) mod draft;
 pub(super) mod prefetch;
+mod ranges;
 mod readers;
 pub(super) mod removals;
 mod retired;

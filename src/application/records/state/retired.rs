@@ -15,64 +15,21 @@
 //!   at its end can later add one more.
 //! - The state depends on the constants, so they must not change.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Bound::{Included, Unbounded};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use consortium_confidential::PRIVATE;
 
 use super::draft::Draft;
+use super::ranges::{BOUND_BYTES_MAX, Range, bound};
 use super::spaces::Spaces;
-use crate::records::encoding::rows::{self, RETIRED, end_of};
+use crate::records::encoding::rows::{self, Head, RETIRED, end_of};
 
 /// The number of ranges in one region. They fill about one page at most.
 const RANGES_MAX: usize = 16;
-/// Ranges compare only this many bytes of a key, so they cover all keys that begin alike.
-const BOUND_BYTES_MAX: usize = 128;
 /// What precedes `MEMBER/` in the prefixes that are reserved for a member.
 const RESERVED_UNDER: [&str; 3] = ["", "_tables/", PRIVATE];
-
-#[derive(Clone, Debug)]
-struct Range {
-    low: Bytes,
-    /// The last key in the range.
-    high: Bytes,
-    number: u64,
-}
-
-impl Range {
-    fn read(row: &Bytes, body: &Bytes) -> Self {
-        let (number, low) = body
-            .split_first_chunk()
-            .expect("a stored range must decode");
-        Self {
-            low: body.slice_ref(low),
-            high: row.slice(1..),
-            number: u64::from_le_bytes(*number),
-        }
-    }
-}
-
-/// What a [`Draft`] keeps in memory about the ranges. It follows from the rows and the members.
-#[derive(Debug, Default)]
-pub(super) struct Retired {
-    /// Whether there is any range. Until then, a new key needs no lookup.
-    has_ranges: bool,
-    /// The ranges that have been set since the rows were last applied, by their last keys. They are
-    /// also among the buffered rows, but sorting all of those would slow down every put.
-    buffered: BTreeMap<Bytes, Range>,
-    members: BTreeSet<Arc<str>>,
-    /// The starts and ends of the members' reserved prefixes, in ascending order.
-    borders: Vec<Bytes>,
-}
-
-impl Retired {
-    /// Takes note that the buffered rows are now in the tree.
-    pub(super) fn on_apply(&mut self) {
-        self.buffered.clear();
-    }
-}
 
 impl Draft {
     /// Prepares the ranges for a block in which `members` have a vote.
@@ -97,19 +54,16 @@ impl Draft {
         }
     }
 
-    /// Returns the row at which the lookup of `key` starts, unless there are no ranges.
-    pub(crate) fn retired_row(&self, key: &[u8]) -> Option<Bytes> {
-        let has_ranges = self.retired.has_ranges;
-        has_ranges.then(|| rows::row(RETIRED, bound(key)))
-    }
-
-    /// Returns a number that no removed version of `key` has exceeded.
-    pub(super) fn retired_number(&mut self, key: &[u8]) -> u64 {
-        self.range_of(bound(key)).map_or(0, |range| range.number)
+    /// Removes a key with all its versions.
+    pub(crate) fn purge(&mut self, key: &[u8], head: Head, spaces: &Spaces) {
+        if self.has_format_4 {
+            self.retire(key, head.version.number, spaces);
+        }
+        self.drop_key(key, head);
     }
 
     /// Records that `key` is being removed, and that its last version had this `number`.
-    pub(super) fn retire(&mut self, key: &[u8], number: u64, spaces: &Spaces) {
+    fn retire(&mut self, key: &[u8], number: u64, spaces: &Spaces) {
         let key = bound(key);
         if self.retired_number(key) >= number {
             return;
@@ -187,33 +141,6 @@ impl Draft {
         (start, end)
     }
 
-    fn range_of(&mut self, key: &[u8]) -> Option<Range> {
-        let row = self.retired_row(key)?;
-        // This keeps the page in memory, because the next new key probably needs it too.
-        self.state.tree.find(&row).load(&mut self.cache);
-        let first = self.ranges(key, &end_of(&[]), 1).pop();
-        first.filter(|range| range.low[..] <= *key)
-    }
-
-    /// Returns the first `count` ranges whose last keys lie from `start` to before `end`.
-    fn ranges(&self, start: &[u8], end: &[u8], count: usize) -> Vec<Range> {
-        let (from, mut found) = (rows::row(RETIRED, start), Vec::new());
-        self.state.tree.scan_from(&from, &[RETIRED], |row, body| {
-            let is_within = row[1..] < *end;
-            if is_within && self.buffered_bytes(&row).is_none() {
-                found.push(Range::read(&row, &body));
-            }
-            is_within && found.len() < count
-        });
-        let buffered = &self.retired.buffered;
-        let later = buffered.range::<[u8], _>((Included(start), Unbounded));
-        let within = later.take_while(|(high, _)| high[..] < *end);
-        found.extend(within.map(|(_, range)| range.clone()).take(count));
-        found.sort_unstable_by(|one, other| one.high.cmp(&other.high));
-        found.truncate(count);
-        found
-    }
-
     fn set_range(&mut self, range: &Range) {
         self.retired.has_ranges = true;
         let high = range.high.clone();
@@ -231,8 +158,4 @@ fn last_before(border: &[u8]) -> Bytes {
         last.resize(BOUND_BYTES_MAX, u8::MAX);
     }
     last.into()
-}
-
-fn bound(key: &[u8]) -> &[u8] {
-    &key[..key.len().min(BOUND_BYTES_MAX)]
 }
