@@ -379,7 +379,25 @@ impl Client {
     async fn page(&self, request: &PageRequest) -> Result<Page, ClientError> {
         let (link, known) = (&self.shared.link(), self.shared.known_height());
         let prove = |member, limit| link.prover.page(member, request, limit);
-        let found = self.read_from(link, request.state(known), prove).await;
+        let unknown = &std::sync::OnceLock::new();
+        let noting = |member, limit| async move {
+            let page: Result<Page, AskError> = prove(member, limit).await;
+            if let Err(AskError::Problem(problem)) = &page
+                && problem.code == "unknown_path"
+            {
+                unknown.get_or_init(|| problem.clone());
+            }
+            page
+        };
+        let found = self.read_from(link, request.state(known), noting).await;
+        // A client may list fewer than f + 1 members, all of which run a release without
+        // signatures. It then treats everything as unsigned, which never passes in silence.
+        if let (Err(_), Query::Signatures(_), Some(problem)) =
+            (&found, &request.query, unknown.get())
+        {
+            let problem = problem.clone();
+            return Err(ClientError::Refused { problem });
+        }
         let is_closed = found.as_ref().is_err_and(ClientError::is_closed_key);
         let Some(asked) = &request.for_closing().filter(|_| is_closed) else {
             return found;
