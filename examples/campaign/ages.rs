@@ -48,7 +48,7 @@ const UNDER_WAY: usize = 16;
 const STARTS: usize = 3;
 /// The number of entries of each period that are verified.
 const SAMPLES: u64 = 3;
-/// What the ledger charges for a version in addition to its key and value.
+/// The bytes that the ledger charges for a version in addition to its key and value.
 const VERSION_BYTES: u64 = 128;
 /// The smallest size of a log file, so that the log is pruned in small steps.
 const LOG_FILE_MIB: u32 = 8;
@@ -62,7 +62,7 @@ fn entry(period: u64, number: u64) -> (String, String) {
     (key, format!("{period:02}-{number:029}"))
 }
 
-/// What was measured during one tenth.
+/// The measurements of one tenth of the run.
 #[derive(Default)]
 struct Tenth {
     seconds: f64,
@@ -192,7 +192,7 @@ fn scale_down(members: &Members, bytes: u64) -> u64 {
     };
     command(members, 0, "space create books/ --writers member-0");
     vote("member-0", bytes);
-    // Nobody uses the share of the unnamed keys, so it can take up all of the common room.
+    // No unnamed key writes here, so their share can take up all of the common room.
     let before = stored();
     let common = before["common"].as_u64().expect("a number");
     vote("--unnamed", account(&before, Value::Null, "share") + common);

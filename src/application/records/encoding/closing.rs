@@ -68,13 +68,13 @@ impl Phase {
     }
 }
 
-/// A prefix whose keys are frozen for ever.
+/// A prefix whose keys are permanently frozen.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Closing {
     /// The prefix.
     pub prefix: Bytes,
-    /// Who closed it. For joint owners, this is the last of them.
+    /// The signer that closed the prefix. For joint owners, this is the last of them.
     pub closed_by: Stamp,
     /// The account that pays for the record.
     pub account: String,
@@ -114,11 +114,11 @@ pub struct Confirmation {
     pub member: String,
     /// The time of the block in which it confirmed.
     pub time_us: u64,
-    /// Where the member has verified a copy, or `None` if it only agrees.
+    /// The location of the copy that the member has verified, or `None` if it only agrees.
     pub location: Option<String>,
 }
 
-/// What a closing has received from the voting members, and what it needs.
+/// The confirmations that a closing has from the voting members, and those that it needs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Consent {
