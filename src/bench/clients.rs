@@ -15,7 +15,7 @@ use consortium_crypto::{PublicKey, SecretKey};
 use tokio::sync::mpsc;
 
 use crate::load::{IN_FLIGHT_MAX, Service};
-use crate::workload::{FILL_VALUE, Workload};
+use crate::workload::Workload;
 use crate::{BenchError, Load, Pace};
 
 /// The maximum number of client keys.
@@ -125,13 +125,15 @@ impl Service for Clients {
     }
 
     async fn fill(&self, writer: usize, numbers: Range<u64>) -> Result<(), String> {
+        let value = self.shared.workload.fill_value();
         let keys = numbers.map(|number| self.shared.workload.fill_key(number));
         if self.shared.genesis.parameters.application_name() != "records" {
-            let puts = keys.map(|key| self.submit(writer, put(&key, FILL_VALUE)));
+            let puts = keys.map(|key| self.submit(writer, put(&key, value)));
             return futures_util::future::try_join_all(puts).await.map(drop);
         }
+        let value = Bytes::copy_from_slice(value);
         let transaction = keys.fold(records::Transaction::default(), |transaction, key| {
-            transaction.put(Bytes::copy_from_slice(&key), FILL_VALUE)
+            transaction.put(Bytes::copy_from_slice(&key), value.clone())
         });
         let operation = records::Operation::Transact(transaction).to_bytes();
         let operation = operation.map_err(|error| error.to_string())?;

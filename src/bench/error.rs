@@ -32,6 +32,8 @@ pub enum BenchError {
     NoMemberInRole,
     #[error("cannot fill the state: {0}")]
     Fill(String),
+    #[error("cannot remove the members' pages from the operating system's cache: {0}")]
+    Cold(std::io::Error),
     #[error("cannot create a thread or a socket: {0}")]
     System(io::Error),
     #[error("a client task panicked: {0}")]

@@ -24,7 +24,7 @@ use crate::etcd_client::{Connection, EtcdError};
 use crate::load::{Service, fill, measure};
 use crate::report::Figures;
 use crate::resource_usage::Gauge;
-use crate::workload::{FILL_VALUE, Workload};
+use crate::workload::Workload;
 use crate::{BenchError, Load, Progress, SubmitTo, TempDir};
 
 /// Three etcd members tolerate one failure, as four members of the ledger do.
@@ -129,7 +129,7 @@ impl Etcd {
     ) -> LocalBoxFuture<'a, Result<Figures, BenchError>> {
         Box::pin(async move {
             let mut writers = self.ready().await?;
-            fill(&writers, self.load.fill_keys).await?;
+            fill(&writers, &self.load).await?;
             if let SubmitTo::First(role) = submit_to {
                 let member = self.first_in_role(role).await?;
                 writers.connections = vec![writers.connections.swap_remove(member)];
@@ -243,7 +243,7 @@ impl Service for Writers {
 
     async fn fill(&self, _: usize, numbers: Range<u64>) -> Result<(), String> {
         let keys: Vec<_> = numbers.map(|it| self.workload.fill_key(it)).collect();
-        self.wait(self.connection().put_all(&keys, FILL_VALUE))
+        self.wait(self.connection().put_all(&keys, self.workload.fill_value()))
             .await
     }
 }
@@ -292,7 +292,10 @@ mod tests {
         if version(program).is_err() {
             return consortium_testing::skip("etcd is not installed");
         }
-        let load = Load::for_tests();
+        let load = Load {
+            fill_keys: 300,
+            ..Load::for_tests()
+        };
         let started = Etcd::start(program, load);
         let mut etcd = started.expect("it starts");
         let (pids, dir) = (etcd.pids(), etcd.dir.path().to_owned());
@@ -301,7 +304,7 @@ mod tests {
             let member = etcd.first_in_role(role).await;
             assert!(member.is_ok(), "{role:?}");
         }
-        fill(&*writers, 300).await.expect("it is filled");
+        fill(&*writers, &load).await.expect("it is filled");
         let outcome = drive(&writers, load.pace, load.length).await;
         let outcome = outcome.expect("it is loaded");
         assert_eq!(outcome.first_failure, None);

@@ -17,6 +17,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::audit::{STATUS_TIMEOUT, audit, newest_status};
 use crate::clients::{Acknowledged, Clients, Shared};
+use crate::cold::ColdPages;
 use crate::load::{FILL_WRITERS, Measured, drive, fill, measure};
 use crate::report::{Figures, Flooded, Report, ratio};
 use crate::resource_usage::Gauge;
@@ -94,6 +95,8 @@ impl<'a> Ledger<'a> {
         let chosen = self.chosen_members().await?;
         let clients = Arc::new(Clients::new(shared, load, &self.apis[chosen.clone()])?);
         let gauge = Gauge::of(self);
+        let cold = load.is_cold.then(|| ColdPages::start(&gauge.dirs));
+        let _cold = cold.transpose().map_err(BenchError::Cold)?;
         let mut checkpoints = BTreeSet::new();
         let measured = tokio::select! {
             measured = measure(&clients, load, &gauge, profile, progress) => measured?,
@@ -142,7 +145,7 @@ impl<'a> Ledger<'a> {
             ..*load
         };
         let (clients, start) = (Clients::new(shared, &filling, &self.apis)?, Instant::now());
-        fill(&clients, load.fill_keys).await?;
+        fill(&clients, load).await?;
         Ok(Some(start.elapsed().as_secs_f64()))
     }
 

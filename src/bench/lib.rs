@@ -11,6 +11,7 @@
 
 mod audit;
 mod clients;
+mod cold;
 mod error;
 pub mod etcd;
 mod etcd_client;

@@ -16,6 +16,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::resource_usage::{Gauge, Reading};
+use crate::workload::fill_record_bytes;
 use crate::{BenchError, Keys, Profile};
 
 /// The maximum number of writes in flight when writes are sent at a fixed rate (an open loop).
@@ -23,8 +24,10 @@ use crate::{BenchError, Keys, Profile};
 pub(crate) const IN_FLIGHT_MAX: usize = 16_384;
 /// The number of requests in flight while the state is filled.
 pub(crate) const FILL_WRITERS: u32 = 32;
-/// The number of records in each of those requests. etcd accepts no more by default.
-const FILL_RECORDS: u64 = 128;
+/// The maximum number of records in each of those requests. etcd accepts no more by default.
+const FILL_RECORDS: usize = 128;
+/// Requests with large records contain only about this many bytes.
+const FILL_REQUEST_BYTES: usize = 64 << 10;
 /// The number of attempts at such a request before the measurement fails, and the pause between two
 /// attempts.
 const FILL_ATTEMPTS: u32 = 20;
@@ -51,6 +54,8 @@ pub struct Load {
     pub seed: u64,
     /// The number of records that are written before the warm-up.
     pub fill_keys: u64,
+    /// Whether those records have `size_bytes` too, and a ledger must read them from disk.
+    pub is_cold: bool,
     /// The maximum number of transactions that share one signature. It does not apply to etcd.
     pub batch_signature: usize,
     /// The stage that a transaction must reach to be acknowledged. It does not apply to etcd.
@@ -73,6 +78,7 @@ impl Load {
             keys: Keys::Random,
             seed: 1,
             fill_keys: 0,
+            is_cold: false,
             batch_signature: 1,
             wait: Wait::Durable,
             timeout: Duration::from_secs(30),
@@ -108,6 +114,8 @@ pub(crate) struct Outcome<T> {
     pub(crate) committed: Vec<T>,
     /// The latencies of the committed writes. [`measure`] sorts them.
     pub(crate) latencies_us: Vec<u64>,
+    /// The times at which the committed writes were acknowledged.
+    acknowledged: Vec<Instant>,
     pub(crate) failed: u64,
     pub(crate) first_failure: Option<String>,
 }
@@ -118,14 +126,18 @@ pub(crate) struct Measured<T> {
     pub(crate) before: Reading,
     pub(crate) after: Reading,
     pub(crate) took: Duration,
+    /// The number of writes that were acknowledged in each whole second of the load.
+    pub(crate) by_second: Vec<u64>,
 }
 
-/// Writes the `count` records that the state should hold before a measurement.
-pub(crate) async fn fill(service: &impl Service, count: u64) -> Result<(), BenchError> {
+/// Writes the records that the state should hold before `load` is measured.
+pub(crate) async fn fill(service: &impl Service, load: &Load) -> Result<(), BenchError> {
+    let count = load.fill_keys;
+    let at_once = (FILL_REQUEST_BYTES / fill_record_bytes(load)).clamp(1, FILL_RECORDS);
     let write = async |writer: usize| {
-        let firsts = (0..count).step_by(FILL_RECORDS as usize);
+        let firsts = (0..count).step_by(at_once);
         for first in firsts.skip(writer).step_by(FILL_WRITERS as usize) {
-            let numbers = first..count.min(first + FILL_RECORDS);
+            let numbers = first..count.min(first + at_once as u64);
             let mut attempts = 1;
             while let Err(error) = service.fill(writer, numbers.clone()).await {
                 if attempts == FILL_ATTEMPTS {
@@ -166,11 +178,24 @@ pub(crate) async fn measure<S: Service>(
         recording.draw().await?;
     }
     Ok(Measured {
+        by_second: count_by_second(&outcome.acknowledged, start, load.length),
         outcome,
         before,
         after,
         took,
     })
+}
+
+/// Counts the `times` in each whole second of `length` from `start`. Later ones are left out,
+/// because the load has already stopped by then.
+fn count_by_second(times: &[Instant], start: Instant, length: Duration) -> Vec<u64> {
+    let mut counts = vec![0; length.as_secs() as usize];
+    for time in times {
+        if let Some(count) = counts.get_mut((*time - start).as_secs() as usize) {
+            *count += 1;
+        }
+    }
+    counts
 }
 
 async fn report_progress(mut progress: Progress<'_>, length: Duration) -> Infallible {
@@ -209,7 +234,7 @@ async fn closed_loop<S: Service>(
             while sent < end {
                 let result = service.put(writer).await;
                 let now = Instant::now();
-                outcome.add(result.map(|id| (id, now - sent)));
+                outcome.add(result.map(|id| (id, sent..now)));
                 sent = now;
                 // A write that fails at once must not keep the thread from the other tasks.
                 tokio::task::coop::consume_budget().await;
@@ -249,7 +274,7 @@ async fn open_loop<S: Service>(
         tasks.spawn(async move {
             let result = service.put(number).await;
             drop(permit);
-            result.map(|id| (id, due.elapsed()))
+            result.map(|id| (id, due..Instant::now()))
         });
         while let Some(done) = tasks.try_join_next() {
             outcome.add(done?);
@@ -267,6 +292,7 @@ impl<T> Default for Outcome<T> {
             submitted: 0,
             committed: Vec::new(),
             latencies_us: Vec::new(),
+            acknowledged: Vec::new(),
             failed: 0,
             first_failure: None,
         }
@@ -278,14 +304,17 @@ impl<T> Outcome<T> {
         self.submitted += other.submitted;
         self.committed.extend(other.committed);
         self.latencies_us.extend(other.latencies_us);
+        self.acknowledged.extend(other.acknowledged);
         self.failed += other.failed;
         self.first_failure = self.first_failure.take().or(other.first_failure);
     }
 
-    fn add(&mut self, result: Result<(T, Duration), String>) {
+    fn add(&mut self, result: Result<(T, Range<Instant>), String>) {
         self.submitted += 1;
         match result {
-            Ok((id, took)) => {
+            Ok((id, time)) => {
+                let took = time.end - time.start;
+                self.acknowledged.push(time.end);
                 self.committed.push(id);
                 let us = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
                 self.latencies_us.push(us);
@@ -295,5 +324,18 @@ impl<T> Outcome<T> {
                 self.first_failure.get_or_insert(error);
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_second_without_acknowledgements_counts_but_an_incomplete_one_does_not() {
+        let start = Instant::now();
+        let times = [0, 999, 2_000, 3_100].map(|ms| start + Duration::from_millis(ms));
+        let counts = count_by_second(&times, start, Duration::from_millis(3_500));
+        assert_eq!(counts, [2, 0, 1]);
     }
 }

@@ -23,6 +23,8 @@ pub struct Report {
     pub figures: Figures,
     pub log_bytes_per_tx: Option<f64>,
     pub table_bytes_per_tx: Option<f64>,
+    /// The bytes that one member writes to disk for each byte that was committed.
+    pub write_amplification: Option<f64>,
     pub fsyncs_per_second: Option<f64>,
     pub lost: u64,
     pub duplicated: u64,
@@ -81,8 +83,15 @@ pub struct Figures {
     pub submitted: u64,
     pub committed: u64,
     pub committed_per_second: f64,
+    /// The number of commits in each whole second, the lowest of them, and its ratio to their mean.
+    pub committed_by_second: Vec<u64>,
+    pub worst_second: Option<u64>,
+    pub worst_second_ratio: Option<f64>,
     pub latency_ms: Latency,
     pub cpu_us_per_tx: Cpu,
+    /// The bytes that all servers together write to and read from disk for one transaction.
+    pub disk_written_bytes_per_tx: Option<f64>,
+    pub disk_read_bytes_per_tx: Option<f64>,
     pub rss_max_mib: Option<f64>,
     /// The number of submissions that were rejected or timed out.
     pub failed: u64,
@@ -168,6 +177,10 @@ impl Report {
             fill_keys: load.fill_keys,
             log_bytes_per_tx: per_tx.log_bytes,
             table_bytes_per_tx: per_tx.table_bytes,
+            write_amplification: ratio(
+                figures.disk_written_bytes_per_tx,
+                Some((members * load.size_bytes) as f64),
+            ),
             fsyncs_per_second: grown(before.syncs, after.syncs).map(|s| s / figures.seconds),
             refusals: grown(before.refusals, after.refusals),
             leader_changes: grown(before.regency, after.regency),
@@ -185,19 +198,27 @@ impl Figures {
             before,
             after,
             took,
+            by_second,
         } = measured;
         let committed = outcome.committed.len() as u64;
         let per_tx = |from, to| per_tx(committed, from, to);
+        let worst_second = by_second.iter().min().copied();
+        let mean = by_second.iter().sum::<u64>() as f64 / by_second.len().max(1) as f64;
         Self {
             seconds: took.as_secs_f64(),
             submitted: outcome.submitted,
             committed,
             committed_per_second: committed as f64 / took.as_secs_f64(),
+            committed_by_second: by_second.clone(),
+            worst_second,
+            worst_second_ratio: ratio(worst_second.map(|count| count as f64), Some(mean)),
             latency_ms: Latency::of(&outcome.latencies_us),
             cpu_us_per_tx: Cpu {
                 members: per_tx(before.members_us, after.members_us),
                 clients: per_tx(before.own_us, after.own_us),
             },
+            disk_written_bytes_per_tx: per_tx(before.disk_written_bytes, after.disk_written_bytes),
+            disk_read_bytes_per_tx: per_tx(before.disk_read_bytes, after.disk_read_bytes),
             rss_max_mib: after.rss_max_mib,
             failed: outcome.failed,
             first_failure: outcome.first_failure.clone(),

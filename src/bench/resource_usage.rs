@@ -30,6 +30,9 @@ pub(crate) struct Reading {
     /// The processor time of the calling thread, on which the clients run.
     pub(crate) own_us: Option<f64>,
     pub(crate) rss_max_mib: Option<f64>,
+    /// The bytes that the servers have made the disk write and read.
+    pub(crate) disk_written_bytes: Option<f64>,
+    pub(crate) disk_read_bytes: Option<f64>,
     pub(crate) log_bytes: Option<f64>,
     pub(crate) table_bytes: Option<f64>,
     pub(crate) syncs: Option<f64>,
@@ -83,6 +86,8 @@ impl Gauge {
                 .map(|all| all.iter().sum()),
             own_us: processor_us("/proc/thread-self/stat"),
             rss_max_mib: rss.max_by(f64::total_cmp),
+            disk_written_bytes: self.io_counter("write_bytes:"),
+            disk_read_bytes: self.io_counter("read_bytes:"),
             log_bytes: sum(&texts, "log_appended_bytes", ""),
             table_bytes: bytes(|path| !is_log(path)),
             syncs: sum(&texts, "fsync", ""),
@@ -95,6 +100,13 @@ impl Gauge {
             regency: highest(&texts, "consortium_regency"),
             threads: threads::read(&self.pids),
         }
+    }
+
+    /// Sums a line of `/proc/PID/io` over all servers.
+    fn io_counter(&self, name: &str) -> Option<f64> {
+        let counts = self.pids.iter().map(|pid| proc_number(*pid, "io", name));
+        let sum: Option<f64> = counts.sum();
+        sum.filter(|_| !self.pids.is_empty())
     }
 
     async fn metrics(&self) -> Vec<String> {
@@ -139,10 +151,14 @@ pub(crate) fn ticks(stat: &str) -> Option<f64> {
 }
 
 fn rss_max_mib(pid: u32) -> Option<f64> {
-    let text = fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
-    let line = text.lines().find_map(|line| line.strip_prefix("VmHWM:"))?;
-    let kib: f64 = line.split_whitespace().next()?.parse().ok()?;
-    Some(kib / 1_024.0)
+    proc_number(pid, "status", "VmHWM:").map(|kib| kib / 1_024.0)
+}
+
+/// Returns the number that follows `name` in the file `/proc/PID/FILE`.
+fn proc_number(pid: u32, file: &str, name: &str) -> Option<f64> {
+    let text = fs::read_to_string(format!("/proc/{pid}/{file}")).ok()?;
+    let line = text.lines().find_map(|line| line.strip_prefix(name))?;
+    line.split_whitespace().next()?.parse().ok()
 }
 
 /// Returns the disk space that is allocated to the files under `dir` for which `part` is true.

@@ -10,8 +10,8 @@ const KEY_BYTES: usize = 40;
 const FRAME_BYTES: usize = 9 + KEY_BYTES;
 /// The size of the smallest operation, whose value has one byte.
 pub const SIZE_BYTES_MIN: usize = FRAME_BYTES + 1;
-/// The value of the records that fill the state beforehand. With its key, each has 100 bytes.
-pub(crate) const FILL_VALUE: &[u8] = &[b'f'; 100 - KEY_BYTES];
+/// The size of the key and value of a record that fills the state beforehand.
+const FILL_RECORD_BYTES: usize = 100;
 /// The records that fill the state are numbered from here, so that no new key replaces one.
 const FILL_FIRST: u64 = 1 << 63;
 
@@ -28,6 +28,15 @@ pub enum Keys {
     Existing,
 }
 
+/// Returns the size of the key and value of each record that fills the state for `load`.
+pub(crate) fn fill_record_bytes(load: &Load) -> usize {
+    if load.is_cold {
+        load.size_bytes - FRAME_BYTES + KEY_BYTES
+    } else {
+        FILL_RECORD_BYTES
+    }
+}
+
 /// Generates records of a fixed size. Clones continue the same series.
 #[derive(Clone, Debug)]
 pub(crate) struct Workload {
@@ -35,6 +44,7 @@ pub(crate) struct Workload {
     keys: Keys,
     fill_keys: u64,
     value: Arc<[u8]>,
+    fill_value: Arc<[u8]>,
     next: Arc<AtomicU64>,
 }
 
@@ -51,6 +61,7 @@ impl Workload {
             keys: load.keys,
             fill_keys: load.fill_keys,
             value: letters.collect(),
+            fill_value: vec![b'f'; fill_record_bytes(load) - KEY_BYTES].into(),
             next: Arc::default(),
         })
     }
@@ -66,6 +77,11 @@ impl Workload {
     /// Returns the key of one of the records that fill the state.
     pub(crate) fn fill_key(&self, number: u64) -> Key {
         self.key(Keys::Random, FILL_FIRST + number)
+    }
+
+    /// Returns the value of the records that fill the state.
+    pub(crate) fn fill_value(&self) -> &[u8] {
+        &self.fill_value
     }
 
     fn key(&self, keys: Keys, number: u64) -> Key {

@@ -30,6 +30,9 @@ pub(crate) struct BenchArgs {
     /// Write this many records of 100 bytes under random keys before the measurement.
     #[arg(long, value_name = "N", default_value_t = 0)]
     pub(crate) fill: u32,
+    /// Make the members read the records of --fill from disk. Those records then have --size bytes.
+    #[arg(long)]
+    pub(crate) cold: bool,
     /// Take a checkpoint after this many MiB of operations [default: 1024].
     #[arg(long, value_name = "MIB", value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) checkpoint_mib: Option<u32>,

@@ -100,6 +100,7 @@ async fn measure(common: &Common, args: &BenchArgs) -> Result<(), Failure> {
             },
             seed: u64::from_le_bytes(consortium_admin::random()?),
             fill_keys: args.fill.into(),
+            is_cold: args.cold,
             batch_signature: args.batch_signature.into(),
             wait: args.wait.into(),
             timeout: seconds(common.timeout, "--timeout")?,
@@ -157,6 +158,7 @@ async fn measure(common: &Common, args: &BenchArgs) -> Result<(), Failure> {
 fn check_new_ledger_options(args: &BenchArgs, is_running: bool) -> Result<(), Failure> {
     let options = [
         ("--checkpoint-mib", args.checkpoint_mib.is_some()),
+        ("--cold", args.cold),
         ("--round-trip-ms", args.round_trip_ms.is_some()),
         ("--program", args.program.is_some()),
         ("--baseline", args.baseline.is_some()),
@@ -164,6 +166,11 @@ fn check_new_ledger_options(args: &BenchArgs, is_running: bool) -> Result<(), Fa
     if let Some((option, _)) = options.iter().find(|(_, is_given)| is_running && *is_given) {
         let what = format!("{option} needs a new ledger, but --api or --dir selects a running one");
         return Err(Failure::usage(what, "omit one of these options"));
+    }
+    if args.cold && (args.fill == 0 || args.application != "records") {
+        let what = "--cold needs a state of `records` that is larger than a member's cache";
+        let next = "add --application records --fill 600000, for example";
+        return Err(Failure::usage(what, next));
     }
     let can_be_delayed = |members| (2..=DELAYED_MEMBERS_MAX).contains(members);
     if args.round_trip_ms.is_some() && !args.members.iter().all(can_be_delayed) {
@@ -358,6 +365,7 @@ impl From<BenchError> for Failure {
             }
             BenchError::NoMemberInRole => "use --submit-to any",
             BenchError::Fill(_) => "lower --fill, or raise --timeout",
+            BenchError::Cold(_) => "omit --cold, which needs Linux and a page file",
             BenchError::System(_) => {
                 "raise the limits on threads and open files (`ulimit -u` and `ulimit -n`)"
             }

@@ -9,6 +9,12 @@ use crate::cli::output::{pairs, table};
 /// Threads that use less than this share of the processor time are merged into one row.
 const SHARE_MIN: f64 = 0.01;
 
+/// The figures that a comparison shows in addition to [`COMPARED`].
+const ALSO_COMPARED: [Compared; 2] = [
+    ("worst_second_ratio", |f| f.worst_second_ratio),
+    ("disk_written_per_tx", |f| f.disk_written_bytes_per_tx),
+];
+
 /// Formats the whole report as text.
 pub(crate) fn text(report: &Report) -> String {
     let mut text = format!("{}\n\n{}", summary(report), costs(&report.per_tx));
@@ -31,11 +37,15 @@ pub(crate) fn text(report: &Report) -> String {
 
 /// Formats the figures of `report` beside those of the system `name`, after an empty line.
 fn comparison(report: &Report, name: &str, theirs: &Figures) -> String {
-    let rows = COMPARED.map(|(name, figure)| {
-        let (ours, theirs) = (figure(&report.figures), figure(theirs));
-        let ratio = number(ratio(ours, theirs));
-        vec![name.to_owned(), number(ours), number(theirs), ratio]
-    });
+    let rows = COMPARED
+        .iter()
+        .chain(&ALSO_COMPARED)
+        .map(|&(name, figure)| {
+            let (ours, theirs) = (figure(&report.figures), figure(theirs));
+            let ratio = number(ratio(ours, theirs));
+            vec![name.to_owned(), number(ours), number(theirs), ratio]
+        });
+    let rows = Vec::from_iter(rows);
     let ours = format!("ledger of {}", report.members);
     format!("\n\n{}", table(&["beside", &ours, name, "ratio"], &rows))
 }
@@ -50,6 +60,10 @@ fn summary(report: &Report) -> String {
             l.p50, l.p95, l.p99, l.max
         )
     };
+    let worst_second = match (f.worst_second, f.worst_second_ratio) {
+        (Some(count), Some(ratio)) => format!("{count} ({ratio:.2} of the mean)"),
+        (None, _) | (_, None) => "-".into(),
+    };
     let mut rows = vec![
         ("mode", report.mode.to_owned()),
         ("members", report.members.to_string()),
@@ -62,12 +76,16 @@ fn summary(report: &Report) -> String {
             "committed_per_second",
             format!("{:.0}", f.committed_per_second),
         ),
+        ("worst_second", worst_second),
         ("latency_ms", latency(&f.latency_ms)),
         ("cpu_us_per_tx members", number(f.cpu_us_per_tx.members)),
         ("cpu_us_per_tx clients", number(f.cpu_us_per_tx.clients)),
         ("rss_max_mib", number(f.rss_max_mib)),
         ("log_bytes_per_tx", number(report.log_bytes_per_tx)),
         ("table_bytes_per_tx", number(report.table_bytes_per_tx)),
+        ("disk_written_per_tx", count(f.disk_written_bytes_per_tx)),
+        ("disk_read_per_tx", count(f.disk_read_bytes_per_tx)),
+        ("write_amplification", number(report.write_amplification)),
         ("fsyncs_per_second", number(report.fsyncs_per_second)),
         ("lost", report.lost.to_string()),
         ("duplicated", report.duplicated.to_string()),
@@ -214,6 +232,7 @@ mod tests {
                 clients: None,
             },
             rss_max_mib: Some(50.0),
+            worst_second_ratio: Some(0.8),
             ..Figures::default()
         }
     }
@@ -238,7 +257,7 @@ mod tests {
     fn the_comparison_with_etcd_shows_ratios() {
         let text = text(&report(4));
         let lines: Vec<&str> = text.lines().collect();
-        let beside = &lines[lines.len() - 6..];
+        let beside = &lines[lines.len() - 8..];
         let expected = [
             "BESIDE                LEDGER OF 4  ETCD OF 3  RATIO",
             "committed_per_second  500          1000       0.50",
@@ -246,6 +265,8 @@ mod tests {
             "p99_ms                3.00         3.00       1.00",
             "cpu_us_per_tx         300          200        1.50",
             "rss_max_mib           50.0         50.0       1.00",
+            "worst_second_ratio    0.80         0.80       1.00",
+            "disk_written_per_tx   -            -          -",
         ];
         assert_eq!(beside, expected, "{text}");
     }

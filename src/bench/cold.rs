@@ -1,0 +1,58 @@
+//! Makes the members read their state from disk, as they must if it is larger than the memory.
+//!
+//! Filling the machine's memory would take far too long, so a thread instead keeps removing the
+//! members' page files from the operating system's cache.
+
+use std::fs::File;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
+use std::time::Duration;
+
+/// The page file of `records`, relative to a member's directory.
+const PAGE_FILE: &str = "data/tables/pages";
+/// Only a few per cent of a large state are read in this time, so most reads miss the cache.
+const INTERVAL: Duration = Duration::from_secs(1);
+
+/// Keeps the page files out of the operating system's cache until it is dropped.
+pub(crate) struct ColdPages {
+    _stop: Sender<()>,
+}
+
+impl ColdPages {
+    /// Starts the thread for the members in `dirs`. Fails if one of them has no page file.
+    pub(crate) fn start(dirs: &[PathBuf]) -> io::Result<Self> {
+        let files = dirs.iter().map(|dir| open_clean(&dir.join(PAGE_FILE)));
+        let files = files.collect::<io::Result<Vec<_>>>()?;
+        files.iter().try_for_each(uncache)?;
+        let (stop, stopped) = channel();
+        let repeat = move || {
+            while stopped.recv_timeout(INTERVAL) == Err(RecvTimeoutError::Timeout) {
+                // The same call has already succeeded once.
+                files.iter().try_for_each(uncache).ok();
+            }
+        };
+        std::thread::Builder::new()
+            .name("cold".into())
+            .spawn(repeat)?;
+        Ok(Self { _stop: stop })
+    }
+}
+
+/// Opens and syncs a file, because the cache drops only pages that have been written to disk.
+fn open_clean(path: &Path) -> io::Result<File> {
+    let file = File::open(path)?;
+    file.sync_data()?;
+    Ok(file)
+}
+
+#[cfg(target_os = "linux")]
+fn uncache(file: &File) -> io::Result<()> {
+    use rustix::fs::{Advice, fadvise};
+    Ok(fadvise(file, 0, None, Advice::DontNeed)?)
+}
+
+#[cfg(not(target_os = "linux"))]
+fn uncache(_: &File) -> io::Result<()> {
+    Err(io::ErrorKind::Unsupported.into())
+}
