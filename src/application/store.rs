@@ -44,6 +44,14 @@ pub trait Store: Debug + Send + Sync {
     fn cache_bytes(&self) -> Option<usize> {
         None
     }
+
+    /// Runs `job`, which moves a few pages from the cache to this store. A store with a thread of
+    /// its own runs it there, so that execution does not wait for the disk. It must then run every
+    /// job, and block the caller while several wait, because their pages are still in memory.
+    #[doc(hidden)]
+    fn offload(&self, job: Box<dyn FnOnce() + Send>) {
+        job();
+    }
 }
 
 /// A handle to bytes in a [`Store`]. Dropping it frees their space.
@@ -54,6 +62,11 @@ pub trait Stored: Debug + Send + Sync {
     ///
     /// Fails if the disk cannot be read or the data is corrupt.
     fn read(&self) -> io::Result<Bytes>;
+
+    /// Tells the store that [`Stored::read`] will probably be called soon, so that it can start to
+    /// fetch the bytes. This must not wait for the disk.
+    #[doc(hidden)]
+    fn announce(&self) {}
 
     /// Returns the address with which a later process can claim these bytes.
     #[doc(hidden)]
