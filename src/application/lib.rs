@@ -52,7 +52,7 @@ pub use self::services::{KeyAccess, Reach, Service};
 pub use self::store::{PageAddress, Paged, Pieces, PutEntry, SavedEntries, SavedEntry};
 pub use self::store::{Store, Stored};
 #[doc(hidden)]
-pub use self::tree::Piece;
+pub use self::tree::{Piece, UnstoredPages};
 pub use self::usage::{ResourceUse, Usage};
 
 /// The part of a block that an application executes.

@@ -97,6 +97,11 @@ impl Leaf {
         }
     }
 
+    /// Returns the size of the page, which is that of its rows and the kind byte.
+    pub(super) fn page_bytes(&self) -> usize {
+        self.bytes as usize + 1
+    }
+
     /// Returns the key of the only row, if the leaf is oversized.
     pub(super) fn long_key(&self) -> Option<&[u8]> {
         self.long.as_ref().map(|long| &long.key[..])

@@ -43,6 +43,7 @@ use self::node::{Child, Leaf, Node};
 pub(crate) use self::page::{BODY, Page, read_row, write_row};
 pub use self::pieces::Piece;
 pub(crate) use self::pins::Pin;
+pub use self::saved::UnstoredPages;
 pub(crate) use self::saved::{Directory, NODE};
 pub use self::walk::Fetch;
 pub(crate) use self::walk::{Missing, Walk};

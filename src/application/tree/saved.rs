@@ -10,6 +10,7 @@
 //! entries in time proportional to their number.
 
 use std::cmp::Ordering;
+use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
 
@@ -30,7 +31,55 @@ const LEAVES_AT_ONCE: usize = 256;
 /// The lower bound of a node, and the new node or `None` if there is no such node any more.
 type Changed = (Bytes, Option<Node>);
 
+/// The pages that saving an image would write, for a member that writes them gradually first.
+#[derive(Debug, Default)]
+pub struct UnstoredPages {
+    leaves: VecDeque<Arc<Leaf>>,
+    bytes: usize,
+}
+
+impl UnstoredPages {
+    /// Returns the size of the remaining pages, including any that an eviction has stored since.
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Returns whether no page remains.
+    pub fn is_empty(&self) -> bool {
+        self.leaves.is_empty()
+    }
+
+    /// Writes the next pages together: as many as fit in `bytes_max`, but at least one.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the store does. The pages then remain.
+    pub fn write(&mut self, bytes_max: usize, store: &dyn Store) -> io::Result<()> {
+        let (mut count, mut written) = (0, 0);
+        for leaf in &self.leaves {
+            let more = leaf.handle().map_or(leaf.page_bytes(), |_| 0);
+            if written > 0 && written + more > bytes_max {
+                break;
+            }
+            (count, written) = (count + 1, written + more);
+        }
+        Leaf::store_all(self.leaves.range(..count).map(|leaf| &**leaf), store)?;
+        let done = self.leaves.drain(..count);
+        self.bytes -= done.map(|leaf| leaf.page_bytes()).sum::<usize>();
+        Ok(())
+    }
+}
+
 impl Tree {
+    /// Returns the pages that [`Tree::save`] would write, in key order.
+    pub(crate) fn unstored(&self, saved: Option<&Self>) -> UnstoredPages {
+        let changes = self.changes_since(saved).swap_remove(0);
+        let leaves = changes.iter().filter_map(|(_, it)| leaf_of(it.as_ref()?));
+        let leaves = VecDeque::from_iter(leaves.filter(|it| it.handle().is_none()).cloned());
+        let bytes = leaves.iter().map(|leaf| leaf.page_bytes()).sum();
+        UnstoredPages { leaves, bytes }
+    }
+
     /// Writes the leaves that are not in `store` yet, and passes the directory entries that differ
     /// from those of the tree `saved` to `put`.
     pub(crate) fn save(
@@ -45,7 +94,7 @@ impl Tree {
                 let leaves = changes
                     .iter()
                     .filter_map(|(_, node)| leaf_of(node.as_ref()?));
-                Leaf::store_all(leaves, store)?;
+                Leaf::store_all(leaves.map(|leaf| &**leaf), store)?;
                 for (low, node) in changes {
                     key.clear();
                     key.extend([NODE, level]);
@@ -121,7 +170,7 @@ fn is_shared(one: &Node, other: &Node) -> bool {
     }
 }
 
-fn leaf_of(node: &Node) -> Option<&Leaf> {
+fn leaf_of(node: &Node) -> Option<&Arc<Leaf>> {
     match node {
         Node::Leaf(leaf) => Some(leaf),
         Node::Inner(_) | Node::Dropped(_) | Node::Missing => None,

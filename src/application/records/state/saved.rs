@@ -33,7 +33,7 @@ use crate::records::encoding::rows::{
     CONFIDENTIAL, PAYER, REMOVAL, RULE_REVISION, RULE_SET, SPACE,
 };
 use crate::records::encoding::space::Space;
-use crate::tree::{Directory, NODE, Tree};
+use crate::tree::{Directory, NODE, Tree, UnstoredPages};
 use crate::{PutEntry, RestoreError, SavedEntries, Store};
 
 const TOTALS: u8 = b'e';
@@ -89,6 +89,11 @@ impl Image {
         earlier.digests.append(&mut self.digests);
         earlier.unerased.extend(std::mem::take(&mut self.unerased));
         (self.digests, self.unerased) = (earlier.digests, earlier.unerased);
+    }
+
+    /// Returns the pages that [`Image::save`] would write after the image `saved`.
+    pub fn unstored(&self, saved: Option<&Self>) -> UnstoredPages {
+        self.tree.unstored(saved.map(|it| &it.tree))
     }
 
     /// Writes the leaves that are not in `store` yet, and passes the entries that have changed
