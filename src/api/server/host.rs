@@ -89,6 +89,18 @@ pub trait Host: Send + Sync + 'static {
         Box::pin(async move { answer.await.map(DeferredAnswers::from) })
     }
 
+    /// Like [`Host::submit_deferred`], for distinct transactions of one client that are each signed
+    /// alone. Each is given with its sequence number, and can be rejected without the others.
+    #[doc(hidden)]
+    fn submit_bundle(
+        &self,
+        _bundle: Vec<(u64, SignedGroup)>,
+        _wait: Wait,
+    ) -> Answer<'_, DeferredAnswers> {
+        let reason = "this member accepts only one signed group in a request".into();
+        Box::pin(std::future::ready(Err(Refusal::Malformed { reason })))
+    }
+
     /// Signs `operation` with the member's own client key and submits it as a single transaction.
     ///
     /// The server calls this only if [`About::signs_operations`] is true.

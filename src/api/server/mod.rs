@@ -9,6 +9,7 @@
 #[doc(hidden)]
 pub mod access;
 mod allowed_hosts;
+mod bundle;
 mod deferred;
 mod directory;
 mod dry_run;

@@ -11,11 +11,12 @@ use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
 use consortium_application::{Application, Reader, Service};
 use consortium_blocks::WithChance;
-use tokio::sync::watch;
+use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::access::Gate;
 use super::allowed_hosts::AllowedHosts;
+use super::bundle::BUNDLED_MAX;
 use super::host::{Answer, Host, StartupHost};
 use super::response_budget::ResponseBudget;
 use super::slots::Slots;
@@ -140,6 +141,8 @@ pub(super) struct AppState {
     /// One slot for each event stream.
     pub(super) readers: Arc<Slots>,
     pub(super) budget: ResponseBudget,
+    /// One permit for each transaction of a bundle that has been passed to the member.
+    pub(super) bundled: Semaphore,
     /// Becomes true when the server begins to shut down.
     pub(super) closing: watch::Sender<bool>,
 }
@@ -151,6 +154,7 @@ impl AppState {
             limits,
             readers: Slots::new(limits.readers_max),
             budget: ResponseBudget::default(),
+            bundled: Semaphore::new(BUNDLED_MAX),
             closing: watch::Sender::new(false),
         })
     }

@@ -1,9 +1,9 @@
 //! `POST /v1/transactions`: submits transactions and waits for their results.
 //!
 //! The body is normally a binary list of transactions under one client signature (a group), which
-//! is passed on without being copied. The body may also be one operation as JSON. The member signs
-//! it as the client that the caller's credential names, or, in development, with its own client
-//! key.
+//! is passed on without being copied, or several signed transactions (a [bundle]). The body may
+//! also be one operation as JSON. The member signs it as the client that the caller's credential
+//! names, or, in development, with its own client key.
 
 use std::time::Duration;
 
@@ -17,8 +17,10 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};
 
 use super::access::{Need, Pass};
+use super::bundle;
+use super::deferred::DeferredAnswers;
 use super::errors::respond;
-use super::extract::{Ask, GROUP_FRAME_BYTES, Media, read_body, read_group};
+use super::extract::{Ask, GROUP_FRAME_BYTES, Media, read_body};
 use super::host::Answer;
 use super::state::{AppState, Limits, Member};
 use crate::{Operation, Problem, ProvedAnswers, Settled, Submitted, Wait};
@@ -66,10 +68,12 @@ pub(super) async fn submit(
     let body = read_body(state, &pass, request, bytes_max).await?;
     match media {
         Media::Octets => {
-            let group = read_group(&body)?;
-            admit(&member, &pass, &group)?;
-            let client = group.client;
-            let deferred = wait(state, limit, host.submit_deferred(group, query.wait)).await;
+            let groups = bundle::read_groups(&body)?;
+            let sequences = bundle::sequences(&groups, &host.about().bounds)?;
+            admit(&member, &pass, &groups)?;
+            let client = groups[0].client;
+            let answer = submit_signed(&member, groups, sequences, query.wait);
+            let deferred = wait(state, limit, answer).await;
             let deferred = deferred.map_err(|problem| match &*problem.code {
                 "not_listed" => host.not_listed(&client),
                 _ => problem,
@@ -87,7 +91,7 @@ pub(super) async fn submit(
             let answer = if let Some((name, key)) = pass.signer()? {
                 let group = host.sign_as(name, key, &operation)?;
                 let group = group.ok_or_else(|| Problem::unregistered_signer(name))?;
-                admit(&member, &pass, &group)?;
+                admit(&member, &pass, std::slice::from_ref(&group))?;
                 host.submit(group, query.wait)
             } else {
                 let what = "received an operation to sign with the member's client key";
@@ -102,15 +106,36 @@ pub(super) async fn submit(
     }
 }
 
-/// Checks that the caller may learn the result of every transaction in `group`, counts them towards
-/// its rate limit, and logs them. It does not matter who signed the group, because the caller gets
-/// the results even if it only repeats what somebody else has submitted.
-fn admit(member: &Member, pass: &Pass, group: &SignedGroup) -> Result<(), Problem> {
+/// Submits one group, or a bundle if there are several.
+fn submit_signed(
+    Member { host, state }: &Member,
+    groups: Vec<SignedGroup>,
+    sequences: Vec<u64>,
+    wait: Wait,
+) -> Answer<'_, DeferredAnswers> {
+    let bundle: Vec<_> = match <[SignedGroup; 1]>::try_from(groups) {
+        Ok([group]) => return host.submit_deferred(group, wait),
+        Err(groups) => sequences.into_iter().zip(groups).collect(),
+    };
+    Box::pin(async move {
+        // The semaphore is never closed.
+        let _permits = state.bundled.acquire_many(bundle.len() as u32).await;
+        host.submit_bundle(bundle, wait).await
+    })
+}
+
+/// Checks that the caller may learn the result of every transaction in `groups`, counts them
+/// towards its rate limit, and logs them. It does not matter who signed them, because the caller
+/// gets the results even if it only repeats what somebody else has submitted.
+fn admit(member: &Member, pass: &Pass, groups: &[SignedGroup]) -> Result<(), Problem> {
     if !pass.has_credential() {
         return Ok(());
     }
-    let transactions = group.transactions(&member.host.about().bounds);
-    let transactions = transactions.map_err(|why| Problem::malformed(why.to_string()))?;
+    let (about, mut transactions) = (member.host.about(), Vec::new());
+    for group in groups {
+        let more = group.transactions(&about.bounds);
+        transactions.extend(more.map_err(|why| Problem::malformed(why.to_string()))?);
+    }
     if let Some(scopes) = pass.limited() {
         let operations = transactions.iter().map(|it| &it.operation[..]);
         let checked = match member.scoped_application() {
@@ -118,12 +143,14 @@ fn admit(member: &Member, pass: &Pass, group: &SignedGroup) -> Result<(), Proble
             None => Err("the scope read, because this application's results may reveal any key"),
         };
         checked.or_else(|needed| pass.require_that(false, needed))?;
-        pass.remember_group(&member.host.about().chain, group);
+        for group in groups {
+            pass.remember_group(&about.chain, group);
+        }
     }
     pass.charge(transactions.len())?;
     let sequences = transactions.iter().map(|it| it.sequence);
     let gate = &member.state.switch.gate;
-    gate.log_transactions(pass, group.client, sequences);
+    gate.log_transactions(pass, groups[0].client, sequences);
     Ok(())
 }
 

@@ -15,6 +15,7 @@ use proptest::prelude::*;
 use serde_json::{Value as Json, json};
 
 use self::fake::{Running, Script, check, golden, group, secret, submitted};
+use super::bundle::read_groups;
 use super::extract::read_group;
 use crate::*;
 
@@ -92,6 +93,42 @@ proptest! {
             prop_assert_eq!(group.bytes.as_ptr() as usize, body.as_ptr() as usize + 40);
         }
     }
+}
+
+proptest! {
+    #[test]
+    fn a_body_is_split_into_exactly_the_groups_that_it_consists_of(
+        sizes in proptest::collection::vec(1..40_usize, 1..5),
+        noise in proptest::collection::vec(any::<u8>(), 1..104),
+    ) {
+        let groups: Vec<_> = sizes.iter().map(|size| group(&[1], *size)).collect();
+        let body: Vec<u8> = groups.iter().flat_map(codec::encode).collect();
+        let short = body[..body.len() - noise.len()].to_vec();
+        let long = [&body[..], &noise].concat();
+        prop_assert_eq!(read_groups(&body.into()).ok(), Some(groups));
+        prop_assert!(read_groups(&short.into()).is_err());
+        prop_assert!(read_groups(&long.into()).is_err());
+    }
+}
+
+#[tokio::test]
+async fn a_bundle_has_at_most_256_distinct_transactions_that_one_key_has_signed_alone() {
+    let server = Running::start(Script::default(), Limits::default()).await;
+    let alone = |sequence| group(&[sequence], 1);
+    let mut foreign = alone(2);
+    foreign.client.0.0[0] ^= 1;
+    for (groups, why) in [
+        (vec![alone(1), alone(1)], "same sequence"),
+        (vec![alone(1), group(&[2, 3], 1)], "signed alone"),
+        (vec![alone(1), foreign], "one key"),
+        ((0..257).map(alone).collect(), "at most 256"),
+    ] {
+        let body: Vec<u8> = groups.iter().flat_map(codec::encode).collect();
+        let answer = server.post("/v1/transactions", OCTETS, body).await;
+        let message = problem(answer, 400, "malformed").await.message;
+        assert!(message.contains(why), "{message}");
+    }
+    assert!(server.host.asked().groups.is_empty());
 }
 
 #[tokio::test]

@@ -22,18 +22,17 @@ use crate::intake::pending_replies::{Settled, Settlement};
 use crate::store::long_results::{is_long, is_truncated};
 use crate::store::proofs::{self, LookupError};
 
-/// Like [`answers`], but adds a proof that links the results to the block certificate. `group` is
-/// the digest of the submitted group of transactions. Long results are loaded only when the
-/// response needs them.
+/// Like [`answers`], but adds a proof that links the results to the block certificate. Long results
+/// are loaded only when the response needs them.
 pub(crate) fn proved(
     handle: &Handle,
-    group: &Digest,
+    origins: &[group_proof::Origin],
     mut settlement: Settlement,
     wait: Wait,
 ) -> DeferredAnswers {
     let parts = &*handle.parts;
     late_retries::add_first_results(parts, &mut settlement);
-    let proof = group_proof::bind(parts, group, &mut settlement);
+    let proof = group_proof::bind(parts, origins, &mut settlement);
     let signed_replies = match wait {
         Wait::Durable => signed_replies(parts, &settlement, proof.as_ref()),
         // If the client did not wait for durability, `answers` already signs every result.

@@ -24,6 +24,14 @@ use crate::store::proofs::LookupError;
 /// result and the next certified block.
 const NEAR: u64 = GROUP_HEADERS_MAX as u64 / 2;
 
+/// Where the client has signed a submitted transaction.
+pub(crate) struct Origin {
+    /// The digest of its group.
+    pub(crate) group: Digest,
+    /// Its position in that group.
+    pub(crate) index: u32,
+}
+
 /// A leaf of the receipt log, as the client will rebuild it.
 struct Leaf {
     /// The transaction's position in the client's submission.
@@ -34,16 +42,16 @@ struct Leaf {
 }
 
 /// Returns a proof for the results of a submission, or `None` if none of them can be proved.
-/// `group` is the digest of the submitted group of transactions.
+/// `origins` has an entry for each transaction of `settlement`.
 ///
 /// On success, the certificate in the response `settlement` is replaced with the one for the proof.
 pub(crate) fn bind(
     parts: &Parts,
-    group: &Digest,
+    origins: &[Origin],
     settlement: &mut Settlement,
 ) -> Option<GroupProof> {
     let held = settlement.certificate.as_ref()?;
-    let mut leaves = leaves(parts, group, settlement);
+    let mut leaves = leaves(parts, origins, settlement);
     let highest = leaves.iter().map(|leaf| leaf.height).max()?;
     let certificate = near(parts, held, highest)?;
     leaves.retain(|leaf| leaf.height.0 + NEAR > highest.0);
@@ -72,7 +80,7 @@ pub(crate) fn bind(
     }
 }
 
-fn leaves(parts: &Parts, group: &Digest, settlement: &Settlement) -> Vec<Leaf> {
+fn leaves(parts: &Parts, origins: &[Origin], settlement: &Settlement) -> Vec<Leaf> {
     let client = settlement.client;
     let places = (0..).zip(&settlement.transactions);
     let leaf = |(at, (client_sequence, settled)): (u32, &(u64, Settled))| {
@@ -81,13 +89,14 @@ fn leaves(parts: &Parts, group: &Digest, settlement: &Settlement) -> Vec<Leaf> {
         if !parts.index.has_whole_result(executed).ok()? {
             return None;
         }
+        let origin = origins.get(at as usize)?;
         let receipt = Receipt {
             sequence: executed.sequence,
             height: executed.height.0,
             client,
             client_sequence: *client_sequence,
-            group: *group,
-            index: at,
+            group: origin.group,
+            index: origin.index,
             outcome: executed.outcome_digest,
         };
         Some(Leaf {

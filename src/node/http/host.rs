@@ -20,12 +20,13 @@ use tokio::task::JoinError;
 
 use super::answers::{answers, has_repeats, proved, transaction};
 use super::block_readers::{BlockReaders, DRY_RUNS, EVENTS, PAGES, TRANSACTIONS};
+use super::group_proof::Origin;
 use super::readiness::{behind, ready, refuse_if_removed, status};
 use super::signed_operations::{sign, sign_as};
 use super::values::{certified_value, present_value, state_proofs};
 use super::{metrics, overlay, peer_warnings, records, responses, retention};
 use crate::handle::{Handle, Parts};
-use crate::intake::pending_replies::{Promise, Refused, Response};
+use crate::intake::pending_replies::{Promise, Refused, Response, Settlement};
 use crate::messages::ToReplica;
 use crate::store::proofs::{self, LookupError};
 
@@ -68,13 +69,18 @@ impl api::Host for Handle {
             refuse_if_removed(&self.parts)?;
             let response = self.submit_group(group, promise(wait)).await;
             let Response { settlement, group } = response.map_err(refusal)?;
-            if has_repeats(&settlement) {
-                let handle = self.clone();
-                let read = move |_: &Parts| Ok(proved(&handle, &group, settlement, wait));
-                return self.read_in_turn(&TRANSACTIONS, read).await;
-            }
-            Ok(proved(self, &group, settlement, wait))
+            let origins = (0..).map(|index| Origin { group, index });
+            let origins = origins.take(settlement.transactions.len()).collect();
+            self.prove_results(origins, settlement, wait).await
         })
+    }
+
+    fn submit_bundle(
+        &self,
+        bundle: Vec<(u64, SignedGroup)>,
+        wait: Wait,
+    ) -> Answer<'_, api::DeferredAnswers> {
+        Box::pin(super::bundle::submit(self, bundle, wait))
     }
 
     fn submit_operation(&self, operation: api::Operation, wait: Wait) -> Answer<'_, Answers> {
@@ -340,6 +346,21 @@ impl api::Host for Handle {
 }
 
 impl Handle {
+    /// Builds the response to a submission, with one proof for all of its results.
+    pub(super) async fn prove_results(
+        &self,
+        origins: Vec<Origin>,
+        settlement: Settlement,
+        wait: Wait,
+    ) -> Result<api::DeferredAnswers, Refusal> {
+        if has_repeats(&settlement) {
+            let handle = self.clone();
+            let read = move |_: &Parts| Ok(proved(&handle, &origins, settlement, wait));
+            return self.read_in_turn(&TRANSACTIONS, read).await;
+        }
+        Ok(proved(self, &origins, settlement, wait))
+    }
+
     /// Returns a transaction's result, with a proof without the view chain if `with_proof` is set.
     async fn look_up(
         &self,
@@ -434,7 +455,7 @@ fn interrupted(_: JoinError) -> Refusal {
 }
 
 /// Converts the API's persistence level to the replica's.
-fn promise(wait: Wait) -> Promise {
+pub(super) fn promise(wait: Wait) -> Promise {
     match wait {
         Wait::Ordered => Promise::Ordered,
         Wait::Executed => Promise::Executed,
@@ -443,7 +464,7 @@ fn promise(wait: Wait) -> Promise {
 }
 
 /// Converts a rejection by the submission queue or the replica to an API error.
-fn refusal(refused: Refused) -> Refusal {
+pub(super) fn refusal(refused: Refused) -> Refusal {
     let text = refused.to_string();
     match refused {
         Refused::Group(_) => Refusal::Malformed { reason: text },

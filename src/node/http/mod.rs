@@ -9,6 +9,7 @@ pub(crate) mod audit_log;
 mod ballots;
 mod block_readers;
 mod blocked_spaces;
+mod bundle;
 mod closed;
 mod dry_run;
 mod event_proof;

@@ -1,0 +1,67 @@
+//! Submits the separately signed transactions of one request, and proves their results together.
+
+use consortium_api::{self as api, DeferredAnswers, Refusal, Wait};
+use consortium_blocks::SignedGroup;
+use consortium_committee::Height;
+use consortium_crypto::Digest;
+use futures_util::future::join_all;
+
+use super::group_proof::Origin;
+use super::host::{promise, refusal};
+use super::readiness::refuse_if_removed;
+use crate::handle::Handle;
+use crate::intake::pending_replies::{Settled, Settlement};
+
+/// Implements [`api::Host::submit_bundle`].
+pub(super) async fn submit(
+    handle: &Handle,
+    bundle: Vec<(u64, SignedGroup)>,
+    wait: Wait,
+) -> Result<DeferredAnswers, Refusal> {
+    refuse_if_removed(&handle.parts)?;
+    let Some(client) = bundle.first().map(|(_, group)| group.client) else {
+        let reason = "the bundle is empty".into();
+        return Err(Refusal::Malformed { reason });
+    };
+    let submissions = bundle.into_iter().map(|(sequence, group)| async move {
+        (sequence, handle.submit_group(group, promise(wait)).await)
+    });
+    let mut all = Settlement {
+        transactions: Vec::new(),
+        certificate: None,
+        client,
+    };
+    let (mut origins, mut rejected) = (Vec::new(), Vec::new());
+    for (position, (sequence, response)) in join_all(submissions).await.into_iter().enumerate() {
+        let group = match response {
+            Ok(response) => {
+                all.transactions.extend(response.settlement.transactions);
+                let both = [all.certificate, response.settlement.certificate];
+                all.certificate = both.into_iter().flatten().max_by_key(|it| it.ballot.height);
+                response.group
+            }
+            Err(refused) => {
+                // This entry has no receipt. It only holds the position until it is replaced.
+                all.transactions
+                    .push((sequence, Settled::Ordered(Height(0))));
+                rejected.push((position, sequence, refusal(refused)));
+                Digest::ZERO
+            }
+        };
+        origins.push(Origin { group, index: 0 });
+    }
+    let mut deferred = handle.prove_results(origins, all, wait).await?;
+    for (position, sequence, refusal) in rejected {
+        let error = if matches!(refusal, Refusal::NotListed) {
+            super::signers::not_listed(&handle.parts, &client)
+        } else {
+            refusal.into()
+        };
+        deferred.answers.transactions[position] = api::Settled::Refused(api::Refused {
+            client,
+            sequence,
+            error,
+        });
+    }
+    Ok(deferred)
+}
