@@ -59,6 +59,7 @@ pages! {
     use_safeguards: "docs/use/safeguards.md",
     use_agreements: "docs/use/agreements.md",
     use_postgres: "docs/use/postgres.md",
+    use_sql: "docs/use/sql.md",
     use_postgres_clusters: "docs/use/postgres-clusters.md",
     use_audiences: "docs/use/audiences.md",
     use_migrations: "docs/use/migrations.md",
