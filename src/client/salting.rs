@@ -99,6 +99,27 @@ impl Client {
         Ok(salting.sized(&salted).unwrap_or(salted))
     }
 
+    /// Returns `operation` with its size class and with salted digests that are derived from `id`,
+    /// and the values to upload.
+    #[cfg(feature = "confidential")]
+    pub(super) async fn salted(
+        &self,
+        spaces: &[ForgettableSpace],
+        id: &str,
+        operation: &[u8],
+    ) -> Result<(Bytes, Vec<Salted>), ClientError> {
+        let mut salting = Salting {
+            client: self,
+            spaces,
+            id: Some(id),
+            values: Vec::new(),
+            has_unknown_size: false,
+        };
+        let salted = salting.operation(operation).await?;
+        let sized = salting.sized(&salted).unwrap_or(salted);
+        Ok((sized.into(), salting.values))
+    }
+
     pub(super) async fn submit_as(
         &self,
         named: Option<(&Keystore, &str)>,

@@ -50,6 +50,14 @@ struct Repeated {
 }
 
 impl Deliveries {
+    /// Begins a write whose caller keeps `nonce` until the envelopes are delivered.
+    pub(super) fn with_nonce(nonce: Digest) -> Self {
+        Self {
+            nonce: Some(nonce),
+            ..Self::default()
+        }
+    }
+
     pub(super) fn is_empty(&self) -> bool {
         self.envelopes.is_empty() && self.repeated.is_empty()
     }
@@ -210,16 +218,28 @@ impl Keyring {
         is_proposal: bool,
     ) -> Result<(), ConfidentialError> {
         if submitted.result.as_ref().is_none_or(|it| it.code == 0) {
-            for (key, value) in deliveries.envelopes {
-                self.upload(key, value, submitted.height, is_proposal)
-                    .await?;
-            }
-            for repeated in &deliveries.repeated {
-                self.compare(repeated).await?;
-            }
+            self.upload_all(&deliveries, submitted.height, is_proposal)
+                .await?;
         }
         if let Some((memory, name)) = deliveries.file {
             memory.remove(&name)?;
+        }
+        Ok(())
+    }
+
+    /// Uploads the envelopes of an operation that has succeeded at `height`.
+    pub(super) async fn upload_all(
+        &self,
+        deliveries: &Deliveries,
+        height: Height,
+        is_proposal: bool,
+    ) -> Result<(), ConfidentialError> {
+        for (key, value) in &deliveries.envelopes {
+            self.upload(key.clone(), value.clone(), height, is_proposal)
+                .await?;
+        }
+        for repeated in &deliveries.repeated {
+            self.compare(repeated).await?;
         }
         Ok(())
     }

@@ -28,6 +28,8 @@ mod opening;
 #[cfg(feature = "confidential")]
 mod pins;
 #[cfg(feature = "confidential")]
+mod prepared;
+#[cfg(feature = "confidential")]
 mod readers;
 #[cfg(feature = "confidential")]
 mod repair;

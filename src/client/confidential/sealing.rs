@@ -306,7 +306,7 @@ impl Keyring {
     }
 
     /// Seals `operation` with the epochs and versions in `earlier`, or else with the current ones.
-    async fn seal_like(
+    pub(super) async fn seal_like(
         &self,
         operation: &[u8],
         nonce: &[u8],

@@ -15,6 +15,7 @@ mod change;
 mod decrypter;
 mod effects;
 mod position;
+mod stored;
 
 use std::collections::VecDeque;
 

@@ -1,0 +1,109 @@
+//! Splits a write into steps that different processes can take: preparing its bytes, signing them,
+//! and uploading its forgettable values.
+//!
+//! The outbox of `apply` needs this, because it chooses sequence numbers and expiries itself, and
+//! learns results from events. Each write has a secret random *seed*, from which its salts and
+//! nonces are derived. Erase the seed after the upload, because it can confirm a guess of a value.
+
+use bytes::Bytes;
+use consortium_api::{Submitted, Wait};
+use consortium_application::records::Operation;
+use consortium_blocks::{SignedGroup, Transaction};
+use consortium_committee::Height;
+use consortium_crypto::sha256;
+use tokio::time::Instant;
+
+use super::erasable::Deliveries;
+use super::{ConfidentialError, Keyring, forms};
+use crate::ClientError;
+use crate::salting::Salted;
+
+/// An operation that is safe to sign, with the values that must stay out of its block.
+struct Prepared {
+    operation: Bytes,
+    deliveries: Deliveries,
+    salted: Vec<Salted>,
+}
+
+#[doc(hidden)]
+impl Keyring {
+    /// Checks `operation` against the cached spaces, and returns the bytes to sign for it.
+    pub async fn prepare(&self, operation: Bytes, seed: &[u8]) -> Result<Bytes, ConfidentialError> {
+        let prepared = self.prepare_like(operation, seed, None).await?;
+        self.client().shared.check_length(&prepared.operation)?;
+        Ok(prepared.operation)
+    }
+
+    /// Signs operations from [`Keyring::prepare`] as one group, and waits until they are durable.
+    pub async fn submit_prepared(
+        &self,
+        transactions: &[Transaction],
+    ) -> Vec<Result<Box<Submitted>, ClientError>> {
+        let shared = &self.client().shared;
+        let group = SignedGroup::sign(shared.rules.chain(), &shared.secret, transactions);
+        let submission = shared.submission(group, Wait::Durable, Instant::now());
+        let sequences = transactions.iter().map(|it| it.sequence);
+        shared.send(&submission, sequences).await
+    }
+
+    /// Uploads the forgettable values of `operation`, whose prepared form has `executed` at
+    /// `height`. Fails with [`ClientError::Conflict`] if that was made with another seed or key.
+    pub async fn upload_prepared(
+        &self,
+        operation: Bytes,
+        seed: &[u8],
+        executed: &[u8],
+        height: Height,
+    ) -> Result<(), ConfidentialError> {
+        let is_proposal = Operation::has_agreement_tag(&operation);
+        let prepared = self.prepare_like(operation, seed, Some(executed)).await?;
+        for salted in &prepared.salted {
+            if memchr::memmem::find(executed, &salted.stand_in).is_none() {
+                return Err(ClientError::Conflict.into());
+            }
+            self.client().upload(salted, height, false).await?;
+        }
+        self.upload_all(&prepared.deliveries, height, is_proposal)
+            .await
+    }
+
+    /// Makes later reads include the verified `height`.
+    pub fn include(&self, height: Height) {
+        self.note_height(height);
+    }
+
+    async fn prepare_like(
+        &self,
+        mut operation: Bytes,
+        seed: &[u8],
+        executed: Option<&[u8]>,
+    ) -> Result<Prepared, ConfidentialError> {
+        let (client, mut deliveries) = (self.client(), Deliveries::default());
+        let is_confidential = !forms::private_keys(&operation).is_empty();
+        // Sealing finds and checks the spaces of confidential keys.
+        let forgettable = if is_confidential && forms::is_private_write(&operation) {
+            Vec::new()
+        } else {
+            client.inspect(&operation).await?
+        };
+        if is_confidential {
+            // The other envelopes stay, so their nonce must not reveal that of an erasable one.
+            deliveries = Deliveries::with_nonce(sha256(&[b"erasable", seed]));
+            let nonce = sha256(&[b"lasting", seed]).0;
+            let earlier = executed.and_then(forms::split).map(|(_, all)| all);
+            let sealed = self.seal_like(&operation, &nonce, earlier.as_ref(), &mut deliveries);
+            operation = Box::pin(sealed).await?;
+        }
+        let (operation, salted) = if forgettable.is_empty() {
+            (deliveries.sized(operation), Vec::new())
+        } else {
+            let id = sha256(&[b"salt", seed]).to_string();
+            Box::pin(client.salted(&forgettable, &id, &operation)).await?
+        };
+        Ok(Prepared {
+            operation,
+            deliveries,
+            salted,
+        })
+    }
+}

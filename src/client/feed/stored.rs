@@ -1,0 +1,45 @@
+//! The parts of the feed for a follower that reads the events and decrypts the values itself, as
+//! `apply` does for all of its tables at once.
+
+use bytes::Bytes;
+use consortium_api::DetailedEvent;
+use consortium_blocks::time;
+use consortium_committee::Height;
+use consortium_crypto::PublicKey;
+
+use super::effects::Interest;
+use super::{Change, Kind, removals};
+use crate::error::malformed;
+use crate::{AskError, Members, Rules};
+
+impl Change {
+    /// Returns all changes of a verified event, with keys and values as its operation has them.
+    /// Grants cause a reload only if they are for `reader`.
+    #[doc(hidden)]
+    pub fn all_of(
+        detailed: &DetailedEvent,
+        reader: Option<PublicKey>,
+    ) -> Result<Vec<Self>, AskError> {
+        let (event, prefix) = (&detailed.event, Bytes::new());
+        let time_us = detailed.time.as_deref().and_then(time::read);
+        let time_us = time_us.ok_or_else(|| malformed("an event has no time"))?;
+        let base = Self {
+            client: Some(event.client),
+            signers: Vec::from_iter(detailed.signer.clone()),
+            ..Self::new(Kind::Put, event.sequence, event.height, time_us)
+        };
+        Ok(Interest { prefix, reader }.effects(event, &base))
+    }
+}
+
+impl Members {
+    /// Returns whether a removal is in progress at a height from `floor` on, and that height.
+    #[doc(hidden)]
+    pub async fn is_removing(
+        &self,
+        floor: Height,
+        rules: &Rules,
+    ) -> Result<(bool, Height), AskError> {
+        removals(self, rules, floor).await
+    }
+}
