@@ -38,6 +38,8 @@ pub mod newcomer_overlay;
 mod overview;
 pub mod pool;
 mod replica;
+#[doc(hidden)]
+pub mod switch;
 mod views;
 mod wall_clock;
 
@@ -51,7 +53,7 @@ pub use faults::{
     FIRST_FAULTS_MAX, PROOF_BYTES_MAX,
 };
 pub use ledger::{Decided, Ledger};
-pub use lookup::Lookup;
+pub use lookup::{Lookup, set_hash_secret};
 pub use message::{
     Block, DIGESTS_MAX, EXTENT_BLOCKS_MAX, Extent, FrameChecker, HearError, Heard, Lane, Message,
     Opened, VOTES_BYTES_MAX,

@@ -1,28 +1,33 @@
 //! Hash tables for deterministic code.
 //!
-//! They use a fixed hash function (SipHash-1-3 by Aumasson and Bernstein, 2012, with a constant
-//! key) and cannot be iterated, so no behaviour can depend on the order of their entries. Use a
-//! `BTreeMap` if you need iteration.
+//! They cannot be iterated, so no behaviour can depend on their hash function or on the order of
+//! their entries. Use a `BTreeMap` if you need iteration.
+//!
+//! Clients choose what is hashed, for example their sequence numbers. A client that could compute
+//! the hash could fill one bucket, and make every lookup slow. The tables therefore use SipHash-1-3
+//! (Aumasson and Bernstein, 2012) with a secret key, which the process supplies as a value.
 
 use std::collections::hash_map::HashMap;
+use std::fmt;
 use std::hash::{BuildHasher, Hash, Hasher};
+use std::sync::OnceLock;
 
 use hashbrown::HashTable;
 
 /// A hash map without iteration.
 #[derive(Clone, Debug)]
-pub struct Lookup<K, V>(HashMap<K, V, Fixed>);
+pub struct Lookup<K, V>(HashMap<K, V, HashKey>);
 
 impl<K, V> Default for Lookup<K, V> {
     fn default() -> Self {
-        Self(HashMap::with_hasher(Fixed))
+        Self(HashMap::default())
     }
 }
 
 impl<K: Eq + Hash, V> Lookup<K, V> {
     /// Creates a map with room for `count` entries.
     pub(crate) fn with_capacity(count: usize) -> Self {
-        Self(HashMap::with_capacity_and_hasher(count, Fixed))
+        Self(HashMap::with_capacity_and_hasher(count, HashKey::default()))
     }
 
     /// Returns the value of `key`.
@@ -60,7 +65,10 @@ impl<K: Eq + Hash, V> Lookup<K, V> {
 /// `P`, and gets the item's key from a callback. With a four-byte position, an entry takes five
 /// bytes including the hash table's control byte.
 #[derive(Clone, Debug)]
-pub(crate) struct Finder<P>(Vec<HashTable<P>>);
+pub(crate) struct Finder<P> {
+    tables: Vec<HashTable<P>>,
+    key: HashKey,
+}
 
 /// The number of hash tables (shards) in a [`Finder`]. A table that grows must rehash all its keys,
 /// which pauses the caller. Using many small tables keeps each pause short.
@@ -68,7 +76,10 @@ const TABLES: usize = 64;
 
 impl<P> Default for Finder<P> {
     fn default() -> Self {
-        Self(Vec::new())
+        Self {
+            tables: Vec::new(),
+            key: HashKey::default(),
+        }
     }
 }
 
@@ -76,25 +87,25 @@ impl<P: Copy + Eq> Finder<P> {
     /// Returns the position of the item with `key`. `key_at` returns the key of the item at a
     /// position.
     pub(crate) fn find<K: Eq + Hash>(&self, key: K, key_at: impl Fn(P) -> K) -> Option<P> {
-        let hash = Fixed.hash_one(&key);
+        let hash = self.key.hash_one(&key);
         let is_it = |place: &P| key_at(*place) == key;
-        self.0.get(table(hash))?.find(hash, is_it).copied()
+        self.tables.get(table(hash))?.find(hash, is_it).copied()
     }
 
     /// Adds the position of an item, whose key must not be in the index yet.
     pub(crate) fn insert<K: Hash>(&mut self, place: P, key_at: impl Fn(P) -> K) {
-        if self.0.is_empty() {
-            self.0.resize_with(TABLES, HashTable::new);
+        if self.tables.is_empty() {
+            self.tables.resize_with(TABLES, HashTable::new);
         }
-        let hash_at = |place: &P| Fixed.hash_one(key_at(*place));
+        let hash_at = |place: &P| self.key.hash_one(key_at(*place));
         let hash = hash_at(&place);
-        self.0[table(hash)].insert_unique(hash, place, hash_at);
+        self.tables[table(hash)].insert_unique(hash, place, hash_at);
     }
 
     /// Removes the position of the item with `key`.
     pub(crate) fn remove<K: Hash>(&mut self, place: P, key: K) {
-        let hash = Fixed.hash_one(&key);
-        let found = self.0[table(hash)].find_entry(hash, |at| *at == place);
+        let hash = self.key.hash_one(&key);
+        let found = self.tables[table(hash)].find_entry(hash, |at| *at == place);
         let found = found
             .ok()
             .expect("an item must be in the index when it is removed");
@@ -102,31 +113,49 @@ impl<P: Copy + Eq> Finder<P> {
     }
 }
 
-/// Returns the hash that these tables use for `key`.
-pub(crate) fn hash_of(key: impl Hash) -> u64 {
-    Fixed.hash_one(key)
-}
-
 /// Selects the shard, using bits of the hash that the tables do not use themselves.
 fn table(hash: u64) -> usize {
     (hash >> 48) as usize % TABLES
 }
 
-/// A hasher with a constant key. Even a client that knows the key must find each collision by brute
-/// force. Flooding one bucket therefore costs the client far more than it costs us.
-#[derive(Clone, Copy, Debug)]
-struct Fixed;
+/// The key of all tables that are created from now on.
+static SECRET: OnceLock<HashKey> = OnceLock::new();
 
-impl BuildHasher for Fixed {
+/// Sets the secret key of the hash tables. Call this with random bytes before a ledger is loaded,
+/// because each table keeps the key with which it was created. Later calls have no effect. Without
+/// a call, as in the simulator, the key is zero.
+#[doc(hidden)]
+pub fn set_hash_secret(secret: [u8; 32]) {
+    let (words, _) = secret.as_chunks();
+    SECRET.get_or_init(|| HashKey([words[0], words[1]].map(u64::from_le_bytes)));
+}
+
+/// The key of a table's hash function. The default is the process's secret.
+#[derive(Clone, Copy)]
+pub(crate) struct HashKey([u64; 2]);
+
+impl Default for HashKey {
+    fn default() -> Self {
+        SECRET.get().copied().unwrap_or(Self([0; 2]))
+    }
+}
+
+impl fmt::Debug for HashKey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("secret")
+    }
+}
+
+impl BuildHasher for HashKey {
     type Hasher = Sip;
     fn build_hasher(&self) -> Sip {
-        // The initial state of SipHash with a zero key.
+        let [low, high] = self.0;
         Sip {
             state: [
-                0x736f_6d65_7073_6575,
-                0x646f_7261_6e64_6f6d,
-                0x6c79_6765_6e65_7261,
-                0x7465_6462_7974_6573,
+                low ^ 0x736f_6d65_7073_6575,
+                high ^ 0x646f_7261_6e64_6f6d,
+                low ^ 0x6c79_6765_6e65_7261,
+                high ^ 0x7465_6462_7974_6573,
             ],
             length: 0,
         }
@@ -135,7 +164,7 @@ impl BuildHasher for Fixed {
 
 /// A variant of SipHash-1-3 that pads each write to whole words, and mixes in the total length at
 /// the end.
-struct Sip {
+pub(crate) struct Sip {
     state: [u64; 4],
     length: u64,
 }
@@ -194,6 +223,8 @@ impl Hasher for Sip {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
+
     use super::*;
 
     #[test]
@@ -224,11 +255,31 @@ mod tests {
     }
 
     #[test]
-    fn hashes_are_the_same_in_every_run_and_spread_over_all_bits() {
-        assert_eq!(Fixed.hash_one(1u64), Fixed.hash_one(1u64));
-        let all = (0u64..64).fold(0, |bits, key| {
-            bits | (Fixed.hash_one(key) ^ Fixed.hash_one(key + 1))
-        });
+    fn inputs_that_collide_under_one_key_spread_under_another() {
+        let bucket = |key, input: u64| HashKey(key).hash_one(input) % 256;
+        let colliding = (0..).filter(|input| bucket([0, 0], *input) == 0);
+        let colliding: Vec<u64> = colliding.take(64).collect();
+        for key in [[1, 0], [0, 1]] {
+            let buckets = BTreeSet::from_iter(colliding.iter().map(|it| bucket(key, *it)));
+            assert!(buckets.len() > 48, "{buckets:?}");
+        }
+    }
+
+    #[test]
+    fn new_tables_use_the_secret_and_older_ones_keep_their_key() {
+        let mut older = Lookup::default();
+        older.insert(7, 70);
+        set_hash_secret([1; 32]);
+        assert_eq!(older.get(&7), Some(&70));
+        let secret = [u64::from_le_bytes([1; 8]); 2];
+        assert_eq!(Lookup::<u8, u8>::with_capacity(1).0.hasher().0, secret);
+        assert_eq!(Finder::<u8>::default().key.0, secret);
+    }
+
+    #[test]
+    fn hashes_spread_over_all_bits() {
+        let hash = |input: u64| HashKey([0; 2]).hash_one(input);
+        let all = (0..64).fold(0, |bits, input| bits | (hash(input) ^ hash(input + 1)));
         assert_eq!(all, u64::MAX);
     }
 }

@@ -28,6 +28,10 @@ pub(super) struct Context {
 
 impl Context {
     pub(super) fn new(genesis: Genesis, document: &Path) -> Result<Self, VerifyError> {
+        // The secret only protects the speed of verification, so continue without it if necessary.
+        if let Ok(secret) = consortium_node::keys::entropy() {
+            consortium_replica::set_hash_secret(secret);
+        }
         let plugin = Registry::standard()?.get(genesis.parameters.application_name())?;
         Ok(Self {
             founders: genesis.view()?,

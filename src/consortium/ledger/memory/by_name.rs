@@ -4,11 +4,13 @@
 //! slot includes 24 bits of the hash. A table can therefore grow, and a lookup can reject a slot,
 //! without reading the transaction, which would be a cache miss.
 
+use std::hash::BuildHasher;
+
 use hashbrown::HashTable;
 use hashbrown::hash_table::Entry;
 
 use super::slab::Number;
-use crate::lookup::hash_of;
+use crate::lookup::HashKey;
 
 /// The number of hash tables. A table that grows must move all its slots, which pauses the replica,
 /// so the index uses many small tables to keep each pause short.
@@ -42,25 +44,31 @@ impl Slot {
 
 /// The position of every remembered transaction.
 #[derive(Clone, Debug, Default)]
-pub(super) struct ByName(Vec<HashTable<Slot>>);
+pub(super) struct ByName {
+    tables: Vec<HashTable<Slot>>,
+    hash_key: HashKey,
+}
 
 impl ByName {
     /// Returns the position of the transaction with `key`. `key_at` returns the key at a position.
     pub(super) fn find(&self, key: Key, key_at: impl Fn(At) -> Key) -> Option<At> {
-        let (table, hash) = split(key);
+        let (table, hash) = self.split(key);
         let is_it = |slot: &Slot| slot.hash == hash && key_at(slot.at()) == key;
-        self.0.get(table)?.find(widen(hash), is_it).map(Slot::at)
+        self.tables
+            .get(table)?
+            .find(widen(hash), is_it)
+            .map(Slot::at)
     }
 
     /// Adds the position of a transaction, whose key must not be in the index yet.
     pub(super) fn insert(&mut self, at: At, key_at: impl Fn(At) -> Key) {
-        if self.0.is_empty() {
-            self.0.resize_with(TABLES, HashTable::new);
+        if self.tables.is_empty() {
+            self.tables.resize_with(TABLES, HashTable::new);
         }
         let key = key_at(at);
-        let (table, hash) = split(key);
+        let (table, hash) = self.split(key);
         let is_it = |slot: &Slot| slot.hash == hash && key_at(slot.at()) == key;
-        let entry = self.0[table].entry(widen(hash), is_it, |slot| widen(slot.hash));
+        let entry = self.tables[table].entry(widen(hash), is_it, |slot| widen(slot.hash));
         let Entry::Vacant(vacant) = entry else {
             panic!("a transaction that is recorded as executed must not execute again");
         };
@@ -70,19 +78,19 @@ impl ByName {
 
     /// Removes the transaction with `key`, which must be at the position `at`.
     pub(super) fn remove(&mut self, key: Key, at: At) {
-        let (table, hash) = split(key);
-        let found = self.0[table].find_entry(widen(hash), |slot| slot.at() == at);
+        let (table, hash) = self.split(key);
+        let found = self.tables[table].find_entry(widen(hash), |slot| slot.at() == at);
         let found = found.ok();
         found
             .expect("a transaction must be in the index when it is removed")
             .remove();
     }
-}
 
-/// Returns the table for `key`, and the bits of its hash that are stored.
-fn split(key: Key) -> (usize, [u8; 3]) {
-    let [table, a, b, c, ..] = hash_of(key).to_le_bytes();
-    (usize::from(table) % TABLES, [a, b, c])
+    /// Returns the table for `key`, and the bits of its hash that are stored.
+    fn split(&self, key: Key) -> (usize, [u8; 3]) {
+        let [table, a, b, c, ..] = self.hash_key.hash_one(key).to_le_bytes();
+        (usize::from(table) % TABLES, [a, b, c])
+    }
 }
 
 /// Repeats the stored bits at both ends of a hash, because a table chooses the bucket by the lowest
