@@ -268,6 +268,14 @@ pub trait Application: Send + Sync {
         None
     }
 
+    /// Returns the accounts whose operations in the last block caused more work than their sizes
+    /// suggest, each with an estimate of that work in microseconds. The leader uses it to give
+    /// other accounts a turn. It never affects a result.
+    #[doc(hidden)]
+    fn extra_work_us(&self) -> &[(String, u64)] {
+        &[]
+    }
+
     /// Returns a digest of the numbers that a [`Paged`] application saves, and that neither its
     /// state root nor [`Reader::usage`] covers. `verify` compares it with that of a replay.
     #[doc(hidden)]

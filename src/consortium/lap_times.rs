@@ -42,10 +42,14 @@ impl LapTimes {
         self.last
     }
 
+    /// Returns the shortest recent duration, or zero before the first lap.
+    pub(super) fn fastest(&self) -> Span {
+        self.fastest.map_or(Span(0), |(fastest, _)| fastest)
+    }
+
     /// Returns the estimated queueing delay of the last lap.
     pub(super) fn queued(&self) -> Span {
-        let fastest = self.fastest.map_or(Span(0), |(fastest, _)| fastest);
-        Span(self.last.0.saturating_sub(fastest.0))
+        Span(self.last.0.saturating_sub(self.fastest().0))
     }
 }
 

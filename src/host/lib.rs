@@ -24,7 +24,8 @@ use bytes::Bytes;
 use consortium_application::Application;
 use consortium_blocks::Signers;
 use consortium_committee::{Certificate, Height};
-use consortium_crypto::Digest;
+use consortium_crypto::{Digest, PublicKey};
+use consortium_machine::Span;
 use consortium_membership::register::{LimitRefusal, Refusal};
 use consortium_replica::{Block, Execute, Execution, Outcome};
 
@@ -89,6 +90,19 @@ pub fn execute(application: &mut dyn Application, block: &Execute) -> Execution 
         outcomes: outcomes.collect(),
         state: executed.state_root,
     }
+}
+
+/// Returns the argument for [`consortium_replica::Consortium::charge`], after `application` has
+/// executed `block`.
+pub fn extra_work(application: &dyn Application, block: &Execute) -> Vec<(PublicKey, Span)> {
+    let key_of = |account: &str| {
+        let signers = (0..block.operations.len()).map(|index| block.signers.of(index));
+        let mut signers = signers.filter(|signer| signer.account() == account);
+        signers.find_map(|signer| signer.key().copied())
+    };
+    let work = application.extra_work_us().iter();
+    work.filter_map(|(account, us)| Some((key_of(account)?, Span(*us))))
+        .collect()
 }
 
 /// Returns whether the signer at `index` is a client whose limit does not permit `operation`.

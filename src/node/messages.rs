@@ -34,14 +34,15 @@ use consortium_checkpoint::assembler::ASKS_MAX;
 use consortium_committee::{Height, MemberId, View};
 use consortium_crypto::{Digest, PublicKey, Verified};
 use consortium_host::save_barrier::GROUPS_MAX;
-use consortium_machine::Input;
+use consortium_machine::{Input, Span};
 use consortium_membership::register::Register;
 use consortium_membership::{Notice, UserEvent};
 use consortium_replica::hosted::Job;
 use consortium_replica::ledger::Base;
 use consortium_replica::log_records::Name;
 use consortium_replica::{
-    Answer, Applied, Command, Consortium, Event, Execute, Executed, Message, Standing, Wanted,
+    Answer, Applied, Command, Consortium, Event, Execute, Executed, Execution, Message, Standing,
+    Wanted,
 };
 use consortium_storage::{LogError, Position};
 use tokio::sync::oneshot;
@@ -79,6 +80,8 @@ pub(crate) enum ToReplica {
     Durable(u64, Result<Vec<Position>, LogError>),
     /// The response to one of the replica's events, or a change in a peer's connection.
     Command(Command),
+    /// A block's results, and the argument for [`Consortium::charge`].
+    Executed(Execution, Vec<(PublicKey, Span)>),
     /// The `engine` thread has finished a slow computation for a consensus engine.
     Computed(Job),
     /// The local database no longer needs the log files below this number.

@@ -72,6 +72,13 @@ pub(crate) struct Setting {
 }
 
 impl Setting {
+    /// Returns the extra work that the first signer of the block at `height` is said to have
+    /// caused. In a quarter of the runs, this makes accounts rest again and again.
+    pub(crate) fn pretended_work(&self, height: u64) -> Option<Span> {
+        let is_costly = self.seed % 4 == 3 && height.is_multiple_of(5);
+        is_costly.then(|| Span::from_ms(20 * (height % 32)))
+    }
+
     pub(crate) fn draw(options: &Options) -> Self {
         let mut rng = Rng::new(options.seed, 1);
         // The strategy that lies to clients needs real keys, because the simulated clients can

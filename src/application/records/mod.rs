@@ -130,6 +130,8 @@ pub struct Records {
     limits: Limits,
     /// The work that was counted for the last block's operations and removals.
     work: u64,
+    /// See [`Application::extra_work_us`].
+    extra_work_us: Vec<(String, u64)>,
     sealed: Sealed,
     /// The durable store for the leaves, if the member saves images of the state.
     pages: Option<Arc<dyn Store>>,
@@ -152,6 +154,7 @@ impl Records {
             removals: Removals::default(),
             limits: Limits::default(),
             work: 0,
+            extra_work_us: Vec::new(),
             sealed: Sealed::new(),
             pages: None,
         }
@@ -215,6 +218,7 @@ impl Records {
             removals: loaded.removals,
             limits: self.limits,
             work: 0,
+            extra_work_us: Vec::new(),
             sealed: Sealed::new(),
             pages: self.pages.take(),
         };
@@ -324,6 +328,7 @@ impl Application for Records {
             block,
             work: 0,
         };
+        self.extra_work_us = budget.as_ref().map_or_else(Vec::new, Budget::extra_work_us);
         self.work = remover.run() + budget.map_or(0, |budget| budget.work);
         let closer = Closer::new(&mut self.draft, &mut self.spaces, block, self.limits);
         self.work += closer.run(&self.removals, signers);
@@ -337,6 +342,10 @@ impl Application for Records {
 
     fn use_store(&mut self, store: Arc<dyn Store>) {
         self.draft.cache = Cache::new(store);
+    }
+
+    fn extra_work_us(&self) -> &[(String, u64)] {
+        &self.extra_work_us
     }
 
     fn counters_digest(&self) -> Option<Digest> {

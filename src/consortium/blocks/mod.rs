@@ -2,9 +2,8 @@
 //! members outside the committee.
 
 pub(super) mod chain;
+pub(super) mod pacing;
 pub(super) mod parcel;
 pub(super) mod plugins;
-pub(super) mod proposal_pacing;
 pub(super) mod seals;
-pub(super) mod small_blocks;
 pub(super) mod spread;

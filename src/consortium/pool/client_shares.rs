@@ -23,6 +23,7 @@ use consortium_blocks::{CheckedBatch, Group, SignedGroup};
 use consortium_committee::Height;
 use consortium_crypto::{Digest, PublicKey};
 
+use super::costly_accounts::CostlyAccounts;
 use super::fair_queue::{Class, Queue, Queued};
 use super::known_clients::KnownClients;
 use super::open_batch::OpenBatch;
@@ -373,21 +374,24 @@ impl Admitted {
     /// Dequeues the next transaction group in fair order, if adding it to the batch `open` would
     /// not exceed `cost_max`. An empty batch accepts a group of any size. The transactions still
     /// count against the pool's capacity until they are released. If `is_express` is set, only the
-    /// groups that skip the fair queue are dequeued.
+    /// groups that skip the fair queue are dequeued. A costly account gets batches of its own.
     pub(super) fn next(
         &mut self,
         open: &OpenBatch,
         cost_max: u64,
         is_express: bool,
+        accounts: &CostlyAccounts,
     ) -> Option<Queued> {
+        let costly = |group: &Group| accounts.costly_account_of(&group.client);
         loop {
             let first = if is_express {
                 self.express.front()
             } else {
                 self.queue.first()
-            };
-            let with = open.weight().plus(first?.weight());
-            let fits = with.bytes <= self.batch_bytes && cost(with) <= cost_max;
+            }?;
+            let with = open.weight().plus(first.weight());
+            let is_alike = open.first().and_then(costly) == costly(&first.group);
+            let fits = with.bytes <= self.batch_bytes && cost(with) <= cost_max && is_alike;
             if !open.is_empty() && !fits {
                 return None;
             }

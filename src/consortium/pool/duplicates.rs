@@ -249,7 +249,7 @@ impl Pool {
     ) -> Option<Verified<CheckedBatch>> {
         let mut open = OpenBatch::default();
         let (most, is_express) = (self.batch_cost_max(), self.own.has_express());
-        while let Some(queued) = self.own.next(&open, most, is_express) {
+        while let Some(queued) = self.own.next(&open, most, is_express, &self.accounts) {
             let found = self.elsewhere(&queued.group);
             if found.is_some() || ledger.has_ended(&queued.group) {
                 // Take responsibility for the other member's batch now, and not after the loop.

@@ -26,6 +26,7 @@
 
 mod batch_store;
 mod client_shares;
+mod costly_accounts;
 pub(super) mod dissemination;
 mod duplicates;
 mod expected_wait;
@@ -78,6 +79,7 @@ use consortium_machine::{Span, Time};
 
 use self::batch_store::{BatchStore, Care, Entry};
 use self::client_shares::Admitted;
+use self::costly_accounts::CostlyAccounts;
 pub use self::duplicates::Adopted;
 use self::duplicates::Dropped;
 use self::expected_wait::ExpectedWait;
@@ -95,6 +97,7 @@ use self::signers::Signers;
 use self::unheld::Unheld;
 use self::weight::{Weight, cost};
 use super::{Denied, Ledger};
+use crate::switch::on;
 
 /// The maximum size of the transactions that this member has admitted and not yet seen committed.
 pub const POOL_BYTES_MAX: usize = 64 << 20;
@@ -195,6 +198,7 @@ pub struct Pool {
     inline_batches: BTreeMap<Digest, Verified<CheckedBatch>>,
     group_index: GroupIndex,
     signers: Signers,
+    accounts: CostlyAccounts,
     committed: RecentDigests,
     /// Batches that were dropped or not accepted because ordering them would have no effect.
     superfluous: RecentDigests<Dropped>,
@@ -234,6 +238,7 @@ impl Pool {
             inline_batches: BTreeMap::new(),
             group_index: GroupIndex::default(),
             signers: Signers::default(),
+            accounts: CostlyAccounts::default(),
             committed: RecentDigests::default(),
             superfluous: RecentDigests::default(),
             doubtful: BTreeSet::new(),
@@ -322,10 +327,10 @@ impl Pool {
         let is_idle = self.own.total() == Weight::default() || own <= 2 * self.flow_control.limit();
         let (signed, group) = group.into_inner();
         let queued = Queued { signed, group };
-        let (rejected, late_ms) = if wait > patience && !is_idle {
+        let (rejected, late_ms) = if wait > patience && !is_idle && on("expected") {
             (Some(queued), Span(wait.0 - patience.0).as_ms())
         } else {
-            let is_light = self.signers.deserves_priority(&queued.group, now);
+            let is_light = self.signers.deserves_priority(&queued.group, now) && on("express");
             (self.own.admit(queued, read_bytes, is_light), 0)
         };
         let Some(queued) = rejected else {
@@ -350,10 +355,14 @@ impl Pool {
     /// queueing and several clients are active. We then wait briefly, because the clients of the
     /// batch that just committed are likely to submit again.
     pub fn gathers_for(&self) -> Span {
-        let queued = self.flow_control.queued();
+        let queued = if on("gather") {
+            self.flow_control.queued()
+        } else {
+            Span(0)
+        };
         if self.has_own() {
             queued.clamp(GATHER, GATHER_MAX)
-        } else if queued > GATHER && self.has_several_clients {
+        } else if queued > GATHER && self.has_several_clients && on("several") {
             GATHER
         } else {
             Span(0)
@@ -362,7 +371,7 @@ impl Pool {
 
     /// Returns whether flow control allows another batch to be sent.
     pub fn may_send(&self) -> bool {
-        self.flow_control.has_room(self.own.sent())
+        self.flow_control.has_room(self.own.sent()) || !on("flow")
     }
 
     /// Returns whether a full batch or a light signer's group can be sent, in which case
@@ -374,7 +383,7 @@ impl Pool {
     /// Returns the maximum cost of our next batch. The leader cannot split a batch, so batches are
     /// small while it has to keep blocks small.
     fn batch_cost_max(&self) -> u64 {
-        if self.is_contested {
+        if self.is_contested && on("small_batches") {
             self.flow_control.small_batch_cost_max()
         } else {
             self.flow_control.batch_cost_max()
@@ -473,6 +482,7 @@ impl Pool {
         self.remove_inline_batch(&digest);
         self.group_index.add(&batch.groups, digest);
         self.signers.add(&batch, since);
+        self.accounts.add(&batch, since);
         self.is_contested = self.signers.is_contested(since);
         let mut holders: SeatSet = self.holding.seat.into_iter().collect();
         for (seat, early) in &mut self.holding.early {
@@ -553,10 +563,15 @@ impl Pool {
     /// proposed batches.
     pub fn pick(&self, bytes_target: usize, count_max: usize) -> Vec<BatchRef> {
         let count_max = count_max.min(BLOCK_BATCHES_MAX);
-        let is_idle = |digest: &Digest| self.is_proposed_elsewhere(digest);
+        let is_idle = |digest: &Digest| self.is_skipped(digest);
         let ready = &self.ready_batches;
         let picked = ready.pick(bytes_target, count_max, INLINE_BYTES_MAX, is_idle);
         picked.iter().map(|it| self.reference(it)).collect()
+    }
+
+    /// Returns whether the next proposal leaves out this batch, although it is queued.
+    fn is_skipped(&self, digest: &Digest) -> bool {
+        self.is_proposed_elsewhere(digest) || self.accounts.holds_back(digest)
     }
 
     /// Returns the form in which a proposal contains a batch.
@@ -704,6 +719,7 @@ impl Pool {
         self.overtaken.forget(digest);
         self.group_index.remove(&entry.batch.groups, digest);
         self.signers.remove(&entry.batch);
+        self.accounts.remove(digest);
         if entry.is_ours() {
             self.own.release(&entry.batch.groups);
         }

@@ -28,6 +28,11 @@ impl OpenBatch {
         self.groups.is_empty()
     }
 
+    /// Returns the group that was added first.
+    pub(super) fn first(&self) -> Option<&Group> {
+        self.groups.first()
+    }
+
     /// Returns the weight that the batch would have if it were closed now.
     pub(super) fn weight(&self) -> Weight {
         self.held.plus(Weight {

@@ -22,6 +22,11 @@ impl OpenProposals {
         self.counts.contains_key(digest)
     }
 
+    /// Returns the batches of all open proposals.
+    pub(super) fn digests(&self) -> impl Iterator<Item = &Digest> {
+        self.counts.keys()
+    }
+
     pub(super) fn is_empty(&self) -> bool {
         self.counts.is_empty()
     }

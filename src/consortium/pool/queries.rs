@@ -115,7 +115,7 @@ impl Pool {
 
     /// Returns whether [`Pool::pick`] would select any batch.
     pub fn has_choice(&self) -> bool {
-        let is_idle = |digest: &Digest| self.is_proposed_elsewhere(digest);
+        let is_idle = |digest: &Digest| self.is_skipped(digest);
         let picked = self.ready_batches.pick(0, 1, INLINE_BYTES_MAX, is_idle);
         !picked.is_empty()
     }

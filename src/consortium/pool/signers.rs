@@ -142,7 +142,7 @@ impl Pool {
         }
         let waiting = light.iter().filter(|digest| {
             let is_proposed = self.open_proposals.contains(digest);
-            !is_proposed && !self.is_proposed_elsewhere(digest) && !self.is_settled(digest)
+            !is_proposed && !self.is_skipped(digest) && !self.is_settled(digest)
         });
         let batches = waiting.filter_map(|digest| self.get(digest));
         let bytes = batches.map(|batch| batch.bytes.len()).sum();
@@ -154,7 +154,7 @@ impl Pool {
     pub(crate) fn pick_light_first(&self, other_bytes: usize) -> Vec<BatchRef> {
         let pick = |is_light: bool, bytes: usize, count: usize, inline_bytes: usize| {
             self.ready_batches.pick(bytes, count, inline_bytes, |it| {
-                self.signers.light.contains(it) != is_light || self.is_proposed_elsewhere(it)
+                self.signers.light.contains(it) != is_light || self.is_skipped(it)
             })
         };
         let mut picked = pick(true, INLINE_BYTES_MAX, LIGHT_BATCHES_MAX, INLINE_BYTES_MAX);

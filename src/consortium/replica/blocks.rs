@@ -10,16 +10,15 @@
 
 use consortium_blocks::{BatchRef, Body, FORMAT_VERSION, PROPOSAL_BYTES_MAX, Proposal};
 use consortium_committee::Height;
-use consortium_crypto::Digest;
 use consortium_crypto::internal::vouch;
+use consortium_crypto::{Digest, PublicKey};
 use consortium_fsm as fsm;
 use consortium_machine::mutants::Mutant;
-use consortium_machine::{Time, To, mutants};
+use consortium_machine::{Span, Time, To, mutants};
 
 use super::{Consortium, Out};
 use crate::blocks::chain::{Executing, named};
-use crate::blocks::proposal_pacing::PIPELINE_BYTES;
-use crate::blocks::small_blocks::{Backlog, Plan, Proposed};
+use crate::blocks::pacing::{Backlog, OVERDUE_SHARE, PIPELINE_BYTES, Plan, Proposed};
 use crate::catchup::machine::Input;
 use crate::contract::{Change, Event, Execution, Record, Timer, Verdict};
 use crate::message::Message;
@@ -49,27 +48,25 @@ impl Consortium {
                 return;
             }
             let is_alone = height == self.ordering.decided().next();
-            let (ready, timeout) = (self.pool.ready_bytes(), self.ordering.timeout());
             let may_wait = control.is_none() && !must_close;
-            let light_bytes = self.pool.light_bytes(now).filter(|_| may_wait);
-            let plan = light_bytes.map_or(Plan::Usual, |light_bytes| {
-                let backlog = Backlog {
-                    light_bytes,
-                    bytes: ready,
-                    oldest: self.pool.oldest_wait(now).unwrap_or_default(),
-                };
-                self.small_blocks.plan(now, backlog, timeout)
-            });
+            let rest = self.choose_resting(now, may_wait);
+            let backlog = Backlog {
+                bytes: self.pool.ready_bytes(),
+                light_bytes: self.pool.light_bytes(now).filter(|_| may_wait),
+                oldest: self.pool.oldest_wait(now).unwrap_or_default(),
+                is_pipelined: !is_alone,
+            };
+            let plan = if may_wait {
+                self.pacing.plan(now, backlog, self.ordering.timeout())
+            } else {
+                Plan::Full
+            };
             let batches = match plan {
-                Plan::Wait(rest) => return out.arm(Timer::Propose, rest),
+                Plan::AwaitDecision => return,
+                Plan::Wait(wait) => return out.arm(Timer::Propose, wait),
                 Plan::Small { other_bytes } => self.pool.pick_light_first(other_bytes),
-                Plan::Usual if control.is_some() => Vec::new(),
-                Plan::Usual => {
-                    if may_wait && !self.pacing.is_time(now, ready, is_alone, timeout, out) {
-                        return;
-                    }
-                    self.pool.pick(BLOCK_BYTES_TARGET, usize::MAX)
-                }
+                Plan::Full if control.is_some() => Vec::new(),
+                Plan::Full => self.pool.pick(BLOCK_BYTES_TARGET, usize::MAX),
             };
             let bytes = batches.iter().map(|batch| self.pool.bytes_of(batch)).sum();
             let is_worth_it = if batches.is_empty() {
@@ -79,15 +76,20 @@ impl Consortium {
                 is_alone || bytes >= PIPELINE_BYTES
             };
             if !is_worth_it && !must_close {
+                if let Some(rest) = rest.filter(|_| backlog.bytes > 0) {
+                    out.arm(Timer::Propose, rest);
+                }
                 return;
             }
             let digests = self.digests_of(batches.iter());
             self.pool.mark_proposed(height, &digests);
+            let light_bytes = backlog.light_bytes;
             let light_bytes = light_bytes.map_or(0, |_| self.pool.light_bytes_among(&digests, now));
+            self.choose_resting(now, may_wait);
             // Normally a later block's certificate also covers this block. Ask the committee to
             // sign this block's header if no later block will come soon, or if a light signer would
             // have to wait for it.
-            let is_sealed = !self.pool.has_choice() || plan != Plan::Usual || light_bytes > 0;
+            let is_sealed = !self.pool.has_choice() || plan != Plan::Full || light_bytes > 0;
             let body = control.unwrap_or(Body::Transactions(batches));
             let (is_control, ends) = (body.is_control(), matches!(body, Body::Reconfiguration(_)));
             let proposal = Proposal {
@@ -112,17 +114,39 @@ impl Consortium {
             if matches!(self.ordering.next_height(), Some((next, _)) if next == height) {
                 return; // Consensus declined the proposal, so retry after the next input.
             }
-            self.pacing.proposed(height, bytes, now);
-            self.pacing.count_batches(digests.len());
-            self.small_blocks.proposed(Proposed {
+            self.pacing.proposed(Proposed {
                 height,
                 at: now,
+                batches: digests.len(),
                 light_bytes,
                 bytes,
                 is_sealed,
             });
             self.handover.on_proposed(height, is_control, ends);
         }
+    }
+
+    /// Decides which costly accounts are left out of the next proposal (see
+    /// `pool::costly_accounts`). If some are, returns when to decide again.
+    ///
+    /// Members suspect a leader whose blocks keep passing over a batch, or that orders nothing for
+    /// a progress timeout. Every rest ends well before either, whichever release they run.
+    fn choose_resting(&mut self, now: Time, may_wait: bool) -> Option<Span> {
+        let idle_max = Span(self.options.pace.least.0 / OVERDUE_SHARE);
+        let idle_since = self.pacing.idle_since().unwrap_or(now);
+        let idle_left = (idle_since + idle_max) - now;
+        let oldest = self.pool.oldest_wait(now).unwrap_or_default();
+        let may_rest = may_wait && idle_left > Span(0) && !self.pacing.has_passed_over(now, oldest);
+        let rest = self.pool.choose_resting(now, may_rest);
+        rest.map(|rest| rest.min(idle_left))
+    }
+
+    /// Reports the work that the executing block caused beyond what the sizes of its operations
+    /// suggest. `work` has a key of each account that caused some, and the time that it takes. Call
+    /// this before [`Command::Executed`](crate::Command::Executed).
+    #[doc(hidden)]
+    pub fn charge(&mut self, work: Vec<(PublicKey, Span)>) {
+        self.extra_work = work;
     }
 
     fn digests_of<'a>(&self, batches: impl Iterator<Item = &'a BatchRef>) -> Vec<Digest> {
@@ -223,8 +247,11 @@ impl Consortium {
             out.emit(Event::Snapshot(Box::new(base)));
         }
         if let Some(register) = register {
+            self.pool.use_names(&register);
             self.follow_register(now, height, &register, out);
         }
+        let extra_work = std::mem::take(&mut self.extra_work);
+        self.pool.charge(now, &batches, &extra_work);
         let resent = if has_busy {
             self.pool.commit_busy(self.chain.ledger(), &batches)
         } else {
@@ -255,8 +282,7 @@ impl Consortium {
         if is_sealed {
             self.seal(now, height, digest, out);
         } else {
-            self.pacing.answered(height, self.pool.ready_bytes(), now);
-            self.small_blocks.completed(height, now);
+            self.pacing.completed(height, self.pool.ready_bytes(), now);
         }
         self.certify_reached(now, out);
         if self.chain.ordered() > ordered_before {

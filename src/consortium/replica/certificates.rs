@@ -140,8 +140,7 @@ impl Consortium {
     /// certificate matches our header.
     pub(super) fn certify(&mut self, now: Time, certificate: Certificate, out: &mut Out) {
         let height = certificate.ballot.height;
-        self.pacing.answered(height, self.pool.ready_bytes(), now);
-        self.small_blocks.completed(height, now);
+        self.pacing.completed(height, self.pool.ready_bytes(), now);
         // We can announce the certificate before we have saved it, because a crash of this member
         // would not invalidate it. Anyone can verify the certificate, and a quorum has already
         // stored the block.

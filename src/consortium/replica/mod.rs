@@ -25,18 +25,17 @@ use std::collections::BTreeMap;
 
 use consortium_committee::{Certificate, Height, MemberId, Regency, View};
 use consortium_consensus::EngineInput;
-use consortium_crypto::Digest;
 use consortium_crypto::internal::vouch;
+use consortium_crypto::{Digest, PublicKey};
 use consortium_fsm::{self as fsm, NormalState, Ordering};
 use consortium_machine::{Input, Machine, Outbox, Output, Span, Time, To};
 use consortium_membership::{OverlayInput, Roster};
 
 pub use self::state::{Options, Restored};
 use crate::blocks::chain::Chain;
+use crate::blocks::pacing::Pacing;
 use crate::blocks::plugins::DirectEngine;
-use crate::blocks::proposal_pacing::Pacing;
 use crate::blocks::seals::Seals;
-use crate::blocks::small_blocks::SmallBlocks;
 use crate::blocks::spread::Spreading;
 use crate::catchup::anchor_votes::AnchorVotes;
 use crate::catchup::machine::{self, CatchUp};
@@ -66,7 +65,8 @@ pub struct Consortium {
     dissemination: Dissemination,
     seals: Seals,
     pacing: Pacing,
-    small_blocks: SmallBlocks,
+    /// What the driver has reported about the executing block with [`Consortium::charge`].
+    extra_work: Vec<(PublicKey, Span)>,
     catchup: CatchUp,
     overlay: HostedOverlay,
     spreading: Spreading,
@@ -209,7 +209,9 @@ impl Consortium {
                     out.save(Record::Voter(self.view.id(), record));
                 }
                 Output::Save(fsm::Record::Payload(height, payload)) => {
-                    out.save(Record::Payload(height, payload));
+                    if crate::switch::on("payload") {
+                        out.save(Record::Payload(height, payload));
+                    }
                 }
                 Output::Save(fsm::Record::Decision(certificate)) => {
                     self.decisions.push(certificate);
@@ -268,8 +270,8 @@ impl Consortium {
         let leader = self.view.member(self.view.leader(regency));
         let Some(leader) = leader else { return };
         out.emit(Event::Changed(Change::Regency(regency.0, leader)));
-        self.pacing = Pacing::default(); // A running pacing timer is harmless.
-        self.small_blocks.reset();
+        // A running pacing timer is harmless.
+        self.pacing = Pacing::new(self.options.genesis.parameters.window);
         self.handover.unpropose_control();
         let closed = self.ordering.decided().max(self.chain.reach());
         self.pool.unpropose_above(closed);

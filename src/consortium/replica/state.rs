@@ -14,10 +14,9 @@ use consortium_membership::{List, Roster};
 
 use super::{Consortium, Out};
 use crate::blocks::chain::Chain;
+use crate::blocks::pacing::Pacing;
 use crate::blocks::plugins::{DirectEngine, PlugError, check_committee_engine};
-use crate::blocks::proposal_pacing::Pacing;
 use crate::blocks::seals::Seals;
-use crate::blocks::small_blocks::SmallBlocks;
 use crate::blocks::spread::Spreading;
 use crate::catchup::anchor_votes::AnchorVotes;
 use crate::catchup::machine::CatchUp;
@@ -171,6 +170,7 @@ impl Consortium {
         let ledger = restored.ledger.with_verifier(options.verifier);
         let list = List::of(ledger.register(), ledger.height()).map_err(PlugError::new)?;
         let mut pool = Pool::new(pool_options, &view);
+        pool.use_names(ledger.register());
         pool.remember(restored.committed);
         // Keep every batch that an unapplied proposal refers to, even if executing the batch would
         // have no effect. The proposal may still be decided, and if we are the only committee
@@ -192,8 +192,8 @@ impl Consortium {
             ordering: Ordering::new(view.clone(), ordering, resumed).led(leaderless.is_none()),
             chain: Chain::new(ledger, restored.recent),
             seals: Seals::default(),
-            pacing: Pacing::default(),
-            small_blocks: SmallBlocks::new(options.genesis.parameters.window),
+            pacing: Pacing::new(options.genesis.parameters.window),
+            extra_work: Vec::new(),
             catchup: CatchUp::in_view(options.me, &view, has_key),
             overlay,
             direct_engine,

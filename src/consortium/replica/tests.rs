@@ -4,6 +4,7 @@ mod checkpoints;
 mod clocks;
 #[cfg(feature = "threshold")]
 mod committee_draw;
+mod costly_accounts;
 mod costs;
 mod ended_views;
 mod floods;
@@ -42,6 +43,8 @@ use crate::serve::Archive as _;
 use crate::*;
 
 const WORLD: Digest = Digest([7; 32]);
+/// An operation that takes [`Bench::costly_work`] to execute.
+const COSTLY: &[u8] = b"costly";
 
 fn secret(kind: u8, n: usize) -> SecretKey {
     let n = u8::try_from(n).expect("few members");
@@ -55,6 +58,8 @@ thread_local! {
     static CHECKPOINTS: Cell<CheckpointRules> = Cell::default();
     /// Its group engine.
     static GROUP_ENGINE: Cell<&'static str> = const { Cell::new("certified") };
+    /// Its format.
+    static FORMAT: Cell<u8> = const { Cell::new(FORMAT_VERSION) };
     /// How many members it has.
     static MEMBERS: Cell<usize> = const { Cell::new(4) };
 }
@@ -76,7 +81,7 @@ fn founder(n: usize) -> Founder {
 
 fn genesis() -> Genesis {
     Genesis {
-        version: FORMAT_VERSION,
+        version: FORMAT.get(),
         name: "bench".into(),
         founded_us: 1,
         parameters: Parameters {
@@ -289,6 +294,10 @@ struct Bench {
     /// Links that carry nothing: to or from these members.
     cut: Vec<usize>,
     executes: bool,
+    /// How long a block with the operation [`COSTLY`] executes.
+    costly_work: Option<Span>,
+    /// The members that are executing such a block, each with the time at which it finishes.
+    executing: Vec<(Time, usize, Execution)>,
     /// A member that is deaf to the batches of another, whoever sends them.
     censor: Option<(usize, usize)>,
     censored: BTreeSet<Digest>,
@@ -328,6 +337,8 @@ impl Bench {
             records: vec![Vec::new(); members()],
             cut: Vec::new(),
             executes: true,
+            costly_work: None,
+            executing: Vec::new(),
             censor: None,
             censored: BTreeSet::new(),
             keys: (0..members()).map(|n| vec![secret(2, n)]).collect(),
@@ -416,8 +427,21 @@ impl Bench {
             }
             Event::Anchored(..) | Event::Shorter => return,
         };
+        let costly = block.operations.iter().position(|it| it == COSTLY);
+        let costly = costly.and_then(|index| block.signers.of(index).key().copied());
         let execution = echo(block.height, block.operations);
-        if self.executes {
+        if let Some((key, work)) = costly.zip(self.costly_work) {
+            self.replicas[n].charge(vec![(key, work)]);
+            self.executing.push((self.now + work, n, execution));
+        } else if self.executes {
+            self.command(n, Command::Executed(execution));
+        }
+    }
+
+    /// Reports the results of the costly blocks that have finished executing.
+    fn finish_costly_blocks(&mut self) {
+        while let Some(first) = self.executing.iter().position(|it| it.0 <= self.now) {
+            let (_, n, execution) = self.executing.remove(first);
             self.command(n, Command::Executed(execution));
         }
     }

@@ -266,6 +266,10 @@ impl Driver {
                 reply.send(height).ok();
             }
             ToReplica::Command(command) => self.handle(Input::Command(command)),
+            ToReplica::Executed(execution, extra_work) => {
+                self.replica.charge(extra_work);
+                self.handle(Input::Command(Command::Executed(execution)));
+            }
             ToReplica::Computed(job) => {
                 let now = self.clock.now();
                 self.replica.finish_job(now, job, &mut self.outbox);

@@ -9,8 +9,8 @@ use std::sync::mpsc::{Receiver, SyncSender};
 
 use consortium_application::Application;
 use consortium_committee::Height;
-use consortium_host::execute;
-use consortium_replica::{Command, Execute};
+use consortium_host::{execute, extra_work};
+use consortium_replica::Execute;
 
 use crate::forgettable::Watch;
 use crate::messages::{ApplicationWork, CheckpointWork, TableNote, ToReplica};
@@ -91,7 +91,8 @@ impl Executor {
                 return false;
             }
         }
-        let answer = ToReplica::Command(Command::Executed(execution));
+        let work = extra_work(&*self.application, block);
+        let answer = ToReplica::Executed(execution, work);
         let is_sent = self.to_replica.enqueue(answer).is_ok();
         self.to_replica.help();
         is_sent
@@ -142,7 +143,7 @@ mod tests {
         };
         executor.run(&work);
         let roots = answers.try_iter().filter_map(|answer| {
-            let ToReplica::Command(Command::Executed(done)) = answer else {
+            let ToReplica::Executed(done, _) = answer else {
                 return None;
             };
             done.state

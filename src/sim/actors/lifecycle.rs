@@ -539,6 +539,10 @@ impl World {
             return;
         };
         let mut execution = consortium_host::execute(&mut *running.app, block);
+        let mut work = consortium_host::extra_work(&*running.app, block);
+        let pretended = self.ground.setting.pretended_work(block.height.0);
+        work.extend(block.signers.of(0).key().copied().zip(pretended));
+        running.replica.charge(work);
         if let Some(outcome) = execution.outcomes.first_mut().filter(|_| planted) {
             outcome.code ^= 1;
         }

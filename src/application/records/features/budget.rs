@@ -50,6 +50,11 @@ const BLOCK_STEPS: u64 = 4 << 20;
 /// The bytes of a result that never count towards [`BLOCK_LONG_BYTES`].
 const SHORT_RESULT_BYTES: u64 = 256;
 
+/// Estimates of the time for one step of a rule, and for one byte of a page or a result. Unlike the
+/// other constants, they affect only the leader's choice of transactions, and may change.
+const STEP_NS: u64 = 80;
+const BYTE_NS: u64 = 1;
+
 /// How much of each resource the ledger has. Only tests use other limits than the default ones.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Limits(pub(crate) [(Resource, u64); 3]);
@@ -181,6 +186,22 @@ impl<'a> Budget<'a> {
             postponed: BTreeSet::new(),
             work: 0,
         }
+    }
+
+    /// Estimates the time that each account has used beyond what its operations' sizes allow.
+    pub(crate) fn extra_work_us(&self) -> Vec<(String, u64)> {
+        let mut work_us = Tally::default();
+        for (work, unit_ns) in [
+            (&self.steps, STEP_NS),
+            (&self.long_bytes, BYTE_NS),
+            (&self.page_bytes, BYTE_NS),
+        ] {
+            for (account, used) in work.used.iter() {
+                work_us.add(account, used * unit_ns / 1_000);
+            }
+        }
+        let accounts = work_us.iter();
+        accounts.map(|(name, us)| (name.to_owned(), us)).collect()
     }
 
     /// Takes room for `account`, either for all `needs` or for none. Each need is a resource, the

@@ -1,0 +1,290 @@
+//! Decides when the leader proposes its next block, and how large that block may be.
+//!
+//! Every block has a fixed cost in signatures, messages and disk syncs. The leader estimates that
+//! cost as the *base latency*, the shortest recent time from a proposal until its block completed.
+//! A block *completes* when it is certified, or when it is applied if it gets no certificate of its
+//! own. The estimate serves two opposite aims:
+//!
+//! - **Fewer blocks.** If processors or disks are the bottleneck, larger blocks give more
+//!   throughput. The leader then waits for its previous block to complete, and for the clients of
+//!   that block to submit again. If network latency dominates, waiting would only add delay.
+//! - **Smaller blocks.** A transaction waits for the current block and then for its own, so a fair
+//!   order alone does not help a light signer beside a flood (see `pool::signers`). The leader then
+//!   proposes one block at a time, with the light batches first. The *budget* for the other batches
+//!   is the size that doubles the base latency, so that the flood keeps about half of the time. If
+//!   the members are far apart, the budget is large and blocks stay as they are.
+//!
+//! These rules bound what a hostile light signer can take from the others:
+//! - One light batch shrinks only its own block and the next [`FOLLOWING_BLOCKS`].
+//! - Blocks are not shrunk while a batch is overdue. That happens well before any member would
+//!   suspect censorship or a slow leader, whichever release it runs.
+
+use std::collections::VecDeque;
+
+use consortium_committee::Height;
+use consortium_machine::{Span, Time};
+
+use crate::lap_times::LapTimes;
+use crate::pool::{BLOCK_BYTES_TARGET, TURN_BLOCKS_LEAST};
+use crate::switch::on;
+
+#[cfg(test)]
+mod tests;
+
+/// The leader proposes without delay once this many bytes are waiting. The fixed cost of such a
+/// block hardly matters, and it is better to order it while the previous one executes.
+const BLOCK_BYTES_GOAL: usize = 192 << 10;
+/// While an earlier proposal is undecided, the leader proposes again only if it has at least this
+/// many bytes to order.
+pub(crate) const PIPELINE_BYTES: usize = 64 << 10;
+/// The longest time that a proposal waits for the previous block to complete. Making a block takes
+/// about a tenth of this time.
+const PAUSE_MAX: Span = Span::from_ms(100);
+/// The longest time that the leader waits for clients to submit again after a slow block.
+const RETURN_MAX: Span = Span::from_ms(10);
+/// A block with more bytes than this is assumed to serve several clients.
+const CROWD_BYTES: usize = 2048;
+/// A block of at least this many batches and at most [`PIPELINE_BYTES`] serves many clients with
+/// little data each. Its fixed cost then exceeds the cost of its transactions.
+const SMALL_CLIENTS_BATCHES: usize = 4;
+/// If a block completes in less time than this, network latency cannot have been the main delay.
+const QUICK: Span = Span::from_ms(50);
+/// How many blocks after a light one are also kept small, in case its signer returns late. Each of
+/// them may be twice as large as the one before.
+const FOLLOWING_BLOCKS: usize = 2;
+/// The lowest budget. Smaller blocks would not be noticeably faster.
+const BUDGET_BYTES_MIN: usize = 16 << 10;
+/// A batch is overdue once it has waited for this fraction of the progress timeout. Members start
+/// to count a backlog against the leader at one half.
+pub(crate) const OVERDUE_SHARE: u64 = 3;
+/// How many of our latest proposals are remembered, at most.
+const RECENT_MAX: usize = 32;
+
+/// The batches that wait for a proposal.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Backlog {
+    /// The size of all batches.
+    pub(crate) bytes: usize,
+    /// The size of the light batches, or `None` if they get no priority.
+    pub(crate) light_bytes: Option<usize>,
+    /// How long the oldest batch has waited.
+    pub(crate) oldest: Span,
+    /// Whether an earlier proposal is still undecided.
+    pub(crate) is_pipelined: bool,
+}
+
+/// The leader's decision about its next proposal.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Plan {
+    /// Propose nothing until the earlier proposals are decided.
+    AwaitDecision,
+    /// Propose nothing yet, and check again after this time at the latest.
+    Wait(Span),
+    /// Propose the light batches now, with at most this many bytes of others.
+    Small { other_bytes: usize },
+    /// Propose as much as fits into a block.
+    Full,
+}
+
+/// One of our latest proposals.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Proposed {
+    pub(crate) height: Height,
+    pub(crate) at: Time,
+    pub(crate) batches: usize,
+    pub(crate) bytes: usize,
+    pub(crate) light_bytes: usize,
+    pub(crate) is_sealed: bool,
+}
+
+/// The newest of our blocks that has completed.
+#[derive(Clone, Copy, Debug, Default)]
+struct Completed {
+    height: Height,
+    at: Time,
+    /// The size of the backlog at that time.
+    waiting_bytes: usize,
+}
+
+/// The leader's latest proposals in one leader term, and its measurements of them.
+#[derive(Debug)]
+pub(crate) struct Pacing {
+    /// The latest proposals, oldest first.
+    recent: VecDeque<Proposed>,
+    /// How many proposals may pass over a batch.
+    passes_max: usize,
+    completed: Completed,
+    laps: LapTimes,
+    /// It is `None` until a large block has been slow.
+    budget_bytes: Option<usize>,
+}
+
+impl Pacing {
+    /// Creates the state for a new leader term. `window` is the number of heights that may be open.
+    pub(crate) fn new(window: u32) -> Self {
+        // Members allow for two windows, so one is left as a margin.
+        let passes = TURN_BLOCKS_LEAST as usize + window as usize;
+        Self {
+            recent: VecDeque::new(),
+            passes_max: passes.min(RECENT_MAX),
+            completed: Completed::default(),
+            laps: LapTimes::default(),
+            budget_bytes: None,
+        }
+    }
+
+    /// Records a proposal of ours.
+    pub(crate) fn proposed(&mut self, block: Proposed) {
+        if self.recent.len() == self.passes_max {
+            self.recent.pop_front();
+        }
+        self.recent.push_back(block);
+    }
+
+    /// Records that all blocks up to `height` have completed, and that `waiting_bytes` are still to
+    /// be proposed.
+    pub(crate) fn completed(&mut self, height: Height, waiting_bytes: usize, now: Time) {
+        let Some(block) = self.open().rfind(|it| it.height <= height).copied() else {
+            return;
+        };
+        let completed = Completed {
+            height,
+            at: now,
+            waiting_bytes,
+        };
+        let before = std::mem::replace(&mut self.completed, completed);
+        self.laps.note(now - block.at, now);
+        // If a block also waited for an earlier one, its size does not explain its latency.
+        let was_alone = before.height.next() == block.height && before.at <= block.at;
+        if block.is_sealed && was_alone && block.bytes > block.light_bytes.max(CROWD_BYTES) {
+            self.adjust_budget(block.bytes);
+        }
+    }
+
+    /// Learns from the latency of the last block, whose size was `bytes`.
+    fn adjust_budget(&mut self, bytes: usize) {
+        let (base_us, added_us) = (self.laps.fastest().0, self.laps.queued().0.max(1));
+        let sample = (bytes as u64 * base_us / added_us).min(BLOCK_BYTES_TARGET as u64) as usize;
+        let budget = match self.budget_bytes {
+            // If a small block is slow, the cause is probably a stalled disk and not its size.
+            None if added_us < base_us || bytes < BUDGET_BYTES_MIN => return,
+            None => sample,
+            // A fast block says little about much larger ones, but never lowers the budget. The
+            // other limits keep one stall of a disk from changing much.
+            Some(old) => {
+                let sample = sample.min(old.max(2 * bytes));
+                (3 * old + sample.clamp(old / 2, old + old / 2)) / 4
+            }
+        };
+        self.budget_bytes = Some(budget.max(BUDGET_BYTES_MIN));
+    }
+
+    /// Returns our proposals that have not completed, oldest first.
+    fn open(&self) -> impl DoubleEndedIterator<Item = &Proposed> {
+        let completed = self.completed.height;
+        self.recent.iter().filter(move |it| it.height > completed)
+    }
+
+    /// Returns since when all our blocks have been complete, or `None` if one is not.
+    pub(crate) fn idle_since(&self) -> Option<Time> {
+        self.open().next().is_none().then_some(self.completed.at)
+    }
+
+    /// Returns whether so many proposals have passed over a batch of this `age` that the next one
+    /// must contain it.
+    pub(crate) fn has_passed_over(&self, now: Time, age: Span) -> bool {
+        let is_full = self.recent.len() == self.passes_max;
+        is_full && self.recent.front().is_some_and(|it| now - it.at < age)
+    }
+
+    /// Decides about the next block of transactions. `timeout` is the progress timeout.
+    pub(crate) fn plan(&self, now: Time, backlog: Backlog, timeout: Span) -> Plan {
+        let patience = Span(timeout.0 / OVERDUE_SHARE);
+        if let Some(plan) = self.plan_beside_flood(now, backlog, patience) {
+            return plan;
+        }
+        if backlog.bytes == 0 || backlog.bytes >= BLOCK_BYTES_GOAL && on("goal") {
+            return Plan::Full;
+        }
+        if backlog.is_pipelined && backlog.bytes < PIPELINE_BYTES {
+            return Plan::AwaitDecision;
+        }
+        let waiting = self.wait_for_clients(backlog.bytes).filter(|_| on("pace"));
+        match waiting.map(|(since, wait)| (since + wait.min(patience)) - now) {
+            None | Some(Span(0)) => Plan::Full,
+            Some(rest) => Plan::Wait(rest),
+        }
+    }
+
+    /// Returns from when and for how long the leader should collect more than `ready` bytes.
+    fn wait_for_clients(&self, ready: usize) -> Option<(Time, Span)> {
+        let (last, lap) = (self.recent.back()?, self.laps.last());
+        let is_queued = self.laps.queued().0 > lap.0 / 3 && on("queued");
+        let is_crowded = lap < QUICK && lap > Span(0) && last.bytes > CROWD_BYTES && on("crowded");
+        if !is_queued && !is_crowded {
+            return None;
+        }
+        let Some(since) = self.idle_since() else {
+            return on("open").then_some((last.at, PAUSE_MAX));
+        };
+        // Some clients will not submit again, so do not wait for all of them.
+        let waited = self.completed.waiting_bytes;
+        let lacks_clients = is_crowded && ready < (last.bytes + waited) / 8 * 7;
+        let has_small_clients =
+            last.batches >= SMALL_CLIENTS_BATCHES && last.bytes <= PIPELINE_BYTES;
+        if lacks_clients && has_small_clients && on("small_clients") {
+            // These clients submit again one by one, which takes about as long as their last block
+            // did. Proposing sooner would split them into two sets that each pay for a block.
+            Some((since, lap))
+        } else if lacks_clients && waited > 0 && on("two_sets") {
+            // One set of clients was served by the last block, and another has been waiting.
+            Some((since, Span(lap.0 / 2)))
+        } else if is_queued && ready < last.bytes && on("return") {
+            Some((since, Span(lap.0 / 4).min(RETURN_MAX)))
+        } else {
+            None
+        }
+    }
+
+    /// Decides about the next block if a light signer competes with a flood. A batch is overdue
+    /// once it has waited for `patience`.
+    fn plan_beside_flood(&self, now: Time, backlog: Backlog, patience: Span) -> Option<Plan> {
+        let light_bytes = backlog.light_bytes.filter(|_| on("small"))?;
+        let latest = || self.recent.iter().rev().take(FOLLOWING_BLOCKS);
+        let since_light = latest().position(|block| block.light_bytes > 0);
+        let doublings = (light_bytes > 0).then_some(0).or(since_light)?;
+        // An occasional large transaction must not switch off the pacing of many small clients.
+        let ordered: usize = latest().map(|it| it.bytes - it.light_bytes).sum();
+        if ordered + backlog.bytes < light_bytes + BUDGET_BYTES_MIN {
+            return None;
+        }
+        if backlog.oldest >= patience || self.has_passed_over(now, backlog.oldest) {
+            return None;
+        }
+        // A long or old backlog needs larger blocks, or its batches would become overdue.
+        let is_old = backlog.oldest.0 >= patience.0 / 2;
+        let budget = self.budget_bytes.unwrap_or(BLOCK_BYTES_TARGET);
+        let budget = budget.max(2 * backlog.bytes / self.passes_max);
+        let budget = budget << (doublings + usize::from(is_old));
+        if let Some(last) = self.open().next_back() {
+            let open_bytes: usize = self.open().map(|block| block.bytes).sum();
+            let rest = (last.at + patience) - now;
+            let must_wait = open_bytes + backlog.bytes > budget && rest > Span(0);
+            return must_wait.then_some(Plan::Wait(rest));
+        }
+        if light_bytes > 0 {
+            // The first light block gets no other batches, so that it measures the base latency.
+            let other_bytes = since_light.map_or(0, |_| budget);
+            return Some(Plan::Small { other_bytes });
+        }
+        // A client often sends its next transaction as soon as it has a result. As in anticipatory
+        // disk scheduling (Iyer and Druschel, 2001), wait briefly for it after a light block.
+        let rest = (self.completed.at + self.laps.fastest().min(RETURN_MAX)) - now;
+        if doublings == 0 && rest > Span(0) && on("light_wait") {
+            return Some(Plan::Wait(rest));
+        }
+        Some(Plan::Small {
+            other_bytes: budget,
+        })
+    }
+}

@@ -1,0 +1,125 @@
+//! Makes an account rest after its operations were costly to execute, so that others get a turn.
+//!
+//! The other parts of the pool judge a transaction by its size. A short write can still keep the
+//! application busy for long, for example with the rules of a space. After each block, the
+//! application therefore reports how much such work each *account* caused. An account is a member
+//! with its named clients, or all keys without a name.
+//!
+//! A *costly* account takes turns. While its block executes, and then for as long again as its work
+//! took, the leader proposes only other accounts' batches. The account then gets all its batches
+//! into one block. This is a local policy, which changes only the order of transactions.
+//!
+//! Invariants:
+//! - An account rests only while another one is active and is not resting itself.
+//! - A rest ends before any member would suspect the leader (see `replica::blocks`).
+//! - We never put a costly account's transactions into a batch with those of another account.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use consortium_blocks::CheckedBatch;
+use consortium_crypto::{Digest, PublicKey};
+use consortium_machine::{Span, Time};
+use consortium_membership::register::Register;
+
+use super::Pool;
+
+/// An account is costly if its work in one block takes this long. Less work is hardly noticeable
+/// beside the fixed cost of a block.
+const COSTLY: Span = Span::from_ms(10);
+/// The longest rest. The quotas of `records` keep the work of a block below this.
+const REST_MAX: Span = Span::from_ms(500);
+/// How long an account counts as costly after its rest, and as active after its last batch.
+const MEMORY: Span = Span::from_ms(1_000);
+
+/// The serial number of a member, or `None` for all keys without a name.
+pub(super) type Account = Option<u32>;
+
+/// The accounts that have recently used the ledger.
+#[derive(Clone, Debug, Default)]
+pub(super) struct CostlyAccounts {
+    /// The names as of the last applied block.
+    register: Option<Arc<Register>>,
+    /// The accounts that have signed each batch in the pool.
+    batches: BTreeMap<Digest, BTreeSet<Account>>,
+    /// When a batch of each active account last arrived or executed.
+    active: BTreeMap<Account, Time>,
+    /// When the rest of each costly account ends.
+    costly: BTreeMap<Account, Time>,
+    /// The accounts whose batches are left out of the next proposal.
+    resting: BTreeSet<Account>,
+}
+
+impl CostlyAccounts {
+    fn account_of(&self, key: &PublicKey) -> Account {
+        self.register.as_ref()?.account_of(key)
+    }
+
+    /// Returns the account of `key` if that account is costly.
+    pub(super) fn costly_account_of(&self, key: &PublicKey) -> Option<Account> {
+        let account = (!self.costly.is_empty()).then(|| self.account_of(key))?;
+        self.costly.contains_key(&account).then_some(account)
+    }
+
+    /// Records a batch that enters the pool.
+    pub(super) fn add(&mut self, batch: &CheckedBatch, now: Time) {
+        let mut accounts = BTreeSet::new();
+        accounts.extend(batch.groups.iter().map(|it| self.account_of(&it.client)));
+        self.active.extend(accounts.iter().map(|it| (*it, now)));
+        self.batches.insert(batch.digest, accounts);
+    }
+
+    /// Forgets a batch that leaves the pool.
+    pub(super) fn remove(&mut self, digest: &Digest) {
+        self.batches.remove(digest);
+    }
+
+    /// Returns whether a resting account has signed a part of this batch.
+    pub(super) fn holds_back(&self, digest: &Digest) -> bool {
+        let accounts = self.batches.get(digest);
+        accounts.is_some_and(|accounts| !accounts.is_disjoint(&self.resting))
+    }
+}
+
+impl Pool {
+    /// Sets the names by which keys are assigned to accounts.
+    pub(crate) fn use_names(&mut self, register: &Arc<Register>) {
+        self.accounts.register = Some(Arc::clone(register));
+    }
+
+    /// Records that a block with these `batches` has executed. `work` has a key of each account
+    /// that caused extra work, and the time that this work takes. Call it before [`Pool::commit`].
+    pub(crate) fn charge(&mut self, now: Time, batches: &[Digest], work: &[(PublicKey, Span)]) {
+        let all = &mut self.accounts;
+        let served = batches.iter().filter_map(|it| all.batches.get(it));
+        all.active.extend(served.flatten().map(|it| (*it, now)));
+        all.active.retain(|_, at| now - *at < MEMORY);
+        all.costly.retain(|_, until| now - *until < MEMORY);
+        for (key, time) in work.iter().filter(|(_, time)| *time >= COSTLY) {
+            let until = all.costly.entry(all.account_of(key)).or_insert(now);
+            *until = (now.max(*until) + *time).min(now + REST_MAX);
+        }
+    }
+
+    /// Decides which accounts are left out of the next proposal. None is if `may_rest` is false.
+    /// If some are, returns the longest time after which the decision must be made again.
+    pub(crate) fn choose_resting(&mut self, now: Time, may_rest: bool) -> Option<Span> {
+        let all = &mut self.accounts;
+        all.resting.clear();
+        if !may_rest || all.costly.is_empty() || !crate::switch::on("turns") {
+            return None;
+        }
+        let open = self.open_proposals.digests();
+        let open = open.filter_map(|digest| all.batches.get(digest)).flatten();
+        let resting = all.costly.iter().filter(|(_, until)| now < **until);
+        let rest = resting.clone().map(|(_, until)| *until - now).min();
+        all.resting.extend(resting.map(|(account, _)| *account));
+        let executing = open.filter(|account| all.costly.contains_key(account));
+        all.resting.extend(executing);
+        let mut others = all.active.iter();
+        if !others.any(|(account, at)| now - *at < MEMORY && !all.resting.contains(account)) {
+            all.resting.clear();
+        }
+        (!all.resting.is_empty()).then(|| rest.unwrap_or(REST_MAX))
+    }
+}
