@@ -7,7 +7,7 @@ use consortium_crypto::{Digest, PublicKey, SecretKey, SignBytes, Signature, Veri
 use serde::{Deserialize, Serialize};
 
 /// The commands that run as jobs. Each is also the prefix of its metrics.
-const COMMANDS: [&str; 3] = ["share", "apply", "archive"];
+const COMMANDS: [&str; 4] = ["share", "apply", "archive", "deliver"];
 const GAUGES_MAX: usize = 16;
 /// An ID must fit into a file name. The end of a longer one is replaced by a hash.
 const ID_BYTES_MAX: usize = 200;

@@ -175,6 +175,9 @@ pub(crate) enum Command {
     /// Print executed transactions in ledger order.
     #[command(after_help = "Example:  consortium tail --from 0 --follow -o json")]
     Tail(TailArgs),
+    /// Send changes to a webhook or a program, in order and at least once.
+    #[command(after_help = super::deliver::HELP)]
+    Deliver(super::deliver::DeliverArgs),
     #[command(flatten)]
     Records(RecordsCommand),
     /// Try and test a file of rules for a space, without a ledger.

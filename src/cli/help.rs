@@ -13,7 +13,7 @@ const GLOBAL_OPTIONS: &str = "Global options";
 const GROUPS: [(&str, &[&str]); 10] = [
     (
         "Getting started",
-        &["dev", "submit", "get", "tail", "status"],
+        &["dev", "submit", "get", "tail", "deliver", "status"],
     ),
     (
         "Reading and verifying",

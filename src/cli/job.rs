@@ -1,10 +1,9 @@
-//! Reports the state of a *job* (`share`, `apply` or `archive`) to its member, which raises the
+//! Reports the state of a *job*, such as `share` or `deliver`, to its member, which raises the
 //! alarms. See `node::jobs` for the member's side.
 //!
 //! Reports continue while the work hangs, and say how long ago it last made progress. A job that
 //! fails before it has ever worked is not remembered, so a mistyped command raises no alarm.
 
-#[cfg(feature = "postgres")]
 pub(super) mod remote;
 
 use std::io;

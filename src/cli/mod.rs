@@ -22,6 +22,7 @@ mod closing;
 mod confidential;
 mod config;
 mod connections;
+mod deliver;
 mod dev;
 mod documents;
 mod engines;
@@ -131,6 +132,7 @@ fn run(cli: &Cli) -> Result<ExitCode, Failure> {
         Command::Get(args) => on_runtime(reads::get(common, args)),
         Command::Block(args) => on_runtime(reads::block(common, args)),
         Command::Tail(args) => on_runtime(reads::tail(common, args)),
+        Command::Deliver(args) => on_runtime(deliver::run(common, args)),
         Command::Dev(args) => on_runtime(dev::run(common, args)),
         Command::Key(args) => keys::key(common, args),
         Command::Init(args) => keys::init(common, args),

@@ -116,7 +116,9 @@ fn role(cli: &Cli) -> Role {
         | Command::Rejoin(_)
         | Command::Token(_)
         | Command::Upgrade(_) => Role::Writer,
-        Command::Config(_) | Command::Dev(_) | Command::Start(_) => Role::Service,
+        Command::Config(_) | Command::Deliver(_) | Command::Dev(_) | Command::Start(_) => {
+            Role::Service
+        }
         // Existing scripts give --dir and rely on root, for example to write an archive anywhere.
         Command::Archive(_) if cli.common.is_packaged || owner_of_archive(cli).is_some() => {
             Role::Service

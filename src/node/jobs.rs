@@ -1,4 +1,4 @@
-//! Stores and judges the reports of *jobs*: `share`, `apply` and `archive`.
+//! Stores and judges the reports of *jobs*: `share`, `apply`, `archive` and `deliver`.
 //!
 //! Each job has one file in the member's directory. A job with access to that directory rewrites
 //! the file itself, and the member does so for a job that reports over HTTP. A file stays until its

@@ -30,6 +30,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+pub use self::proxy::Connector as ProxyConnector;
 use bytes::Bytes;
 pub use consortium_util::without_secrets;
 use futures_util::TryStreamExt;

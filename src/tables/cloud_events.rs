@@ -5,14 +5,16 @@
 //! proof. The fields `source` and `id` identify a change uniquely, whichever member served the
 //! event.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
 use consortium_api::DetailedEvent;
-use consortium_application::records::{Moment, Query};
-use consortium_client::{AskError, Members, Rules};
-use futures_util::{StreamExt, TryStreamExt, stream};
+use consortium_application::records::{Moment, Query, Version};
+use consortium_client::{AskError, Members, Page, Rules};
+use consortium_committee::Height;
+use consortium_crypto::Digest;
+use futures_util::future::try_join_all;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
@@ -43,106 +45,155 @@ pub async fn row_events(
 ) -> Result<Vec<Value>, AskError> {
     let (event, parts) = changes;
     let (members, rules) = ledger;
+    let read = |query| async move {
+        let page = page_since(event.event.height, query, members, rules).await?;
+        let entry = page.answer.entries.into_iter().next();
+        Ok(entry.and_then(|it| it.version))
+    };
     let mut events = Vec::new();
     for (owner, part) in parts {
-        let reader = Reader {
-            members,
-            rules,
-            event,
-            owner,
-        };
-        let is_wanted = |it: &Change| reader.key_of(it).as_bytes().starts_with(prefix);
-        let wanted = || (part.changes.iter().enumerate()).filter(|(_, it)| is_wanted(it));
-        let mut schemas = BTreeMap::new();
-        for (_, Change { table, .. }) in wanted() {
-            if !schemas.contains_key(table) {
-                let schema = match part.schemas.get(table) {
-                    Some(schema) => Some(schema.clone()),
-                    None => reader.schema(table).await?,
-                };
-                schemas.insert(table, schema);
-            }
+        let mut rows = RowEvents::new(event, owner, part, prefix, rules.chain());
+        while let Some(row) = rows.next(&read).await? {
+            events.push(row);
         }
-        let (reader, schemas) = (&reader, &schemas);
-        let converted = wanted().map(|(index, change)| async move {
-            let schema = schemas[&change.table].as_ref();
-            let before = reader.before(change).await?;
-            let after = change.row.as_deref().map(str::as_bytes);
-            let mut written = envelope(event, owner, part, change);
-            written["data"]["before"] = reader.object(schema, before.as_deref()).await?;
-            written["data"]["after"] = reader.object(schema, after).await?;
-            written["id"] = format!("{}.{owner}.{index}", event.event.sequence).into();
-            written["source"] = format!("urn:consortium:{}", rules.chain()).into();
-            Ok::<_, AskError>(written)
-        });
-        let converted = stream::iter(converted).buffered(UNDER_WAY_MAX);
-        events.extend(converted.try_collect::<Vec<_>>().await?);
     }
     Ok(events)
 }
 
-/// Reads what an event does not contain about the tables of one member.
-struct Reader<'a> {
-    members: &'a Members,
-    rules: &'a Rules,
-    event: &'a DetailedEvent,
-    owner: &'a str,
+/// Returns the first page of `query` from a state that includes the block at `height`.
+#[doc(hidden)]
+pub async fn page_since(
+    height: Height,
+    query: Query,
+    members: &Members,
+    rules: &Rules,
+) -> Result<Page, AskError> {
+    let start = Instant::now();
+    while start.elapsed() < CERTIFIED_WITHIN {
+        let page = members.query(query.clone(), rules).await?;
+        if page.height >= height {
+            return Ok(page);
+        }
+        sleep(AGAIN).await;
+    }
+    Err(AskError::Silent)
 }
 
-impl Reader<'_> {
-    fn key_of(&self, change: &Change) -> String {
-        Place::Row(&change.table, &change.key).key(self.owner)
-    }
+/// Converts the rows of one part one at a time, because each can have many megabytes.
+#[doc(hidden)]
+pub struct RowEvents<'a> {
+    event: &'a DetailedEvent,
+    owner: &'a str,
+    part: &'a Part,
+    chain: &'a Digest,
+    /// The indexes of the changes that are still to be converted.
+    indexes: VecDeque<usize>,
+    /// The previous versions of the first of those changes.
+    previous: VecDeque<Option<Bytes>>,
+    schemas: BTreeMap<&'a str, Option<Schema>>,
+}
 
-    /// Returns the first value that `query` finds in a state that includes the event.
-    async fn value(&self, query: Query) -> Result<Option<Bytes>, AskError> {
-        let start = Instant::now();
-        while start.elapsed() < CERTIFIED_WITHIN {
-            let page = self.members.query(query.clone(), self.rules).await?;
-            if page.height >= self.event.event.height {
-                let entry = page.answer.entries.into_iter().next();
-                return Ok(entry.and_then(|it| it.version?.value));
-            }
-            sleep(AGAIN).await;
+impl<'a> RowEvents<'a> {
+    /// Selects the rows of `part` whose keys start with `prefix`.
+    pub fn new(
+        event: &'a DetailedEvent,
+        owner: &'a str,
+        part: &'a Part,
+        prefix: &[u8],
+        chain: &'a Digest,
+    ) -> Self {
+        let is_wanted = |index: &usize| key_of(owner, &part.changes[*index]).starts_with(prefix);
+        Self {
+            event,
+            owner,
+            part,
+            chain,
+            indexes: (0..part.changes.len()).filter(is_wanted).collect(),
+            previous: VecDeque::new(),
+            schemas: BTreeMap::new(),
         }
-        Err(AskError::Silent)
     }
 
-    /// Returns the table's schema at the end of the event's block, if it is still retained.
-    async fn schema(&self, table: &str) -> Result<Option<Schema>, AskError> {
-        let key = Place::Schema(table).key(self.owner).into();
-        let moment = Moment::Height(self.event.event.height.0);
-        let json = self.value(Query::Get(key, Some(moment))).await?;
-        Ok(json.and_then(|json| Schema::read(&json).ok()))
-    }
-
-    async fn before(&self, change: &Change) -> Result<Option<Bytes>, AskError> {
-        if !change.existed {
+    /// Returns the next CloudEvent. After an error, the next call tries the same row again.
+    ///
+    /// `read` returns the first version that a query finds in a state that includes the event. For
+    /// an audience, it must decrypt that version.
+    pub async fn next<F: Future<Output = Result<Option<Version>, AskError>>>(
+        &mut self,
+        read: &impl Fn(Query) -> F,
+    ) -> Result<Option<Value>, AskError> {
+        let Some(&index) = self.indexes.front() else {
             return Ok(None);
-        }
-        let query = Query::History {
-            key: self.key_of(change).into(),
-            from: change.version.checked_sub(1),
-            limit: 1,
         };
-        self.value(query).await
-    }
-
-    /// Converts a stored row to a JSON object. Returns null if it is missing or invalid.
-    async fn object(&self, schema: Option<&Schema>, row: Option<&[u8]>) -> Result<Value, AskError> {
-        let joined;
-        let mut row = row.unwrap_or_default();
-        if let Some(head) = LargeRow::of(row) {
-            // The pieces can be read only from a state that includes the event.
-            let position = Place::Position.key(self.owner).into();
-            self.value(Query::Get(position, None)).await?;
-            joined = head.fetch(self.owner, self.members, self.rules).await?;
-            row = joined.as_deref().unwrap_or_default().as_bytes();
+        let (owner, part) = (self.owner, self.part);
+        if self.previous.is_empty() {
+            let mut queries = Vec::new();
+            for index in self.indexes.iter().take(UNDER_WAY_MAX) {
+                queries.push(previous(owner, &part.changes[*index], read));
+            }
+            self.previous = try_join_all(queries).await?.into();
         }
-        let named = schema.and_then(|schema| Some(Row::read(schema, row)?.by_name()));
-        let json = named.as_deref().map_or(row, str::as_bytes);
-        Ok(serde_json::from_slice(json).map_or(Value::Null, Value::Object))
+        let change = &part.changes[index];
+        let table = change.table.as_str();
+        if !part.schemas.contains_key(table) && !self.schemas.contains_key(table) {
+            let key = Place::Schema(table).key(owner).into();
+            let moment = Moment::Height(self.event.event.height.0);
+            let version = read(Query::Get(key, Some(moment))).await?;
+            let schema = version.and_then(|it| Schema::read(&it.value?).ok());
+            self.schemas.insert(table, schema);
+        }
+        let schema = (part.schemas.get(table)).or_else(|| self.schemas[table].as_ref());
+        let (before, after) = (self.previous[0].as_deref(), change.row.as_deref());
+        let mut written = envelope(self.event, owner, part, change);
+        written["data"]["before"] = object(owner, schema, before, read).await?;
+        written["data"]["after"] = object(owner, schema, after.map(str::as_bytes), read).await?;
+        written["id"] = format!("{}.{owner}.{index}", self.event.event.sequence).into();
+        written["source"] = format!("urn:consortium:{}", self.chain).into();
+        self.indexes.pop_front();
+        self.previous.pop_front();
+        Ok(Some(written))
     }
+}
+
+fn key_of(owner: &str, change: &Change) -> Bytes {
+    Place::Row(&change.table, &change.key).key(owner).into()
+}
+
+/// Returns the stored row that `change` has replaced, if there was one and it is still retained.
+async fn previous<F: Future<Output = Result<Option<Version>, AskError>>>(
+    owner: &str,
+    change: &Change,
+    read: &impl Fn(Query) -> F,
+) -> Result<Option<Bytes>, AskError> {
+    if !change.existed {
+        return Ok(None);
+    }
+    let query = Query::History {
+        key: key_of(owner, change),
+        from: change.version.checked_sub(1),
+        limit: 1,
+    };
+    Ok(read(query).await?.and_then(|version| version.value))
+}
+
+/// Converts a stored row to a JSON object. Returns null if it is missing or invalid.
+async fn object<F: Future<Output = Result<Option<Version>, AskError>>>(
+    owner: &str,
+    schema: Option<&Schema>,
+    row: Option<&[u8]>,
+    read: &impl Fn(Query) -> F,
+) -> Result<Value, AskError> {
+    let joined;
+    let mut row = row.unwrap_or_default();
+    if let Some(head) = LargeRow::of(row) {
+        let limit = 1;
+        let piece = |key, from| read(Query::History { key, from, limit });
+        joined = head.fetch_with(owner, piece).await?;
+        row = joined.as_deref().unwrap_or_default().as_bytes();
+    }
+    let named = schema.and_then(|schema| Some(Row::read(schema, row)?.by_name()));
+    let json = named.as_deref().map_or(row, str::as_bytes);
+    Ok(serde_json::from_slice(json).map_or(Value::Null, Value::Object))
 }
 
 fn envelope(event: &DetailedEvent, owner: &str, part: &Part, change: &Change) -> Value {

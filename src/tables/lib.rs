@@ -30,6 +30,8 @@ mod tests;
 
 pub use self::audience::{DELETED, audience_of, is_audience_name, schema_name, split_owner};
 pub use self::cloud_events::row_events;
+#[doc(hidden)]
+pub use self::cloud_events::{RowEvents, page_since};
 pub use self::large::{LargeRow, PIECES_MAX, Piece, ROW_BYTES_MAX};
 pub use self::part::{Change, Flaw, Part, PartError, Stamp};
 pub use self::place::{

@@ -1,4 +1,4 @@
-//! Connects to a cloud store, through `HTTPS_PROXY` unless `NO_PROXY` exempts the host.
+//! Connects to a cloud store or a webhook, through `HTTPS_PROXY` unless `NO_PROXY` exempts the host.
 //!
 //! Plain HTTP is never proxied, because an instance's own credentials service uses it.
 
@@ -15,14 +15,16 @@ use tower_service::Service;
 
 use super::error_text;
 
+/// Opens TCP connections, and tunnels those for `https` addresses through the proxy.
 #[derive(Clone, Debug)]
-pub(super) struct Connector {
+pub struct Connector {
     sockets: HttpConnector,
     proxies: Arc<Matcher>,
 }
 
 impl Connector {
-    pub(super) fn new(sockets: HttpConnector) -> Self {
+    /// Reads the proxy settings from the environment.
+    pub fn new(sockets: HttpConnector) -> Self {
         let proxies = Arc::new(Matcher::from_env());
         Self { sockets, proxies }
     }

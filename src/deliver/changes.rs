@@ -1,0 +1,45 @@
+//! The source that reads the client's feed of changes.
+
+use std::convert::Infallible;
+
+use consortium_application::records::Who;
+use consortium_client::feed::{Cause, Change, Feed, Kind};
+
+use crate::event::Event;
+use crate::source::{Outlet, Step};
+use crate::{Plan, Selection};
+
+pub(crate) async fn read(plan: &Plan<'_>, mut feed: Feed, mut outlet: Outlet<'_>) -> Infallible {
+    if let Some(secret) = plan.reader.clone() {
+        feed = feed.read_as(secret);
+    }
+    let is_selected = |change: &Change| match &plan.selection {
+        Selection::Agreements(party) => concerns(change, party),
+        Selection::Changes | Selection::Rows => true,
+    };
+    loop {
+        match feed.step().await.map(|change| change.filter(is_selected)) {
+            Ok(Some(change)) => {
+                if change.cause == Some(Cause::Pruned) {
+                    outlet.send(Step::Gap(change.sequence)).await;
+                }
+                let event = Event::of_change(plan.rules.chain(), &change);
+                outlet.send(Step::Event(event, change.position)).await;
+            }
+            Ok(None) => outlet.send(Step::Passed(feed.position())).await,
+            Err(error) => outlet.pause(&error).await,
+        }
+    }
+}
+
+/// Returns whether `change` may be a step of an agreement from or for `party`. Only a proposal and
+/// an execution name all who take part, so the other steps pass every filter.
+fn concerns(change: &Change, party: &Who) -> bool {
+    if matches!(change.kind, Kind::Proposed | Kind::Executed) {
+        let names = change.signers.iter().chain(&change.waiting_for);
+        let mut named = names.filter_map(|name| name.parse::<Who>().ok());
+        return named.any(|other| party.overlaps(&other));
+    }
+    matches!(change.kind, Kind::Accepted | Kind::Rejected)
+        || matches!(change.cause, Some(Cause::Pruned | Cause::Unknown))
+}

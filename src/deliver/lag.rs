@@ -1,0 +1,91 @@
+//! Measures how far a delivery is behind the ledger.
+//!
+//! A silent stream can mean an idle ledger or a broken connection. The members are therefore asked
+//! separately how many transactions they have executed.
+
+use std::cell::RefCell;
+use std::convert::Infallible;
+use std::time::{Duration, SystemTime};
+
+use consortium_client::{AskError, Members, Rules, other_ledger};
+use tokio::time::{Instant, sleep};
+
+use crate::{Lag, Plan, Standing};
+
+const MEASURE_EVERY: Duration = Duration::from_secs(2);
+
+/// What the sender has achieved.
+#[derive(Debug, Default)]
+pub(crate) struct Progress {
+    /// The sequence number of the first transaction that has not been passed.
+    pub(crate) sequence: u64,
+    /// The block time of the event that is being sent.
+    pub(crate) event_time_us: Option<u64>,
+    pub(crate) blocked_since: Option<Instant>,
+    pub(crate) problem: Option<String>,
+}
+
+impl Progress {
+    pub(crate) fn at(sequence: u64) -> Self {
+        Self {
+            sequence,
+            ..Self::default()
+        }
+    }
+}
+
+/// Returns the number of transactions that the ledger has executed. A minority of members that lie
+/// or lag cannot change the result.
+///
+/// # Errors
+///
+/// Fails if no member of this ledger responds.
+pub async fn executed(members: &Members, rules: &Rules) -> Result<u64, AskError> {
+    let answers = members.ask_most(|api, limit| async move {
+        let status = api.status(limit).await?;
+        let is_ours = status.member.chain == *rules.chain();
+        is_ours
+            .then_some(status.tip.sequence)
+            .ok_or_else(other_ledger)
+    });
+    let answers = answers.await;
+    let newest = members.newest(answers.iter().flatten().copied(), |it| *it);
+    newest.ok_or_else(|| AskError::of_all(answers.into_iter().filter_map(Result::err)))
+}
+
+pub(crate) async fn watch(plan: &Plan<'_>, progress: &RefCell<Progress>) -> Infallible {
+    // The ledger had `goal` transactions at `goal_at`. Until the delivery has passed them, it lags
+    // by at least the time since then.
+    let (mut goal, mut goal_at) = (0, Instant::now());
+    loop {
+        let end = executed(plan.members, plan.rules).await.ok();
+        let standing = {
+            let progress = progress.borrow();
+            let lag = end.map(|end| {
+                let transactions = end.saturating_sub(progress.sequence);
+                if progress.sequence >= goal || transactions == 0 {
+                    (goal, goal_at) = (end, Instant::now());
+                }
+                let pending = progress.event_time_us.filter(|_| transactions > 0);
+                let age = goal_at
+                    .elapsed()
+                    .max(pending.map_or(Duration::ZERO, age_of));
+                Lag { age, transactions }
+            });
+            Standing {
+                lag,
+                blocked_for: progress
+                    .blocked_since
+                    .map_or(Duration::ZERO, |it| it.elapsed()),
+                problem: progress.problem.clone(),
+            }
+        };
+        plan.report.standing(&standing);
+        sleep(MEASURE_EVERY).await;
+    }
+}
+
+fn age_of(time_us: u64) -> Duration {
+    let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+    now.saturating_sub(Duration::from_micros(time_us))
+}

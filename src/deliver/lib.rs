@@ -1,0 +1,139 @@
+//! Delivers the verified changes of a ledger to a webhook or a command, as CloudEvents.
+//!
+//! A *source* (`changes` or `rows`) reads the ledger and hands events to the `sender`, which offers
+//! each to the receiver until it is accepted. Nothing is spooled. While the receiver is down, the
+//! source waits, and the members retain the blocks. `docs/use/deliver.md` is the guide.
+//!
+//! Invariants:
+//! - The saved position never passes an event that was neither accepted nor skipped by the
+//!   operator. The same holds for a gap of pruned transactions.
+//! - An event has the same id in every attempt, in every process and at every member.
+//! - No text from the ledger reaches a URL, a header or the arguments of a command.
+
+mod audiences;
+mod changes;
+mod command;
+mod event;
+mod lag;
+mod rows;
+mod sender;
+mod source;
+mod store;
+mod webhook;
+
+use std::cell::RefCell;
+use std::time::Duration;
+
+use bytes::Bytes;
+use consortium_application::records::Who;
+use consortium_client::feed::Position;
+use consortium_client::{ClientError, Members, Rules};
+use consortium_crypto::SecretKey;
+use tokio::sync::mpsc;
+
+pub use self::command::Command;
+pub use self::lag::executed;
+pub use self::sender::Receiver;
+pub use self::store::{Store, StoreError, skip};
+pub use self::webhook::{Webhook, WebhookError};
+
+/// What a delivery reads, and where it sends it.
+pub struct Plan<'a> {
+    /// The members to read from.
+    pub members: &'a Members,
+    /// The root of trust, which must come from a genesis file.
+    pub rules: &'a Rules,
+    /// The kind of events.
+    pub selection: Selection,
+    /// The prefix of the keys whose events are delivered.
+    pub prefix: Bytes,
+    /// The key that decrypts confidential values.
+    pub reader: Option<SecretKey>,
+    /// The destination.
+    pub receiver: Receiver,
+    /// Receives the log lines and measurements.
+    pub report: &'a dyn Report,
+}
+
+/// The kinds of events that a delivery can send.
+#[derive(Clone, Debug)]
+pub enum Selection {
+    /// The whole feed of changes.
+    Changes,
+    /// Only the steps of the agreements of one party.
+    Agreements(Who),
+    /// The changed rows of shared tables.
+    Rows,
+}
+
+/// Receives the state of a running delivery.
+pub trait Report {
+    /// Logs a line for the operator.
+    fn note(&self, text: &str);
+
+    /// Records a measurement, which is taken every few seconds.
+    fn standing(&self, standing: &Standing);
+}
+
+/// One measurement of a delivery.
+#[derive(Clone, Debug, Default)]
+pub struct Standing {
+    /// How far the delivery is behind the ledger, or `None` if no member has responded.
+    pub lag: Option<Lag>,
+    /// How long the current event or gap has been holding up the delivery.
+    pub blocked_for: Duration,
+    /// What the operator must do. It quotes no value and no URL.
+    pub problem: Option<String>,
+}
+
+/// The distance between a delivery and the ledger.
+#[derive(Clone, Copy, Debug)]
+pub struct Lag {
+    /// The age of the oldest transaction that has not been passed.
+    pub age: Duration,
+    /// The number of such transactions.
+    pub transactions: u64,
+}
+
+/// The reason why a delivery has ended.
+#[derive(Debug, thiserror::Error)]
+pub enum Halt {
+    /// The ledger has no feed of changes, or the position is from another ledger.
+    #[error(transparent)]
+    Ledger(ClientError),
+    /// The position cannot be saved.
+    #[error(transparent)]
+    Store(StoreError),
+}
+
+/// Delivers the events from `from` on. Failures of the members or the receiver never end it.
+///
+/// It is safe to cancel. Call [`Store::save`] afterwards, so that fewer events are repeated.
+pub async fn run(plan: &Plan<'_>, store: &mut Store, from: Position) -> Halt {
+    let feed = match plan.members.changes(plan.prefix.clone(), from, plan.rules) {
+        Ok(feed) => feed,
+        Err(error) => return Halt::Ledger(error),
+    };
+    store.advance(from);
+    if let Err(error) = store.save() {
+        return Halt::Store(error);
+    }
+    // One event can have many megabytes, so the source reads only one ahead.
+    let (steps, queued) = mpsc::channel(1);
+    let outlet = source::Outlet::new(steps, plan.report);
+    let source = async {
+        match plan.selection {
+            Selection::Rows => rows::read(plan, from.sequence(), outlet).await,
+            Selection::Changes | Selection::Agreements(_) => {
+                changes::read(plan, feed, outlet).await
+            }
+        }
+    };
+    let progress = RefCell::new(lag::Progress::at(from.sequence()));
+    let sender = sender::Sender::new(&plan.receiver, plan.report, store, &progress);
+    tokio::select! {
+        error = sender.run(queued) => Halt::Store(error),
+        never = source => match never {},
+        never = lag::watch(plan, &progress) => match never {},
+    }
+}

@@ -1,0 +1,144 @@
+//! The source that reads the changed rows of shared tables.
+//!
+//! A row's event needs its version number, which the feed of changes lacks, so this reads the
+//! ledger's events itself. Like the feed, it reads all of them, so that no member can omit one.
+//! The position advances by whole transactions.
+
+use std::convert::Infallible;
+
+use consortium_api::{Chosen, DetailedEvent};
+use consortium_application::records::{Operation, Query, TABLES, Transaction};
+use consortium_blocks::time;
+use consortium_client::AskError;
+use consortium_committee::Height;
+use consortium_tables::{Part, RowEvents, space_of};
+use serde_json::json;
+
+use crate::Plan;
+use crate::audiences::{Audiences, Opened};
+use crate::event::Event;
+use crate::source::{Outlet, Step};
+
+struct Rows<'a> {
+    plan: &'a Plan<'a>,
+    audiences: Audiences,
+    outlet: Outlet<'a>,
+}
+
+pub(crate) async fn read<'a>(plan: &'a Plan<'a>, from: u64, outlet: Outlet<'a>) -> Infallible {
+    let mut rows = Rows {
+        plan,
+        audiences: Audiences::new(plan),
+        outlet,
+    };
+    let open = |from| plan.members.events(from).verified(plan.rules);
+    let mut tail = open(from);
+    loop {
+        let sequence = tail.position();
+        match tail.step().await {
+            Ok(Chosen::Event(event)) => rows.send_transaction(&event).await,
+            Ok(Chosen::Passed { .. }) => {
+                let error = AskError::Malformed("an event was left out".into());
+                rows.outlet.pause(&error).await;
+                tail = open(sequence);
+            }
+            Err(error) if error.has_code("pruned") => match rows.skip_pruned(sequence).await {
+                Some(next) => tail = open(next),
+                None => rows.outlet.pause(&error).await,
+            },
+            Err(error) => rows.outlet.pause(&error).await,
+        }
+    }
+}
+
+impl Rows<'_> {
+    async fn send_transaction(&mut self, event: &DetailedEvent) {
+        self.audiences.include(event.event.height);
+        match Part::operation_of(event) {
+            Some(Operation::Transact(transaction)) => self.send_parts(event, &transaction).await,
+            // The operation may have changed the readers of a space.
+            Some(_) => self.audiences.expire(),
+            None => {}
+        }
+        let next = event.event.sequence + 1;
+        self.outlet.send(Step::Passed(next.into())).await;
+    }
+
+    async fn send_parts(&mut self, event: &DetailedEvent, transaction: &Transaction) {
+        let prefix = &self.plan.prefix;
+        let is_wanted = |owner: &str| {
+            let space = space_of(owner);
+            space.as_bytes().starts_with(prefix) || prefix.starts_with(space.as_bytes())
+        };
+        let plain = Part::of_transaction(transaction, &event.event.result.value, is_wanted);
+        let opened = loop {
+            match self.audiences.open(event, transaction, is_wanted).await {
+                Ok(opened) => break opened,
+                Err(error) => self.outlet.pause(&error).await,
+            }
+        };
+        for (owner, part) in &plain {
+            self.send_part(event, owner, part).await;
+        }
+        for (owner, Opened { part, is_whole }) in &opened {
+            self.send_part(event, owner, part).await;
+            if !is_whole {
+                let (sequence, height) = (event.event.sequence, event.event.height);
+                let time = event.time.as_deref().unwrap_or_default();
+                let reload = self.reload(&space_of(owner), "unreadable", sequence, height, time);
+                self.outlet.send(Step::Event(reload, sequence.into())).await;
+            }
+        }
+    }
+
+    async fn send_part(&mut self, event: &DetailedEvent, owner: &str, part: &Part) {
+        let (plan, audiences) = (self.plan, &self.audiences);
+        let read = |query| audiences.version(query);
+        let mut events = RowEvents::new(event, owner, part, &plan.prefix, plan.rules.chain());
+        let position = event.event.sequence.into();
+        loop {
+            match events.next(&read).await {
+                Ok(Some(row)) => {
+                    self.outlet
+                        .send(Step::Event(Event::new(row), position))
+                        .await
+                }
+                Ok(None) => return,
+                Err(error) => self.outlet.pause(&error).await,
+            }
+        }
+    }
+
+    /// Reports that the transaction `sequence` was pruned. Returns the sequence number at which to
+    /// continue, or `None` if the members have shown no later state.
+    async fn skip_pruned(&mut self, sequence: u64) -> Option<u64> {
+        let plan = self.plan;
+        let any = plan
+            .members
+            .query(Query::Get(TABLES.into(), None), plan.rules);
+
+        let page = any.await.ok().filter(|page| page.sequence > sequence)?;
+        let (prefix, time) = (
+            String::from_utf8_lossy(&plan.prefix),
+            time::write(page.time_us),
+        );
+        let reload = self.reload(&prefix, "pruned", sequence, page.height, &time);
+        self.audiences.expire();
+        self.outlet.send(Step::Gap(sequence)).await;
+        let step = Step::Event(reload, page.sequence.into());
+        self.outlet.send(step).await;
+        Some(page.sequence)
+    }
+
+    fn reload(&self, key: &str, cause: &str, sequence: u64, height: Height, time: &str) -> Event {
+        let data = json!({
+            "kind": "reload",
+            "key": key,
+            "cause": cause,
+            "sequence": sequence,
+            "height": height,
+            "time": time,
+        });
+        Event::of_reload(self.plan.rules.chain(), data)
+    }
+}

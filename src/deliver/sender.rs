@@ -1,0 +1,243 @@
+//! Offers events to the receiver in order, until each is accepted or skipped.
+//!
+//! If a batch fails, its first event is offered alone, and batches then grow again. An event that
+//! the receiver rejects thus ends up alone, so that the operator can skip exactly that one.
+
+use std::cell::RefCell;
+use std::collections::VecDeque;
+use std::convert::Infallible;
+use std::time::Duration;
+
+use consortium_client::feed::Position;
+use consortium_util::Backoff;
+use tokio::sync::mpsc;
+use tokio::time::{Instant, sleep, timeout_at};
+
+use crate::event::Event;
+use crate::lag::Progress;
+use crate::source::Step;
+use crate::{Command, Report, Store, StoreError, Webhook};
+
+/// A batch for a command ends at this many events or bytes, or this long after its first event.
+const BATCH_EVENTS_MAX: usize = 1000;
+const BATCH_BYTES_MAX: usize = 1 << 20;
+const BATCH_TIME_MAX: Duration = Duration::from_millis(50);
+/// Saving syncs the disk, so it is not done for each event. A crash repeats this much work.
+const SAVE_EVERY: Duration = Duration::from_secs(1);
+const RETRY_MIN: Duration = Duration::from_millis(250);
+const RETRY_MAX: Duration = Duration::from_secs(60);
+/// The longest pause that a receiver can ask for.
+const RETRY_AFTER_MAX: Duration = Duration::from_secs(600);
+/// A receiver that fails less often than this in a row, as in a restart, needs no operator.
+const FAILURES_TOLERATED: u32 = 3;
+/// How often a blocked delivery looks for the operator's request to skip.
+const SKIP_POLL: Duration = Duration::from_millis(500);
+
+/// The destination of a delivery.
+pub enum Receiver {
+    /// An HTTP endpoint, which gets one event in each request.
+    Webhook(Box<Webhook>),
+    /// A program, which gets a batch of events in each run.
+    Command(Command),
+}
+
+/// The failure of one attempt.
+#[derive(Debug)]
+pub(crate) struct Refusal {
+    pub(crate) reason: String,
+    /// The pause that the receiver has asked for.
+    pub(crate) retry_after: Duration,
+}
+
+impl From<String> for Refusal {
+    fn from(reason: String) -> Self {
+        let retry_after = Duration::ZERO;
+        Self {
+            reason,
+            retry_after,
+        }
+    }
+}
+
+pub(crate) struct Sender<'a> {
+    receiver: &'a Receiver,
+    report: &'a dyn Report,
+    store: &'a mut Store,
+    progress: &'a RefCell<Progress>,
+    /// The events to send, each with the position after it.
+    queue: VecDeque<(Event, Position)>,
+    saved_at: Instant,
+}
+
+impl<'a> Sender<'a> {
+    pub(crate) fn new(
+        receiver: &'a Receiver,
+        report: &'a dyn Report,
+        store: &'a mut Store,
+        progress: &'a RefCell<Progress>,
+    ) -> Self {
+        Self {
+            receiver,
+            report,
+            store,
+            progress,
+            queue: VecDeque::new(),
+            saved_at: Instant::now(),
+        }
+    }
+
+    pub(crate) async fn run(mut self, mut steps: mpsc::Receiver<Step>) -> StoreError {
+        let work = async {
+            loop {
+                let gap = self.gather(&mut steps).await;
+                self.send_queue().await?;
+                if let Some(sequence) = gap {
+                    self.wait_at_gap(sequence).await?;
+                }
+                if self.saved_at.elapsed() >= SAVE_EVERY {
+                    self.store.save()?;
+                    self.saved_at = Instant::now();
+                }
+            }
+        };
+        let Err(error): Result<Infallible, StoreError> = work.await;
+        error
+    }
+
+    /// Fills the queue with one batch, which is empty if no event arrives soon. Returns the gap
+    /// that follows the batch, if there is one.
+    async fn gather(&mut self, steps: &mut mpsc::Receiver<Step>) -> Option<u64> {
+        let events_max = match self.receiver {
+            Receiver::Webhook(_) => 1,
+            Receiver::Command(_) => BATCH_EVENTS_MAX,
+        };
+        let (mut deadline, mut bytes) = (Instant::now() + SAVE_EVERY, 0);
+        while self.queue.len() < events_max && bytes < BATCH_BYTES_MAX {
+            match timeout_at(deadline, steps.recv()).await.ok().flatten()? {
+                Step::Event(event, position) => {
+                    deadline = deadline.min(Instant::now() + BATCH_TIME_MAX);
+                    bytes += event.json.len();
+                    self.queue.push_back((event, position));
+                }
+                Step::Passed(position) => match self.queue.back_mut() {
+                    Some(last) => last.1 = position,
+                    None => self.advance(position),
+                },
+                Step::Gap(sequence) => return Some(sequence),
+            }
+        }
+        None
+    }
+
+    async fn send_queue(&mut self) -> Result<(), StoreError> {
+        let mut count = self.queue.len();
+        while let Some((first, _)) = self.queue.front() {
+            self.progress.borrow_mut().event_time_us = Some(first.time_us);
+            count = count.min(self.queue.len());
+            if count == 1 || self.offer(count).await.is_err() {
+                count = 1;
+                self.send_first().await?;
+            }
+            let last = self.queue.drain(..count).next_back();
+            self.advance(last.expect("a batch should have an event").1);
+            count *= 2;
+        }
+        self.progress.borrow_mut().event_time_us = None;
+        Ok(())
+    }
+
+    /// Makes one attempt to send the first `count` events.
+    async fn offer(&self, count: usize) -> Result<(), Refusal> {
+        match self.receiver {
+            Receiver::Webhook(webhook) => {
+                assert_eq!(count, 1, "a request has one event");
+                webhook.send(&self.queue[0].0).await
+            }
+            Receiver::Command(command) => {
+                let batch = self.queue.iter().take(count);
+                Ok(command.send(batch.map(|(event, _)| event)).await?)
+            }
+        }
+    }
+
+    /// Offers the first event until it is accepted or skipped.
+    async fn send_first(&mut self) -> Result<(), StoreError> {
+        let id = self.queue[0].0.id.clone();
+        let (mut pauses, mut failures) = (Backoff::new(RETRY_MIN, RETRY_MAX), 0_u32);
+        let mut logged = String::new();
+        while let Err(refusal) = self.offer(1).await {
+            failures = failures.saturating_add(1);
+            let problem = format!(
+                "event {id} was not accepted, because {}. It is sent again until the receiver \
+                 accepts it, or until you run deliver with --skip {id}",
+                refusal.reason
+            );
+            self.block(
+                &id,
+                (failures > FAILURES_TOLERATED).then(|| problem.clone()),
+            )?;
+            if problem != logged {
+                self.report.note(&problem);
+                logged = problem;
+            }
+            let pause = pauses
+                .next_delay()
+                .max(refusal.retry_after.min(RETRY_AFTER_MAX));
+            if self.is_skipped_within(&id, pause).await? {
+                let path = self.store.set_aside(&self.queue[0].0.json)?;
+                let note = format!("skipped event {id}, and appended it to {}", path.display());
+                self.report.note(&note);
+                return self.unblock();
+            }
+        }
+        if failures > 0 {
+            self.report.note(&format!("event {id} was accepted"));
+            self.unblock()?;
+        }
+        Ok(())
+    }
+
+    /// Waits until the operator accepts that the transactions from `sequence` on are lost.
+    async fn wait_at_gap(&mut self, sequence: u64) -> Result<(), StoreError> {
+        let id = format!("{sequence}.gap");
+        let problem = format!(
+            "the members have pruned transaction {sequence}, which is the next one to deliver. \
+             Restart deliver with the --api of members that still have it. Or run deliver with \
+             --skip {id}, which sends a reload event and continues at the present"
+        );
+        self.block(&id, Some(problem.clone()))?;
+        self.report.note(&problem);
+        while !self.is_skipped_within(&id, RETRY_MAX).await? {}
+        self.report.note(&format!("skipped {id}"));
+        self.unblock()
+    }
+
+    async fn is_skipped_within(&self, id: &str, limit: Duration) -> Result<bool, StoreError> {
+        let start = Instant::now();
+        while !self.store.is_skipped(id)? {
+            let Some(rest) = limit.checked_sub(start.elapsed()) else {
+                return Ok(false);
+            };
+            sleep(rest.min(SKIP_POLL)).await;
+        }
+        Ok(true)
+    }
+
+    fn advance(&mut self, position: Position) {
+        self.store.advance(position);
+        self.progress.borrow_mut().sequence = position.sequence();
+    }
+
+    fn block(&mut self, id: &str, problem: Option<String>) -> Result<(), StoreError> {
+        let mut progress = self.progress.borrow_mut();
+        progress.blocked_since.get_or_insert_with(Instant::now);
+        progress.problem = problem;
+        self.store.save_blocked(Some(id))
+    }
+
+    fn unblock(&mut self) -> Result<(), StoreError> {
+        let mut progress = self.progress.borrow_mut();
+        (progress.blocked_since, progress.problem) = (None, None);
+        self.store.save_blocked(None)
+    }
+}

@@ -1,0 +1,59 @@
+//! The steps that a source hands to the sender.
+
+use std::time::Duration;
+
+use consortium_client::AskError;
+use consortium_client::feed::Position;
+use tokio::sync::mpsc;
+use tokio::time::sleep;
+
+use crate::Report;
+use crate::event::Event;
+
+/// The pause after the members have failed to serve a request.
+const RETRY: Duration = Duration::from_secs(2);
+
+/// One step through the ledger.
+#[derive(Debug)]
+pub(crate) enum Step {
+    /// An event, and the position at which to resume once it has been accepted.
+    Event(Event, Position),
+    /// Nothing more is to be delivered before this position.
+    Passed(Position),
+    /// The members have pruned the transaction with this sequence number. A reload follows.
+    Gap(u64),
+}
+
+/// A source's connection to the sender and to the log.
+pub(crate) struct Outlet<'a> {
+    steps: mpsc::Sender<Step>,
+    report: &'a dyn Report,
+    /// The last error that was logged since the last step.
+    trouble: Option<String>,
+}
+
+impl<'a> Outlet<'a> {
+    pub(crate) fn new(steps: mpsc::Sender<Step>, report: &'a dyn Report) -> Self {
+        Self {
+            steps,
+            report,
+            trouble: None,
+        }
+    }
+
+    /// Waits until the sender has room for `step`.
+    pub(crate) async fn send(&mut self, step: Step) {
+        self.trouble = None;
+        let sent = self.steps.send(step).await;
+        sent.expect("the source should end together with the sender");
+    }
+
+    /// Logs `error` unless it repeats the last one, and pauses before the next attempt.
+    pub(crate) async fn pause(&mut self, error: &AskError) {
+        let text = format!("cannot read the ledger, and will keep trying: {error}");
+        if self.trouble.as_ref() != Some(&text) {
+            self.report.note(self.trouble.insert(text));
+        }
+        sleep(RETRY).await;
+    }
+}
