@@ -1,0 +1,255 @@
+//! `deliver` with a webhook that uses the reference libraries, with commands, and with `kcat`.
+//!
+//! The rows of shared tables are tested in `tests/postgres/delivering.rs`.
+
+use std::collections::BTreeSet;
+use std::fs::{self, File};
+use std::io::{BufRead, BufReader};
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+use serde_json::{Value, json};
+
+use crate::support::{Dev, Place, Running, code, err};
+
+const ROOT: &str = env!("CARGO_MANIFEST_DIR");
+const BOB: &str = "ledger/bob";
+const OLD_SECRET: &str = "whsec_AQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEB\n";
+const NEW_SECRET: &str = "whsec_AgICAgICAgICAgICAgICAgICAgICAgICAgICAgICAgI=\n";
+
+/// Runs a command line for bob's member. Its words are separated by spaces.
+fn bob(place: &Place, line: &str) -> String {
+    place.done(&Vec::from_iter(["--dir", BOB].into_iter().chain(line.split(' '))))
+}
+
+/// Starts the delivery `name`, whose log output goes to `NAME.log`.
+fn deliver(place: &Place, name: &str, options: &[&str]) -> Running {
+    let log = File::create(place.path(&format!("{name}.log"))).expect("a file");
+    let mut command = place.program(&[&["deliver", name, "--dir", BOB], options].concat());
+    command.env("PATH", std::env::var_os("PATH").expect("a PATH"));
+    Running(command.stdout(Stdio::null()).stderr(log).spawn().expect("it starts"))
+}
+
+fn write(place: &Place, file: &str, text: &str) {
+    fs::write(place.path(file), text).expect("it is writable");
+}
+
+/// Returns the complete lines of JSON in `file`.
+fn lines(place: &Place, file: &str) -> Vec<Value> {
+    let text = fs::read_to_string(place.path(file)).unwrap_or_default();
+    let whole = text.split_inclusive('\n').filter(|it| it.ends_with('\n'));
+    whole.map(|it| serde_json::from_str(it).expect("JSON")).collect()
+}
+
+/// Waits for a line of `file` that `is_wanted`, and returns it.
+fn await_line(place: &Place, file: &str, is_wanted: impl Fn(&Value) -> bool) -> Value {
+    place.until(file, || lines(place, file).into_iter().find(&is_wanted))
+}
+
+/// Returns the first occurrence of each event, like a receiver that drops duplicates.
+fn distinct(mut events: Vec<Value>) -> Vec<Value> {
+    let mut seen = BTreeSet::new();
+    events.retain(|event| seen.insert(event["id"].to_string()));
+    events
+}
+
+/// Waits until `status --check` names an id with which the delivery `name` can skip, and skips it.
+fn skip_as_advised(place: &Place, name: &str, cause: &str) -> String {
+    let warning = place.until(cause, || {
+        let output = place.run(&["status", "--check", "--dir", BOB, "-o", "json"]);
+        let check: Value = serde_json::from_slice(&output.stdout).ok()?;
+        let mut all = check["problems"].as_array()?.iter().map(Value::to_string);
+        all.find(|it| it.contains(&format!("deliver {name} ")) && it.contains(cause))
+    });
+    let (_, rest) = warning.split_once("--skip ").expect("advice");
+    let id = rest.split([' ', ',']).next().expect("an id").trim_end_matches('.');
+    bob(place, &format!("deliver {name} --skip {id}"));
+    id.to_owned()
+}
+
+/// Starts `receiver.py`, and returns it with its URL.
+fn webhook(place: &Place) -> Option<(Running, String)> {
+    let installed = Path::new(ROOT).join("target/servers/python/bin/python");
+    let python = std::env::var_os("TEST_PYTHON").map_or(installed, PathBuf::from);
+    if !python.exists() {
+        consortium_testing::skip("Python with standardwebhooks and cloudevents is not installed");
+        return None;
+    }
+    write(place, "receiver.secret", OLD_SECRET);
+    write(place, "hook.secret", OLD_SECRET);
+    let mut command = Command::new(python);
+    command.arg(format!("{ROOT}/tests/system/deliver/receiver.py"));
+    command.stderr(File::create(place.path("receiver.log")).expect("a file"));
+    let started = command.current_dir(place.path("")).stdout(Stdio::piped());
+    let mut receiver = Running(started.spawn().expect("it starts"));
+    let port = BufReader::new(receiver.0.stdout.take().expect("piped")).lines().next();
+    let port = port.expect("it prints its port").expect("text");
+    Some((receiver, format!("http://127.0.0.1:{port}/hook?token=hush")))
+}
+
+#[test]
+fn a_webhook_gets_every_change_in_order_through_failures_and_a_new_secret() {
+    let place = &Place::new();
+    let Some((_receiver, url)) = webhook(place) else {
+        return;
+    };
+    let _dev = Dev::start(place, &["--names", "bob", "--members", "1"]);
+    let options = ["--prefix", "a/", "--to", &url, "--secret-file", "hook.secret"];
+    let await_request = |key: &str, status: u16| {
+        let is_wanted = |it: &Value| it["data"]["key"] == key && it["status"] == status;
+        await_line(place, "requests.jsonl", is_wanted)
+    };
+    bob(place, "submit put a/early\nline 1");
+    let first = deliver(place, "erp", &options);
+    await_request("a/early\nline", 204);
+    let (status, said) = place.ends(&[&["deliver", "erp", "--dir", BOB], &options[..]].concat());
+    assert!(status == Some(1) && said.contains("another process"), "{said}");
+
+    // The receiver closes the connection, and then redirects, while the delivery is killed.
+    write(place, "status", "0");
+    bob(place, "submit put a/1 one");
+    bob(place, "submit put b/1 elsewhere");
+    assert_eq!(code(&place.run(&["--dir", BOB, "submit", "del", "a/absent"])), 1);
+    bob(place, "submit del a/1");
+    let attempt = await_request("a/1", 0);
+    first.kill();
+    write(place, "status", "307");
+    let second = deliver(place, "erp", &options);
+    assert_eq!(await_request("a/1", 307)["message"], attempt["message"]);
+    fs::remove_file(place.path("status")).expect("it exists");
+
+    bob(place, "submit put a/poison 2");
+    bob(place, "submit put a/3 three");
+    let wrong = place.run(&["deliver", "erp", "--dir", BOB, "--skip", "0.gap"]);
+    assert!(err(&wrong).contains("only the event or gap"), "{}", err(&wrong));
+    let id = skip_as_advised(place, "erp", "422");
+    await_request("a/3", 204);
+    let skipped = lines(place, "ledger/bob/deliveries/erp/skipped.jsonl");
+    assert_eq!(Vec::from_iter(skipped.iter().map(|it| &it["id"])), [&json!(id)]);
+
+    write(place, "receiver.secret", NEW_SECRET);
+    bob(place, "submit put a/4 four");
+    await_request("a/4", 401);
+    write(place, "hook.secret", &[OLD_SECRET, NEW_SECRET].concat());
+    await_request("a/4", 204);
+    place.until("a healthy job", || {
+        (code(&place.run(&["status", "--check", "--dir", BOB])) == 0).then_some(())
+    });
+    assert_eq!(second.end("TERM"), Some(0));
+
+    let mut requests = lines(place, "requests.jsonl");
+    assert!(requests.iter().all(|it| it["path"] == "/hook?token=hush"));
+    requests.retain(|it| it["status"] == 204);
+    let summary = |it: &Value| json!([it["type"], it["subject"], it["data"]["value"]]);
+    let expected = [
+        json!(["consortium.key.put", null, "1"]),
+        json!(["consortium.key.put", "a/1", "one"]),
+        json!(["consortium.key.delete", "a/1", null]),
+        json!(["consortium.key.put", "a/3", "three"]),
+        json!(["consortium.key.put", "a/4", "four"]),
+    ];
+    assert_eq!(Vec::from_iter(requests.iter().map(summary)), expected);
+    let log = fs::read_to_string(place.path("erp.log")).expect("a log");
+    assert!(!log.contains("hush"), "{log}");
+}
+
+#[test]
+fn a_command_gets_all_but_the_skipped_event_of_a_batch_and_a_party_its_agreements() {
+    let place = &Place::new();
+    let _dev = Dev::start(place, &["--names", "alice,bob", "--members", "2"]);
+    let alice = |line: &str| {
+        let words = ["--dir", "ledger", "--as", "alice"].into_iter();
+        place.done(&Vec::from_iter(words.chain(line.split(' '))))
+    };
+    alice("space create _private/alice/s/ --writers alice --readers bob --hide-keys");
+    alice("submit put _private/alice/s/price 300");
+    let puts = ["1", "2", "poison", "4", "5"].map(|key| json!({"put": {"key": key, "value": "v"}}));
+    alice(&format!("submit {}", json!({"transact": {"do": puts}})));
+    let id = alice("agreement propose --with bob put deal yes");
+    bob(place, &format!("agreement accept {} --as bob", id.trim()));
+
+    let script = "cat >batch && ! grep -q poison batch && cat batch >>all.jsonl";
+    let _all = deliver(place, "all", &["--as", "bob", "--", "sh", "-c", script]);
+    let _own = deliver(place, "own", &["--party", "bob", "--", "tee", "-a", "own.jsonl"]);
+    let _none = deliver(place, "none", &["--party", "carol", "--", "touch", "ran"]);
+    skip_as_advised(place, "all", "exit status: 1");
+    for file in ["all.jsonl", "own.jsonl"] {
+        await_line(place, file, |it| it["type"] == "consortium.agreement.executed");
+    }
+    let all = lines(place, "all.jsonl");
+    let subjects = Vec::from_iter(all.iter().filter_map(|it| it["subject"].as_str()));
+    let (price, id) = ("_private/alice/s/price", id.trim());
+    assert_eq!(subjects, [price, "1", "2", "4", "5", id, "deal", id]);
+    assert_eq!(all[0]["data"]["value"], "300");
+    assert_eq!(all[6]["signer"], "alice,bob");
+    assert_eq!(distinct(all.clone()), all);
+    assert_eq!(lines(place, "own.jsonl"), [all[5].clone(), all[7].clone()]);
+    assert!(!place.path("ran").exists());
+}
+
+#[test]
+fn a_delivery_stops_at_pruned_transactions_until_the_operator_skips_them() {
+    let place = &Place::new();
+    let dev = "dev --dir ledger --names bob --members 1 --checkpoint-blocks 8";
+    let mut dev = place.program(&Vec::from_iter(dev.split(' ')));
+    dev.env("CONSORTIUM_KEEP_CHECKPOINTS", "1");
+    let _dev = Dev::run(dev);
+    place.until("pruned events", || {
+        bob(place, "submit put tick tock");
+        let held = place.json(&["checkpoint", "list", "--dir", BOB]);
+        (held["members"][0]["first_sequence"] != 0).then_some(())
+    });
+    for (start, reason) in [("--rows", "pruned"), ("--from=99999", "has only")] {
+        let (status, said) = place.ends(&["deliver", "new", "--dir", BOB, start, "--", "cat"]);
+        assert!(status == Some(2) && said.contains(reason), "{said}");
+    }
+    let _keys = deliver(place, "keys", &["--from=0", "--", "tee", "-a", "keys"]);
+    let _rows = deliver(place, "rows", &["--from=0", "--rows", "--", "tee", "-a", "rows"]);
+    for name in ["keys", "rows"] {
+        assert!(!place.path(name).exists(), "nothing passes the gap");
+        assert_eq!(skip_as_advised(place, name, "pruned"), "0.gap");
+        let reload = await_line(place, name, |_| true);
+        assert_eq!(reload["type"], "consortium.reload");
+        assert_eq!(reload["data"]["cause"], "pruned");
+    }
+    bob(place, "submit put later 1");
+    await_line(place, "keys", |it| it["subject"] == "later");
+}
+
+#[test]
+#[ignore = "long: needs kcat"]
+fn kcat_publishes_every_event_in_order_although_the_delivery_is_killed() {
+    const COUNT: usize = 5000;
+    let place = &Place::new();
+    // With this setting, librdkafka serves a mock cluster on loopback, and ignores `-b`.
+    let consume = "-C -u -b 127.0.0.1:1 -t ledger -p 0 -o beginning -X test.mock.num.brokers=1";
+    let mut kcat = Command::new("kcat");
+    kcat.args(consume.split(' ')).stdin(Stdio::null());
+    kcat.stdout(File::create(place.path("topic")).expect("a file"));
+    kcat.stderr(File::create(place.path("kcat.log")).expect("a file"));
+    let Ok(_cluster) = kcat.spawn().map(Running) else {
+        return consortium_testing::skip("kcat is not installed");
+    };
+    let broker = place.until("the mock cluster's address", || {
+        let log = fs::read_to_string(place.path("kcat.log")).ok()?;
+        let (address, _) = log.split_once("replaced with ")?.1.split_once('\n')?;
+        Some(address.to_owned())
+    });
+    let _dev = Dev::start(place, &["--names", "bob", "--members", "1"]);
+    let produce = format!("-- kcat -P -b {broker} -t ledger -p 0 -X enable.idempotence=true");
+    let produce = Vec::from_iter(produce.split(' '));
+    let puts = (0..COUNT).map(|number| format!("put key/{number} {number}\n"));
+    write(place, "puts", &String::from_iter(puts));
+    let mut submit = place.program(&["submit", "--dir", BOB, "-"]);
+    submit.stdin(File::open(place.path("puts")).expect("it was written"));
+    assert_eq!(code(&submit.output().expect("it runs")), 0);
+
+    for count in [COUNT / 5, COUNT / 2, COUNT] {
+        let _killed = deliver(place, "bus", &produce);
+        place.until("more events", || (distinct(lines(place, "topic")).len() >= count).then_some(()));
+    }
+    let changes = bob(place, "tail --changes -o json");
+    let changes = changes.lines().map(|it| serde_json::from_str::<Value>(it).expect("JSON"));
+    let published = distinct(lines(place, "topic")).into_iter();
+    assert!(published.map(|mut it| it["data"].take()).eq(changes));
+}
