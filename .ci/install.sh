@@ -85,6 +85,13 @@ install_python_tools() {
         build==1.6.1 'setuptools>=77'
 }
 
+# Adds the libraries with which the tests of `deliver` check its webhooks.
+install_webhook_libraries() {
+    "$servers/python/bin/python" -c 'import cloudevents, standardwebhooks' 2>/dev/null && return
+    "$servers/python/bin/pip" install --quiet --disable-pip-version-check cloudevents==2.2.0 \
+        standardwebhooks==1.4.2
+}
+
 # Installs ESLint and the TypeScript compiler.
 install_javascript_tools() {
     install npm npm

@@ -407,6 +407,21 @@ tests:
 
   - interval: 1m
     input_series:
+      - series: consortium_deliver_blocked_seconds{instance="alice:7200", id="deliver-erp"}
+        values: 0+60x62 0
+    alert_rule_test:
+      - {alertname: ConsortiumDeliveryBlocked, eval_time: 60m}
+      - alertname: ConsortiumDeliveryBlocked
+        eval_time: 61m
+        exp_alerts:
+          - exp_labels: {instance: "alice:7200", id: deliver-erp, severity: critical}
+            exp_annotations:
+              summary: The job deliver-erp of alice:7200 has been blocked for an hour.
+              runbook: docs/operate/alerts.md#consortiumdeliveryblocked
+      - {alertname: ConsortiumDeliveryBlocked, eval_time: 63m}
+
+  - interval: 1m
+    input_series:
       - series: consortium_share_table_problems{instance="alice:7200", id="share-erp"}
         values: 0 1x9
     alert_rule_test:

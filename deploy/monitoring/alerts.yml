@@ -187,6 +187,14 @@ groups:
           summary: The job {{ $labels.id }} of {{ $labels.instance }} has stopped, hangs or lags.
           runbook: docs/operate/alerts.md#consortiumjobfailing
 
+      # ConsortiumJobFailing has fired long before. This one escalates, because members prune events.
+      - alert: ConsortiumDeliveryBlocked
+        expr: consortium_deliver_blocked_seconds > 3600
+        labels: {severity: critical}
+        annotations:
+          summary: The job {{ $labels.id }} of {{ $labels.instance }} has been blocked for an hour.
+          runbook: docs/operate/alerts.md#consortiumdeliveryblocked
+
       - alert: ConsortiumTableNotShared
         expr: consortium_share_table_problems > 0
         for: 5m

@@ -37,6 +37,8 @@
 //! cargo run --release --example campaign -- table-kills --minutes 30   # PostgreSQL
 //! cargo run --release --example campaign -- table-changes --seeds 1000 # PostgreSQL
 //! cargo run --release --example campaign -- table-migrations           # PostgreSQL, Django
+//! cargo run --release --example campaign -- outbox kills --faults 200  # PostgreSQL
+//! cargo run --release --example campaign -- outbox figures             # PostgreSQL
 //! ```
 
 use std::num::NonZeroU32;
@@ -151,6 +153,8 @@ enum Campaign {
     Life(python::Arguments),
     /// Measure the puts and events of the Python and JavaScript clients
     Clients(python::Arguments),
+    /// Check that requests from SQL execute once through faults, or measure them and the copies
+    Outbox(python::Arguments),
     /// Run many observers on an overlay with packet loss, and then kill a third of them
     Overlay(overlay::Words),
     /// Run a very large committee through a view change and the recovery of a wiped member
@@ -211,6 +215,7 @@ fn main() -> ExitCode {
         Campaign::Upgrade(arguments) => upgrade::run(&plan, &arguments),
         Campaign::Life(arguments) => return python::run("life", &plan, &arguments),
         Campaign::Clients(arguments) => return python::run("clients", &plan, &arguments),
+        Campaign::Outbox(arguments) => return python::run("outbox", &plan, &arguments),
         Campaign::Overlay(words) => Ok(overlay::run(&plan, &words)),
         Campaign::Large(words) => Ok(large::run(&plan, &words)),
         Campaign::Links(arguments) => Ok(links::run(&plan, &arguments)),

@@ -2,13 +2,14 @@
 //! options and reports, and the `deliver` crate does the work.
 
 use std::ffi::OsString;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use clap::{ArgGroup, Args};
 use consortium_admin::CLUSTER_FILE;
 use consortium_deliver::{
     Command, Halt, Plan, Receiver, Report, Selection, Standing, Store, StoreError, Webhook,
-    WebhookError, executed,
+    WebhookError,
 };
 
 use super::args::Common;
@@ -56,7 +57,7 @@ pub(crate) struct DeliverArgs {
     /// Deliver the changed rows of shared tables, with their old and new values.
     #[arg(long, conflicts_with = "party")]
     rows: bool,
-    /// Start a new delivery at this sequence number or position [default: the next transaction].
+    /// Start a new delivery at this sequence number or position [default: 0].
     #[arg(long, value_name = "SEQUENCE")]
     from: Option<Position>,
     /// Make the delivery skip the event or gap that blocks it, and exit.
@@ -138,10 +139,9 @@ pub(super) async fn run(common: &Common, args: &DeliverArgs) -> Result<(), Failu
         report: &job,
     };
     let mut store = Store::open(&dir, *rules.chain()).map_err(explain)?;
-    let from = match store.position().or(args.from) {
+    let from = match store.position() {
         Some(position) => position,
-        None => (executed(members, rules).await.map(Position::from))
-            .map_err(|error| targets.request_failed(&error))?,
+        None => first_position(&targets, args.from).await?,
     };
     if member_dir.is_none() && remote.is_none() {
         say("note: no member monitors this process, which needs --dir MEMBER_DIR or --key");
@@ -157,6 +157,24 @@ pub(super) async fn run(common: &Common, args: &DeliverArgs) -> Result<(), Failu
         Some(Halt::Store(error)) => Err(explain(error)),
         None => store.save().map_err(explain),
     }
+}
+
+/// Returns where a delivery without a saved position starts. It may have lost that position with
+/// its disk, so by default nothing is omitted.
+async fn first_position(targets: &Targets, from: Option<Position>) -> Result<Position, Failure> {
+    let Range { start, end } = super::reads::retained(targets).await?;
+    let what = match from {
+        None if start > 0 => {
+            "this delivery has no saved position, and transaction 0 is pruned".into()
+        }
+        Some(from) if from.sequence() > end => format!("the ledger has only {end} transactions"),
+        Some(_) | None => return Ok(from.unwrap_or_default()),
+    };
+    let next = format!(
+        "use --from {start} to start at the oldest retained transaction, or --from {end} to start \
+         at the next one"
+    );
+    Err(Failure::usage(what, next))
 }
 
 /// Runs `work` and reports to the member. Returns `None` if a signal has ended it.
@@ -208,7 +226,7 @@ fn store_failure(dir: &Path, error: StoreError) -> Failure {
         }
         StoreError::OtherLedger => {
             "if the ledger was restored, let the receiver list its keys again, remove this \
-             directory, and add --from 0"
+             directory, and leave out --from"
                 .into()
         }
         StoreError::NotBlocked { blocked: Some(id) } => {

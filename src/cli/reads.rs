@@ -24,7 +24,7 @@ use serde::Serialize;
 pub(super) use self::agreed::agreed;
 use self::proved::Progress;
 use self::source::{ArchiveOption, Source};
-pub(crate) use self::tail::{TailArgs, tail};
+pub(crate) use self::tail::{TailArgs, retained, tail};
 use super::args::{BlockArgs, Command, Common};
 use super::confidential::reading::{self, ReadAs};
 use super::error_probability;

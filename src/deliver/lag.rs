@@ -7,7 +7,7 @@ use std::cell::RefCell;
 use std::convert::Infallible;
 use std::time::{Duration, SystemTime};
 
-use consortium_client::{AskError, Members, Rules, other_ledger};
+use consortium_client::{Members, Rules, other_ledger};
 use tokio::time::{Instant, sleep};
 
 use crate::{Lag, Plan, Standing};
@@ -35,12 +35,8 @@ impl Progress {
 }
 
 /// Returns the number of transactions that the ledger has executed. A minority of members that lie
-/// or lag cannot change the result.
-///
-/// # Errors
-///
-/// Fails if no member of this ledger responds.
-pub async fn executed(members: &Members, rules: &Rules) -> Result<u64, AskError> {
+/// or lag cannot change the result. Returns `None` if no member of this ledger responds.
+async fn executed(members: &Members, rules: &Rules) -> Option<u64> {
     let answers = members.ask_most(|api, limit| async move {
         let status = api.status(limit).await?;
         let is_ours = status.member.chain == *rules.chain();
@@ -48,9 +44,7 @@ pub async fn executed(members: &Members, rules: &Rules) -> Result<u64, AskError>
             .then_some(status.tip.sequence)
             .ok_or_else(other_ledger)
     });
-    let answers = answers.await;
-    let newest = members.newest(answers.iter().flatten().copied(), |it| *it);
-    newest.ok_or_else(|| AskError::of_all(answers.into_iter().filter_map(Result::err)))
+    members.newest(answers.await.into_iter().flatten(), |it| *it)
 }
 
 pub(crate) async fn watch(plan: &Plan<'_>, progress: &RefCell<Progress>) -> Infallible {
@@ -58,7 +52,7 @@ pub(crate) async fn watch(plan: &Plan<'_>, progress: &RefCell<Progress>) -> Infa
     // by at least the time since then.
     let (mut goal, mut goal_at) = (0, Instant::now());
     loop {
-        let end = executed(plan.members, plan.rules).await.ok();
+        let end = executed(plan.members, plan.rules).await;
         let standing = {
             let progress = progress.borrow();
             let lag = end.map(|end| {

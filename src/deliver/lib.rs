@@ -32,7 +32,6 @@ use consortium_crypto::SecretKey;
 use tokio::sync::mpsc;
 
 pub use self::command::Command;
-pub use self::lag::executed;
 pub use self::sender::Receiver;
 pub use self::store::{Store, StoreError, skip};
 pub use self::webhook::{Webhook, WebhookError};

@@ -42,13 +42,17 @@ pub(crate) async fn read<'a>(plan: &'a Plan<'a>, from: u64, outlet: Outlet<'a>) 
                 rows.outlet.pause(&error).await;
                 tail = open(sequence);
             }
-            Err(error) if error.has_code("pruned") => match rows.skip_pruned(sequence).await {
+            Err(error) if is_pruned(&error) => match rows.skip_pruned(sequence).await {
                 Some(next) => tail = open(next),
                 None => rows.outlet.pause(&error).await,
             },
             Err(error) => rows.outlet.pause(&error).await,
         }
     }
+}
+
+fn is_pruned(error: &AskError) -> bool {
+    matches!(error, AskError::Problem(problem) if problem.code == "pruned")
 }
 
 impl Rows<'_> {

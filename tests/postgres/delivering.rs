@@ -13,7 +13,12 @@ fn delivered(rig: &mut Rig, name: &str, count: usize) -> Vec<Value> {
     let summary = |line: &str| {
         let event: Value = serde_json::from_str(line).expect("JSON");
         let note = |row: &str| event["data"][row]["note"].as_str().map(str::len);
-        json!([event["subject"], event["data"]["op"], note("before"), note("after")])
+        json!([
+            event["subject"],
+            event["data"]["op"],
+            note("before"),
+            note("after")
+        ])
     };
     read(rig).lines().map(summary).collect()
 }

@@ -16,6 +16,7 @@ mod audiences;
 mod coexisting;
 mod connecting;
 mod credentials;
+mod delivering;
 mod destination;
 mod failover;
 mod filtering;

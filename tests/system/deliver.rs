@@ -19,7 +19,9 @@ const NEW_SECRET: &str = "whsec_AgICAgICAgICAgICAgICAgICAgICAgICAgICAgICAgI=\n";
 
 /// Runs a command line for bob's member. Its words are separated by spaces.
 fn bob(place: &Place, line: &str) -> String {
-    place.done(&Vec::from_iter(["--dir", BOB].into_iter().chain(line.split(' '))))
+    place.done(&Vec::from_iter(
+        ["--dir", BOB].into_iter().chain(line.split(' ')),
+    ))
 }
 
 /// Starts the delivery `name`, whose log output goes to `NAME.log`.
@@ -27,7 +29,13 @@ fn deliver(place: &Place, name: &str, options: &[&str]) -> Running {
     let log = File::create(place.path(&format!("{name}.log"))).expect("a file");
     let mut command = place.program(&[&["deliver", name, "--dir", BOB], options].concat());
     command.env("PATH", std::env::var_os("PATH").expect("a PATH"));
-    Running(command.stdout(Stdio::null()).stderr(log).spawn().expect("it starts"))
+    Running(
+        command
+            .stdout(Stdio::null())
+            .stderr(log)
+            .spawn()
+            .expect("it starts"),
+    )
 }
 
 fn write(place: &Place, file: &str, text: &str) {
@@ -38,7 +46,9 @@ fn write(place: &Place, file: &str, text: &str) {
 fn lines(place: &Place, file: &str) -> Vec<Value> {
     let text = fs::read_to_string(place.path(file)).unwrap_or_default();
     let whole = text.split_inclusive('\n').filter(|it| it.ends_with('\n'));
-    whole.map(|it| serde_json::from_str(it).expect("JSON")).collect()
+    whole
+        .map(|it| serde_json::from_str(it).expect("JSON"))
+        .collect()
 }
 
 /// Waits for a line of `file` that `is_wanted`, and returns it.
@@ -62,7 +72,11 @@ fn skip_as_advised(place: &Place, name: &str, cause: &str) -> String {
         all.find(|it| it.contains(&format!("deliver {name} ")) && it.contains(cause))
     });
     let (_, rest) = warning.split_once("--skip ").expect("advice");
-    let id = rest.split([' ', ',']).next().expect("an id").trim_end_matches('.');
+    let id = rest
+        .split([' ', ','])
+        .next()
+        .expect("an id")
+        .trim_end_matches('.');
     bob(place, &format!("deliver {name} --skip {id}"));
     id.to_owned()
 }
@@ -82,7 +96,9 @@ fn webhook(place: &Place) -> Option<(Running, String)> {
     command.stderr(File::create(place.path("receiver.log")).expect("a file"));
     let started = command.current_dir(place.path("")).stdout(Stdio::piped());
     let mut receiver = Running(started.spawn().expect("it starts"));
-    let port = BufReader::new(receiver.0.stdout.take().expect("piped")).lines().next();
+    let port = BufReader::new(receiver.0.stdout.take().expect("piped"))
+        .lines()
+        .next();
     let port = port.expect("it prints its port").expect("text");
     Some((receiver, format!("http://127.0.0.1:{port}/hook?token=hush")))
 }
@@ -94,7 +110,14 @@ fn a_webhook_gets_every_change_in_order_through_failures_and_a_new_secret() {
         return;
     };
     let _dev = Dev::start(place, &["--names", "bob", "--members", "1"]);
-    let options = ["--prefix", "a/", "--to", &url, "--secret-file", "hook.secret"];
+    let options = [
+        "--prefix",
+        "a/",
+        "--to",
+        &url,
+        "--secret-file",
+        "hook.secret",
+    ];
     let await_request = |key: &str, status: u16| {
         let is_wanted = |it: &Value| it["data"]["key"] == key && it["status"] == status;
         await_line(place, "requests.jsonl", is_wanted)
@@ -103,13 +126,19 @@ fn a_webhook_gets_every_change_in_order_through_failures_and_a_new_secret() {
     let first = deliver(place, "erp", &options);
     await_request("a/early\nline", 204);
     let (status, said) = place.ends(&[&["deliver", "erp", "--dir", BOB], &options[..]].concat());
-    assert!(status == Some(1) && said.contains("another process"), "{said}");
+    assert!(
+        status == Some(1) && said.contains("another process"),
+        "{said}"
+    );
 
     // The receiver closes the connection, and then redirects, while the delivery is killed.
     write(place, "status", "0");
     bob(place, "submit put a/1 one");
     bob(place, "submit put b/1 elsewhere");
-    assert_eq!(code(&place.run(&["--dir", BOB, "submit", "del", "a/absent"])), 1);
+    assert_eq!(
+        code(&place.run(&["--dir", BOB, "submit", "del", "a/absent"])),
+        1
+    );
     bob(place, "submit del a/1");
     let attempt = await_request("a/1", 0);
     first.kill();
@@ -121,11 +150,28 @@ fn a_webhook_gets_every_change_in_order_through_failures_and_a_new_secret() {
     bob(place, "submit put a/poison 2");
     bob(place, "submit put a/3 three");
     let wrong = place.run(&["deliver", "erp", "--dir", BOB, "--skip", "0.gap"]);
-    assert!(err(&wrong).contains("only the event or gap"), "{}", err(&wrong));
+    assert!(
+        err(&wrong).contains("only the event or gap"),
+        "{}",
+        err(&wrong)
+    );
+    let api = place.json(&["status", "--dir", BOB])["members"][0]["api"].take();
+    let metrics = format!("{}/metrics", api.as_str().expect("an address"));
+    place.until("the metric of the alert", || {
+        let scraped = Command::new("curl")
+            .args(["-s", "--noproxy", "*", &metrics])
+            .output();
+        let text = String::from_utf8(scraped.expect("curl runs").stdout).ok()?;
+        let series = "consortium_deliver_blocked_seconds{command=\"deliver\",id=\"deliver-erp\"} ";
+        (!text.split_once(series)?.1.starts_with('0')).then_some(())
+    });
     let id = skip_as_advised(place, "erp", "422");
     await_request("a/3", 204);
     let skipped = lines(place, "ledger/bob/deliveries/erp/skipped.jsonl");
-    assert_eq!(Vec::from_iter(skipped.iter().map(|it| &it["id"])), [&json!(id)]);
+    assert_eq!(
+        Vec::from_iter(skipped.iter().map(|it| &it["id"])),
+        [&json!(id)]
+    );
 
     write(place, "receiver.secret", NEW_SECRET);
     bob(place, "submit put a/4 four");
@@ -170,11 +216,17 @@ fn a_command_gets_all_but_the_skipped_event_of_a_batch_and_a_party_its_agreement
 
     let script = "cat >batch && ! grep -q poison batch && cat batch >>all.jsonl";
     let _all = deliver(place, "all", &["--as", "bob", "--", "sh", "-c", script]);
-    let _own = deliver(place, "own", &["--party", "bob", "--", "tee", "-a", "own.jsonl"]);
+    let _own = deliver(
+        place,
+        "own",
+        &["--party", "bob", "--", "tee", "-a", "own.jsonl"],
+    );
     let _none = deliver(place, "none", &["--party", "carol", "--", "touch", "ran"]);
     skip_as_advised(place, "all", "exit status: 1");
     for file in ["all.jsonl", "own.jsonl"] {
-        await_line(place, file, |it| it["type"] == "consortium.agreement.executed");
+        await_line(place, file, |it| {
+            it["type"] == "consortium.agreement.executed"
+        });
     }
     let all = lines(place, "all.jsonl");
     let subjects = Vec::from_iter(all.iter().filter_map(|it| it["subject"].as_str()));
@@ -204,7 +256,11 @@ fn a_delivery_stops_at_pruned_transactions_until_the_operator_skips_them() {
         assert!(status == Some(2) && said.contains(reason), "{said}");
     }
     let _keys = deliver(place, "keys", &["--from=0", "--", "tee", "-a", "keys"]);
-    let _rows = deliver(place, "rows", &["--from=0", "--rows", "--", "tee", "-a", "rows"]);
+    let _rows = deliver(
+        place,
+        "rows",
+        &["--from=0", "--rows", "--", "tee", "-a", "rows"],
+    );
     for name in ["keys", "rows"] {
         assert!(!place.path(name).exists(), "nothing passes the gap");
         assert_eq!(skip_as_advised(place, name, "pruned"), "0.gap");
@@ -246,10 +302,14 @@ fn kcat_publishes_every_event_in_order_although_the_delivery_is_killed() {
 
     for count in [COUNT / 5, COUNT / 2, COUNT] {
         let _killed = deliver(place, "bus", &produce);
-        place.until("more events", || (distinct(lines(place, "topic")).len() >= count).then_some(()));
+        place.until("more events", || {
+            (distinct(lines(place, "topic")).len() >= count).then_some(())
+        });
     }
     let changes = bob(place, "tail --changes -o json");
-    let changes = changes.lines().map(|it| serde_json::from_str::<Value>(it).expect("JSON"));
+    let changes = changes
+        .lines()
+        .map(|it| serde_json::from_str::<Value>(it).expect("JSON"));
     let published = distinct(lines(place, "topic")).into_iter();
     assert!(published.map(|mut it| it["data"].take()).eq(changes));
 }

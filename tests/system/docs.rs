@@ -73,6 +73,7 @@ pages! {
     use_python: "docs/use/python.md",
     use_javascript: "docs/use/javascript.md",
     use_changes: "docs/use/changes.md",
+    use_deliver: "docs/use/deliver.md",
     use_page: "docs/use/page.md",
     use_engines: "docs/use/choose-an-engine.md",
     operate_install: "docs/operate/install.md",

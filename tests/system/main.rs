@@ -18,6 +18,7 @@ mod closing;
 mod confidential;
 mod configuration;
 mod credentials;
+mod deliver;
 mod docs;
 mod engines;
 mod forgetting;

@@ -158,8 +158,8 @@ fn one_member_tells_which_partner_is_down_and_since_when() {
     }
 }
 
-/// Runs `archive`, and leaves the reports of a `share` and an `apply`. The PostgreSQL tests check
-/// that those commands report these gauges. The reports stay current until the result is dropped.
+/// Runs `archive`, and leaves the reports of other jobs. Their own tests check
+/// that they report these gauges. The reports stay current until the result is dropped.
 fn add_jobs(place: &Place) -> SyncSender<()> {
     place.done(&["archive", "archive", "--dir", ALICE]);
     let jobs = [
@@ -167,6 +167,7 @@ fn add_jobs(place: &Place) -> SyncSender<()> {
             "share",
             json!({"retained_wal_bytes": 0, "table_problems": 0}),
         ),
+        ("deliver", json!({"blocked_seconds": 0})),
         ("apply", json!({"paused_members": 0})),
     ];
     let files = jobs.map(|(command, gauges)| {

@@ -393,6 +393,11 @@ async fn reach(targets: &Targets) -> Result<Reach, Failure> {
     })
 }
 
+/// Returns the sequence numbers of the transactions that the members retain.
+pub(crate) async fn retained(targets: &Targets) -> Result<Range<u64>, Failure> {
+    Ok(reach(targets).await?.kept)
+}
+
 /// Returns the last [`LAST`] matching events in the sequence range `kept`, reading no event twice.
 async fn last(
     targets: &Targets,
