@@ -4,6 +4,7 @@ import os
 import shutil
 import signal
 import subprocess
+import tempfile
 from pathlib import Path
 from typing import Any
 
@@ -56,17 +57,39 @@ class Server:
     def sql(self, statement: str, database: str = "postgres") -> str:
         return self._run("psql", "-XAtq", "-d", database, "-c", statement)
 
-    def create(self) -> None:
+    def start_session(self, script: str, database: str = "postgres") -> Process:
+        """Runs `script` in the background, until its end or its first error."""
+        with tempfile.TemporaryFile("w+") as file, (self.dir / "sessions.log").open("a") as log:
+            file.write(script)
+            file.seek(0)
+            options = ["-Xq", "-v", "ON_ERROR_STOP=1", "-d", database]
+            return self._spawn("psql", *options, stdin=file, stdout=subprocess.DEVNULL, stderr=log)
+
+    def create(self, more_settings: str = "", wal_segment_mib: int = 1) -> None:
         # Small WAL files are faster to search for secrets.
-        self._run("initdb", "-N", "-U", "postgres", "-E", "UTF8", "--no-locale", "--wal-segsize=1")
+        wal = f"--wal-segsize={wal_segment_mib}"
+        self._run("initdb", "-N", "-U", "postgres", "-E", "UTF8", "--no-locale", wal)
         with (self.data / "postgresql.conf").open("a") as file:
-            file.write(SETTINGS)
+            file.write(SETTINGS + more_settings)
         self.start()
 
     def become_standby_of(self, primary: "Server") -> None:
         shutil.rmtree(self.data, ignore_errors=True)
         source = ["-h", str(primary.dir), "--checkpoint=fast", "--no-manifest"]
         self._run("pg_basebackup", "-D", "data", "-R", "-N", *source)
+        self.start()
+
+    def back_up(self) -> Path:
+        backup = self.dir / "backup"
+        shutil.rmtree(backup, ignore_errors=True)
+        self._run("pg_basebackup", "-D", "backup", "-N", "--checkpoint=fast", "--no-manifest")
+        return backup
+
+    def restore(self, backup: Path) -> None:
+        """Crashes, and loses everything that was committed after the backup."""
+        self.stop(crash=True)
+        shutil.rmtree(self.data)
+        subprocess.run(["cp", "-a", backup, self.data], check=True)
         self.start()
 
     def start(self) -> None:
