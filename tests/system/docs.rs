@@ -1,6 +1,6 @@
 //! Runs the commands that the pages show, and checks that what the pages refer to exists.
 //!
-//! In: README.md, the pages below `docs`, the built program.
+//! In: README.md, the pages below `docs`, the notes beside the source, the built program.
 //! Out: the command that failed, with what it said.
 //! Elsewhere: rules for the source (`tidy.rs`), how a page is run (`docs/typing.rs`).
 //!
@@ -105,22 +105,33 @@ pages! {
     reference_tables: "docs/reference/tables.md",
     reference_glossary: "docs/reference/glossary.md",
     internals_protocol: "docs/internals/protocol.md",
-    internals_committee: "docs/internals/committee.md",
-    internals_engines: "docs/internals/engines.md",
-    internals_gate: "docs/internals/gate.md",
-    internals_honeybadger: "docs/internals/honeybadger.md",
-    internals_trees: "docs/internals/trees.md",
-    internals_sampling: "docs/internals/sampling.md",
-    internals_simulator: "docs/internals/simulator.md",
-    internals_swim: "docs/internals/swim.md",
     internals_figures: "docs/internals/figures.md",
     internals_decisions: "docs/internals/decisions.md",
+    notes_application: "src/application/README.md",
+    notes_committee: "src/committee/README.md",
+    notes_engines: "src/consensus/README.md",
+    notes_honeybadger: "src/consensus/honeybadger/README.md",
+    notes_gate: "src/consortium/gate/README.md",
+    notes_fsm: "src/fsm/README.md",
+    notes_overlays: "src/membership/README.md",
+    notes_plumtree: "src/membership/plumtree/README.md",
+    notes_sampling: "src/membership/sampling/README.md",
+    notes_swim: "src/membership/swim/README.md",
+    notes_node: "src/node/README.md",
+    notes_postgres: "src/postgres/README.md",
+    notes_simulator: "src/sim/README.md",
+    notes_fuzzing: "fuzz/README.md",
+    notes_campaigns: "examples/campaign/README.md",
+    notes_formats: "src/consortium/FORMATS.md",
 }
 
 #[test]
 fn every_page_is_tested() {
-    let mut there = BTreeSet::from([PathBuf::from("README.md")]);
+    let outside = ["README.md", "fuzz/README.md", "examples/campaign/README.md"];
+    let mut there = BTreeSet::from(outside.map(PathBuf::from));
     files(Path::new("docs"), "md", &mut there);
+    files(Path::new("src"), "md", &mut there);
+    there.retain(|page| !page.iter().any(|part| part == "tests"));
     let listed: BTreeSet<PathBuf> = PAGES.iter().map(PathBuf::from).collect();
     assert_eq!(there, listed, "pages that are there, and those listed here");
 }

@@ -31,12 +31,12 @@ fn wrong_flags_are_refused_with_what_is_right() {
 
 #[test]
 fn every_price_is_documented_and_has_its_flag() {
-    let page = include_str!("../../../../docs/internals/simulator.md");
+    let page = include_str!("../../../sim/README.md");
     let costs = |flags: &str| serde_json::to_value(parsed(flags).unwrap().costs()).unwrap();
     for (name, price) in costs("").as_object().unwrap() {
         let flag = format!("--{}", name.replace('_', "-"));
         let row = format!("| `{flag}` | {} |", price.as_f64().unwrap());
-        assert!(page.contains(&row), "simulator.md lacks {row}");
+        assert!(page.contains(&row), "the simulator's README lacks {row}");
         assert_eq!(costs(&format!("{flag} 77.5"))[name], 77.5);
     }
 }
