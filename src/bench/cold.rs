@@ -6,7 +6,7 @@
 use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
+use std::sync::mpsc::{RecvTimeoutError, SyncSender, sync_channel};
 use std::time::Duration;
 
 /// The page file of `records`, relative to a member's directory.
@@ -16,7 +16,7 @@ const INTERVAL: Duration = Duration::from_secs(1);
 
 /// Keeps the page files out of the operating system's cache until it is dropped.
 pub(crate) struct ColdPages {
-    _stop: Sender<()>,
+    _stop: SyncSender<()>,
 }
 
 impl ColdPages {
@@ -25,7 +25,7 @@ impl ColdPages {
         let files = dirs.iter().map(|dir| open_clean(&dir.join(PAGE_FILE)));
         let files = files.collect::<io::Result<Vec<_>>>()?;
         files.iter().try_for_each(uncache)?;
-        let (stop, stopped) = channel();
+        let (stop, stopped) = sync_channel(0);
         let repeat = move || {
             while stopped.recv_timeout(INTERVAL) == Err(RecvTimeoutError::Timeout) {
                 // The same call has already succeeded once.

@@ -4,6 +4,7 @@
 //! an error. Parameters that must be the same for all members are in `blocks::Genesis` instead.
 
 mod api;
+mod memory;
 mod settings;
 mod text;
 

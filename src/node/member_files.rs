@@ -16,7 +16,7 @@ use consortium_replica::newcomer_overlay::NewcomerOverlay;
 use consortium_replica::{Options as ReplicaOptions, Record, check_committee_engine, log_records};
 use consortium_storage::{Follower, Store, StoreError, StoreId, check_engine};
 
-use super::config::Config;
+use super::config::{Config, Settings};
 use super::contacts::has_joined;
 use super::error::{GenesisFile, NodeError, Unusable};
 use super::folder_access::{self, Purpose};
@@ -28,6 +28,7 @@ use super::overlay;
 use super::predecessor_state::PredecessorState;
 use super::progress::Progress;
 use super::recovery::{self, Opening, Recovered};
+use super::store::page_store::CacheOptions;
 use super::upgrade_files::Fence;
 
 /// The options for starting a [`Node`](crate::Node).
@@ -288,9 +289,10 @@ impl MemberFiles {
     /// Opens the log and the local database, and replays the log up to its last block.
     pub(crate) fn recover(
         &self,
-        config: &Config,
+        options: &Options,
         progress: &Progress,
     ) -> Result<Recovered, NodeError> {
+        let (config, settings) = (&options.config, Settings::load_beside_config(&options.dir)?);
         let opening = Opening {
             store: &self.store,
             genesis: &self.genesis,
@@ -299,6 +301,10 @@ impl MemberFiles {
                 &config.tables,
                 u64::from(config.resources.tables_cache_mib) << 20,
             ),
+            cache: CacheOptions {
+                bytes: Some(settings.state_cache_bytes()),
+                ..CacheOptions::default()
+            },
             log_file_bytes: config.resources.log_file_mib << 20,
             keeps_history: !config.resources.prune,
             make: self.plugin.make,

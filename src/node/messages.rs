@@ -17,6 +17,7 @@
 //! | `notifier` | waiting clients | [`News`] | `replica` | `replica` waits |
 //! | `write-behind` | the database | [`TableNote`] | `notifier`, `executor` | the sender waits |
 //! | | | | `checkpointer` | the sender waits |
+//! | `evictor` | | pages to write | `executor` | the sender waits |
 //! | `checkpointer` | snapshots | [`CheckpointWork`] | `executor`, `notifier` | sent again later |
 //! | `keys` | consensus keys | [`KeyWork`] | `replica`, `notifier` | `replica` waits |
 //! | `sync-members` | | [`SyncRequest`] | `replica` | dropped, and the peer retries |

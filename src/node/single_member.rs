@@ -79,7 +79,7 @@ struct SingleMember {
 impl SingleMember {
     fn open(options: &Options) -> Result<Self, NodeError> {
         let mut files = MemberFiles::open(options)?;
-        let recovered = files.recover(&options.config, &Progress::default())?;
+        let recovered = files.recover(options, &Progress::default())?;
         files.keys.resume(&recovered.restored.view)?;
         let now = Time(recovered.restored.ledger.tip().timestamp_us);
         let replica = files.replica(&options.config, [1; 32], 0);

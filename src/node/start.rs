@@ -88,7 +88,7 @@ impl Node {
         selftest::try_timing(&options.dir, &options.config, &files.genesis, &files.me)?;
         progress.ensure_running()?;
         let prefetched = catch_up(&files, &options, progress)?;
-        let recovered = files.recover(&options.config, progress)?;
+        let recovered = files.recover(&options, progress)?;
         files.carried = None; // The local database now contains this state.
         files.keys.resume(&recovered.restored.view)?;
         check_build(&recovered)?;

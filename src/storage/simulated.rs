@@ -62,6 +62,8 @@ struct Disk {
     acts: u64,
     syncs: u64,
     power_lost: bool,
+    #[cfg(test)]
+    zeroed_bytes: u64,
 }
 
 #[derive(Default)]
@@ -182,6 +184,12 @@ impl SimulatedDisk {
         let disk = self.disk();
         let inode = disk.names.get(name)?;
         Some(disk.inodes[*inode].written.clone())
+    }
+
+    /// Returns the total size of the writes that contained only zeros.
+    #[cfg(test)]
+    pub(crate) fn zeroed_bytes(&self) -> u64 {
+        self.disk().zeroed_bytes
     }
 
     fn disk(&self) -> MutexGuard<'_, Disk> {
@@ -384,6 +392,10 @@ impl MediumFile for SimulatedFile {
                 .is_some_and(|max| disk.bytes() + grown > max)
         {
             return Err(io::ErrorKind::StorageFull.into());
+        }
+        #[cfg(test)]
+        if super::frame::is_zero(bytes) {
+            disk.zeroed_bytes += bytes.len() as u64;
         }
         let inode = &mut disk.inodes[self.inode];
         put(&mut inode.written, offset, bytes);

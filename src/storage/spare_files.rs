@@ -7,6 +7,9 @@
 //! A sync of the log waits for everything that the disk is already writing. The background thread
 //! therefore writes its zeros in small steps with pauses, unless the log needs them sooner.
 //!
+//! Allocating a file with `fallocate` would save the zeros, but every sync would then have to
+//! update the file's extents, which doubles its time and costs more than the zeros do.
+//!
 //! Recycled files are zeroed even though checksums would reject their old frames. This makes the
 //! end of the records obvious, and lets verification detect a flipped bit anywhere in a file.
 

@@ -17,7 +17,7 @@ const IDLE_SECONDS_MAX: u64 = 86_400;
 /// The environment variable that overrides `api_hosts`. It contains names separated by commas.
 const API_HOSTS_VARIABLE: &str = "CONSORTIUM_API_HOSTS";
 /// The keys that [`Settings::to_toml`] writes only if they differ from their defaults.
-const RARELY_SET: [&str; 15] = [
+const RARELY_SET: [&str; 16] = [
     "api_ledger_keys",
     "api_url",
     "api_proxy_certificate",
@@ -32,6 +32,7 @@ const RARELY_SET: [&str; 15] = [
     "keep_hours",
     "keep_log_mib",
     "links_target",
+    "state_cache_mib",
     "statistics_seconds",
 ];
 
@@ -92,6 +93,10 @@ pub struct Settings {
     /// The maximum size of the log that is kept only because of `keep_hours`, in MiB. The member
     /// keeps less if its disk is short of space.
     pub keep_log_mib: u32,
+    /// The memory in which `records` keeps recently written values, in MiB. With 0, it is an eighth
+    /// of the memory that the process may use, up to 128 MiB. A larger cache reads and writes the
+    /// disk less often if the state does not fit into it.
+    pub state_cache_mib: u32,
     /// The remaining settings. In the file, these are top-level keys.
     #[serde(flatten)]
     pub config: Config,
@@ -123,6 +128,7 @@ impl From<Config> for Settings {
             statistics_seconds: 60,
             keep_hours: 7 * 24,
             keep_log_mib: 32 << 10,
+            state_cache_mib: 0,
             config,
         }
     }
@@ -231,6 +237,15 @@ impl Settings {
         Duration::from_secs(self.api_idle_seconds)
     }
 
+    /// Returns the effective size of [`Settings::state_cache_mib`] in bytes.
+    pub(crate) fn state_cache_bytes(&self) -> usize {
+        let bytes = match self.state_cache_mib {
+            0 => super::memory::default_cache_bytes(),
+            mib => u64::from(mib) << 20,
+        };
+        usize::try_from(bytes).unwrap_or(usize::MAX)
+    }
+
     /// Returns the text to save as `member.toml`.
     pub fn to_toml(&self) -> String {
         let defaults = Self::default().all_keys();
@@ -297,6 +312,7 @@ mod tests {
             statistics_seconds: 0,
             keep_hours: 1,
             keep_log_mib: 2,
+            state_cache_mib: 3,
             config: Config::default(),
         };
         for settings in [Settings::default(), changed] {

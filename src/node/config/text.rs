@@ -10,7 +10,7 @@ use super::{Config, ConfigError, Settings, VARIABLE_PREFIX};
 use crate::engine_name::is_engine_name;
 
 /// Explanations for the keys whose names are not self-explanatory.
-const MEANINGS: [(&str, &str); 18] = [
+const MEANINGS: [(&str, &str); 19] = [
     (
         "api_ledger_keys",
         "Whether the keys of members and their named clients may use the API.",
@@ -81,6 +81,10 @@ const MEANINGS: [(&str, &str); 18] = [
     (
         "keep_log_mib",
         "the disk space that keep_hours may use, unless the disk is short of space",
+    ),
+    (
+        "state_cache_mib",
+        "the memory for recently written records; 0 is an eighth of the memory limit, up to 128",
     ),
     (
         "serve_mib_per_second",

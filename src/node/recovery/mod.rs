@@ -31,11 +31,12 @@ pub use self::tables::{TABLES, remembered};
 use super::error::{NodeError, ReplayError};
 use super::predecessor_state::PredecessorState;
 use super::progress::Progress;
+use super::store::evictor::Evictor;
 use super::store::index::{Index, IndexError};
 use super::store::snapshot_store::SnapshotStore;
 use super::store::table_writer::{Files, TableWriter};
 use super::sync::state_sync;
-use crate::store::page_store::{PageStore, with_small_cache};
+use crate::store::page_store::{CacheOptions, PageStore, with_small_cache};
 
 /// The inputs of recovery.
 pub(crate) struct Opening<'a> {
@@ -47,6 +48,8 @@ pub(crate) struct Opening<'a> {
     pub(crate) view: &'a View,
     /// The storage engine of the local database, and its cache size in bytes.
     pub(crate) tables: (&'a str, u64),
+    /// The cache of a paged application.
+    pub(crate) cache: CacheOptions,
     /// The maximum size of a log file, in bytes.
     pub(crate) log_file_bytes: u32,
     /// Whether the settings ask for all blocks to be kept.
@@ -60,17 +63,21 @@ pub(crate) struct Opening<'a> {
 }
 
 impl Opening<'_> {
+    fn page_store(&self, pages: PageFile) -> Arc<PageStore> {
+        Arc::new(PageStore::with_cache(pages, self.cache.clone()))
+    }
+
     /// Creates an empty application. A paged application gets the database's page file, `pages`.
     /// Any other gets a temporary file, or runs without one if that cannot be created, for example
     /// on a full disk.
     fn application(&self, pages: Option<&PageFile>) -> Box<dyn Application> {
         let mut application = (self.make)();
         if let Some((paged, pages)) = application.paged().zip(pages) {
-            paged.use_pages(Arc::new(PageStore(pages.clone())));
+            paged.use_pages(self.page_store(pages.clone()));
             return application;
         }
         match PageFile::temporary(self.store.dir()) {
-            Ok(scratch) => application.use_store(Arc::new(PageStore(scratch))),
+            Ok(scratch) => application.use_store(self.page_store(scratch)),
             Err(error) => {
                 tracing::warn!(%error, "cannot create the scratch file, so the application will \
                     keep everything in memory")
@@ -85,6 +92,7 @@ pub(crate) struct Recovered {
     pub(crate) restored: Restored,
     pub(crate) application: Box<dyn Application>,
     pub(crate) table_writer: TableWriter,
+    pub(crate) evictor: Evictor,
     pub(crate) index: Arc<Index>,
     pub(crate) log: Log,
     /// Whether the log was empty.
@@ -221,7 +229,7 @@ fn recover_as_opened(
         .expect("the log must have been read");
     let mut start = opened.start;
     if let Some(carried) = opening.carried.filter(|_| start.is_fresh) {
-        inherit(carried, &mut start, opening.progress)?;
+        inherit(carried, &mut start, opening)?;
     }
     // Record the number of the first log file on disk, so that a later start notices if that file
     // goes missing. Earlier files are not needed, because their needed records have been copied to
@@ -258,6 +266,7 @@ fn recover_as_opened(
         restored: replay.finish(secret).map_err(replay::describe)?,
         application,
         table_writer,
+        evictor: opening.cache.evictor.clone(),
         index,
         log,
         is_new: found.is_new,
@@ -268,12 +277,12 @@ fn recover_as_opened(
 fn inherit(
     carried: &PredecessorState,
     start: &mut Start,
-    progress: &Progress,
+    opening: &Opening<'_>,
 ) -> Result<(), NodeError> {
-    let bytes = carried.bytes();
+    let (bytes, progress) = (carried.bytes(), opening.progress);
     tracing::info!(bytes, "loading the inherited state");
     progress.log_replay(Height(0), bytes);
-    let store = start.pages.clone().map(|pages| Arc::new(PageStore(pages)));
+    let store = start.pages.clone().map(|pages| opening.page_store(pages));
     // The pages that are loaded last are no likelier to be needed than others, so do not let them
     // fill the cache.
     if let Some((paged, store)) = start.application.paged().zip(store.clone()) {
@@ -378,6 +387,7 @@ mod tests {
             genesis: &world.genesis,
             view: &view,
             tables: ("redb", 1 << 20),
+            cache: CacheOptions::default(),
             log_file_bytes: 32 << 10,
             keeps_history: false,
             make: || Box::new(kv::Kv::new()),
@@ -407,6 +417,7 @@ mod tests {
             genesis: &world.genesis,
             view: &world.genesis.view().expect("one founder makes a view"),
             tables: ("redb", 1 << 20),
+            cache: CacheOptions::default(),
             log_file_bytes: 32 << 10,
             keeps_history: false,
             make: || Box::new(kv::Kv::new()),

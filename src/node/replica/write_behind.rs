@@ -2,8 +2,9 @@
 //!
 //! The log already makes every block durable, so the database can lag behind it. This thread
 //! buffers updates in a [`TableWriter`], and commits them when the ledger has been idle for a
-//! second, after ten seconds, or when the buffer is full. Between commits, it merges the state's
-//! runs in small steps, so that a commit never waits long.
+//! second, after ten seconds, or when the buffer is full. It writes the pages of a commit in small
+//! steps (see `pace`), and merges the state's runs between them. If the disk is slower than the
+//! load, it takes updates only as fast as it writes, so that its queue slows the senders down.
 //!
 //! It also coordinates two exchanges with the replica, which owns the log:
 //! - **Settling** bounds the work of a restart. When the log moves to a new file, we send
@@ -13,15 +14,19 @@
 //!   replica to save its live records again. When [`TableNote::Resaved`] arrives, we delete the old
 //!   rows, flush, and only then tell the replica which log files it may delete.
 
+mod pace;
+
 use std::collections::BTreeSet;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use consortium_crypto::Digest;
 use consortium_replica::Command;
 use consortium_storage::TableError;
+use rand::TryRng;
+use rand::rngs::SysRng;
 
+use self::pace::Pace;
 use crate::messages::{TABLE_NOTES_MAX, TableNote, ToReplica};
 use crate::status::SharedStatus;
 use crate::store::table_writer::{Pruning, TableWriter};
@@ -37,14 +42,43 @@ const IDLE: Duration = Duration::from_secs(1);
 /// thread waits for these updates. Waking up for each update would cost more than processing it.
 const GATHER: Duration = Duration::from_millis(20);
 
+/// The size of the pages that are written in one step.
+const STEP_BYTES: usize = 256 << 10;
+/// The size of the pages that may be written between two syncs of the page file. A disk writes them
+/// in a few milliseconds, which is the longest that they can delay a sync of the log.
+const UNSYNCED_BYTES_MAX: usize = 1 << 20;
+/// For each commit, the limits on time and size are multiplied by a random factor from this one up
+/// to 1. All members get the same blocks, and would otherwise all commit at the same moment.
+const STAGGER_MIN: f64 = 0.7;
+/// With more sorted runs than this, merging has fallen behind and continues without pauses.
+const UNHURRIED_RUNS_MAX: usize = 32;
+
+/// A commit whose pages are being written.
+struct Commit {
+    pace: Pace,
+    /// The pruning that waits for this commit.
+    pruning: Option<Pruning>,
+}
+
 /// The state of the `write-behind` thread.
 pub(crate) struct WriteBehind {
     table_writer: TableWriter,
     /// The queue for asking the replica to copy needed records out of old log files, and to delete
     /// log files.
     to_replica: WakingSender<ToReplica>,
+    /// The checkpointer's request, until the replica has saved its live records again.
     pruning: Option<Pruning>,
-    resaved: Option<(u64, Vec<Digest>)>,
+    /// The request after that, until a commit begins.
+    resaved: Option<Pruning>,
+    commit: Option<Commit>,
+    /// When the oldest update for the next commit arrived.
+    oldest_at: Option<Instant>,
+    /// When the ledger counts as idle, unless another update arrives.
+    idle_at: Instant,
+    /// When the pause after the last step of a merge ends.
+    merge_at: Instant,
+    /// See [`STAGGER_MIN`].
+    stagger: f64,
     /// The replica has been asked to copy the records that it still needs out of the log files
     /// below this number.
     asked: u64,
@@ -61,6 +95,11 @@ impl WriteBehind {
             to_replica,
             pruning: None,
             resaved: None,
+            commit: None,
+            oldest_at: None,
+            idle_at: Instant::now(),
+            merge_at: Instant::now(),
+            stagger: random_stagger(),
             is_asking: false,
         }
     }
@@ -90,49 +129,126 @@ impl WriteBehind {
             self.table_writer.affirm()?;
             self.to_replica.send(ToReplica::Prune(first)).ok(); // fails only during shutdown
         }
-        // When the oldest buffered update arrived, and when the buffer must be committed.
-        let (mut since, mut due) = (None, None::<Instant>);
+        self.table_writer.limit_unsynced(UNSYNCED_BYTES_MAX);
         loop {
-            let wait = match (self.table_writer.is_tidy(), due) {
-                (false, _) => Duration::ZERO,
-                (true, None) => IDLE,
-                (true, Some(due)) => due.saturating_duration_since(Instant::now()),
-            };
-            let is_open = match notes.recv_timeout(wait) {
-                Ok(more) => {
-                    let now = Instant::now();
-                    due = Some((*since.get_or_insert(now) + COMMIT_AFTER).min(now + IDLE));
-                    more.into_iter().for_each(|note| self.take(note));
-                    let waiting = notes.try_iter().take(TABLE_NOTES_MAX).flatten();
-                    waiting.for_each(|note| self.take(note));
-                    thread::park_timeout(GATHER);
-                    true
-                }
-                Err(RecvTimeoutError::Timeout) => true,
-                Err(RecvTimeoutError::Disconnected) => false,
-            };
+            let is_open = self.receive(notes);
             if let Some(what) = self.table_writer.damage() {
                 let place = "tables".into();
                 return Err(TableError::Damaged { place, what });
             }
-            let is_late = due.is_some_and(|due| Instant::now() >= due);
-            if !is_open || is_late || self.table_writer.is_full() {
-                if let Some(height) = self.table_writer.commit()? {
-                    self.table_writer.flush()?;
-                    tracing::debug!(%height, "tables committed");
-                }
-                (since, due) = (None, None);
-            }
-            if let Some((before, held)) = self.resaved.take().filter(|_| is_open) {
-                self.prune(before, held)?;
-            }
             if !is_open {
-                return Ok(());
+                let height = self.table_writer.commit()?;
+                return height.map_or(Ok(()), |_| self.table_writer.flush());
             }
-            if !self.table_writer.is_tidy() {
-                self.table_writer.tidy()?;
+            let is_due = |due: Option<Instant>| due.is_some_and(|due| due <= Instant::now());
+            if self.commit.is_none() && (is_due(self.commit_due()) || self.is_urgent()) {
+                self.begin_commit()?;
+            }
+            if is_due(self.commit_due()) || self.is_overtaken() {
+                self.continue_commit()?;
+            }
+            if is_due(self.merge_due()) {
+                self.merge()?;
             }
         }
+    }
+
+    /// Takes updates until some work is due. Returns false if all senders have stopped.
+    fn receive(&mut self, notes: &Receiver<Vec<TableNote>>) -> bool {
+        match notes.recv_timeout(self.time_to_work()) {
+            Ok(first) => {
+                let now = Instant::now();
+                self.oldest_at.get_or_insert(now);
+                self.idle_at = now + IDLE;
+                let waiting = notes.try_iter().take(TABLE_NOTES_MAX).flatten();
+                (first.into_iter().chain(waiting)).for_each(|note| self.take(note));
+                thread::park_timeout(GATHER.min(self.time_to_work()));
+                true
+            }
+            Err(RecvTimeoutError::Timeout) => true,
+            Err(RecvTimeoutError::Disconnected) => false,
+        }
+    }
+
+    fn time_to_work(&self) -> Duration {
+        let due = self.commit_due().into_iter().chain(self.merge_due()).min();
+        due.map_or(IDLE, |due| due.saturating_duration_since(Instant::now()))
+    }
+
+    /// Returns when the commit in progress must continue, or else when the next one must begin. An
+    /// idle ledger has no votes that could be delayed, so its work is due at once.
+    fn commit_due(&self) -> Option<Instant> {
+        let due = match &self.commit {
+            Some(commit) => commit.pace.due(self.table_writer.unwritten_bytes()),
+            None => self.oldest_at? + COMMIT_AFTER.mul_f64(self.stagger),
+        };
+        Some(due.min(self.idle_at))
+    }
+
+    fn merge_due(&self) -> Option<Instant> {
+        (!self.table_writer.is_tidy()).then(|| self.merge_at.min(self.idle_at))
+    }
+
+    /// Returns whether the next commit must begin before its time.
+    fn is_urgent(&self) -> bool {
+        let is_full = self.table_writer.fullness() >= self.stagger || self.table_writer.is_full();
+        is_full || self.resaved.is_some()
+    }
+
+    /// See [`Pace::is_overtaken`].
+    fn is_overtaken(&self) -> bool {
+        let left_bytes = self.table_writer.unwritten_bytes();
+        let fullness = self.table_writer.fullness() / self.stagger;
+        let is_overtaken = |commit: &Commit| commit.pace.is_overtaken(left_bytes, fullness);
+        self.commit.as_ref().is_some_and(is_overtaken)
+    }
+
+    fn begin_commit(&mut self) -> Result<(), TableError> {
+        self.oldest_at = None;
+        // Pruning comes after the commit, because the database must have reached the pruned blocks.
+        let pruning = self.resaved.take();
+        if self.table_writer.begin_commit()? {
+            self.stagger = random_stagger();
+            let bytes = self.table_writer.unwritten_bytes();
+            let pace = Pace::new(Instant::now(), bytes, self.stagger);
+            self.commit = Some(Commit { pace, pruning });
+        } else if let Some(pruning) = pruning {
+            let first = self.table_writer.prune(&pruning)?;
+            self.pruned(pruning, first)?;
+        }
+        Ok(())
+    }
+
+    /// Writes the next pages of the commit in progress, and finishes it after the last ones.
+    fn continue_commit(&mut self) -> Result<(), TableError> {
+        self.table_writer.write_pages(STEP_BYTES)?;
+        while self.table_writer.unwritten_bytes() > 0 && self.is_overtaken() {
+            self.table_writer.write_pages(STEP_BYTES)?;
+        }
+        let is_written = self.table_writer.unwritten_bytes() == 0;
+        let Some(commit) = self.commit.take_if(|_| is_written) else {
+            return Ok(());
+        };
+        if let Some(height) = self.table_writer.finish_commit()? {
+            self.table_writer.flush()?;
+            tracing::debug!(%height, "tables committed");
+        }
+        if let Some(pruning) = commit.pruning {
+            let first = self.table_writer.prune_committed(&pruning)?;
+            self.pruned(pruning, first)?;
+        }
+        Ok(())
+    }
+
+    /// Performs one step of a merge, and then leaves the disk and the processor to others for as
+    /// long as that step took.
+    fn merge(&mut self) -> Result<(), TableError> {
+        let start = Instant::now();
+        self.table_writer.tidy()?;
+        if self.table_writer.runs() <= UNHURRIED_RUNS_MAX {
+            self.merge_at = Instant::now() + start.elapsed();
+        }
+        Ok(())
     }
 
     fn take(&mut self, note: TableNote) {
@@ -164,7 +280,13 @@ impl WriteBehind {
             }
             TableNote::Resaved(before, held) => {
                 self.table_writer.settle(before);
-                self.resaved = Some((before, held));
+                // The replica has copied needed records only out of the log files below `before`,
+                // so no later file is deleted even if the request would allow it.
+                if let Some(mut pruning) = self.pruning.take() {
+                    pruning.before = pruning.before.min(before);
+                    pruning.held = held.into_iter().collect();
+                    self.resaved = Some(pruning);
+                }
             }
         }
     }
@@ -179,35 +301,28 @@ impl WriteBehind {
         }
     }
 
-    /// Carries out the pending request to prune, and tells the replica which log files it may
-    /// delete.
-    ///
-    /// The replica has copied needed records only out of the log files numbered below `before`, so
-    /// no later file is deleted even if the request would allow it.
-    fn prune(&mut self, before: u64, held: Vec<Digest>) -> Result<(), TableError> {
-        let Some(mut pruning) = self.pruning.take() else {
+    /// Makes `pruning` durable, and tells the replica that it may delete the log files below
+    /// `first`.
+    fn pruned(&mut self, pruning: Pruning, first: Option<u64>) -> Result<(), TableError> {
+        let Some(first) = first else {
+            // The database has not reached the last block to prune. Try again after the next
+            // `Resaved`, unless there is a newer request.
+            self.pruning.get_or_insert(pruning);
             return Ok(());
         };
-        // Commit first, because the database must have reached the blocks that are pruned.
-        if self.table_writer.commit()?.is_some() {
-            self.table_writer.flush()?;
-        }
-        pruning.before = pruning.before.min(before);
-        pruning.held = held.into_iter().collect();
-        match self.table_writer.prune(&pruning)? {
-            Some(first) => {
-                self.table_writer.flush()?;
-                let floor = pruning.floor;
-                tracing::info!(
-                    %floor, first,
-                    "pruned blocks; deleting the old log files that are no longer needed"
-                );
-                self.to_replica.send(ToReplica::Prune(first)).ok(); // fails only during shutdown
-            }
-            // The database has not reached the last block to prune. Try again after the next
-            // `Resaved`.
-            None => self.pruning = Some(pruning),
-        }
+        self.table_writer.flush()?;
+        let floor = pruning.floor;
+        tracing::info!(
+            %floor, first,
+            "pruned blocks; deleting the old log files that are no longer needed"
+        );
+        self.to_replica.send(ToReplica::Prune(first)).ok(); // fails only during shutdown
         Ok(())
     }
+}
+
+fn random_stagger() -> f64 {
+    // Without randomness, commits are only less evenly spread.
+    let random = SysRng.try_next_u32().unwrap_or(0);
+    1.0 - (1.0 - STAGGER_MIN) * f64::from(random) / f64::from(u32::MAX)
 }

@@ -99,7 +99,7 @@ pub(super) fn start(
         senders: &senders,
         threads: &mut threads,
     };
-    let writers = workers.writers(recovered.table_writer, recent_blocks)?;
+    let writers = workers.writers(recovered.table_writer, &recovered.evictor, recent_blocks)?;
     workers.forgettable()?;
     workers.directory()?;
     let (says_farewell, farewell) = sync_channel(0);

@@ -37,6 +37,7 @@ use crate::replica::recent_blocks::RecentBlocks;
 use crate::replica::scrubber::Scrubber;
 use crate::replica::write_behind::WriteBehind;
 use crate::spawner::Spawner;
+use crate::store::evictor::Evictor;
 use crate::store::table_writer::TableWriter;
 use crate::sync::prefetched_blocks::PrefetchedServer;
 use crate::sync::request_queue::{RequestSender, sync_queue};
@@ -59,17 +60,25 @@ pub(super) struct Writers {
 }
 
 impl Workers<'_> {
-    /// Starts the threads `write-behind` and `checkpointer`.
+    /// Starts the threads `evictor`, `write-behind` and `checkpointer`.
     pub(super) fn writers(
         &mut self,
         table_writer: TableWriter,
+        evictor: &Evictor,
         recent_blocks: RecentBlocks,
     ) -> Result<Writers, NodeError> {
         let (shared, senders) = (self.shared, self.senders);
+        let (connection, evictions) = evictor.connect();
+        let work = move || evictions.iter().for_each(|eviction| eviction());
+        self.threads.start("evictor", work)?;
+
         let (notes, queue) = sync_channel(TABLE_NOTES_MAX);
         let write_behind = WriteBehind::new(table_writer, senders.to_replica.clone());
         let status = Arc::clone(&shared.status);
-        let work = move || write_behind.serve(&queue, &status);
+        let work = move || {
+            write_behind.serve(&queue, &status);
+            drop(connection);
+        };
         self.threads.start("write-behind", work)?;
 
         let parameters = &shared.who.genesis.parameters;

@@ -7,6 +7,7 @@
 pub(super) mod application_entries;
 pub mod audit_notes;
 pub(super) mod disk_usage;
+pub(super) mod evictor;
 pub mod ids;
 pub mod index;
 pub(super) mod inline_results;

@@ -11,19 +11,42 @@ use bytes::Bytes;
 use consortium_application::{PageAddress, Store, Stored};
 use consortium_storage::{PageFile, PageSlot, TableError};
 
+use super::evictor::{Eviction, Evictor};
+
+/// The size of an application's cache of pages, and the thread that writes what it evicts.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct CacheOptions {
+    /// The application chooses the size if this is `None`.
+    pub(crate) bytes: Option<usize>,
+    pub(crate) evictor: Evictor,
+}
+
 /// A page file in the form that applications use.
 #[derive(Debug)]
-pub(crate) struct PageStore(pub(crate) PageFile);
+pub(crate) struct PageStore {
+    pages: PageFile,
+    cache: CacheOptions,
+}
+
+impl PageStore {
+    pub(crate) fn new(pages: PageFile) -> Self {
+        Self::with_cache(pages, CacheOptions::default())
+    }
+
+    pub(crate) fn with_cache(pages: PageFile, cache: CacheOptions) -> Self {
+        Self { pages, cache }
+    }
+}
 
 /// Returns a store whose file is in the private directory `dir`, and disappears when it is dropped.
 pub fn temporary(dir: &Path) -> io::Result<Arc<dyn Store>> {
-    Ok(Arc::new(PageStore(PageFile::temporary(dir)?)))
+    Ok(Arc::new(PageStore::new(PageFile::temporary(dir)?)))
 }
 
 /// Returns a store that reads the page file of the database in `dir`, and that file.
 pub fn read_only(dir: &Path) -> Result<(Arc<dyn Store>, PageFile), TableError> {
     let pages = PageFile::read_only(dir)?;
-    Ok((Arc::new(PageStore(pages.clone())), pages))
+    Ok((Arc::new(PageStore::new(pages.clone())), pages))
 }
 
 /// Wraps `store` so that the application keeps fewer pages in memory than a running member does.
@@ -84,17 +107,29 @@ impl Store for PageStore {
     }
 
     fn put_all(&self, pages: &[&[u8]]) -> io::Result<Vec<Box<dyn Stored>>> {
-        Ok(self.0.write(pages)?.into_iter().map(stored).collect())
+        Ok(self.pages.write(pages)?.into_iter().map(stored).collect())
     }
 
     fn claim(&self, address: PageAddress) -> Option<Box<dyn Stored>> {
-        Some(stored(self.0.claim(address)))
+        Some(stored(self.pages.claim(address)))
+    }
+
+    fn cache_bytes(&self) -> Option<usize> {
+        self.cache.bytes
+    }
+
+    fn offload(&self, eviction: Eviction) {
+        self.cache.evictor.run(eviction);
     }
 }
 
 impl Stored for Slot {
     fn read(&self) -> io::Result<Bytes> {
         self.0.read().map_err(io::Error::other)
+    }
+
+    fn announce(&self) {
+        self.0.announce();
     }
 
     fn address(&self) -> Option<PageAddress> {

@@ -6,7 +6,7 @@
 //! an [`Image`] of its state, and the runs contain only the small entries that describe the image.
 //!
 //! Invariants:
-//! - A page is durable before the entries that refer to it are committed.
+//! - A page is durable before the commit that makes the entries that refer to it take effect.
 //! - An image is kept until a later one is durable, so that its pages are not overwritten while a
 //!   restart could still need them.
 
@@ -14,9 +14,8 @@ use std::collections::VecDeque;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 
-use consortium_application::{Application, Change, Image, Paged, RestoreError, Store, Stored};
+use consortium_application::{Application, Change, Image, Paged, RestoreError, UnstoredPages};
 use consortium_committee::Height;
 use consortium_storage::{Batch, PAGE_FILE, PageFile, TableError, Tables};
 
@@ -29,10 +28,6 @@ use super::table_writer::STANDING;
 /// The key of a row in [`META`] that exists if the runs describe an [`Image`]. Earlier releases
 /// stored the rows of `records` in the runs, and such a database is converted at startup.
 pub const PAGED: &[u8] = b"runs-paged";
-
-/// The page file is synced whenever a commit has written this many bytes to it, so that a sync of
-/// the log never waits behind many more.
-const SYNCED_BYTES: usize = 8 << 20;
 
 /// The changes that an application hands over after a sealed block.
 pub(crate) enum StateChanges {
@@ -77,7 +72,7 @@ pub fn open_pages(
         return Ok(None);
     };
     let pages = PageFile::open(dir)?;
-    paged.use_pages(Arc::new(PageStore(pages.clone())));
+    paged.use_pages(Arc::new(PageStore::new(pages.clone())));
     Ok(Some(pages))
 }
 
@@ -109,7 +104,7 @@ pub(crate) fn save_whole(
     tables: &dyn Tables,
 ) -> Result<Image, TableError> {
     let (mut image, mut batch) = (application.whole_image(), Batch::new());
-    let store = SyncingStore::new(pages);
+    let store = PageStore::new(pages.clone());
     runs.replace(tables, &mut batch, |put| {
         image.save(None, &store, put).map_err(not_written)
     })?;
@@ -133,6 +128,9 @@ pub(crate) struct SavedState {
     pub(crate) runs: StateRuns,
     /// The changes up to each sealed height, oldest first.
     waiting: VecDeque<(Height, StateChanges)>,
+    /// The changes of the commit that has begun, and the pages that it has yet to write.
+    saving: Option<StateChanges>,
+    unstored: UnstoredPages,
     pages: Option<PageFile>,
     /// The last image that was flushed, followed by those that have been committed since.
     images: Vec<Image>,
@@ -143,6 +141,8 @@ impl SavedState {
         Self {
             runs,
             waiting: VecDeque::new(),
+            saving: None,
+            unstored: UnstoredPages::default(),
             pages: None,
             images: Vec::new(),
         }
@@ -207,28 +207,56 @@ impl SavedState {
         heights.find(|height| *height > Height(0) && *height <= top)
     }
 
-    /// Adds the changes up to `height` to `batch`, after making the pages that they need durable.
-    pub(crate) fn put(&mut self, height: Height, batch: &mut Batch) -> Result<(), TableError> {
+    /// Sets the changes up to `height` aside for [`SavedState::put`]. Later ones can be buffered
+    /// meanwhile.
+    pub(crate) fn begin(&mut self, height: Height) {
+        assert!(self.saving.is_none(), "one commit must follow another");
         self.join_images(height);
         let mut entries = Vec::new();
         while let Some((_, changes)) = self.waiting.pop_front_if(|(at, _)| *at <= height) {
             match changes {
                 StateChanges::Entries(changes) => entries.extend(changes),
-                StateChanges::Image(image) => return self.put_image(*image, batch),
+                StateChanges::Image(image) => {
+                    self.unstored = image.unstored(self.images.last());
+                    self.saving = Some(StateChanges::Image(image));
+                    return;
+                }
             }
         }
-        self.runs.add(entries, batch);
-        Ok(())
+        self.saving = Some(entries.into());
     }
 
-    fn put_image(&mut self, mut image: Image, batch: &mut Batch) -> Result<(), TableError> {
+    /// Returns the size of the pages that [`SavedState::put`] would still have to write.
+    pub(crate) fn unwritten_bytes(&self) -> usize {
+        self.unstored.bytes()
+    }
+
+    /// Writes about `bytes_max` of those pages.
+    pub(crate) fn write_pages(&mut self, bytes_max: usize) -> Result<(), TableError> {
+        let Some(pages) = &self.pages else {
+            return Ok(());
+        };
+        let store = PageStore::new(pages.clone());
+        self.unstored.write(bytes_max, &store).map_err(not_written)
+    }
+
+    /// Adds the changes that [`SavedState::begin`] set aside to `batch`, after making the pages
+    /// that they need durable.
+    pub(crate) fn put(&mut self, tables: &dyn Tables, batch: &mut Batch) -> Result<(), TableError> {
+        let mut image = match self.saving.take().expect("a commit must have begun") {
+            StateChanges::Image(image) => *image,
+            StateChanges::Entries(entries) => {
+                self.runs.add(entries, batch);
+                return Ok(());
+            }
+        };
+        self.unstored = UnstoredPages::default();
         let pages = self.pages.as_ref();
         let pages = pages.expect("a paged application must have been given the page file");
-        let (saved, store) = (self.images.last(), SyncingStore::new(pages));
-        let added = self
-            .runs
-            .add_sorted(batch, |put| image.save(saved, &store, put));
-        added.map_err(not_written)?;
+        let (saved, store) = (self.images.last(), PageStore::new(pages.clone()));
+        self.runs.add_sorted(tables, batch, |put| {
+            image.save(saved, &store, put).map_err(not_written)
+        })?;
         self.images.push(image);
         pages.sync()
     }
@@ -239,7 +267,7 @@ impl SavedState {
     }
 }
 
-/// After a failure, the executor may still be evicting pages. It must not get the space of the
+/// After a failure, other threads may still be evicting pages. They must not get the space of the
 /// images, which the next start needs.
 impl Drop for SavedState {
     fn drop(&mut self) {
@@ -247,36 +275,8 @@ impl Drop for SavedState {
     }
 }
 
-/// A store that syncs the page file after every [`SYNCED_BYTES`].
-#[derive(Debug)]
-struct SyncingStore {
-    store: PageStore,
-    unsynced_bytes: AtomicUsize,
-}
-
-impl SyncingStore {
-    fn new(pages: &PageFile) -> Self {
-        Self {
-            store: PageStore(pages.clone()),
-            unsynced_bytes: AtomicUsize::new(0),
-        }
-    }
-}
-
-impl Store for SyncingStore {
-    fn put(&self, bytes: &[u8]) -> io::Result<Box<dyn Stored>> {
-        Ok(self.put_all(&[bytes])?.remove(0))
-    }
-
-    fn put_all(&self, pages: &[&[u8]]) -> io::Result<Vec<Box<dyn Stored>>> {
-        let bytes = pages.iter().map(|page| page.len()).sum();
-        if self.unsynced_bytes.fetch_add(bytes, Ordering::Relaxed) >= SYNCED_BYTES {
-            self.unsynced_bytes.store(bytes, Ordering::Relaxed);
-            self.store.0.sync().map_err(io::Error::other)?;
-        }
-        self.store.put_all(pages)
-    }
-}
+#[cfg(test)]
+mod crash_tests;
 
 #[cfg(test)]
 mod tests {
@@ -313,7 +313,8 @@ mod tests {
         for height in 1..=13 {
             state.changed(Height(height), overwrite(&mut records, height));
             let mut batch = Batch::new();
-            state.put(Height(height), &mut batch).expect("written");
+            state.begin(Height(height));
+            state.put(&*tables, &mut batch).expect("written");
             // The last three commits are lost.
             if height <= 10 {
                 batch.put(META, STANDING, *b"somewhere");

@@ -8,8 +8,6 @@
 //! interrupted merge changes nothing, and its rows are deleted later. A large merge is postponed
 //! until the disk has enough free space.
 
-use std::convert::Infallible;
-
 use consortium_application::{Change, PutEntry};
 use consortium_blocks::codec;
 use consortium_storage::{Batch, Direction, Range, TableError, Tables};
@@ -37,14 +35,15 @@ const REMOVED_WEIGHT: u64 = 2;
 
 /// The number of bytes that one step of a merge reads.
 const MERGED_AT_ONCE: u64 = 4 << 20;
-/// The number of rows in one commit while all entries are replaced, which is about 4 MiB.
+/// The number of rows in one commit while a long run is written, which is about 4 MiB.
 const ROWS_WRITTEN_AT_ONCE: usize = 64;
 /// The number of rows of a sorted run that one cleanup step deletes.
 const ROWS_REMOVED_AT_ONCE: u32 = 64;
 /// The number of rows that one cleanup step deletes from [`STATE`], the table of the old format.
 const OLD_ROWS_REMOVED_AT_ONCE: usize = 4096;
-/// The number of merge or deletion steps between two flushes of the database.
-const UNFLUSHED_MAX: u32 = 8;
+/// The number of merge or deletion steps between two flushes of the database. It is small because
+/// a sync of the log may have to wait for a whole flush.
+const UNFLUSHED_MAX: u32 = 2;
 
 /// The free disk space that a merge should leave for the log and for commits. If less than half of
 /// this is free, no large merge starts or continues, even if the database has unused space inside
@@ -254,28 +253,58 @@ impl StateRuns {
     /// runs. If a key changed more than once, the last change wins.
     pub(crate) fn add(&mut self, mut changes: Vec<Change>, batch: &mut Batch) {
         changes.sort_by(|one, other| one.0.cmp(&other.0)); // the sort is stable
-        let Ok(()) = self.add_sorted(batch, |put| {
-            for same in changes.chunk_by(|one, next| one.0 == next.0) {
-                let (key, value) = &same[same.len() - 1];
-                put(key, value.as_deref());
-            }
-            Ok::<_, Infallible>(())
-        });
+        let mut writer = self.writer();
+        for same in changes.chunk_by(|one, next| one.0 == next.0) {
+            let (key, value) = &same[same.len() - 1];
+            writer.add(key, value.as_deref(), batch);
+        }
+        self.append(finished(writer, batch), batch);
     }
 
     /// Like [`StateRuns::add`], for the entries that `write` passes to its argument in key order.
-    pub(crate) fn add_sorted<E>(
+    /// Their rows are committed as they arrive, but only the commit of `batch` makes them take
+    /// effect. The database must already contain a list of runs.
+    pub(crate) fn add_sorted(
         &mut self,
+        tables: &dyn Tables,
         batch: &mut Batch,
-        write: impl FnOnce(PutEntry<'_>) -> Result<(), E>,
-    ) -> Result<(), E> {
-        let mut writer = self.writer();
-        write(&mut |key, value| writer.add(key, value, batch))?;
-        self.named.runs.extend(finished(writer, batch));
+        write: impl FnOnce(PutEntry<'_>) -> Result<(), TableError>,
+    ) -> Result<(), TableError> {
+        let mut rows = Batch::new();
+        let writer = self.write_in_pieces(tables, &mut rows, write)?;
+        if !rows.is_empty() {
+            tables.commit(rows)?;
+        }
+        self.append(finished(writer, batch), batch);
+        Ok(())
+    }
+
+    fn append(&mut self, run: Option<Run>, batch: &mut Batch) {
+        self.named.runs.extend(run);
         self.note_bytes(0);
         batch.put(META, NAMED, codec::encode(&self.named));
         self.is_put_off = false;
-        Ok(())
+    }
+
+    /// Starts a run with the entries from `write`. It commits and flushes `rows` whenever they are
+    /// many, so that the disk never has much to write at once.
+    fn write_in_pieces(
+        &mut self,
+        tables: &dyn Tables,
+        rows: &mut Batch,
+        write: impl FnOnce(PutEntry<'_>) -> Result<(), TableError>,
+    ) -> Result<RunWriter, TableError> {
+        let (mut writer, mut committed) = (self.writer(), Ok(()));
+        write(&mut |key, value| {
+            if committed.is_ok() {
+                writer.add(key, value, rows);
+                if rows.len() >= ROWS_WRITTEN_AT_ONCE {
+                    let piece = std::mem::take(rows);
+                    committed = tables.commit(piece).and_then(|()| tables.flush());
+                }
+            }
+        })?;
+        committed.map(|()| writer)
     }
 
     /// Replaces all entries with those that `write` passes to its argument in key order. Their rows
@@ -296,16 +325,7 @@ impl StateRuns {
         }
         // The list of runs must exist before any run does.
         batch.put(META, NAMED, codec::encode(&self.named));
-        let (mut writer, mut committed) = (self.writer(), Ok(()));
-        write(&mut |key, value| {
-            if committed.is_ok() {
-                writer.add(key, value, batch);
-                if batch.len() >= ROWS_WRITTEN_AT_ONCE {
-                    committed = tables.commit(std::mem::take(batch));
-                }
-            }
-        })?;
-        committed?;
+        let writer = self.write_in_pieces(tables, batch, write)?;
         let runs = Vec::from_iter(finished(writer, batch));
         self.note_bytes(runs.iter().map(|run| run.bytes).sum());
         self.unused.append(&mut self.named.runs);

@@ -2,12 +2,15 @@
 //!
 //! Three streams arrive independently: durable log records, applied blocks, and the application's
 //! changes at each *sealed* height (one whose header the committee signs). They are buffered, and
-//! everything up to a sealed height is then written in one atomic commit. The writer also tracks
-//! which log files are still needed.
+//! everything up to a sealed height is then written in one atomic commit. Its contents are fixed
+//! when it begins, however long its pages take to write. The writer also tracks which log files are
+//! still needed.
 //!
 //! Invariants:
 //! - The database is never ahead of the durable log.
 //! - All tables are at the same height.
+
+mod prune;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -25,11 +28,10 @@ use consortium_storage::{Batch, Direction, PageFile, Position, Range, TableError
 use serde::{Deserialize, Serialize};
 
 use super::index::{
-    BATCHES, BLOCKS, CERTIFICATES, Index, META, RESULTS, SEQUENCES, StoredResult, place, row,
+    BATCHES, BLOCKS, CERTIFICATES, Index, META, RESULTS, SEQUENCES, StoredResult, row,
 };
 use super::long_results::{self, LongResults};
-use super::pages::pages;
-use super::receipt_tiles::{ReceiptTiles, TILES};
+use super::receipt_tiles::ReceiptTiles;
 use super::result_rows::result_rows;
 use super::saved_state::{SavedState, StateChanges};
 use super::state_runs::StateRuns;
@@ -62,9 +64,6 @@ const LONG_RESULT_BYTES_MAX: usize = 16 << 20;
 const THINNED_AT_ONCE: usize = 256;
 /// While pruned rows are being deleted, the database is flushed after this many commits.
 const PIECES_UNFLUSHED_MAX: u64 = 64;
-/// The number of rows of the `batches` table that one scan reads.
-const BATCHES_AT_ONCE: usize = 4096;
-
 /// The key of the row in [`META`] that contains the [`Standing`].
 pub const STANDING: &[u8] = b"standing";
 
@@ -174,6 +173,15 @@ pub struct Files {
     pub state_bytes: u64,
 }
 
+/// The part of the log that the newest commit covers.
+#[derive(Clone, Copy)]
+struct Covered {
+    /// See [`Standing::saved`].
+    saved: Position,
+    /// See [`Standing::settled`].
+    settled: u64,
+}
+
 /// The only writer of the local database while the member runs.
 pub struct TableWriter {
     index: Arc<Index>,
@@ -181,6 +189,9 @@ pub struct TableWriter {
     state: SavedState,
     parts: Parts,
     saved: Position,
+    covered: Covered,
+    /// The commit that has begun, without the application's state.
+    begun: Option<Batch>,
     open: BTreeMap<Digest, Position>,
     /// Maps each log file to the height of the last block that needs a record in that file.
     needed: BTreeMap<u64, Height>,
@@ -233,6 +244,8 @@ impl TableWriter {
             index,
             parts,
             saved,
+            covered: Covered { saved, settled },
+            begun: None,
             open,
             needed,
             base,
@@ -363,34 +376,43 @@ impl TableWriter {
         self.pending += self.state.changed(height, changes.into());
     }
 
-    /// Returns whether so much is buffered that it should be committed now.
-    pub(crate) fn is_full(&self) -> bool {
+    /// Returns how much of the room for the next commit is used, where 1 means all of it.
+    pub(crate) fn fullness(&self) -> f64 {
         let pending_max = match self.state.pages() {
             Some(_) => PAGED_PENDING_MAX,
             None => PENDING_MAX,
         };
-        self.pending >= pending_max
-            || self.state.seals() >= SEALS_MAX
-            || self.long_result_bytes >= LONG_RESULT_BYTES_MAX
+        let of_results = self.long_result_bytes as f64 / LONG_RESULT_BYTES_MAX as f64;
+        of_results.max(self.pending as f64 / pending_max as f64)
+    }
+
+    /// Returns whether so much is buffered that it should be committed now.
+    pub(crate) fn is_full(&self) -> bool {
+        self.fullness() >= 1.0 || self.state.seals() >= SEALS_MAX
     }
 
     /// Commits the buffered blocks to the database, as far as the application's state changes for
     /// them have arrived. Returns the new height, or `None` if no block is ready. After an error,
-    /// the database is unchanged.
+    /// the database is at the height of an earlier commit.
     pub fn commit(&mut self) -> Result<Option<Height>, TableError> {
-        let Some(top) = self.blocks.back().map(|block| block.header.height) else {
-            return Ok(None);
+        let earlier = self.finish_commit()?;
+        self.begin_commit()?;
+        Ok(self.finish_commit()?.or(earlier))
+    }
+
+    /// Fixes the contents of the next commit, and returns whether any block was ready for it. The
+    /// caller can then write its pages gradually, and buffer later blocks meanwhile.
+    pub(crate) fn begin_commit(&mut self) -> Result<bool, TableError> {
+        let top = self.blocks.back().map(|block| block.header.height);
+        let Some(height) = top.and_then(|top| self.state.ready(top)) else {
+            return Ok(false);
         };
-        let Some(height) = self.state.ready(top) else {
-            return Ok(None);
-        };
+        self.state.begin(height);
         long_results::store(&**self.index.tables(), &self.long_results)?;
         (self.long_results, self.long_result_bytes) = (LongResults::new(), 0);
         let mut batch = Batch::new();
-        let (saved, mut register) = (self.saved, None);
-        for (name, position) in self.records.drain(..) {
-            put_record(&mut batch, name, position);
-        }
+        let mut register = None;
+        self.put_records(&mut batch);
         while self
             .blocks
             .front()
@@ -409,19 +431,55 @@ impl TableWriter {
             put_register(&mut batch, &register);
         }
         self.index.audit_notes().save(&mut batch);
-        self.state.put(height, &mut batch)?;
         let is_over = |(_, expiry): &mut (Height, Height)| *expiry < height;
         while self.remembered.pop_front_if(is_over).is_some() {}
         let first = self.remembered.front().map_or(height.next(), |(at, _)| *at);
         batch.put(META, REMEMBERED, first.0.to_be_bytes());
         self.parts.frontier = self.receipts.frontier().clone();
         self.receipts.nodes_mut().drain_into(&mut batch)?;
-        batch.put(META, STANDING, self.standing(saved));
-        self.index.tables().commit(batch)?;
-        self.index.committed(saved, height);
+        batch.put(META, STANDING, self.standing());
+        self.begun = Some(batch);
         let waiting = self.blocks.iter().map(|block| block.kept.len() + 1);
         self.pending = waiting.sum::<usize>() + self.state.pending();
+        Ok(true)
+    }
+
+    /// See [`SavedState::unwritten_bytes`].
+    pub(crate) fn unwritten_bytes(&self) -> usize {
+        self.state.unwritten_bytes()
+    }
+
+    /// See [`SavedState::write_pages`].
+    pub(crate) fn write_pages(&mut self, bytes_max: usize) -> Result<(), TableError> {
+        self.state.write_pages(bytes_max)
+    }
+
+    /// See [`PageFile::limit_unsynced`].
+    pub(crate) fn limit_unsynced(&self, bytes_max: usize) {
+        if let Some(pages) = self.state.pages() {
+            pages.limit_unsynced(bytes_max);
+        }
+    }
+
+    /// Writes the rest of the commit that has begun, if there is one, and returns its height.
+    pub(crate) fn finish_commit(&mut self) -> Result<Option<Height>, TableError> {
+        let Some(mut batch) = self.begun.take() else {
+            return Ok(None);
+        };
+        let (tables, height) = (&**self.index.tables(), self.parts.tip.height);
+        self.state.put(tables, &mut batch)?;
+        tables.commit(batch)?;
+        self.index.committed(self.covered.saved, height);
         Ok(Some(height))
+    }
+
+    /// Adds the buffered log records to `batch`, which then covers the whole log.
+    fn put_records(&mut self, batch: &mut Batch) {
+        for (name, position) in self.records.drain(..) {
+            put_record(batch, name, position);
+        }
+        let (saved, settled) = (self.saved, self.settled);
+        self.covered = Covered { saved, settled };
     }
 
     /// See [`StateRuns::count`].
@@ -446,8 +504,10 @@ impl TableWriter {
         Ok(())
     }
 
-    fn standing(&self, saved: Position) -> Vec<u8> {
-        let open = self.open.iter();
+    fn standing(&self) -> Vec<u8> {
+        let Covered { saved, settled } = self.covered;
+        // A restart finds the later batches in the log.
+        let open = self.open.iter().filter(|(_, at)| **at <= saved);
         consortium_blocks::codec::encode(&Standing {
             parts: self.parts.clone(),
             saved: (saved.file, saved.offset),
@@ -456,7 +516,7 @@ impl TableWriter {
                 .collect(),
             needed: self.needed.iter().map(|(file, at)| (*file, *at)).collect(),
             base: self.base,
-            settled: self.settled,
+            settled,
             pruned: self.pruned,
         })
     }
@@ -506,114 +566,6 @@ impl TableWriter {
     fn need(&mut self, file: u64, height: Height) {
         let needed = self.needed.entry(file).or_default();
         *needed = height.max(*needed);
-    }
-
-    /// Deletes the rows of blocks up to `pruning.floor`, and returns the first log file that is
-    /// still needed. Returns `None` if the database has not reached that height yet.
-    pub fn prune(&mut self, pruning: &Pruning) -> Result<Option<u64>, TableError> {
-        let (floor, before, held) = (pruning.floor, pruning.before, &pruning.held);
-        if self.parts.tip.height < floor {
-            return Ok(None);
-        }
-        let waiting: BTreeSet<Digest> = { self.blocks.iter() }
-            .flat_map(|block| block.batches.iter().map(|(digest, _)| *digest))
-            .collect();
-        // Some batches in old log files are not in any block. Keep those that the transaction pool
-        // still holds. The others will never be ordered.
-        let is_wanted = |digest: &Digest, at: &mut Position| {
-            at.file >= before || held.contains(digest) || waiting.contains(digest)
-        };
-        self.open.retain(is_wanted);
-        // An uncommitted block may refer to a batch that a pruned block also referred to.
-        let named = self.blocks.iter().flat_map(|block| {
-            let named = block.batches.iter().filter(|(_, is_named)| *is_named);
-            named.map(|(digest, _)| (*digest, block.header.height))
-        });
-        let named = named.filter(|(digest, _)| !self.open.contains_key(digest));
-        for (digest, height) in named.collect::<Vec<_>>() {
-            if let Some(position) = self.index.batch_place(&digest)? {
-                self.need(position.file, height);
-            }
-        }
-        let used = self.needed.iter().filter(|(_, height)| **height > floor);
-        let open = self.open.values().map(|position| position.file);
-        let files = used.map(|(file, _)| *file).chain(open);
-        // Never delete a file that startup reads.
-        let first = files.fold(before.min(self.settled), u64::min);
-        self.needed.retain(|file, _| *file >= first);
-        self.pruned = self.pruned.max(Boundary {
-            height: floor,
-            receipts: pruning.receipts,
-        });
-        let mut batch = Batch::new();
-        for (name, position) in self.records.drain(..) {
-            put_record(&mut batch, name, position);
-        }
-        batch.put(META, STANDING, self.standing(self.saved));
-        self.index.tables().commit(batch)?;
-        self.index.committed(self.saved, self.parts.tip.height);
-        self.thin(pruning)?;
-        let mut rest = Batch::new();
-        self.forget(pruning, first, &mut rest)?;
-        self.index.tables().commit(rest)?;
-        Ok(Some(first))
-    }
-
-    /// Deletes most of the pruned rows in several commits, from the lowest key up.
-    ///
-    /// A crash between commits is safe, because the checkpoint above the pruned blocks is durable.
-    /// Sequence numbers are deleted before their blocks, because the lowest stored sequence number
-    /// determines which events are reported as pruned.
-    fn thin(&self, pruning: &Pruning) -> Result<(), TableError> {
-        let above = pruning.floor.next().0;
-        let remembered = pruning.floor.minus(self.span).0;
-        let below = |end: u64| Range::between(&[], &end.to_be_bytes());
-        let ranges = [
-            (SEQUENCES, below(pruning.receipts)),
-            (BLOCKS, below(above)),
-            (CERTIFICATES, below(above)),
-            (RESULTS, below(remembered)),
-            (TILES, ReceiptTiles::forgotten(pruning.receipts)),
-        ];
-        thin_out(&**self.index.tables(), ranges)
-    }
-
-    /// Adds the deletion of the remaining pruned rows to `batch`, and deletes the rows of pruned
-    /// batches.
-    fn forget(&self, pruning: &Pruning, first: u64, batch: &mut Batch) -> Result<(), TableError> {
-        let above = pruning.floor.next().0.to_be_bytes();
-        batch.delete_range(BLOCKS, Range::between(&[], &above));
-        batch.delete_range(CERTIFICATES, Range::between(&[], &above));
-        let receipts = pruning.receipts.to_be_bytes();
-        batch.delete_range(SEQUENCES, Range::between(&[], &receipts));
-        assert!(
-            pruning.receipts <= self.parts.frontier.size(),
-            "receipts must be committed before they are pruned"
-        );
-        batch.delete_range(TILES, ReceiptTiles::forgotten(pruning.receipts));
-        // Keep the results of the last `span` pruned blocks. Their transactions may not have
-        // expired yet, and future snapshots must include the results of all unexpired transactions.
-        let remembered = pruning.floor.minus(self.span);
-        let results = remembered.0.to_be_bytes();
-        batch.delete_range(RESULTS, Range::between(&[], &results));
-        long_results::prune(&**self.index.tables(), remembered)?;
-        self.forget_batches(first)
-    }
-
-    /// Deletes the rows of batches in the log files numbered below `first`, in several commits.
-    fn forget_batches(&self, first: u64) -> Result<(), TableError> {
-        let tables = self.index.tables();
-        for page in pages(&**tables, BATCHES, Range::all(), BATCHES_AT_ONCE) {
-            let gone = page?
-                .into_iter()
-                .filter(|(_, row)| place(row).is_none_or(|position| position.file < first));
-            let mut batch = Batch::new();
-            gone.for_each(|(digest, _)| batch.delete(BATCHES, digest));
-            if !batch.is_empty() {
-                tables.commit(batch)?;
-            }
-        }
-        Ok(())
     }
 }
 

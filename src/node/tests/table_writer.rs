@@ -260,3 +260,66 @@ fn what_is_saved_again_in_a_new_log_file_asks_for_nothing_though_it_fills_more_o
     ];
     assert_eq!(asked(later), [2, 4, 5]);
 }
+
+/// Buffers an empty block that is logged in file `file`, after a batch that no block contains.
+fn buffer_block(table_writer: &mut TableWriter, ledger: &mut Ledger, file: u64) {
+    let height = ledger.height().next();
+    ledger.begin(Decided {
+        height,
+        view: ViewId(0),
+        proposed_us: 5,
+        is_sealed: true,
+        body: Body::Transactions(Vec::new()),
+        groups: Vec::new(),
+    });
+    let executed = ledger.finish(Execution {
+        height,
+        outcomes: Vec::new(),
+        state: None,
+    });
+    let at = |offset| Position { file, offset };
+    table_writer.saved(Name::Batch(Digest([file as u8; 32])), at(64));
+    table_writer.saved(Name::Block(height), at(128));
+    table_writer.settle(file);
+    table_writer.applied(&executed.expect("no operation"), Arc::default());
+    table_writer.changed(height, Vec::new());
+}
+
+#[test]
+fn a_restart_still_reads_the_blocks_that_arrived_during_a_commit_and_its_pruning() {
+    let world = World::new();
+    let tables = Arc::from(open_redb(&world.member().join("slow")));
+    let index = world.indexing(Arc::clone(&tables));
+    let mut ledger = Ledger::genesis(&world.genesis);
+    let (parts, start) = (ledger.parts().clone(), Position { file: 1, offset: 0 });
+    let table_writer = TableWriter::new(index, 16, parts, start, Files::default());
+    let mut table_writer = table_writer.expect("readable");
+    let assert_covers_file_2 = || {
+        let row = tables.get(META, STANDING).expect("readable");
+        let standing = codec::decode(&row.expect("committed"), codec::ENCODED_BYTES_MAX);
+        let standing: Standing = standing.expect("intact");
+        assert_eq!(standing.parts.tip.height, Height(2));
+        assert_eq!((standing.saved, standing.settled), ((2, 128), 2));
+        assert!(standing.open.iter().all(|(_, at)| *at <= standing.saved));
+    };
+    (1..=2).for_each(|file| buffer_block(&mut table_writer, &mut ledger, file));
+    assert!(table_writer.begin_commit().expect("readable"));
+    (3..=4).for_each(|file| buffer_block(&mut table_writer, &mut ledger, file));
+    assert_eq!(
+        table_writer.finish_commit().expect("written"),
+        Some(Height(2))
+    );
+    assert_covers_file_2();
+    let pruning = Pruning {
+        floor: Height(2),
+        receipts: 0,
+        before: 4,
+        held: BTreeSet::new(),
+    };
+    assert_eq!(
+        table_writer.prune_committed(&pruning).expect("pruned"),
+        Some(2)
+    );
+    assert_covers_file_2();
+    assert_eq!(table_writer.commit().expect("written"), Some(Height(4)));
+}

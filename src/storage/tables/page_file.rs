@@ -9,9 +9,12 @@
 //! - The bytes of a page never change while its handle exists. A caller is therefore safe from
 //!   crashes if it syncs before it stores an address, and keeps each handle until the tables
 //!   durably stop referring to it.
+//! - Writes and syncs take turns, so a sync covers every write that has returned on any thread.
 //! - Space that the file had when it was opened is not reused before [`PageFile::reclaim`].
 
 mod free_space;
+#[cfg(any(test, feature = "testing"))]
+mod power_loss;
 #[cfg(test)]
 mod tests;
 
@@ -53,13 +56,24 @@ struct Shared {
     free: Mutex<FreeSpace>,
     /// The pages that have been claimed since the file was opened.
     claimed: Mutex<Vec<Address>>,
-    is_dirty: AtomicBool,
+    /// This lock is held during each write and sync.
+    unsynced: Mutex<Unsynced>,
     /// See [`PageFile::reject_writes`].
     rejects_writes: AtomicBool,
     /// The first failure of a sync. The operating system reports a write error only once, so a
     /// later sync that succeeds would prove nothing.
     poison: OnceLock<TableError>,
     damage: OnceLock<TableError>,
+}
+
+/// What has been written since the last sync.
+#[derive(Debug, Default)]
+struct Unsynced {
+    blocks: u64,
+    /// See [`PageFile::limit_unsynced`].
+    blocks_max: Option<u64>,
+    #[cfg(any(test, feature = "testing"))]
+    history: power_loss::History,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -125,7 +139,7 @@ impl PageFile {
             dir,
             free: Mutex::new(FreeSpace::after(blocks)),
             claimed: Mutex::default(),
-            is_dirty: AtomicBool::new(false),
+            unsynced: Mutex::default(),
             rejects_writes: AtomicBool::new(false),
             poison: OnceLock::new(),
             damage: OnceLock::new(),
@@ -208,47 +222,57 @@ impl PageFile {
                 checksum: crc32c::crc32c(page),
             });
         }
-        let mut free = lock(&self.0.free);
-        // Check the flag under the lock, so that space that was freed after `reject_writes` is
-        // never allocated.
+        let mut unsynced = lock(&self.0.unsynced);
+        // Check the flag under the lock, so that nothing is written after `reject_writes` returns.
         if self.0.rejects_writes.load(Ordering::Acquire) {
             return Err(io::Error::other("the local database has been closed"));
         }
+        let mut free = lock(&self.0.free);
         for address in &mut addresses {
             address.block = free.take(address.blocks());
         }
         drop(free);
         let slots: Vec<_> = addresses.iter().map(|it| self.slot(*it)).collect();
-        let (mut parts, mut pages) = (Vec::new(), pages.iter());
-        for run in addresses.chunk_by(|one, next| one.block + one.blocks() == next.block) {
-            parts.clear();
-            for (address, page) in run.iter().zip(&mut pages) {
-                let padding = (address.blocks() * BLOCK_BYTES) as usize - page.len();
-                parts.extend([IoSlice::new(page), IoSlice::new(&ZEROS[..padding])]);
+        let mut parts = Vec::new();
+        let mut first = 0;
+        for (index, (address, page)) in addresses.iter().zip(pages).enumerate() {
+            if !unsynced.has_room_for(address) {
+                self.0.sync(&mut unsynced).map_err(io::Error::other)?;
             }
-            let written = write_all_at(&self.0.file, &mut parts, run[0].block * BLOCK_BYTES);
-            written.inspect_err(|_| self.0.note_failure())?;
+            unsynced.add(address);
+            let padding = (address.blocks() * BLOCK_BYTES) as usize - page.len();
+            parts.extend([IoSlice::new(page), IoSlice::new(&ZEROS[..padding])]);
+            let joins = |next: &Address| {
+                address.block + address.blocks() == next.block && unsynced.has_room_for(next)
+            };
+            if !addresses.get(index + 1).is_some_and(joins) {
+                let offset = addresses[first].block * BLOCK_BYTES;
+                let written = write_all_at(&self.0.file, &mut parts, offset);
+                written.inspect_err(|_| self.0.note_failure())?;
+                parts.clear();
+                first = index + 1;
+            }
         }
-        self.0.is_dirty.store(true, Ordering::Release);
         Ok(slots)
     }
 
-    /// Makes all later writes fail. Call this before dropping handles that the tables still refer
-    /// to, so that no other thread can overwrite their pages.
+    /// Makes writes sync the file before more than `bytes_max` are unsynced, unless a single page
+    /// is larger. A sync of the log then never waits behind more than that, and a writer cannot
+    /// get ahead of the disk.
+    pub fn limit_unsynced(&self, bytes_max: usize) {
+        lock(&self.0.unsynced).blocks_max = Some(blocks_for(bytes_max));
+    }
+
+    /// Waits for a write in progress, and makes all later writes fail. Call this before dropping
+    /// handles that the tables still refer to, so that no other thread can overwrite their pages.
     pub fn reject_writes(&self) {
+        let _turn = lock(&self.0.unsynced);
         self.0.rejects_writes.store(true, Ordering::Release);
     }
 
     /// Makes all written pages durable. After an error, every later sync fails too.
     pub fn sync(&self) -> Result<(), TableError> {
-        if self.0.is_dirty.swap(false, Ordering::AcqRel)
-            && let Err(error) = self.0.file.sync_data()
-        {
-            self.0.note_failure();
-            let error = failed(PAGE_FILE, "sync")(error);
-            self.0.poison.get_or_init(|| error);
-        }
-        self.0.poison.get().cloned().map_or(Ok(()), Err)
+        self.0.sync(&mut lock(&self.0.unsynced))
     }
 
     /// Returns the first damage that was found. The tables cannot be opened again after that.
@@ -257,7 +281,32 @@ impl PageFile {
     }
 }
 
+impl Unsynced {
+    fn has_room_for(&self, address: &Address) -> bool {
+        let fits = |blocks_max| self.blocks + address.blocks() <= blocks_max;
+        self.blocks_max.is_none_or(fits)
+    }
+
+    fn add(&mut self, address: &Address) {
+        self.blocks += address.blocks();
+        #[cfg(any(test, feature = "testing"))]
+        self.history.written(address, self.blocks);
+    }
+}
+
 impl Shared {
+    fn sync(&self, unsynced: &mut Unsynced) -> Result<(), TableError> {
+        if std::mem::take(&mut unsynced.blocks) > 0
+            && let Err(error) = self.file.sync_data()
+        {
+            self.note_failure();
+            self.poison.get_or_init(|| failed(PAGE_FILE, "sync")(error));
+        }
+        #[cfg(any(test, feature = "testing"))]
+        unsynced.history.synced();
+        self.poison.get().cloned().map_or(Ok(()), Err)
+    }
+
     fn read(&self, address: &Address) -> Result<Bytes, TableError> {
         let mut bytes = vec![0; address.bytes as usize];
         let offset = address.block.saturating_mul(BLOCK_BYTES);
@@ -300,6 +349,19 @@ impl PageSlot {
     /// Reads the page. A failure marks the tables as damaged.
     pub fn read(&self) -> Result<Bytes, TableError> {
         self.shared.read(&self.address)
+    }
+
+    /// Asks the operating system to start reading the page, and does not wait. The disk can then
+    /// work on all announced pages at once.
+    pub fn announce(&self) {
+        #[cfg(target_os = "linux")]
+        {
+            use rustix::fs::{Advice, fadvise};
+            let offset = self.address.block.saturating_mul(BLOCK_BYTES);
+            let bytes = std::num::NonZeroU64::new(self.address.blocks() * BLOCK_BYTES);
+            // The read itself reports any problem.
+            fadvise(&self.shared.file, offset, bytes, Advice::WillNeed).ok();
+        }
     }
 
     /// Returns the page's position, size and checksum, for [`PageFile::claim`].

@@ -121,3 +121,22 @@ fn a_spare_is_synced_in_small_steps_only_where_it_is_ahead_of_the_log() {
         assert_eq!(lengths(&disk, ".ready"), [2]);
     }
 }
+
+#[test]
+fn each_byte_of_the_log_is_zeroed_only_once_and_only_one_file_ahead() {
+    let disk = SimulatedDisk::new();
+    let options = Options {
+        file_bytes: MIB / 16,
+        ..LARGE
+    };
+    let opened = Log::open_on(Arc::new(disk.clone()), STORE, options, |_| {});
+    let (mut log, _) = opened.expect("opens");
+    for _ in 0..1_000 {
+        log.append(1, &[7; 1_000]).expect("fits");
+        log.sync().expect("syncs");
+        log.pool().prepare().expect("a spare");
+    }
+    // The records fill 16 files, and one spare is ready.
+    assert_eq!(log.end().file, 16);
+    assert!(disk.zeroed_bytes() <= 17 * u64::from(options.file_bytes));
+}

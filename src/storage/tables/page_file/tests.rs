@@ -135,10 +135,31 @@ fn after_a_failed_sync_every_later_sync_fails_too() {
     let (_, pipe) = io::pipe().expect("a pipe");
     let pages = rebuilt_once(dir.path(), std::os::fd::OwnedFd::from(pipe).into());
     pages.sync().expect("there is nothing to sync");
-    pages.0.is_dirty.store(true, Ordering::Release);
+    lock(&pages.0.unsynced).blocks = 1;
     let error = pages.sync().expect_err("the sync fails").to_string();
     assert!(error.contains("sync"), "{error}");
     // Nothing has been written since, so only the remembered failure can be reported.
     assert_eq!(pages.sync().expect_err("it still fails").to_string(), error);
     assert_is_not_damage(&pages);
+}
+
+#[test]
+fn no_more_than_the_limit_is_written_between_two_syncs_even_by_several_threads() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let pages = PageFile::open(dir.path()).expect("it opens");
+    pages.limit_unsynced(64 << 10);
+    std::thread::scope(|scope| {
+        for (byte, bytes) in [(1, 100), (2, 9000)] {
+            let pages = &pages;
+            scope.spawn(move || {
+                let contents = Vec::from_iter((0..50).map(|more| vec![byte; bytes + more]));
+                let slots = pages.write(&Vec::from_iter(contents.iter().map(Vec::as_slice)));
+                for (slot, page) in slots.expect("written").iter().zip(contents) {
+                    slot.announce();
+                    assert_eq!(slot.read().expect("read"), page);
+                }
+            });
+        }
+    });
+    assert_eq!(pages.unsynced_bytes_max(), 64 << 10);
 }
