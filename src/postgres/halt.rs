@@ -71,6 +71,12 @@ impl Halt {
         Self::Stop(what.to_string(), next.to_string())
     }
 
+    /// Returns what has happened, without the advice.
+    pub(super) fn into_text(self) -> String {
+        let (Self::Passing(what) | Self::Stop(what, _)) = self;
+        what
+    }
+
     /// Replaces the advice if this is a fatal error.
     pub(super) fn or_next(self, next: &str) -> Self {
         match self {

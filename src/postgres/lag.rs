@@ -85,6 +85,8 @@ pub trait Report {
     fn sharing(&self, sharing: Sharing);
     /// Reports the state of the copies that `apply` maintains.
     fn applying(&self, applying: Applying);
+    /// Reports what needs the operator in the schema `ledger`, with one sentence for each problem.
+    fn problems(&self, problems: Vec<String>);
 }
 
 /// Returns the seconds since `time`, or 0 if it is in the future.

@@ -6,6 +6,7 @@
 //! `docs/use/postgres.md`.
 
 use std::cell::Cell;
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -28,7 +29,7 @@ use crate::client::confidential::Keyring;
 use crate::client::{Client, Options};
 use crate::crypto::{PublicKey, SecretKey};
 use crate::node::member_dir;
-use crate::postgres::apply::{self, Checked};
+use crate::postgres::apply::{self, Checked, SqlOptions};
 use crate::postgres::share::{self, Choice};
 use crate::postgres::{Address, Halt, Ledger};
 
@@ -113,16 +114,33 @@ pub(crate) struct ApplyArgs {
     /// shared. By default, both are kept.
     #[arg(long)]
     drop_removed: bool,
+    /// Also keep these spaces as tables in the schema `ledger`. Each is PREFIX or NAME=PREFIX.
+    #[arg(long, value_name = "PREFIXES", value_delimiter = ',', value_parser = space_choice)]
+    spaces: Vec<(String, String)>,
+    /// Also copy the forgettable values of those spaces, and erase them when they are forgotten.
+    #[arg(long, requires = "spaces")]
+    forgettable: bool,
+    /// Send the writes that applications request with ledger.put and the other SQL functions.
+    #[arg(long)]
+    outbox: bool,
+    /// How long the outbox keeps a settled request, and so recognises its id.
+    #[arg(long, value_name = "TIME", default_value = "30days")]
+    #[arg(value_parser = humantime::parse_duration)]
+    keep_requests: Duration,
     /// First reload all copies from the certified state.
     #[arg(long)]
     again: bool,
     /// Compare the copies with the certified state and exit, with code 4 if they differ.
     #[arg(long, conflicts_with = "again")]
     check: bool,
-    /// Decrypt the tables that are shared for this client key in $CONSORTIUM_HOME, instead of those
-    /// for the member in --dir.
+    /// Decrypt and sign with this client key in $CONSORTIUM_HOME, instead of the key of the member
+    /// in --dir.
     #[arg(long, value_name = "NAME")]
     key: Option<String>,
+}
+
+fn space_choice(text: &str) -> Result<(String, String), String> {
+    apply::table_for(text.trim_ascii())
 }
 
 fn schema_choice(text: &str) -> Result<(String, String), &'static str> {
@@ -263,7 +281,22 @@ pub(super) async fn apply(common: &Common, args: &ApplyArgs) -> Result<ExitCode,
     note_unknown_signers(&targets, &Vec::from_iter(members.cloned())).await;
     let (dir, own) = own_member(common)?.unzip();
     if let Some(secret) = reader_key(args, dir.as_deref())? {
-        ledger.keyring = Some(Keyring::new(&client(&targets, secret).await?, None));
+        let client = client(&targets, secret).await?;
+        // Only a writer has to remember the spaces that it has seen.
+        ledger.keyring = Some(if args.outbox {
+            confidential::keyring(&client)?
+        } else {
+            Keyring::new(&client, None)
+        });
+    } else if args.outbox {
+        return Err(Failure::usage(
+            "--outbox needs a key to sign with",
+            "name a client key with --key NAME, or a member's directory with --dir",
+        ));
+    }
+    let sql = sql_options(args, own.clone())?;
+    if sql.has_outbox || !sql.spaces.is_empty() {
+        targets.need_genesis()?;
     }
     let remote = remote(&targets, &ledger, args.key.as_deref())?;
     if dir.is_none() && remote.is_none() && !args.check {
@@ -278,12 +311,34 @@ pub(super) async fn apply(common: &Common, args: &ApplyArgs) -> Result<ExitCode,
         drops_removed: args.drop_removed,
         has_history: args.history,
         is_again: Cell::new(args.again),
+        sql,
         report: &report,
     };
     if args.check {
         return print(common, &apply::check(plan).await?);
     }
     args.at.until_ended(&report, apply::run(&plan)).await
+}
+
+fn sql_options(args: &ApplyArgs, member: Option<String>) -> Result<SqlOptions, Failure> {
+    let mut spaces = BTreeMap::new();
+    for (name, prefix) in &args.spaces {
+        if let Some(other) = spaces.insert(name.clone(), prefix.clone())
+            && other != *prefix
+        {
+            return Err(Failure::usage(
+                format!("the spaces {other} and {prefix} would both have the table '{name}'"),
+                format!("give one of them another name, as in --spaces NAME={prefix}"),
+            ));
+        }
+    }
+    Ok(SqlOptions {
+        spaces,
+        has_forgettable: args.forgettable,
+        has_outbox: args.outbox,
+        requests_kept_for: args.keep_requests,
+        member,
+    })
 }
 
 /// Returns the way to report over HTTP, if there is a client `key` to sign the reports.

@@ -31,7 +31,7 @@ pub(crate) enum TablesCommand {
                       ledger/alice"
     )]
     Share(database::ShareArgs),
-    /// Keep copies of the other members' shared tables in PostgreSQL.
+    /// Keep shared tables and spaces in PostgreSQL, and send writes from there.
     #[cfg(feature = "postgres")]
     #[command(after_help = "Example:  consortium apply postgres:///erp --history --dir ledger/bob")]
     Apply(database::ApplyArgs),

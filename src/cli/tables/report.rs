@@ -27,6 +27,8 @@ use crate::postgres::{Applying, Lag, Report, Sharing};
 
 /// The number of paused members that a report names, which keeps it within the limit on its size.
 const PAUSED_NAMES_MAX: usize = 10;
+/// The number of problems that a report names, for the same reason. Those of the outbox come last.
+const PROBLEMS_MAX: usize = 3;
 /// The number of notes that are remembered in order not to repeat them. Other members can cause any
 /// number of different notes.
 const NOTES_MAX: usize = 4096;
@@ -226,6 +228,18 @@ impl Report for Reporter<'_> {
             it.paused = applying.paused;
             it.comparing_tables = applying.comparing_tables;
             it.ended_tables = applying.ended_tables;
+        });
+    }
+
+    fn problems(&self, problems: Vec<String>) {
+        let named = &problems[problems.len().saturating_sub(PROBLEMS_MAX)..];
+        self.job
+            .problem((!named.is_empty()).then(|| named.join("; ")));
+        self.update(|it| {
+            for problem in problems.iter().filter(|new| !it.problems.contains(new)) {
+                say(format!("warning: {problem}"));
+            }
+            it.problems = problems;
         });
     }
 }

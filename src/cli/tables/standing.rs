@@ -21,7 +21,8 @@ pub(crate) struct Standing {
     pub(super) lag_rows: u64,
     pub(super) lag_bytes: u64,
     pub(super) lag_seconds: f64,
-    /// The selected tables that `share` is not sharing, or not in full.
+    /// The selected tables that `share` is not sharing, or not in full. For `apply`, what needs
+    /// the operator in the schema `ledger`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) problems: Vec<String>,
     #[serde(default)]

@@ -23,7 +23,7 @@ use super::fault::FILL_AGAIN;
 use super::state::{self, Source, Stored};
 use super::table::Condition;
 use super::watch::{audience_positions, positions};
-use super::{Plan, audience, recent, strays};
+use super::{Plan, audience, recent, sql, strays};
 
 /// The maximum number of differing rows that are listed for each table. The rest are only counted.
 const NAMED_MAX: usize = 10;
@@ -34,10 +34,10 @@ const AGAIN: Duration = Duration::from_millis(30);
 const ALIGNED_WITHIN: Duration = Duration::from_secs(10);
 
 /// Reported instead of a row's key if the ledger does not have the table at all.
-const WHOLE_TABLE: &str = "(whole table)";
-const NOT_ON_LEDGER: &str = "not on the ledger";
-const MISSING: &str = "missing";
-const CHANGED: &str = "changed";
+pub(super) const WHOLE_TABLE: &str = "(whole table)";
+pub(super) const NOT_ON_LEDGER: &str = "not on the ledger";
+pub(super) const MISSING: &str = "missing";
+pub(super) const CHANGED: &str = "changed";
 
 /// The result of checking one table.
 #[derive(Clone, Debug, Default, Serialize)]
@@ -103,6 +103,7 @@ pub async fn check(mut plan: Plan<'_>) -> Result<Vec<Checked>, Halt> {
         }
     }
     plan.report.end();
+    all.extend(sql::check(&plan, &client).await?);
     Ok(all)
 }
 
@@ -342,7 +343,7 @@ async fn is_at_end_of_block(plan: &Plan<'_>, owner: &str, source: &Source) -> Re
 }
 
 impl Checked {
-    fn differs(&mut self, key: &str, how: &'static str) {
+    pub(super) fn differs(&mut self, key: &str, how: &'static str) {
         self.differences_count += 1;
         if self.differences.len() < NAMED_MAX {
             self.differences.insert(key.into(), how);

@@ -6,6 +6,7 @@
 //! pauses a member whose changes cannot be applied. `migrate` alters the copies, `fill` reloads
 //! them from a certified state, and `check` verifies them. `audience` decrypts the tables that are
 //! shared for our key only, and presents each audience to the rest as if it were another member.
+//! `sql` maintains the tables of spaces and the outbox from the same events.
 
 mod abandoned;
 mod audience;
@@ -26,6 +27,7 @@ mod prepared;
 mod recent;
 mod retry;
 mod rows;
+mod sql;
 mod state;
 mod strays;
 mod table;
@@ -45,6 +47,8 @@ use futures_util::future::LocalBoxFuture;
 use tokio::time::{Instant, timeout};
 
 pub use self::check::{Checked, check};
+use self::sql::Signals;
+pub use self::sql::{SqlOptions, table_for};
 pub use self::table::Condition;
 use self::watch::Applied;
 use self::writer::Writer;
@@ -75,6 +79,8 @@ pub struct Plan<'a> {
     pub has_history: bool,
     /// Whether to start by reloading the copies (`--again`).
     pub is_again: Cell<bool>,
+    /// The spaces to copy, and the outbox.
+    pub sql: SqlOptions,
     /// Receives progress and warnings.
     pub report: &'a dyn Report,
 }
@@ -101,11 +107,27 @@ pub fn run<'a>(plan: &'a Plan<'a>) -> LocalBoxFuture<'a, Halt> {
 }
 
 async fn round(plan: &Plan<'_>, applied: &RefCell<Applied>) -> Result<Infallible, Halt> {
-    let (mut writer, mut is_fill_due) = Writer::open(plan, applied).await?;
+    let signals = Signals::default();
+    let (mut writer, is_fill_due) = Writer::open(plan, applied, &signals).await?;
+    let has_sql = writer.sql.is_some();
+    tokio::select! {
+        result = keep_up(plan, &mut writer, is_fill_due) => result,
+        never = sql::work(plan, &signals), if has_sql => match never {},
+    }
+}
+
+async fn keep_up(
+    plan: &Plan<'_>,
+    writer: &mut Writer<'_>,
+    mut is_fill_due: bool,
+) -> Result<Infallible, Halt> {
     loop {
         if is_fill_due {
-            fill::fill(plan, &mut writer).await?;
+            fill::fill(plan, writer).await?;
             plan.is_again.set(false);
+        } else if writer.sql.is_some() {
+            // This loads the tables of new spaces, without which their events cannot be read.
+            writer.commit().await?;
         }
         plan.report.waits(None);
         let place = plain(plan.address.database());
@@ -115,12 +137,15 @@ async fn round(plan: &Plan<'_>, applied: &RefCell<Applied>) -> Result<Infallible
         // member had withheld an event.
         let mut all = EventFilter::default();
         all.has_hex_operations = true;
-        let events = plan.ledger.members.events(writer.next).only(all);
+        let events = plan.ledger.members.events(writer.first_needed()).only(all);
         let mut events = events.verified(&plan.ledger.rules);
-        let Err(error) = follow(&mut events, &mut writer).await?;
-        is_fill_due = matches!(&error, AskError::Problem(problem) if problem.code == "pruned");
-        if !is_fill_due {
+        let Err(error) = follow(&mut events, writer).await?;
+        if !matches!(&error, AskError::Problem(problem) if problem.code == "pruned") {
             return Err(error.into());
+        }
+        is_fill_due = writer.next <= events.position();
+        if let Some(sql) = &mut writer.sql {
+            sql.skip(events.position()).await?;
         }
     }
 }
@@ -150,7 +175,7 @@ async fn follow(
                 }
                 writer.advance_to(step.last() + 1);
                 let waited = first.map(|first| first.elapsed() > GATHER_MOST);
-                waited.unwrap_or(writer.saved_at.elapsed() > IDLE_EVERY)
+                waited.unwrap_or(writer.saved_at.elapsed() > IDLE_EVERY) || writer.is_urgent()
             }
             Ok(Err(error)) => return writer.commit().await.map(|()| Err(error)),
             Err(_silence) => true,

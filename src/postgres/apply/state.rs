@@ -244,7 +244,7 @@ async fn save_table(
     client.execute_typed(save, &values).await
 }
 
-async fn has_table(client: &Client, name: &str) -> Result<bool, Halt> {
+pub(super) async fn has_table(client: &Client, name: &str) -> Result<bool, Halt> {
     let ask = "SELECT to_regclass('consortium.' || $1) IS NOT NULL";
     let found = client.query_typed_one(ask, &[(&name, Type::TEXT)]).await?;
     Ok(found.get(0))

@@ -24,6 +24,7 @@ use super::fault::{FILL_AGAIN, Trouble};
 use super::owner::{Owner, Transaction};
 use super::retry::Retry;
 use super::rows::BATCH_BYTES_MAX;
+use super::sql::{Signals, Sql};
 use super::state::{self, Received, Source, Stored, Waiting};
 use super::strays::{self, Tables};
 use super::table::{Condition, Definition, Table};
@@ -48,7 +49,11 @@ pub(super) struct Writer<'a> {
     client: Session,
     /// The sequence number of the next event to apply.
     pub(super) next: u64,
-    /// The value of `next` at the last database commit.
+    /// The schema `ledger`, if there is one. It has its own positions in the event stream.
+    pub(super) sql: Option<Sql<'a>>,
+    /// Whether `sql` has changes that have not been committed.
+    has_sql_changed: bool,
+    /// The value of [`Writer::first_needed`] at the last database commit.
     saved: Option<u64>,
     pub(super) saved_at: Instant,
     is_begun: bool,
@@ -73,6 +78,7 @@ impl<'a> Writer<'a> {
     pub(super) async fn open(
         plan: &'a Plan<'a>,
         applied: &'a RefCell<Applied>,
+        signals: &'a Signals,
     ) -> Result<(Self, bool), Halt> {
         let client = session(&plan.address, Access::Write).await?;
         require_utf8(&client).await?;
@@ -92,6 +98,8 @@ impl<'a> Writer<'a> {
             applied,
             client,
             next,
+            sql: None,
+            has_sql_changed: false,
             saved,
             saved_at: Instant::now(),
             is_begun: false,
@@ -105,6 +113,7 @@ impl<'a> Writer<'a> {
             incomplete_bytes: 0,
         };
         writer.review().await?;
+        writer.sql = Box::pin(Sql::open(plan, signals, &writer.client)).await?;
         writer.client.batch_execute("COMMIT").await?;
         writer.report();
         Ok((writer, is_fill_due))
@@ -135,22 +144,33 @@ impl<'a> Writer<'a> {
     /// Records that the events before `next` have been processed. If they have changed anything,
     /// they count as lag until the commit, which can hang.
     pub(super) fn advance_to(&mut self, next: u64) {
-        self.next = next;
-        if self.changed.is_empty() {
-            self.applied.borrow_mut().next = next;
+        self.next = self.next.max(next);
+        if self.changed.is_empty() && !self.has_sql_changed {
+            self.applied.borrow_mut().next = self.first_needed();
         }
+    }
+
+    /// Returns the sequence number at which the event stream must continue.
+    pub(super) fn first_needed(&self) -> u64 {
+        self.next.min(self.sql.as_ref().map_or(u64::MAX, Sql::next))
+    }
+
+    /// Returns whether to commit before the next event is applied.
+    pub(super) fn is_urgent(&self) -> bool {
+        self.sql.as_ref().is_some_and(Sql::is_urgent)
     }
 
     /// Returns whether the current position has been committed.
     pub(super) fn is_saved(&self) -> bool {
-        self.saved == Some(self.next)
+        self.saved == Some(self.first_needed())
     }
 
     /// Returns the time until a commit should try to apply a member's backlog, or to reload an
-    /// audience.
+    /// audience or a space.
     pub(super) fn until_retry(&self) -> Option<Duration> {
         let waits = self.deferred().map(|(_, it)| it.retry.wait(Instant::now()));
-        waits.chain(self.until_audiences()).min()
+        let spaces = self.sql.as_ref().and_then(Sql::until_due);
+        waits.chain(self.until_audiences()).chain(spaces).min()
     }
 
     fn deferred(&self) -> impl Iterator<Item = (&String, &Source)> {
@@ -162,8 +182,16 @@ impl<'a> Writer<'a> {
         sources.filter(|(owner, _)| !self.plan.is_excepted(owner))
     }
 
-    /// Applies `event`, and returns whether it changed a shared table. The caller advances `next`.
+    /// Applies `event`, and returns whether it changed a table. The caller advances `next`.
     pub(super) async fn take(&mut self, event: &DetailedEvent) -> Result<bool, Halt> {
+        if let Some(sql) = &mut self.sql {
+            self.has_sql_changed |= sql.take(event).await?;
+        }
+        let is_shared = event.event.sequence >= self.next && self.take_shared(event).await?;
+        Ok(is_shared || self.has_sql_changed)
+    }
+
+    async fn take_shared(&mut self, event: &DetailedEvent) -> Result<bool, Halt> {
         let mut parts = BTreeMap::new();
         match Part::operation_of(event) {
             Some(Operation::Transact(transaction)) => {
@@ -434,10 +462,14 @@ impl<'a> Writer<'a> {
             note_ended(self.plan, &owner, source, source.unsaved.iter());
             source.save(&self.client, &owner).await?;
         }
+        if let Some(sql) = &mut self.sql {
+            sql.write(&self.client).await?;
+        }
         state::save_position(&self.client, self.plan, self.next).await?;
         self.client.batch_execute("COMMIT").await?;
-        self.is_begun = false;
-        self.saved = Some(self.next);
+        self.sql.iter_mut().for_each(Sql::on_commit);
+        (self.is_begun, self.has_sql_changed) = (false, false);
+        self.saved = Some(self.first_needed());
         self.saved_at = Instant::now();
         self.report();
         Ok(())

@@ -10,6 +10,7 @@ mod pooler;
 mod tls;
 mod watchdog;
 
+use std::future::poll_fn;
 use std::ops::Deref;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -17,12 +18,12 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use postgres_protocol::escape::escape_identifier;
-use tokio::sync::oneshot;
+use tokio::sync::{Notify, oneshot};
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{sleep, timeout};
 use tokio_postgres::config::{ChannelBinding, SslMode, SslNegotiation};
 use tokio_postgres::types::Type;
-use tokio_postgres::{Client, Config, SimpleQueryMessage};
+use tokio_postgres::{AsyncMessage, Client, Config, SimpleQueryMessage};
 
 pub use self::address::Address;
 pub(super) use self::link::Link;
@@ -70,8 +71,17 @@ struct Connection {
     task: AbortHandle,
     /// See [`Link::transfers`].
     transfers: Arc<AtomicU64>,
+    /// Signalled when a notification arrives on a channel that the session listens to.
+    notified: Arc<Notify>,
     /// Dropping this starts [`CLOSE_WITHIN`].
     _closing: oneshot::Sender<()>,
+}
+
+impl Session {
+    /// Waits until a notification has arrived since the previous call returned.
+    pub(super) async fn notified(&self) {
+        self.connection.notified.notified().await;
+    }
 }
 
 impl Deref for Session {
@@ -207,12 +217,21 @@ async fn connect(address: &Address) -> Result<Result<Connection, tokio_postgres:
     let link = Link::open(address).await?;
     let transfers = link.transfers.clone();
     let connected = config.connect_raw(link, link::Opened).await;
-    Ok(connected.map(|(client, socket)| {
+    Ok(connected.map(|(client, mut socket)| {
         let (closing, closed) = oneshot::channel();
+        let notified = Arc::new(Notify::new());
+        let notify = Arc::clone(&notified);
+        let socket = async move {
+            while let Some(Ok(message)) = poll_fn(|context| socket.poll_message(context)).await {
+                if matches!(message, AsyncMessage::Notification(_)) {
+                    notify.notify_one();
+                }
+            }
+        };
         // If the connection fails, the next use of the client reports an error.
         let task = tokio::spawn(async {
             tokio::select! {
-                _ = socket => {}
+                () = socket => {}
                 () = closed.then(|_| sleep(CLOSE_WITHIN)) => {}
             }
         });
@@ -220,6 +239,7 @@ async fn connect(address: &Address) -> Result<Result<Connection, tokio_postgres:
             client,
             task: task.abort_handle(),
             transfers,
+            notified,
             _closing: closing,
         }
     }))

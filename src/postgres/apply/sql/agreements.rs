@@ -1,0 +1,314 @@
+//! Keeps the agreements of one member in `ledger.agreements`.
+//!
+//! Events supply every step, and a reload lists the open agreements. That list can be ahead of the
+//! events, so a step never changes an agreement that is already closed.
+
+use bytes::Bytes;
+use consortium_api::DetailedEvent;
+use consortium_application::records::{
+    Agreement, Condition, LIMIT_MAX, Query, Transaction, Who, digest_in, without_epoch,
+};
+use consortium_client::confidential::{Keyring, is_private};
+use consortium_client::feed::Change;
+use consortium_client::{AgreementEvent, AgreementStep};
+use consortium_crypto::{Digest, PublicKey};
+use serde_json::Value;
+use tokio_postgres::Client;
+use tokio_postgres::types::Type;
+
+use super::row::{NO_READER, as_text, hex};
+use super::{json, problem_of};
+use crate::compare::State;
+use crate::{Halt, Ledger};
+
+const FORGETTABLE: &str =
+    "the agreement has a forgettable value, which only `consortium agreement show` displays";
+
+/// A change of `ledger.agreements` that has not been written yet.
+pub(super) enum Step {
+    Proposed(Box<Proposed>),
+    Answered {
+        id: Digest,
+        state: &'static str,
+        waiting_for: Vec<String>,
+    },
+}
+
+/// An open agreement.
+pub(super) struct Proposed {
+    id: Digest,
+    proposer: String,
+    parties: Vec<String>,
+    waiting_for: Vec<String>,
+    deadline_us: u64,
+    /// The decrypted transaction, or why it cannot be shown.
+    terms: Result<Transaction, String>,
+    height: u64,
+    time_us: u64,
+}
+
+impl Step {
+    /// Returns the step that `event` takes, unless it is a proposal that does not concern `member`.
+    pub(super) async fn of(
+        keyring: Option<&Keyring>,
+        member: Option<&str>,
+        event: &DetailedEvent,
+        change: &Change,
+    ) -> Result<Option<Self>, Halt> {
+        let Some((member, found)) = member.zip(AgreementEvent::of(&event.event)) else {
+            return Ok(None);
+        };
+        let (id, waiting_for) = (found.id, change.waiting_for.clone());
+        let state = match found.step {
+            AgreementStep::Proposed(proposal) => {
+                let proposer = event.signer.clone().unwrap_or_default();
+                let mut members = proposal.parties.iter().map(Who::member);
+                if proposer.split('/').next() != Some(member)
+                    && !members.any(|it| it == Some(member))
+                {
+                    return Ok(None);
+                }
+                let lifetime_us = u64::from(proposal.seconds) * 1_000_000;
+                return Ok(Some(Self::Proposed(Box::new(Proposed {
+                    id,
+                    proposer,
+                    parties: waiting_for.clone(),
+                    waiting_for,
+                    deadline_us: change.time_us.saturating_add(lifetime_us),
+                    terms: open(keyring, proposal.transaction, &event.event.client).await?,
+                    height: change.height.0,
+                    time_us: change.time_us,
+                }))));
+            }
+            AgreementStep::Executed { .. } => "executed",
+            AgreementStep::Rejected => "rejected",
+            AgreementStep::Accepted { .. } | _ => "open",
+        };
+        Ok(Some(Self::Answered {
+            id,
+            state,
+            waiting_for,
+        }))
+    }
+
+    /// Returns roughly how much memory the step takes at most.
+    pub(super) fn bytes(&self) -> usize {
+        match self {
+            Self::Proposed(_) => 64 << 10,
+            Self::Answered { .. } => 1 << 10,
+        }
+    }
+
+    /// Writes the step, and returns whether it has changed a row.
+    pub(super) async fn write(self, client: &Client) -> Result<bool, Halt> {
+        match self {
+            Self::Proposed(proposed) => proposed.write(client).await,
+            Self::Answered {
+                id,
+                state,
+                waiting_for,
+            } => {
+                let update = "UPDATE consortium.agreements SET state = $2, waiting_for = $3
+                    WHERE id = $1 AND state = 'open'";
+                let id = id.to_string();
+                let values = [
+                    (&id as _, Type::TEXT),
+                    (&state as _, Type::TEXT),
+                    (&waiting_for as _, Type::TEXT_ARRAY),
+                ];
+                Ok(client.execute_typed(update, &values).await? > 0)
+            }
+        }
+    }
+}
+
+impl Proposed {
+    async fn of(keyring: Option<&Keyring>, agreement: Agreement) -> Result<Self, Halt> {
+        let waiting_for = agreement.missing().map(Who::to_string).collect();
+        let (proposer, parties) = (agreement.proposer, agreement.parties.iter());
+        Ok(Self {
+            id: agreement.id,
+            proposer: proposer.signer.unwrap_or_default(),
+            parties: parties.map(|it| it.who.to_string()).collect(),
+            waiting_for,
+            deadline_us: agreement.deadline_us,
+            terms: open(keyring, agreement.transaction, &proposer.client).await?,
+            height: proposer.height,
+            time_us: proposer.time_us,
+        })
+    }
+
+    async fn write(&self, client: &Client) -> Result<bool, Halt> {
+        let insert = "INSERT INTO consortium.agreements AS a VALUES ($1, 'open', $2, $3, $4,
+                timestamptz 'epoch' + interval '1 microsecond' * $5, $6::jsonb, $7, $8::jsonb, $9,
+                $10, $11, timestamptz 'epoch' + interval '1 microsecond' * $12)
+            ON CONFLICT (id) DO UPDATE SET (waiting_for, transaction, key, value, raw, problem)
+                = ($4, $6::jsonb, $7, $8::jsonb, $9, $10) WHERE a.state = 'open'";
+        let terms = self.terms.as_ref();
+        let single = terms.ok().and_then(|it| match &it.changes[..] {
+            [(key, Some(value))] if it.conditions.is_empty() => Some((as_text(key)?, &value[..])),
+            _ => None,
+        });
+        let (id, (key, raw)) = (self.id.to_string(), single.unzip());
+        let (transaction, problem) = (terms.ok().map(to_json), terms.err());
+        let value = raw.and_then(|it| json::check(it).ok());
+        let [deadline_us, height, time_us] =
+            [self.deadline_us, self.height, self.time_us].map(u64::cast_signed);
+        let values = [
+            (&id as _, Type::TEXT),
+            (&self.proposer as _, Type::TEXT),
+            (&self.parties as _, Type::TEXT_ARRAY),
+            (&self.waiting_for as _, Type::TEXT_ARRAY),
+            (&deadline_us as _, Type::INT8),
+            (&transaction as _, Type::TEXT),
+            (&key as _, Type::TEXT),
+            (&value as _, Type::TEXT),
+            (&raw as _, Type::BYTEA),
+            (&problem as _, Type::TEXT),
+            (&height as _, Type::INT8),
+            (&time_us as _, Type::INT8),
+        ];
+        Ok(client.execute_typed(insert, &values).await? > 0)
+    }
+}
+
+/// Decrypts what `proposer` has sealed, or says why that is impossible.
+async fn open(
+    keyring: Option<&Keyring>,
+    sealed: Transaction,
+    proposer: &PublicKey,
+) -> Result<Result<Transaction, String>, Halt> {
+    let mut private = sealed.changes.iter().filter(|(key, _)| is_private(key));
+    let is_stand_in = |value: &Bytes| digest_in(without_epoch(value)).is_some();
+    let reads_private = sealed.conditions.iter().any(|(key, _)| is_private(key));
+    if !reads_private && private.clone().next().is_none() {
+        return Ok(Ok(sealed));
+    }
+    if private.any(|(_, value)| value.as_ref().is_some_and(is_stand_in)) {
+        return Ok(Err(FORGETTABLE.into()));
+    }
+    let Some(keyring) = keyring else {
+        return Ok(Err(NO_READER.into()));
+    };
+    match keyring.open_transaction(&sealed, proposer).await {
+        Ok(opened) => Ok(Ok(opened)),
+        Err(error) => problem_of(error).map(Err),
+    }
+}
+
+/// Returns `all` in the form that `ledger.transact` takes. A value that is an acceptable JSON
+/// object or array appears as such, and any other as a string.
+fn to_json(all: &Transaction) -> String {
+    let conditions = all
+        .conditions
+        .iter()
+        .map(|(key, condition)| match condition {
+            Condition::Value(value) => ("value", key, Some(value), None),
+            Condition::Version(number) => ("version", key, None, Some(number)),
+            Condition::Absent | _ => ("absent", key, None, None),
+        });
+    let changes = all.changes.iter().map(|(key, value)| {
+        let kind = if value.is_some() { "put" } else { "del" };
+        (kind, key, value.as_ref(), None)
+    });
+    let steps = conditions.chain(changes);
+    let mut parts = steps.clone().flat_map(|it| it.2.into_iter().chain([it.1]));
+    let is_text = parts.all(|it| as_text(it).is_some());
+    let string = |bytes: &[u8]| match as_text(bytes).filter(|_| is_text) {
+        Some(text) => Value::from(text).to_string(),
+        None => format!("\"{}\"", hex(bytes)),
+    };
+    let steps = Vec::from_iter(steps.map(|(kind, key, value, version)| {
+        let mut fields = format!("\"key\":{}", string(key));
+        if let Some(value) = value {
+            let nested = json::check(value).ok();
+            let nested = nested.filter(|it| is_text && it.starts_with(['{', '[']));
+            fields += ",\"value\":";
+            fields += &nested.map_or_else(|| string(value), str::to_owned);
+        }
+        if let Some(version) = version {
+            fields += &format!(",\"version\":{version}");
+        }
+        format!("{{\"{kind}\":{{{fields}}}}}")
+    }));
+    let (conditions, changes) = steps.split_at(all.conditions.len());
+    let mut json = format!("{{\"do\":[{}]", changes.join(","));
+    if !conditions.is_empty() {
+        json += &format!(",\"if\":[{}]", conditions.join(","));
+    }
+    json + if is_text {
+        "}"
+    } else {
+        ",\"encoding\":\"hex\"}"
+    }
+}
+
+/// Lists the open agreements of `member` from the height `floor` on, and looks up what has become
+/// of the others that the table shows as open.
+pub(super) async fn reload(
+    ledger: &Ledger,
+    client: &Client,
+    member: &str,
+    floor: u64,
+) -> Result<(), Halt> {
+    let mut listed = Vec::new();
+    let mut next = Some(Query::Agreements {
+        member: member.into(),
+        from: Bytes::new(),
+        limit: LIMIT_MAX,
+    });
+    while let Some(query) = next {
+        let answer = ledger.page(&query, State::Since(floor)).await?.answer;
+        next = query.after(&answer);
+        for agreement in answer.agreements {
+            listed.push(agreement.id.to_string());
+            let proposed = Proposed::of(ledger.keyring.as_ref(), agreement).await?;
+            proposed.write(client).await?;
+        }
+    }
+    let ask = "SELECT id FROM consortium.agreements
+        WHERE state = 'open' AND id NOT IN (SELECT unnest($1))";
+    let values = [(&listed as _, Type::TEXT_ARRAY)];
+    for row in client.query_typed(ask, &values).await? {
+        let Ok(id) = row.get::<_, &str>(0).parse() else {
+            continue;
+        };
+        let page = ledger
+            .page(&Query::Agreement(id), State::Since(floor))
+            .await?;
+        let found = page.answer.agreements.first();
+        let missing = found.into_iter().flat_map(Agreement::missing);
+        let state = found.map_or("removed", |it| it.state.name());
+        let waiting_for = missing.filter(|_| state == "open").map(Who::to_string);
+        let step = Step::Answered {
+            id,
+            state,
+            waiting_for: waiting_for.collect(),
+        };
+        step.write(client).await?;
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn terms_show_json_values_as_json_and_fall_back_to_text_and_then_hex() {
+        let parsed = |all| serde_json::from_str::<Value>(&to_json(&all)).unwrap();
+        let all = Transaction::default().only_if("a", Condition::Version(2));
+        let all = all.put("a", r#"{"x": 1}"#).put("b", r#"{"x":1,"x":2}"#);
+        let puts = [
+            json!({"put": {"key": "a", "value": {"x": 1}}}),
+            json!({"put": {"key": "b", "value": r#"{"x":1,"x":2}"#}}),
+        ];
+        let conditions = [json!({"version": {"key": "a", "version": 2}})];
+        assert_eq!(parsed(all), json!({"if": conditions, "do": puts}));
+        let binary = Transaction::default().put("a", "\0").delete("b");
+        let changes = json!([{"put": {"key": "61", "value": "00"}}, {"del": {"key": "62"}}]);
+        assert_eq!(parsed(binary), json!({"do": changes, "encoding": "hex"}));
+    }
+}

@@ -1,0 +1,162 @@
+//! Fetches the forgettable values in `consortium.wanted`, and erases those that the members no
+//! longer have.
+//!
+//! A writer uploads a value after its transaction, or never, so the copy must not wait for it. The
+//! row is written first, with a reference, and this task fills in the value.
+//!
+//! Invariant: a value is stored only in rows that still have its reference. Erasing a row removes
+//! the reference, so a download that was under way cannot undo a `forget`.
+
+use std::convert::Infallible;
+use std::time::Duration;
+
+use consortium_api::CLOSED_CODE;
+use consortium_client::AskError;
+use consortium_client::confidential::Fetched;
+use consortium_crypto::PublicKey;
+use futures_util::{StreamExt, TryStreamExt, stream};
+use tokio::time::timeout;
+use tokio_postgres::Client;
+use tokio_postgres::types::Type;
+
+use super::Signals;
+use super::row::{Content, FORGOTTEN, RowMaker};
+use super::state::{self, Condition};
+use super::table::{Erased, Table, rejection};
+use crate::Halt;
+use crate::apply::Plan;
+
+/// The number of values that are downloaded at once.
+const DOWNLOADS_MAX: usize = 16;
+/// The longest time for which the task sleeps if nothing wakes it.
+const IDLE: Duration = Duration::from_secs(5);
+/// After this many attempts, which take three seconds, an unknown value is not just late.
+const ATTEMPTS_UNTIL_GONE: i32 = 6;
+const GONE: &str = "the members no longer have the forgettable value";
+
+pub(super) async fn run(
+    plan: &Plan<'_>,
+    signals: &Signals,
+    client: &Client,
+) -> Result<Infallible, Halt> {
+    let due = "SELECT number, space, stored_key, reference, attempts FROM consortium.wanted
+        WHERE due_at <= now() ORDER BY due_at LIMIT 256";
+    let wait = "SELECT extract(epoch FROM min(due_at) - now())::float8 FROM consortium.wanted";
+    loop {
+        let wanted = client.query_typed(due, &[]).await?;
+        if wanted.is_empty() {
+            let seconds: Option<f64> = client.query_typed_one(wait, &[]).await?.get(0);
+            let wait = seconds.map(|it| Duration::try_from_secs_f64(it).unwrap_or_default());
+            let _woken = timeout(wait.unwrap_or(IDLE).min(IDLE), signals.fetcher.notified()).await;
+            continue;
+        }
+        let tables = &state::load(client).await?.unwrap_or_default().tables;
+        let fetch = |wanted| async move {
+            let (number, name) = read_head(&wanted);
+            let space = tables.get(name);
+            let is_done = match space.filter(|it| it.condition != Condition::Excluded) {
+                Some(space) => {
+                    let table = Table {
+                        client,
+                        name,
+                        space,
+                    };
+                    fetch(plan, table, wanted.get(2), wanted.get(3), wanted.get(4)).await?
+                }
+                None => true,
+            };
+            let statement = if is_done {
+                "DELETE FROM consortium.wanted WHERE number = $1"
+            } else {
+                "UPDATE consortium.wanted SET attempts = attempts + 1,
+                    due_at = now() + interval '50 ms' * 2 ^ least(attempts, 16) WHERE number = $1"
+            };
+            let values = [(&number as _, Type::INT8)];
+            client.execute_typed(statement, &values).await?;
+            Ok::<(), Halt>(())
+        };
+        let all = stream::iter(wanted).map(fetch);
+        all.buffer_unordered(DOWNLOADS_MAX)
+            .try_collect::<()>()
+            .await?;
+    }
+}
+
+fn read_head(wanted: &tokio_postgres::Row) -> (i64, &str) {
+    (wanted.get(0), wanted.get(1))
+}
+
+/// Stores or erases one value. Returns `false` if it should be tried again later.
+async fn fetch(
+    plan: &Plan<'_>,
+    table: Table<'_>,
+    stored_key: &[u8],
+    reference: &str,
+    attempts: i32,
+) -> Result<bool, Halt> {
+    let (stand_in, signer) = reference.split_once(' ').unwrap_or_default();
+    let Ok(signer) = signer.parse::<PublicKey>() else {
+        return Ok(true);
+    };
+    let is_late = attempts >= ATTEMPTS_UNTIL_GONE;
+    let why = match Fetched::ask(&plan.ledger.members, stored_key, stand_in.as_bytes()).await {
+        Ok(Fetched::Envelope(value)) => {
+            let maker = RowMaker {
+                keyring: plan.ledger.keyring.as_ref(),
+                space: table.space,
+                has_forgettable: true,
+            };
+            let content = maker.content(stored_key, &signer, value).await?;
+            store(table, stored_key, reference, &content).await?;
+            None
+        }
+        Ok(Fetched::Forgotten) => Some(FORGOTTEN),
+        Ok(Fetched::Absent) if is_late => Some(GONE),
+        Err(AskError::Problem(problem)) if problem.code == CLOSED_CODE && is_late => Some(GONE),
+        Ok(_) | Err(_) => return Ok(false),
+    };
+    if let Some(why) = why {
+        let erased = Erased::Value(stored_key, reference);
+        table.erase(erased, why).await?;
+        table.erase_history(erased, why).await?;
+    }
+    let notify = format!("SELECT pg_notify('ledger', {})", table.literal());
+    table.client.batch_execute(&notify).await?;
+    Ok(true)
+}
+
+async fn store(
+    table: Table<'_>,
+    stored_key: &[u8],
+    reference: &str,
+    content: &Content,
+) -> Result<(), Halt> {
+    let in_history = format!("space = {}", table.literal());
+    for (target, scope) in [
+        ("ledger.history", &in_history[..]),
+        (&table.qualified(), "true"),
+    ] {
+        let update = format!(
+            "UPDATE {target} SET key = coalesce($1, key), raw = $2, problem = $3,
+                value = CASE WHEN $3 IS NULL THEN convert_from($2, 'UTF8')::jsonb END
+            WHERE {scope} AND stored_key = $4 AND reference = $5 AND raw IS NULL"
+        );
+        let mut problem = content.problem.as_deref().map(str::to_owned);
+        // The second attempt leaves out a value that the operator's index or constraint rejects.
+        for _ in 0..2 {
+            let raw = content.raw.as_deref();
+            let values = [
+                (&content.key as _, Type::TEXT),
+                (&raw as _, Type::BYTEA),
+                (&problem as _, Type::TEXT),
+                (&stored_key as _, Type::BYTEA),
+                (&reference as _, Type::TEXT),
+            ];
+            match table.client.execute_typed(&update, &values).await {
+                Ok(_) => break,
+                Err(error) => problem = Some(rejection(error)?),
+            }
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,209 @@
+//! Maintains the schema `ledger`, through which applications read and write the ledger in SQL. See
+//! `docs/use/sql.md`.
+//!
+//! `copies` keeps spaces and agreements as tables, and `outbox` sends and settles requests. Both
+//! get their events from the writer of the shared tables, and commit together with it. Each has its
+//! own position, because a reload of some tables must not make the others skip events. Work that
+//! waits for members runs beside the writer, in sessions of its own.
+
+mod agreements;
+mod check;
+mod copies;
+mod fetch;
+mod json;
+mod listing;
+mod outbox;
+mod reload;
+mod row;
+mod state;
+mod table;
+mod upkeep;
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
+use std::time::Duration;
+
+use consortium_api::{DetailedEvent, SignerEntry};
+use consortium_application::records::{Query, Range, TABLES};
+use consortium_client::confidential::ConfidentialError;
+use consortium_client::{ClientError, Page};
+use tokio::sync::Notify;
+use tokio_postgres::Client;
+use tokio_postgres::types::Type;
+
+pub(super) use self::check::check;
+use self::copies::Copies;
+use self::outbox::Outbox;
+pub use self::state::table_for;
+use super::{Plan, recent};
+use crate::Halt;
+use crate::halt::plain;
+
+/// The options for the schema `ledger`.
+#[derive(Clone, Debug, Default)]
+pub struct SqlOptions {
+    /// The prefixes of the spaces to copy, by the names of their tables (`--spaces`).
+    pub spaces: BTreeMap<String, String>,
+    /// Whether to copy forgettable values (`--forgettable`).
+    pub has_forgettable: bool,
+    /// Whether to send the requests in the outbox (`--outbox`).
+    pub has_outbox: bool,
+    /// How long a settled request is kept (`--keep-requests`).
+    pub requests_kept_for: Duration,
+    /// The member in `--dir`, whose agreements are copied unless the key belongs to another one.
+    pub member: Option<String>,
+}
+
+/// What the writer and the tasks beside it tell each other.
+#[derive(Default)]
+pub(super) struct Signals {
+    /// Wakes the sender if it waits for requests to be settled.
+    sender: Notify,
+    uploader: Notify,
+    fetcher: Notify,
+    /// The last error of the sender.
+    trouble: RefCell<Option<String>>,
+}
+
+/// The state of the schema `ledger`, with the changes that have not been written yet.
+pub(super) struct Sql<'a> {
+    plan: &'a Plan<'a>,
+    signals: &'a Signals,
+    copies: Copies<'a>,
+    outbox: Option<Outbox>,
+    /// The tables that the open database transaction changes.
+    changed: BTreeSet<String>,
+}
+
+impl<'a> Sql<'a> {
+    /// Creates or loads the schema in the open transaction. Returns `None` if it does not exist and
+    /// is not wanted.
+    pub(super) async fn open(
+        plan: &'a Plan<'a>,
+        signals: &'a Signals,
+        client: &Client,
+    ) -> Result<Option<Self>, Halt> {
+        let saved = state::load(client).await?;
+        if saved.is_none() && plan.sql.spaces.is_empty() && !plan.sql.has_outbox {
+            return Ok(None);
+        }
+        let (now, signer) = (present(plan, 0).await?, own_signer(plan).await);
+        let (name, member) = signer.map(|it| (it.name, it.member)).unzip();
+        let member = member.or_else(|| plan.sql.member.clone());
+        Ok(Some(Self {
+            plan,
+            signals,
+            copies: Copies::open(plan, client, saved, &now, member).await?,
+            outbox: Outbox::open(plan, client, &now, name).await?,
+            changed: BTreeSet::new(),
+        }))
+    }
+
+    /// Returns the sequence number of the first event that is still needed.
+    pub(super) fn next(&self) -> u64 {
+        let outbox = self.outbox.as_ref().map(Outbox::next);
+        self.copies.saved.next.min(outbox.unwrap_or(u64::MAX))
+    }
+
+    /// Takes the next event, and returns whether it should be committed soon.
+    pub(super) async fn take(&mut self, event: &DetailedEvent) -> Result<bool, Halt> {
+        let settles = self.outbox.as_mut().is_some_and(|it| it.take(event));
+        if let Some(keyring) = &self.plan.ledger.keyring {
+            keyring.include(event.event.height);
+        }
+        Ok(self.copies.take(event).await? || settles)
+    }
+
+    /// Returns whether to commit before the next event is taken.
+    pub(super) fn is_urgent(&self) -> bool {
+        self.copies.is_urgent() || self.outbox.as_ref().is_some_and(Outbox::is_full)
+    }
+
+    /// Returns the time until a commit has work to do even without an event.
+    pub(super) fn until_due(&self) -> Option<Duration> {
+        self.copies.until_reload()
+    }
+
+    /// Moves the parts that need the pruned event `sequence` to the present.
+    pub(super) async fn skip(&mut self, sequence: u64) -> Result<(), Halt> {
+        let now = present(self.plan, sequence + 1).await?;
+        if self.copies.saved.next <= sequence {
+            self.copies.skip_to(&now);
+        }
+        if let Some(outbox) = self.outbox.as_mut().filter(|it| it.next() <= sequence) {
+            outbox.skip_to(&now);
+        }
+        Ok(())
+    }
+
+    /// Writes all changes and both positions in the open transaction.
+    pub(super) async fn write(&mut self, client: &Client) -> Result<(), Halt> {
+        self.changed = self.copies.write(client).await?;
+        if let Some(outbox) = &mut self.outbox
+            && outbox.write(client).await?
+        {
+            self.changed.insert("outbox".into());
+        }
+        if !self.changed.is_empty() {
+            let notify = "SELECT pg_notify('ledger', name) FROM unnest($1) name";
+            let names = Vec::from_iter(&self.changed);
+            let names = [(&names as _, Type::TEXT_ARRAY)];
+            client.execute_typed(notify, &names).await?;
+        }
+        Ok(())
+    }
+
+    /// Wakes the tasks for which the commit may have made work.
+    pub(super) fn on_commit(&mut self) {
+        self.signals.sender.notify_one();
+        if self.outbox.as_mut().is_some_and(Outbox::take_uploads) {
+            self.signals.uploader.notify_one();
+        }
+        if self.plan.sql.has_forgettable && !self.changed.is_empty() {
+            self.signals.fetcher.notify_one();
+        }
+    }
+}
+
+/// Runs the tasks that work beside the writer. Their errors never stop the copies.
+pub(super) async fn work(plan: &Plan<'_>, signals: &Signals) -> Infallible {
+    tokio::select! {
+        never = outbox::send(plan, signals), if plan.sql.has_outbox => never,
+        never = upkeep::run(plan, signals) => never,
+    }
+}
+
+/// Returns a page of the newest state, which includes all events below `next`.
+async fn present(plan: &Plan<'_>, next: u64) -> Result<Page, Halt> {
+    let any = Query::Spaces(Range::of(TABLES)).limited(1);
+    recent::page(plan, &any, next, false).await
+}
+
+/// Returns the names of our key according to most members, if it has any.
+async fn own_signer(plan: &Plan<'_>) -> Option<SignerEntry> {
+    let key = plan.ledger.keyring.as_ref()?.client().public();
+    let members = &plan.ledger.members;
+    let lists = members.ask_most(|api, limit| async move { api.signers(limit).await });
+    let lists = lists.await;
+    let entries = Vec::from_iter(lists.iter().flatten().filter_map(|it| it.entry_of(&key)));
+    let votes = |entry: &&&SignerEntry| entries.iter().filter(|it| it.name == entry.name).count();
+    entries.iter().max_by_key(votes).map(|it| (*it).clone())
+}
+
+/// Returns why one value or request cannot be handled, or fails if `error` is not about it.
+fn problem_of(error: ConfidentialError) -> Result<String, Halt> {
+    let ConfidentialError::Client(error) = error else {
+        return Ok(plain(&error.to_string()));
+    };
+    if let ClientError::Refused { problem } = &error
+        && !problem.passes()
+        && !error.is_access_denied()
+    {
+        return Ok(plain(&problem.message));
+    }
+    if matches!(error, ClientError::TooLong { .. } | ClientError::Conflict) {
+        return Ok(error.to_string());
+    }
+    Err(error.into())
+}

@@ -1,0 +1,395 @@
+//! The outbox, which executes each committed request exactly once. This module settles requests,
+//! and `sender` signs them.
+//!
+//! A record of what was signed would not survive a failover or a restore, so nothing relies on one.
+//! The ledger executes a key's sequence number at most once until its expiry, and never later.
+//!
+//! Invariants:
+//! - A request's sequence number follows from its id and content, so every attempt has the same.
+//! - Only a verified event settles a request, in the commit that also saves the position.
+//! - An attempt expires at the first end of a [window](window) above the saved height, which is
+//!   read in the same snapshot as the pending request.
+//!
+//! Two attempts therefore either have the same expiry, so that the ledger executes only one, or the
+//! later was signed after the earlier had expired without an event. That holds for any processes
+//! and any copies of the database. If events have been pruned, pending requests become `unknown`.
+//!
+//! The ledger does not recognise a duplicate that another key has signed. After a change of keys,
+//! pending requests therefore wait behind a *fence*, which is the last expiry of the old key.
+
+mod request;
+mod sender;
+mod uploader;
+mod window;
+
+use std::collections::BTreeMap;
+use std::mem;
+
+use consortium_api::{DetailedEvent, Encoding, Event, Wait};
+use consortium_application::records::{
+    Code, Operation, Records, code_name, digest_in, without_epoch,
+};
+use consortium_application::{Application, kv};
+use consortium_client::Page;
+use consortium_client::blocks::Genesis;
+use consortium_client::confidential::Keyring;
+use tokio_postgres::Client;
+use tokio_postgres::types::Type;
+
+use self::request::{empty_operation, transaction_of};
+pub(super) use self::sender::send;
+pub(super) use self::uploader::upload;
+use self::window::Window;
+use crate::Halt;
+use crate::apply::Plan;
+use crate::apply::state::has_table;
+use crate::halt::plain;
+
+/// The lowest bits of a sequence number, which count how often the request was encrypted again.
+const ATTEMPT_MASK: u64 = 3;
+/// The number of outcomes at which they are committed without waiting for more.
+const OUTCOMES_MAX: usize = 8192;
+
+const SETTLE: &str = "
+    INSERT INTO consortium.requests AS r (sequence, number, state, attempt, code, message, height,
+        expiry, executed, settled_at)
+    SELECT sequence, 0, state, attempt, code, message, height, expiry, executed,
+        CASE WHEN state <> 'pending' THEN now() END
+    FROM unnest($1, $2, $3, $4, $5, $6, $7, $8)
+        u(sequence, state, attempt, code, message, height, expiry, executed)
+    ON CONFLICT (sequence) DO UPDATE SET state = excluded.state, attempt = excluded.attempt,
+        code = CASE WHEN excluded.code = 'refused' THEN coalesce(r.code, excluded.code)
+            WHEN excluded.code = 'unmet' AND r.operation = 'cas' THEN 'mismatch'
+            ELSE excluded.code END,
+        message = CASE WHEN excluded.code = 'refused' AND r.code IS NOT NULL THEN r.message
+            ELSE excluded.message END,
+        height = excluded.height, expiry = excluded.expiry, executed = excluded.executed,
+        settled_at = excluded.settled_at,
+        value = CASE WHEN excluded.settled_at IS NULL THEN r.value END,
+        arguments = CASE WHEN excluded.settled_at IS NULL THEN r.arguments END,
+        seed = CASE WHEN excluded.settled_at IS NULL THEN r.seed END";
+const DOUBT: &str = "UPDATE consortium.requests SET state = 'unknown', code = NULL, message = $1,
+        expiry = $2
+    WHERE state = 'pending' AND settled_at IS NULL AND id IS NOT NULL AND executed IS NULL
+        AND ($3 IS NULL OR sequence = ANY ($3))";
+const PRUNED: &str = "the blocks that would show the outcome are no longer available";
+const OTHER_KEY: &str = "a key that this database does not know has used the request's number";
+
+/// What an event says about a request.
+struct Outcome {
+    state: &'static str,
+    attempt: u64,
+    code: Option<&'static str>,
+    message: Option<String>,
+    height: u64,
+    /// The operation, if it has forgettable values that must still be uploaded.
+    executed: Option<Vec<u8>>,
+}
+
+/// The position of the outbox, with the outcomes that have not been written yet.
+pub(super) struct Outbox {
+    next: u64,
+    /// All events of the blocks up to this height have been processed.
+    height: u64,
+    saved_height: u64,
+    window: Window,
+    /// The bits by which most other transactions of our key can be told from requests.
+    tag: u64,
+    key: Vec<u8>,
+    former_keys: Vec<Vec<u8>>,
+    former_until: u64,
+    /// The name of our key, such as `alice/erp`.
+    name: Option<String>,
+    outcomes: BTreeMap<i64, Outcome>,
+    /// The requests that another key with our name has signed.
+    doubtful: Vec<i64>,
+    has_gap: bool,
+    has_uploads: bool,
+}
+
+impl Outbox {
+    /// Creates or loads the outbox. Returns `None` if it does not exist and is not wanted.
+    pub(super) async fn open(
+        plan: &Plan<'_>,
+        client: &Client,
+        now: &Page,
+        name: Option<String>,
+    ) -> Result<Option<Self>, Halt> {
+        let keyring = plan.ledger.keyring.as_ref().filter(|_| plan.sql.has_outbox);
+        let (rules, exists) = (&plan.ledger.rules, has_table(client, "outbox").await?);
+        let genesis = genesis(plan)?;
+        let window = Window::of(genesis.parameters.expiry_blocks_max);
+        let chain = rules.chain().to_string();
+        match keyring {
+            _ if exists => {}
+            Some(keyring) => create(client, keyring, &chain, now, window).await?,
+            None => return Ok(None),
+        }
+        let mut outbox = Self::load(client, name).await?;
+        // What was signed for another ledger cannot execute here, but may have executed there.
+        let adopt = "WITH changed AS (
+                UPDATE consortium.outbox SET chain = $1, window_blocks = $2, fence = 0,
+                    former_until = 0 WHERE chain <> $1 RETURNING 1),
+            freed AS (UPDATE consortium.requests SET expiry = 0,
+                height = CASE WHEN executed IS NULL THEN height ELSE 0 END
+                WHERE EXISTS (TABLE changed))
+            TABLE changed";
+        let blocks = window.0.cast_signed();
+        let values = [(&chain as _, Type::TEXT), (&blocks as _, Type::INT8)];
+        if client.execute_typed(adopt, &values).await? > 0 {
+            (outbox.window, outbox.former_until) = (window, 0);
+            outbox.skip_to(now);
+            outbox.write(client).await?;
+        }
+        if let Some(keyring) =
+            keyring.filter(|it| it.client().public().as_bytes()[..] != outbox.key)
+        {
+            outbox.change_key(client, keyring).await?;
+        }
+        Ok(Some(outbox))
+    }
+
+    async fn load(client: &Client, name: Option<String>) -> Result<Self, Halt> {
+        let ask = "SELECT next, height, window_blocks, get_byte(uuid_send(identity), 0)::bigint,
+            former_until, key, former_keys FROM consortium.outbox";
+        let row = client.query_typed_one(ask, &[]).await?;
+        let number = |index: usize| row.get::<_, i64>(index).cast_unsigned();
+        Ok(Self {
+            next: number(0),
+            height: number(1),
+            saved_height: number(1),
+            window: Window(number(2)),
+            tag: number(3),
+            former_until: number(4),
+            key: row.get(5),
+            former_keys: row.get(6),
+            name,
+            outcomes: BTreeMap::new(),
+            doubtful: Vec::new(),
+            has_gap: false,
+            has_uploads: false,
+        })
+    }
+
+    async fn change_key(&mut self, client: &Client, keyring: &Keyring) -> Result<(), Halt> {
+        // The old key has signed nothing since we took the lock, so it saw no later height.
+        let end = self.window.end_after(make_block(keyring).await?);
+        if self.height >= self.former_until {
+            self.former_keys.clear();
+        }
+        let key = keyring.client().public().as_bytes().to_vec();
+        self.former_keys.push(mem::replace(&mut self.key, key));
+        self.former_until = end;
+        let update = "UPDATE consortium.outbox SET key = $1, former_keys = $2, former_until = $3,
+            fence = CASE WHEN EXISTS (SELECT FROM consortium.requests
+                WHERE settled_at IS NULL AND id IS NOT NULL) THEN $3 ELSE fence END";
+        let end = end.cast_signed();
+        let values = [
+            (&self.key as _, Type::BYTEA),
+            (&self.former_keys as _, Type::BYTEA_ARRAY),
+            (&end as _, Type::INT8),
+        ];
+        client.execute_typed(update, &values).await?;
+        Ok(())
+    }
+
+    pub(super) fn next(&self) -> u64 {
+        self.next
+    }
+
+    pub(super) fn is_full(&self) -> bool {
+        self.outcomes.len() + self.doubtful.len() >= OUTCOMES_MAX
+    }
+
+    /// Returns whether a request has begun to wait for its upload since the last call.
+    pub(super) fn take_uploads(&mut self) -> bool {
+        mem::take(&mut self.has_uploads)
+    }
+
+    /// Continues with the first event after the state of `now`.
+    pub(super) fn skip_to(&mut self, now: &Page) {
+        (self.next, self.height, self.has_gap) = (now.sequence, now.height.0, true);
+    }
+
+    /// Takes an event, and returns whether the sender or an application waits for its commit.
+    pub(super) fn take(&mut self, detailed: &DetailedEvent) -> bool {
+        let event = &detailed.event;
+        if event.sequence < self.next {
+            return false;
+        }
+        let height = event.height.0;
+        (self.next, self.height) = (
+            event.sequence + 1,
+            self.height.max(height.saturating_sub(1)),
+        );
+        let ends_window = height >= self.window.end_after(self.saved_height);
+        if (event.client_sequence >> 2) & 0xff != self.tag {
+            return ends_window;
+        }
+        let sequence = (event.client_sequence & !ATTEMPT_MASK).cast_signed();
+        let signer = &event.client.as_bytes()[..];
+        let is_former =
+            height <= self.former_until && self.former_keys.iter().any(|it| it == signer);
+        if signer == self.key || is_former {
+            let outcome = Outcome::of(event);
+            self.has_uploads |= outcome.executed.is_some();
+            self.outcomes.insert(sequence, outcome);
+        } else if self.name.is_some() && detailed.signer == self.name {
+            // The key was replaced twice since this copy of the database was made. A name has no
+            // proof, so the event cannot settle the request.
+            self.doubtful.push(sequence);
+        } else {
+            return ends_window;
+        }
+        true
+    }
+
+    /// Writes the outcomes and the position, and returns whether a request has changed.
+    pub(super) async fn write(&mut self, client: &Client) -> Result<bool, Halt> {
+        let mut has_changed = !self.outcomes.is_empty();
+        if has_changed {
+            settle(client, &mem::take(&mut self.outcomes), self.window).await?;
+        }
+        let doubtful = mem::take(&mut self.doubtful);
+        let doubts = [
+            (!doubtful.is_empty()).then_some((OTHER_KEY, Some(doubtful))),
+            mem::take(&mut self.has_gap).then_some((PRUNED, None)),
+        ];
+        let expiry = self.window.end_after(self.height).cast_signed();
+        for (why, sequences) in doubts.into_iter().flatten() {
+            let values = [
+                (&why as _, Type::TEXT),
+                (&expiry as _, Type::INT8),
+                (&sequences as _, Type::INT8_ARRAY),
+            ];
+            has_changed |= client.execute_typed(DOUBT, &values).await? > 0;
+        }
+        let save = "UPDATE consortium.outbox SET next = $1, height = $2";
+        let (next, height) = (self.next.cast_signed(), self.height.cast_signed());
+        let values = [(&next as _, Type::INT8), (&height as _, Type::INT8)];
+        client.execute_typed(save, &values).await?;
+        self.saved_height = self.height;
+        Ok(has_changed)
+    }
+}
+
+impl Outcome {
+    fn of(event: &Event) -> Self {
+        let json = &event.operation;
+        let operation = match json.get("bytes").unwrap_or(json).as_str() {
+            Some(digits) => Encoding::Hex.read(digits),
+            None => Records::new().operation_from_json(json).ok(),
+        };
+        let (operation, code) = (operation.unwrap_or_default(), event.result.code);
+        let is_agreement = Operation::has_agreement_tag(&operation);
+        // An acceptance repeats what the proposer has encrypted and uploaded.
+        let is_acceptance =
+            is_agreement && matches!(Operation::from_bytes(&operation), Ok(Operation::Accept(..)));
+        let result = event.result.encoding.read(&event.result.value);
+        let text = plain(&String::from_utf8_lossy(&result.unwrap_or_default()));
+        let mut outcome = Self {
+            state: "rejected",
+            attempt: event.client_sequence & ATTEMPT_MASK,
+            code: None,
+            message: None,
+            height: event.height.0,
+            executed: None,
+        };
+        if operation == empty_operation() {
+            outcome.code = Some("refused");
+            outcome.message = Some("apply has refused to send the request".into());
+        } else if code == 0 {
+            let changes = transaction_of(&operation).changes;
+            let mut values = changes.iter().filter_map(|(_, value)| value.as_ref());
+            let has_upload = values.any(|it| digest_in(without_epoch(it)).is_some());
+            outcome.executed = (has_upload && !is_acceptance).then_some(operation);
+            outcome.state = outcome.executed.as_ref().map_or("executed", |_| "pending");
+            outcome.message = (is_agreement && !text.is_empty()).then_some(text);
+        } else if code == Code::StaleEpoch as u16
+            && outcome.attempt < ATTEMPT_MASK
+            && !is_acceptance
+        {
+            (outcome.state, outcome.attempt) = ("pending", outcome.attempt + 1);
+        } else {
+            outcome.code = Some(code_name(code).unwrap_or("other"));
+            outcome.message = Some(match kv::Code::try_from(code) {
+                Ok(kv::Code::Absent) => "the key does not exist".into(),
+                Ok(kv::Code::Mismatch) => "the key does not have the expected value".into(),
+                Ok(_) | Err(_) => text,
+            });
+        }
+        outcome
+    }
+}
+
+async fn settle(
+    client: &Client,
+    outcomes: &BTreeMap<i64, Outcome>,
+    window: Window,
+) -> Result<(), Halt> {
+    let all = || outcomes.values();
+    let sequences = Vec::from_iter(outcomes.keys());
+    let states = Vec::from_iter(all().map(|it| it.state));
+    let attempts = Vec::from_iter(all().map(|it| it.attempt.cast_signed()));
+    let codes = Vec::from_iter(all().map(|it| it.code));
+    let messages = Vec::from_iter(all().map(|it| &it.message));
+    let heights = Vec::from_iter(all().map(|it| it.height.cast_signed()));
+    let expiries = all().map(|it| window.end_after(it.height.saturating_sub(1)));
+    let expiries = Vec::from_iter(expiries.map(u64::cast_signed));
+    let executed = Vec::from_iter(all().map(|it| &it.executed));
+    let values = [
+        (&sequences as _, Type::INT8_ARRAY),
+        (&states as _, Type::TEXT_ARRAY),
+        (&attempts as _, Type::INT8_ARRAY),
+        (&codes as _, Type::TEXT_ARRAY),
+        (&messages as _, Type::TEXT_ARRAY),
+        (&heights as _, Type::INT8_ARRAY),
+        (&expiries as _, Type::INT8_ARRAY),
+        (&executed as _, Type::BYTEA_ARRAY),
+    ];
+    client.execute_typed(SETTLE, &values).await?;
+    Ok(())
+}
+
+/// Creates the outbox at the state of `now`. Its identity is new, so no earlier event concerns it.
+async fn create(
+    client: &Client,
+    keyring: &Keyring,
+    chain: &str,
+    now: &Page,
+    window: Window,
+) -> Result<(), Halt> {
+    client.batch_execute(include_str!("setup.sql")).await?;
+    let insert = "INSERT INTO consortium.outbox (chain, next, height, window_blocks, key)
+        VALUES ($1, $2, $3, $4, $5)";
+    let [next, height, blocks] = [now.sequence, now.height.0, window.0].map(u64::cast_signed);
+    let key = keyring.client().public().as_bytes().to_vec();
+    let values = [
+        (&chain as _, Type::TEXT),
+        (&next as _, Type::INT8),
+        (&height as _, Type::INT8),
+        (&blocks as _, Type::INT8),
+        (&key as _, Type::BYTEA),
+    ];
+    client.execute_typed(insert, &values).await?;
+    Ok(())
+}
+
+fn genesis<'a>(plan: &'a Plan<'_>) -> Result<&'a Genesis, Halt> {
+    let none = || {
+        Halt::stop(
+            "the outbox needs the genesis file",
+            "name it with --genesis",
+        )
+    };
+    plan.ledger.rules.genesis().ok_or_else(none)
+}
+
+/// Executes an empty transaction, and returns its height. No member can have lowered that, and the
+/// keyring's later reads include it.
+async fn make_block(keyring: &Keyring) -> Result<u64, Halt> {
+    let submitted = keyring.client().submit(empty_operation(), Wait::Durable);
+    let height = submitted.await?.height;
+    keyring.include(height);
+    Ok(height.0)
+}

@@ -1,0 +1,212 @@
+//! Turns a row of the outbox into the operation that it asks for.
+
+use bytes::Bytes;
+use consortium_api::Encoding;
+use consortium_application::records::{
+    Condition, KEYS_MAX, Operation, Proposal, Query, Records, Transaction,
+};
+use consortium_application::{Application, kv};
+use consortium_client::ClientError;
+use consortium_client::confidential::{ConfidentialError, Keyring};
+use consortium_crypto::Digest;
+use serde::Deserialize;
+use serde_json::{Value, json};
+use tokio_postgres::Row;
+
+use crate::apply::sql::problem_of;
+use crate::compare::State;
+use crate::halt::plain;
+use crate::{Halt, Ledger};
+
+/// The columns of `consortium.requests` that [`Request::of`] reads.
+pub(super) const COLUMNS: &str =
+    "sequence, attempt, operation, r.key, value, arguments::text, uuid_send(seed)";
+
+/// A pending request.
+pub(super) struct Request {
+    pub(super) sequence: i64,
+    pub(super) attempt: i64,
+    operation: String,
+    key: Option<String>,
+    value: Option<Vec<u8>>,
+    arguments: Option<String>,
+    /// The secret from which its salts and nonces are derived.
+    pub(super) seed: Vec<u8>,
+}
+
+/// The column `arguments`, which the functions in `setup.sql` write.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Arguments {
+    /// The expected value of a `cas`, in hex.
+    old: Option<String>,
+    transaction: Option<Value>,
+    parties: Vec<String>,
+    seconds: i64,
+    agreement: String,
+}
+
+/// Why a request is not sent.
+#[derive(Clone, Debug)]
+pub(super) struct Refusal {
+    pub(super) code: String,
+    pub(super) message: String,
+}
+
+/// The reason why a request has no operation now.
+pub(super) enum Unsent {
+    Refused(Refusal),
+    Failed(Halt),
+}
+
+impl From<ConfidentialError> for Unsent {
+    fn from(error: ConfidentialError) -> Self {
+        let code = match &error {
+            ConfidentialError::Client(ClientError::Refused { problem }) => plain(&problem.code),
+            ConfidentialError::Client(_) | ConfidentialError::Invalid { .. } => "invalid".into(),
+            ConfidentialError::NoSpace { .. } => "no_space".into(),
+            ConfidentialError::NotReader { .. } | _ => "confidential".into(),
+        };
+        match problem_of(error) {
+            Ok(message) => Self::Refused(Refusal { code, message }),
+            Err(halt) => Self::Failed(halt),
+        }
+    }
+}
+
+fn refused(code: &str, why: impl ToString) -> Unsent {
+    Unsent::Refused(Refusal {
+        code: code.into(),
+        message: plain(&why.to_string()),
+    })
+}
+
+fn invalid(why: impl ToString) -> Unsent {
+    refused("invalid", why)
+}
+
+impl Request {
+    pub(super) fn of(row: &Row) -> Self {
+        Self {
+            sequence: row.get(0),
+            attempt: row.get(1),
+            operation: row.get(2),
+            key: row.get(3),
+            value: row.get(4),
+            arguments: row.get(5),
+            seed: row.get::<_, Option<_>>(6).unwrap_or_default(),
+        }
+    }
+
+    /// Returns the sequence number of the current attempt.
+    pub(super) fn name(&self) -> i64 {
+        self.sequence | self.attempt
+    }
+
+    /// Returns the operation, which has yet to be encrypted. An acceptance looks its agreement up
+    /// in a state of at least the height `floor`.
+    pub(super) async fn operation(
+        &self,
+        ledger: &Ledger,
+        keyring: &Keyring,
+        floor: u64,
+    ) -> Result<Bytes, Unsent> {
+        let arguments = self.arguments.as_deref().map(serde_json::from_str);
+        let arguments: Arguments = arguments.transpose().map_err(invalid)?.unwrap_or_default();
+        let key = self.key.as_deref().unwrap_or_default().as_bytes();
+        let value = self.value.as_deref().unwrap_or_default();
+        let simple = |operation: kv::Operation<'_>| operation.to_bytes().map_err(invalid);
+        let whole = |operation: Operation| operation.to_bytes().map_err(invalid);
+        let bytes = match &self.operation[..] {
+            "put" => simple(kv::Operation::Put { key, value }),
+            "delete" => simple(kv::Operation::Delete { key }),
+            "cas" => {
+                let old = arguments.old.and_then(|it| Encoding::Hex.read(&it));
+                let (old, new) = (old.as_deref(), value);
+                simple(kv::Operation::CompareAndSet { key, old, new })
+            }
+            "transact" => whole(Operation::Transact(arguments.transaction(key, value)?)),
+            "propose" => {
+                let parties = arguments.parties.iter().map(|it| it.parse());
+                let parties = parties.collect::<Result<_, _>>().map_err(invalid)?;
+                let seconds = u32::try_from(arguments.seconds).unwrap_or_default();
+                let all = arguments.transaction(key, value)?;
+                whole(Operation::Propose(Proposal::new(parties, seconds, all)))
+            }
+            "accept" => {
+                let acceptance = accept(ledger, keyring, arguments.agreement()?, floor);
+                whole(Box::pin(acceptance).await?)
+            }
+            "reject" => whole(Operation::Reject(arguments.agreement()?)),
+            other => Err(invalid(format!("this release cannot send a '{other}'"))),
+        };
+        bytes.map(Bytes::from)
+    }
+}
+
+impl Arguments {
+    /// Returns the transaction, which is a put of `key` and `value` unless one was given.
+    fn transaction(&self, key: &[u8], value: &[u8]) -> Result<Transaction, Unsent> {
+        let Some(given) = &self.transaction else {
+            return Ok(Transaction::default().put(key.to_vec(), value.to_vec()));
+        };
+        let bytes = Records::new().operation_from_json(&json!({ "transact": given }));
+        let all = transaction_of(&bytes.map_err(invalid)?);
+        if (1..=KEYS_MAX).contains(&(all.conditions.len() + all.changes.len())) {
+            return Ok(all);
+        }
+        Err(invalid(format!(
+            "a transaction must have 1 to {KEYS_MAX} conditions and changes"
+        )))
+    }
+
+    fn agreement(&self) -> Result<Digest, Unsent> {
+        let malformed = |_| invalid("the id of an agreement has 64 hex digits");
+        self.agreement.parse().map_err(malformed)
+    }
+}
+
+/// Returns the acceptance of an agreement, after the same checks as in `Keyring::accept`.
+async fn accept(
+    ledger: &Ledger,
+    keyring: &Keyring,
+    id: Digest,
+    floor: u64,
+) -> Result<Operation, Unsent> {
+    let page = ledger
+        .page(&Query::Agreement(id), State::Since(floor))
+        .await;
+    let found = page.map_err(Unsent::Failed)?.answer.agreements.pop();
+    let agreement = found.ok_or_else(|| refused("agreement", "no agreement has this id"))?;
+    let opened = keyring.open_transaction(&agreement.transaction, &agreement.proposer.client);
+    keyring.check_spaces(&opened.await?).await?;
+    if agreement.closed_by.is_none() {
+        keyring.secure_values(&agreement).await?;
+    }
+    Ok(Operation::Accept(id, agreement.transaction))
+}
+
+/// Returns the operation that changes nothing. Under a request's sequence number, it takes the
+/// place of that request, so that no earlier attempt can execute afterwards.
+pub(super) fn empty_operation() -> Bytes {
+    let bytes = Operation::Transact(Transaction::default()).to_bytes();
+    bytes.expect("an empty transaction must encode").into()
+}
+
+/// Returns the conditions and changes of any operation.
+pub(super) fn transaction_of(operation: &[u8]) -> Transaction {
+    let (all, copy) = (Transaction::default(), Bytes::copy_from_slice);
+    match kv::Operation::from_bytes(operation) {
+        Ok(kv::Operation::Put { key, value }) => all.put(copy(key), copy(value)),
+        Ok(kv::Operation::Delete { key }) => all.delete(copy(key)),
+        Ok(kv::Operation::CompareAndSet { key, old, new }) => {
+            let condition = old.map_or(Condition::Absent, |old| Condition::Value(copy(old)));
+            all.only_if(copy(key), condition).put(copy(key), copy(new))
+        }
+        Ok(kv::Operation::Get { .. } | kv::Operation::Raw { .. }) | Err(_) => {
+            let decoded = Operation::from_bytes(operation).ok();
+            let found = decoded.as_ref().and_then(Operation::transaction);
+            found.cloned().unwrap_or(all)
+        }
+    }
+}

@@ -1,0 +1,359 @@
+//! Signs and sends the pending requests in order, one group at a time.
+//!
+//! The members' responses only tell the sender when to go on. It forgets them at any error, because
+//! sending a request again is harmless.
+//!
+//! The ledger keeps the order within a group, and a group follows only once all earlier requests
+//! have a proved result. Only a request that must be encrypted again can be overtaken, so a group
+//! never has two requests for one confidential key.
+//!
+//! A request that cannot be sent is not simply marked as rejected, because a faulty member may hold
+//! an earlier attempt. An empty operation is sent under its number instead.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
+use std::mem;
+use std::time::Duration;
+
+use bytes::Bytes;
+use consortium_application::records::{Code, Condition};
+use consortium_client::ClientError;
+use consortium_client::blocks::{GROUP_TRANSACTIONS_MAX, Transaction};
+use consortium_client::committee::Height;
+use consortium_client::confidential::{Keyring, private_keys};
+use tokio::time::sleep;
+use tokio_postgres::types::Type;
+
+use super::request::{COLUMNS, Refusal, Request, Unsent, empty_operation, transaction_of};
+use super::window::Window;
+use super::{ATTEMPT_MASK, genesis, make_block};
+use crate::Halt;
+use crate::apply::Plan;
+use crate::apply::rows::BATCH_BYTES_MAX;
+use crate::apply::sql::{Signals, present, upkeep};
+use crate::connect::{Access, Session, session};
+use crate::halt::plain;
+
+/// The table of requests grows and empties faster than its statistics follow.
+const SETTINGS: &str = "SET synchronous_commit = off; SET enable_seqscan = off;
+    SET enable_bitmapscan = off; LISTEN consortium_outbox";
+/// How many requests may be sent before the first of them is settled.
+const UNSETTLED_MAX: usize = 16_384;
+/// How many requests are read at once.
+const BATCH_MAX: usize = 4096;
+/// The interval at which the outbox is read without a notification.
+const POLL: Duration = Duration::from_secs(1);
+/// The interval at which a slow response is compared with the outbox, which may know the outcome.
+const RECHECK: Duration = Duration::from_millis(250);
+/// What a group's encoding adds to each operation, with room for the group's own count.
+const TRANSACTION_BYTES: usize = 32;
+
+/// What the sender waits for before it reads the outbox again.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Next {
+    Nothing,
+    Requests,
+    Events,
+}
+
+struct Sender<'a> {
+    plan: &'a Plan<'a>,
+    keyring: &'a Keyring,
+    client: Session,
+    group_bytes_max: usize,
+    /// The lowest height at which agreements are looked up.
+    floor: u64,
+    expiry: u64,
+    /// A certified height and the number of events up to it, which the outbox may not have reached.
+    tip: Option<(u64, u64)>,
+    /// The attempts that have executed, but are not settled yet.
+    executed: BTreeSet<i64>,
+    /// The attempts in a group that the members have refused, which are now sent one by one, with
+    /// the reason once it is known to concern the attempt itself.
+    suspects: BTreeMap<i64, Option<Refusal>>,
+    /// Whether the keyring has seen a block that was made after the current requests were read.
+    is_fresh: bool,
+}
+
+/// Transactions that will share one signature.
+#[derive(Default)]
+struct Group {
+    transactions: Vec<Transaction>,
+    bytes: usize,
+    private_keys: BTreeSet<Bytes>,
+}
+
+/// Sends requests for ever.
+pub(in crate::apply::sql) async fn send(plan: &Plan<'_>, signals: &Signals) -> Infallible {
+    let round = async || {
+        let mut sender = Sender::open(plan).await?;
+        loop {
+            let next = sender.step().await?;
+            if next == Next::Requests {
+                signals.trouble.take();
+            }
+            if next != Next::Nothing {
+                tokio::select! {
+                    () = sender.client.notified(), if next == Next::Requests => {}
+                    () = signals.sender.notified(), if next == Next::Events => {}
+                    () = sleep(POLL) => {}
+                }
+            }
+        }
+    };
+    let on_error = |why: String| {
+        plan.report.note(&format!("the outbox waits: {why}"));
+        signals.trouble.replace(Some(why));
+    };
+    upkeep::repeat(round, on_error).await
+}
+
+impl<'a> Sender<'a> {
+    async fn open(plan: &'a Plan<'a>) -> Result<Self, Halt> {
+        let client = session(&plan.address, Access::Write).await?;
+        client.batch_execute(SETTINGS).await?;
+        Ok(Self {
+            plan,
+            keyring: plan.ledger.keyring()?,
+            client,
+            group_bytes_max: genesis(plan)?.parameters.bounds().group_bytes_max(),
+            floor: 0,
+            expiry: 0,
+            tip: None,
+            executed: BTreeSet::new(),
+            suspects: BTreeMap::new(),
+            is_fresh: false,
+        })
+    }
+
+    async fn step(&mut self) -> Result<Next, Halt> {
+        let (sequences, is_waiting) = self.choose().await?;
+        if sequences.is_empty() {
+            let is_full = self.executed.len() >= UNSETTLED_MAX;
+            return Ok(if is_full {
+                Next::Events
+            } else {
+                Next::Requests
+            });
+        }
+        // One statement has one snapshot, on which the choice of the expiry relies.
+        let ask = format!(
+            "SELECT {COLUMNS}, next, o.height, window_blocks, fence, o.key AS signer, chain
+            FROM consortium.requests r, consortium.outbox o
+            WHERE sequence = ANY ($1) AND state || '' = 'pending' AND executed IS NULL
+            ORDER BY number"
+        );
+        let values = [(&sequences as _, Type::INT8_ARRAY)];
+        let rows = self.client.query_typed(&ask, &values).await?;
+        let Some(first) = rows.first() else {
+            return Ok(Next::Nothing);
+        };
+        // After a failover, this session can reach a database that the writer has not opened yet.
+        if first.get::<_, &[u8]>("signer") != self.keyring.client().public().as_bytes()
+            || first.get::<_, &str>("chain") != self.plan.ledger.rules.chain().to_string()
+        {
+            return Err(Halt::passing("the outbox has another key or ledger"));
+        }
+        let number = |name: &str| first.get::<_, i64>(name).cast_unsigned();
+        let passed = self.tip.filter(|(_, events)| *events <= number("next"));
+        let height = number("height").max(passed.map_or(0, |(height, _)| height));
+        let expiry = Window(number("window_blocks")).end_after(height);
+        self.floor = self.floor.max(height);
+        if mem::replace(&mut self.expiry, expiry) != expiry && !self.executed.is_empty() {
+            self.executed.clear();
+            return Ok(Next::Nothing);
+        }
+        if height < number("fence") {
+            let note = "the outbox waits until the signatures of its previous key have expired";
+            self.plan.report.note(note);
+            while make_block(self.keyring).await? <= number("fence") {}
+            return Ok(Next::Events);
+        }
+        if self.tip.is_some_and(|(height, _)| height >= expiry) {
+            return Ok(Next::Events);
+        }
+        let requests = Vec::from_iter(rows.iter().map(Request::of));
+        self.send(&requests, is_waiting).await
+    }
+
+    /// Returns the oldest requests that have not executed, and whether others are still unsettled.
+    async fn choose(&mut self) -> Result<(Vec<i64>, bool), Halt> {
+        let ask = "SELECT sequence | attempt, executed IS NOT NULL,
+                coalesce(octet_length(value), 0) + coalesce(octet_length(arguments::text), 0)
+            FROM consortium.requests WHERE state = 'pending' AND settled_at IS NULL
+                AND id IS NOT NULL ORDER BY number LIMIT $1";
+        let limit = UNSETTLED_MAX.min(self.executed.len() + BATCH_MAX) as i64;
+        let rows = self
+            .client
+            .query_typed(ask, &[(&limit, Type::INT8)])
+            .await?;
+        let (before, mut chosen, mut bytes) = (mem::take(&mut self.executed), Vec::new(), 0);
+        for row in &rows {
+            let name = row.get(0);
+            if row.get(1) || before.contains(&name) {
+                self.executed.insert(name);
+            } else if chosen.len() < BATCH_MAX && bytes < BATCH_BYTES_MAX {
+                bytes += row.get::<_, i32>(2) as usize;
+                chosen.push(name & !ATTEMPT_MASK.cast_signed());
+            }
+        }
+        if rows.is_empty() {
+            self.suspects.clear();
+        }
+        Ok((chosen, !self.executed.is_empty()))
+    }
+
+    async fn send(&mut self, requests: &[Request], mut is_waiting: bool) -> Result<Next, Halt> {
+        self.keyring.client().expire_spaces();
+        if requests.iter().any(|it| it.attempt > 0) {
+            self.keyring.expire();
+        }
+        self.is_fresh = false;
+        let mut group = Group::default();
+        for request in requests {
+            let (operation, reads_state) = self.prepare(request).await?;
+            if reads_state && is_waiting {
+                let next = self.submit(group).await?;
+                return Ok(next.unwrap_or(Next::Events));
+            }
+            let keys = private_keys(&operation);
+            let bytes = TRANSACTION_BYTES + operation.len();
+            let is_suspect = |name: i64| self.suspects.contains_key(&name);
+            let last = group.transactions.last();
+            if (group.transactions.len() == GROUP_TRANSACTIONS_MAX
+                || group.bytes + bytes > self.group_bytes_max
+                || keys.iter().any(|it| group.private_keys.contains(it))
+                || is_suspect(request.name())
+                || last.is_some_and(|it| is_suspect(it.sequence.cast_signed())))
+                && let Some(next) = self.submit(mem::take(&mut group)).await?
+            {
+                return Ok(next);
+            }
+            group.bytes += bytes;
+            group.private_keys.extend(keys);
+            group.transactions.push(Transaction {
+                sequence: request.name().cast_unsigned(),
+                expiry: Height(self.expiry),
+                operation,
+            });
+            is_waiting = true;
+        }
+        Ok(self.submit(group).await?.unwrap_or(Next::Nothing))
+    }
+
+    /// Returns the bytes to sign, and whether they depend on a value that was read from the ledger.
+    async fn prepare(&mut self, request: &Request) -> Result<(Bytes, bool), Halt> {
+        let mut refusal = self.suspects.get(&request.name()).cloned().flatten();
+        while refusal.is_none() {
+            match self.try_to_prepare(request).await {
+                Ok(prepared) => return Ok(prepared),
+                Err(Unsent::Failed(halt)) => return Err(halt),
+                Err(Unsent::Refused(why)) if self.is_fresh => refusal = Some(why),
+                // The reason may be that a member lags, or shows an old state on purpose.
+                Err(Unsent::Refused(_)) => self.refresh().await?,
+            }
+        }
+        let (code, message) = refusal.map(|it| (it.code, it.message)).unzip();
+        let note = "UPDATE consortium.requests SET code = $2, message = $3
+            WHERE sequence = $1 AND state || '' = 'pending' AND executed IS NULL";
+        let values = [
+            (&request.sequence as _, Type::INT8),
+            (&code as _, Type::TEXT),
+            (&message as _, Type::TEXT),
+        ];
+        self.client.execute_typed(note, &values).await?;
+        Ok((empty_operation(), false))
+    }
+
+    async fn try_to_prepare(&self, request: &Request) -> Result<(Bytes, bool), Unsent> {
+        let plain = request.operation(&self.plan.ledger, self.keyring, self.floor);
+        let plain = plain.await?;
+        let prepared = self.keyring.prepare(plain.clone(), &request.seed).await?;
+        // The client itself compares a value that the members cannot see.
+        let compares = |(_, it): &(Bytes, Condition)| matches!(it, Condition::Value(_));
+        let reads_state =
+            prepared != plain && transaction_of(&plain).conditions.iter().any(compares);
+        Ok((prepared, reads_state))
+    }
+
+    /// Makes later reads show a state from after the current requests were committed.
+    async fn refresh(&mut self) -> Result<(), Halt> {
+        self.floor = make_block(self.keyring).await?;
+        self.keyring.expire();
+        self.keyring.client().expire_spaces();
+        self.is_fresh = true;
+        Ok(())
+    }
+
+    /// Sends `group`. Returns `None` if all of it has executed, so that the next one may follow.
+    async fn submit(&mut self, group: Group) -> Result<Option<Next>, Halt> {
+        let names = group
+            .transactions
+            .iter()
+            .map(|it| it.sequence.cast_signed());
+        let names = Vec::from_iter(names);
+        if names.is_empty() {
+            return Ok(None);
+        }
+        let results = tokio::select! {
+            results = self.keyring.submit_prepared(&group.transactions) => results,
+            settled = self.until_settled(&names) => return settled.map(|()| Some(Next::Nothing)),
+        };
+        let (mut next, mut is_refused, mut is_expired) = (None, false, false);
+        for (name, result) in names.iter().zip(results) {
+            let problem = match result {
+                Ok(it)
+                    if (it.result.as_ref())
+                        .is_some_and(|it| it.code != Code::StaleEpoch as u16) =>
+                {
+                    self.executed.insert(*name);
+                    self.suspects.remove(name);
+                    continue;
+                }
+                // The event will show what to do, or which other attempt has executed.
+                Ok(_) | Err(ClientError::Conflict) => None,
+                Err(ClientError::Refused { problem }) => Some(problem),
+                Err(error) => return Err(error.into()),
+            };
+            next = Some(Next::Events);
+            match problem {
+                Some(problem) if problem.code == "expired" => is_expired = true,
+                Some(problem) if matches!(problem.status, 400 | 403 | 413 | 422) => {
+                    is_refused = true;
+                    let is_alone = names.len() == 1 && self.suspects.contains_key(name);
+                    let (code, message) = (plain(&problem.code), plain(&problem.message));
+                    let refusal = is_alone.then_some(Refusal { code, message });
+                    self.suspects.insert(*name, refusal);
+                }
+                Some(problem) => return Err(ClientError::Refused { problem }.into()),
+                None => {}
+            }
+        }
+        if is_expired {
+            // No event shows that a window has ended if its last block is the newest one.
+            let tip = present(self.plan, 0).await?;
+            let known = self.tip.replace((tip.height.0, tip.sequence));
+            next = next.filter(|_| known == self.tip).or(Some(Next::Nothing));
+        } else if is_refused {
+            // This fails if the members refuse our key as such, which must not reject a request.
+            self.refresh().await?;
+            next = Some(Next::Nothing);
+        }
+        Ok(next)
+    }
+
+    /// Returns once none of the attempts `names` is pending any more. Members can be slow to prove
+    /// the result of a transaction that was first sent in another group.
+    async fn until_settled(&self, names: &[i64]) -> Result<(), Halt> {
+        let ask = "SELECT FROM consortium.requests r, unnest($1) name
+            WHERE sequence = name & ~3 AND attempt = name & 3 AND state || '' = 'pending'
+                AND executed IS NULL LIMIT 1";
+        loop {
+            sleep(RECHECK).await;
+            let values = [(&names as _, Type::INT8_ARRAY)];
+            if self.client.execute_typed(ask, &values).await? == 0 {
+                return Ok(());
+            }
+        }
+    }
+}

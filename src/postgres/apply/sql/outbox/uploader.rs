@@ -1,0 +1,93 @@
+//! Uploads the forgettable values of the requests that have executed, and then settles them.
+//!
+//! Members accept such a value only after its transaction. The request keeps its content and its
+//! seed until then, so any process can finish the upload after a crash.
+
+use std::convert::Infallible;
+use std::time::Duration;
+
+use consortium_application::records::{AgreementState, Query};
+use consortium_client::committee::Height;
+use consortium_client::confidential::Keyring;
+use futures_util::future::join_all;
+use tokio::time::timeout;
+use tokio_postgres::types::Type;
+use tokio_postgres::{Client, Row};
+
+use super::request::{COLUMNS, Request, Unsent};
+use crate::apply::Plan;
+use crate::apply::sql::Signals;
+use crate::compare::State;
+use crate::{Halt, Ledger};
+
+/// The pause before a failed upload is repeated, and between checks if nothing wakes the task.
+const PAUSE: Duration = Duration::from_secs(5);
+
+pub(in crate::apply::sql) async fn upload(
+    plan: &Plan<'_>,
+    signals: &Signals,
+    client: &Client,
+) -> Result<Infallible, Halt> {
+    let (ledger, keyring) = (&plan.ledger, plan.ledger.keyring()?);
+    let ask = format!(
+        "SELECT {COLUMNS}, executed, height, message FROM consortium.requests r
+        WHERE executed IS NOT NULL AND id IS NOT NULL ORDER BY number LIMIT 64"
+    );
+    let settle = "WITH done AS (UPDATE consortium.requests SET state = 'executed', code = $2,
+            message = coalesce($3, message), settled_at = now(), executed = NULL, value = NULL,
+            arguments = NULL, seed = NULL WHERE sequence = $1)
+        SELECT pg_notify('ledger', 'outbox')";
+    loop {
+        let rows = client.query_typed(&ask, &[]).await?;
+        let results = join_all(rows.iter().map(|row| upload_one(ledger, keyring, row))).await;
+        let mut has_settled = false;
+        for (row, result) in rows.iter().zip(results) {
+            let message = match result {
+                Ok(()) => None,
+                Err(Unsent::Refused(_)) => Some(
+                    "the ledger may lack a forgettable value, which could not be uploaded. Write \
+                     it again",
+                ),
+                Err(Unsent::Failed(halt)) => {
+                    let why = halt.into_text();
+                    plan.report.note(&why);
+                    signals.trouble.replace(Some(why));
+                    continue;
+                }
+            };
+            let (sequence, code) = (row.get::<_, i64>(0), message.map(|_| "undelivered"));
+            let values = [
+                (&sequence as _, Type::INT8),
+                (&code as _, Type::TEXT),
+                (&message as _, Type::TEXT),
+            ];
+            client.execute_typed(settle, &values).await?;
+            has_settled = true;
+        }
+        if has_settled {
+            signals.sender.notify_one();
+        } else {
+            let _woken = timeout(PAUSE, signals.uploader.notified()).await;
+        }
+    }
+}
+
+async fn upload_one(ledger: &Ledger, keyring: &Keyring, row: &Row) -> Result<(), Unsent> {
+    let (request, executed) = (Request::of(row), row.get("executed"));
+    let height = Height(row.get::<_, i64>("height").cast_unsigned());
+    // Members reject the values of a proposal that is no longer open.
+    let message: Option<&str> = row.get("message");
+    if let Some(id) = message.and_then(|it| it.parse().ok()) {
+        let page = ledger
+            .page(&Query::Agreement(id), State::Since(height.0))
+            .await;
+        let page = page.map_err(Unsent::Failed)?;
+        let mut found = page.answer.agreements.iter();
+        if !found.any(|it| it.state_at(page.time_us) == AgreementState::Open) {
+            return Ok(());
+        }
+    }
+    let operation = request.operation(ledger, keyring, 0).await?;
+    let uploaded = keyring.upload_prepared(operation, &request.seed, executed, height);
+    Ok(uploaded.await?)
+}

@@ -1,0 +1,224 @@
+//! Makes the table of a space equal to a certified state, by writing only the differences.
+//!
+//! That state can be ahead of the event stream. The table then ignores the events in between, but
+//! the history still records them, so it takes from the listing only what the stream has passed.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use consortium_application::records::{Entry, Query, Range};
+use consortium_client::Page;
+use consortium_client::confidential::{Names, is_private};
+use futures_util::future::try_join;
+use tokio_postgres::Client;
+use tokio_postgres::types::Type;
+
+use super::listing::{Listing, Sweep};
+use super::row::{FORGOTTEN, Row, RowMaker, Stored, key_text};
+use super::state::{Condition, Space};
+use super::table::{Erased, Table};
+use crate::Halt;
+use crate::apply::Plan;
+use crate::compare::State;
+
+/// The number of skipped prefixes that `ledger.spaces` names. An owner can close very many.
+const CLOSED_NAMES_MAX: usize = 16;
+
+/// What the reload of one table needs to know about the others.
+#[derive(Clone, Copy)]
+pub(super) struct Reload<'a> {
+    pub(super) plan: &'a Plan<'a>,
+    pub(super) client: &'a Client,
+    /// The height that the listed state must have reached.
+    pub(super) floor: u64,
+    /// The position of the event stream, and the time of its last block.
+    pub(super) next: u64,
+    pub(super) time_us: u64,
+}
+
+/// A reload in progress.
+struct Merge<'a> {
+    reload: Reload<'a>,
+    table: Table<'a>,
+    sweep: Sweep,
+    was_empty: bool,
+    /// The height and time of the listed state.
+    height: u64,
+    time_us: u64,
+    /// The history takes the listed versions up to this time.
+    recorded_until_us: u64,
+}
+
+impl Reload<'_> {
+    pub(super) async fn run(self, name: &str, space: &mut Space) -> Result<(), Halt> {
+        let recent = self.describe(space).await?;
+        let (plan, client) = (self.plan, self.client);
+        let table = Table {
+            client,
+            name,
+            space,
+        };
+        if space.is_forgettable && !space.is_followed() {
+            // Removing a forgettable space erases all of its values.
+            table.erase(Erased::All, FORGOTTEN).await?;
+            table.erase_history(Erased::All, FORGOTTEN).await?;
+        }
+        let was_empty = table.is_empty().await?;
+        if was_empty && !space.is_followed() {
+            (space.from, space.height, space.is_stale) = (recent.sequence, recent.height.0, false);
+            return Ok(());
+        }
+        let mut listing = Listing::start(&plan.ledger, &space.prefix, &recent, None).await?;
+        let is_ahead = listing.sequence > self.next;
+        let merge = Merge {
+            reload: self,
+            table,
+            sweep: Sweep::default(),
+            was_empty,
+            height: listing.height,
+            time_us: listing.time_us,
+            recorded_until_us: if is_ahead { self.time_us } else { u64::MAX },
+        };
+        merge.run(&mut listing).await?;
+        let closed = listing.closed.iter().take(CLOSED_NAMES_MAX);
+        space.closed = closed.map(|it| key_text(it)).collect();
+        (space.from, space.height, space.is_stale) = (listing.sequence, listing.height, false);
+        if space.is_followed() {
+            space.first.get_or_insert(listing.sequence);
+        }
+        Ok(())
+    }
+
+    /// Reads what kind of space has the prefix, if any. Returns the page that shows it.
+    async fn describe(self, space: &mut Space) -> Result<Page, Halt> {
+        let (ledger, prefix) = (&self.plan.ledger, Bytes::from(space.prefix.clone()));
+        let query = Query::Spaces(Range::of(prefix.clone())).limited(1);
+        let page = ledger.page(&query, State::Since(self.floor)).await?;
+        let found = page.answer.spaces.iter().find(|it| it.prefix == prefix);
+        space.condition = match found {
+            _ if space.condition == Condition::Removed => Condition::Removed,
+            Some(_) => Condition::Loading,
+            None if space.first.is_some() => Condition::Removed,
+            None => Condition::Missing,
+        };
+        let Some(found) = found.filter(|_| space.is_followed()) else {
+            return Ok(page);
+        };
+        let mut names = None;
+        if is_private(&prefix) {
+            let query = Query::Confidential {
+                key: prefix,
+                reader: None,
+                from: 1,
+                limit: 1,
+            };
+            let answer = ledger.page(&query, State::Since(page.height.0)).await?;
+            names = answer.answer.confidential.map(|it| it.names);
+        }
+        space.is_forgettable = found.rules.is_forgettable;
+        (space.is_confidential, space.is_hidden) = (names.is_some(), names == Some(Names::Hidden));
+        Ok(page)
+    }
+}
+
+impl Merge<'_> {
+    async fn run(mut self, listing: &mut Listing<'_>) -> Result<(), Halt> {
+        let (report, mut done) = (self.reload.plan.report, 0);
+        report.begin("fill", 0);
+        while let Some(page) = listing.take() {
+            done += page.entries.len() as u64;
+            let closed = listing.closed.clone();
+            try_join(self.page(page.entries, &closed), listing.advance(page.rest)).await?;
+            report.advance(done);
+        }
+        report.end();
+        self.sweep.finish();
+        self.delete_strays(&[], &listing.closed).await?;
+        self.want_all(&listing.closed).await
+    }
+
+    async fn page(&mut self, entries: Vec<Entry>, closed: &[Bytes]) -> Result<(), Halt> {
+        let (plan, table) = (self.reload.plan, self.table);
+        let maker = RowMaker {
+            keyring: plan.ledger.keyring.as_ref(),
+            space: table.space,
+            has_forgettable: plan.sql.has_forgettable,
+        };
+        self.sweep.advance(&entries);
+        let (mut rows, mut forgotten) = (Vec::with_capacity(entries.len()), Vec::new());
+        for stored in entries.into_iter().filter_map(Stored::of_entry) {
+            if stored.value.is_some() {
+                forgotten.extend(stored.is_forgotten.then(|| stored.key.clone()));
+                rows.push(maker.row(stored).await?);
+            }
+        }
+        if !forgotten.is_empty() {
+            let keys = Vec::from_iter(forgotten.iter().map(|it| &it[..]));
+            table.erase_history(Erased::Keys(&keys), FORGOTTEN).await?;
+        }
+        let mut rows = Vec::from_iter(&rows);
+        if self.was_empty {
+            table.write(&rows, true).await?;
+        } else if table.space.is_followed() {
+            let differing = table.compare(&rows, true).await?;
+            let differing = Vec::from_iter(differing.iter().map(|it| rows[it.index]));
+            table.write(&differing, false).await?;
+        } else {
+            let differing = table.compare(&rows, false).await?;
+            let differing = BTreeSet::from_iter(differing.iter().map(|it| it.index));
+            let same = (0..rows.len()).filter(|index| !differing.contains(index));
+            rows = same.map(|index| rows[index]).collect();
+        }
+        self.delete_strays(&rows, closed).await?;
+        if plan.has_history && table.space.is_followed() {
+            rows.retain(|it| it.time_us <= self.recorded_until_us);
+            table.record(&rows, true).await?;
+        }
+        Ok(())
+    }
+
+    /// Deletes the rows of the current range that the ledger no longer has.
+    async fn delete_strays(&self, listed: &[&Row], closed: &[Bytes]) -> Result<(), Halt> {
+        if self.was_empty {
+            return Ok(());
+        }
+        let (table, space) = (self.table.qualified(), self.table.literal());
+        let (height, time_us, has_history) =
+            (self.height, self.time_us, self.reload.plan.has_history);
+        let statement = |strays: &str| {
+            format!(
+                "WITH gone AS (DELETE FROM {table} WHERE {strays} RETURNING key, stored_key)
+                INSERT INTO ledger.history (space, is_deleted, key, stored_key, height, time)
+                SELECT {space}, true, key, stored_key, {height},
+                    timestamptz 'epoch' + interval '1 microsecond' * {time_us}
+                FROM gone WHERE {has_history}"
+            )
+        };
+        let deleted = self.sweep.strays(self.table, listed, closed, statement);
+        deleted.await.map(drop)
+    }
+
+    /// Queues the forgettable values that are missing, and those whose erasure the listing would
+    /// not show: earlier versions, and the entries under `closed` prefixes.
+    async fn want_all(&self, closed: &[Bytes]) -> Result<(), Halt> {
+        if !self.table.space.is_forgettable {
+            return Ok(());
+        }
+        let (table, space) = (self.table.qualified(), self.table.literal());
+        let statement = format!(
+            "WITH old AS (DELETE FROM consortium.wanted WHERE space = {space})
+            INSERT INTO consortium.wanted (space, stored_key, reference)
+            SELECT {space}, stored_key, reference FROM {table} WHERE reference IS NOT NULL
+                AND (raw IS NULL OR EXISTS (
+                    SELECT FROM unnest($1) prefix WHERE position(prefix IN stored_key) = 1))
+            UNION SELECT space, stored_key, reference FROM ledger.history h
+            WHERE space = {space} AND reference IS NOT NULL AND (raw IS NULL OR NOT EXISTS (
+                SELECT FROM {table} t
+                WHERE t.stored_key = h.stored_key AND t.reference = h.reference))"
+        );
+        let closed = Vec::from_iter(closed.iter().map(|it| &it[..]));
+        let values = [(&closed as _, Type::BYTEA_ARRAY)];
+        self.table.client.execute_typed(&statement, &values).await?;
+        Ok(())
+    }
+}

@@ -1,0 +1,195 @@
+//! Turns one version of a key into a row. Events and listings take the same path, so that a reload
+//! and `--check` agree with the rows that events have written.
+
+use std::borrow::Cow;
+
+use bytes::Bytes;
+use consortium_application::records::{Entry, digest_in, without_epoch};
+use consortium_client::confidential::Keyring;
+use consortium_client::feed::Change;
+use consortium_crypto::PublicKey;
+
+use super::state::Space;
+use super::{json, problem_of};
+use crate::Halt;
+
+pub(super) const FORGOTTEN: &str = "the value was forgotten";
+pub(super) const LEFT_OUT: &str = "the value is forgettable, and apply runs without --forgettable";
+pub(super) const NO_READER: &str = "the value is confidential, and apply has no key";
+const AWAITED: &str = "the forgettable value has not been fetched yet";
+
+/// One version of a key, as the ledger stores it.
+pub(super) struct Stored {
+    pub(super) key: Bytes,
+    /// `None` for a deletion.
+    pub(super) value: Option<Bytes>,
+    client: PublicKey,
+    /// The names of the signers, separated by commas.
+    signers: String,
+    height: u64,
+    time_us: u64,
+    pub(super) is_forgotten: bool,
+}
+
+/// A row of a space's table or of its history.
+#[derive(Clone, Debug)]
+pub(super) struct Row {
+    pub(super) key: String,
+    /// The key on the ledger.
+    pub(super) stored_key: Bytes,
+    /// Whether the table has `stored_key`, because `key` may differ from it or be erased.
+    pub(super) has_stored_key: bool,
+    pub(super) raw: Option<Bytes>,
+    /// Why `raw` is absent or is not acceptable JSON.
+    pub(super) problem: Option<Cow<'static, str>>,
+    /// The salted digest and the signing key of a forgettable value that is to be fetched.
+    pub(super) reference: Option<String>,
+    pub(super) signers: String,
+    pub(super) height: u64,
+    pub(super) time_us: u64,
+    pub(super) is_deleted: bool,
+}
+
+impl Stored {
+    pub(super) fn of_change(change: &Change) -> Self {
+        Self {
+            key: change.stored_key.clone(),
+            value: change.value.clone(),
+            client: change.client.expect("a write must have a signing key"),
+            signers: change.signers.join(","),
+            height: change.height.0,
+            time_us: change.time_us,
+            is_forgotten: false,
+        }
+    }
+
+    /// Returns `None` if the entry's version is no longer retained.
+    pub(super) fn of_entry(entry: Entry) -> Option<Self> {
+        let version = entry.version?;
+        Some(Self {
+            key: entry.key,
+            value: version.value,
+            client: version.client,
+            signers: version.signer.unwrap_or_default(),
+            height: version.height,
+            time_us: version.time_us,
+            is_forgotten: version.is_forgotten,
+        })
+    }
+}
+
+/// Makes the rows of one space.
+#[derive(Clone, Copy)]
+pub(super) struct RowMaker<'a> {
+    pub(super) keyring: Option<&'a Keyring>,
+    pub(super) space: &'a Space,
+    pub(super) has_forgettable: bool,
+}
+
+impl RowMaker<'_> {
+    /// Returns the row for `stored`. It fails only if a request to the members does.
+    pub(super) async fn row(self, stored: Stored) -> Result<Row, Halt> {
+        let space = self.space;
+        let text = as_text(&stored.key).filter(|_| !space.is_hidden);
+        let mut row = Row {
+            key: text.map_or_else(|| escaped(&stored.key), str::to_owned),
+            has_stored_key: text.is_none() || space.is_forgettable,
+            stored_key: stored.key,
+            raw: None,
+            problem: None,
+            reference: None,
+            signers: stored.signers,
+            height: stored.height,
+            time_us: stored.time_us,
+            is_deleted: stored.value.is_none(),
+        };
+        let Some(value) = stored.value else {
+            return Ok(row);
+        };
+        let stand_in = without_epoch(&value);
+        if stored.is_forgotten {
+            row.problem = Some(FORGOTTEN.into());
+        } else if space.is_forgettable && !self.has_forgettable {
+            row.problem = Some(LEFT_OUT.into());
+        } else if space.is_forgettable && digest_in(stand_in).is_some() {
+            row.problem = Some(AWAITED.into());
+            row.reference = Some(format!("{} {}", stand_in.escape_ascii(), stored.client));
+        } else {
+            let content = self.content(&row.stored_key, &stored.client, value).await?;
+            row.key = content.key.unwrap_or(row.key);
+            (row.raw, row.problem) = (content.raw, content.problem);
+        }
+        Ok(row)
+    }
+
+    /// Decrypts `value` if necessary, and checks whether it is JSON.
+    pub(super) async fn content(
+        self,
+        stored_key: &[u8],
+        client: &PublicKey,
+        mut value: Bytes,
+    ) -> Result<Content, Halt> {
+        let mut content = Content::default();
+        if self.space.is_confidential {
+            let opened = match self.keyring {
+                // This rare step has a large future.
+                Some(keyring) => Box::pin(keyring.open(stored_key, client, &value)).await,
+                None => return Ok(Content::unreadable(NO_READER.into())),
+            };
+            let opened = match opened {
+                Ok(opened) => opened,
+                Err(error) => return Ok(Content::unreadable(problem_of(error)?.into())),
+            };
+            (content.key, value) = (Some(key_text(&opened.key)), opened.value.into());
+        }
+        content.problem = json::check(&value).err().map(Cow::from);
+        content.raw = Some(value);
+        Ok(content)
+    }
+}
+
+/// What a stored value shows to our key.
+#[derive(Default)]
+pub(super) struct Content {
+    /// The key that a confidential value names.
+    pub(super) key: Option<String>,
+    pub(super) raw: Option<Bytes>,
+    pub(super) problem: Option<Cow<'static, str>>,
+}
+
+impl Content {
+    fn unreadable(problem: Cow<'static, str>) -> Self {
+        Self {
+            problem: Some(problem),
+            ..Self::default()
+        }
+    }
+}
+
+impl Row {
+    /// Returns roughly how much memory the row takes.
+    pub(super) fn bytes(&self) -> usize {
+        size_of::<Self>() + 2 * self.key.len() + self.raw.as_ref().map_or(0, Bytes::len)
+    }
+}
+
+/// Returns `bytes` if PostgreSQL can store them as `text`.
+pub(super) fn as_text(bytes: &[u8]) -> Option<&str> {
+    str::from_utf8(bytes).ok().filter(|it| !it.contains('\0'))
+}
+
+pub(super) fn key_text(key: &[u8]) -> String {
+    as_text(key).map_or_else(|| escaped(key), str::to_owned)
+}
+
+/// Returns `bytes` as PostgreSQL prints a `bytea`.
+fn escaped(bytes: &[u8]) -> String {
+    format!("\\x{}", hex(bytes))
+}
+
+pub(super) fn hex(bytes: &[u8]) -> String {
+    let digits = bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]);
+    digits
+        .filter_map(|digit| char::from_digit(digit.into(), 16))
+        .collect()
+}

@@ -1,0 +1,358 @@
+//! The statements that write and compare the table of one space, and its part of the history.
+//!
+//! Rows travel as arrays, so that one statement handles thousands. An operator's index or
+//! constraint can reject a partner's value, which must not stop the copy. A batch that fails is
+//! therefore halved until the row is found, and that row is stored without its value.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use futures_util::future::join3;
+use postgres_protocol::escape::escape_literal;
+use tokio_postgres::types::Type;
+use tokio_postgres::{Client, Error};
+
+use super::row::Row;
+use super::state::Space;
+use crate::Halt;
+use crate::apply::copy::with_suffix;
+use crate::connect::{qualified, quoted};
+use crate::halt::plain;
+
+/// The columns that a space's table and the history have in common.
+const COLUMNS: &str = "key, value, raw, signers, height, time, problem, stored_key, reference";
+/// The rows that [`query`] passes, as a table `u`.
+const ROWS: &str = "(SELECT key COLLATE \"C\" AS key, raw, height, problem, stored_key, reference,
+        CASE WHEN problem IS NULL THEN convert_from(raw, 'UTF8')::jsonb END AS value,
+        string_to_array(signers, ',') AS signers, is_deleted, place,
+        timestamptz 'epoch' + interval '1 microsecond' * us AS time
+    FROM unnest($1, $2, $3, $4, $5, $6, $7, $8, $9) WITH ORDINALITY
+        u(key, stored_key, raw, problem, reference, signers, height, us, is_deleted, place)) u";
+
+/// The table of one space.
+#[derive(Clone, Copy)]
+pub(super) struct Table<'a> {
+    pub(super) client: &'a Client,
+    pub(super) name: &'a str,
+    pub(super) space: &'a Space,
+}
+
+/// A row that is not in the table as it should be.
+pub(super) struct Differing {
+    /// Its index among the compared rows.
+    pub(super) index: usize,
+    pub(super) is_missing: bool,
+}
+
+/// Selects the values to erase.
+#[derive(Clone, Copy)]
+pub(super) enum Erased<'a> {
+    All,
+    /// All versions of these stored keys.
+    Keys(&'a [&'a [u8]]),
+    /// The value of a stored key that has this reference.
+    Value(&'a [u8], &'a str),
+}
+
+impl Table<'_> {
+    pub(super) fn qualified(self) -> String {
+        qualified("ledger", self.name)
+    }
+
+    /// Returns the name as the column `space` has it.
+    pub(super) fn literal(self) -> String {
+        escape_literal(self.name)
+    }
+
+    /// Returns the column by which an entry is found.
+    fn identity(self) -> &'static str {
+        if self.space.is_hidden {
+            "stored_key"
+        } else {
+            "key"
+        }
+    }
+
+    pub(super) async fn exists(self) -> Result<bool, Halt> {
+        let ask = "SELECT FROM pg_trigger
+            WHERE tgrelid = to_regclass($1) AND tgname = 'consortium_copy'";
+        let name = self.qualified();
+        let found = self.client.execute_typed(ask, &[(&name, Type::TEXT)]).await;
+        Ok(found? > 0)
+    }
+
+    pub(super) async fn is_empty(self) -> Result<bool, Halt> {
+        let ask = format!("SELECT FROM {} LIMIT 1", self.qualified());
+        Ok(self.client.execute_typed(&ask, &[]).await.map_err(retry)? == 0)
+    }
+
+    pub(super) async fn create(self) -> Result<(), Halt> {
+        let table = self.qualified();
+        // The name of a space's table has no slash, so it cannot be that of an index.
+        let digest = &blake3::hash(self.name.as_bytes()).to_hex()[..8];
+        let [key, stored] = ["key", "stored_key"]
+            .map(|it| quoted(&with_suffix(self.name, &format!("/{it}/{digest}"))));
+        let create = format!(
+            "CREATE TABLE {table} (key text COLLATE \"C\" CONSTRAINT {key} PRIMARY KEY, value jsonb,
+                raw bytea, signers text[], height bigint, time timestamptz, problem text,
+                stored_key bytea, reference text);
+            CREATE INDEX {stored} ON {table} (stored_key) WHERE stored_key IS NOT NULL;
+            CREATE TRIGGER consortium_copy BEFORE INSERT OR UPDATE OR DELETE OR TRUNCATE ON {table}
+                EXECUTE FUNCTION consortium.refuse()"
+        );
+        Ok(self.client.batch_execute(&create).await?)
+    }
+
+    /// Applies puts and deletions in order. If `are_new`, the table has none of their keys.
+    pub(super) async fn write(self, rows: &[&Row], are_new: bool) -> Result<(), Halt> {
+        let mut seen = BTreeSet::new();
+        let is_last = |row: &&&Row| are_new || seen.insert(row.stored_key.clone());
+        let mut rows = Vec::from_iter(rows.iter().rev().filter(is_last).copied());
+        rows.reverse();
+        let puts = Vec::from_iter(rows.iter().copied().filter(|it| !it.is_deleted));
+        let table = self.qualified();
+        let mut insert = format!("INSERT INTO {table} ({COLUMNS}) SELECT {COLUMNS} FROM {ROWS}");
+        if !are_new {
+            // An entry with a hidden name changes its `key` if it becomes readable or unreadable.
+            rows.retain(|it| it.is_deleted || self.space.is_hidden);
+            self.delete(&rows, &puts).await?;
+            let new = COLUMNS.replace(", ", ", excluded.");
+            let (old, new) = (&COLUMNS["key, ".len()..], &new["key, ".len()..]);
+            insert += &format!(" ON CONFLICT (key) DO UPDATE SET ({old}) = ({new})");
+        }
+        let rejected = self.insert(&insert, &puts).await?;
+        self.delete(&rejected, &[]).await
+    }
+
+    /// Deletes the entries of `rows`, except under the keys of `kept`.
+    async fn delete(self, rows: &[&Row], kept: &[&Row]) -> Result<(), Halt> {
+        if rows.is_empty() {
+            return Ok(());
+        }
+        let (table, identity) = (self.qualified(), self.identity());
+        let array = if self.space.is_hidden { "$2" } else { "$1" };
+        let delete = format!(
+            "DELETE FROM {table}
+            WHERE {identity} = ANY ({array}) AND key NOT IN (SELECT unnest($3))"
+        );
+        let keys = Vec::from_iter(rows.iter().map(|it| &it.key));
+        let stored_keys = Vec::from_iter(rows.iter().map(|it| &it.stored_key[..]));
+        let kept = kept.iter().filter(|_| self.space.is_hidden);
+        let kept = Vec::from_iter(kept.map(|it| &it.key));
+        let values = [
+            (&keys as _, Type::TEXT_ARRAY),
+            (&stored_keys as _, Type::BYTEA_ARRAY),
+            (&kept as _, Type::TEXT_ARRAY),
+        ];
+        let deleted = self.client.execute_typed(&delete, &values).await;
+        deleted.map(drop).map_err(retry)
+    }
+
+    /// Adds `rows` to the history. If they `may_repeat`, versions that it already has are skipped.
+    pub(super) async fn record(self, rows: &[&Row], may_repeat: bool) -> Result<(), Halt> {
+        let (space, identity) = (self.literal(), self.identity());
+        let same = format!("h.space = {space} AND h.{identity} = u.{identity}");
+        let condition = if may_repeat {
+            format!(
+                "WHERE NOT EXISTS (SELECT FROM ledger.history h
+                    WHERE {same} AND h.height = u.height AND NOT h.is_deleted OFFSET 0)"
+            )
+        } else {
+            String::new()
+        };
+        let insert = format!(
+            "INSERT INTO ledger.history (space, is_deleted, {COLUMNS})
+            SELECT {space}, is_deleted, {COLUMNS} FROM {ROWS} {condition} ORDER BY place"
+        );
+        self.insert(&insert, rows).await?;
+        let deletions = Vec::from_iter(rows.iter().copied().filter(|it| it.is_deleted));
+        if self.space.is_hidden && !deletions.is_empty() {
+            // A deletion does not carry its hidden name.
+            let name = format!(
+                "UPDATE ledger.history h SET key = coalesce((SELECT key FROM ledger.history e
+                    WHERE e.space = h.space AND e.stored_key = h.stored_key AND NOT e.is_deleted
+                    ORDER BY e.height DESC LIMIT 1), h.key)
+                FROM {ROWS} WHERE {same} AND h.height = u.height AND h.is_deleted"
+            );
+            query(self.client, &name, &deletions).await.map_err(retry)?;
+        }
+        Ok(())
+    }
+
+    /// Asks for the forgettable values among `rows` to be fetched.
+    pub(super) async fn want(self, rows: &[&Row]) -> Result<(), Halt> {
+        let rows = Vec::from_iter(rows.iter().copied().filter(|it| it.reference.is_some()));
+        if !rows.is_empty() {
+            let insert = format!(
+                "INSERT INTO consortium.wanted (space, stored_key, reference)
+                SELECT DISTINCT {}, stored_key, reference FROM {ROWS}",
+                self.literal()
+            );
+            query(self.client, &insert, &rows).await?;
+        }
+        Ok(())
+    }
+
+    /// Runs `insert` for all `rows`, and returns those that it rejects even without a value.
+    async fn insert<'r>(self, insert: &str, rows: &[&'r Row]) -> Result<Vec<&'r Row>, Halt> {
+        let (mut parts, mut rejected) = (vec![rows], Vec::new());
+        while let Some(part) = parts.pop() {
+            let Some(why) = self.attempt(insert, part).await? else {
+                continue;
+            };
+            let &[row] = part else {
+                let (first, second) = part.split_at(part.len() / 2);
+                parts.extend([second, first]);
+                continue;
+            };
+            let without_value = Row {
+                problem: Some(why.into()),
+                ..row.clone()
+            };
+            if self.attempt(insert, &[&without_value]).await?.is_some() {
+                rejected.push(row);
+            }
+        }
+        Ok(rejected)
+    }
+
+    /// Runs `statement` in a savepoint, and returns why the database rejects the rows, if it does.
+    async fn attempt(self, statement: &str, rows: &[&Row]) -> Result<Option<String>, Halt> {
+        if rows.is_empty() {
+            return Ok(None);
+        }
+        let client = self.client;
+        let (begun, done, released) = join3(
+            client.batch_execute("SAVEPOINT batch"),
+            query(client, statement, rows),
+            client.batch_execute("RELEASE batch"),
+        )
+        .await;
+        begun?;
+        let Err(error) = done else {
+            return Ok(released.map(|()| None)?);
+        };
+        let why = rejection(error)?;
+        let undo = "ROLLBACK TO batch; RELEASE batch";
+        Ok(client.batch_execute(undo).await.map(|()| Some(why))?)
+    }
+
+    /// Returns the `rows` that the table lacks or has in another form. Unless `is_exact`, it does
+    /// not matter why a value is absent, or that a forgettable one has yet to be fetched.
+    pub(super) async fn compare(
+        self,
+        rows: &[&Row],
+        is_exact: bool,
+    ) -> Result<Vec<Differing>, Halt> {
+        let (table, identity) = (self.qualified(), self.identity());
+        let compare = format!(
+            "SELECT place, t.key IS NULL FROM {ROWS} LEFT JOIN LATERAL (
+                SELECT * FROM {table} t WHERE t.{identity} = u.{identity} LIMIT 1) t ON true
+            WHERE (t.signers, t.height, t.time, t.stored_key, t.reference)
+                    IS DISTINCT FROM (u.signers, u.height, u.time, u.stored_key, u.reference)
+                OR CASE WHEN u.reference IS NOT NULL THEN {is_exact} AND t.raw IS NULL
+                    ELSE (t.key, t.value, t.raw) IS DISTINCT FROM (u.key, u.value, u.raw)
+                        OR {is_exact} AND t.problem IS DISTINCT FROM u.problem END"
+        );
+        let found = query(self.client, &compare, rows).await.map_err(retry)?;
+        let differing = found.iter().map(|it| Differing {
+            index: it.get::<_, i64>(0) as usize - 1,
+            is_missing: it.get(1),
+        });
+        Ok(differing.collect())
+    }
+
+    /// Erases forgettable values and their hidden names from the table.
+    pub(super) async fn erase(self, erased: Erased<'_>, why: &str) -> Result<(), Halt> {
+        let update = format!("UPDATE {} SET problem = $1", self.qualified());
+        self.erase_with(&update, "true", "false", erased, why).await
+    }
+
+    /// Like [`Table::erase`], for the history.
+    pub(super) async fn erase_history(self, erased: Erased<'_>, why: &str) -> Result<(), Halt> {
+        let update = "UPDATE ledger.history SET problem = CASE WHEN NOT is_deleted THEN $1 END";
+        let scope = format!("space = {}", self.literal());
+        self.erase_with(update, &scope, "is_deleted", erased, why)
+            .await
+    }
+
+    async fn erase_with(
+        self,
+        update: &str,
+        scope: &str,
+        is_deletion: &str,
+        erased: Erased<'_>,
+        why: &str,
+    ) -> Result<(), Halt> {
+        let (keys, reference) = match erased {
+            Erased::All => (None, None),
+            Erased::Keys(keys) => (Some(keys.to_vec()), None),
+            Erased::Value(key, reference) => (Some(vec![key]), Some(reference)),
+        };
+        let is_hidden = self.space.is_hidden;
+        let update = format!(
+            "{update}, value = NULL, raw = NULL, reference = NULL,
+                key = CASE WHEN {is_hidden} THEN '\\x' || encode(stored_key, 'hex') ELSE key END
+            WHERE {scope} AND (stored_key = ANY ($2) OR $2 IS NULL AND stored_key IS NOT NULL
+                    AND (reference IS NOT NULL OR {is_deletion}))
+                AND ($3 IS NULL OR reference = $3 OR {is_deletion})"
+        );
+        let values = [
+            (&why as _, Type::TEXT),
+            (&keys as _, Type::BYTEA_ARRAY),
+            (&reference as _, Type::TEXT),
+        ];
+        let erased = self.client.execute_typed(&update, &values).await;
+        erased.map(drop).map_err(retry)
+    }
+}
+
+/// Runs a statement that reads `rows` from [`ROWS`].
+async fn query(
+    client: &Client,
+    statement: &str,
+    rows: &[&Row],
+) -> Result<Vec<tokio_postgres::Row>, Error> {
+    fn column<'r, T>(rows: &[&'r Row], get: impl Fn(&'r Row) -> T) -> Vec<T> {
+        rows.iter().map(|row| get(row)).collect()
+    }
+    let keys = column(rows, |it| &it.key);
+    let stored_keys = column(rows, |it| it.has_stored_key.then(|| &it.stored_key[..]));
+    let raws = column(rows, |it| it.raw.as_ref().map(Bytes::as_ref));
+    let problems = column(rows, |it| it.problem.as_deref());
+    let references = column(rows, |it| it.reference.as_deref());
+    let signers = column(rows, |it| &it.signers);
+    let heights = column(rows, |it| it.height.cast_signed());
+    let times = column(rows, |it| it.time_us.cast_signed());
+    let deletions = column(rows, |it| it.is_deleted);
+    let values = [
+        (&keys as _, Type::TEXT_ARRAY),
+        (&stored_keys as _, Type::BYTEA_ARRAY),
+        (&raws as _, Type::BYTEA_ARRAY),
+        (&problems as _, Type::TEXT_ARRAY),
+        (&references as _, Type::TEXT_ARRAY),
+        (&signers as _, Type::TEXT_ARRAY),
+        (&heights as _, Type::INT8_ARRAY),
+        (&times as _, Type::INT8_ARRAY),
+        (&deletions as _, Type::BOOL_ARRAY),
+    ];
+    client.query_typed(statement, &values).await
+}
+
+/// Returns the `problem` for a row that `error` rejects, or fails if the row is not the cause.
+pub(super) fn rejection(error: Error) -> Result<String, Halt> {
+    // Errors of class 42 concern the statement, for example because its table is gone.
+    let said = error.as_db_error();
+    let said = said.filter(|it| !it.code().code().starts_with("42"));
+    let why = said.map(|it| format!("this database rejects the value: {}", plain(it.message())));
+    match (why, Halt::from(error)) {
+        (Some(why), Halt::Stop(..)) => Ok(why),
+        (_, Halt::Passing(what) | Halt::Stop(what, _)) => Err(Halt::Passing(what)),
+    }
+}
+
+/// Makes `error` transient. The next round creates a table that was dropped, and an operator can
+/// remove a foreign key that is in the way while `apply` keeps trying.
+pub(super) fn retry(error: Error) -> Halt {
+    Halt::Passing(Halt::from(error).into_text())
+}

@@ -1,0 +1,132 @@
+//! The session beside the writer that fetches and uploads forgettable values, deletes old rows, and
+//! tells the member what needs the operator.
+
+use std::convert::Infallible;
+use std::time::Duration;
+
+use consortium_util::Backoff;
+use tokio::time::{Instant, sleep};
+use tokio_postgres::Client;
+use tokio_postgres::types::Type;
+
+use super::state::{self, Condition};
+use super::{Signals, fetch, outbox};
+use crate::Halt;
+use crate::apply::Plan;
+use crate::apply::state::has_table;
+use crate::connect::{Access, session};
+use crate::halt::plain;
+use crate::lag::LOOK_EVERY;
+
+/// The pauses before a task beside the writer starts again after an error.
+const RETRY: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(3));
+/// The longest interval between two clean-ups, each of which reads all requests.
+const CLEAN_EVERY: Duration = Duration::from_secs(3600);
+
+/// Runs `round` again after every error, which it passes to `on_error`.
+pub(super) async fn repeat(
+    mut round: impl AsyncFnMut() -> Result<Infallible, Halt>,
+    on_error: impl Fn(String),
+) -> Infallible {
+    let mut backoff = RETRY;
+    loop {
+        let start = Instant::now();
+        let Err(halt) = round().await;
+        on_error(halt.into_text());
+        if start.elapsed() > Duration::from_secs(60) {
+            backoff.reset();
+        }
+        sleep(backoff.next_delay()).await;
+    }
+}
+
+pub(super) async fn run(plan: &Plan<'_>, signals: &Signals) -> Infallible {
+    let round = async || {
+        let client = session(&plan.address, Access::Write).await?;
+        let settings = "SET consortium.applies = on; SET synchronous_commit = off";
+        client.batch_execute(settings).await?;
+        let has_outbox = has_table(&client, "outbox").await?;
+        tokio::select! {
+            result = watch(plan, signals, &client, has_outbox) => result,
+            result = clean(plan, &client, has_outbox) => result,
+            result = fetch::run(plan, signals, &client), if plan.sql.has_forgettable => result,
+            result = outbox::upload(plan, signals, &client), if plan.sql.has_outbox => result,
+        }
+    };
+    repeat(round, |why| plan.report.note(&why)).await
+}
+
+/// Reports the tables that are not copied, and the requests that are stuck or unknown.
+async fn watch(
+    plan: &Plan<'_>,
+    signals: &Signals,
+    client: &Client,
+    has_outbox: bool,
+) -> Result<Infallible, Halt> {
+    let first = |state| {
+        format!(
+            "(SELECT requested_at FROM consortium.requests WHERE state = '{state}'
+                AND settled_at IS NULL AND id IS NOT NULL ORDER BY number LIMIT 1)"
+        )
+    };
+    let (pending, unknown) = (first("pending"), first("unknown"));
+    let ask = format!("SELECT {pending} < now() - interval '5 minutes', {unknown} IS NOT NULL");
+    loop {
+        let mut problems = Vec::new();
+        for (name, space) in state::load(client).await?.unwrap_or_default().tables {
+            let why = match space.condition {
+                Condition::Missing => "no space has exactly that prefix",
+                Condition::Removed => {
+                    "that space was removed. Take it out of --spaces, or restart with --again if \
+                     you trust a new space there"
+                }
+                Condition::Loading | Condition::Current | Condition::Excluded => continue,
+            };
+            let prefix = space.prefix;
+            problems.push(plain(&format!(
+                "ledger.{name} does not follow {prefix}, because {why}"
+            )));
+        }
+        if has_outbox {
+            let found = client.query_typed_one(&ask, &[]).await?;
+            if found.get::<_, Option<bool>>(0) == Some(true) {
+                let off = (!plan.sql.has_outbox).then(|| "apply runs without --outbox".into());
+                let why = off.or_else(|| signals.trouble.borrow().clone());
+                let why = why.map(|why| format!(" ({why})")).unwrap_or_default();
+                problems.push(format!(
+                    "a request in ledger.outbox has been pending for over five minutes{why}"
+                ));
+            }
+            if found.get(1) {
+                problems.push(
+                    "ledger.outbox has requests whose outcome is unknown, and which wait for \
+                     ledger.resolve"
+                        .into(),
+                );
+            }
+        }
+        plan.report.problems(problems);
+        sleep(LOOK_EVERY).await;
+    }
+}
+
+/// Deletes old requests, and the agreements that came to nothing, of which a partner can make any
+/// number.
+async fn clean(plan: &Plan<'_>, client: &Client, has_outbox: bool) -> Result<Infallible, Halt> {
+    let agreements = "DELETE FROM consortium.agreements WHERE state <> 'executed'
+        AND CASE WHEN state = 'rejected' THEN time ELSE deadline END < now() - interval '30 days'";
+    // The ledger would take a request with a reused id for a duplicate until the expiry.
+    let requests = "DELETE FROM consortium.requests WHERE sequence = ANY (ARRAY(
+        SELECT sequence FROM consortium.requests
+        WHERE now() - coalesce(settled_at, CASE WHEN id IS NULL THEN requested_at END)
+                > interval '1 second' * $1
+            AND expiry <= (SELECT height FROM consortium.outbox) LIMIT 10000))";
+    let kept_for = plan.sql.requests_kept_for;
+    let seconds = kept_for.as_secs_f64();
+    loop {
+        client.batch_execute(agreements).await?;
+        let values = [(&seconds as _, Type::FLOAT8)];
+        while has_outbox && client.execute_typed(requests, &values).await? > 0 {}
+        sleep((kept_for / 2).clamp(LOOK_EVERY, CLEAN_EVERY)).await;
+    }
+}
