@@ -94,7 +94,15 @@ export function memberUrls(addresses, { credentials = [], headers, fetch } = {})
 export async function fetchFrom(member, path, init) {
   const { headers, fetch = globalThis.fetch } = ROUTES.get(member) ?? {};
   const all = { ...headers, ...init.headers };
-  return fetch(new URL(path, member).href, { ...init, headers: all, redirect: "error" });
+  // With `redirect: "error"`, Node.js 20 ignores `init.signal` after a garbage collection, so that
+  // neither a timeout nor the caller could end a response.
+  const { href } = new URL(path, member);
+  const response = await fetch(href, { ...init, headers: all, redirect: "manual" });
+  if (response.type === "opaqueredirect" || (response.status >= 300 && response.status < 400)) {
+    response.body?.cancel().catch(() => {});
+    throw new TypeError("the response is a redirect");
+  }
+  return response;
 }
 
 /**

@@ -4,9 +4,12 @@ import assert from "node:assert/strict";
 import { once } from "node:events";
 import { createServer } from "node:http";
 import { test } from "node:test";
+import { setImmediate } from "node:timers/promises";
+import { setFlagsFromString } from "node:v8";
+import { runInNewContext } from "node:vm";
 
 import { bytes, hex, join, uint } from "../bytes.js";
-import { follow } from "../events.js";
+import { follow, messages } from "../events.js";
 import { hash, sha256 } from "../hashes.js";
 import { EventVerifier } from "../receipts.js";
 
@@ -131,4 +134,15 @@ test("an invalid operation may be shown in hex or decoded, but in no other form"
   await assert.rejects(verify(put, 256, "00"), /differs from its proof/);
   await assert.rejects(verify(put, 256, { put: { key, value: "w" } }), /differs from its proof/);
   await assert.rejects(verify(put, 0, hex(put)), /differs from its proof/);
+});
+
+test("a stream still ends after a garbage collection", { timeout: 60000 }, async (context) => {
+  const server = createServer((_, response) => response.write(IDLE)).listen(0, "127.0.0.1");
+  context.after(() => server.close().closeAllConnections());
+  await once(server, "listening");
+  const stream = messages(new URL(`http://127.0.0.1:${server.address().port}`), "v1/events");
+  const [[, response]] = await Promise.all([once(server, "request"), stream.next()]);
+  setFlagsFromString("--expose-gc");
+  for (let round = 0; round < 3; round++) await setImmediate(runInNewContext("gc")());
+  await Promise.all([once(response, "close"), stream.return()]);
 });
