@@ -10,6 +10,7 @@ from typing import Any
 
 from . import format3
 from .answers import Unreadable
+from .disclosure import PRIVATE
 from .encoding import decode
 from .event_proofs import INVALID, AgreementStep, Event
 from .keyring import member_prefix
@@ -39,6 +40,8 @@ class Changes:
 
     def show(self, event: Event) -> Event | None:
         """Returns the event to deliver, or None if the filter excludes it."""
+        if self._is_plain_put(event.operation):
+            return event
         is_records = self._opener.client.genesis.parameters["application"] == "records"
         is_understood = is_records and event.code not in (CODES.index("malformed"), INVALID)
         operation = from_json(event.operation) if is_understood else None
@@ -73,6 +76,13 @@ class Changes:
             return None
         shown: dict[str, Any] = vars(event) | {"operation": write(operation)}
         return DecodedEvent(**shown, agreement=step, unreadable=unreadable)
+
+    def _is_plain_put(self, shown: Any) -> bool:
+        """Recognises the most common event, which needs neither decoding nor filtering."""
+        put = shown.get("put") if isinstance(shown, dict) else None
+        if not isinstance(put, dict) or "encoding" in put or self.sent_prefix != self._prefix:
+            return False
+        return isinstance(key := put.get("key"), str) and not key.startswith(PRIVATE.decode())
 
     def _is_wanted(self, operation: Operation) -> bool:
         if self.sent_prefix == self._prefix:

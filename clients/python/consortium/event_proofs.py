@@ -20,14 +20,14 @@ from typing import Any, TypeVar
 from .answers import Unreadable
 from .cancellation import sleep
 from .crypto import digest
-from .encoding import Reader, decode, fixed, parse_json, time_of, u
+from .encoding import decode, fixed, parse_json, time_of, u
 from .errors import AccessError, ProofError, Refused, Unreachable, need
 from .event_stream import batches
 from .member import Member, read
 from .members import FAILURES, PATIENCE, PAUSE, Members, denial
 from .operations import Operation, keys_of, read_operation, to_json
 from .proofs import CODES, Genesis, Header, Json, Result, header_of, linked_headers, read_group
-from .receipt_log import check_receipts
+from .receipt_log import RECEIPT, check_receipts
 from .view_chain import fetch_proof, learn_views
 
 T = TypeVar("T")
@@ -183,7 +183,7 @@ class EventVerifier:
         learn_views(member, PROOF_PATIENCE, self._genesis, last.view)
         block = {"header": proof["headers"][-1], "certificate": proof["certificate"]}
         self._genesis._certified_without_steps(block)
-        written = [fixed(it, 125) for it in proof["receipts"]]
+        written = [fixed(it, RECEIPT.size) for it in proof["receipts"]]
         need(0 < len(written) <= len(sequences), "the proof has the wrong number of receipts")
         check_receipts(last.receipts, sequences[: len(written)], written, proof["path"])
         self._size = max(self._size, last.receipts[0])
@@ -192,10 +192,9 @@ class EventVerifier:
         times = {header.height: time_of(header.time_us) for header in headers}
         groups: dict[bytes, list[tuple[int, int, bytes]]] = {}
         receipts = []
-        for r in map(Reader, written):
-            need(r.u(8) == 1, "a receipt has an unknown format")
-            sequence, height, client, client_sequence = r.u(64), r.u(64), r.take(32), r.u(64)
-            group, index, outcome = r.take(32), r.u(32), r.take(32)
+        for fields in map(RECEIPT.unpack, written):
+            form, sequence, height, client, client_sequence, group, index, outcome = fields
+            need(form == 1, "a receipt has an unknown format")
             if group not in groups:
                 groups[group] = read_group(sent[group])
             _, _, operation = groups[group][index]

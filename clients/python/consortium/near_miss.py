@@ -6,7 +6,7 @@ key's next letter, and a branch ends when no prefix begins in that way.
 """
 
 from collections.abc import Iterator
-from itertools import dropwhile, islice
+from itertools import dropwhile
 from typing import NamedTuple
 
 from .invisible import INVISIBLE
@@ -36,14 +36,19 @@ def text_of(key: bytes) -> str:
 
 def visible(text: str) -> Iterator[tuple[int, str]]:
     """Yields the visible characters after any leading slashes, with the positions of their ends."""
-    shown = (it for it in enumerate(text, 1) if it[1] != " " and not INVISIBLE.match(it[1]))
-    return dropwhile(lambda it: it[1] == "/", shown)
+    each = (it for it in enumerate(text, 1) if it[1] != " " and not INVISIBLE.match(it[1]))
+    return dropwhile(lambda it: it[1] == "/", each)
+
+
+def shown(text: str) -> str:
+    """Returns the characters that `visible` yields, which is much faster without positions."""
+    return INVISIBLE.sub("", text).replace(" ", "").lstrip("/")
 
 
 def looks_private(key: bytes) -> bool:
     """Returns whether `key` begins with `_private/` or with a near miss of it."""
-    letters = (it for _, it in visible(text_of(key)) if it != "_")
-    return "".join(islice(letters, len(PRIVATE_LETTERS))).lower() == PRIVATE_LETTERS
+    letters = shown(text_of(key)).replace("_", "")
+    return letters[: len(PRIVATE_LETTERS)].lower() == PRIVATE_LETTERS
 
 
 def as_private(key: bytes) -> bytes | None:
@@ -57,20 +62,19 @@ def as_private(key: bytes) -> bytes | None:
 
 def matches(spaces: Spaces, key: bytes) -> Iterator[Match]:
     """Yields the spaces of any kind that `key` nearly matches."""
-    text = text_of(key)
     # The usual spellings have no bound on pages, so that no flood of spaces can hide them.
-    usual = "".join(it for _, it in visible(text))
+    usual = shown(text_of(key))
     if looks_private(key):
         usual = f"_{PRIVATE_LETTERS}{usual.partition('/')[2]}"
-    spaces.covering(usual.encode())
-    spaces.covering(usual.lower().encode())
+    for spelling in dict.fromkeys((usual, usual.lower())):
+        spaces.covering(spelling.encode())
     return search(spaces, key, 0 if spaces.is_scoped else PAGES_MAX)
 
 
 def search(spaces: Spaces, key: bytes, pages_left: int) -> Iterator[Match]:
     """Like `matches`, among the spaces that have been read and on `pages_left` further pages."""
     text = text_of(key)
-    letters = [it for it in visible(text) if it[1] != "_"]
+    letters = shown(text).replace("_", "")
     # A branch is the beginning of a possible prefix, the number of the key's letters that it stands
     # for, and the other characters at its end.
     branches = [(b"", 0, b"")]
@@ -81,13 +85,14 @@ def search(spaces: Spaces, key: bytes, pages_left: int) -> Iterator[Match]:
             spaces.read(start)
         if space := spaces.known.get(start):
             # The prefix `p_` must not match every key that begins with `p`.
-            typed = text[: letters[matched - 1][0]].encode() + skipped if matched else None
+            ends = [end for end, it in visible(text) if it != "_"]
+            typed = text[: ends[matched - 1]].encode() + skipped if matched else None
             if typed and key.startswith(typed) and not key.startswith(start):
                 # The letters after a match may belong to a hidden name.
                 pages_left = 0
                 yield Match(space, typed)
         elif spaces.continues(start):
-            for _, letter in letters[matched : matched + 1]:
+            for letter in letters[matched : matched + 1]:
                 others = (it for it in (letter.upper(), letter.lower()) if it != letter)
                 branches += [(start + it.encode(), matched + 1, b"") for it in (*others, letter)]
             # These are tried first, because a prefix can end with one.

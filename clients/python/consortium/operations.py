@@ -39,9 +39,10 @@ def read_operation(data: bytes, application: str) -> Operation | None:
     """Decodes an operation. Returns None if it is malformed or of another application."""
     if application not in ("kv", "records") or (application == "kv" and data[:1] > bytes([RAW])):
         return None
+    if put := read_put(data):
+        return put
     r = Reader(data)
     forms: dict[int, Callable[[], Operation]] = {
-        PUT: lambda: {"put": {"key": r.part(), "value": r.part()}},
         GET: lambda: {"get": {"key": r.part()}},
         DELETE: lambda: {"del": {"key": r.part()}},
         CAS: lambda: {
@@ -60,6 +61,16 @@ def read_operation(data: bytes, application: str) -> Operation | None:
     except (ProofError, LookupError, UnicodeDecodeError):
         return None
     return operation
+
+
+def read_put(data: bytes) -> Operation | None:
+    """Decodes a put without a `Reader`, because most operations are puts."""
+    key_end = 5 + int.from_bytes(data[1:5], "little")
+    value_start = key_end + 4
+    value_bytes = int.from_bytes(data[key_end:value_start], "little")
+    if len(data) != value_start + value_bytes or data[0] != PUT:
+        return None
+    return {"put": {"key": data[5:key_end], "value": data[value_start:]}}
 
 
 def read_transaction(r: Reader) -> dict[str, Any]:
@@ -135,6 +146,8 @@ def to_json(operation: Operation) -> Operation:
 
     [(name, fields)] = operation.items()
     try:
+        if name == "put":
+            return {name: {field: it.decode() for field, it in fields.items()}}
         return {name: write(fields, bytes.decode)}
     except UnicodeDecodeError:
         return {name: write(fields, bytes.hex) | {"encoding": "hex"}}

@@ -1,5 +1,6 @@
 """Verifies that several receipts are in the receipt log, which is a Merkle tree (RFC 9162)."""
 
+import struct
 from bisect import bisect_left
 from hashlib import sha256
 from itertools import pairwise
@@ -7,6 +8,8 @@ from itertools import pairwise
 from .encoding import fixed
 from .errors import need
 
+RECEIPT = struct.Struct("<BQQ32sQ32sI32s")
+"""A receipt's format, sequence, height, client, client's sequence, group, index and outcome."""
 NOT_IN_LOG = "the receipts are not in the certified log"
 
 

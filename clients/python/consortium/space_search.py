@@ -97,7 +97,10 @@ class Spaces:
         return None
 
     def part(self, start: bytes) -> Part | None:
-        return next((it for it in self._parts if it.has(start)), None)
+        for part in self._parts:
+            if part.has(start):
+                return part
+        return None
 
     def continues(self, start: bytes) -> bool:
         """Returns whether a space that has been read, or the page after it, begins with `start`."""
