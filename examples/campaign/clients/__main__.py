@@ -1,4 +1,4 @@
-"""Measures the verified puts and events of the Python and JavaScript clients.
+"""Measures the verified puts and events of the Python and JavaScript clients, and `tail`.
 
 Each load runs in a new process against four members. Besides the rate, the table shows the client's
 processor time and its requests for each operation, which vary less on a busy machine.
@@ -10,17 +10,30 @@ import os
 import subprocess
 import sys
 import tempfile
+import time
+from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 from statistics import median
 from typing import NamedTuple
 from urllib.request import ProxyHandler, build_opener
 
 HERE = Path(__file__).resolve().parent
+TEST_PYTHON = HERE.parents[2] / "target/servers/python/bin/python"
+"""`./test` installs it, with the libraries that make the client fast."""
 VALUE_BYTES = 512
 IN_FLIGHT = 256
 TIMEOUT_SECONDS = 600
 """Clients that sign each put alone can need long for so many."""
-LOADS = {"one": "Puts, one at a time", "concurrent": "Concurrent puts", "events": "Events"}
+LOADS = {
+    "one": "Puts, one at a time",
+    "concurrent": "Concurrent puts",
+    "grouped": "Concurrent puts, with `grouping`",
+    "events": "Events",
+    "tail": "`tail -o csv`",
+}
+BASELINE_FORMAT = "3"
+"""The newest ledger format that earlier releases can read."""
 
 
 class Sample(NamedTuple):
@@ -45,7 +58,7 @@ class Ledger:
             "timeout_seconds": TIMEOUT_SECONDS,
             "load": load,
             "seconds": self._seconds,
-            "in_flight": IN_FLIGHT if load == "concurrent" else 1,
+            "in_flight": 1 if load == "one" else IN_FLIGHT,
             "value": "v" * VALUE_BYTES,
             "events": [events.start, events.stop],
         }
@@ -66,6 +79,15 @@ class Ledger:
         requests = self._requests() - before
         return Sample(count / seconds, 1e6 * processor_seconds / count, requests / count)
 
+    def tail(self, program: str, events: range) -> Sample:
+        command = [program, "--dir", str(self._directory), "tail", "--from", str(events.start)]
+        environment = os.environ | {"CONSORTIUM_HOME": str(self._directory.with_name("home"))}
+        requests, used, start = self._requests(), children_seconds(), time.monotonic()
+        csv = subprocess.check_output([*command, "-o", "csv"], env=environment)
+        seconds, used = time.monotonic() - start, children_seconds() - used
+        count = csv.count(b"\n") - 1
+        return Sample(count / seconds, 1e6 * used / count, (self._requests() - requests) / count)
+
     def event_count(self) -> int:
         return min(int(json.loads(fetch(f"{url}/v1/status"))["sequence"]) for url in self._urls)
 
@@ -75,46 +97,64 @@ class Ledger:
         return sum(float(it.split()[-1]) for it in counters)
 
 
+def children_seconds() -> float:
+    times = os.times()
+    return times.children_user + times.children_system
+
+
 def fetch(url: str) -> str:
     with build_opener(ProxyHandler({})).open(url, timeout=60) as response:
         return str(response.read().decode())
 
 
-def report(ledger: Ledger, versions: list[Path], rounds: int) -> None:
+def print_row(title: str, client: str, versions: list[Callable[[], Sample]], rounds: int) -> None:
+    """Measures the versions in turn, so that a change in the machine's speed affects them alike."""
+    samples = zip(*([measure() for measure in versions] for _ in range(rounds)), strict=True)
+    medians = [Sample(*map(median, zip(*it, strict=True))) for it in samples]
+    cells = [f"{it.rate:,.0f} | {it.processor_us:,.0f} | {it.requests:.3f}" for it in medians]
+    cells += [f"{medians[0].rate / it.rate:.1f}" for it in medians[1:]]
+    print(f"| {title} | {client} | {' | '.join(cells)} |", flush=True)
+
+
+def report(ledger: Ledger, options: argparse.Namespace) -> None:
+    clients = [it.resolve() for it in (HERE.parents[2] / "clients", options.baseline) if it]
+    programs = [it for it in (options.program, options.baseline_program) if it]
     columns = ["Load", "Client", "Per second", "Processor time, µs", "Requests"]
-    if len(versions) > 1:
+    if options.baseline or options.baseline_program:
         columns += [*(f"Baseline: {it.lower()}" for it in columns[2:]), "Ratio of rates"]
     print(f"| {' | '.join(columns)} |\n{'|---' * len(columns)}|")
     events = range(0)
-    for load, title in LOADS.items():
+    for load in (it for it in LOADS if it in options.loads):
+        if load in ("events", "tail") and not events:
+            # All readers follow the same events, which are the last ones of the ledger.
+            first = ledger.event_count()
+            ledger.measure(clients[0], "Python", "concurrent", events)
+            events = range(first, ledger.event_count())
+        if load == "tail":
+            versions = [partial(ledger.tail, it, events) for it in programs]
+            print_row(LOADS[load], "Command line", [*versions], options.rounds)
+            continue
         for language in ("Python", "JavaScript"):
-            samples: dict[Path, list[Sample]] = {it: [] for it in versions}
-            for clients in versions * rounds:
-                first = ledger.event_count()
-                samples[clients].append(ledger.measure(clients, language, load, events))
-                if load == "concurrent":
-                    # All readers follow the same events, those of the largest load.
-                    events = max(events, range(first, ledger.event_count()), key=len)
-            medians = [Sample(*map(median, zip(*it, strict=True))) for it in samples.values()]
-            cells = [
-                f"{it.rate:,.0f} | {it.processor_us:,.0f} | {it.requests:.3f}" for it in medians
-            ]
-            cells += [f"{medians[0].rate / it.rate:.1f}" for it in medians[1:]]
-            print(f"| {title} | {language} | {' | '.join(cells)} |", flush=True)
+            versions = [partial(ledger.measure, it, language, load, events) for it in clients]
+            print_row(LOADS[load], language, [*versions], options.rounds)
 
 
 def main() -> None:
     parser = argparse.ArgumentParser("campaign clients", description=__doc__)
     parser.add_argument("--program", required=True, help="the consortium program")
-    parser.add_argument("--python", default=sys.executable, help="has blake3 and cryptography")
+    python = str(TEST_PYTHON) if TEST_PYTHON.exists() else sys.executable
+    parser.add_argument("--python", default=python, help="has blake3 and cryptography")
     parser.add_argument("--baseline", type=Path, help="the directory clients/ of another release")
+    parser.add_argument("--baseline-program", help="the consortium program of another release")
+    parser.add_argument("--loads", nargs="+", choices=LOADS, default=[*LOADS])
     parser.add_argument("--seconds", type=float, default=5, help="the duration of each load")
     parser.add_argument("--rounds", type=int, default=3, help="each cell is their median")
     options = parser.parse_args()
-    versions = [it.resolve() for it in (HERE.parents[2] / "clients", options.baseline) if it]
     with tempfile.TemporaryDirectory() as root:
         directory, log = Path(root, "ledger"), Path(root, "log")
         command = [options.program, "dev", "--members", "4", "--dir", str(directory)]
+        if options.baseline or options.baseline_program:
+            command += ["--format", BASELINE_FORMAT]
         environment = os.environ | {"CONSORTIUM_HOME": f"{root}/home"}
         with (
             log.open("w") as errors,
@@ -125,7 +165,7 @@ def main() -> None:
             try:
                 if "CONSORTIUM_READY=1\n" not in (dev.stdout or ()):
                     sys.exit(f"the members did not start:\n{log.read_text()}")
-                report(Ledger(directory, options.python, options.seconds), versions, options.rounds)
+                report(Ledger(directory, options.python, options.seconds), options)
             finally:
                 dev.terminate()
 

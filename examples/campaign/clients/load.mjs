@@ -11,7 +11,8 @@ const [genesis, key] = [readFileSync(settings.genesis), await Key.generate()];
 const timeoutMs = 1000 * settings.timeout_seconds;
 const options = { members: settings.members, genesis, key, timeoutMs };
 // Releases without `putMany` reject the option.
-const grouping = "putMany" in Client.prototype ? { grouping: "directory" } : {};
+const isGrouped = settings.load === "grouped" && "putMany" in Client.prototype;
+const grouping = isGrouped ? { grouping: "directory" } : {};
 const client = await Client.connect({ ...options, ...grouping });
 const put = () => client.put(`load/${randomUUID().slice(-16)}`, settings.value);
 

@@ -27,13 +27,13 @@ def run(client: Client, settings: dict[str, Any], seconds: float) -> int:
     async def write_concurrently() -> None:
         options: dict[str, Any] = {"timeout": settings["timeout_seconds"]}
         # Releases without `put_many` reject the option.
-        if hasattr(AsyncClient, "put_many"):
+        if settings["load"] == "grouped" and hasattr(AsyncClient, "put_many"):
             options["grouping"] = "directory"
         members = settings["members"]
         async with AsyncClient(members, client.genesis, client.key, **options) as shared:
             await asyncio.gather(*(write(shared) for _ in range(settings["in_flight"])))
 
-    if settings["load"] == "concurrent":
+    if settings["load"] in ("concurrent", "grouped"):
         asyncio.run(write_concurrently())
     while time.monotonic() < deadline:
         if settings["load"] == "one":
