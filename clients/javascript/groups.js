@@ -1,8 +1,10 @@
 // @ts-check
-// Sends several transactions under one signature, and gives each one its own outcome.
+// Sends several transactions in one request, and gives each one its own outcome.
 //
-// A member refuses a whole group if one of its operations is invalid or outside the token's scope.
-// The client then sends each half as a group of its own, until the cause is alone.
+// They are either a *group*, which has one signature, or a *bundle*, in which each is signed alone.
+// If members refuse the whole request, for example because one operation is outside the token's
+// scope, the client sends each half by itself, until the cause is alone. Members of earlier
+// releases refuse every bundle, and get its transactions in separate requests.
 //
 // Invariant: a transaction keeps its sequence number and expiry in every group that contains it.
 // The ledger therefore executes it once, even if a faulty member submits all of those groups.
@@ -89,65 +91,114 @@ export function unlessRejected(proved) {
  *   reject: (error: unknown) => void}} Awaiting
  */
 
-/**
- * Submits transactions, and settles each one. A result may be a rejection.
- * @param {Connection} ledger @param {Awaiting[]} transactions
- */
-export async function submitTogether(ledger, transactions) {
-  const pending = new Map(transactions.map((it) => [it.sequence, it]));
-  const { members, verifier } = ledger;
-  const deliveries = new Deliveries();
-  const finish = (/** @type {ProvedTransaction} */ proved) => {
-    pending.get(proved.clientSequence)?.resolve(ledger.saw(proved));
-    pending.delete(proved.clientSequence);
-  };
+/** Submits transactions, and settles each one. A result may be a rejection. */
+export class Submission {
+  #ledger;
+  #pending;
+  #deliveries = new Deliveries();
+  /** The error of a request that has used up its time. @type {unknown} */
+  timeout;
 
-  /** Settles what one member proves, and throws unless that is all. @type {Attempt} */
-  const attempt = async (ask, group) => {
-    const response = await deliveries.post(ask, group.encoded);
+  /** @param {Connection} ledger @param {Awaiting[]} transactions */
+  constructor(ledger, transactions) {
+    this.#ledger = ledger;
+    this.#pending = new Map(transactions.map((it) => [it.sequence, it]));
+  }
+
+  async sendGroup() {
+    await this.#send([...this.#pending.values()], false);
+  }
+
+  /** @param {() => number} fallBack Returns how many separate requests may be in flight. */
+  async sendBundle(fallBack) {
+    if (await this.#send([...this.#pending.values()], true)) return;
+    const rest = [...this.#pending.values()].values();
+    const sendRest = async () => {
+      for (const it of rest) {
+        if (this.timeout) this.#fail(it, this.timeout);
+        else await this.#send([it], false);
+      }
+    };
+    await Promise.all(Array.from({ length: fallBack() }, sendRest));
+  }
+
+  /**
+   * Returns false as soon as a member does not accept bundles.
+   * @param {Awaiting[]} some @param {boolean} isBundle @returns {Promise<boolean>}
+   */
+  async #send(some, isBundle) {
+    const ledger = this.#ledger;
+    try {
+      const [key, { chain }] = [ledger.ownKey(), ledger.verifier.genesis];
+      const together = isBundle ? some.map((it) => [it]) : [some];
+      const groups = await Promise.all(together.map((it) => signGroup(key, chain, it)));
+      return await ledger.members.any((ask) => this.#attempt(ask, groups), ledger.convincing());
+    } catch (error) {
+      const rest = some.filter(({ sequence }) => this.#pending.has(sequence));
+      if (error instanceof LedgerError && error.code === "timed_out") this.timeout = error;
+      if (some.length === 1 || !mayBeCausedByOne(error)) {
+        for (const it of rest) this.#fail(it, error);
+        return true;
+      }
+      for (const half of [rest.splice(0, rest.length >> 1), rest]) {
+        if (half.length > 0 && !(await this.#send(half, isBundle))) return false;
+      }
+      return true;
+    }
+  }
+
+  /**
+   * Settles what one member proves, and throws unless that is all. Returns false if the member does
+   * not accept bundles.
+   * @param {Ask} ask @param {Group[]} all
+   */
+  async #attempt(ask, all) {
+    const [ledger, pending] = [this.#ledger, this.#pending];
+    const groups = all.filter((it) => it.transactions.some((one) => pending.has(one.sequence)));
+    if (groups.length === 0) return true;
+    const transactions = groups.flatMap((it) => it.transactions);
+    let response;
+    try {
+      response = await this.#deliveries.post(ask, join(groups.map((it) => it.encoded)));
+    } catch (error) {
+      if (groups.length > 1 && isRefusal(error) && error.code === "malformed") return false;
+      throw error;
+    }
     const { transactions: answers, proof } = response;
-    const isCounted = answers?.length === group.transactions.length;
-    need(isCounted, "the response has the wrong number of results");
+    need(answers?.length === transactions.length, "the response has the wrong number of results");
     if (proof) {
       const view = refusing("the proof is malformed", () => proof.headers.at(-1).view);
-      const views = await stepsTo(ask, verifier, view);
-      const check = () => checkGroup(verifier, group, response, views);
-      refusing("the proof is malformed", check).forEach(finish);
+      const views = await stepsTo(ask, ledger.verifier, view);
+      const check = () => checkGroup(ledger.verifier, groups, response, views);
+      for (const proved of refusing("the proof is malformed", check)) this.#finish(proved);
     }
     const deadline = performance.now() + LOOKUPS_MS;
-    for (const [index, { sequence, operation }] of group.transactions.entries()) {
+    for (const [index, { sequence, operation }] of transactions.entries()) {
       if (!pending.has(sequence) || answers[index]?.error) continue;
       // It executed many blocks ago or in another group, so it needs a proof of its own.
       if (performance.now() > deadline) break;
-      const proved = await ledger.transaction(ask, group.client, sequence);
+      const proved = await ledger.transaction(ask, groups[0].client, sequence);
       need(same(proved.operation, operation), "the proof is for another operation");
-      finish(proved);
+      this.#finish(proved);
     }
-    const unproved = group.transactions.findIndex(({ sequence }) => pending.has(sequence));
+    const unproved = transactions.findIndex(({ sequence }) => pending.has(sequence));
     // The ledger postpones what exceeds the work of one block, with the code `busy`.
     if (unproved >= 0) throw problemIn(answers[unproved]?.error);
-  };
+    return true;
+  }
 
-  /** @param {Awaiting[]} some @returns {Promise<void>} */
-  const send = async (some) => {
-    try {
-      const group = await signGroup(ledger.ownKey(), verifier.genesis.chain, some);
-      await members.any((ask) => attempt(ask, group), ledger.convincing());
-    } catch (error) {
-      const rest = some.filter(({ sequence }) => pending.has(sequence));
-      if (some.length === 1 || !mayBeCausedByOne(error)) {
-        for (const { reject } of rest) reject(deliveries.explain(error));
-        return;
-      }
-      for (const half of [rest.splice(0, rest.length >> 1), rest]) {
-        if (half.length > 0) await send(half);
-      }
-    }
-  };
-  await send(transactions);
+  /** @param {ProvedTransaction} proved */
+  #finish(proved) {
+    this.#pending.get(proved.clientSequence)?.resolve(this.#ledger.saw(proved));
+    this.#pending.delete(proved.clientSequence);
+  }
+
+  /** @param {Awaiting} transaction @param {unknown} cause */
+  #fail({ sequence, reject }, cause) {
+    this.#pending.delete(sequence);
+    reject(this.#deliveries.explain(cause));
+  }
 }
-
-/** @typedef {(ask: Ask, group: Group) => Promise<void>} Attempt */
 
 /** Returns the error for one entry of a response that has no proved result. @param {any} problem */
 function problemIn(problem) {

@@ -57,7 +57,7 @@ interface ConnectBase {
   allowNearMiss?: boolean;
   /**
    * Signs concurrent puts together: those of one `directory`, or `any`. The proof of such a put
-   * shows the keys and values of its whole group. Without this option, `put` signs alone.
+   * shows the keys and values of its whole group. Without it, puts share only requests.
    */
   grouping?: "directory" | "any";
 }

@@ -262,16 +262,18 @@ function withSteps(text, { length, lines }) {
 const linesOf = (fields) => JSON.stringify(fields, null, 2).slice("{\n".length, -"\n}".length);
 
 /**
- * Returns a function that writes the proof file of any transaction of `group`. The files share
- * their long parts, which the engine copies only when a file is used.
- * @param {{header: object, certificate: object, views: KnownSteps}} block @param {object} group
- * @returns {(receipt: string, path: string[], outcome: object) => string}
+ * Returns a function that, given a group, returns the writer of its transactions' proof files. The
+ * files share their long parts, which the engine copies only when a file is used.
+ * @param {{header: object, certificate: object, views: KnownSteps}} block
+ * @returns {(group: object) => (receipt: string, path: string[], outcome: object) => string}
  */
-export function transactionFiles({ views, ...block }, group) {
+export function transactionFiles({ views, ...block }) {
   const head = withSteps(withWideTime(linesOf(headOf({ proof: TRANSACTION, ...block }))), views);
-  const signed = linesOf({ group });
-  return (receipt, path, outcome) =>
-    `{\n${head},\n${linesOf({ receipt, path })},\n${signed},\n${linesOf({ outcome })}\n}\n`;
+  return (group) => {
+    const signed = linesOf({ group });
+    return (receipt, path, outcome) =>
+      `{\n${head},\n${linesOf({ receipt, path })},\n${signed},\n${linesOf({ outcome })}\n}\n`;
+  };
 }
 
 /** @type {(from: any, names: string) => any} */

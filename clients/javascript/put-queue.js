@@ -1,22 +1,21 @@
 // @ts-check
-// Collects concurrent puts, so that they share their checks, their signature and their proof.
+// Collects concurrent puts, so that they share their checks, their request and its proof.
 //
 // There is no timer. A put on an idle client starts at once, and the puts that arrive while the
 // client checks it form the next round. One round at a time reads the height and the spaces, and
 // the groups of several rounds are in flight together.
 //
 // Whoever may see the proof of a put sees its whole group, and a member proves an event to a token
-// for a prefix only if the whole group is within that prefix. Different calls therefore share a
-// group only if the client has the option `grouping`. Unless that is `any`, a group has keys of
-// only one directory, which is a key's part up to its last slash.
+// for a prefix only if the whole group is within that prefix. Different calls are therefore signed
+// alone and sent as a bundle, unless the client has the option `grouping`. Unless that is `any`, a
+// group has keys of only one directory, which is a key's part up to its last slash.
 //
 // Invariant: a put is checked against spaces that were read after it was queued.
 
-import { AccessError } from "./access.js";
 import { bytes, hex } from "./bytes.js";
 import { isPrivate } from "./disclosure.js";
 import { LedgerError, ProofError } from "./errors.js";
-import { submitTogether, unlessRejected } from "./groups.js";
+import { Submission, unlessRejected } from "./groups.js";
 import { randomBytes } from "./key.js";
 import { put as encodePut } from "./operations.js";
 
@@ -40,7 +39,15 @@ const GROUP_PUTS_MAX = 256;
 const GROUP_BYTES_MAX = 128 << 10;
 /** What a group adds to each operation, and what a block's batch adds to a group's transactions. */
 const [TRANSACTION_OVERHEAD_BYTES, BATCH_OVERHEAD_BYTES] = [24, 136];
-/** The most groups that are in flight. A member accepts 256 connections in total. */
+/** What signing alone adds to a transaction. */
+const SIGNED_OVERHEAD_BYTES = 112;
+/** Members can order one bundle while the client signs the next, so it is smaller than a group. */
+const BUNDLE_PUTS_MAX = 64;
+/** How long puts are sent separately after a member has refused a bundle. It may be upgraded. */
+const OLD_MEMBER_MS = 60000;
+/** The label of the puts that are each signed alone. */
+const BUNDLED = "";
+/** The most requests that are in flight. A member accepts 256 connections in total. */
 const GROUPS_MAX = 32;
 const SLASH = 0x2f;
 
@@ -48,12 +55,13 @@ export class PutQueue {
   #ledger;
   #grouping;
   #submitAlone;
-  /** Puts may share a group if they have the same label. @type {Map<string, Put[]>} */
+  /** Puts may share a request if they have the same label. @type {Map<string, Put[]>} */
   #waiting = new Map();
   #count = 0;
   #calls = 0;
   #inFlight = 0;
   #isChecking = false;
+  #noBundlesUntil = 0;
 
   /** @param {Connection} ledger @param {Grouping} grouping @param {SubmitAlone} submitAlone */
   constructor(ledger, grouping, submitAlone) {
@@ -69,8 +77,7 @@ export class PutQueue {
   async put(key, value) {
     const operation = encodePut(key, value);
     if (isPrivate(bytes(key))) return this.#submitAlone(operation);
-    const call = this.#grouping ? 0 : ++this.#calls;
-    return unlessRejected(await this.#add(bytes(key), operation, call));
+    return unlessRejected(await this.#add(bytes(key), operation, 0));
   }
 
   /** Implements `Client.putMany`. @param {Iterable<[Data, Data]>} entries */
@@ -108,7 +115,7 @@ export class PutQueue {
 
   /**
    * @param {Uint8Array} key @param {Uint8Array} operation
-   * @param {number} call Stands for one call, and is 0 for the calls of `put` that share groups.
+   * @param {number} call Stands for one call of `putMany`, and is 0 for the calls of `put`.
    * @returns {Promise<ProvedTransaction>}
    */
   #add(key, operation, call) {
@@ -116,7 +123,7 @@ export class PutQueue {
       this.#ledger.ownKey();
       this.#ledger.checkSize(operation);
       const directory = key.subarray(0, this.#grouping === "any" ? 0 : key.lastIndexOf(SLASH) + 1);
-      const label = `${call} ${hex(directory)}`;
+      const label = call || this.#grouping ? `${call} ${hex(directory)}` : BUNDLED;
       // The other puts that the program makes before it waits can still join this round.
       if (this.#waiting.size === 0) queueMicrotask(() => this.#start());
       if (!this.#waiting.has(label)) this.#waiting.set(label, []);
@@ -130,11 +137,11 @@ export class PutQueue {
     if (groups.length === 0) return;
     this.#isChecking = true;
     this.#inFlight += groups.length;
-    const { passed, expiry } = await this.#check(groups.flat());
+    const { passed, expiry } = await this.#check(groups.flatMap(({ puts }) => puts));
     this.#isChecking = false;
     for (const group of groups) {
-      const puts = group.filter((put) => passed.has(put));
-      this.#send(puts, expiry)
+      const puts = group.puts.filter((put) => passed.has(put));
+      this.#send(puts, expiry, group.label === BUNDLED)
         .catch((error) => puts.forEach(({ reject }) => reject(error)))
         .then(() => {
           this.#inFlight--;
@@ -150,11 +157,16 @@ export class PutQueue {
     for (const [label, waiting] of this.#waiting) {
       if (this.#inFlight + groups.length >= GROUPS_MAX) break;
       let [count, room] = [0, Math.min(GROUP_BYTES_MAX, batchBytes)];
-      for (; count < Math.min(waiting.length, GROUP_PUTS_MAX); count++) {
-        room -= waiting[count].operation.length + TRANSACTION_OVERHEAD_BYTES;
+      let [most, overhead] = [GROUP_PUTS_MAX, TRANSACTION_OVERHEAD_BYTES];
+      if (label === BUNDLED) {
+        most = performance.now() >= this.#noBundlesUntil ? BUNDLE_PUTS_MAX : 1;
+        overhead += SIGNED_OVERHEAD_BYTES;
+      }
+      for (; count < Math.min(waiting.length, most); count++) {
+        room -= waiting[count].operation.length + overhead;
         if (count > 0 && room < 0) break;
       }
-      groups.push(waiting.splice(0, count));
+      groups.push({ label, puts: waiting.splice(0, count) });
       // The rest goes to the back, so that a long call does not hold up the others.
       this.#waiting.delete(label);
       if (waiting.length > 0) this.#waiting.set(label, waiting);
@@ -195,34 +207,30 @@ export class PutQueue {
     }
   }
 
-  /** @param {Put[]} puts @param {number} expiry */
-  async #send(puts, expiry) {
+  /** @param {Put[]} puts @param {number} expiry @param {boolean} isBundle */
+  async #send(puts, expiry, isBundle) {
     if (puts.length === 0) return;
     const count = this.#count;
-    let hasTimedOut = false;
     const sequences = new BigUint64Array((await randomBytes(8 * puts.length)).buffer);
-    const transactions = puts.map((put, i) => {
-      const reject = (/** @type {unknown} */ error) => {
-        hasTimedOut ||= isUnanswered(error);
-        put.reject(error);
-      };
-      return { ...put, sequence: sequences[i], expiry, reject };
+    const transactions = puts.map(({ operation, resolve, reject }, i) => {
+      return { sequence: sequences[i], expiry, operation, resolve, reject };
     });
-    await submitTogether(this.#ledger, transactions);
+    const submission = new Submission(this.#ledger, transactions);
+    await (isBundle ? submission.sendBundle(() => this.#fallBack()) : submission.sendGroup());
     // The puts that were already waiting then have also used up their time.
-    if (hasTimedOut) this.#rejectBefore(count, notSent());
+    if (submission.timeout) this.#rejectBefore(count, notSent());
+  }
+
+  /** Stops making bundles, and returns one bundle's share of the requests in flight. */
+  #fallBack() {
+    this.#noBundlesUntil = performance.now() + OLD_MEMBER_MS;
+    return Math.max(Math.floor(GROUPS_MAX / this.#inFlight), 1);
   }
 }
 
 /** Returns whether the members have given no valid response in time. @param {unknown} error */
 const isTimeout = (error) =>
   error instanceof ProofError || (error instanceof LedgerError && error.code === "timed_out");
-
-/** Returns whether a submission has waited for its whole timeout. @param {unknown} error */
-const isUnanswered = (error) =>
-  error instanceof LedgerError &&
-  error.code === "timed_out" &&
-  !(error.cause instanceof AccessError);
 
 /** @param {Promise<ProvedTransaction>} result @returns {Promise<ProvedTransaction | Error>} */
 const caught = (result) => result.catch((error) => error);

@@ -18,6 +18,11 @@ function transaction(call) {
   return { if: (call.if ?? []).map(step), do: (call.do ?? [[call.key, call.value]]).map(step) };
 }
 
+function kindOf(error) {
+  if (!EXPECTED_ERRORS.some((kind) => error instanceof kind)) throw error;
+  return error instanceof ProofError ? "unproved" : error.proved ? "rejected" : "failed";
+}
+
 const CALLS = {
   accept: async ({ agreement }) => void (await client.agreements.accept(agreement)),
   announce: async () => void (await client.confidential.announce()),
@@ -86,6 +91,10 @@ const CALLS = {
     return result.agreement;
   },
   put: async (call) => void (await client.put(call.key, call.value, options(call))),
+  async put_all({ keys, value }) {
+    const results = await Promise.allSettled(keys.map((key) => client.put(key, value)));
+    return results.map(({ reason }) => (reason ? kindOf(reason) : null));
+  },
   async put_forgettable(call) {
     await client.putForgettable(call.key, call.value, options(call));
   },
@@ -106,10 +115,7 @@ for await (const line of createInterface({ input: process.stdin })) {
   try {
     reply = { ok: (await CALLS[call.call](call)) ?? null };
   } catch (error) {
-    const isExpected = EXPECTED_ERRORS.some((kind) => error instanceof kind);
-    if (!isExpected) throw error;
-    const kind = error instanceof ProofError ? "unproved" : error.proved ? "rejected" : "failed";
-    reply = { error: kind, message: error.message };
+    reply = { error: kindOf(error), message: error.message };
   }
   console.log(JSON.stringify({ ...reply, stderr: warnings.splice(0).join("") }));
 }

@@ -73,6 +73,17 @@ test("concurrent puts share requests and signatures, and each has its proof", as
   await ledger.run("verify", "--genesis", "ledger/genesis.json", "--proof", "one.proof");
 });
 
+test("by default, concurrent puts share requests but no proof", async () => {
+  const { client, seen } = await behind(4);
+  const keys = Array.from({ length: 70 }, (_, i) => `bundled/${i}`);
+  const results = await Promise.all(keys.map((key) => client.put(key, "1")));
+  assert.ok(seen.length <= 30, `${seen.length} requests`);
+  for (const [i, result] of results.entries()) {
+    assert.deepEqual([client.verifier.check(result.proof), result.neighbours], [result, 0]);
+    assert.ok(text(result.operation).includes(keys[i]));
+  }
+});
+
 test("a lone put needs no request for its height or its proof", async () => {
   const { client, seen } = await behind(4);
   await client.put("lone", "first");
@@ -182,8 +193,8 @@ test("a submission that times out ends the puts that waited for it", async () =>
     convincing: () => 1,
   };
   const queue = new PutQueue(connection);
-  const puts = Array.from({ length: 100 }, (_, i) => queue.put(`late/${i}`, "1"));
-  const errors = (await Promise.allSettled(puts)).map(({ reason }) => reason);
+  const keys = Array.from({ length: 100 }, (_, i) => `late/${i}/name`);
+  const errors = await outcomesOf(queue, entriesOf(keys));
   assert.ok(errors.every(({ code }) => code === "timed_out"));
   assert.equal(errors.filter(({ message }) => message.includes("nothing was sent")).length, 68);
 });
@@ -218,7 +229,9 @@ test("no false result is accepted", async () => {
     ({ certificate }) => certificate.signatures.reverse(),
   ]) {
     const { client } = await behind(1, submissions(lie));
-    for (const outcome of await outcomesOf(client, entriesOf(["l/1", "l/2"]))) {
+    const bundled = ["l/3", "l/4"].map((key) => client.put(key, "1").catch((error) => error));
+    const grouped = await outcomesOf(client, entriesOf(["l/1", "l/2"]));
+    for (const outcome of [...grouped, ...(await Promise.all(bundled))]) {
       assert.ok(outcome instanceof ProofError, String(lie));
     }
   }

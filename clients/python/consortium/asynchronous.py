@@ -69,6 +69,37 @@ def in_thread(scope: Scope, work: Callable[[], R]) -> "asyncio.Future[R]":
     return future
 
 
+class Relay:
+    """Passes the outcomes of puts to an event loop, and wakes it only once for many of them."""
+
+    def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
+        self.loop = loop
+        self._lock = threading.Lock()
+        self._ended: list[asyncio.Future[None]] = []
+
+    def end_of(self, outcome: Outcome) -> "asyncio.Future[None]":
+        """Returns a future that completes when `outcome` has."""
+        future: asyncio.Future[None] = self.loop.create_future()
+        outcome.add_done_callback(lambda _: self._add(future))
+        return future
+
+    def _add(self, future: "asyncio.Future[None]") -> None:
+        with self._lock:
+            self._ended.append(future)
+            if len(self._ended) > 1:
+                return
+        # The loop may have been closed since the put was cancelled.
+        with suppress(RuntimeError):
+            self.loop.call_soon_threadsafe(self._deliver)
+
+    def _deliver(self) -> None:
+        with self._lock:
+            ended, self._ended = self._ended, []
+        for future in ended:
+            if not future.done():
+                future.set_result(None)
+
+
 def awaited(
     method: Callable[Concatenate[Client, P], R],
 ) -> Callable[Concatenate["AsyncClient", P], Coroutine[Any, Any, R]]:
@@ -126,6 +157,7 @@ class AsyncClient:
         self._slots = asyncio.Semaphore(CALLS_MAX)
         self._calls: set[Scope] = set()
         self._puts: set[Outcome] = set()
+        self._relay: Relay | None = None
         self._streams: weakref.WeakSet[AsyncEvents | AsyncFeed] = weakref.WeakSet()
         # Counts the calls of `close`, which also ends the calls that wait for a slot.
         self._closings = 0
@@ -206,10 +238,14 @@ class AsyncClient:
             queue = client._queue()
             outcome = queue.add(key, value)
             # The other tasks that are ready to run can still join this round.
-            asyncio.get_running_loop().call_soon(queue.start)
+            loop = asyncio.get_running_loop()
+            loop.call_soon(queue.start)
+            if not self._relay or self._relay.loop is not loop:
+                self._relay = Relay(loop)
             self._puts.add(outcome)
             try:
-                if result := await asyncio.wrap_future(outcome):
+                await self._relay.end_of(outcome)
+                if result := outcome.result():
                     return result
             finally:
                 outcome.cancel()

@@ -81,7 +81,7 @@ class Client:
     None, they also list the members. `tls` applies to members without their own CA or certificate.
     `allow_near_miss` permits keys that nearly match a confidential or forgettable space.
     `grouping` signs concurrent puts together: those of one `directory`, or `any`. The proof of such
-    a put shows the keys and values of its whole group. Without it, `put` signs alone.
+    a put shows the keys and values of its whole group. Without it, they only share requests.
     """
 
     def __init__(

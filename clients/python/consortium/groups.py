@@ -1,7 +1,9 @@
-"""Sends several transactions under one signature, and gives each one its own outcome.
+"""Sends several transactions in one request, and gives each one its own outcome.
 
-A member refuses a whole group if one of its operations is invalid or outside the token's scope. The
-client then sends each half as a group of its own, until the cause is alone.
+They are either a *group*, which has one signature, or a *bundle*, in which each is signed alone.
+If members refuse the whole request, for example because one operation is outside the token's scope,
+the client sends each half by itself, until the cause is alone. Members of earlier releases refuse
+every bundle, and get its transactions in separate requests.
 
 Invariant: a transaction keeps its sequence number and expiry in every group that contains it. The
 ledger therefore executes it once, even if a faulty member submits all of those groups.
@@ -10,16 +12,22 @@ ledger therefore executes it once, even if a faulty member submits all of those 
 import copy
 import time
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from contextvars import copy_context
 
 from . import ids
 from .errors import AccessError, Error, Refused, Unreachable, maybe_executed, need
 from .group_proof import check_group
 from .interface import ClientInterface
-from .keys import Key, Unsigned
+from .keys import Key, Signed, Unsigned
 from .member import Member
 from .proofs import Json, malformed_is_invalid
 from .results import Result
 from .view_chain import learn_views
+
+
+class NoBundles(Exception):
+    """A member does not accept bundles. It is no `Error`, so that no further member is asked."""
 
 
 class Submission:
@@ -30,41 +38,75 @@ class Submission:
     ) -> None:
         self._client, self._key, self._report = client, key, report
         self._pending: set[int] = set()
-        # The number of times that a member accepted a group, or may have.
+        # The number of times that a member accepted a request, or may have.
         self._deliveries = 0
+        self.timeout: Unreachable | None = None
+        """The error of a request that has used up its time."""
 
-    def run(self, transactions: list[Unsigned]) -> None:
+    def send_group(self, transactions: list[Unsigned]) -> None:
         """Returns when every transaction has been reported."""
         self._pending = {it.sequence for it in transactions}
-        self._send(transactions)
+        self._send(transactions, is_bundle=False)
 
-    def _send(self, transactions: list[Unsigned]) -> None:
+    def send_bundle(self, transactions: list[Unsigned], fall_back: Callable[[], int]) -> None:
+        """Like `send_group`. `fall_back` returns how many separate requests may be in flight."""
+        self._pending = {it.sequence for it in transactions}
+        try:
+            self._send(transactions, is_bundle=True)
+        except NoBundles:
+            with ThreadPoolExecutor(fall_back(), "consortium") as pool:
+                rest = [it for it in transactions if it.sequence in self._pending]
+                # The context carries the scope through which the requests can be cancelled.
+                sent = [pool.submit(copy_context().run, self._send_alone, it) for it in rest]
+            for it in sent:
+                it.result()
+
+    def _send_alone(self, transaction: Unsigned) -> None:
+        if self.timeout:
+            self._fail(transaction, self.timeout)
+        else:
+            self._send([transaction], is_bundle=False)
+
+    def _send(self, transactions: list[Unsigned], *, is_bundle: bool) -> None:
         client = self._client
-        signed = self._key._group(client.genesis.chain, transactions)
+        together = [[it] for it in transactions] if is_bundle else [transactions]
+        groups = [self._key._signed(client.genesis.chain, it) for it in together]
         try:
             client._members.ask(
-                lambda member, seconds: self._attempt(member, seconds, signed, transactions),
+                lambda member, seconds: self._attempt(member, seconds, groups),
                 rejections=client._members.convincing(client.genesis.seats),
             )
         except Error as error:
             rest = [it for it in transactions if it.sequence in self._pending]
+            if isinstance(error, Unreachable):
+                self.timeout = error
             if len(transactions) == 1 or not may_be_caused_by_one(error):
                 for transaction in rest:
                     self._fail(transaction, error)
                 return
             for half in filter(None, (rest[: len(rest) // 2], rest[len(rest) // 2 :])):
-                self._send(half)
+                self._send(half, is_bundle=is_bundle)
 
-    def _attempt(
-        self, member: Member, seconds: float, signed: bytes, transactions: list[Unsigned]
-    ) -> None:
-        """Reports what one member proves, and raises unless that was all of `transactions`."""
+    def _post(self, member: Member, seconds: float, groups: list[Signed]) -> Json:
         self._deliveries += 1
         try:
-            response = member.submit(signed, seconds)
+            return member.submit(b"".join([it.encoded for it in groups]), seconds)
         except (AccessError, ConnectionRefusedError):
             self._deliveries -= 1
             raise
+        except Refused as error:
+            if error.code == "malformed" and len(groups) > 1:
+                raise NoBundles from None
+            raise
+
+    def _attempt(self, member: Member, seconds: float, groups: list[Signed]) -> None:
+        """Reports what one member proves, and raises unless that was everything in `groups`."""
+        pending = self._pending
+        groups = [it for it in groups if any(one.sequence in pending for one in it.transactions)]
+        if not groups:
+            return
+        transactions = [one for it in groups for one in it.transactions]
+        response = self._post(member, seconds, groups)
         answers: list[Json] = response["transactions"]
         need(len(answers) == len(transactions), "the response has the wrong number of results")
         genesis, deadline = self._client.genesis, time.monotonic() + seconds
@@ -73,7 +115,7 @@ class Submission:
                 view = int(proof["headers"][-1]["view"])
             learn_views(member, seconds, genesis, view)
             with malformed_is_invalid():
-                results = check_group(genesis, signed, response)
+                results = check_group(genesis, groups, response)
             for result in results:
                 self._finish(result)
         refusal = None

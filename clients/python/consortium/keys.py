@@ -37,6 +37,14 @@ class Unsigned(NamedTuple):
     operation: bytes
 
 
+class Signed(NamedTuple):
+    """Transactions under one signature (a group)."""
+
+    transactions: list[Unsigned]
+    digest: bytes
+    encoded: bytes
+
+
 class Key:
     """An Ed25519 signing key. `public` is its public key in hex."""
 
@@ -159,10 +167,14 @@ class Key:
         return digest("operation", b"salt\0" + self._secret.private_bytes_raw() + chain + parts)
 
     def _group(self, chain: bytes, transactions: list[Unsigned]) -> bytes:
-        each = (u(64, it.sequence, it.expiry) + part(it.operation, 64) for it in transactions)
+        return self._signed(chain, transactions).encoded
+
+    def _signed(self, chain: bytes, transactions: list[Unsigned]) -> Signed:
+        each = [u(64, it.sequence, it.expiry) + part(it.operation, 64) for it in transactions]
         group = u(64, len(transactions)) + b"".join(each)
-        said = statement("group", chain, self._public, digest("group", group))
-        return self._public + part(group, 64) + self._secret.sign(said)
+        name = digest("group", group)
+        signature = self._secret.sign(statement("group", chain, self._public, name))
+        return Signed(transactions, name, self._public + part(group, 64) + signature)
 
 
 def home_of(given: str | os.PathLike[str] | None) -> Path:

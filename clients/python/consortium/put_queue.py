@@ -1,13 +1,13 @@
-"""Collects concurrent puts, so that they share their checks, their signature and their proof.
+"""Collects concurrent puts, so that they share their checks, their request and its proof.
 
 There is no timer. A put on an idle client starts at once, and the puts that arrive while the client
 checks it form the next round. One round at a time reads the height and the spaces, and the groups
 of several rounds are in flight together.
 
 Whoever may see the proof of a put sees its whole group, and a member proves an event to a token for
-a prefix only if the whole group is within that prefix. Different calls therefore share a group only
-if the client has the option `grouping`. Unless that is `any`, a group has keys of only one
-directory, which is a key's part up to its last slash.
+a prefix only if the whole group is within that prefix. Different calls are therefore signed alone
+and sent as a bundle, unless the client has the option `grouping`. Unless that is `any`, a group has
+keys of only one directory, which is a key's part up to its last slash.
 
 Invariants:
 - A put is checked against spaces that were read after it was queued.
@@ -19,6 +19,7 @@ import itertools
 import os
 import secrets
 import threading
+import time
 from collections import deque
 from collections.abc import Callable, Iterator
 from concurrent.futures import CancelledError, Future, InvalidStateError
@@ -28,7 +29,7 @@ from typing import Literal, NamedTuple, TypeVar, get_args
 
 from .cancellation import CURRENT, Cancelled, Scope, check
 from .disclosure import PRIVATE
-from .errors import AccessError, Error, ProofError, Rejected, Unreachable
+from .errors import Error, ProofError, Rejected, Unreachable
 from .groups import Submission, own_copy
 from .guard import Guard
 from .interface import ClientInterface
@@ -47,8 +48,14 @@ GROUP_BYTES_MAX = 128 << 10
 """Each proof contains the whole group, so a group is no larger than one operation may be."""
 TRANSACTION_OVERHEAD_BYTES, BATCH_OVERHEAD_BYTES = 24, 136
 """What a group adds to each operation, and what a block's batch adds to a group's transactions."""
+SIGNED_OVERHEAD_BYTES = 112
+"""What signing alone adds to a transaction."""
+BUNDLE_PUTS_MAX = 64
+"""Members can order one bundle while the client signs the next, so it is smaller than a group."""
+OLD_MEMBER_SECONDS = 60
+"""How long puts are sent separately after a member has refused a bundle. It may be upgraded."""
 GROUPS_MAX = 32
-"""The most groups that are in flight. A member accepts 256 connections in total."""
+"""The most requests that are in flight. A member accepts 256 connections in total."""
 NOT_SENT = "an earlier put has timed out, so nothing was sent"
 
 
@@ -60,12 +67,13 @@ class Put(NamedTuple):
 
 
 class Label(NamedTuple):
-    """Puts may share a group if they have the same label."""
+    """Puts may share a request if they have the same label."""
 
     signer: Key
-    directory: bytes
+    directory: bytes | None
+    """Is None for puts that are each signed alone."""
     call: object
-    """Stands for one call, and is None for the calls of `put` that share groups."""
+    """Stands for one call of `put_many`, and is None for the calls of `put`."""
 
 
 class Group(NamedTuple):
@@ -96,6 +104,7 @@ class PutQueue:
         self._waiting: dict[Label, deque[Put]] = {}
         self._count = self._in_flight = 0
         self._is_checking = False
+        self._no_bundles_until = 0.0
 
     def add(self, key: bytes, value: bytes, call: object = None) -> Outcome:
         """Queues a put, which waits at least until `start` is called."""
@@ -103,9 +112,9 @@ class PutQueue:
         if key.startswith(PRIVATE):
             outcome.set_result(None)
             return outcome
-        if call is None and client._grouping is None:
-            call = object()
-        directory = b"" if client._grouping == "any" else key[: key.rfind(b"/") + 1]
+        directory = None
+        if call or client._grouping:
+            directory = b"" if client._grouping == "any" else key[: key.rfind(b"/") + 1]
         label, operation = Label(client._own_key(), directory, call), encode_put(key, value)
         with self._lock:
             self._waiting.setdefault(label, deque()).append(Put(self._count, operation, outcome))
@@ -128,11 +137,15 @@ class PutQueue:
             label = next(iter(self._waiting))
             waiting, room = self._waiting.pop(label), min(GROUP_BYTES_MAX, batch_bytes)
             puts: list[Put] = []
-            while waiting and len(puts) < GROUP_PUTS_MAX:
+            most, overhead = GROUP_PUTS_MAX, TRANSACTION_OVERHEAD_BYTES
+            if label.directory is None:
+                most = BUNDLE_PUTS_MAX if time.monotonic() > self._no_bundles_until else 1
+                overhead += SIGNED_OVERHEAD_BYTES
+            while waiting and len(puts) < most:
                 if waiting[0].outcome.done():
                     waiting.popleft()
                     continue
-                room -= len(waiting[0].operation) + TRANSACTION_OVERHEAD_BYTES
+                room -= len(waiting[0].operation) + overhead
                 if puts and room < 0:
                     break
                 puts.append(waiting.popleft())
@@ -187,25 +200,32 @@ class PutQueue:
             settle(put.outcome, own_copy(error))
 
     def _send(self, group: Group, expiry: int | None) -> None:
-        puts = {secrets.randbits(64): it for it in group.puts if not it.outcome.done()}
-        count, has_timed_out = self._count, False
+        sequences = memoryview(secrets.token_bytes(8 * len(group.puts))).cast("Q")
+        numbered = zip(sequences, group.puts, strict=True)
+        puts = {sequence: it for sequence, it in numbered if not it.outcome.done()}
+        count = self._count
 
         def report(sequence: int, outcome: Result | Error) -> None:
-            nonlocal has_timed_out
-            if isinstance(outcome, Result):
-                outcome = Rejected(outcome) if outcome.code else outcome
-            elif isinstance(outcome, Unreachable):
-                has_timed_out |= not isinstance(outcome.__cause__, AccessError)
+            if isinstance(outcome, Result) and outcome.code:
+                outcome = Rejected(outcome)
             settle(puts[sequence].outcome, outcome)
 
+        submission = Submission(self._client, group.label.signer, report)
         if puts and expiry is not None:
             unsigned = [Unsigned(number, expiry, it.operation) for number, it in puts.items()]
-            submission = Submission(self._client, group.label.signer, report)
-            serve([*puts.values()], lambda: submission.run(unsigned))
-        if has_timed_out:
+            send = partial(submission.send_group, unsigned)
+            if group.label.directory is None:
+                send = partial(submission.send_bundle, unsigned, self._fall_back)
+            serve([*puts.values()], send)
+        if submission.timeout:
             # The puts that were already waiting then have also used up their time.
             self._fail_before(count, Unreachable(NOT_SENT))
         self._release(1)
+
+    def _fall_back(self) -> int:
+        """Stops making bundles, and returns one bundle's share of the requests in flight."""
+        self._no_bundles_until = time.monotonic() + OLD_MEMBER_SECONDS
+        return max(GROUPS_MAX // self._in_flight, 1)
 
 
 @contextmanager

@@ -1,5 +1,6 @@
 """Performs calls for the behaviours that all clients share (tests/system/client/drivers.rs)."""
 
+import asyncio
 import json
 import sys
 import warnings
@@ -8,6 +9,7 @@ from threading import Timer
 from typing import Any
 
 from consortium import (
+    AsyncClient,
     Client,
     Error,
     Event,
@@ -35,6 +37,19 @@ def transaction(call: dict[str, Any]) -> dict[str, Any]:
         "if_value": {key: it for key, it in conditions if not isinstance(it, int)},
         "if_version": {key: it for key, it in conditions if isinstance(it, int)},
     }
+
+
+def kind_of(error: BaseException) -> str:
+    kinds: dict[type, str] = {ProofError: "unproved", Rejected: "rejected"}
+    return next((name for it, name in kinds.items() if isinstance(error, it)), "failed")
+
+
+async def put_all(client: Client, keys: list[str], value: str) -> list[str | None]:
+    urls, timeout = [it.url for it in client._members.order], client._members.timeout
+    async with AsyncClient(urls, client.genesis, client.key, timeout=timeout) as shared:
+        puts = (shared.put(key, value) for key in keys)
+        results = await asyncio.gather(*puts, return_exceptions=True)
+    return [kind_of(it) if isinstance(it, BaseException) else None for it in results]
 
 
 def perform(client: Client, call: dict[str, Any]) -> object:
@@ -95,6 +110,8 @@ def perform(client: Client, call: dict[str, Any]) -> object:
             return client.propose(call["parties"], **transaction(call), id=id).agreement
         case "put":
             client.put(key, value, id=id)
+        case "put_all":
+            return asyncio.run(put_all(client, call["keys"], value))
         case "put_forgettable":
             client.put_forgettable(key, value, id=id)
         case "set_owner":
@@ -130,9 +147,7 @@ def main(genesis: str) -> None:
                     reply["ok"] = perform(client, call)
                 reply["stderr"] = "".join(f"warning: {it.message}\n" for it in caught)
         except (Error, ValueError) as error:
-            kinds: dict[type, str] = {ProofError: "unproved", Rejected: "rejected"}
-            kind = next((name for it, name in kinds.items() if isinstance(error, it)), "failed")
-            reply = {"error": kind, "message": str(error)}
+            reply = {"error": kind_of(error), "message": str(error)}
         print(json.dumps(reply, default=bytes.decode), flush=True)
 
 

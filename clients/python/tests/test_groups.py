@@ -83,6 +83,24 @@ class Groups(Ledger):
         (self.folder / "one.proof").write_text(json.dumps(results[7].proof, indent=2) + "\n")
         self.verb("verify", "--genesis", "ledger/genesis.json", "--proof", "one.proof")
 
+    def put_all(self, urls: list[str], keys: list[str]) -> list[Result | BaseException]:
+        async def run() -> list[Result | BaseException]:
+            async with self.asynchronous(urls) as ledger:
+                puts = (ledger.put(key, "1") for key in keys)
+                return await asyncio.gather(*puts, return_exceptions=True)
+
+        return asyncio.run(run())
+
+    def test_by_default_concurrent_puts_share_requests_but_no_proof(self) -> None:
+        (urls, seen), genesis = self.watching(), self.genesis()
+        keys = [f"bundled/{n}" for n in range(70)]
+        for key, result in zip(keys, self.put_all(urls, keys), strict=True):
+            assert isinstance(result, Result)
+            self.assertIn(key.encode(), result.operation)
+            self.assertEqual(shown_by(result), [result.operation])
+            self.assertEqual(genesis.check(result.proof), result)
+        self.assertLessEqual(len(seen), 30, seen)
+
     def test_a_lone_put_needs_no_request_for_its_height_or_its_proof(self) -> None:
         urls, seen = self.watching()
         ledger = self.client(urls)
@@ -205,7 +223,8 @@ class Groups(Ledger):
         for number, lie in enumerate(lies):
             with self.subTest(number):
                 outcomes = self.outcomes(self.client([self.changing(lie)]), {"l/1": "", "l/2": ""})
-                self.assertEqual([type(it) for it in outcomes], [ProofError] * 2)
+                bundled = self.put_all([self.changing(lie)], ["l/1", "l/2"])
+                self.assertEqual([type(it) for it in (*outcomes, *bundled)], [ProofError] * 4)
         keys = ["despite/1", "despite/2"]
         liars = [
             self.changing(lies[0]),
@@ -225,6 +244,20 @@ class Groups(Ledger):
         keys = ["postponed/1", "postponed/2", "postponed/3"]
         results = self.client([self.changing(postpone)]).put_many(dict.fromkeys(keys, "1"))
         self.assertEqual(([it.code for it in results], postponements), ([0, 0, 0], []))
+        self.assert_written_once(keys)
+
+    def test_only_the_postponed_put_of_a_bundle_is_sent_again(self) -> None:
+        def postpone(response: dict[str, Any]) -> None:
+            counts.append(len(response["transactions"]))
+            if len(counts) == 1:
+                del response["proof"]
+                response["transactions"][1] = {"error": busy}
+
+        counts: list[int] = []
+        busy = {"status": 503, "code": "busy", "message": "later"}
+        keys = ["again/1", "again/2", "again/3"]
+        results = self.put_all([self.changing(postpone)], keys)
+        self.assertEqual(([type(it) for it in results], counts[-1]), ([Result] * 3, 1))
         self.assert_written_once(keys)
 
     def losing_submissions(self) -> Client:

@@ -10,6 +10,7 @@
 //! ```
 
 mod changes;
+mod concurrent;
 mod events;
 mod forgettable;
 mod keys;

@@ -19,6 +19,7 @@
 //! | `printable` (libraries only) | `value` | the escaped text |
 //! | `propose` | `parties`, a transaction, (`id`) | the agreement's id |
 //! | `put`, `put_forgettable` | `key`, `value`, (`id`) | |
+//! | `put_all` (libraries only) | `keys`, `value` | each concurrent put's error kind, or null |
 //! | `set_owner` (not Rust) | `prefix`, `owner` | |
 //! | `set_rules` | `prefix`, `rules` | |
 //! | `submit` | `operation` in hex, (`id`) | |

@@ -3,6 +3,7 @@
 use serde_json::{Value, json};
 
 use crate::client::calls::{accept, create_space, propose, put, read, transact, with, write};
+use crate::client::liar::Liar;
 use crate::client::scene::Scene;
 use crate::client::topic::{Topic, rows};
 
@@ -13,6 +14,7 @@ fn all_clients_behave_alike() {
         a_transaction_needs_all_its_conditions,
         the_owner_erases_a_forgettable_value,
         two_readers_agree_on_a_confidential_value,
+        a_secret_is_written_through_a_lone_member_that_serves_no_signatures,
     ]);
 }
 
@@ -75,5 +77,22 @@ fn two_readers_agree_on_a_confidential_value(scene: &mut Scene<'_>) {
     scene.move_to_home("partner");
     scene.ok(&accept(&id));
     scene.settle();
+    assert_eq!(scene.ok(&read("get", &key)), "120");
+}
+
+/// Members of earlier releases lack that route. One such response must be enough, although the
+/// committee is large enough for one member to be faulty.
+fn a_secret_is_written_through_a_lone_member_that_serves_no_signatures(scene: &mut Scene<'_>) {
+    let owner = scene.sign_as_client_of("member-0", "owner");
+    let space = format!("_private/member-0/{}", scene.key("lone/"));
+    let settings = json!({ "writers": [owner], "readers": [owner] });
+    scene.ok(&create_space(&space, &settings));
+    scene.settle();
+    // This client has never seen the space's signatures.
+    scene.move_to_home("lone");
+    let member = Liar::asking(&scene.members[0], "/v1/signatures", "/v1/unknown");
+    scene.connect_only_to(member.url());
+    let key = format!("{space}1");
+    scene.ok(&write("put", &key, "120"));
     assert_eq!(scene.ok(&read("get", &key)), "120");
 }

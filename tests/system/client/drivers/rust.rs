@@ -20,6 +20,7 @@ use consortium::client::{
     Rules, check_proof_file, failed_key_of, printable,
 };
 use consortium_rules::{Revision, RuleSet};
+use futures_util::future::join_all;
 use serde_json::Value;
 
 use super::{
@@ -187,6 +188,12 @@ impl Connection {
                 Ok(result_of(self.write(call, &operation).await?)?.into())
             }
             "put" => write(kv::Operation::Put { key, value }.to_bytes()).await,
+            "put_all" => {
+                let put = async |key| outcome(client.put(&bytes(key), value).await?);
+                let results = join_all(items(&call["keys"]).map(put)).await;
+                let kinds = results.into_iter().map(|it| reply(it)["error"].clone());
+                Ok(kinds.collect())
+            }
             "put_forgettable" => outcome(match call["id"].as_str() {
                 Some(id) => {
                     let put = client.put_forgettable_named(&self.keystore, id, key, value);
