@@ -537,6 +537,28 @@ fn bench_fills_delays_floods_and_compares_with_another_program() {
 }
 
 #[test]
+#[cfg(all(feature = "lab", target_os = "linux"))]
+fn bench_measures_a_member_whose_state_is_larger_than_its_cache() {
+    use std::os::unix::fs::PermissionsExt;
+    let home = tempfile::tempdir().expect("a directory");
+    let (program, script) = (env!("CARGO_BIN_EXE_consortium"), home.path().join("member"));
+    let text = format!("#!/bin/sh\nCONSORTIUM_STATE_CACHE_MIB=1 exec '{program}' \"$@\"\n");
+    fs::write(&script, text).expect("written");
+    fs::set_permissions(&script, fs::Permissions::from_mode(0o700)).expect("it is ours");
+    let line = "bench --application records --members 1 --seconds 1 --clients 4 --size 1500 \
+                --fill 2000 --cold -o json --program";
+    let mut words: Vec<&str> = line.split(' ').collect();
+    words.push(script.to_str().expect("UTF-8"));
+    let report = json(&run(home.path(), &words));
+    for none in ["lost", "duplicated", "failed"] {
+        assert_eq!(report[none], 0, "{report}");
+    }
+    let worst = report["worst_second"].as_u64().expect("one whole second");
+    assert_eq!(report["committed_by_second"], serde_json::json!([worst]));
+    assert!(Some(worst) <= report["committed"].as_u64(), "{report}");
+}
+
+#[test]
 fn an_observer_answers_figures_are_counted_and_an_ended_member_has_no_process() {
     let home = tempfile::tempdir().expect("a folder");
     let home = home.path();

@@ -137,6 +137,8 @@ impl WriteBehind {
                 return Err(TableError::Damaged { place, what });
             }
             if !is_open {
+                // The member no longer votes, and should stop soon.
+                self.table_writer.limit_unsynced(usize::MAX);
                 let height = self.table_writer.commit()?;
                 return height.map_or(Ok(()), |_| self.table_writer.flush());
             }
