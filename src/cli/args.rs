@@ -163,6 +163,9 @@ pub(crate) enum Command {
     /// Submit a transaction and wait for its result.
     #[command(after_help = SUBMIT_HELP)]
     Submit(SubmitArgs),
+    /// Write one entry for each row of a CSV or JSON Lines file.
+    #[command(after_help = super::import::HELP)]
+    Import(super::import::ImportArgs),
     /// Print the value of a key.
     ///
     /// Exits with 1 if the key does not exist. Control characters are escaped on a terminal, but
@@ -320,6 +323,7 @@ Operations:
 
 Examples:
   consortium submit put greeting hello
+  consortium submit put order/17 --value-file order.json
   consortium submit --id order-17 --wait durable --proof paid.proof put order/17 paid
   printf 'put a 1\\nput b 2\\n' | consortium submit -";
 
@@ -403,6 +407,9 @@ pub(crate) struct SubmitArgs {
     /// With cas: set the key only if it does not exist.
     #[arg(long)]
     pub(crate) absent: bool,
+    /// With put or cas: read the new value from FILE, or from standard input if FILE is -.
+    #[arg(long, value_name = "FILE")]
+    pub(crate) value_file: Option<PathBuf>,
     /// Only tell whether the write would pass now, without signing or submitting it.
     #[arg(long, conflicts_with = "proof")]
     pub(crate) dry_run: bool,

@@ -10,7 +10,7 @@ use clap::Command;
 const GLOBAL_OPTIONS: &str = "Global options";
 
 /// The headings of the top-level help, with the commands under each.
-const GROUPS: [(&str, &[&str]); 10] = [
+const GROUPS: [(&str, &[&str]); 11] = [
     (
         "Getting started",
         &["dev", "submit", "get", "tail", "deliver", "status"],
@@ -19,6 +19,7 @@ const GROUPS: [(&str, &[&str]); 10] = [
         "Reading and verifying",
         &["list", "history", "diff", "block", "verify"],
     ),
+    ("Spreadsheets and documents", &["import"]),
     (
         "Controlling who may write",
         &["space", "rules", "agreement", "client", "forget", "quota"],

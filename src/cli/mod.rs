@@ -34,6 +34,7 @@ mod founder;
 mod founding;
 mod help;
 mod ignored_options;
+mod import;
 mod job;
 mod key_access;
 mod key_protection;
@@ -129,6 +130,7 @@ fn run(cli: &Cli) -> Result<ExitCode, Failure> {
         Command::Status(args) => return on_runtime(status::run(common, args)),
         Command::Faults => on_runtime(faults::run(common)),
         Command::Submit(args) => return on_runtime(submit::run(common, args)),
+        Command::Import(args) => on_runtime(import::run(common, args)),
         Command::Get(args) => on_runtime(reads::get(common, args)),
         Command::Block(args) => on_runtime(reads::block(common, args)),
         Command::Tail(args) => on_runtime(reads::tail(common, args)),

@@ -3,6 +3,9 @@
 //! If the transaction executes but is rejected, the command prints its result and then exits with
 //! code 1.
 
+use std::fs::File;
+use std::io::{self, Read};
+use std::path::Path;
 use std::process::ExitCode;
 
 use bytes::Bytes;
@@ -20,7 +23,7 @@ use super::submit_lines::{self, Sender};
 use super::submit_retry;
 use super::target::Targets;
 use crate::api::{Submitted, Wait};
-use crate::application::kv::{KEY_BYTES_MAX, Operation};
+use crate::application::kv::{KEY_BYTES_MAX, Operation, VALUE_BYTES_MAX};
 use crate::application::records;
 use crate::blocks::Chance;
 use crate::client::{Keystore, Options, new_forgettable_space};
@@ -66,7 +69,8 @@ pub(crate) async fn run(common: &Common, args: &SubmitArgs) -> Result<ExitCode, 
             next,
         ));
     }
-    let operation = is_plain.then(|| operation_in(&args.words, args.absent, args.hex));
+    let value = value_in_file(args)?;
+    let operation = is_plain.then(|| operation_with(&args.words, value, args.absent, args.hex));
     let mut operation = operation.transpose()?;
     let targets = Targets::find(common)?;
     if let Some(text) = as_json {
@@ -152,8 +156,49 @@ pub(super) fn operation_in(
     is_absent: bool,
     is_hex: bool,
 ) -> Result<Bytes, Failure> {
+    operation_with(words, None, is_absent, is_hex)
+}
+
+/// Reads the file in `--value-file`, if that option was given.
+fn value_in_file(args: &SubmitArgs) -> Result<Option<Bytes>, Failure> {
+    let words = Vec::from_iter(args.words.iter().map(String::as_str));
+    let path = match (&args.value_file, &words[..]) {
+        (None, ["put", _, "-"]) => {
+            say("note: the value is a hyphen. To read standard input, use --value-file -");
+            return Ok(None);
+        }
+        (None, _) => return Ok(None),
+        (Some(path), ["put", _]) => path,
+        (Some(path), ["cas", rest @ ..]) if rest.len() + usize::from(args.absent) == 2 => path,
+        (Some(_), _) => {
+            return Err(Failure::usage(
+                "--value-file takes the place of the last word of put or cas, so nothing was sent",
+                "use put KEY --value-file FILE, or cas KEY OLD --value-file FILE",
+            ));
+        }
+    };
+    let (mut value, most) = (Vec::new(), VALUE_BYTES_MAX as u64 + 1);
+    let read = if path == Path::new("-") {
+        io::stdin().take(most).read_to_end(&mut value)
+    } else {
+        File::open(path).and_then(|file| file.take(most).read_to_end(&mut value))
+    };
+    if read.map_err(|error| Failure::file(path, &error))? > VALUE_BYTES_MAX {
+        let what = format!("{} is too long for a value", path.display());
+        return Err(Failure::usage(what, SIZE_LIMIT));
+    }
+    Ok(Some(value.into()))
+}
+
+/// Like [`operation_in`], with `value` after the last word.
+fn operation_with(
+    words: &[String],
+    value: Option<Bytes>,
+    is_absent: bool,
+    is_hex: bool,
+) -> Result<Bytes, Failure> {
     let parts = words.iter().skip(1).map(|word| key_of(word, is_hex));
-    let parts = parts.collect::<Result<Vec<_>, _>>()?;
+    let parts = parts.chain(value.map(Ok)).collect::<Result<Vec<_>, _>>()?;
     let words: Vec<&str> = words.iter().map(String::as_str).collect();
     let raw;
     let operation = match (words.as_slice(), parts.as_slice()) {

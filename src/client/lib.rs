@@ -82,6 +82,8 @@ mod proposals;
 mod prove;
 mod prover;
 mod records;
+#[cfg(feature = "confidential")]
+mod repeatable;
 mod resend_timer;
 mod result_quorum;
 mod revocation;

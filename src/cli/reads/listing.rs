@@ -3,6 +3,7 @@
 //! Only the current page is in memory, however long the listing is. If a later page fails, the
 //! output so far stays, a JSON document is left unclosed, and the command exits with an error.
 
+use consortium_sheets::{Fields, HEADINGS, Locale};
 use serde_json::{Map, Value};
 
 use crate::application::records::{Entry, Version};
@@ -10,13 +11,9 @@ use crate::blocks::{Chance, WithChance, time};
 use crate::cli::failure::Failure;
 use crate::cli::output::{Columns, Output};
 use crate::cli::records::show;
-use crate::cli::spreadsheet::{Separator, Sheet};
+use crate::cli::spreadsheet::Sheet;
 use crate::cli::terminal;
 use crate::client::Page;
-
-const CSV_HEADINGS: [&str; 8] = [
-    "key", "version", "height", "time", "signer", "client", "state", "value",
-];
 
 /// The output of one query.
 pub(crate) struct Listing {
@@ -30,17 +27,12 @@ enum Form {
     Table(Columns),
     /// The number of items printed so far, or `None` if their list has not been opened.
     Json(Option<usize>),
-    Csv(Sheet),
+    Csv(Box<Sheet>),
 }
 
 impl Listing {
     /// Starts the listing whose first page is `first`, without printing that page yet.
-    pub(crate) fn new(
-        output: Output,
-        separator: Separator,
-        first: &Page,
-        is_certified: bool,
-    ) -> Self {
+    pub(crate) fn new(output: Output, locale: Locale, first: &Page, is_certified: bool) -> Self {
         let mut fields = Map::new();
         fields.insert("height".into(), first.height.0.into());
         fields.insert("time".into(), time::write(first.time_us).into());
@@ -52,7 +44,7 @@ impl Listing {
         let form = if output.is_json() {
             Form::Json(None)
         } else if output.is_csv() {
-            Form::Csv(Sheet::new(output, separator, &CSV_HEADINGS))
+            Form::Csv(Box::new(Sheet::new(output, locale, &HEADINGS)))
         } else {
             Form::Table(Columns::default())
         };
@@ -60,6 +52,13 @@ impl Listing {
             output,
             form,
             fields,
+        }
+    }
+
+    /// Gives each of `fields` a column, if the listing is CSV.
+    pub(crate) fn spread(&mut self, fields: Fields) {
+        if let Form::Csv(sheet) = &mut self.form {
+            sheet.spread(fields);
         }
     }
 

@@ -11,6 +11,7 @@ use std::path::PathBuf;
 
 use bytes::Bytes;
 use clap::{Args, Subcommand};
+use consortium_sheets::Locale;
 
 pub(super) use self::read::get_at;
 use self::space::SpaceCommand;
@@ -111,9 +112,19 @@ pub(crate) struct Reading {
     /// Character between the cells of -o csv. Use semicolon where decimals have a comma.
     #[arg(long, value_enum, default_value_t)]
     separator: Separator,
+    /// Write -o csv for a spreadsheet in this locale, such as de-DE. Overrides --separator.
+    #[arg(long)]
+    locale: Option<Locale>,
+    /// With -o csv, give each field of the JSON values its own column.
+    #[arg(long)]
+    fields: bool,
 }
 
 impl Reading {
+    fn locale(&self) -> Locale {
+        self.locale.unwrap_or(self.separator.into())
+    }
+
     /// Returns the members or the archive that these options select for the keys under `prefix`.
     async fn source(&self, common: &Common, prefix: &[u8]) -> Result<Source, Failure> {
         let is_certified = self.certified || self.proof.is_some();

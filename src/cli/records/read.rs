@@ -7,22 +7,27 @@
 use std::io::{self, IsTerminal};
 
 use bytes::Bytes;
+use consortium_sheets::{Fields, Locale};
+use futures_util::{StreamExt, TryStreamExt, stream};
 use indicatif::ProgressBar;
 
 use super::super::args::{Common, GetArgs, Progress};
 use super::super::closing::listing::skip;
 use super::super::confidential::reading::{Decrypter, ReadAs};
-use super::super::failure::Failure;
+use super::super::failure::{Exit, Failure};
 use super::super::next_step::{next, on_ledger};
-use super::super::output::{Output, say};
+use super::super::output::{Output, say, warn};
 use super::super::reads::listing::Listing;
 use super::super::reads::source::{self, Source};
 use super::super::reads::{Lookup, proved};
-use super::super::spreadsheet::Separator;
 use super::super::target::Targets;
 use super::{Reading, key_of, show};
-use crate::application::records::{Answer, Moment, Next, Query};
+use crate::application::records::{Answer, Entry, Moment, Next, Query, digest_in};
+use crate::client::confidential::is_private;
 use crate::client::{Page, Rules};
+
+/// How many forgettable values an export fetches at once.
+const FETCHES_MAX: usize = 8;
 
 /// The members to query, and the rules that their proofs are verified against.
 pub(crate) struct Reader {
@@ -62,25 +67,88 @@ async fn print_all(
     query: Query,
     how: &Reading,
 ) -> Result<usize, Failure> {
-    let mut page = pages.first(query, how.limit).await?;
+    let first = pages.first(query, how.limit).await?;
     if let Some(path) = &how.proof {
-        source.write_proof(path, &page.proof).await?;
+        source.write_proof(path, &first.proof).await?;
     }
-    let is_certified = source.genesis().is_some();
-    let mut listing = Listing::new(Output::new(common), how.separator, &page, is_certified);
+    let (output, is_certified) = (Output::new(common), source.genesis().is_some());
+    let mut listing = Listing::new(output, how.locale(), &first, is_certified);
+    if how.fields && output.is_csv() {
+        // The headings come first, so the same state is read twice instead of being kept in memory.
+        let mut fields = Fields::default();
+        let learn = |page: &Page| {
+            let versions = page.answer.entries.iter().flat_map(|it| &it.version);
+            versions
+                .flat_map(|it| &it.value)
+                .for_each(|it| fields.learn(it));
+            Ok(())
+        };
+        walk(common, source, pages, first.clone(), how, learn).await?;
+        listing.spread(fields);
+    } else if how.fields {
+        say("note: --fields has no effect without -o csv");
+    }
+    let print = |page: &Page| listing.page(page);
+    let Walked {
+        items,
+        skipped,
+        next,
+    } = walk(common, source, pages, first, how, print).await?;
+    if !skipped.is_empty() {
+        listing.add_field("closed", skipped.into());
+    }
+    let unreadable = pages.unreadable();
+    if !unreadable.is_empty() {
+        listing.add_field("unreadable", unreadable.into());
+    }
+    listing.finish(source.chance().await)?;
+    match &next {
+        Some(Next::Version(number)) => say(format!(
+            "note: there are more versions; continue with --from {number}"
+        )),
+        Some(Next::Key(key)) => say(format!(
+            "note: there are more entries; continue with {}",
+            from(key, how.hex)
+        )),
+        None => {}
+    }
+    Ok(items)
+}
+
+/// What [`walk`] has read.
+struct Walked {
+    items: usize,
+    /// The closed prefixes that were left out.
+    skipped: Vec<serde_json::Value>,
+    /// Where to continue, if `--limit` or `--proof` has ended the walk.
+    next: Option<Next>,
+}
+
+/// Passes `page` and the pages after it to `visit`.
+async fn walk(
+    common: &Common,
+    source: &Source,
+    pages: &Decrypter<'_>,
+    mut page: Page,
+    how: &Reading,
+    mut visit: impl FnMut(&Page) -> Result<(), Failure>,
+) -> Result<Walked, Failure> {
     let bar = if common.progress == Progress::Auto && !io::stdout().is_terminal() {
         ProgressBar::new_spinner()
     } else {
         ProgressBar::hidden()
     };
-    let (mut printed, mut skipped) = (0, Vec::new());
+    let (mut items, mut skipped) = (0, Vec::new());
     loop {
-        listing.page(&page)?;
-        printed += count(&page.answer);
-        if how.proof.is_some() || how.page_limit(printed) == 0 {
+        if how.fields && Output::new(common).is_csv() {
+            reveal(source, &mut page).await?;
+        }
+        visit(&page)?;
+        items += count(&page.answer);
+        if how.proof.is_some() || how.page_limit(items) == 0 {
             break;
         }
-        page.query = page.query.limited(how.page_limit(printed));
+        page.query = page.query.limited(how.page_limit(items));
         let mut next = pages.next(&page).await;
         if next.is_err()
             && let Some((closing, before)) = skip(source, &page).await
@@ -93,29 +161,37 @@ async fn print_all(
             break;
         };
         page = next;
-        bar.set_message(format!("{printed} read"));
+        bar.set_message(format!("{items} read"));
         bar.tick();
     }
     bar.finish_and_clear();
-    if !skipped.is_empty() {
-        listing.add_field("closed", skipped.into());
-    }
-    let unreadable = pages.unreadable();
-    if !unreadable.is_empty() {
-        listing.add_field("unreadable", unreadable.into());
-    }
-    listing.finish(source.chance().await)?;
-    match &page.answer.next {
-        Some(Next::Version(number)) => say(format!(
-            "note: there are more versions; continue with --from {number}"
-        )),
-        Some(Next::Key(key)) => say(format!(
-            "note: there are more entries; continue with {}",
-            from(key, how.hex)
-        )),
-        None => {}
-    }
-    Ok(printed)
+    Ok(Walked {
+        items,
+        skipped,
+        next: page.answer.next,
+    })
+}
+
+/// Replaces the salted digests in `page` with their forgettable values. A digest stays if its value
+/// is missing, because one writer must not be able to block the export of a whole space.
+async fn reveal(source: &Source, page: &mut Page) -> Result<(), Failure> {
+    let height = page.height;
+    let reveal = async |Entry { key, version, .. }: &mut Entry| {
+        let version = version
+            .as_mut()
+            .filter(|it| !it.is_forgotten && !is_private(key));
+        let held = version.and_then(|it| it.value.as_mut());
+        if let Some(held) = held.filter(|it| digest_in(it).is_some()) {
+            match source.reveal(key, height, held.clone()).await {
+                Ok(value) => *held = value,
+                Err(failure) if failure.exit == Exit::Refused => warn(&failure.what),
+                Err(failure) => return Err(failure),
+            }
+        }
+        Ok(())
+    };
+    let revealed = stream::iter(&mut page.answer.entries).map(reveal);
+    revealed.buffer_unordered(FETCHES_MAX).try_collect().await
 }
 
 fn count(answer: &Answer) -> usize {
@@ -207,7 +283,7 @@ pub(crate) async fn get_at(common: &Common, args: &GetArgs, at: Moment) -> Resul
     let value = entry.and_then(|entry| entry.version.as_ref()?.value.as_ref());
     if output.is_json() {
         let is_certified = source.genesis().is_some();
-        let mut listing = Listing::new(output, Separator::default(), &page, is_certified);
+        let mut listing = Listing::new(output, Locale::COMMAS, &page, is_certified);
         listing.page(&page)?;
         listing.finish(source.chance().await)?;
     } else if let Some(value) = value {

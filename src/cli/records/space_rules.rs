@@ -138,7 +138,7 @@ async fn start(
         source.write_proof(path, &page.proof).await?;
     }
     let is_certified = source.genesis().is_some();
-    let mut listing = Listing::new(Output::new(common), how.separator, page, is_certified);
+    let mut listing = Listing::new(Output::new(common), how.locale(), page, is_certified);
     listing.page(page)?;
     Ok(listing)
 }

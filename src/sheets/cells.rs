@@ -1,0 +1,322 @@
+//! Writes CSV that a spreadsheet opens correctly and never evaluates, and recovers its cells.
+//!
+//! Quoting does not stop a spreadsheet from interpreting a cell, so other people's text gets an
+//! apostrophe in front wherever it could become a formula or a different number. A spreadsheet in
+//! another locale splits lines at another separator and then ignores our quotes, so the same is
+//! done after every character at which such a program would start a cell.
+//!
+//! Invariants:
+//! - Under any of the usual separators, no cell starts with a character that starts a formula,
+//!   unless the whole cell is a negative number.
+//! - Unless a cell was too long, [`recover`] returns its bytes.
+
+use std::borrow::Cow;
+
+use crate::Locale;
+use crate::date::month_named;
+use crate::number::{DIGITS_MAX, WHOLE_DIGITS_MAX, is_digits};
+
+/// The characters that start a formula, with the full-width forms that East Asian locales accept.
+const FORMULA_STARTS: [char; 8] = ['=', '+', '-', '@', '＝', '＋', '－', '＠'];
+/// Excel's limit is 32,767 UTF-16 units. It would start another cell with the rest of a longer one.
+const CELL_UNITS_MAX: usize = 32_000;
+const BINARY: &str = "hex:";
+pub(crate) const TRUNCATED: &str = "… (truncated)";
+
+/// Collects rows of CSV as RFC 4180 describes it, with every cell in quotes.
+pub struct Writer {
+    pub(crate) locale: Locale,
+    is_invisible: fn(char) -> bool,
+    text: String,
+    /// The cell that is being written, before its quotes are doubled.
+    cell: String,
+    is_in_row: bool,
+    has_truncated: bool,
+}
+
+impl Writer {
+    /// Creates a writer. `is_invisible` tells which characters could hide the start of a formula.
+    pub fn new(locale: Locale, is_invisible: fn(char) -> bool) -> Self {
+        Self {
+            locale,
+            is_invisible,
+            text: String::new(),
+            cell: String::new(),
+            is_in_row: false,
+            has_truncated: false,
+        }
+    }
+
+    /// Adds a cell with arbitrary bytes to the current row.
+    pub fn cell(&mut self, bytes: &[u8]) {
+        let is_control = |c: char| c.is_control() && !matches!(c, '\t' | '\r' | '\n');
+        let is_printable = || bytes.iter().all(|it| matches!(it, b' '..=b'~'));
+        let is_number = |it: &str| is_plain_number(it, self.locale.decimal);
+        match str::from_utf8(bytes) {
+            // A sum would silently leave out a negative number that is marked as text. The first
+            // cell is marked anyway, because under another separator it continues with the rest.
+            Ok(text) if self.is_in_row && text.strip_prefix('-').is_some_and(is_number) => {
+                self.verbatim(text);
+            }
+            Ok(text) if is_printable() || !text.contains(is_control) => self.text(text, false),
+            Ok(_) | Err(_) => self.verbatim(&format!("{BINARY}{}", hex::encode(bytes))),
+        }
+    }
+
+    /// Ends the current row.
+    pub fn end_row(&mut self) {
+        self.text.push_str("\r\n");
+        self.is_in_row = false;
+    }
+
+    /// Returns the rows that were added since the last call.
+    pub fn take(&mut self) -> String {
+        let capacity = self.text.len();
+        std::mem::replace(&mut self.text, String::with_capacity(capacity))
+    }
+
+    /// Returns whether any cell was too long for a spreadsheet.
+    pub fn has_truncated(&self) -> bool {
+        self.has_truncated
+    }
+
+    /// Adds text without control characters. `must_mark` forces an apostrophe at its start.
+    pub(crate) fn text(&mut self, text: &str, must_mark: bool) {
+        let needs_mark = must_mark
+            || text.starts_with(['\t', '\r', '\n'])
+            || text.starts_with(BINARY)
+            || is_changed_as_number(text, self.locale.decimal)
+            || is_changed_as_word(text);
+        let separator = self.locale.separator;
+        let pieces = text.split_inclusive(|c| is_foreign_break(c, separator));
+        for (index, piece) in pieces.enumerate() {
+            if index == 0 && needs_mark || piece.starts_with('\'') || self.is_formula(piece) {
+                self.cell.push('\'');
+            }
+            self.cell.push_str(piece);
+        }
+        self.end_cell();
+    }
+
+    /// Adds a cell that is known to be harmless.
+    pub(crate) fn verbatim(&mut self, text: &str) {
+        self.cell.push_str(text);
+        self.end_cell();
+    }
+
+    fn end_cell(&mut self) {
+        if self.cell.len() > CELL_UNITS_MAX {
+            self.truncate();
+        }
+        if std::mem::replace(&mut self.is_in_row, true) {
+            self.text.push(self.locale.separator.into());
+        }
+        self.text.push('"');
+        for piece in self.cell.split_inclusive('"') {
+            self.text.push_str(piece);
+            self.text.extend(piece.ends_with('"').then_some('"'));
+        }
+        self.text.push('"');
+        self.cell.clear();
+    }
+
+    fn truncate(&mut self) {
+        let mut units = 0;
+        let is_over = |(_, c): &(usize, char)| {
+            units += c.len_utf16();
+            units > CELL_UNITS_MAX
+        };
+        if let Some((end, _)) = self.cell.char_indices().find(is_over) {
+            self.cell.replace_range(end.., TRUNCATED);
+            self.has_truncated = true;
+        }
+    }
+
+    /// Returns whether `text` starts like a formula, after anything that a spreadsheet may strip.
+    fn is_formula(&self, text: &str) -> bool {
+        let is_stripped = |c: char| {
+            !c.is_ascii_alphanumeric() && (c == '"' || c.is_whitespace() || (self.is_invisible)(c))
+        };
+        let rest = text.trim_start_matches(is_stripped);
+        rest.starts_with(FORMULA_STARTS)
+    }
+}
+
+/// Returns the bytes from which a [`Writer`] made `cell`.
+pub(crate) fn recover(cell: &str, separator: u8) -> Vec<u8> {
+    let binary = cell
+        .strip_prefix(BINARY)
+        .and_then(|it| hex::decode(it).ok());
+    binary.unwrap_or_else(|| unmarked(cell, separator).into_owned().into_bytes())
+}
+
+/// Removes the apostrophes that a [`Writer`] has added to text.
+pub(crate) fn unmarked(cell: &str, separator: u8) -> Cow<'_, str> {
+    if !cell.contains('\'') {
+        return cell.into();
+    }
+    let pieces = cell.split_inclusive(|c| is_foreign_break(c, separator));
+    pieces
+        .map(|it| it.strip_prefix('\'').unwrap_or(it))
+        .collect()
+}
+
+/// Returns whether a program that expects another separator would start a cell after `c`.
+fn is_foreign_break(c: char, separator: u8) -> bool {
+    matches!(c, ',' | ';' | '\t' | '\r' | '\n') && c != char::from(separator)
+}
+
+/// Returns whether a spreadsheet would read `text` as a number or a date and lose something, as
+/// with `007`, `1e5`, `3/4`, `MAR1` or a number of 12 digits.
+fn is_changed_as_number(text: &str, decimal: char) -> bool {
+    let is_numeric = |c: char| {
+        !c.is_ascii_alphabetic()
+            && (c.is_numeric() || c.is_whitespace() || ".,:/-+%()$€£¥".contains(c))
+    };
+    let is_numeric_word = |word: &str| {
+        let is = |other: &str| word.eq_ignore_ascii_case(other);
+        ["", "e", "t", "a", "p", "am", "pm"].into_iter().any(is) || month_named(word).is_some()
+    };
+    let is_time_letter = |word: &str| matches!(word, "t" | "a" | "p" | "T" | "A" | "P");
+    // Only a time, which has a colon or a space, can contain a single letter other than `e`.
+    let is_label = || !text.contains([':', ' ']) && text.split(is_numeric).any(is_time_letter);
+    // Our own timestamps end with Z, and are the most common cells that start with digits.
+    !text.ends_with('Z')
+        && !is_plain_number(text, decimal)
+        && text.split(is_numeric).all(is_numeric_word)
+        && text.contains(char::is_numeric)
+        && !is_label()
+}
+
+/// Returns whether `text` is a number without a sign that a spreadsheet shows with all its digits.
+fn is_plain_number(text: &str, decimal: char) -> bool {
+    if text.len() > DIGITS_MAX + 1 {
+        return false;
+    }
+    let (whole, fraction) = text.split_once(decimal).unwrap_or((text, "0"));
+    is_digits(whole)
+        && is_digits(fraction)
+        && (whole == "0" || !whole.starts_with('0'))
+        && whole.len() <= WHOLE_DIGITS_MAX
+        && whole.len() + fraction.len() <= DIGITS_MAX
+}
+
+/// Returns whether a spreadsheet would read `text` as a truth value or an error, such as `#N/A`.
+fn is_changed_as_word(text: &str) -> bool {
+    let text = text.trim();
+    let is_error = text.starts_with('#') && text.ends_with(['!', '?']);
+    let is_word = |word: &str| text.eq_ignore_ascii_case(word);
+    is_error || ["true", "false", "#N/A"].into_iter().any(is_word)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn file(locale: Locale, rows: &[Vec<&[u8]>]) -> String {
+        let mut writer = Writer::new(locale, |c| c == '\u{feff}');
+        for row in rows {
+            row.iter().for_each(|it| writer.cell(it));
+            writer.end_row();
+        }
+        writer.take()
+    }
+
+    fn cells(file: &str, separator: u8) -> Vec<String> {
+        let mut builder = csv::ReaderBuilder::new();
+        let builder = builder
+            .delimiter(separator)
+            .has_headers(false)
+            .flexible(true);
+        let records = builder.from_reader(file.as_bytes()).into_records();
+        let cells = |it: csv::StringRecord| Vec::from_iter(it.iter().map(str::to_owned));
+        records
+            .flat_map(|it| cells(it.expect("a record")))
+            .collect()
+    }
+
+    fn cell(bytes: &[u8], locale: Locale) -> String {
+        cells(&file(locale, &[vec![bytes]]), locale.separator).remove(0)
+    }
+
+    #[test]
+    fn only_text_that_a_spreadsheet_would_change_is_marked() {
+        for (given, want) in [
+            ("paid", "paid"),
+            ("Grüße 世界", "Grüße 世界"),
+            ("=1+1", "'=1+1"),
+            ("-5", "'-5"),
+            (" \u{feff}@a", "' \u{feff}@a"),
+            ("＝1", "'＝1"),
+            ("\ta", "'\ta"),
+            ("a;=1\r\n+b,=2", "a;'=1\r\n'+b,=2"),
+            ("'a", "''a"),
+            ("hex:00", "'hex:00"),
+            ("\x1b", "hex:1b"),
+            ("12.50", "12.50"),
+            ("0", "0"),
+            ("12345678901.2345", "12345678901.2345"),
+            ("1.234567890123456", "'1.234567890123456"),
+            ("4006381333931", "'4006381333931"),
+            ("MAR1", "'MAR1"),
+            ("2 Sept 2026", "'2 Sept 2026"),
+            ("9:30 pm", "'9:30 pm"),
+            ("2026-12-26T21:00:00", "'2026-12-26T21:00:00"),
+            ("a/1", "a/1"),
+            ("market 1", "market 1"),
+            ("true", "'true"),
+            ("#DIV/0!", "'#DIV/0!"),
+            ("1234567890123456", "'1234567890123456"),
+            ("007", "'007"),
+            ("1e5", "'1e5"),
+            ("3/4", "'3/4"),
+            ("2026-12-26T21:00:00.000001Z", "2026-12-26T21:00:00.000001Z"),
+        ] {
+            assert_eq!(cell(given.as_bytes(), Locale::COMMAS), want);
+        }
+        assert_eq!(cell(b"\xff", Locale::COMMAS), "hex:ff");
+        for (given, want) in [("12,5", "12,5"), ("12.5", "'12.5"), ("a,=1;=2", "a,'=1;=2")] {
+            assert_eq!(cell(given.as_bytes(), Locale::SEMICOLONS), want);
+        }
+    }
+
+    #[test]
+    fn a_negative_number_stays_a_number_unless_it_starts_the_row() {
+        let row = ["-5", "-12.50", "-1+1", "-007", "-"].map(str::as_bytes);
+        let file = file(Locale::COMMAS, &[row.to_vec()]);
+        assert_eq!(file.trim_end(), r#""'-5","-12.50","'-1+1","'-007","'-""#);
+    }
+
+    #[test]
+    fn a_cell_is_never_longer_than_a_spreadsheet_allows() {
+        let fitted = cell("😀".repeat(20_000).as_bytes(), Locale::COMMAS);
+        assert!(fitted.encode_utf16().count() < 32_767);
+        assert!(fitted.ends_with("😀… (truncated)"));
+    }
+
+    /// Tries every text of up to four characters of those that matter.
+    #[test]
+    fn no_separator_finds_a_formula_and_the_right_one_finds_the_text() {
+        let alphabet = ['=', '"', '\'', ',', ';', '\t', '\n', ' ', 'a'];
+        let mut texts = vec![String::new()];
+        for index in 0..1 + 9 + 81 + 729 {
+            let longer = alphabet.map(|c| format!("{}{c}", texts[index]));
+            texts.extend(longer);
+        }
+        let rows = Vec::from_iter(texts.iter().map(|it| vec![it.as_bytes(); 2]));
+        for locale in [Locale::COMMAS, Locale::SEMICOLONS] {
+            let file = file(locale, &rows);
+            for cell in [b',', b';', b'\t']
+                .into_iter()
+                .flat_map(|it| cells(&file, it))
+            {
+                assert!(!cell.trim_start().starts_with('='), "{locale:?}: {cell:?}");
+            }
+            let cells = cells(&file, locale.separator);
+            assert_eq!(cells.len(), 2 * texts.len());
+            for (cell, text) in cells.iter().step_by(2).zip(&texts) {
+                assert_eq!(recover(cell, locale.separator), text.as_bytes());
+            }
+        }
+    }
+}

@@ -1,0 +1,190 @@
+//! What can be wrong with a file, and what the user can do about it.
+
+use std::{fmt, io};
+
+/// A message abbreviates longer cells.
+const SHOWN_CHARS_MAX: usize = 60;
+
+/// A problem, and its place in the file.
+#[derive(Debug)]
+pub struct Error {
+    /// The line on which the row starts, counted from 1.
+    pub line: Option<u64>,
+    /// The row's key, if it could be read.
+    pub key: Option<String>,
+    /// What is wrong.
+    pub problem: Box<Problem>,
+}
+
+/// The reason why a file or one of its rows cannot be imported.
+#[derive(Debug, thiserror::Error)]
+#[expect(missing_docs, reason = "the messages describe the variants")]
+pub enum Problem {
+    #[error("{source}")]
+    Io { source: io::Error },
+    #[error("this is a workbook, not a text file")]
+    Workbook,
+    #[error("this is a JSON array, not JSON Lines")]
+    JsonArray,
+    #[error("the file is empty")]
+    Empty,
+    #[error("the text is not valid {encoding}")]
+    Undecodable {
+        encoding: &'static str,
+        likely: Option<&'static str>,
+    },
+    #[error("the row is longer than 1 MiB, or a quote in it is never closed")]
+    LongRow,
+    #[error("a quote in the row is never closed")]
+    OpenQuote,
+    #[error("no column is named {}. The columns seem to be: {found}", shown(name))]
+    NoColumn { name: String, found: String },
+    #[error("two columns are named {}", shown(name))]
+    RepeatedColumn { name: String },
+    #[error("the header has over 1,000 columns, or a very long name")]
+    LargeHeader,
+    #[error("the column {} is not part of an export", shown(name))]
+    ForeignColumn { name: String },
+    #[error("{} is in column {number}, which has no name", shown(cell))]
+    UnnamedColumn { number: usize, cell: String },
+    #[error("the row has {cells} of the header's {columns} cells")]
+    ShortRow { cells: usize, columns: usize },
+    #[error("the row has no key in the column {}", shown(column))]
+    NoKey { column: String },
+    #[error("the column {} contains a control character", shown(column))]
+    Control { column: String },
+    #[error("the last row looks like a row of totals")]
+    Totals,
+    #[error(
+        "{} in the column {} can be read as different numbers",
+        shown(cell),
+        shown(column)
+    )]
+    AmbiguousNumber { column: String, cell: String },
+    #[error(
+        "{} in the column {} can start with the day or the month",
+        shown(cell),
+        shown(column)
+    )]
+    AmbiguousDate { column: String, cell: String },
+    #[error("{} in the column {} is not {expected}", shown(cell), shown(column))]
+    WrongType {
+        column: String,
+        cell: String,
+        expected: &'static str,
+    },
+    #[error("{} in the column {} is not {expected}", shown(cell), shown(column))]
+    ExportedNumber {
+        column: String,
+        cell: String,
+        expected: &'static str,
+    },
+    #[error(
+        "{} in the column {} was rounded by a spreadsheet",
+        shown(cell),
+        shown(column)
+    )]
+    Rounded { column: String, cell: String },
+    #[error("invalid JSON: {reason}")]
+    Json { reason: String },
+    #[error("the export does not contain the whole value of this row")]
+    Incomplete,
+    #[error("the row has both a whole value and fields")]
+    TwoValues,
+}
+
+impl Problem {
+    /// Returns the next step for the user of `consortium import`.
+    pub fn advice(&self) -> String {
+        let as_text = |column: &str| format!("--types {}", shown(&format!("{column}=text")));
+        match self {
+            Self::Io { .. } | Self::Empty => "check the file".into(),
+            Self::Workbook => "save the sheet as \"CSV UTF-8\"".into(),
+            Self::JsonArray => "convert it with `jq -c '.[]'`".into(),
+            Self::Undecodable { likely, .. } => format!(
+                "save the file as UTF-8, or name its encoding, such as --encoding {}",
+                likely.unwrap_or("windows-1252")
+            ),
+            Self::NoColumn { .. } => "check the names in --key-column and --types".into(),
+            Self::RepeatedColumn { .. } | Self::LargeHeader => "correct the header".into(),
+            Self::ForeignColumn { .. } => {
+                "remove the column, or put \"value.\" before its name to make it a field".into()
+            }
+            Self::UnnamedColumn { .. } => {
+                "name the column, or put quotes around a cell that contains the separator".into()
+            }
+            Self::AmbiguousNumber { column, .. } | Self::AmbiguousDate { column, .. } => format!(
+                "say how the file is written, such as --locale en-US or --locale de-DE, or keep \
+                 the cells as they are with {}",
+                as_text(column)
+            ),
+            Self::WrongType { column, .. } => format!(
+                "correct the cell or --locale, or keep the cells as they are with {}",
+                as_text(column)
+            ),
+            Self::ExportedNumber { .. } => {
+                "give the --locale of the export, or put an apostrophe before text".into()
+            }
+            Self::Rounded { .. } => {
+                "format the column as text in the spreadsheet, and enter its digits again".into()
+            }
+            Self::Totals => "remove the row, or give the key column a type with --types".into(),
+            Self::Incomplete => {
+                "remove the row, or export it again with --fields as a reader of its space".into()
+            }
+            Self::LongRow
+            | Self::OpenQuote
+            | Self::ShortRow { .. }
+            | Self::NoKey { .. }
+            | Self::Control { .. }
+            | Self::Json { .. }
+            | Self::TwoValues => "correct or remove the row".into(),
+        }
+    }
+
+    pub(crate) fn at(self, line: u64) -> Error {
+        Error {
+            line: Some(line),
+            ..self.into()
+        }
+    }
+}
+
+impl From<Problem> for Error {
+    fn from(problem: Problem) -> Self {
+        Self {
+            line: None,
+            key: None,
+            problem: Box::new(problem),
+        }
+    }
+}
+
+/// Also recovers an [`Error`] that has passed through [`io::Read`].
+impl From<io::Error> for Error {
+    fn from(error: io::Error) -> Self {
+        let other = |source| Problem::Io { source }.into();
+        error.downcast().unwrap_or_else(other)
+    }
+}
+
+impl fmt::Display for Error {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match (self.line, &self.key) {
+            (Some(line), Some(key)) => write!(f, "line {line}, key {}: ", shown(key))?,
+            (Some(line), None) => write!(f, "line {line}: ")?,
+            (None, _) => {}
+        }
+        self.problem.fmt(f)
+    }
+}
+
+impl std::error::Error for Error {}
+
+/// Quotes text from the file, so that it cannot pass for a part of the message.
+pub(crate) fn shown(text: &str) -> String {
+    match text.char_indices().nth(SHOWN_CHARS_MAX) {
+        Some((end, _)) => format!("{:?}…", &text[..end]),
+        None => format!("{text:?}"),
+    }
+}

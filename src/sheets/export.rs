@@ -1,0 +1,198 @@
+//! Writes the fields of JSON values into columns, and reads such an export back.
+//!
+//! Different entries can give a field different types, so each cell shows its own type. Numbers and
+//! truth values are bare, text that could pass for one of them has an apostrophe, and everything
+//! else is `json:` followed by its JSON. A value that does not fit the columns stays in one cell.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::Read;
+
+use crate::cells::{TRUNCATED, Writer, recover, unmarked};
+use crate::columns::boolean;
+use crate::error::{Error, Problem};
+use crate::json::{self, Object};
+use crate::number::{self, DIGITS_MAX};
+use crate::reader::Options;
+use crate::rows::{HEADING_BYTES_MAX, Header, Rows, field_name};
+
+/// The columns of an export before those of the fields.
+pub const HEADINGS: [&str; 8] = [
+    "key", "version", "height", "time", "signer", "client", "state", "value",
+];
+/// The start of the heading of a field, which keeps a field from posing as the `signer` column.
+pub(crate) const FIELD: &str = "value.";
+const JSON: &str = "json:";
+/// Any writer can invent fields, and must not be able to make every row arbitrarily wide.
+const FIELDS_MAX: usize = 256;
+
+/// The fields that have a column in an export.
+#[derive(Debug, Default)]
+pub struct Fields(BTreeSet<String>);
+
+impl Fields {
+    /// Adds columns for the fields of `value`, if it is an object and all of them fit.
+    pub fn learn(&mut self, value: &[u8]) {
+        let Some(object) = object_in(value) else {
+            return;
+        };
+        let new = object.keys().filter(|it| !self.0.contains(*it)).count();
+        // Apostrophes can double the length of a heading.
+        let is_fit = |name: &String| {
+            2 * (FIELD.len() + name.len()) <= HEADING_BYTES_MAX && !name.contains(char::is_control)
+        };
+        if new > 0 && self.0.len() + new <= FIELDS_MAX && object.keys().all(is_fit) {
+            self.0.extend(object.into_keys());
+        }
+    }
+
+    /// Writes the headings of the fields.
+    pub fn write_headings(&self, writer: &mut Writer) {
+        for name in &self.0 {
+            writer.text(&format!("{FIELD}{name}"), false);
+        }
+    }
+
+    /// Writes the column `value`, followed by the columns of the fields.
+    pub fn write(&self, value: &[u8], writer: &mut Writer) {
+        let object = Some(value)
+            .filter(|_| !self.0.is_empty())
+            .and_then(object_in);
+        let object = object.filter(|it| it.keys().all(|name| self.0.contains(name)));
+        writer.cell(if object.is_some() { b"" } else { value });
+        for name in &self.0 {
+            match object.as_ref().and_then(|it| it.get(name)) {
+                Some(field) => write_field(field.get(), writer),
+                None => writer.verbatim(""),
+            }
+        }
+    }
+}
+
+/// Returns the fields of `value`, if it has some and an import would accept them.
+fn object_in(value: &[u8]) -> Option<Object<'_>> {
+    let object = json::object(str::from_utf8(value).ok()?).ok()?;
+    (!object.is_empty() && json::of_object(&object).is_ok()).then_some(object)
+}
+
+fn write_field(field: &str, writer: &mut Writer) {
+    let is_control = |c: char| c.is_control() && !matches!(c, '\t' | '\n');
+    let digits = || field.bytes().filter(u8::is_ascii_digit).count();
+    if field.starts_with('"')
+        && let Ok(text) = serde_json::from_str::<String>(field)
+        && !text.is_empty()
+        && !text.contains(is_control)
+        && !text.ends_with(TRUNCATED)
+    {
+        let is_typed = number::is_numeric(&text) || boolean(&text).is_some();
+        writer.text(&text, is_typed || text.starts_with(JSON));
+    } else if boolean(field).is_some() {
+        writer.verbatim(field);
+    } else if field.bytes().all(|it| b"-.0123456789".contains(&it)) && digits() <= DIGITS_MAX {
+        let decimal = writer.locale.decimal.to_string();
+        writer.verbatim(&field.replace('.', &decimal));
+    } else {
+        let mut compact = JSON.as_bytes().to_vec();
+        json::push_value(field, &mut compact).expect("the whole object has been checked");
+        writer.cell(&compact);
+    }
+}
+
+/// The columns of an export that is being imported.
+pub(crate) struct Export {
+    separator: u8,
+    decimal: char,
+    pub(crate) key_index: usize,
+    state_index: Option<usize>,
+    value_index: Option<usize>,
+    fields: BTreeMap<String, usize>,
+}
+
+impl Export {
+    /// Returns the columns if `header` is that of an export, from which some may have been removed.
+    pub(crate) fn recognise(header: &Header, options: &Options) -> Result<Option<Self>, Error> {
+        let names = Vec::from_iter(header.cells.iter().map(|it| field_name(it)));
+        let index_of = |name: &str| names.iter().position(|it| it == name);
+        let has_fields = names.iter().any(|it| it.starts_with(FIELD));
+        if !(has_fields && index_of("key").is_some() || names == HEADINGS) {
+            return Ok(None);
+        }
+        let mut fields = BTreeMap::new();
+        for (index, heading) in header.cells.iter().enumerate() {
+            let name = unmarked(heading, header.separator).into_owned();
+            if let Some(field) = name.strip_prefix(FIELD) {
+                if fields.insert(field.to_owned(), index).is_some() {
+                    return Err(Problem::RepeatedColumn { name }.at(header.line));
+                }
+            } else if !names[index].is_empty() && !HEADINGS.contains(&names[index].as_str()) {
+                return Err(Problem::ForeignColumn { name }.at(header.line));
+            }
+        }
+        let key_column = field_name(&options.key_column);
+        let in_value = index_of(&format!("{FIELD}{key_column}")).filter(|_| key_column != "key");
+        let key_index = in_value.or(index_of(&key_column));
+        let usual = if header.separator == b';' { ',' } else { '.' };
+        Ok(Some(Self {
+            separator: header.separator,
+            decimal: options.locale.map_or(usual, |it| it.decimal),
+            key_index: key_index.ok_or_else(|| header.lacks(&options.key_column))?,
+            state_index: index_of("state"),
+            value_index: index_of("value"),
+            fields,
+        }))
+    }
+
+    /// Returns whether the current row shows a value that no longer exists.
+    pub(crate) fn is_gone(&self, rows: &Rows<impl Read>) -> bool {
+        let state = self.state_index.map(|index| rows.cell(index));
+        matches!(state, Some("deleted" | "forgotten"))
+    }
+
+    pub(crate) fn value(&self, rows: &Rows<impl Read>) -> Result<Vec<u8>, Problem> {
+        let cell = |index: Option<usize>| index.map_or("", |index| rows.cell(index));
+        let whole = cell(self.value_index);
+        if !matches!(cell(self.state_index), "" | "present")
+            || whole.starts_with("forgettable:")
+            || rows.cells().any(|it| it.ends_with(TRUNCATED))
+        {
+            return Err(Problem::Incomplete);
+        }
+        let mut out = Vec::new();
+        for (name, index) in &self.fields {
+            if !rows.cell(*index).is_empty() {
+                json::push_name(name, &mut out);
+                self.push_field(name, rows.cell(*index), &mut out)?;
+            }
+        }
+        if out.is_empty() {
+            return Ok(recover(whole, self.separator));
+        }
+        out.push(b'}');
+        whole.is_empty().then_some(out).ok_or(Problem::TwoValues)
+    }
+
+    fn push_field(&self, name: &str, cell: &str, out: &mut Vec<u8>) -> Result<(), Problem> {
+        let bytes = recover(cell, self.separator);
+        let text = String::from_utf8_lossy(&bytes);
+        let (column, is_marked) = (|| format!("{FIELD}{name}"), cell.starts_with('\''));
+        if let Some(field) = text.strip_prefix(JSON).filter(|_| !is_marked) {
+            json::push_value(field, out)?;
+        } else if let Some(word) = boolean(cell) {
+            out.extend_from_slice(word.as_bytes());
+        } else if number::is_rounded(cell) {
+            let (column, cell) = (column(), cell.to_owned());
+            return Err(Problem::Rounded { column, cell });
+        } else if number::is_numeric(cell) && !number::is_code(cell) {
+            // Exports have no grouping, so `1.234` may come from a locale with the other sign.
+            let number = number::parse(cell, self.decimal).filter(|it| !it.is_grouped);
+            let number = number.ok_or_else(|| Problem::ExportedNumber {
+                column: column(),
+                cell: cell.to_owned(),
+                expected: number::example(self.decimal),
+            })?;
+            out.extend_from_slice(number.json.as_bytes());
+        } else {
+            json::push_string(&text, out);
+        }
+        Ok(())
+    }
+}

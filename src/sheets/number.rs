@@ -1,0 +1,115 @@
+//! Converts numbers as people write them to JSON. It works on their digits, so nothing is rounded.
+
+/// Spreadsheets and most JSON parsers round a number with more digits.
+pub(crate) const DIGITS_MAX: usize = 15;
+/// Excel shows a whole number with more digits in scientific notation, and saves it that way.
+pub(crate) const WHOLE_DIGITS_MAX: usize = 11;
+/// Bounds the zeros that an exponent can add.
+const EXPONENT_MAX: u32 = 30;
+/// The characters that can separate thousands.
+const GROUPING: [char; 7] = ['.', ',', ' ', '\u{a0}', '\u{202f}', '\'', '’'];
+
+/// One way to read a cell.
+pub(crate) struct Number {
+    pub(crate) json: String,
+    pub(crate) is_grouped: bool,
+    pub(crate) has_fraction: bool,
+}
+
+pub(crate) fn is_digits(text: &str) -> bool {
+    !text.is_empty() && text.bytes().all(|it| it.is_ascii_digit())
+}
+
+/// Reads `cell` as a number whose decimal sign is `decimal`.
+pub(crate) fn parse(cell: &str, decimal: char) -> Option<Number> {
+    let unsigned = cell.strip_prefix(['-', '−']).unwrap_or(cell);
+    if !unsigned.starts_with(|c: char| c.is_ascii_digit() || c == decimal) {
+        return None;
+    }
+    let (mantissa, exponent) = match unsigned.split_once(['e', 'E']) {
+        // `12E3` is more likely a code than a number.
+        Some((left, right)) if left.contains(decimal) || right.starts_with(['+', '-']) => {
+            (left, right.parse::<i32>().ok()?)
+        }
+        Some(_) => return None,
+        None => (unsigned, 0),
+    };
+    let (whole, fraction) = match mantissa.split_once(decimal) {
+        Some((whole, fraction)) => (whole, Some(fraction).filter(|it| is_digits(it))?),
+        None => (mantissa, ""),
+    };
+    let grouping = whole.chars().find(|c| !c.is_ascii_digit());
+    if exponent.unsigned_abs() > EXPONENT_MAX || grouping.is_some_and(|it| !has_groups(whole, it)) {
+        return None;
+    }
+    let mut digits: String = whole.chars().filter(char::is_ascii_digit).collect();
+    let point = digits.len() as isize + exponent as isize;
+    digits.push_str(fraction);
+    let sign = if unsigned == cell { "" } else { "-" };
+    Some(Number {
+        json: with_point(sign, digits, point),
+        is_grouped: grouping.is_some(),
+        has_fraction: !fraction.is_empty(),
+    })
+}
+
+fn has_groups(whole: &str, grouping: char) -> bool {
+    let mut groups = whole.split(grouping);
+    let is_first = |it: &str| is_digits(it) && it.len() <= 3 && !it.starts_with('0');
+    GROUPING.contains(&grouping)
+        && groups.next().is_some_and(is_first)
+        && groups.all(|it| is_digits(it) && it.len() == 3)
+}
+
+/// Puts the decimal point after `point` of the digits, and adds zeros if that is outside them.
+fn with_point(sign: &str, mut digits: String, point: isize) -> String {
+    if point < 0 {
+        digits.insert_str(0, &"0".repeat(point.unsigned_abs()));
+    }
+    let point = point.max(0).unsigned_abs();
+    digits.extend(std::iter::repeat_n('0', point.saturating_sub(digits.len())));
+    let (whole, fraction) = digits.split_at(point);
+    let whole = Some(whole.trim_start_matches('0')).filter(|it| !it.is_empty());
+    let point = if fraction.is_empty() { "" } else { "." };
+    [sign, whole.unwrap_or("0"), point, fraction].concat()
+}
+
+/// Returns whether `cell` is a number in some locale, also with a currency or an accountant's sign.
+pub(crate) fn is_numeric(cell: &str) -> bool {
+    let bare = cell.trim_matches(|c: char| "$€£¥()-− \u{a0}".contains(c));
+    parse(bare, '.').is_some() || parse(bare, ',').is_some()
+}
+
+/// Returns whether `cell` has digits that a number would lose, like a postcode or a card number.
+pub(crate) fn is_code(cell: &str) -> bool {
+    let has_leading_zero = matches!(cell.as_bytes(), [b'0', b'0'..=b'9', ..]);
+    let is_long = cell.len() > DIGITS_MAX && is_digits(cell.trim_start_matches('-'));
+    is_long || has_leading_zero && is_numeric(cell)
+}
+
+/// Returns whether `cell` is what Excel saves in place of a long number, such as `4.00638E+12`.
+pub(crate) fn is_rounded(cell: &str) -> bool {
+    let [
+        b'1'..=b'9',
+        ..,
+        b'E',
+        b'+',
+        tens @ b'0'..=b'9',
+        ones @ b'0'..=b'9',
+    ] = cell.as_bytes()
+    else {
+        return false;
+    };
+    let exponent = usize::from(tens - b'0') * 10 + usize::from(ones - b'0');
+    let fraction_digits = cell.len().saturating_sub("1.E+00".len());
+    exponent >= WHOLE_DIGITS_MAX && exponent > fraction_digits && is_numeric(cell)
+}
+
+/// Says in a message what kind of number was expected.
+pub(crate) fn example(decimal: char) -> &'static str {
+    if decimal == ',' {
+        "a number such as -1234,50"
+    } else {
+        "a number such as -1234.50"
+    }
+}

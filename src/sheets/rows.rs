@@ -1,0 +1,210 @@
+//! Splits CSV text into rows with their line numbers, and finds the separator and the header.
+
+use std::borrow::Cow;
+use std::io::Read;
+
+use csv::{ReaderBuilder, StringRecord, Terminator};
+use unicode_normalization::UnicodeNormalization;
+
+use crate::error::{Error, Problem, shown};
+use crate::export::FIELD;
+use crate::text::{Decoding, Text};
+
+const SEPARATORS: [u8; 4] = [b',', b';', b'\t', b'|'];
+/// How many rows are searched for the header.
+const HEADER_ROWS_MAX: usize = 50;
+const COLUMNS_MAX: usize = 1000;
+/// Every value repeats the names of its fields, so a long name would multiply the size of a file.
+pub(crate) const HEADING_BYTES_MAX: usize = 512;
+
+/// The rows of a file that are not empty.
+pub(crate) struct Rows<R> {
+    reader: csv::Reader<Text<R>>,
+    record: StringRecord,
+    /// The line on which the current row starts.
+    pub(crate) line: u64,
+}
+
+impl<R: Read> Rows<R> {
+    pub(crate) fn new(text: Text<R>, separator: u8) -> Self {
+        // With a single terminator, the reader's position is always at the start of a line.
+        let reader = ReaderBuilder::new()
+            .delimiter(separator)
+            .terminator(Terminator::Any(b'\n'))
+            .has_headers(false)
+            .flexible(true)
+            .from_reader(text);
+        Self {
+            reader,
+            record: StringRecord::new(),
+            line: 0,
+        }
+    }
+
+    /// Moves to the next row, and returns false at the end of the file.
+    pub(crate) fn advance(&mut self) -> Result<bool, Error> {
+        loop {
+            let start = self.reader.position().line();
+            self.reader.get_mut().begin_row();
+            let read = self.reader.read_record(&mut self.record);
+            if !read.map_err(|error| unreadable(error, start))? {
+                return Ok(false);
+            }
+            let breaks = self.record.as_slice().matches('\n').count() as u64;
+            let first = self.reader.position().line() - breaks;
+            // The text ends with a line feed, so only an open quote makes a row reach its end.
+            if self.reader.get_ref().has_ended() {
+                return Err(Problem::OpenQuote.at(first));
+            }
+            self.line = first - 1;
+            if !self.record.as_slice().trim().is_empty() {
+                return Ok(true);
+            }
+        }
+    }
+
+    /// Like [`Rows::advance`], but skips the header, the rows above it and its repetitions.
+    pub(crate) fn advance_below(&mut self, header: &Header) -> Result<bool, Error> {
+        while self.advance()? {
+            let is_header = || {
+                header.cells.len() > 1 && self.cells().take(header.cells.len()).eq(&header.cells)
+            };
+            if self.line > header.line && !is_header() {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    pub(crate) fn cell_count(&self) -> usize {
+        self.record.len()
+    }
+
+    /// Returns a cell of the current row, which is empty if the row is too short.
+    pub(crate) fn cell(&self, index: usize) -> &str {
+        let cell = self.record.get(index).unwrap_or_default();
+        let is_last = index + 1 == self.record.len();
+        cell.strip_suffix('\r').filter(|_| is_last).unwrap_or(cell)
+    }
+
+    pub(crate) fn cells(&self) -> impl Iterator<Item = &str> {
+        (0..self.cell_count()).map(|index| self.cell(index))
+    }
+}
+
+fn unreadable(error: csv::Error, line: u64) -> Error {
+    let csv::ErrorKind::Io(error) = error.into_kind() else {
+        unreachable!("the text is valid UTF-8, and rows may have any length");
+    };
+    let mut error = Error::from(error);
+    error.line.get_or_insert(line);
+    error
+}
+
+/// Removes the differences that depend on the program that saved a cell: spaces around it, the
+/// form of its line breaks, and accents that are stored apart from their letters.
+pub(crate) fn tidy(cell: &str) -> Cow<'_, str> {
+    let mut text = Cow::Borrowed(cell.trim());
+    // The parser takes quotes literally if a space precedes them, as in `1, "Weber"`.
+    if cell.starts_with(' ')
+        && let Some(inner) = cell.trim().strip_prefix('"')
+        && let Some(inner) = inner.strip_suffix('"')
+    {
+        text = inner.replace("\"\"", "\"").into();
+    }
+    if text.contains('\r') {
+        text = text.replace("\r\n", "\n").into();
+    }
+    // Normalising other text would only replace variants of Chinese characters, which names use.
+    let is_combining =
+        |c| matches!(c, '\u{300}'..='\u{36f}' | '\u{1160}'..='\u{11ff}' | '\u{3099}' | '\u{309a}');
+    if !text.is_ascii() && text.contains(is_combining) {
+        text = text.nfc().collect::<String>().into();
+    }
+    text
+}
+
+/// Returns the name of the field for a column.
+pub(crate) fn field_name(heading: &str) -> String {
+    let words = tidy(heading).to_lowercase();
+    Vec::from_iter(words.split_whitespace()).join(" ")
+}
+
+/// The row that names the columns.
+pub(crate) struct Header {
+    pub(crate) separator: u8,
+    pub(crate) line: u64,
+    pub(crate) cells: Vec<String>,
+    /// The number of rows above it that are not empty.
+    pub(crate) skipped: usize,
+}
+
+impl Header {
+    /// Tries every separator on the start of a file, and returns the first of the widest rows that
+    /// name `key_column`.
+    pub(crate) fn find(sample: &str, key_column: &str) -> Result<Self, Error> {
+        let names = [key_column, &format!("{FIELD}{key_column}")].map(field_name);
+        let (mut best, mut best_rank) = (None, (false, 0));
+        for separator in SEPARATORS {
+            let mut rows = Rows::new(Text::new(sample.as_bytes(), Decoding::PLAIN), separator);
+            // The sample can end within a row, so errors are left to the pass over the whole file.
+            for skipped in 0..HEADER_ROWS_MAX {
+                if !rows.advance().unwrap_or(false) {
+                    break;
+                }
+                let has_key = rows.cells().any(|it| names.contains(&field_name(it)));
+                let width = rows.cells().filter(|it| !it.trim().is_empty()).count();
+                if (has_key, width) > best_rank {
+                    best_rank = (has_key, width);
+                    best = Some(Self {
+                        separator,
+                        line: rows.line,
+                        cells: rows.cells().map(str::to_owned).collect(),
+                        skipped,
+                    });
+                }
+            }
+        }
+        let mut header: Self = best.ok_or(Problem::Empty)?;
+        // Excel can add thousands of empty columns.
+        let named = header.cells.iter().rposition(|it| !it.trim().is_empty());
+        header.cells.truncate(named.map_or(0, |last| last + 1));
+        let is_long = |cell: &String| cell.len() > HEADING_BYTES_MAX;
+        if !best_rank.0 {
+            Err(header.lacks(key_column).into())
+        } else if header.cells.len() > COLUMNS_MAX || header.cells.iter().any(is_long) {
+            Err(Problem::LargeHeader.at(header.line))
+        } else {
+            Ok(header)
+        }
+    }
+
+    /// Returns the problem that no column is called `name`.
+    pub(crate) fn lacks(&self, name: &str) -> Problem {
+        let found = self.cells.iter().take(20).map(|it| shown(it.trim()));
+        Problem::NoColumn {
+            name: name.to_owned(),
+            found: Vec::from_iter(found).join(", "),
+        }
+    }
+
+    /// Fails if the current row lacks a column, or has text outside the named columns.
+    pub(crate) fn check_width(&self, rows: &Rows<impl Read>) -> Result<(), Problem> {
+        let is_named = |index| {
+            self.cells
+                .get(index)
+                .is_some_and(|it: &String| !it.trim().is_empty())
+        };
+        for (index, cell) in rows.cells().enumerate() {
+            if !is_named(index) && !cell.trim().is_empty() {
+                let (number, cell) = (index + 1, cell.to_owned());
+                return Err(Problem::UnnamedColumn { number, cell });
+            }
+        }
+        let (cells, columns) = (rows.cell_count(), self.cells.len());
+        if (cells..columns).any(is_named) {
+            return Err(Problem::ShortRow { cells, columns });
+        }
+        Ok(())
+    }
+}

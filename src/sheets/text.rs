@@ -1,0 +1,238 @@
+//! Finds the encoding of a file, and decodes the file to UTF-8 as a stream.
+//!
+//! UTF-8 and UTF-16 can be recognised reliably, but a legacy encoding can only be guessed. The one
+//! guess that we accept is Windows-1252, in which Excel saves CSV in Western countries. Any other
+//! guess is only suggested to the user.
+
+use std::io::{self, Read, Seek};
+use std::str::FromStr;
+
+use chardetng::{EncodingDetector, Iso2022JpDetection, Utf8Detection};
+use encoding_rs::{Decoder, DecoderResult, UTF_8, UTF_16BE, UTF_16LE, WINDOWS_1252};
+
+use crate::error::{Error, Problem, shown};
+
+const CHUNK_BYTES: usize = 8 << 10;
+/// Bounds the memory for one row. The longest value that a ledger accepts is much shorter.
+const ROW_BYTES_MAX: usize = 1 << 20;
+/// How much of the start of a file is searched for its header.
+const SAMPLE_BYTES: u64 = 256 << 10;
+/// How many chunks with letters outside ASCII a guess is based on.
+const GUESS_CHUNKS_MAX: usize = 128;
+
+/// A character encoding, with the names that web browsers use.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Encoding(&'static encoding_rs::Encoding);
+
+impl FromStr for Encoding {
+    type Err = &'static str;
+
+    fn from_str(label: &str) -> Result<Self, Self::Err> {
+        let known = encoding_rs::Encoding::for_label_no_replacement(label.as_bytes());
+        known
+            .map(Self)
+            .ok_or("expected a name such as utf-8, windows-1250, macintosh or shift_jis")
+    }
+}
+
+/// How the bytes of a file become text.
+#[derive(Clone, Copy)]
+pub(crate) struct Decoding {
+    encoding: &'static encoding_rs::Encoding,
+    /// Whether lines end with a carriage return alone, as on classic Mac OS.
+    has_bare_returns: bool,
+}
+
+impl Decoding {
+    pub(crate) const PLAIN: Self = Self::of(UTF_8);
+
+    const fn of(encoding: &'static encoding_rs::Encoding) -> Self {
+        Self {
+            encoding,
+            has_bare_returns: false,
+        }
+    }
+
+    /// Examines `input`, and also returns the start of its text. A guess adds to `notes`.
+    pub(crate) fn find(
+        input: &mut (impl Read + Seek),
+        stated: Option<Encoding>,
+        notes: &mut Vec<String>,
+    ) -> Result<(Self, String), Error> {
+        let mut start = Vec::new();
+        input.by_ref().take(4).read_to_end(&mut start)?;
+        let encoding = match (&start[..], encoding_rs::Encoding::for_bom(&start), stated) {
+            (b"PK\x03\x04" | b"\xd0\xcf\x11\xe0", ..) => return Err(Problem::Workbook.into()),
+            (_, Some((encoding, _)), _) | (_, _, Some(Encoding(encoding))) => encoding,
+            ([1..=0x7f, 0, ..], ..) => UTF_16LE,
+            ([0, 1..=0x7f, ..], ..) => UTF_16BE,
+            _ => unmarked(input, notes)?,
+        };
+        let (mut decoding, mut bytes) = (Self::of(encoding), Vec::new());
+        input.rewind()?;
+        let mut start = Text::new(&mut *input, decoding).take(SAMPLE_BYTES);
+        start.read_to_end(&mut bytes)?;
+        let mut sample = String::from_utf8_lossy(&bytes).into_owned();
+        let first_end = &sample[sample.find(['\r', '\n']).unwrap_or_default()..];
+        if first_end.starts_with('\r') && !first_end.trim_start_matches('\r').starts_with('\n') {
+            decoding.has_bare_returns = true;
+            sample = sample.replace('\r', "\n");
+        }
+        Ok((decoding, sample))
+    }
+}
+
+/// Returns the encoding of a file without a byte order mark.
+fn unmarked(
+    input: &mut (impl Read + Seek),
+    notes: &mut Vec<String>,
+) -> Result<&'static encoding_rs::Encoding, Error> {
+    input.rewind()?;
+    let mut text = Text::new(&mut *input, Decoding::PLAIN);
+    let (mut chunk, mut is_ascii) = (vec![0; CHUNK_BYTES], true);
+    let mut error = loop {
+        text.begin_row();
+        match text.read(&mut chunk) {
+            Ok(0) => return Ok(UTF_8),
+            Ok(length) => is_ascii &= chunk[..length].is_ascii(),
+            Err(error) => break Error::from(error),
+        }
+    };
+    let Problem::Undecodable { likely, .. } = &mut *error.problem else {
+        return Err(error);
+    };
+    input.rewind()?;
+    let (guess, word) = guess(input)?;
+    // A file that starts as UTF-8 is damaged or mixed, so no encoding is right for all of it.
+    if guess != WINDOWS_1252 || !is_ascii {
+        *likely = Some(guess.name());
+        return Err(error);
+    }
+    notes.push(format!(
+        "the file is read as Windows-1252. If {} is misspelled, name another --encoding",
+        shown(&guess.decode_without_bom_handling(&word).0)
+    ));
+    Ok(guess)
+}
+
+/// Returns the most likely legacy encoding, and the first word that depends on it.
+fn guess(input: &mut impl Read) -> io::Result<(&'static encoding_rs::Encoding, Vec<u8>)> {
+    let mut detector = EncodingDetector::new(Iso2022JpDetection::Deny);
+    let (mut word, mut count) = (None, 0);
+    let (mut chunk, mut follows_letters) = (Vec::new(), false);
+    while count < GUESS_CHUNKS_MAX {
+        chunk.clear();
+        let mut next = input.by_ref().take(CHUNK_BYTES as u64);
+        if next.read_to_end(&mut chunk)? == 0 {
+            break;
+        }
+        // The second byte of a character can be in the next chunk.
+        if std::mem::replace(&mut follows_letters, !chunk.is_ascii()) || follows_letters {
+            detector.feed(&chunk, false);
+            count += 1;
+            let mut words = chunk.split(|it| it.is_ascii() && !it.is_ascii_alphabetic());
+            word = word.or_else(|| words.find(|it| !it.is_ascii()).map(<[u8]>::to_vec));
+        }
+    }
+    Ok((
+        detector.guess(None, Utf8Detection::Deny),
+        word.unwrap_or_default(),
+    ))
+}
+
+/// The text of a file in UTF-8, followed by one more line feed.
+pub(crate) struct Text<R> {
+    input: R,
+    decoding: Decoding,
+    decoder: Decoder,
+    decoded: String,
+    position: usize,
+    /// The line on which `decoded` ends.
+    line: u64,
+    row_bytes: usize,
+    state: State,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum State {
+    Reading,
+    /// Invalid bytes follow the decoded text.
+    Broken,
+    /// The decoded text is the last.
+    Ending,
+    Ended,
+}
+
+impl<R: Read> Text<R> {
+    pub(crate) fn new(input: R, decoding: Decoding) -> Self {
+        Self {
+            input,
+            decoding,
+            decoder: decoding.encoding.new_decoder_with_bom_removal(),
+            decoded: String::new(),
+            position: 0,
+            line: 1,
+            row_bytes: 0,
+            state: State::Reading,
+        }
+    }
+
+    /// Allows the caller to read another [`ROW_BYTES_MAX`] bytes.
+    pub(crate) fn begin_row(&mut self) {
+        self.row_bytes = 0;
+    }
+
+    /// Returns whether the caller has tried to read beyond the last line feed.
+    pub(crate) fn has_ended(&self) -> bool {
+        self.state == State::Ended
+    }
+
+    fn decode_chunk(&mut self) -> io::Result<()> {
+        let mut raw = [0; CHUNK_BYTES];
+        let length = self.input.read(&mut raw)?;
+        let (decoder, decoded) = (&mut self.decoder, &mut self.decoded);
+        let room = decoder.max_utf8_buffer_length_without_replacement(length);
+        decoded.clear();
+        decoded.reserve(room.expect("a chunk is short"));
+        let (result, _) =
+            decoder.decode_to_string_without_replacement(&raw[..length], decoded, length == 0);
+        if result != DecoderResult::InputEmpty {
+            self.state = State::Broken;
+        } else if length == 0 {
+            decoded.push('\n');
+            self.state = State::Ending;
+        }
+        if self.decoding.has_bare_returns {
+            *decoded = decoded.replace('\r', "\n");
+        }
+        self.line += decoded.bytes().filter(|it| *it == b'\n').count() as u64;
+        self.position = 0;
+        Ok(())
+    }
+}
+
+impl<R: Read> Read for Text<R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        if self.row_bytes > ROW_BYTES_MAX {
+            return Err(io::Error::other(Error::from(Problem::LongRow)));
+        }
+        while self.position == self.decoded.len() {
+            match self.state {
+                State::Reading => self.decode_chunk()?,
+                State::Broken => {
+                    let (encoding, likely) = (self.decoding.encoding.name(), None);
+                    let problem = Problem::Undecodable { encoding, likely };
+                    return Err(io::Error::other(problem.at(self.line)));
+                }
+                State::Ending | State::Ended => {
+                    self.state = State::Ended;
+                    return Ok(0);
+                }
+            }
+        }
+        let length = (&self.decoded.as_bytes()[self.position..]).read(buffer)?;
+        self.position += length;
+        self.row_bytes += length;
+        Ok(length)
+    }
+}
