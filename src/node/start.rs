@@ -84,6 +84,7 @@ impl Node {
         options: Options,
         progress: &Progress,
     ) -> Result<Self, NodeError> {
+        consortium_replica::set_hash_secret(keys::entropy().map_err(NodeError::no_entropy)?);
         let mut files = MemberFiles::open(&options)?;
         selftest::try_timing(&options.dir, &options.config, &files.genesis, &files.me)?;
         progress.ensure_running()?;
