@@ -72,6 +72,11 @@ use super::Role;
 use super::core::Scene;
 use super::message::{Heard, Message, Payload, Status};
 
+/// While synchronising, a member repeats its questions to at most this many others per resend
+/// period, on average. If all members of a large committee start together, more questions would
+/// take the processor time that they need for connecting to each other.
+const QUESTIONS_PER_PERIOD: usize = 16;
+
 /// An input to the `normal` machine.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Event {
@@ -109,6 +114,8 @@ pub(super) struct Normal {
     asked_at: Option<u64>,
     /// The number of consecutive resend periods without activity.
     silent: u32,
+    /// The number of resend periods since we last repeated our questions while synchronising.
+    waited: usize,
 }
 
 #[state_machine(
@@ -158,8 +165,12 @@ impl Normal {
             Event::Settle => self.role(context),
             Event::Change(Role::Unseated) => Transition(State::observer()),
             Event::Resend => {
-                context.ask_all();
-                context.ask_recall();
+                let periods = context.core.view.sizes().n.div_ceil(QUESTIONS_PER_PERIOD);
+                self.waited = (self.waited + 1) % periods;
+                if self.waited == 0 {
+                    context.ask_all();
+                    context.ask_recall();
+                }
                 context.arm_resend();
                 Handled
             }

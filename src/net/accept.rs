@@ -55,7 +55,10 @@ pub(super) async fn accept(shared: Arc<Shared>, listener: TcpListener) {
             continue;
         };
         handshakes.retain(|handshake| !handshake.is_finished());
-        if handshakes.len() >= shared.limits.handshakes_max
+        // All peers may dial at once, for example when founders start together. If they displaced
+        // each other, each retry would abort another handshake, and none might ever finish.
+        let for_peers = Lane::ALL.len() * shared.peer_list().links.len();
+        if handshakes.len() >= shared.limits.handshakes_max.saturating_add(for_peers)
             && let Some(oldest) = handshakes.pop_front()
         {
             oldest.abort();

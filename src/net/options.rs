@@ -14,8 +14,9 @@ const LANE_BYTES_MAX: usize = 2 * (BULK_FRAME_BYTES_MAX + FRAME_CHARGE_BYTES);
 /// The network's limits and timeouts. The defaults are suitable for a committee.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// The maximum number of concurrent incoming handshakes. When it is reached, the oldest is
-    /// aborted, so that idle connections from strangers cannot lock members out.
+    /// The maximum number of concurrent incoming handshakes, in addition to two for each peer. When
+    /// it is reached, the oldest is aborted, so that idle connections from strangers cannot lock
+    /// members out.
     pub handshakes_max: usize,
     /// The timeout of an incoming or outgoing handshake.
     pub handshake_timeout: Duration,

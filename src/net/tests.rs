@@ -469,12 +469,28 @@ fn a_silent_handshake_is_cut_off() {
 }
 
 #[test]
+fn the_handshakes_of_peers_that_all_dial_at_once_do_not_displace_each_other() {
+    let (listener, at) = socket();
+    let elsewhere = nowhere();
+    let peers = (2..=40).map(|name| peer(name, elsewhere));
+    let mut options = options(1, listener, peers.collect());
+    options.limits.handshake_timeout = PATIENCE * 2;
+    let member = Member::start(options);
+    let connect = |_| TcpStream::connect(at).expect("a member listens there");
+    let _unfinished: Vec<TcpStream> = (1..2 * 39).map(connect).collect();
+    // Connections are accepted in order, so this one shows that all the others have been.
+    drop(raw_member(40, 1, at, Lane::Votes));
+    assert_eq!(member.net.stats().refused[&Refusal::Crowded], 0);
+}
+
+#[test]
 fn silent_strangers_do_not_keep_a_member_out() {
     let (a, at_a) = alone(|limits| {
         limits.handshakes_max = 2;
         limits.handshake_timeout = PATIENCE * 2;
     });
-    let silent: Vec<TcpStream> = (0..5)
+    // There is room for two more handshakes, because the member has one peer.
+    let silent: Vec<TcpStream> = (0..7)
         .map(|_| TcpStream::connect(at_a).expect("a member listens there"))
         .collect();
     a.until("the oldest are cut off", |s| {

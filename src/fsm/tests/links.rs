@@ -50,6 +50,27 @@ fn a_seat_that_starts_repeats_its_questions_on_the_new_link_alone() {
 }
 
 #[test]
+fn a_large_committee_repeats_its_first_questions_less_often() {
+    for (members, repetitions) in [(16, 6), (40, 2)] {
+        let mut world = World::new(members, 3);
+        let (node, mut out) = (&mut world.nodes[0], Outbox::new());
+        for _ in 0..6 {
+            node.handle(Time(1), Input::Timer(Timer::Resend), &mut out);
+        }
+        let is_question = |output: &Output<Ordering>| {
+            matches!(
+                output,
+                Output::Send {
+                    message: Message::Status(_),
+                    ..
+                }
+            )
+        };
+        assert_eq!(out.drain().filter(is_question).count(), repetitions);
+    }
+}
+
+#[test]
 fn links_to_others_than_the_leader_change_no_timer() {
     let mut world = World::new(4, 3);
     world.run_until(Height(5));
