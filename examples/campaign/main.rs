@@ -58,6 +58,7 @@ mod export;
 mod failover;
 mod full;
 mod growth;
+mod import;
 mod kills;
 mod large;
 mod links;
@@ -175,6 +176,8 @@ enum Campaign {
     Rules(rules::Arguments),
     /// Measure the memory that `list`, `history` and `tail` need, from a member and an archive
     Export(export::Arguments),
+    /// Compare the time of `import` with that of `submit -`, and measure its memory
+    Import(import::Arguments),
     /// Measure the memory and time of `restore`, `verify` and a successor with a large state
     Restore(restore::Arguments),
     /// Compare `share` and `apply` with PostgreSQL's own replication and with `pg_dump`
@@ -226,6 +229,7 @@ fn main() -> ExitCode {
         Campaign::Records(words) => Ok(records::run(&plan, &words)),
         Campaign::Rules(arguments) => Ok(rules::run(&plan, &arguments)),
         Campaign::Export(arguments) => Ok(export::run(&plan, &arguments)),
+        Campaign::Import(arguments) => Ok(import::run(&plan, &arguments)),
         Campaign::Restore(arguments) => Ok(restore::run(&plan, &arguments)),
         Campaign::Tables(words) => tables::figures(&plan, &words),
         Campaign::TableKills(words) => tables::kills(&plan, &words),

@@ -1,0 +1,181 @@
+//! Imports files into every kind of space, interrupts an import, and imports exports again.
+//!
+//! The unit tests of `consortium-sheets` cover the forms in which files are saved.
+
+use std::fs;
+use std::process::Stdio;
+
+use serde_json::{Value, json};
+
+use crate::forgetting::holding;
+use crate::support::{Dev, Place, Running, code, err};
+
+const CLAIMS: &str = "Claims\n\nID;Name;Amount;Due\n\
+                      007;Ada Lovelace;1.250,50;14.03.2026\n\
+                      008;=1+1;-80;01.04.2026\n";
+const FIRST: &str = r#"{"amount":1250.50,"due":"2026-03-14","id":"007","name":"Ada Lovelace"}"#;
+
+/// A ledger whose only member, alice, signs every command.
+pub(crate) struct Ledger {
+    _dev: Dev,
+    pub(crate) place: Place,
+}
+
+impl Ledger {
+    pub(crate) fn of(names: &str) -> Self {
+        let place = Place::new();
+        let _dev = Dev::start(&place, &["--names", names]);
+        Self { _dev, place }
+    }
+
+    fn words(line: &str) -> Vec<&str> {
+        let signer = (!line.contains("--as ")).then_some(["--as", "alice"]);
+        let words = line.split(' ').chain(signer.into_iter().flatten());
+        words.chain(["--dir", "ledger"]).collect()
+    }
+
+    pub(crate) fn done(&self, line: &str) -> String {
+        self.place.done(&Self::words(line))
+    }
+
+    pub(crate) fn json(&self, line: &str) -> Value {
+        self.place.json(&Self::words(line))
+    }
+
+    /// Checks the exit code of a command, and that its messages contain every part of `pattern`
+    /// between asterisks. Returns its output.
+    pub(crate) fn fails(&self, line: &str, exit: i32, pattern: &str) -> String {
+        let output = self.place.run(&Self::words(line));
+        let said = err(&output);
+        assert_eq!(code(&output), exit, "{line}: {said}");
+        assert!(pattern.split('*').all(|it| said.contains(it)), "{said}");
+        String::from_utf8(output.stdout).expect("text")
+    }
+
+    pub(crate) fn write(&self, name: &str, bytes: impl AsRef<[u8]>) {
+        fs::write(self.place.path(name), bytes).expect("a writable directory");
+    }
+
+    /// Returns the numbers of created, replaced, unchanged and kept rows.
+    fn import(&self, options: &str) -> [u64; 4] {
+        let report = self.json(&format!("import {options}"));
+        ["created", "replaced", "unchanged", "kept"].map(|it| report[it].as_u64().expect(it))
+    }
+
+    fn versions(&self, prefix: &str) -> Vec<Value> {
+        let listing = self.json(&format!("list {prefix}"));
+        let entries = listing["entries"].as_array().expect("entries");
+        entries.iter().map(|it| it["version"].clone()).collect()
+    }
+}
+
+#[test]
+fn every_kind_of_space_takes_a_file_once_and_gives_it_back_as_an_export() {
+    let ledger = Ledger::of("alice");
+    ledger.write("claims.csv", CLAIMS);
+    for (prefix, terms) in [
+        ("people/", "--forgettable"),
+        ("_private/alice/a/", "--readers alice --hide-keys"),
+        ("_private/alice/b/", "--readers alice --forgettable"),
+        ("plain/", "--once"),
+    ] {
+        if prefix == "plain/" {
+            let found = holding(&ledger.place.path("ledger"), b"Lovelace");
+            let is_erasable = |path: &std::path::PathBuf| path.iter().any(|it| it == "forgettable");
+            assert!(
+                !found.is_empty() && found.iter().all(is_erasable),
+                "{found:?}"
+            );
+        }
+        ledger.done(&format!("space create {prefix} --writers alice {terms}"));
+        let options = format!("claims.csv --prefix {prefix} --key-column id");
+        assert_eq!(ledger.import(&options), [2, 0, 0, 0], "{prefix}");
+        assert_eq!(ledger.done(&format!("get {prefix}007")).trim(), FIRST);
+
+        let export = ledger.done(&format!("list {prefix} -o csv --fields --locale de-DE"));
+        assert!(
+            export.contains(r#";"1250,50";"#) && export.contains("\"'=1+1\""),
+            "{export}"
+        );
+        ledger.write("export.csv", export);
+        assert_eq!(ledger.import("export.csv"), [0, 0, 2, 0], "{prefix}");
+        if terms.contains("--forgettable") {
+            ledger.done(&format!("forget {prefix}008"));
+            let again = ledger.import(&format!("{options} --existing replace"));
+            assert_eq!(again, [0, 0, 1, 1], "{prefix}");
+        }
+    }
+    let copy = "export.csv --prefix copy/ --key-column id";
+    assert_eq!(ledger.import(copy), [2, 0, 0, 0]);
+    assert_eq!(ledger.done("get copy/007").trim(), FIRST);
+    let mistyped = "import claims.csv --prefix People/ --key-column id";
+    ledger.fails(mistyped, 1, "nearly matches");
+}
+
+#[test]
+fn nothing_is_written_unless_every_row_passes() {
+    let ledger = Ledger::of("alice");
+    ledger.write("rules.toml", "\"amounts are positive\" = 'new.amount > 0'");
+    ledger.done("space create c/ --writers alice --rules rules.toml");
+    ledger.write("claims.csv", CLAIMS);
+    let import = "import claims.csv --prefix c/ --key-column id";
+    let why = "line 5, key \"c/008\"*amounts are positive*nothing was written";
+    ledger.fails(import, 1, why);
+    let shown = ledger.fails(&format!("{import} --dry-run -o json"), 1, why);
+    let rows = shown.lines().map(|it| serde_json::from_str(it).expect(it));
+    let rows: Vec<Value> = rows.collect();
+    assert_eq!(
+        [&rows[0]["verdict"], &rows[1]["verdict"]],
+        ["create", "rejected"]
+    );
+    assert_eq!(rows[0]["value"], FIRST);
+
+    ledger.write("claims.csv", "id,amount\n1,5\n2,6\n1,7\n");
+    ledger.fails(
+        import,
+        2,
+        "line 4, key \"c/1\": the key is repeated from line 2",
+    );
+    ledger.write("claims.csv", "id,amount\n1,5\n");
+    ledger.done(&format!("{import} --dry-run"));
+    assert_eq!(ledger.versions("c/"), [] as [Value; 0]);
+}
+
+#[test]
+fn a_changed_or_deleted_entry_is_replaced_only_on_request() {
+    let ledger = Ledger::of("alice");
+    ledger.write("rows.jsonl", "{\"key\":1}\n{\"key\":2}\n{\"key\":3}\n");
+    ledger.write("value", "two\nlines\n");
+    assert_eq!(ledger.import("rows.jsonl"), [3, 0, 0, 0]);
+    ledger.done("submit put 1 --value-file value");
+    assert_eq!(ledger.json("get 1")["value"], "two\nlines\n");
+    ledger.fails("submit del --value-file value", 2, "nothing was sent");
+    ledger.done("submit del 2");
+    ledger.fails("import rows.jsonl", 1, "line 1*line 2*--existing keep");
+    assert_eq!(ledger.import("rows.jsonl --existing keep"), [0, 0, 1, 2]);
+    assert_eq!(ledger.import("rows.jsonl --existing replace"), [0, 2, 1, 0]);
+    assert_eq!(ledger.versions(""), [3, 3, 1]);
+}
+
+#[test]
+fn a_killed_import_is_finished_without_writing_a_row_twice() {
+    let ledger = Ledger::of("alice");
+    let count = consortium_testing::tiered(150_u64, 3_000);
+    let rows = (0..count).map(|number| format!("{number:04},name {number}\n"));
+    ledger.write("rows.csv", format!("key,name\n{}", String::from_iter(rows)));
+    // The digests of a batch are written before its values, so the kill falls between the two.
+    ledger.done("space create people/ --writers alice --forgettable");
+    let line = "import rows.csv --prefix people/";
+    let mut command = ledger.place.program(&Ledger::words(line));
+    let child = command.stdout(Stdio::null()).stderr(Stdio::null()).spawn();
+    let first = Running(child.expect("the program starts"));
+    let is_begun = || (!ledger.versions("people/").is_empty()).then_some(());
+    ledger.place.until("the first batch", is_begun);
+    drop(first);
+
+    let [created, replaced, unchanged, _] = ledger.import("rows.csv --prefix people/");
+    assert_eq!((created + unchanged, replaced), (count, 0));
+    assert_eq!(ledger.versions("people/"), vec![json!(1); count as usize]);
+    let export = ledger.done("list people/ -o csv --fields");
+    assert_eq!(export.matches("\"name ").count() as u64, count);
+}
