@@ -166,6 +166,9 @@ pub(crate) enum Command {
     /// Write one entry for each row of a CSV or JSON Lines file.
     #[command(after_help = super::import::HELP)]
     Import(super::import::ImportArgs),
+    /// Record and fetch documents, whose bytes are kept outside the ledger.
+    #[command(subcommand, after_help = super::file::HELP)]
+    File(super::file::FileCommand),
     /// Print the value of a key.
     ///
     /// Exits with 1 if the key does not exist. Control characters are escaped on a terminal, but
@@ -571,6 +574,10 @@ pub(crate) struct VerifyArgs {
     /// Verify this proof file.
     #[arg(long, value_name = "FILE")]
     pub(crate) proof: Option<PathBuf>,
+    /// Also check that this file is a document that the proof shows.
+    #[arg(long, value_name = "FILE", requires = "proof")]
+    #[arg(conflicts_with_all = ["evidence", "views"])]
+    pub(crate) file: Option<PathBuf>,
     /// Verify evidence against a member, as JSON from `faults -o json` or as hexadecimal.
     #[arg(long, value_name = "FILE", conflicts_with = "proof")]
     pub(crate) evidence: Option<PathBuf>,

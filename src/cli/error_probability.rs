@@ -62,9 +62,14 @@ pub(super) fn write_proof_of(
     proof: &Proof,
     genesis: Option<&Genesis>,
 ) -> Result<(), Failure> {
+    super::packaged::write_file(path, proof_text(proof, genesis))
+}
+
+/// Returns the text of the file for a complete proof.
+pub(super) fn proof_text(proof: &Proof, genesis: Option<&Genesis>) -> String {
     let chance =
         genesis.and_then(|genesis| for_members(genesis, proof.members_count(genesis)).ok()?);
-    super::packaged::write_file(path, proof.to_json_with(chance))
+    proof.to_json_with(chance)
 }
 
 /// Prints `value` as JSON, or the output of the `text` callback, with any error probability.

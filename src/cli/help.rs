@@ -19,7 +19,7 @@ const GROUPS: [(&str, &[&str]); 11] = [
         "Reading and verifying",
         &["list", "history", "diff", "block", "verify"],
     ),
-    ("Spreadsheets and documents", &["import"]),
+    ("Spreadsheets and documents", &["import", "file"]),
     (
         "Controlling who may write",
         &["space", "rules", "agreement", "client", "forget", "quota"],

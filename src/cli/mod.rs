@@ -29,6 +29,7 @@ mod engines;
 mod error_probability;
 mod failure;
 mod faults;
+mod file;
 mod forgettable;
 mod founder;
 mod founding;
@@ -131,6 +132,7 @@ fn run(cli: &Cli) -> Result<ExitCode, Failure> {
         Command::Faults => on_runtime(faults::run(common)),
         Command::Submit(args) => return on_runtime(submit::run(common, args)),
         Command::Import(args) => on_runtime(import::run(common, args)),
+        Command::File(command) => on_runtime(file::run(common, command)),
         Command::Get(args) => on_runtime(reads::get(common, args)),
         Command::Block(args) => on_runtime(reads::block(common, args)),
         Command::Tail(args) => on_runtime(reads::tail(common, args)),

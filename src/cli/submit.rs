@@ -185,7 +185,8 @@ fn value_in_file(args: &SubmitArgs) -> Result<Option<Bytes>, Failure> {
     };
     if read.map_err(|error| Failure::file(path, &error))? > VALUE_BYTES_MAX {
         let what = format!("{} is too long for a value", path.display());
-        return Err(Failure::usage(what, SIZE_LIMIT));
+        let next = format!("record it with `consortium file put KEY FILE`; {SIZE_LIMIT}");
+        return Err(Failure::usage(what, next));
     }
     Ok(Some(value.into()))
 }

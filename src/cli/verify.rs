@@ -4,7 +4,9 @@
 //! member except for `--views`, and exits with 4 if a check fails. The checks themselves are in
 //! `blocks::proof` and `offline::verify`. See `docs/use/proofs.md`.
 
+pub(super) mod attachment;
 mod disclosure;
+mod document;
 mod format_3;
 mod proof;
 mod statement;
@@ -25,6 +27,7 @@ use super::error_probability;
 use super::failure::Failure;
 use super::next_step::{NextStep, next};
 use super::output::{Output, pairs, say, short};
+use crate::api::Encoding;
 use crate::blocks::{Chance, Genesis, Predecessor};
 use crate::committee::{Height, MemberId, ViewId};
 use crate::crypto::{Digest, PublicKey};
@@ -74,6 +77,17 @@ pub(crate) struct Report {
     /// What a proof file proves, in words.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) statement: Option<String>,
+    /// The value that the proof's attachment discloses, and how it is written.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) disclosed: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) disclosed_encoding: Option<Encoding>,
+    /// Which document the file in `--file` is, in words.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) file: Option<String>,
+    /// The values that a proof file shows to have been written.
+    #[serde(skip)]
+    pub(crate) values: Vec<document::ProvedValue>,
     /// The facts that a proof file proves.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) proof: Option<ProofReport>,
@@ -144,6 +158,9 @@ pub(crate) fn run(common: &Common, args: &VerifyArgs) -> Result<(), Failure> {
             ));
         }
     };
+    if let Some(path) = args.file.as_ref().filter(|_| report.ok) {
+        report.check_document(path)?;
+    }
     check_predecessor(common, args, &genesis, &mut report)?;
     report.add_error_probability(&genesis);
     report.seconds = start.elapsed().as_secs_f64();
@@ -361,6 +378,9 @@ impl Report {
         if let Some(statement) = &self.statement {
             rows.insert(1, ("proved", statement.clone()));
         }
+        if let Some(file) = &self.file {
+            rows.insert(1, ("file", file.clone()));
+        }
         rows.extend(self.time.clone().map(|time| ("time", time)));
         if let Some(digest) = &self.state_digest {
             rows.push(("state_digest", digest.to_string()));
@@ -375,6 +395,9 @@ impl Report {
         rows.push(("seconds", format!("{:.3}", self.seconds)));
         if let Some(proof) = &self.proof {
             rows.extend(proof.rows(self.time.as_deref().unwrap_or("-")));
+        }
+        if let (Some(_), [proved]) = (&self.disclosed, &self.values[..]) {
+            rows.push(("disclosed", super::terminal::value(&proved.value)));
         }
         if let Some(link) = &self.successor_of {
             let Predecessor { chain, height, .. } = link.predecessor;

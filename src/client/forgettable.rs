@@ -58,6 +58,17 @@ impl Members {
     /// Fails like [`Members::ask`], and with [`AskError::Malformed`] if `stored` is not a salted
     /// digest or the members return bytes that do not match it.
     pub async fn forgettable(&self, key: &[u8], stored: &[u8]) -> Result<Option<Bytes>, AskError> {
+        let salted = self.forgettable_with_salt(key, stored).await?;
+        Ok(salted.map(|(_, value)| value))
+    }
+
+    /// Like [`Members::forgettable`], but also returns the salt, with which others can check it.
+    #[doc(hidden)]
+    pub async fn forgettable_with_salt(
+        &self,
+        key: &[u8],
+        stored: &[u8],
+    ) -> Result<Option<([u8; 32], Bytes)>, AskError> {
         let digest = digest_in(stored).ok_or_else(|| {
             malformed(
                 "the value is not a salted digest, which the ledger should hold in place of a \
@@ -76,7 +87,7 @@ impl Members {
             })
         });
         match asked.await {
-            Ok((_, value)) => Ok(Some(value.into())),
+            Ok((salt, value)) => Ok(Some((salt, value.into()))),
             Err(error) if error.has_code("forgotten") => Ok(None),
             Err(error) => Err(error),
         }

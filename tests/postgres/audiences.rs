@@ -191,8 +191,18 @@ fn each_audience_gets_only_its_own_rows_and_columns() {
     assert_eq!(row, r#"{"id":"6","amount":"64","remark":"secret-five"}"#);
     let verified = rig.done(&["verify", "--genesis", "genesis.json", "--proof", "p"]);
     assert_says(&verified, "secret-five");
-    let large = rig.done(&["row", "alice_for_bob.invoice", "4", "--dir", "bob"]);
+    let large = rig.done(&[
+        "row",
+        "alice_for_bob.invoice",
+        "4",
+        "--proof",
+        "p",
+        "--dir",
+        "bob",
+    ]);
     assert_eq!(large.matches("secret-large").count(), 25000);
+    let verified = rig.done(&["verify", "--genesis", "genesis.json", "--proof", "p"]);
+    assert_eq!(verified.matches("secret-large").count(), 25000);
     let left = rig.fails(&["row", "alice.invoice", "1", "--dir", "bob"]);
     assert_says(&left, "no such row");
     let outsider = rig.fails(&["row", "alice/bob.invoice", "6", "--dir", "dave"]);

@@ -320,10 +320,22 @@ fn a_large_row_is_split_without_doubling_bytea_and_its_pieces_go_with_it() {
     // The stream omits the unchanged long value, so it is read from the pieces.
     rig.alter("UPDATE t SET state = 'moved', id = 2");
     rig.until("the moved row", |rig| !rig.stored("table/t/2").is_empty());
-    let row = rig.done(&["row", "alice.t", "2", "--dir", "bob"]);
+    let row = rig.done(&["row", "alice.t", "2", "--proof", "p", "--dir", "bob"]);
     let scan = format!("\\x{}", "00ff".repeat(100_000));
     let want = json!({"id": "2", "state": "moved", "scan": scan});
     assert!(serde_json::from_str::<Value>(&row).is_ok_and(|row| row == want));
+    let verify = [
+        "verify",
+        "--genesis",
+        "genesis.json",
+        "--proof",
+        "p",
+        "-o",
+        "json",
+    ];
+    let report: Value = serde_json::from_str(&rig.done(&verify)).expect("a report");
+    let disclosed = report["disclosed"].as_str().expect("the row");
+    assert!(serde_json::from_str::<Value>(disclosed).is_ok_and(|row| row == want));
     assert_eq!(rig.check_source().1, Some(0));
 
     rig.share(&["--tables", "t"]);

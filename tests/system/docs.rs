@@ -64,6 +64,8 @@ pages! {
     use_audiences: "docs/use/audiences.md",
     use_migrations: "docs/use/migrations.md",
     use_proofs: "docs/use/proofs.md",
+    use_documents: "docs/use/documents.md",
+    reference_documents: "docs/reference/documents.md",
     use_export: "docs/use/export.md",
     use_confidential: "docs/use/confidential.md",
     use_forgetting: "docs/use/forgetting.md",

@@ -5,6 +5,7 @@
 //! a second proposal whose id begins in the same way.
 
 mod archived;
+mod propose;
 pub(super) mod prospects;
 pub(super) mod show;
 
@@ -14,11 +15,14 @@ use bytes::Bytes;
 use clap::{Args, Subcommand};
 use serde_json::json;
 
+use self::propose::propose;
+pub(super) use self::propose::{Proposer, announce, proposal};
 use self::prospects::Prospects;
 use super::args::Common;
 use super::confidential::{Sealing, survey};
 use super::error_probability;
 use super::failure::Failure;
+use super::file::acceptance::DocumentCheck;
 use super::member::clients::signers;
 use super::next_step::{next, on_ledger};
 use super::output::{Output, say};
@@ -27,15 +31,11 @@ use super::reads::source::ArchiveOption;
 use super::records::read::Reader;
 use super::rejection::{at_key, rejection};
 use super::signing::{NearMiss, Signing, note_unknown_signers};
-use super::submit::operation_in;
-use super::submit_line::operation_of_json;
 use crate::api::{Submitted, Wait};
-use crate::application::kv;
 use crate::application::records::{
-    Agreement, AgreementState, Code, Condition, Operation, PROPOSAL_SECONDS_MAX, Proposal, Query,
-    Transaction, Who,
+    Agreement, AgreementState, Code, Operation, PROPOSAL_SECONDS_MAX, Query, Who,
 };
-use crate::client::{Client, Keystore, Options, Page};
+use crate::client::{Client, Options, Page};
 use crate::crypto::Digest;
 
 const PROPOSE_HELP: &str = "\
@@ -54,7 +54,7 @@ pub(crate) enum AgreementCommand {
     Propose(ProposeArgs),
     /// The earlier name of `agreement accept`.
     #[command(hide = true)]
-    Accept(AnswerArgs),
+    Accept(AcceptArgs),
     /// The earlier name of `agreement reject`.
     #[command(hide = true)]
     Reject(AnswerArgs),
@@ -96,6 +96,14 @@ pub(crate) struct AnswerArgs {
     signing: Signing,
 }
 
+#[derive(Debug, Args)]
+pub(crate) struct AcceptArgs {
+    #[command(flatten)]
+    answer: AnswerArgs,
+    #[command(flatten)]
+    documents: DocumentCheck,
+}
+
 #[derive(Debug, Subcommand)]
 pub(crate) enum Action {
     /// Propose a transaction that executes only when all named parties accept it.
@@ -103,7 +111,7 @@ pub(crate) enum Action {
     Propose(ProposeArgs),
     /// Accept an agreement. The last acceptance executes its transaction.
     #[command(after_help = "Example:  consortium agreement accept ID --as bob")]
-    Accept(AnswerArgs),
+    Accept(AcceptArgs),
     /// Reject an open agreement, or withdraw your own proposal.
     #[command(after_help = "Example:  consortium agreement reject ID --as bob")]
     Reject(AnswerArgs),
@@ -137,7 +145,7 @@ pub(super) fn party(text: &str) -> Result<Who, &'static str> {
     who.ok_or("expected MEMBER or MEMBER/CLIENT")
 }
 
-fn lifetime(text: &str) -> Result<u32, String> {
+pub(super) fn lifetime(text: &str) -> Result<u32, String> {
     let age = humantime::parse_duration(text).map_err(|why| why.to_string())?;
     let seconds = u32::try_from(age.as_secs()).ok();
     let seconds = seconds.filter(|it| (1..=PROPOSAL_SECONDS_MAX).contains(it));
@@ -150,7 +158,7 @@ pub(crate) async fn run(common: &Common, command: &AgreementCommand) -> Result<(
             propose(common, args).await
         }
         AgreementCommand::Agreement(Action::Accept(args)) | AgreementCommand::Accept(args) => {
-            accept(common, args).await
+            accept(common, &args.answer, &args.documents).await
         }
         AgreementCommand::Agreement(Action::Reject(args)) | AgreementCommand::Reject(args) => {
             let reader = Reader::find(common, false).await?;
@@ -189,44 +197,26 @@ pub(crate) async fn run(common: &Common, command: &AgreementCommand) -> Result<(
     }
 }
 
-async fn propose(common: &Common, args: &ProposeArgs) -> Result<(), Failure> {
-    let parties = args.with.iter().cloned().collect();
-    let proposal = Proposal::new(parties, args.seconds, transaction_of(args)?);
-    let operation = encode(&Operation::Propose(proposal))?;
+/// Returns the agreement `id`, decrypted if `signing` names a key.
+pub(super) async fn read(
+    common: &Common,
+    id: Digest,
+    signing: &Signing,
+) -> Result<Agreement, Failure> {
     let reader = Reader::find(common, false).await?;
-    // The query gives a clear error if the ledger does not run the `records` application.
-    reader.first(Query::Agreement(Digest::ZERO)).await?;
-    let names = Vec::from_iter(args.with.iter().map(Who::to_string));
-    note_unknown_signers(&reader.targets, &names).await;
-    let client = client_of(common, &reader, &args.signing).await?;
-    let client = args.near_miss.apply(client);
-    if !client.inspect(&operation).await?.is_empty() {
-        return Err(Failure::refused(
-            "an agreement cannot write to a forgettable space, so nothing was sent",
-            "write the value with 'submit', and agree on a key that refers to it",
-        ));
+    let (_, agreement) = fetch(&reader, id).await?;
+    if signing.name().is_none() {
+        return Ok(agreement);
     }
-    let keystore = args.id.as_ref().map(|_| Keystore::from_environment());
-    let keystore = keystore.transpose()?;
-    let named = keystore.as_ref().zip(args.id.as_deref());
-    let sealing = Sealing::new(&reader.targets, &client, &args.signing);
-    let submitted = sealing.submit(&[], named, operation.clone(), Wait::Durable);
-    let submitted = submitted.await?;
-    let id = result_of(&client, &operation, &submitted).await?;
-    let document = json!({"id": id, "height": submitted.height});
-    Output::new(common).document(&document, |_| id.clone())?;
-    let command = next![on_ledger(format!("agreement accept {id}"))].with_options(common);
-    say(format!(
-        "note: nothing is written until {} with {command}",
-        match &names[..] {
-            [name] => format!("{name} accepts"),
-            _ => format!("all of {} accept", names.join(", ")),
-        }
-    ));
-    Ok(())
+    let client = client_of(common, &reader, signing).await?;
+    opened(&reader, &client, signing, &agreement).await
 }
 
-async fn accept(common: &Common, args: &AnswerArgs) -> Result<(), Failure> {
+async fn accept(
+    common: &Common,
+    args: &AnswerArgs,
+    documents: &DocumentCheck,
+) -> Result<(), Failure> {
     let reader = Reader::find(common, false).await?;
     let (page, agreement) = fetch(&reader, args.agreement).await?;
     let state = agreement.state_at(page.time_us);
@@ -252,6 +242,7 @@ async fn accept(common: &Common, args: &AnswerArgs) -> Result<(), Failure> {
     if !output.is_json() {
         output.lines(&show::terms(&plain))?;
     }
+    documents.run(common, &plain.transaction)?;
     let operation = encode(&Operation::Accept(agreement.id, agreement.transaction))?;
     let submitted = client.submit(operation, Wait::Durable).await?;
     // A rejection names its key as the terms have shown it.
@@ -314,40 +305,6 @@ fn concerns(agreement: &Agreement, who: &Who) -> bool {
     let proposer = proposer.and_then(|name| name.parse().ok());
     let mut all = agreement.parties.iter().map(|it| &it.who).chain(&proposer);
     all.any(|other| who.overlaps(other))
-}
-
-/// Converts the operation on the command line to a transaction.
-fn transaction_of(args: &ProposeArgs) -> Result<Transaction, Failure> {
-    let wrong = |what: &str| {
-        let next = "use put KEY VALUE, del KEY, cas KEY OLD NEW, cas --absent KEY NEW, or JSON";
-        Failure::usage(what, next)
-    };
-    if args.absent && args.words.first().is_none_or(|word| word != "cas") {
-        return Err(wrong("--absent applies only to 'cas'"));
-    }
-    let operation = match &args.words[..] {
-        [json] if json.starts_with('{') && args.hex => {
-            return Err(wrong("--hex cannot be used with JSON"));
-        }
-        [json] if json.starts_with('{') => operation_of_json(json, "records")?,
-        words => operation_in(words, args.absent, args.hex)?,
-    };
-    let (empty, copy) = (Transaction::default(), Bytes::copy_from_slice);
-    match kv::Operation::from_bytes(&operation) {
-        Ok(kv::Operation::Put { key, value }) => Ok(empty.put(copy(key), copy(value))),
-        Ok(kv::Operation::Delete { key }) => Ok(empty.delete(copy(key))),
-        Ok(kv::Operation::CompareAndSet { key, old, new }) => {
-            let condition = old.map_or(Condition::Absent, |old| Condition::Value(copy(old)));
-            let guarded = empty.only_if(copy(key), condition);
-            Ok(guarded.put(copy(key), copy(new)))
-        }
-        Ok(kv::Operation::Get { .. } | kv::Operation::Raw { .. }) | Err(_) => {
-            match Operation::from_bytes(&operation) {
-                Ok(Operation::Transact(transaction)) => Ok(transaction),
-                Ok(_) | Err(_) => Err(wrong("an agreement can only put and delete keys")),
-            }
-        }
-    }
 }
 
 fn encode(operation: &Operation) -> Result<Bytes, Failure> {

@@ -48,6 +48,13 @@ impl ReadAs {
         self.reader.as_deref().or(self.reader_key.as_deref())
     }
 
+    pub(crate) fn signing(&self) -> Signing {
+        Signing {
+            key: self.reader_key.clone(),
+            member: self.reader.clone(),
+        }
+    }
+
     pub(super) fn required(&self) -> Result<&Self, Failure> {
         let next = "name a reader of the space with --as MEMBER or --key NAME";
         let none = || Failure::usage("this command must decrypt the value", next);
@@ -64,10 +71,7 @@ impl ReadAs {
         genesis: Option<&Genesis>,
         prefix: &[u8],
     ) -> Result<Option<SecretKey>, Failure> {
-        let signing = Signing {
-            key: self.reader_key.clone(),
-            member: self.reader.clone(),
-        };
+        let signing = self.signing();
         let name = self.name().filter(|_| self.concerns(prefix));
         let secret = name.map(|_| {
             let what = "decrypting needs the genesis file, to verify the keys that members send";
@@ -265,7 +269,7 @@ impl<'a> Decrypter<'a> {
         self.unreadable.take()
     }
 
-    pub(super) async fn disclose(
+    pub(crate) async fn disclose(
         &self,
         key: &Bytes,
         version: Option<u64>,

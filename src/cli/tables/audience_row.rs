@@ -8,6 +8,7 @@ use super::super::failure::Failure;
 use super::super::output::say;
 use super::super::signing::Signing;
 use super::super::target::Targets;
+use super::large_row::{self, Joined};
 use crate::application::records::{Moment, Query, Range, Version};
 use crate::client::confidential::{Keyring, PRIVATE};
 use crate::client::{Options, Page, Rules};
@@ -153,14 +154,9 @@ impl AudienceTable {
         Ok((page, version.filter(|it| it.value.is_some())))
     }
 
-    /// Joins the pieces of a large row. Returns `None` if they are invalid or no longer retained.
-    pub(super) async fn fetch(&self, head: &LargeRow) -> Result<Option<String>, Failure> {
-        let version = |key, from| async move {
-            let limit = 1;
-            Ok(read(&self.keyring, Query::History { key, from, limit })
-                .await?
-                .1)
-        };
-        head.fetch_with(&self.owner, version).await
+    /// Joins the pieces of a large row.
+    pub(super) async fn fetch(&self, head: &LargeRow) -> Result<Joined, Failure> {
+        let version = async |query| Ok(read(&self.keyring, query).await?.1);
+        large_row::fetch(head, &self.owner, version).await
     }
 }

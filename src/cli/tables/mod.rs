@@ -6,6 +6,7 @@ mod audience;
 mod audience_row;
 #[cfg(feature = "postgres")]
 mod database;
+mod large_row;
 #[cfg(feature = "postgres")]
 mod report;
 mod row;

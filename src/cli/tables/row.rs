@@ -2,13 +2,13 @@
 //!
 //! The ledger stores a renamed column under its first name, keeps the values of dropped columns,
 //! and splits large rows. `row` undoes all three with the help of the table's schema. A proof
-//! covers the row as it is stored. If the table was shared for an audience, the proof is a
-//! disclosure of that one row.
+//! covers the row as it is stored, and carries the pieces of a large one. If the table was shared
+//! for an audience, the proof is a disclosure of that one row.
 //!
 //! Invariant: unless the ledger is known to have no audience, a request contains a table's name or
 //! a row's key only after that table has been found among those that all members can read.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use bytes::Bytes;
@@ -16,14 +16,15 @@ use clap::Args;
 use serde_json::json;
 
 use super::super::args::{Common, GetArgs};
-use super::super::error_probability;
 use super::super::failure::Failure;
 use super::super::next_step::{next, on_ledger};
 use super::super::output::{Output, say};
 use super::super::reads::{self, Lookup, proved};
 use super::super::target::Targets;
 use super::audience_row::{AudienceTable, ReaderArgs, audiences, spaces};
+use super::large_row;
 use crate::application::records::{LIMIT_MAX, Moment, Query, Range, TABLES};
+use crate::cli::verify::attachment;
 use crate::client::{Page, Rules};
 use crate::tables::{LargeRow, Place, Row, Schema, join_key, space_of, split_owner};
 
@@ -145,11 +146,12 @@ fn note_state(table: &str, schema: &Schema) {
     }
 }
 
-fn without_pieces() -> Failure {
-    Failure::refused(
-        "the pieces of this large row are invalid or no longer retained",
-        "read a newer version of the row",
-    )
+/// Saves the `text` of a proof, with the `pieces` of its row if that is large.
+fn write_proof(path: &Path, mut text: String, pieces: Option<Vec<u8>>) -> Result<(), Failure> {
+    if let Some(pieces) = pieces {
+        text = attachment::attach(&text, &pieces);
+    }
+    crate::cli::packaged::write_file(path, text)
 }
 
 fn print(common: &Common, key: &str, row: &str, page: &Page) -> Result<(), Failure> {
@@ -228,11 +230,14 @@ impl Reader<'_> {
         let Some(stored) = value(&page) else {
             return Ok(false);
         };
-        let mut whole = stored.clone();
+        let (mut whole, mut pieces) = (stored.clone(), None);
         if let Some(head) = LargeRow::of(stored) {
-            let joined = head.fetch(owner, targets.asks(), &self.rules).await;
-            let joined = joined.map_err(|error| proved::failure(targets, &error))?;
-            whole = joined.map(Bytes::from).ok_or_else(without_pieces)?;
+            let version = async |query: Query| {
+                let entry = self.read(&query).await?.answer.entries.pop();
+                Ok(entry.and_then(|entry| entry.version))
+            };
+            let joined = large_row::fetch(&head, owner, version).await?;
+            (whole, pieces) = (joined.json.into(), Some(joined.pieces));
         }
         let named = Row::read(schema, &whole).map(|row| row.by_name());
         let Some(named) = named.filter(|named| named.as_bytes() != stored) else {
@@ -240,7 +245,11 @@ impl Reader<'_> {
         };
         proved::note_stale(targets, page.height, page.stale_for);
         if let Some(path) = &self.args.proof {
-            error_probability::write_proof(path, &page.proof, targets).await?;
+            write_proof(
+                path,
+                attachment::proof_text(&page.proof, targets).await?,
+                pieces,
+            )?;
         }
         print(common, key, &named, &page)?;
         Ok(true)
@@ -267,8 +276,10 @@ impl Reader<'_> {
                 "check the key, or use --at to read a row that has left the audience",
             ));
         };
+        let mut pieces = None;
         if let Some(head) = LargeRow::of(&stored) {
-            stored = found.fetch(&head).await?.ok_or_else(without_pieces)?.into();
+            let joined = found.fetch(&head).await?;
+            (stored, pieces) = (joined.json.into(), Some(joined.pieces));
         }
         let row = Row::read(&found.schema, &stored).ok_or_else(|| {
             let next = "ask the member that shares the table to correct it";
@@ -277,7 +288,7 @@ impl Reader<'_> {
         if let Some(path) = &self.args.proof {
             let mut file = found.keyring.disclose(key.as_bytes(), Some(number)).await?;
             self.targets.complete(file.proof_mut()).await?;
-            crate::cli::packaged::write_file(path, file.to_json())?;
+            write_proof(path, file.to_json(), pieces)?;
             say(format!(
                 "note: anyone who has {} can read this version of the row",
                 path.display()

@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use super::document::ProvedValue;
 use super::proof::ProofReport;
 use super::{Found, Report, statement};
 use crate::api::Encoding;
@@ -61,6 +62,7 @@ fn fill(report: &mut Report, file: &ProofFile, genesis: &Genesis) -> Result<(), 
     let caveat = if is_name_claimed { CLAIMED_NAME } else { "" };
     report.statement =
         Some(sentence + " The value is confidential, and a reader has disclosed it." + caveat);
+    report.values = vec![ProvedValue::new(&key, &value, Some(version.number))];
     let ((key, key_encoding), (value, encoding)) = (Encoding::write(&key), Encoding::write(&value));
     report.proof = Some(ProofReport::Disclosure {
         key,

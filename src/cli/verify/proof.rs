@@ -6,7 +6,8 @@ use std::path::Path;
 
 use serde::Serialize;
 
-use super::{Found, Report, disclosure, statement};
+use super::document::ProvedValue;
+use super::{Found, Report, attachment, disclosure, statement};
 use crate::api::{Encoding, Outcome};
 use crate::application::records::check_answer;
 use crate::blocks::proof::{PROOF_BYTES_MAX, Proof, StateProof};
@@ -80,25 +81,35 @@ pub(crate) enum ProofReport {
 pub(super) fn of_proof(path: &Path, genesis: &Genesis) -> Result<Report, Failure> {
     // The start of the file is kept, so that an invalid one can be diagnosed.
     let mut bytes = Vec::new();
-    let rest = File::open(path).and_then(|file| {
+    let opened = File::open(path).map(BufReader::new).and_then(|mut file| {
+        let attachment = attachment::detach(&mut file, &mut bytes)?;
         let most = PROOF_BYTES_MAX as u64 + 1;
-        (&file).take(most).read_to_end(&mut bytes)?;
-        Ok(BufReader::new(file))
+        file.by_ref().take(most).read_to_end(&mut bytes)?;
+        Ok((attachment, file))
     });
-    let rest = rest.map_err(|error| Failure::file(path, &error))?;
-    let file = ProofFile::read(bytes.as_slice().chain(rest), genesis);
+    let (attachment, rest) = opened.map_err(|error| Failure::file(path, &error))?;
+    let mut report = check(path, &bytes, rest, genesis);
+    if let Some(attachment) = attachment.filter(|_| report.ok) {
+        report.open_attachment(path.display().to_string(), &attachment);
+    }
+    Ok(report)
+}
+
+/// Checks the file at `path`, which consists of `bytes` and `rest`.
+fn check(path: &Path, bytes: &[u8], rest: BufReader<File>, genesis: &Genesis) -> Report {
+    let file = ProofFile::read(bytes.chain(rest), genesis);
     let mut report = Report {
         finality: "certificate".into(),
         ..Report::default()
     };
     let is_disclosure = match &file {
         Ok(file) => DisclosureFile::is_named_in(file.short_text()),
-        Err(_) => DisclosureFile::is_named_in(&String::from_utf8_lossy(&bytes)),
+        Err(_) => DisclosureFile::is_named_in(&String::from_utf8_lossy(bytes)),
     };
     if is_disclosure {
         disclosure::check(&mut report, path, file, genesis);
         report.note_predecessor(genesis);
-        return Ok(report);
+        return report;
     }
     match file.and_then(|file| Ok((file.check()?, file))) {
         Ok(((proof, shown), file)) => {
@@ -107,7 +118,7 @@ pub(super) fn of_proof(path: &Path, genesis: &Genesis) -> Result<Report, Failure
             report.note_predecessor(genesis);
         }
         Err(error) => {
-            let (what, next) = diagnose_proof(&bytes, genesis, error.to_string());
+            let (what, next) = diagnose_proof(bytes, genesis, error.to_string());
             report.next = Some(next);
             report.faults.push(Found {
                 file: path.display().to_string(),
@@ -116,7 +127,7 @@ pub(super) fn of_proof(path: &Path, genesis: &Genesis) -> Result<Report, Failure
             });
         }
     }
-    Ok(report)
+    report
 }
 
 pub(super) const DISTRUST: &str = "do not trust this file; get a new proof from a member";
@@ -201,6 +212,9 @@ impl Report {
                 let [_, outcome] = describe_ordered(&decoded, Some(&result));
                 let operation = explainer.words(&decoded, statement::CHARS_MAX);
                 let words = [operation.as_str(), &outcome];
+                if proved.outcome.code == 0 {
+                    self.values = ProvedValue::of_transaction(&explainer.keys(&decoded));
+                }
                 let listed_as = file.name_of(&proved.client);
                 self.statement = Some(statement::transaction(
                     &proved, header, genesis, steps, listed_as, words,
@@ -228,6 +242,7 @@ impl Report {
                 {
                     let (statement, table) = statement::page(&query, &answer, header);
                     self.statement = Some(statement);
+                    self.values = ProvedValue::of_answer(&answer, header.timestamp_us);
                     let page = answer.to_json(&query);
                     // Scripts read this field, so it quotes less than the statement does.
                     let query = show::question(&query, header.timestamp_us, show::text);
@@ -240,6 +255,8 @@ impl Report {
                                   after an upgrade to format 4. A proof from `history` does.";
                 }
                 self.statement = Some(statement);
+                let proved = value.as_ref().map(|it| ProvedValue::new(&key, it, None));
+                self.values = Vec::from_iter(proved);
                 let (key, key_encoding) = Encoding::write(&key);
                 let (value, encoding) = value.map(|bytes| Encoding::write(&bytes)).unzip();
                 ProofReport::State {

@@ -1,0 +1,149 @@
+//! `file get`, which reads a document's value with a proof and then fetches its bytes.
+
+use std::path::{Path, PathBuf};
+
+use bytes::Bytes;
+use clap::Args;
+use consortium_documents::Document;
+
+use super::{acceptance, print, store};
+use crate::application::records::{Moment, Query, Version, digest_in};
+use crate::cli::agreements;
+use crate::cli::args::Common;
+use crate::cli::confidential::reading::{Decrypter, ReadAs};
+use crate::cli::failure::Failure;
+use crate::cli::next_step::{next, on_ledger};
+use crate::cli::output::say;
+use crate::cli::packaged;
+use crate::cli::reads::source::{ArchiveOption, Source};
+use crate::cli::records::show;
+use crate::cli::verify::attachment;
+use crate::client::Page;
+use crate::crypto::Digest;
+
+#[derive(Debug, Args)]
+pub(crate) struct GetArgs {
+    /// The key of the document.
+    #[arg(
+        id = "entry",
+        value_name = "KEY",
+        required_unless_present = "agreement"
+    )]
+    key: Option<String>,
+    /// Read the document that this agreement proposes. KEY chooses one of several.
+    #[arg(long, value_name = "ID", conflicts_with_all = ["at", "proof", "archive"])]
+    agreement: Option<Digest>,
+    /// The directory or object store that has the document.
+    #[arg(long, value_name = "URL")]
+    store: Option<String>,
+    /// Save the document as FILE, which only you can read [default: only check it].
+    #[arg(
+        long,
+        value_name = "FILE",
+        requires = "store",
+        env = "CONSORTIUM_FILE_GET_OUT"
+    )]
+    out: Option<PathBuf>,
+    /// Read the document as of this block height or time (UTC unless it has an offset).
+    #[arg(long, value_name = "HEIGHT|TIME")]
+    at: Option<Moment>,
+    /// Write a proof for `verify --file` to FILE.
+    #[arg(long, value_name = "FILE")]
+    proof: Option<PathBuf>,
+    #[command(flatten)]
+    source: ArchiveOption,
+    #[command(flatten)]
+    reader: ReadAs,
+}
+
+impl GetArgs {
+    fn download(&self, common: &Common, document: &Document) -> Result<(), Failure> {
+        let Some(url) = &self.store else {
+            return Ok(());
+        };
+        // The store may come from the environment, and must not fail a request for a proof.
+        if document.id().is_none() && self.out.is_none() {
+            say("note: only the digest of this document was recorded, so nothing was fetched");
+            return Ok(());
+        }
+        store::download(common, document, url, self.out.as_deref())
+    }
+}
+
+pub(super) async fn run(common: &Common, args: &GetArgs) -> Result<(), Failure> {
+    if let Some(id) = args.agreement {
+        let mut agreement = agreements::read(common, id, &args.reader.signing()).await?;
+        let is_chosen = |key: &Bytes| args.key.as_ref().is_none_or(|it| it.as_bytes() == key);
+        agreement
+            .transaction
+            .changes
+            .retain(|(key, _)| is_chosen(key));
+        let documents = acceptance::documents_in(&agreement.transaction);
+        let document = acceptance::only(&documents)?;
+        args.download(common, document)?;
+        return print(common, document, agreement.proposer.height);
+    }
+    let key = Bytes::from(args.key.clone().unwrap_or_default());
+    let source = Source::of_keys(common, &args.source, args.proof.is_some(), &key).await?;
+    let pages = args.reader.of(common, &source, &key)?;
+    let page = pages.only(Query::Get(key.clone(), args.at)).await?;
+    let lacking = |what: &str| {
+        let next = next!["see what the key has held with ", on_ledger("history KEY")];
+        Failure::refused(format!("{} {what}", show::text(&key)), next)
+    };
+    let version = page
+        .answer
+        .entries
+        .first()
+        .and_then(|it| it.version.as_ref());
+    let Some((version, held)) = version.and_then(|it| Some((it, it.value.clone()?))) else {
+        return Err(lacking("has no value"));
+    };
+    let value = if pages.is_confidential(&key).await? {
+        held
+    } else {
+        source.reveal(&key, page.height, held).await?
+    };
+    let document = Document::from_json(&value).ok_or_else(|| lacking("is not a document"))?;
+    args.download(common, &document)?;
+    if let Some(path) = &args.proof {
+        write_proof(path, &source, &pages, &page, &key, version).await?;
+    }
+    print(common, &document, version.height)
+}
+
+/// Writes a proof that shows the document's value, even if the ledger has it only in a hidden form.
+async fn write_proof(
+    path: &Path,
+    source: &Source,
+    pages: &Decrypter<'_>,
+    page: &Page,
+    key: &Bytes,
+    version: &Version,
+) -> Result<(), Failure> {
+    let held = version.value.as_deref().unwrap_or_default();
+    let text = if pages.is_confidential(key).await? {
+        let mut file = pages.disclose(key, Some(version.number)).await?;
+        source.complete(file.proof_mut()).await?;
+        file.to_json()
+    } else if digest_in(held).is_some() {
+        let Source::Members(reader) = source else {
+            let what = "the proof of a forgettable document needs a running member";
+            return Err(Failure::usage(what, "omit --archive or --proof"));
+        };
+        let salted = reader.targets.asks().forgettable_with_salt(key, held).await;
+        let salted = salted.map_err(|error| reader.targets.request_failed(&error))?;
+        let gone = || Failure::refused("the document has just been forgotten", "");
+        let (salt, value) = salted.ok_or_else(gone)?;
+        let text = attachment::proof_text(&page.proof, &reader.targets).await?;
+        attachment::attach(&text, &[&salt[..], &value].concat())
+    } else {
+        return source.write_proof(path, &page.proof).await;
+    };
+    packaged::write_file(path, text)?;
+    say(format!(
+        "note: anyone who has {} can read the document's name, and decrypt it from the store",
+        path.display()
+    ));
+    Ok(())
+}

@@ -1,0 +1,104 @@
+//! `verify --file`, which checks that a file is a document that a proof shows.
+
+use std::path::Path;
+
+use bytes::Bytes;
+use consortium_documents::Document;
+
+use super::statement::quoted;
+use super::{Found, Report};
+use crate::application::records::{AgreementState, Answer};
+use crate::cli::failure::Failure;
+use crate::cli::file::store::describe;
+use crate::cli::operation_words::KeyUse;
+
+/// A value that a proof shows to have been written.
+#[derive(Clone, Debug)]
+pub(crate) struct ProvedValue {
+    pub(super) key: Bytes,
+    pub(super) value: Bytes,
+    pub(super) version: Option<u64>,
+}
+
+impl ProvedValue {
+    pub(super) fn new(key: &[u8], value: &[u8], version: Option<u64>) -> Self {
+        Self {
+            key: Bytes::copy_from_slice(key),
+            value: Bytes::copy_from_slice(value),
+            version,
+        }
+    }
+
+    /// Returns the writes of a successful transaction. Those of a proposal may never have executed.
+    pub(super) fn of_transaction(keys: &[KeyUse]) -> Vec<Self> {
+        let writes = keys
+            .iter()
+            .filter(|it| matches!(&*it.action, "put" | "cas"));
+        let proved = |it: &KeyUse| Some(Self::new(&it.key, it.value.as_ref()?, None));
+        writes.filter_map(proved).collect()
+    }
+
+    /// Returns the values of the entries and of the executed agreements in `answer`.
+    pub(super) fn of_answer(answer: &Answer, time_us: u64) -> Vec<Self> {
+        let mut values = Vec::new();
+        for entry in &answer.entries {
+            values.extend(entry.version.as_ref().and_then(|version| {
+                Some(Self::new(
+                    &entry.key,
+                    version.value.as_ref()?,
+                    Some(version.number),
+                ))
+            }));
+        }
+        let agreements = answer.agreements.iter();
+        let executed = agreements.filter(|it| it.state_at(time_us) == AgreementState::Executed);
+        for (key, value) in executed.flat_map(|it| &it.transaction.changes) {
+            values.extend(value.as_ref().map(|value| Self::new(key, value, None)));
+        }
+        values
+    }
+}
+
+impl Report {
+    /// Adds to the report of a valid proof whether the file at `path` is one of its documents.
+    pub(super) fn check_document(&mut self, path: &Path) -> Result<(), Failure> {
+        let (file, mut count) = (describe(path)?, 0);
+        let found = self.values.iter().find(|proved| {
+            let document = Document::from_json(&proved.value).inspect(|_| count += 1);
+            document.is_some_and(|it| it.has_content_of(&file))
+        });
+        if let Some(ProvedValue { key, version, .. }) = found {
+            let version = version.map(|number| format!("version {number} of "));
+            let (version, key) = (version.unwrap_or_default(), quoted(key));
+            self.file = Some(format!(
+                "the file is the document in {version}the key {key}, with the SHA-256 digest {}",
+                file.sha256()
+            ));
+            return Ok(());
+        }
+        let (what, next) = if count == 0 {
+            let next = "create the proof with `consortium file get KEY --proof FILE`";
+            (
+                "the proof shows no document that was written".to_owned(),
+                next,
+            )
+        } else {
+            let (size, digest) = (file.size(), file.sha256());
+            let what = format!(
+                "this is not the document in the proof: it has {size} bytes and the SHA-256 digest \
+                 {digest}"
+            );
+            (
+                what,
+                "do not rely on this file, and ask its sender for the original",
+            )
+        };
+        (self.ok, self.next) = (false, Some(next));
+        self.faults.push(Found {
+            file: path.display().to_string(),
+            height: None,
+            what,
+        });
+        Ok(())
+    }
+}
