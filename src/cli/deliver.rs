@@ -36,8 +36,12 @@ Examples:
   consortium deliver bus --rows -- kcat -P -b broker -t ledger -p 0 -X enable.idempotence=true
   consortium deliver erp --skip 17.gap";
 
+/// The generated usage line would put the name last, where it would become part of the command.
+const USAGE: &str =
+    "consortium deliver <NAME> [OPTIONS] <--to <URL> | --skip <ID> | -- <COMMAND>...>";
+
 #[derive(Debug, Args)]
-#[command(group(ArgGroup::new("action").required(true)))]
+#[command(group(ArgGroup::new("action").required(true)), override_usage = USAGE)]
 pub(crate) struct DeliverArgs {
     /// The name under which the delivery saves its position and is monitored.
     #[arg(value_parser = delivery_name)]

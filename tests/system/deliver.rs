@@ -204,8 +204,8 @@ fn a_command_gets_all_but_the_skipped_event_of_a_batch_and_a_party_its_agreement
     let place = &Place::new();
     let _dev = Dev::start(place, &["--names", "alice,bob", "--members", "2"]);
     let alice = |line: &str| {
-        let words = ["--dir", "ledger", "--as", "alice"].into_iter();
-        place.done(&Vec::from_iter(words.chain(line.split(' '))))
+        let words = line.split(' ').chain(["--dir", "ledger", "--as", "alice"]);
+        place.done(&Vec::from_iter(words))
     };
     alice("space create _private/alice/s/ --writers alice --readers bob --hide-keys");
     alice("submit put _private/alice/s/price 300");
