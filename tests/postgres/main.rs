@@ -25,6 +25,7 @@ mod following;
 #[path = "../system/confidential/front.rs"]
 mod front;
 mod isolating;
+mod jdbc;
 mod migrating;
 mod monitoring;
 mod pooling;

@@ -183,7 +183,7 @@ class Figures:
     def _copy_space(
         self, database: str, count: int, status: str, *more: str
     ) -> tuple[float, float]:
-        """Runs `apply` until it has the entries. Returns its seconds, and its peak memory in MiB."""
+        """Runs `apply` until it has the entries. Returns its seconds and peak memory in MiB."""
         start, rows = time.monotonic(), f"FROM ledger.entries WHERE value->>'status' = '{status}'"
         apply = self._apply(database, "--spaces", "entries/", "--except", "alice", *more)
         is_current = "EXISTS (SELECT FROM ledger.spaces WHERE state = 'current')"

@@ -1,0 +1,83 @@
+//! Runs the Java program of the supply chain example, which uses nothing but JDBC.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::process::Command;
+
+use consortium_admin::ports;
+
+use super::postgres::run;
+use super::{Rig, program};
+
+const EXAMPLE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/examples/supply-chain");
+const DRIVER: &str = "/usr/share/java/postgresql.jar";
+const COMPANIES: [&str; 4] = ["buyer", "maker", "carrier", "bank"];
+const SPACES: &str = "orders/,shipments/,invoices/,_private/maker/prices/";
+
+fn create_spaces(rig: &Rig) {
+    for (rules, words) in [
+        ("orders", "orders/ --writers buyer,maker --as buyer"),
+        (
+            "shipments",
+            "shipments/ --writers carrier,buyer --as carrier",
+        ),
+        ("invoices", "invoices/ --writers maker,bank --as maker"),
+        (
+            "prices",
+            "_private/maker/prices/ --writers maker --readers buyer --as maker",
+        ),
+    ] {
+        let rules = format!("{EXAMPLE}/{rules}.toml");
+        let create = ["space", "create", "--rules", &rules].into_iter();
+        rig.done(&Vec::from_iter(create.chain(words.split(' '))));
+    }
+}
+
+#[test]
+#[ignore = "long: needs Java"]
+fn a_java_program_makes_the_purchase_through_jdbc() {
+    if !Path::new(DRIVER).exists() {
+        return consortium_testing::skip("the JDBC driver of PostgreSQL is not installed");
+    }
+    let Some(mut rig) = Rig::without_ledger(program()) else {
+        return;
+    };
+    rig.new_ledger(&COMPANIES, &[]);
+    rig.done(&["reading-key", "announce", "--as", "buyer"]);
+    create_spaces(&rig);
+    // The driver cannot use a Unix socket.
+    rig.bob.stop("INT");
+    let port = ports::free_pairs(1, &BTreeSet::new()).expect("a free port")[0]
+        .0
+        .port();
+    let settings = format!("listen_addresses = '127.0.0.1'\nport = {port}");
+    rig.bob.add("postgresql.conf", &settings);
+    rig.bob.port = port;
+    rig.bob.start();
+    for company in COMPANIES {
+        rig.bob
+            .sql("postgres", &format!("CREATE DATABASE {company}"));
+        let url = rig.bob.url(company);
+        let apply = [
+            "apply", &url, "--outbox", "--spaces", SPACES, "--dir", company,
+        ];
+        rig.start(&format!("apply-{company}"), &apply);
+        let is_ready = "NOT EXISTS (SELECT FROM ledger.outbox, ledger.prices)";
+        rig.until("the tables", |rig| rig.bob.comes_true(company, is_ready, 1));
+    }
+
+    let mut java = Command::new("java");
+    java.args(["-cp", DRIVER, &format!("{EXAMPLE}/Purchase.java")]);
+    java.arg(format!(
+        "jdbc:postgresql://127.0.0.1:{port}/%s?user=postgres"
+    ));
+    let printed = run(&mut java).unwrap_or_else(|why| panic!("{why}"));
+    let expected = [
+        "maker: rejected: space invoices/ of maker: only the bank marks an invoice paid",
+        "bank: executed",
+        "buyer: 120000 cents were paid, signed by bank",
+    ];
+    assert_eq!(Vec::from_iter(printed.lines()), expected);
+    let invoice = rig.done(&["get", "invoices/1", "--certified"]);
+    assert!(invoice.contains("paid"), "{invoice}");
+}
