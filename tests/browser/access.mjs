@@ -83,14 +83,33 @@ test("a prefix token checks its keys, and is told which scope it lacks", async (
   // The reloaded view takes the focus, so wait for it before typing.
   await browser.sees(/You trust the chain id.*lack a scope/s);
   await enter("search", "mine/17");
-  await browser.sees(/paid.*Only the whole key was tried/s);
+  await browser.sees(/paid.*Your credentials are limited/s);
   await browser.click("mine/17");
-  await browser.sees(/Checked in your browser.*paid.*need the scope read/s);
+  await browser.sees(/Checked in your browser.*paid.*History\s+Not checked.*need the scope read/s);
   await browser.picture("token-prefix");
   await browser.open(`${url}/#/key/mine/18`);
   assert.doesNotMatch(await browser.sees(/reports that the key has no value/), /Checked in/);
   await browser.open(`${url}/#/key/live/1`);
   assert.doesNotMatch(await browser.sees(/lack a scope/), /\bnew\b/);
+});
+
+test("a prefix token has a table and a search of its keys, which are not checked", async () => {
+  for (const prefix of ["mine/claims/", "theirs/"]) {
+    const as = ["--dir", ledger.members[0].dir];
+    await ledger.run("space", "create", prefix, "--writers", "everybody", ...as);
+    await writer.put(`${prefix}1`, '{"city": "Bergen"}');
+  }
+  assert.doesNotMatch(await browser.visit("spaces", /Not checked.*mine\/claims/s), /theirs/);
+  await browser.click("mine/claims/");
+  assert.doesNotMatch(await browser.sees(/Not checked.*city.*Bergen/s), /Checked in/);
+  await browser.picture("token-table");
+  await browser.visit("keys", /do not cover all of these keys/);
+  await enter("prefix", "mine/");
+  await browser.sees(/Read all 2 entries/);
+  await enter("search", "berg");
+  const found = await browser.sees(/Searched 1 entry.*mine\/claims\/1.*credentials are limited/s);
+  assert.doesNotMatch(found, /theirs/);
+  await browser.visit("key/live/1", /lack a scope/);
 });
 
 test("a monitoring token shows the members' health, and is told what it lacks", async () => {

@@ -9,6 +9,7 @@ import { after, afterEach, before, test } from "node:test";
 
 import { bytes, hex, join as concat, part } from "../../clients/javascript/bytes.js";
 import { blake3 } from "../../clients/javascript/hashes.js";
+import { Verifier } from "../../clients/javascript/proofs.js";
 import { chance, changing, Front, Ledger, until } from "../../clients/javascript/test/support.js";
 import { Browser, ENTER, TAB } from "./driver.mjs";
 
@@ -47,15 +48,7 @@ after(async () => {
   await Promise.all([browser.stop(), ledger?.stop()]);
 });
 
-/** Opens a view, and returns its text once that matches `pattern`. */
-async function visit(place, pattern) {
-  // The page marks itself as busy before this returns, so the previous view is never read.
-  await browser.run((hash) => {
-    history.pushState(null, "", hash);
-    dispatchEvent(new Event("hashchange"));
-  }, `#/${place}`);
-  return browser.sees(pattern);
-}
+const visit = (place, pattern) => browser.visit(place, pattern);
 
 async function type(field, typed) {
   await browser.run((id) => document.getElementById(id).select(), field);
@@ -63,8 +56,7 @@ async function type(field, typed) {
 }
 
 const json = async (url) => (await fetch(url)).json();
-const texts = (selector) =>
-  browser.run((it) => [...document.querySelectorAll(it)].map((one) => one.innerText), selector);
+const texts = (selector) => browser.texts(selector);
 const run = (signer, ...words) => ledger.run(...words, "--dir", "ledger", "--as", signer);
 const pathOf = (file) => resolve(ledger.folder, file);
 
@@ -102,10 +94,7 @@ async function assertInert(times = 1) {
 /** Drops a file on the page with the mouse, and returns the page's text about it. */
 async function drop(path, pattern, ...others) {
   await visit("about", /What is checked/);
-  const data = { items: [], files: [path, ...others], dragOperationsMask: 1 };
-  for (const type of ["dragEnter", "dragOver", "drop"]) {
-    await browser.devtools("Input.dispatchDragEvent", { type, x: 300, y: 300, data });
-  }
+  await browser.drop(path, ...others);
   return browser.sees(pattern);
 }
 
@@ -371,6 +360,7 @@ test("a space shows its rules, also earlier ones, and its usage", async () => {
   await visit("spaces", /Usage.*Whole ledger\s+[\d.,]+ \w+ of 4 GiB.*alice/s);
   await browser.picture("console-spaces");
   await browser.click("orders/");
+  await browser.click("Writers, rules and usage");
   const text = await browser.sees(/Rules.*Checked.*never changes\s+old == null.*Rule set 2/s);
   assert.match(text, /not encrypted.*holds 1 key, with 20 B.*alice\s+[\d.,]+ \w+ of/s);
   assert.ok(text.includes(MARKUP) && text.includes(`key != "${MARKUP}"`), text);
@@ -415,7 +405,7 @@ test("an agreement shows who has accepted it, and its version names all signers"
   await type("party", "dave");
   await browser.sees(/dave.*No agreement of this member is open/s);
   await type("party", agreement);
-  await browser.sees(/open waits for alice.*alice\s+has not accepted.*carol\s+accepted/s);
+  await browser.sees(/alice\s+has not accepted.*carol\s+accepted.*open waits for alice/s);
   await assertInert(2);
   await browser.picture("console-agreement");
   await visit("blocks", /accept deals/);
@@ -473,7 +463,6 @@ test("a dropped file is checked, and the page says in words what it proves", asy
     ],
     ["key/orders/1", "history", /orders\/1 had these versions at block/],
     ["keys/orders/", "list", /had exactly 1 key under orders\/ at block/],
-    ["keys/_tables/", "list", /had at least 50 keys under _tables\/ .* only one page/],
   ]) {
     await visit(place, CHECKED);
     await browser.click("Save proof");
@@ -482,6 +471,9 @@ test("a dropped file is checked, and the page says in words what it proves", asy
     await drop(join(browser.downloads, file), pattern);
     rmSync(join(browser.downloads, file));
   }
+  const { proof } = await json(`${ledger.apis[0]}/v1/list?prefix=_tables/&limit=50&certified=true`);
+  writeFileSync(pathOf("part.proof"), new Verifier(ledger.genesis).check(proof).proof);
+  await drop(pathOf("part.proof"), /had at least 50 keys under _tables\/ .* only one page/);
 
   writeFileSync(pathOf(HOSTILE), ledger.read("put.proof").replace(hex(bytes("paid")), "766f6964"));
   assert.doesNotMatch(await drop(pathOf(HOSTILE), /proves nothing/), /Checked|void/);
@@ -503,7 +495,7 @@ test("a dropped file is checked, and the page says in words what it proves", asy
 test("a disclosure that is chosen with the keyboard shows its value, writer and time", async () => {
   await run("bob", "disclose", "_private/alice/deals/17", "--proof", "deal.proof");
   await visit("about", /What is checked/);
-  await visit("verify", /Drop a proof or disclosure file/);
+  await visit("verify", /Drop a document, proof or disclosure file/);
   await browser.press(TAB);
   assert.equal(await browser.run(() => document.activeElement.type), "file");
   const [field] = Object.values(await browser.run(() => document.activeElement));
@@ -583,7 +575,7 @@ test("no view is wider than a phone", async (t) => {
     "space/orders/": /Rule set/,
     [`agreement/${agreement}`]: CHECKED,
     ballots: /Audit trail/,
-    verify: /Drop a proof/,
+    verify: /Drop a document/,
   };
   for (const [i, [place, pattern]] of Object.entries(places).entries()) {
     await visit(place, pattern);

@@ -9,7 +9,7 @@ import { join } from "node:path";
 
 import { end, says, until } from "../../clients/javascript/test/support.js";
 
-export const [TAB, ENTER] = ["\uE004", "\uE007"];
+export const [TAB, ENTER, UP, DOWN] = ["\uE004", "\uE007", "\uE013", "\uE015"];
 
 const FLAGS = `headless disable-gpu disable-quic no-first-run no-proxy-server disable-dev-shm-usage
   disable-background-networking disable-component-update disable-sync`.split(/\s+/);
@@ -73,6 +73,30 @@ export class Browser {
 
   open(url) {
     return this.send("/url", { url });
+  }
+
+  /** Opens a view of the current page, and returns its text once that matches `pattern`. */
+  async visit(place, pattern) {
+    // The page marks itself as busy before this returns, so the previous view is never read.
+    await this.run((hash) => {
+      history.pushState(null, "", hash);
+      dispatchEvent(new Event("hashchange"));
+    }, `#/${place}`);
+    return this.sees(pattern);
+  }
+
+  /** Returns the text of each element that `selector` finds. */
+  texts(selector) {
+    const read = (it) => [...document.querySelectorAll(it)].map((one) => one.innerText);
+    return this.run(read, selector);
+  }
+
+  /** Drops files on the page with the mouse. */
+  async drop(...files) {
+    const data = { items: [], files, dragOperationsMask: 1 };
+    for (const type of ["dragEnter", "dragOver", "drop"]) {
+      await this.devtools("Input.dispatchDragEvent", { type, x: 300, y: 300, data });
+    }
   }
 
   /** Clicks the first link, button or label of the view whose text has `words`. */

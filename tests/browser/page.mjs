@@ -135,7 +135,7 @@ test("a history has names and times, and saved proofs convince the program", asy
   const text = await visit("key/invoices/2026-0417", CHECKED);
   assert.match(
     text,
-    /3\s+paid[^\n]*\s+alice\/billing\s+[\d-]{10} [\d:]{8} UTC.*2\s+accepted.*bob\/shop/s,
+    /3\s+accepted.* → paid.*alice\/billing\s+[\d-]{10} [\d:]{8} UTC.*→ accepted.*bob\/shop/s,
   );
   assert.match(text, /Writers\s+alice, bob/);
   await browser.picture("key");
@@ -229,10 +229,11 @@ test("the search takes keys, prefixes, clients, heights and digests", async () =
 test("lists and histories come in pages, those of a list of one state", async () => {
   const keys = Array.from({ length: 60 }, (_, i) => `stock/${100 + i}`);
   await shown(await billing.transact({ do: keys.map((key) => ({ key, value: "old" })) }));
-  assert.doesNotMatch(await visit("keys/stock/", /stock\/149/), /stock\/150/);
+  assert.doesNotMatch(await visit("keys/stock/", /of 60.*\s124\s+old/s), /\s125\s+old/);
   await shown(await billing.put("stock/155", "new"));
-  await browser.click("Next page");
-  assert.match(await browser.sees(/stock\/159/), /Checked.*stock\/150.*stock\/155\s+old/s);
+  await browser.click("Next");
+  await browser.click("Next");
+  assert.match(await browser.sees(/\s159\s+old/), /Checked.*\s150\s+old.*\s155\s+old/s);
   await browser.picture("list");
   assert.doesNotMatch(await visit("key/stock/155?from=1", /1\s+old/), /new\s/);
   await visit(

@@ -38,6 +38,21 @@ fn the_page_is_a_console_for_operators_and_auditors() {
 }
 
 #[test]
+fn the_page_has_tables_search_history_terms_and_documents_for_a_clerk() {
+    if has_browser("the page for a clerk") {
+        run(&[], "tests/browser/clerk.mjs");
+    }
+}
+
+#[test]
+#[ignore = "writes 100,000 entries and reads a file of 1 GiB"]
+fn the_page_responds_with_100_000_entries() {
+    if has_browser("the page with 100,000 entries") {
+        run(&[], "tests/browser/large.mjs");
+    }
+}
+
+#[test]
 fn the_page_shows_and_checks_the_ledger() {
     if !has_browser("the page in a browser") {
         return;

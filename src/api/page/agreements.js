@@ -2,21 +2,27 @@
 // The open agreements of one member, and one agreement with its parties and its transaction.
 
 import { text } from "./bytes.js";
+import { isClosed } from "./closed.js";
 import { asking, el, facts, heading, link, note, pager, remark, soft, table, tag } from "./dom.js";
 import { lacking, paging } from "./entries.js";
 import { to } from "./places.js";
+import { itemOf } from "./reading.js";
 import * as show from "./shown.js";
-import { steps } from "./transaction.js";
-import { verdict } from "./trust.js";
+import { terms } from "./terms.js";
+import { verdict, verdictOfAll } from "./trust.js";
+import { summary } from "./values.js";
 
 /** @import { View } from "./app.js" */
 /** @import { Content, Tone } from "./dom.js" */
 /** @import { Agreement } from "./answers.js" */
 /** @import { Member } from "./member.js" */
+/** @import { Item } from "./reading.js" */
 
 const PAGE = 25;
 /** Agreements can be large, so the overview asks for them less often than for the rest. */
 const RECOUNT_MS = 30_000;
+/** An open agreement is compared with the current values of this many of its keys. */
+const KEYS_COMPARED = 10;
 const ID = /^[0-9a-f]{64}$/;
 /** @type {Record<string, Tone>} */
 const TONES = { open: "open", executed: "good", rejected: "bad", expired: "plain" };
@@ -37,17 +43,55 @@ export function agreementsTable(all, none) {
     const [[first, ...more], state] = [it.transaction.do, it.state];
     return [
       link(to("agreement", it.id), show.short(it.id)),
-      [show.data(first.key, show.BRIEF), more.length > 0 && soft(` and ${more.length} more`)],
+      [
+        first.value ? "Set " : "Delete ",
+        show.data(first.key, show.BRIEF),
+        more.length > 0 && soft(` and ${show.count(more.length, "more change")}`),
+        first.value && el("div", {}, summary(itemOf(first.key, first.value), null)),
+      ],
       show.signer(it.proposer),
       state === "open" ? el("span", {}, show.listed(missing(it))) : tag(TONES[state], state),
       deadline(it),
     ];
   });
-  return table(["Agreement", "Changes", "Proposed by", "Waits for", "Deadline"], rows, none);
+  return table(["Agreement", "Terms", "Proposed by", "Waits for", "Deadline"], rows, none);
 }
 
-/** @param {Agreement} it @returns {Content[]} */
-export function agreementFacts(it) {
+/** Says in a sentence what has become of an agreement. @param {Agreement} it */
+function standing(it) {
+  const { state, closedBy } = it;
+  const parties = show.listed(it.parties.map(({ name }) => name));
+  const proposal = el(
+    "span",
+    {},
+    show.signer(it.proposer),
+    " proposed these terms to ",
+    parties,
+    ". ",
+  );
+  const when = closedBy && show.time(closedBy.time);
+  const lapsed = ["Not all of them accepted by ", show.time(it.deadline), ", so nothing changes."];
+  const outcomes = {
+    open: [
+      "They take effect together if ",
+      el("b", {}, show.listed(missing(it))),
+      missing(it).length === 1 ? " accepts by " : " accept by ",
+      show.time(it.deadline),
+      ".",
+    ],
+    executed: ["All have accepted, and the terms took effect at ", when, "."],
+    rejected: [
+      "They were rejected",
+      ...(closedBy ? [" by ", show.signer(closedBy), " at ", when] : []),
+      ", so nothing changes.",
+    ],
+    expired: lapsed,
+  };
+  return el("p", { class: "note statement" }, proposal, isOverdue(it) ? lapsed : outcomes[state]);
+}
+
+/** @param {Agreement} it @param {Item[]} [present] @returns {Content[]} */
+export function agreementFacts(it, present = []) {
   const { state } = it;
   const parties = it.parties.map(({ name, acceptance }) => [
     show.words(name),
@@ -57,7 +101,16 @@ export function agreementFacts(it) {
   ]);
   const command = (/** @type {string} */ verb) =>
     el("div", {}, el("code", {}, `consortium agreement ${verb} ${it.id}`));
+  const compared = "Highlighted fields differ from the entry's current value";
+  const isPartly = it.transaction.do.length > KEYS_COMPARED;
   return [
+    standing(it),
+    el("h2", {}, "Terms"),
+    ...terms(it.transaction, present),
+    present.length > 0 &&
+      remark(compared, isPartly && ` in the first ${KEYS_COMPARED} changes`, "."),
+    el("h2", {}, "Parties"),
+    table(["Party", "Decision", "Signed by", "Time"], parties),
     facts({
       State: [
         tag(TONES[state], state),
@@ -69,9 +122,6 @@ export function agreementFacts(it) {
       Deadline: deadline(it),
       "To decide": state === "open" && !isOverdue(it) && [command("accept"), command("reject")],
     }),
-    table(["Party", "Decision", "Signer", "Time"], parties),
-    el("h2", {}, "Transaction"),
-    steps(it.transaction),
   ];
 }
 
@@ -144,9 +194,20 @@ export async function agreement(member, { subject }) {
   const page = await member.page({ name: "agreement", id });
   const found = page.agreements?.[0];
   const why = "The ledger drops an agreement 30 days after it has closed.";
+  const changes = found?.state === "open" ? found.transaction.do.slice(0, KEYS_COMPARED) : [];
+  const read = (/** @type {{key: Uint8Array}} */ { key }) =>
+    member
+      .page({ name: "record", key, at: null })
+      .catch((error) => (isClosed(error) ? [] : Promise.reject(error)));
+  const records = (await Promise.all(changes.map(read))).flat();
+  const present = records
+    .flatMap(({ entries }) => entries)
+    .flatMap(({ key, value, state }) => (state === "present" ? [itemOf(key, value)] : []));
   return [
     heading("Agreement", show.short(id)),
-    verdict(member, page, "agreement"),
-    ...(found ? agreementFacts(found) : [note("plain", "There is no such agreement.", why)]),
+    verdictOfAll(member, [page, ...records], "agreement"),
+    ...(found
+      ? agreementFacts(found, present)
+      : [note("plain", "There is no such agreement.", why)]),
   ];
 }

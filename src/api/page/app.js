@@ -9,9 +9,11 @@ import { ballots } from "./ballots.js";
 import { block, blocks } from "./blocks.js";
 import { text } from "./bytes.js";
 import { asking, button, el, facts, heading, inert, link, nodes, note } from "./dom.js";
-import { key, keys, spaces } from "./entries.js";
+import { spaces } from "./entries.js";
 import { LedgerError, ProofError } from "./errors.js";
 import { members } from "./health.js";
+import { key } from "./key.js";
+import { keys } from "./keys.js";
 import { Member } from "./member.js";
 import { pause } from "./members.js";
 import { about, overview } from "./overview.js";
@@ -39,14 +41,14 @@ const VIEWS = new Map([
 /** Each item of the menu opens the first of its views, and is marked on all of them. */
 const MENU = {
   Overview: [""],
-  Members: ["members"],
-  Tables: ["tables", "table", "row"],
-  Keys: ["keys", "key"],
   Spaces: ["spaces", "space"],
+  Entries: ["keys", "key"],
+  Tables: ["tables", "table", "row"],
   Agreements: ["agreements", "agreement"],
+  Verify: ["verify"],
+  Members: ["members"],
   Ballots: ["ballots"],
   Blocks: ["blocks", "block", "transaction"],
-  Verify: ["verify"],
 };
 /** Between two looks of the overview, or at a member that does not answer. */
 const AGAIN_MS = 3000;
@@ -61,7 +63,7 @@ const main = el("main", {}, bar, tokenBar, shown);
 let visit = new AbortController();
 
 export function start() {
-  const name = "Key, table, client, height or digest";
+  const name = "Part of a key or value, a name, a block or a digest";
   const field = { type: "search", id: "search", "aria-label": name, placeholder: name };
   const form = asking(field, "Search", (typed) => {
     if (!typed) return;
@@ -82,6 +84,12 @@ export function start() {
   );
   addEventListener("hashchange", takeLinkedToken);
   addEventListener("hashchange", () => show(true));
+  // A view that goes on reading in the background reports its failure with this event.
+  addEventListener("viewfailed", (event) => {
+    visit.abort();
+    shown.replaceChildren(...nodes(trouble(event.detail).content));
+    main.ariaBusy = "false";
+  });
   addEventListener("keydown", (event) => {
     const isTyping = event.target instanceof HTMLInputElement || event.ctrlKey || event.metaKey;
     if (event.key !== "/" || isTyping) return;

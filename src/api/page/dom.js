@@ -60,6 +60,23 @@ export function button(label, onclick) {
 }
 
 /**
+ * Replaces the content of an element unless it is the same, so that links in it keep the focus.
+ * @param {HTMLElement} element @param {Content[]} content
+ */
+export function renew(element, content) {
+  const fresh = element.cloneNode();
+  fresh.append(...nodes(content));
+  if (!fresh.isEqualNode(element)) element.replaceChildren(...fresh.childNodes);
+}
+
+/** Saves a file in the reader's downloads. @param {Blob} file @param {string} name */
+export function save(file, name) {
+  const href = URL.createObjectURL(file);
+  el("a", { href, download: name }).click();
+  setTimeout(() => URL.revokeObjectURL(href), 60000);
+}
+
+/**
  * Links to further pages; those without an address are left out.
  * @param {Record<string, string | false | null | undefined>} links
  */

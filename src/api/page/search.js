@@ -5,12 +5,15 @@
 
 import { isWithheld } from "./access.js";
 import { blocksTable, pruned, transactionsTable } from "./blocks.js";
-import { text } from "./bytes.js";
+import { bytes, startsWith, text } from "./bytes.js";
 import { el, facts, heading, link, note, pager, remark, table } from "./dom.js";
-import { entriesTable, valueInScope } from "./entries.js";
+import { containing } from "./fields.js";
+import { finder, itemsTable } from "./finder.js";
+import { valueInScope } from "./key.js";
 import { hasKeys } from "./operations.js";
 import { meant, numberIn, to } from "./places.js";
 import { rangeOf } from "./queries.js";
+import { hasMatch, openAll, readPage } from "./reading.js";
 import * as show from "./shown.js";
 import { searchTables } from "./tables.js";
 import { transactionIn } from "./transaction.js";
@@ -54,14 +57,35 @@ export async function search(member, place) {
     section("Transactions", look && transactionsTable(look.found)),
   ];
   const hint =
-    "Try a key or a prefix (hex:00ff for binary keys), a table, a name such as alice/billing, " +
-    "a block height, or at least 8 digits of a client's key or a digest.";
+    "Try part of a key or value (hex:00ff for binary keys), a table, a name such as " +
+    "alice/billing, a block height, or at least 8 digits of a client's key or a digest.";
+  const nothing = !found.some(Boolean) && note("plain", "Nothing was found.", hint);
+  const hasEntries = word && member.genesis.application === "records";
   return [
     heading("Search", show.words(typed)),
-    ...(found.some(Boolean) ? found : [note("plain", "Nothing was found.", hint)]),
+    ...found,
+    hasEntries ? await contentsOf(member, word, keys ? key : null, nothing) : nothing,
     look?.extent,
     hearsay("These results"),
   ];
+}
+
+/**
+ * Starts the search for entries that contain `word` in their key or value.
+ * @param {Member} member @param {string} word
+ * @param {Uint8Array | null} listed The keys with this prefix are already listed.
+ * @param {HTMLElement | false} nothing What to show if this search finds nothing either.
+ */
+async function contentsOf(member, word, listed, nothing) {
+  const pattern = containing(word);
+  const isWanted = (item) => !(listed && startsWith(item.key, listed)) && hasMatch(item, pattern);
+  const lead = (found, { phase }) => {
+    const until = phase === "done" ? "" : " so far";
+    if (found > 0) return el("p", {}, `Found ${show.number(found)}${until}.`);
+    return phase === "done" && (nothing || remark("No other entry contains this."));
+  };
+  const results = await finder(member, { prefix: bytes(""), isWanted, pattern, lead });
+  return section(listed ? "Other entries that contain it" : "Entries that contain it", results);
 }
 
 /** @type {(digits: string | null) => (digest: unknown) => boolean} */
@@ -125,27 +149,24 @@ async function tablesOf(member, word) {
 async function keysOf(member, key) {
   const { application } = member.genesis;
   if (!hasKeys(application)) return null;
-  const wholeKey = async () => {
+  if (application === "kv") {
     const value = (await valueInScope(member, key))?.value;
-    const shown = value && (show.sealed(key, value) ?? show.brief(value));
-    return shown && table(["Key", "Value"], [[show.keyLink(key), shown]]);
-  };
-  if (application === "kv") return wholeKey();
+    return value && table(["Key", "Value"], [[show.keyLink(key), show.brief(value)]]);
+  }
   const [own, list] = await Promise.all([
-    member.page({ name: "record", key, at: null }),
-    member.page({ name: "list", ...rangeOf(key, { limit: SHOWN_KEYS }), at: null }),
+    readPage(member, { name: "record", key, at: null }),
+    readPage(member, { name: "list", ...rangeOf(key, { limit: SHOWN_KEYS }), at: null }),
   ]).catch((error) => {
-    if (!isWithheld(error)) throw error;
+    // The search of the entries says what is closed, or outside the token's prefixes.
+    if (error.code !== "forbidden" && error.code !== "closed") throw error;
     return [];
   });
-  if (!own) {
-    const why = "Listing the keys with a prefix needs the scope read.";
-    return [await wholeKey(), note("open", "Only the whole key was tried.", why)];
-  }
+  if (!own) return null;
   // A key that was deleted is in no list, and still has a history.
   const entries = [...own.entries.filter(({ state }) => state === "deleted"), ...list.entries];
   if (entries.length === 0 && list.next === null) return null;
-  return [entriesTable(entries), pager({ "All keys with this prefix": to("keys", key) })];
+  const results = itemsTable(await openAll(member, entries), null);
+  return [results, pager({ "All keys with this prefix": to("keys", key) })];
 }
 
 /**

@@ -121,7 +121,7 @@ export async function space(member, { subject, options }) {
     verdict(member, page, "space"),
     spaceFacts(found),
     pager({
-      "List its keys": to("keys", prefix),
+      "Show its entries": to("keys", prefix),
       "Shared tables": startsWith(prefix, bytes("_tables/")) && to("tables"),
     }),
     el("h2", {}, "Rules", height !== undefined && [" at block ", show.blockLink(height)]),

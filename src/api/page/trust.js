@@ -3,7 +3,7 @@
 // Holds: the digest of the genesis document comes from the reader's hands alone, never from the
 // member or an address; "Checked" is said here and nowhere else.
 
-import { asking, button, el, link, note, remark } from "./dom.js";
+import { asking, button, el, link, note, remark, save } from "./dom.js";
 import { hasQuorum, NO_QUORUM, staleness } from "./freshness.js";
 import { BASE } from "./member.js";
 import { to } from "./places.js";
@@ -90,18 +90,45 @@ export function verdict({ genesis, status }, { certified, proof }, file) {
         " Enter the chain id to check this proof from block ",
         when,
       );
-  const save = button("Save proof", () => {
-    const href = URL.createObjectURL(new Blob([proof], { type: "application/json" }));
-    // At `http://` Chromium holds a file back unless it ends as JSON or text does.
-    el("a", { href, download: `${file}-${height}.proof.json` }).click();
-    setTimeout(() => URL.revokeObjectURL(href), 60000);
-  });
+  // At `http://` Chromium holds a file back unless it ends as JSON or text does.
+  const saving = button("Save proof", () =>
+    save(new Blob([proof], { type: "application/json" }), `${file}-${height}.proof.json`),
+  );
   const isStale = status && !hasQuorum(status);
   if (isStale) {
     said.append(el("br", {}), el("strong", {}, "Warning:"), ` ${staleness(certified, NO_QUORUM)}.`);
   }
   const tone = isStale ? "open" : isChecked ? "good" : "plain";
-  return el("div", { class: `verdict note row ${tone}` }, said, file && save);
+  return el("div", { class: `verdict note row ${tone}` }, said, file && saving);
+}
+
+/**
+ * Like `verdict`, for data whose proof the member may have withheld from a limited token.
+ * @param {import("./member.js").Member} member
+ * @param {import("./proofs.js").Proved | null} proved @param {string} [file]
+ */
+export function verdictIfProved(member, proved, file) {
+  if (proved) return verdict(member, proved, file);
+  const why = "This member reports this without a proof, because such proofs need the scope read.";
+  return note("plain", "Not checked.", why);
+}
+
+/**
+ * The verdict on a document whose size and digest are those in an entry.
+ * @param {import("./member.js").Member} member
+ * @param {import("./proofs.js").Proved | null} proved The proof of that entry.
+ * @param {boolean} isCurrent @param {import("./dom.js").Content} statement
+ */
+export function verdictOfDocument({ genesis, status }, proved, isCurrent, statement) {
+  const isChecked = proved !== null && trusted === genesis.chain;
+  const what = isCurrent ? "The file matches" : "The file matches only an earlier version";
+  if (!isChecked) {
+    const how = proved ? " Enter the chain id to check the entry." : " The entry has no proof.";
+    return note("open", `${what}, according to this member.`, statement, how);
+  }
+  const stale = !hasQuorum(status) && ` Warning: ${staleness(proved.certified, NO_QUORUM)}.`;
+  const isGood = isCurrent && !stale;
+  return note(isGood ? "good" : "open", `${isGood ? "✓ " : ""}${what}.`, statement, stale);
 }
 
 /**

@@ -1,9 +1,10 @@
 // @ts-check
-// Checks a proof file or a disclosure file that the reader drops on the page or chooses.
+// Checks a proof, a disclosure or a document that the reader drops on the page or chooses.
 //
 // The file stays in the browser. Everything that is shown is read from the verified proof.
 
-import { el, heading, note, remark } from "./dom.js";
+import { documentSearch, offerToEntry, onlyTheFirst, picker } from "./documents.js";
+import { heading, note, remark } from "./dom.js";
 import { ProofError } from "./errors.js";
 import { clipped } from "./grid.js";
 import { here, to } from "./places.js";
@@ -26,12 +27,14 @@ const BEGINNING_BYTES = 64;
 let chosen = [];
 let showAgain = () => {};
 
-/** @param {FileList | null} files */
+/** @param {File[]} files */
 function choose(files) {
-  if (!files?.length) return;
-  chosen = Array.from(files);
-  if (here().view === "verify") showAgain();
-  else location.assign(to("verify"));
+  if (files.length === 0 || offerToEntry(files)) return;
+  chosen = files;
+  const { view, subject } = here();
+  if (view === "verify") showAgain();
+  // A document that is dropped on a table is looked for in that table.
+  else location.assign(to("verify", view === "keys" ? subject : ""));
 }
 
 /** Lets the reader drop a file on any view. @param {() => void} show Shows the view again. */
@@ -43,7 +46,7 @@ export function acceptFiles(show) {
       // The browser would otherwise leave the page and open the file.
       event.preventDefault();
       document.body.classList.toggle("dragging", type === "dragover");
-      if (type === "drop") choose(event.dataTransfer.files);
+      if (type === "drop") choose(Array.from(event.dataTransfer.files));
     });
   }
   // A disclosed value should not reappear when someone opens this view later.
@@ -52,18 +55,18 @@ export function acceptFiles(show) {
   });
 }
 
-/** @param {Member} member @param {File} file @returns {Promise<Content[]>} */
-async function check(member, file) {
+/** @param {Member} member @param {File} file @param {Uint8Array} prefix */
+async function check(member, file, prefix) {
   const invalid = (/** @type {Content} */ why) => [
     note("bad", "This file proves nothing:", why, "."),
   ];
-  if (file.size > FILE_BYTES_MAX) return invalid(`a proof has at most ${size(FILE_BYTES_MAX)}`);
   const read = (/** @type {Blob} */ blob) => blob.text().catch(() => null);
   const beginning = await read(file.slice(0, BEGINNING_BYTES));
   if (beginning !== null && !BEGINNING.test(beginning)) {
-    const how = el("code", {}, "consortium get KEY --proof FILE");
-    return invalid(["it is not a proof or disclosure file. To get one, run ", how]);
+    if (member.genesis.application === "records") return [documentSearch(member, file, prefix)];
+    return invalid("it is not a proof or disclosure file");
   }
+  if (file.size > FILE_BYTES_MAX) return invalid(`a proof has at most ${size(FILE_BYTES_MAX)}`);
   const content = await file.arrayBuffer().catch(() => null);
   if (content === null) return [note("bad", "The file cannot be read.", "Choose it again.")];
   let proved;
@@ -84,23 +87,11 @@ async function check(member, file) {
 }
 
 /** @type {View} */
-export async function verify(member) {
-  const input = el("input", { type: "file", id: "file" });
-  input.onchange = () => choose(input.files);
-  const [file, ...others] = chosen;
-  const picker = el(
-    "label",
-    { class: "note drop" },
-    el("div", {}, `Drop ${file ? "another" : "a"} proof or disclosure file here, or choose one.`),
-    el("div", { class: "soft" }, "It is checked in your browser, and is not sent anywhere."),
-    input,
-  );
-  if (!file) return [heading("", "Verify a file"), picker];
-  const lead = `Only the first of ${chosen.length} files was checked.`;
-  return [
-    heading("File", clipped(file.name)),
-    others.length > 0 && note("open", lead, "Drop the others one at a time."),
-    ...(await check(member, file)),
-    picker,
-  ];
+export async function verify(member, { subject }) {
+  const [file] = chosen;
+  const what = `${file ? "another" : "a"} document, proof or disclosure file`;
+  const another = picker(`Drop ${what} here, or choose one.`, choose);
+  if (!file) return [heading("", "Verify a file"), another];
+  const title = heading("File", clipped(file.name));
+  return [title, onlyTheFirst(chosen), ...(await check(member, file, subject)), another];
 }

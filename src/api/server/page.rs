@@ -35,10 +35,11 @@ macro_rules! files {
 const FILES: &[(&str, &str)] = files! {
     "../page/":
         "page.css" "activity.js" "agreements.js" "app.js" "ballots.js" "blocks.js" "charts.js"
-        "dom.js" "entries.js" "grid.js" "health.js" "member.js" "overview.js" "places.js"
-        "replication.js" "row.js" "search.js" "shown.js" "space.js" "statements.js"
-        "table-format.js" "tables.js" "token.js" "transaction.js" "trust.js" "units.js" "usage.js"
-        "verify.js";
+        "csv.js" "documents.js" "dom.js" "entries.js" "fields.js" "finder.js" "grid.js" "health.js"
+        "key.js" "keys.js" "member.js" "overview.js" "places.js" "reading.js" "replication.js"
+        "row.js" "scan.js" "search.js" "sha256.js" "sheet-table.js" "sheet-view.js" "sheet.js"
+        "shown.js" "space.js" "statements.js" "table-format.js" "tables.js" "terms.js" "token.js"
+        "transaction.js" "trust.js" "units.js" "usage.js" "values.js" "verify.js";
     "../../../clients/javascript/":
         "access.js" "answers.js" "arguments.js" "bytes.js" "credentials.js" "disclosure.js"
         "ed25519.js" "errors.js" "forgettable.js" "format3.js" "freshness.js" "genesis.js"
