@@ -14,6 +14,12 @@ fn all_clients_behave_alike() {
         a_transaction_needs_all_its_conditions,
         the_owner_erases_a_forgettable_value,
         two_readers_agree_on_a_confidential_value,
+    ]);
+}
+
+#[test]
+fn all_clients_behave_alike_before_format_4() {
+    Topic::new(&["--format", "3"]).check(rows![
         a_secret_is_written_through_a_lone_member_that_serves_no_signatures,
     ]);
 }
@@ -88,7 +94,7 @@ fn a_secret_is_written_through_a_lone_member_that_serves_no_signatures(scene: &m
     let settings = json!({ "writers": [owner], "readers": [owner] });
     scene.ok(&create_space(&space, &settings));
     scene.settle();
-    // This client has never seen the space's signatures.
+    // This client remembers nothing about the space, so it asks for its signatures.
     scene.move_to_home("lone");
     let member = Liar::asking(&scene.members[0], "/v1/signatures", "/v1/unknown");
     scene.connect_only_to(member.url());
