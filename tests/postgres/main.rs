@@ -36,6 +36,7 @@ mod quotas;
 mod replacing;
 mod sharing;
 mod source;
+mod sql;
 mod switchovers;
 #[expect(dead_code, reason = "campaigns use the rest")]
 #[path = "../support/tables.rs"]

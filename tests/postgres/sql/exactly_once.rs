@@ -1,0 +1,188 @@
+//! Each request executes once, whatever happens to the database, the key or a member.
+
+use super::withholder::Withholder;
+use super::{SHORT_EXPIRY, solo};
+use crate::postgres::run;
+use crate::{Rig, assert_says};
+
+impl Rig {
+    fn outbox(&mut self, more: &[&str]) {
+        self.apply(&[&["--outbox"], more].concat());
+        self.arrives("(SELECT count(*) >= 0 FROM ledger.outbox)");
+    }
+
+    fn outbox_through(&mut self, member: &Withholder, key: &str) {
+        let (url, api) = (self.bob.url("bob"), format!("--api={}", member.url));
+        let options = ["--genesis=genesis.json", "--outbox", "--key", key];
+        self.start("apply", &[&["apply", &url, &api], &options[..]].concat());
+        self.arrives("(SELECT count(*) >= 0 FROM ledger.outbox)");
+    }
+
+    /// Stops `apply`, and replaces the database `to` with a copy of `from`.
+    fn copy_database(&mut self, from: &str, to: &str) {
+        self.kill("apply");
+        let copy =
+            format!("DROP DATABASE IF EXISTS {to} (FORCE); CREATE DATABASE {to} TEMPLATE {from}");
+        self.bob.sql("postgres", &copy);
+    }
+
+    fn pass_a_window(&self) {
+        for _ in 0..=SHORT_EXPIRY / 2 {
+            self.cli("submit put filler 1");
+        }
+    }
+}
+
+#[test]
+fn a_restored_database_repeats_nothing_although_a_member_kept_the_signed_bytes() {
+    let Some(mut rig) = solo(&[], SHORT_EXPIRY) else {
+        return;
+    };
+    let member = Withholder::new(&rig.bob_url());
+    member.withhold("t/kept", 503, "not_ready");
+    rig.outbox_through(&member, "erp");
+    rig.local("SELECT ledger.put('kept', 't/kept', '1')");
+    let first = member.kept();
+    rig.copy_database("bob", "backup");
+    rig.pass_a_window();
+    rig.outbox(&["--key=erp"]);
+    rig.local("SELECT ledger.put('lost', 't/lost', '1')");
+    assert_eq!(rig.settled(), "kept|executed|\nlost|executed|");
+
+    // The ledger forgets both transactions, and the database forgets that they have executed.
+    rig.pass_a_window();
+    rig.copy_database("backup", "bob");
+    rig.outbox(&["--key=erp"]);
+    let all = "SELECT id, state FROM ledger.outbox ORDER BY id";
+    rig.shows(all, "kept|executed\n|executed");
+    assert_says(&member.release(&first), "expired");
+    let again = rig.local("SELECT ledger.put('lost', 't/lost', '1')");
+    assert_eq!(again, "executed");
+    assert_eq!((rig.versions("t/kept"), rig.versions("t/lost")), (1, 1));
+}
+
+#[test]
+fn a_lie_about_a_rejection_cannot_make_the_outcome_false() {
+    let Some(mut rig) = solo(&[], 100_000) else {
+        return;
+    };
+    let member = Withholder::new(&rig.bob_url());
+    member.withhold("t/lie", 422, "invalid");
+    rig.outbox_through(&member, "erp");
+    rig.local("SELECT ledger.put('a', 't/a', '1'), ledger.put('lie', 't/lie', '1')");
+    rig.local("SELECT ledger.put('z', 't/z', '1')");
+    let kept = member.kept();
+    assert_eq!(
+        rig.settled(),
+        "a|executed|\nlie|rejected|invalid\nz|executed|"
+    );
+    assert_says(&member.release(&kept), "conflict");
+    assert!(run(&mut rig.command(&["get", "t/lie", "--dir=bob"])).is_err());
+
+    // This attempt executes although the member has called it expired. The next one has other
+    // bytes, because it is encrypted for a new epoch, and its conflict must not hold up the rest.
+    rig.cli("space create _private/bob/s/ --writers bob --readers bob/erp");
+    member.withhold("_private/bob/s/1", 410, "expired");
+    rig.local("SELECT ledger.put('late', '_private/bob/s/1', '1')");
+    let kept = consortium_testing::until("the request", || {
+        Some(member.kept()).filter(|it| it.windows(8).any(|it| it == b"_private"))
+    });
+    rig.kill("apply");
+    member.release(&kept);
+    rig.cli("space change _private/bob/s/ --new-epoch");
+    rig.local("SELECT ledger.put('next', 't/next', '1')");
+    rig.outbox(&["--key=erp"]);
+    assert_says(
+        &rig.settled(),
+        "late|executed|\nlie|rejected|invalid\nnext|executed|",
+    );
+    assert_eq!(rig.versions("_private/bob/s/1"), 1);
+}
+
+#[test]
+fn a_new_key_waits_until_the_signatures_of_the_old_one_have_expired() {
+    let Some(mut rig) = solo(&[], SHORT_EXPIRY) else {
+        return;
+    };
+    let member = Withholder::new(&rig.bob_url());
+    member.withhold("t/kept", 503, "not_ready");
+    rig.outbox_through(&member, "erp");
+    rig.local("SELECT ledger.put('kept', 't/kept', '1')");
+    let kept = member.kept();
+    rig.copy_database("bob", "backup");
+    rig.outbox(&["--key=shop"]);
+    assert_eq!(rig.settled(), "kept|executed|");
+    assert_says(&member.release(&kept), "expired");
+
+    // A backup from before the change recognises what either key has executed.
+    rig.copy_database("backup", "bob");
+    rig.outbox(&["--key=shop"]);
+    assert_eq!(rig.settled(), "kept|executed|");
+    assert_eq!(rig.versions("t/kept"), 1);
+}
+
+#[test]
+fn pending_requests_become_unknown_if_their_events_may_have_been_pruned() {
+    let Some(mut rig) = solo(&["--checkpoint-blocks=8"], SHORT_EXPIRY) else {
+        return;
+    };
+    rig.outbox(&[]);
+    rig.kill("apply");
+    rig.local("SELECT ledger.put('done', 't/done', '1')");
+    rig.copy_database("bob", "backup");
+    rig.outbox(&[]);
+    assert_eq!(rig.settled(), "done|executed|");
+    rig.copy_database("backup", "bob");
+    rig.local("SELECT ledger.put('new', 't/new', '1')");
+    rig.pass_a_window();
+    rig.prune();
+    rig.outbox(&[]);
+    assert_eq!(rig.settled(), "done|unknown|\nnew|unknown|");
+    rig.warns("whose outcome is unknown");
+    rig.local("SELECT ledger.resolve('done', 'executed'), ledger.resolve('new', 'pending')");
+    assert_eq!(rig.settled(), "done|executed|resolved\nnew|executed|");
+    assert_eq!((rig.versions("t/done"), rig.versions("t/new")), (1, 1));
+
+    rig.apply(&[]);
+    rig.local(
+        "SELECT ledger.put('stuck', 't/stuck', '1');
+        UPDATE consortium.requests SET requested_at = now() - interval '1 hour'",
+    );
+    rig.warns("has been pending for over five minutes");
+}
+
+#[test]
+fn two_processes_send_each_request_once_and_a_deleted_id_can_be_used_again() {
+    let Some(mut rig) = solo(&[], SHORT_EXPIRY) else {
+        return;
+    };
+    let url = rig.bob.url("bob");
+    rig.outbox(&[]);
+    rig.start("second", &["apply", &url, "--dir=bob", "--outbox"]);
+    let burst = |round: u32| {
+        format!(
+            "SELECT ledger.put('{round}-' || n, 't/hot', '{round}-' || n) FROM generate_series(1, 300) n"
+        )
+    };
+    for (round, victim) in (1..).zip(["apply", "second"]) {
+        rig.local(&burst(round));
+        rig.arrives(&format!(
+            "(SELECT state <> 'pending' FROM ledger.outbox WHERE id = '{round}-1')"
+        ));
+        rig.restart(victim);
+    }
+    rig.local("SELECT ledger.put('last', 't/hot', 'last')");
+    assert_eq!(rig.settled().matches("|executed|").count(), 601);
+    let newest = rig.cli("history t/hot --limit 1");
+    let newest = Vec::from_iter(newest.lines().nth(1).expect("a version").split_whitespace());
+    assert_eq!((newest[0], newest[4]), ("601", "last"));
+
+    rig.kill("second");
+    rig.outbox(&["--keep-requests=1s"]);
+    rig.pass_a_window();
+    rig.arrives("NOT EXISTS (SELECT FROM ledger.outbox)");
+    rig.local("SELECT ledger.put('last', 't/hot', 'last')");
+    rig.until("a second execution", |rig| {
+        rig.cli("history t/hot --limit 1").contains("\n602 ")
+    });
+}

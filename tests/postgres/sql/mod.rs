@@ -1,0 +1,95 @@
+//! Spaces as tables and the outbox, which `docs/use/sql.md` describes.
+//!
+//! Most tests have the single member bob, whose named clients play the other parties.
+
+mod exactly_once;
+mod reading;
+mod withholder;
+mod writing;
+
+use std::fs;
+
+use serde_json::Value;
+
+use super::postgres::run;
+use super::{Rig, program};
+
+/// With this `expiry_blocks_max`, the outbox has windows of ten blocks.
+const SHORT_EXPIRY: u32 = 20;
+
+/// Starts a ledger of bob alone with the space `t/`, and with the clients `erp` and `shop`.
+fn solo(init: &[&str], expiry_blocks_max: u32) -> Option<Rig> {
+    let mut rig = Rig::without_ledger(program())?;
+    rig.done(&[&["init", "--names=bob", "--dir=."], init].concat());
+    for file in ["genesis.json", "bob/genesis.json"] {
+        let text = fs::read(rig.path(file)).expect("a genesis file");
+        let mut genesis: Value = serde_json::from_slice(&text).expect("JSON");
+        genesis["parameters"]["expiry_blocks_max"] = expiry_blocks_max.into();
+        fs::write(rig.path(file), genesis.to_string()).expect("written");
+    }
+    rig.start("bob", &["start", "--dir=bob"]);
+    rig.until("a member that orders", |rig| {
+        run(&mut rig.command(&["submit", "--dir=bob", "put", "ready", "1"])).is_ok()
+    });
+    rig.cli("space create t/ --writers bob");
+    for client in ["erp", "shop"] {
+        rig.cli(&format!("client add {client} --as bob"));
+        rig.cli(&format!("reading-key announce --key {client}"));
+    }
+    Some(rig)
+}
+
+impl Rig {
+    /// Runs a command, whose arguments have no spaces, in the ledger's directory.
+    fn cli(&self, line: &str) -> String {
+        let mut args = Vec::from_iter(line.split(' '));
+        args.push("--dir=bob");
+        self.done(&args)
+    }
+
+    fn bob_url(&self) -> String {
+        let settings = fs::read_to_string(self.path("bob/member.toml")).expect("a member");
+        let settings: toml::Table = settings.parse().expect("valid settings");
+        let address = settings["listen_api"].as_str().expect("an address");
+        format!("http://{address}")
+    }
+
+    /// Waits until `query` has the one value `want`.
+    fn shows(&mut self, query: &str, want: &str) {
+        let mut got = Ok(String::new());
+        let found = consortium_testing::try_until(super::postgres::LIMIT, || {
+            got = self.bob.try_sql("bob", query);
+            (got.as_deref() == Ok(want)).then_some(())
+        });
+        assert!(found.is_some(), "{query}\nwant {want}\ngot {got:?}");
+    }
+
+    /// Waits until no request is pending, and returns `id|state|code` for each, in order.
+    fn settled(&mut self) -> String {
+        self.arrives("NOT EXISTS (SELECT FROM ledger.outbox WHERE state = 'pending')");
+        self.local("SELECT id, state, code FROM ledger.outbox ORDER BY id")
+    }
+
+    /// Returns how many versions the ledger has of `key`, which must exist.
+    fn versions(&self, key: &str) -> usize {
+        self.cli(&format!("history {key}")).lines().count() - 1
+    }
+
+    /// Makes blocks until the members have pruned the next event that bob's database needs.
+    fn prune(&mut self) {
+        let next = self.local("SELECT state ->> 'next' FROM consortium.spaces");
+        let padding = format!("submit put padding {}", "x".repeat(100_000));
+        self.until("pruned events", |rig| {
+            rig.cli(&padding);
+            let asked = run(&mut rig.command(&["tail", "--from", &next, "--dir=bob"]));
+            asked.is_err_and(|why| why.contains("pruned"))
+        });
+    }
+
+    fn warns(&mut self, text: &str) {
+        self.until(text, |rig| {
+            let output = rig.command(&["status", "--check", "--dir=bob"]).output();
+            String::from_utf8_lossy(&output.expect("it runs").stdout).contains(text)
+        });
+    }
+}

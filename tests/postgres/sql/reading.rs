@@ -1,0 +1,200 @@
+//! The tables of spaces equal the certified state, whatever partners and votes do.
+
+use serde_json::json;
+
+use super::solo;
+use crate::{Rig, assert_says, program};
+
+impl Rig {
+    fn put_all(&self, entries: &[(&[u8], &[u8])]) {
+        let put = |(key, value): &(&[u8], &[u8])| json!({"put": {"key": hex::encode(key), "value": hex::encode(value)}});
+        let changes = Vec::from_iter(entries.iter().map(put));
+        let all = json!({"transact": {"do": changes, "encoding": "hex"}});
+        self.cli(&format!("submit {all}"));
+    }
+
+    fn passes_check(&mut self) {
+        self.until("a check without differences", |rig| {
+            let url = rig.bob.url("bob");
+            let output = rig
+                .command(&["apply", &url, "--dir=bob", "--check"])
+                .output();
+            let output = output.expect("it runs");
+            let report = String::from_utf8_lossy(&output.stdout);
+            assert_ne!(output.status.code(), Some(4), "{report}");
+            output.status.success()
+        });
+    }
+}
+
+#[test]
+fn no_bytes_stop_the_copy_and_a_check_finds_what_was_changed_locally() {
+    let Some(mut rig) = solo(&[], 100_000) else {
+        return;
+    };
+    let deep = "[".repeat(20_000);
+    let hostile: [(&[u8], &[u8]); 7] = [
+        (b"t/\0", b"1"),
+        (b"t/\xff", b"2"),
+        (b"t/deep", deep.as_bytes()),
+        (b"t/huge", b"1e131071"),
+        (b"t/nul", br#""\u0000""#),
+        (b"t/raw", b"\xff\0"),
+        (b"t/twice", br#"{"n":1,"n":2}"#),
+    ];
+    rig.put_all(&hostile);
+    let keys = Vec::from_iter((0..1100).map(|it| format!("t/n{it}")));
+    rig.put_all(&Vec::from_iter(
+        keys.iter().map(|it| (it.as_bytes(), &b"{}"[..])),
+    ));
+    rig.apply(&["--spaces=t/"]);
+    rig.shows(
+        "SELECT count(*), count(value), count(problem) FROM ledger.t",
+        "1107|1102|5",
+    );
+    rig.passes_check();
+
+    rig.local(
+        "SET consortium.applies = on; DELETE FROM ledger.t WHERE key = 't/n7';
+        UPDATE ledger.t SET value = '3' WHERE key = 't/n999';
+        INSERT INTO ledger.t (key) VALUES ('a'), ('t/n5x'), ('z')",
+    );
+    let (report, code) = rig.check();
+    let stray = "not on the ledger";
+    let want =
+        json!({"a": stray, "t/n5x": stray, "t/n7": "missing", "t/n999": "changed", "z": stray});
+    assert_eq!((&report[0]["differences"], code), (&want, Some(4)));
+    rig.apply(&["--spaces=t/", "--again", "--history"]);
+    rig.shows("SELECT count(*) FROM ledger.history", "1107");
+    rig.passes_check();
+    let write = rig.bob.try_sql("bob", "DELETE FROM ledger.t");
+    assert_says(&write.expect_err("the table is read-only"), "read-only");
+
+    rig.local("CREATE INDEX ON ledger.t (((value ->> 'n')::int))");
+    rig.put_all(&hostile);
+    rig.put_all(&[(b"t/bad", br#"{"n":"x"}"#), (b"t/good", br#"{"n":1}"#)]);
+    let rows =
+        "SELECT key, value, problem ~ 'rejects' FROM ledger.t WHERE key IN ('t/bad', 't/good')";
+    rig.shows(
+        &format!("{rows} ORDER BY 1"),
+        "t/bad||t\nt/good|{\"n\": 1}|",
+    );
+
+    let heard = rig.local(&format!(
+        "LISTEN ledger;\n\\! cd {} && HOME=. {} submit del t/good --dir=bob\n\
+        DO $$ BEGIN WHILE EXISTS (SELECT FROM ledger.t WHERE key = 't/good') LOOP
+            PERFORM pg_sleep(0.02); END LOOP; END $$; SELECT pg_sleep(0.1);",
+        rig.path("").display(),
+        program().display(),
+    ));
+    assert_says(&heard, r#"notification "ledger" with payload "t""#);
+    let versions = "SELECT is_deleted, signers FROM ledger.history WHERE key = 't/good'";
+    rig.shows(&format!("{versions} ORDER BY number"), "f|{bob}\nt|{bob}");
+}
+
+#[test]
+fn a_table_follows_its_space_from_its_creation_through_a_closing_to_its_removal() {
+    let Some(mut rig) = solo(&[], 100_000) else {
+        return;
+    };
+    rig.apply(&["--spaces=t/,u/", "--history"]);
+    rig.warns("ledger.u does not follow u/");
+    rig.cli("submit put u/stranger 0");
+    rig.cli("space create u/ --writers bob --evict");
+    for key in ["u/1", "u/2", "t/a/1", "t/b/1", "t/c/1"] {
+        rig.cli(&format!("submit put {key} 1"));
+    }
+    let keys =
+        |table: &str| format!("SELECT string_agg(key, ',' ORDER BY key) FROM ledger.{table}");
+    rig.shows(&keys("u"), "u/1,u/2");
+    rig.shows(&keys("history"), "t/a/1,t/b/1,t/c/1,u/1,u/2");
+
+    for closed in ["t/a/", "t/c/"] {
+        rig.cli(&format!("space close {closed} --archive books"));
+    }
+    rig.cli("space remove u/ --vote");
+    rig.cli("submit put u/2 unprotected");
+    rig.cli("submit put u/3 unprotected");
+    let states = "SELECT name, state, closed FROM ledger.spaces ORDER BY 1";
+    rig.shows(states, "t|current|{t/a/,t/c/}\nu|removed|{}");
+    rig.shows(&keys("u"), "u/1");
+    rig.shows(&keys("t"), "t/a/1,t/b/1,t/c/1");
+    rig.warns("that space was removed");
+    rig.apply(&["--spaces=t/,fresh=t/", "--history"]);
+    rig.shows(&keys("fresh"), "t/b/1");
+    rig.passes_check();
+}
+
+#[test]
+fn a_reader_that_is_added_later_sees_hidden_names_and_their_deletion() {
+    let Some(mut rig) = solo(&[], 100_000) else {
+        return;
+    };
+    rig.cli("space create _private/bob/s/ --writers bob --readers bob --hide-keys");
+    for name in ["a", "b"] {
+        rig.cli(&format!("submit put _private/bob/s/{name} 1"));
+    }
+    rig.apply(&["--spaces=_private/bob/s/", "--key=erp", "--history"]);
+    let unread = r"SELECT count(*) FROM ledger.s WHERE key ^@ '\x' AND problem ~ 'not a reader'";
+    rig.shows(unread, "2");
+    rig.cli("space change _private/bob/s/ --add-readers bob/erp");
+    let rows = "SELECT key, value FROM ledger.s ORDER BY 1";
+    rig.shows(rows, "_private/bob/s/a|1\n_private/bob/s/b|1");
+    rig.cli("submit put _private/bob/s/a 2");
+    rig.cli("submit del _private/bob/s/a");
+    rig.shows(rows, "_private/bob/s/b|1");
+    let deleted = "SELECT key FROM ledger.history WHERE is_deleted";
+    rig.shows(deleted, "_private/bob/s/a");
+}
+
+#[test]
+fn forget_reaches_the_table_and_its_history_even_across_pruned_events() {
+    let Some(mut rig) = solo(&["--checkpoint-blocks=8"], 100_000) else {
+        return;
+    };
+    rig.cli("space create p/ --writers bob --forgettable");
+    rig.cli("space create _private/bob/e/ --writers bob --readers bob --forgettable --hide-keys");
+    let options = ["--spaces=p/,_private/bob/e/", "--history", "--forgettable"];
+    rig.apply(&options);
+    rig.shows(
+        "SELECT count(*) FROM ledger.spaces WHERE state = 'current'",
+        "2",
+    );
+    let prefixes = ["p/", "_private/bob/e/"];
+    let for_both = |rig: &Rig, lines: &[&str]| {
+        for (line, prefix) in lines.iter().flat_map(|line| prefixes.map(|it| (line, it))) {
+            rig.cli(&line.replace('%', prefix));
+        }
+    };
+    // A value that never arrives must not hold up the others.
+    rig.cli(&format!(
+        "submit put p/never forgettable:{}",
+        "0".repeat(64)
+    ));
+    for_both(
+        &rig,
+        &[
+            "submit put %a 1",
+            "submit put %a 2",
+            "submit put %b 3",
+            "submit put %c 4",
+        ],
+    );
+    let values = "SELECT string_agg(value::text, '' ORDER BY value) FROM
+        (SELECT value FROM ledger.p UNION ALL SELECT value FROM ledger.e
+            UNION ALL SELECT value FROM ledger.history) every";
+    rig.shows(values, "11222233334444");
+    for_both(&rig, &["forget %a"]);
+    rig.shows(values, "33334444");
+    let named = "SELECT count(*) FROM ledger.history WHERE key = '_private/bob/e/a'";
+    assert_eq!(rig.local(named), "0");
+
+    rig.kill("apply");
+    for_both(&rig, &["forget %b", "submit put %b 5", "forget %c"]);
+    rig.prune();
+    rig.apply(&options);
+    rig.shows(values, "5555");
+    rig.passes_check();
+    rig.apply(&options[..2]);
+    rig.shows(values, "");
+}

@@ -1,0 +1,119 @@
+//! The functions of the outbox, and the outcomes that they get.
+
+use consortium_testing::tiered;
+
+use super::solo;
+use crate::assert_says;
+use crate::postgres::run;
+
+#[test]
+fn each_kind_of_request_gets_the_outcome_that_the_ledger_gives_it() {
+    for format in tiered(&["--format=3"][..], &["--format=3", "--format=4"]) {
+        let Some(mut rig) = solo(&[format], 100_000) else {
+            return;
+        };
+        // `apply` needs no more than this, and only a role that was allowed to can make requests.
+        rig.local(
+            "CREATE ROLE app; CREATE ROLE copier LOGIN; GRANT CREATE ON DATABASE bob TO copier",
+        );
+        let url = rig.bob.url("bob").replace("postgres@", "copier@");
+        let options = ["--dir=bob", "--key=erp", "--outbox", "--spaces=t/"];
+        rig.start("apply", &[&["apply", &url], &options[..]].concat());
+        rig.arrives("(SELECT state = 'current' FROM ledger.spaces)");
+        rig.local("GRANT USAGE ON SCHEMA ledger TO app");
+        let as_app = "SET ROLE app; SELECT ledger.put('a', 't/a', '1')";
+        let denied = rig.bob.try_sql("bob", as_app).expect_err("no grant");
+        assert_says(&denied, "permission denied for function put");
+        rig.local("GRANT EXECUTE ON FUNCTION ledger.put(text, text, text) TO app");
+        rig.local(as_app);
+
+        rig.local(
+            r#"BEGIN; SELECT ledger.put('never', 't/never', '1'); ROLLBACK;
+            BEGIN;
+            SELECT ledger.put('a', 't/a', '1');
+            SELECT ledger.cas('b', 't/a', '1', '2'), ledger.cas('c', 't/a', '1', '3');
+            SELECT ledger.delete('d', 't/none'), ledger.put('e', '_private/bob/none/1', 'secret');
+            SELECT ledger.transact('f', '{"if": [{"absent": {"key": "t/f"}}],
+                "do": [{"put": {"key": "t/f", "value": {"n": 1.10}}}, {"del": {"key": "t/a"}}]}');
+            SELECT ledger.transact('g', '{"do": [7]}'), ledger.accept('h', repeat('0', 64));
+            SELECT ledger.put('i', 't/big', repeat('x', 200000));
+            SELECT ledger.propose('j', '{bob/shop}', 't/j', '\x00ff'::bytea);
+            SELECT ledger.propose('k', '{bob/shop}', 't/k', '{"n": 1}', '1 hour');
+            COMMIT"#,
+        );
+        let want = "a|executed|\nb|executed|\nc|rejected|mismatch\nd|rejected|absent\n\
+            e|rejected|no_space\nf|executed|\ng|rejected|invalid\nh|rejected|agreement\n\
+            i|rejected|invalid\nj|executed|\nk|executed|";
+        assert_eq!(rig.settled(), want);
+        assert_eq!(
+            rig.local("SELECT key, value FROM ledger.t"),
+            r#"t/f|{"n": 1.10}"#
+        );
+        let reused = rig.bob.try_sql("bob", "SELECT ledger.put('a', 't/a', '9')");
+        assert_says(&reused.expect_err("another request"), "is in use");
+
+        let id = rig.local("SELECT message FROM ledger.outbox WHERE id = 'j'");
+        rig.cli(&format!("agreement accept {id} --key shop"));
+        rig.local("SELECT ledger.reject('l', id) FROM ledger.agreements WHERE key = 't/k'");
+        let agreements = "SELECT key, state, proposer, parties FROM ledger.agreements ORDER BY 1";
+        let want = "t/j|executed|bob/erp|{bob/shop}\nt/k|rejected|bob/erp|{bob/shop}";
+        rig.shows(agreements, want);
+        let row = rig.local("SELECT raw, signers FROM ledger.t WHERE key = 't/j'");
+        assert_eq!(row, r"\x00ff|{bob/erp,bob/shop}");
+    }
+}
+
+#[test]
+fn secrets_are_encrypted_for_the_current_epoch_and_forgettable_values_are_uploaded() {
+    let Some(mut rig) = solo(&[], 100_000) else {
+        return;
+    };
+    let readers = "--writers bob --readers bob/erp,bob/shop";
+    rig.cli(&format!(
+        "space create _private/bob/s/ {readers} --hide-keys"
+    ));
+    rig.cli(&format!(
+        "space create _private/bob/e/ {readers} --forgettable"
+    ));
+    rig.cli("space create people/ --writers bob --forgettable");
+    rig.cli("client allow erp --writes-under _private/bob/,people/");
+    rig.apply(&["--outbox", "--key=erp"]);
+    rig.arrives("NOT EXISTS (SELECT FROM ledger.outbox)");
+    let keys = ["_private/bob/s/1", "_private/bob/e/1", "people/1"];
+    for (name, key) in ["s", "e", "p"].into_iter().zip(keys) {
+        rig.local(&format!(
+            "SELECT ledger.put('{name}1', '{key}', 'first'),
+                ledger.cas('{name}2', '{key}', 'first', 'second'),
+                ledger.cas('{name}3', '{key}', 'first', 'third')"
+        ));
+    }
+    rig.local("SELECT ledger.put('t', 't/outside', '1')");
+    let want = ["e", "p", "s"]
+        .map(|it| format!("{it}1|executed|\n{it}2|executed|\n{it}3|rejected|mismatch"));
+    assert_eq!(rig.settled(), want.join("\n") + "\nt|rejected|denied");
+    for key in keys {
+        assert_eq!(rig.cli(&format!("get {key} --key shop")).trim(), "second");
+    }
+    let kept = "SELECT count(*) FROM consortium.requests WHERE num_nonnulls(value, seed) > 0";
+    assert_eq!(rig.local(kept), "0");
+
+    // `apply` has just used the old epoch, so the ledger may reject its first attempt.
+    rig.local("SELECT ledger.put('u0', '_private/bob/s/2', 'old')");
+    rig.settled();
+    rig.cli("space change _private/bob/s/ --remove-readers bob/shop");
+    rig.local("SELECT ledger.put('u1', '_private/bob/s/2', 'a'), ledger.put('u2', '_private/bob/s/2', 'b')");
+    assert_says(&rig.settled(), "u1|executed|\nu2|executed|");
+    assert_eq!(rig.cli("get _private/bob/s/2 --key erp").trim(), "b");
+    let removed = ["get", "_private/bob/s/2", "--key=shop", "--dir=bob"];
+    assert!(run(&mut rig.command(&removed)).is_err());
+
+    let id = rig.cli("agreement propose --with bob/erp put _private/bob/e/2 agreed");
+    rig.local(&format!("SELECT ledger.accept('v', '{}')", id.trim()));
+    rig.local("SELECT ledger.propose('w', '{bob/shop}', '_private/bob/e/3', 'proposed')");
+    assert_says(&rig.settled(), "v|executed|\nw|executed|");
+    let id = rig.local("SELECT message FROM ledger.outbox WHERE id = 'w'");
+    rig.cli(&format!("agreement accept {id} --key shop"));
+    assert_eq!(rig.cli("get _private/bob/e/3 --key erp").trim(), "proposed");
+    let shown = "SELECT count(*), count(raw), count(transaction) FROM ledger.agreements";
+    assert_eq!(rig.local(shown), "2|0|0");
+}
