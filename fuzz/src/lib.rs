@@ -18,6 +18,7 @@ mod costs;
 mod fixture;
 mod frames;
 mod input;
+mod jsonb;
 mod operations;
 mod pgoutput;
 mod proofs;
@@ -25,7 +26,7 @@ mod rows;
 mod rules;
 
 /// All fuzz targets. Each has a program of the same name in `fuzz/fuzz_targets/`.
-pub const TARGETS: [&Target; 8] = [
+pub const TARGETS: [&Target; 9] = [
     &OPERATIONS,
     &COSTS,
     &PROOFS,
@@ -33,12 +34,14 @@ pub const TARGETS: [&Target; 8] = [
     &FRAMES,
     &ARCHIVES,
     &PGOUTPUT,
+    &JSONB,
     &RULES,
 ];
 
 pub use self::archives::ARCHIVES;
 pub use self::costs::{COSTS, costs_report};
 pub use self::frames::FRAMES;
+pub use self::jsonb::JSONB;
 pub use self::operations::OPERATIONS;
 pub use self::pgoutput::PGOUTPUT;
 pub use self::proofs::PROOFS;

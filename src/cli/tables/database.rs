@@ -118,7 +118,7 @@ pub(crate) struct ApplyArgs {
     #[arg(long, value_name = "PREFIXES", value_delimiter = ',', value_parser = space_choice)]
     spaces: Vec<(String, String)>,
     /// Also copy the forgettable values of those spaces, and erase them when they are forgotten.
-    #[arg(long, requires = "spaces")]
+    #[arg(long, requires = "spaces", env = "CONSORTIUM_APPLY_FORGETTABLE")]
     forgettable: bool,
     /// Send the writes that applications request with ledger.put and the other SQL functions.
     #[arg(long)]

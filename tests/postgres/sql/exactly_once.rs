@@ -13,7 +13,13 @@ impl Rig {
 
     fn outbox_through(&mut self, member: &Withholder, key: &str) {
         let (url, api) = (self.bob.url("bob"), format!("--api={}", member.url));
-        let options = ["--genesis=genesis.json", "--outbox", "--key", key];
+        let options = [
+            "--genesis=genesis.json",
+            "--no-discovery",
+            "--outbox",
+            "--key",
+            key,
+        ];
         self.start("apply", &[&["apply", &url, &api], &options[..]].concat());
         self.arrives("(SELECT count(*) >= 0 FROM ledger.outbox)");
     }
@@ -161,7 +167,8 @@ fn two_processes_send_each_request_once_and_a_deleted_id_can_be_used_again() {
     rig.start("second", &["apply", &url, "--dir=bob", "--outbox"]);
     let burst = |round: u32| {
         format!(
-            "SELECT ledger.put('{round}-' || n, 't/hot', '{round}-' || n) FROM generate_series(1, 300) n"
+            "SELECT ledger.put('{round}-' || n, 't/hot', '{round}-' || n)
+            FROM generate_series(1, 300) n"
         )
     };
     for (round, victim) in (1..).zip(["apply", "second"]) {

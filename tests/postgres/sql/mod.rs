@@ -40,10 +40,13 @@ fn solo(init: &[&str], expiry_blocks_max: u32) -> Option<Rig> {
 }
 
 impl Rig {
-    /// Runs a command, whose arguments have no spaces, in the ledger's directory.
+    /// Runs a command whose arguments have no spaces. Bob signs, unless it names a key.
     fn cli(&self, line: &str) -> String {
         let mut args = Vec::from_iter(line.split(' '));
         args.push("--dir=bob");
+        if ["submit", "forget"].contains(&args[0]) && !line.contains("--key") {
+            args.push("--as=bob");
+        }
         self.done(&args)
     }
 
@@ -72,7 +75,7 @@ impl Rig {
 
     /// Returns how many versions the ledger has of `key`, which must exist.
     fn versions(&self, key: &str) -> usize {
-        self.cli(&format!("history {key}")).lines().count() - 1
+        self.cli(&format!("history {key} --as bob")).lines().count() - 1
     }
 
     /// Makes blocks until the members have pruned the next event that bob's database needs.

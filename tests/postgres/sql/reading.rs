@@ -7,7 +7,10 @@ use crate::{Rig, assert_says, program};
 
 impl Rig {
     fn put_all(&self, entries: &[(&[u8], &[u8])]) {
-        let put = |(key, value): &(&[u8], &[u8])| json!({"put": {"key": hex::encode(key), "value": hex::encode(value)}});
+        let put = |(key, value): &(&[u8], &[u8])| {
+            let (key, value) = (hex::encode(key), hex::encode(value));
+            json!({"put": {"key": key, "value": value}})
+        };
         let changes = Vec::from_iter(entries.iter().map(put));
         let all = json!({"transact": {"do": changes, "encoding": "hex"}});
         self.cli(&format!("submit {all}"));
@@ -81,7 +84,7 @@ fn no_bytes_stop_the_copy_and_a_check_finds_what_was_changed_locally() {
     );
 
     let heard = rig.local(&format!(
-        "LISTEN ledger;\n\\! cd {} && HOME=. {} submit del t/good --dir=bob\n\
+        "LISTEN ledger;\n\\! cd {} && HOME=. {} submit del t/good --dir=bob --as=bob\n\
         DO $$ BEGIN WHILE EXISTS (SELECT FROM ledger.t WHERE key = 't/good') LOOP
             PERFORM pg_sleep(0.02); END LOOP; END $$; SELECT pg_sleep(0.1);",
         rig.path("").display(),
@@ -99,7 +102,7 @@ fn a_table_follows_its_space_from_its_creation_through_a_closing_to_its_removal(
     };
     rig.apply(&["--spaces=t/,u/", "--history"]);
     rig.warns("ledger.u does not follow u/");
-    rig.cli("submit put u/stranger 0");
+    rig.done(&["submit", "put", "u/stranger", "0", "--dir=bob"]);
     rig.cli("space create u/ --writers bob --evict");
     for key in ["u/1", "u/2", "t/a/1", "t/b/1", "t/c/1"] {
         rig.cli(&format!("submit put {key} 1"));

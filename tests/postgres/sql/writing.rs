@@ -101,7 +101,10 @@ fn secrets_are_encrypted_for_the_current_epoch_and_forgettable_values_are_upload
     rig.local("SELECT ledger.put('u0', '_private/bob/s/2', 'old')");
     rig.settled();
     rig.cli("space change _private/bob/s/ --remove-readers bob/shop");
-    rig.local("SELECT ledger.put('u1', '_private/bob/s/2', 'a'), ledger.put('u2', '_private/bob/s/2', 'b')");
+    rig.local(
+        "SELECT ledger.put('u1', '_private/bob/s/2', 'a'),
+            ledger.put('u2', '_private/bob/s/2', 'b')",
+    );
     assert_says(&rig.settled(), "u1|executed|\nu2|executed|");
     assert_eq!(rig.cli("get _private/bob/s/2 --key erp").trim(), "b");
     let removed = ["get", "_private/bob/s/2", "--key=shop", "--dir=bob"];

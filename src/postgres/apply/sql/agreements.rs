@@ -243,6 +243,18 @@ fn to_json(all: &Transaction) -> String {
     }
 }
 
+/// Closes the agreements whose deadline the events have passed, so that a reload need not look each
+/// of them up. A partner can let any number expire.
+pub(super) async fn expire(client: &Client, time_us: u64) -> Result<(), Halt> {
+    let update = "UPDATE consortium.agreements SET state = 'expired' WHERE state = 'open'
+        AND deadline <= timestamptz 'epoch' + interval '1 microsecond' * $1";
+    let time_us = time_us.cast_signed();
+    client
+        .execute_typed(update, &[(&time_us, Type::INT8)])
+        .await?;
+    Ok(())
+}
+
 /// Lists the open agreements of `member` from the height `floor` on, and looks up what has become
 /// of the others that the table shows as open.
 pub(super) async fn reload(

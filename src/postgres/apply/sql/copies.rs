@@ -23,9 +23,10 @@ use tokio::time::Instant;
 use tokio_postgres::Client;
 use tokio_postgres::types::Type;
 
+use super::action::{Action, write_actions};
 use super::agreements::{self, Step};
 use super::reload::Reload;
-use super::row::{FORGOTTEN, LEFT_OUT, Row, RowMaker, Stored};
+use super::row::{LEFT_OUT, RowMaker, Stored};
 use super::state::{self, Condition, Saved, Space};
 use super::table::{Erased, Table};
 use crate::Halt;
@@ -35,21 +36,6 @@ use crate::halt::plain;
 
 /// The interval at which the members are asked whether a removal has ended.
 const REMOVAL_POLL: Duration = Duration::from_secs(2);
-
-/// A change of one table that has not been written yet.
-enum Action {
-    Write {
-        row: Row,
-        in_table: bool,
-        in_history: bool,
-    },
-    Forget {
-        stored_key: Bytes,
-        in_table: bool,
-    },
-    /// Discards the versions from before the space was created, as the ledger does.
-    ClearHistory,
-}
 
 /// The tables of spaces and agreements.
 pub(super) struct Copies<'a> {
@@ -182,6 +168,7 @@ impl<'a> Copies<'a> {
     pub(super) fn skip_to(&mut self, now: &Page) {
         let saved = &mut self.saved;
         self.gap.get_or_insert((saved.height, saved.time_us));
+        saved.skipped_after_us.get_or_insert(saved.time_us);
         (saved.next, saved.height, saved.time_us) = (now.sequence, now.height.0, now.time_us);
         self.mark_all_stale();
     }
@@ -378,6 +365,8 @@ impl<'a> Copies<'a> {
         if mem::take(&mut saved.are_agreements_stale)
             && let Some(member) = &saved.member
         {
+            let followed_until_us = saved.skipped_after_us.take().unwrap_or(saved.time_us);
+            agreements::expire(client, followed_until_us).await?;
             agreements::reload(ledger, client, member, floor.0).await?;
             changed.insert("agreements".into());
         }
@@ -398,46 +387,4 @@ impl<'a> Copies<'a> {
         client.execute_typed(insert, &values).await?;
         Ok(())
     }
-}
-
-/// Writes `actions` in order, with one statement for each run of writes or erasures.
-async fn write_actions(table: Table<'_>, actions: &[Action]) -> Result<(), Halt> {
-    for run in actions.chunk_by(|a, b| mem::discriminant(a) == mem::discriminant(b)) {
-        let (mut rows, mut current, mut versions) = (Vec::new(), Vec::new(), Vec::new());
-        let (mut forgotten, mut forgotten_in_table) = (Vec::new(), Vec::new());
-        for action in run {
-            match action {
-                Action::Write {
-                    row,
-                    in_table,
-                    in_history,
-                } => {
-                    rows.push(row);
-                    current.extend(in_table.then_some(row));
-                    versions.extend(in_history.then_some(row));
-                }
-                Action::Forget {
-                    stored_key,
-                    in_table,
-                } => {
-                    forgotten.push(&stored_key[..]);
-                    forgotten_in_table.extend(in_table.then_some(&stored_key[..]));
-                }
-                Action::ClearHistory => {
-                    let space = table.literal();
-                    let clear = format!("DELETE FROM ledger.history WHERE space = {space}");
-                    table.client.batch_execute(&clear).await?;
-                }
-            }
-        }
-        table.write(&current, false).await?;
-        table.record(&versions, false).await?;
-        table.want(&rows).await?;
-        if !forgotten.is_empty() {
-            let (in_table, all) = (Erased::Keys(&forgotten_in_table), Erased::Keys(&forgotten));
-            table.erase(in_table, FORGOTTEN).await?;
-            table.erase_history(all, FORGOTTEN).await?;
-        }
-    }
-    Ok(())
 }

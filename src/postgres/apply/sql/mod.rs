@@ -6,6 +6,7 @@
 //! own position, because a reload of some tables must not make the others skip events. Work that
 //! waits for members runs beside the writer, in sessions of its own.
 
+mod action;
 mod agreements;
 mod check;
 mod copies;

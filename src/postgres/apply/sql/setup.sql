@@ -63,6 +63,8 @@ CREATE TABLE consortium.agreements (
 CREATE INDEX ON consortium.agreements (state);
 -- An expiry has no event.
 CREATE VIEW ledger.agreements AS
-    SELECT id, CASE WHEN state = 'open' AND deadline <= now() THEN 'expired' ELSE state END AS state,
-        proposer, parties, waiting_for, deadline, transaction, key, value, raw, problem, height, time
+    SELECT id,
+        CASE WHEN state = 'open' AND deadline <= now() THEN 'expired' ELSE state END AS state,
+        proposer, parties, waiting_for, deadline, transaction, key, value, raw, problem, height,
+        time
     FROM consortium.agreements;

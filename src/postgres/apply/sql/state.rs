@@ -30,6 +30,8 @@ pub(super) struct Saved {
     pub(super) has_history: bool,
     pub(super) has_forgettable: bool,
     pub(super) are_agreements_stale: bool,
+    /// The time after which events have been skipped since the agreements were last reloaded.
+    pub(super) skipped_after_us: Option<u64>,
     /// Whether a removal was in progress at the last reload, so that another must follow it.
     pub(super) is_removing: bool,
     pub(super) tables: BTreeMap<String, Space>,

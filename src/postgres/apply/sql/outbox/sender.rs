@@ -34,7 +34,8 @@ use crate::apply::sql::{Signals, present, upkeep};
 use crate::connect::{Access, Session, session};
 use crate::halt::plain;
 
-/// The table of requests grows and empties faster than its statistics follow.
+/// The table of requests grows and empties faster than its statistics follow, so the planner
+/// must be kept to the indexes. For the same reason, `state || ''` makes it use the primary key.
 const SETTINGS: &str = "SET synchronous_commit = off; SET enable_seqscan = off;
     SET enable_bitmapscan = off; LISTEN consortium_outbox";
 /// How many requests may be sent before the first of them is settled.
@@ -140,7 +141,7 @@ impl<'a> Sender<'a> {
         let ask = format!(
             "SELECT {COLUMNS}, next, o.height, window_blocks, fence, o.key AS signer, chain
             FROM consortium.requests r, consortium.outbox o
-            WHERE sequence = ANY ($1) AND state || '' = 'pending' AND executed IS NULL
+            WHERE is_one AND sequence = ANY ($1) AND state || '' = 'pending' AND executed IS NULL
             ORDER BY number"
         );
         let values = [(&sequences as _, Type::INT8_ARRAY)];

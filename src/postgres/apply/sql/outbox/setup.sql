@@ -53,6 +53,7 @@ CREATE FUNCTION consortium.request(id text, operation text, key text, value byte
 RETURNS text LANGUAGE plpgsql AS $$
 #variable_conflict use_variable
 DECLARE
+    identity bytea;
     name bigint;
     state text := 'pending';
 BEGIN
@@ -75,11 +76,12 @@ BEGIN
             USING ERRCODE = 'invalid_parameter_value', HINT = 'Cast the transaction to jsonb.';
     END IF;
     -- The sequence number has 54 bits of a hash, the outbox's tag, and 2 bits for the attempt.
-    SELECT (('x' || left(encode(sha256(convert_to(jsonb_build_array(
-                o.identity, id, operation, key, encode(sha256(value), 'hex'), arguments
-            )::text, 'UTF8')), 'hex'), 16))::bit(64)::bigint & ~1023)
-            | (get_byte(uuid_send(o.identity), 0) << 2)
-        INTO STRICT name FROM consortium.outbox o;
+    -- It is computed outside the query, because PL/pgSQL is faster at plain expressions.
+    SELECT uuid_send(o.identity) INTO STRICT identity FROM consortium.outbox o;
+    name := (('x' || left(encode(sha256(identity || convert_to(
+            format('%L %L %L %L %L', id, operation, key, arguments, octet_length(value)), 'UTF8'
+        ) || coalesce(value, '')), 'hex'), 16))::bit(64)::bigint & ~1023)
+        | (get_byte(identity, 0) << 2);
     INSERT INTO consortium.requests
             (sequence, id, operation, key, value, arguments, seed, requested_by)
         VALUES (name, id, operation, key, value, arguments, gen_random_uuid(), session_user)
@@ -135,7 +137,8 @@ BEGIN
             FROM jsonb_each_text(bytes) b(kind, form), jsonb_each_text(bytes) o(old_kind, old_form)
         UNION ALL SELECT 'transact', 'transaction jsonb',
             $$NULL, NULL, jsonb_build_object('transaction', consortium.with_text_values($2))$$
-        UNION ALL SELECT 'propose', format('parties text[], key text, value %s, %s', kind, lifetime),
+        UNION ALL SELECT 'propose',
+                format('parties text[], key text, value %s, %s', kind, lifetime),
                 format('key, %s, jsonb_build_object(%s)', format(form, 'value'), terms)
             FROM jsonb_each_text(bytes) b(kind, form)
         UNION ALL SELECT 'propose', 'parties text[], transaction jsonb, ' || lifetime, format(
