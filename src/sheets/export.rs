@@ -101,7 +101,7 @@ fn write_field(field: &str, writer: &mut Writer) {
 pub(crate) struct Export {
     separator: u8,
     decimal: char,
-    pub(crate) key_index: usize,
+    key_index: usize,
     state_index: Option<usize>,
     value_index: Option<usize>,
     fields: BTreeMap<String, usize>,
@@ -145,6 +145,17 @@ impl Export {
     pub(crate) fn is_gone(&self, rows: &Rows<impl Read>) -> bool {
         let state = self.state_index.map(|index| rows.cell(index));
         matches!(state, Some("deleted" | "forgotten"))
+    }
+
+    /// Returns the key of the current row, without the prefix.
+    pub(crate) fn name(&self, rows: &Rows<impl Read>) -> Vec<u8> {
+        let cell = rows.cell(self.key_index);
+        let is_field = self.fields.values().any(|it| *it == self.key_index);
+        match cell.strip_prefix(JSON).filter(|_| is_field) {
+            Some(long) if number::is_digits(long) => long.into(),
+            Some(_) => Vec::new(),
+            None => recover(cell, self.separator),
+        }
     }
 
     pub(crate) fn value(&self, rows: &Rows<impl Read>) -> Result<Vec<u8>, Problem> {

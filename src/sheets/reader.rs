@@ -2,7 +2,6 @@
 
 use std::io::{BufRead, BufReader, Read, Seek};
 
-use crate::cells::recover;
 use crate::columns::{Columns, Kind};
 use crate::error::{Error, Problem};
 use crate::export::Export;
@@ -143,10 +142,7 @@ fn next_row(
         }
         let (name, value) = match layout {
             Layout::Export(export) if export.is_gone(rows) => continue,
-            Layout::Export(export) => {
-                let name = recover(rows.cell(export.key_index), header.separator);
-                (Ok(name), export.value(rows))
-            }
+            Layout::Export(export) => (Ok(export.name(rows)), export.value(rows)),
             Layout::Ordinary(columns) => {
                 let name = tidy(rows.cell(columns.key_index)).into_owned();
                 (typed_name(name, options), columns.value(rows))

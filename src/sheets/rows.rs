@@ -1,6 +1,7 @@
 //! Splits CSV text into rows with their line numbers, and finds the separator and the header.
 
 use std::borrow::Cow;
+use std::cmp::Reverse;
 use std::io::Read;
 
 use csv::{ReaderBuilder, StringRecord, Terminator};
@@ -139,38 +140,67 @@ pub(crate) struct Header {
     pub(crate) skipped: usize,
 }
 
-impl Header {
-    /// Tries every separator on the start of a file, and returns the first of the widest rows that
-    /// name `key_column`.
-    pub(crate) fn find(sample: &str, key_column: &str) -> Result<Self, Error> {
-        let names = [key_column, &format!("{FIELD}{key_column}")].map(field_name);
-        let (mut best, mut best_rank) = (None, (false, 0));
-        for separator in SEPARATORS {
-            let mut rows = Rows::new(Text::new(sample.as_bytes(), Decoding::PLAIN), separator);
-            // The sample can end within a row, so errors are left to the pass over the whole file.
-            for skipped in 0..HEADER_ROWS_MAX {
-                if !rows.advance().unwrap_or(false) {
-                    break;
-                }
-                let has_key = rows.cells().any(|it| names.contains(&field_name(it)));
-                let width = rows.cells().filter(|it| !it.trim().is_empty()).count();
-                if (has_key, width) > best_rank {
-                    best_rank = (has_key, width);
-                    best = Some(Self {
-                        separator,
-                        line: rows.line,
-                        cells: rows.cells().map(str::to_owned).collect(),
-                        skipped,
-                    });
-                }
+/// The most likely header under one separator.
+struct Candidate {
+    header: Header,
+    /// The number of its cells that are not empty.
+    width: usize,
+    /// The first line that names the key column, which can be a title above the header.
+    key_line: Option<u64>,
+}
+
+impl Candidate {
+    /// Returns the first of the widest rows that have one of `names`, or of all if none has.
+    fn find(sample: &str, separator: u8, names: &[String]) -> Option<Self> {
+        let mut rows = Rows::new(Text::new(sample.as_bytes(), Decoding::PLAIN), separator);
+        let (mut best, mut best_rank, mut key_line) = (None, (false, 0), None);
+        // The sample can end within a row, so errors are left to the pass over the whole file.
+        for skipped in 0..HEADER_ROWS_MAX {
+            if !rows.advance().unwrap_or(false) {
+                break;
+            }
+            let has_key = rows.cells().any(|it| names.contains(&field_name(it)));
+            key_line = key_line.or(has_key.then_some(rows.line));
+            let width = rows.cells().filter(|it| !it.trim().is_empty()).count();
+            if (has_key, width) > best_rank {
+                best_rank = (has_key, width);
+                best = Some(Header {
+                    separator,
+                    line: rows.line,
+                    cells: rows.cells().map(str::to_owned).collect(),
+                    skipped,
+                });
             }
         }
-        let mut header: Self = best.ok_or(Problem::Empty)?;
+        Some(Self {
+            header: best?,
+            width: best_rank.1,
+            key_line,
+        })
+    }
+}
+
+impl Header {
+    /// Tries every separator on the start of a file, and returns the row that names `key_column`.
+    ///
+    /// The separator that finds that name first is the right one. A wrong one ignores quotes, so it
+    /// could find a wider table that somebody has hidden in a cell.
+    pub(crate) fn find(sample: &str, key_column: &str) -> Result<Self, Error> {
+        let names = [key_column, &format!("{FIELD}{key_column}")].map(field_name);
+        let candidates = SEPARATORS
+            .into_iter()
+            .filter_map(|it| Candidate::find(sample, it, &names));
+        let best = candidates.min_by_key(|it| (it.key_line.unwrap_or(u64::MAX), Reverse(it.width)));
+        let Candidate {
+            mut header,
+            key_line,
+            ..
+        } = best.ok_or(Problem::Empty)?;
         // Excel can add thousands of empty columns.
         let named = header.cells.iter().rposition(|it| !it.trim().is_empty());
         header.cells.truncate(named.map_or(0, |last| last + 1));
         let is_long = |cell: &String| cell.len() > HEADING_BYTES_MAX;
-        if !best_rank.0 {
+        if key_line.is_none() {
             Err(header.lacks(key_column).into())
         } else if header.cells.len() > COLUMNS_MAX || header.cells.iter().any(is_long) {
             Err(Problem::LargeHeader.at(header.line))

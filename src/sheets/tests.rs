@@ -202,6 +202,12 @@ fn a_mistake_is_reported_with_its_line_and_a_next_step() {
 }
 
 #[test]
+fn a_table_that_is_hidden_in_a_cell_stays_a_cell() {
+    let entries = read("id,x\n1,\"\nid;a;b\n2;3;4\"\n", "");
+    assert_eq!(entries, [r#"c/1 {"id":"1","x":"id;a;b\n2;3;4"}"#]);
+}
+
+#[test]
 fn a_legacy_encoding_other_than_the_western_one_must_be_named() {
     let text = "id,x\n1,Проверка кодировки файла\n";
     let file = encoding_rs::WINDOWS_1251.encode(text).0;
