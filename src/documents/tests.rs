@@ -80,16 +80,14 @@ fn every_change_to_the_pieces_or_the_value_is_noticed() {
     ] {
         let mut damaged = Memory::from([(names[0].clone(), first.clone())]);
         damaged.extend(piece.map(|piece| (names[1].clone(), piece)));
-        let error = download(&document, &mut damaged).err().expect(why);
+        let error = download(&document, &mut damaged).expect_err(why);
         assert!(error.contains(&format!("{} {why}", names[1])), "{error}");
     }
     let shorter = Document {
         size: PIECE_BYTES as u64,
         ..document
     };
-    let error = download(&shorter, &mut store)
-        .err()
-        .expect("another digest");
+    let error = download(&shorter, &mut store).expect_err("another digest");
     assert!(error.contains("does not have the digest"), "{error}");
 }
 

@@ -11,7 +11,7 @@ use crate::error::{Error, Problem, shown};
 use crate::export::FIELD;
 use crate::text::{Decoding, Text};
 
-const SEPARATORS: [u8; 4] = [b',', b';', b'\t', b'|'];
+const SEPARATORS: [u8; 4] = *b",;\t|";
 /// How many rows are searched for the header.
 const HEADER_ROWS_MAX: usize = 50;
 const COLUMNS_MAX: usize = 1000;

@@ -29,7 +29,7 @@ pub(crate) struct DocumentCheck {
 }
 
 impl DocumentCheck {
-    /// Fails unless the documents in the decrypted `transaction` pass the checks that were asked for.
+    /// Fails unless the documents in the decrypted `transaction` pass the requested checks.
     pub(crate) fn run(&self, common: &Common, transaction: &Transaction) -> Result<(), Failure> {
         let documents = documents_in(transaction);
         if let Some(path) = &self.file {

@@ -22,9 +22,10 @@ use crate::client::confidential::private_keys;
 
 /// Half of the scattered changes that the bound on one operation's work allows.
 const BATCH_ROWS_MAX: usize = 128;
-/// How many transactions are tried at once, and how many are written at once.
+/// How many transactions are tried at once, and how many are written at once. More scattered writes
+/// would exceed the pages that one block may touch, and be postponed.
 const TRIALS_MAX: usize = 16;
-const WRITES_MAX: usize = 48;
+const WRITES_MAX: usize = 32;
 /// A value that is both confidential and forgettable is lost if the command stops between its write
 /// and its upload. Only as many are written at once as the client can upload.
 const ERASABLE_ROWS_MAX: usize = 8;
@@ -105,7 +106,7 @@ impl Import<'_> {
         mut batch: Vec<Row>,
         mode: Mode,
     ) -> Result<Vec<Row>, Failure> {
-        let (mut ranges, mut refreshes) = (Vec::from([0..batch.len()]), 0);
+        let (mut ranges, mut refreshes) = (Vec::from_iter(Some(0..batch.len())), 0);
         while let Some(range) = ranges.pop() {
             let part = &mut batch[range.clone()];
             let Some(operation) = operation_of(part)? else {
