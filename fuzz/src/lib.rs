@@ -15,6 +15,7 @@ use self::budget::{Allowance, Budget};
 mod archives;
 mod budget;
 mod costs;
+mod documents;
 mod fixture;
 mod frames;
 mod input;
@@ -24,9 +25,10 @@ mod pgoutput;
 mod proofs;
 mod rows;
 mod rules;
+mod sheets;
 
 /// All fuzz targets. Each has a program of the same name in `fuzz/fuzz_targets/`.
-pub const TARGETS: [&Target; 9] = [
+pub const TARGETS: [&Target; 11] = [
     &OPERATIONS,
     &COSTS,
     &PROOFS,
@@ -36,10 +38,13 @@ pub const TARGETS: [&Target; 9] = [
     &PGOUTPUT,
     &JSONB,
     &RULES,
+    &SHEETS,
+    &DOCUMENTS,
 ];
 
 pub use self::archives::ARCHIVES;
 pub use self::costs::{COSTS, costs_report};
+pub use self::documents::DOCUMENTS;
 pub use self::frames::FRAMES;
 pub use self::jsonb::JSONB;
 pub use self::operations::OPERATIONS;
@@ -47,6 +52,7 @@ pub use self::pgoutput::PGOUTPUT;
 pub use self::proofs::PROOFS;
 pub use self::rows::ROWS;
 pub use self::rules::RULES;
+pub use self::sheets::SHEETS;
 
 /// A fuzz target.
 pub struct Target {

@@ -1,0 +1,86 @@
+//! Fuzzes the reader of imported files, and checks that a value survives an export and an import.
+
+use std::io::Cursor;
+
+use consortium_sheets::{Fields, HEADINGS, Locale, Options, Reader, Writer, is_same_value};
+
+use crate::budget::{Budget, Cost};
+use crate::{Run, Target};
+
+/// The fuzz target that reads its input as a CSV or JSON Lines file, and exports it as a value.
+pub const SHEETS: Target = Target {
+    name: "sheets",
+    budget: Budget {
+        // The search for the header creates a parser, with its buffers, for each separator.
+        fixed: Cost {
+            peak_bytes: 512 << 10,
+            allocated_bytes: 2 << 20,
+            time_ns: 200_000_000,
+        },
+        // A cell of two bytes can repeat a long name, and a value is parsed once for each level.
+        per_byte: Cost {
+            peak_bytes: 1024,
+            allocated_bytes: 16 << 10,
+            time_ns: 200_000,
+        },
+    },
+    seeds,
+    body,
+};
+
+fn options() -> Options {
+    Options {
+        key_column: "key".into(),
+        ..Options::default()
+    }
+}
+
+fn body(input: &[u8]) -> Run {
+    check_export(input);
+    let Ok(reader) = Reader::open(Cursor::new(input), options()) else {
+        return Run::accepted_if(false);
+    };
+    let mut last_line = 0;
+    for entry in reader.flatten() {
+        assert!(entry.line > last_line, "rows must have ascending lines");
+        assert!(!entry.key.is_empty());
+        last_line = entry.line;
+    }
+    Run::accepted_if(last_line > 0)
+}
+
+fn check_export(value: &[u8]) {
+    let (mut fields, mut writer) = (
+        Fields::default(),
+        Writer::new(Locale::SEMICOLONS, |_| false),
+    );
+    fields.learn(value);
+    HEADINGS.iter().for_each(|it| writer.cell(it.as_bytes()));
+    fields.write_headings(&mut writer);
+    writer.end_row();
+    for cell in ["k", "1", "1", "", "", "", "present"] {
+        writer.cell(cell.as_bytes());
+    }
+    fields.write(value, &mut writer);
+    writer.end_row();
+    let reader = Reader::open(Cursor::new(writer.take()), options());
+    match reader.expect("an export must be readable").next() {
+        Some(Ok(entry)) => assert!(is_same_value(&entry.value, value), "{entry:?}"),
+        Some(Err(error)) => {
+            let is_incomplete = matches!(*error.problem, consortium_sheets::Problem::Incomplete);
+            assert!(is_incomplete, "{error}");
+        }
+        None => panic!("the exported row was lost"),
+    }
+}
+
+fn seeds() -> Vec<Vec<u8>> {
+    let files: [&[u8]; 5] = [
+        b"key,amount,due,paid\n007,\"1,250.50\",3/14/2026,TRUE\n8,1.5E-3,14 Mar 2026,false\n",
+        b"Title\r\n\r\nKey;Name;Sum\r\n1;\"M\xfcller\r\nand S\xf6hne\";1.250,5\r\n",
+        b"\xff\xfek\0e\0y\0\n\x001\0",
+        br#"{"key": 1, "a": [1.50, {"b": null}], "c": "=1;'2", "d": -0.5, "e": true}"#,
+        b"key,state,value,value.a\nk,present,,json:[1]\nl,present,hex:ff,\n",
+    ];
+    files.map(<[u8]>::to_vec).into()
+}
