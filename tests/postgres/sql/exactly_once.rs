@@ -90,9 +90,7 @@ fn a_lie_about_a_rejection_cannot_make_the_outcome_false() {
     rig.cli("space create _private/bob/s/ --writers bob --readers bob/erp");
     member.withhold("_private/bob/s/1", 410, "expired");
     rig.local("SELECT ledger.put('late', '_private/bob/s/1', '1')");
-    let kept = consortium_testing::until("the request", || {
-        Some(member.kept()).filter(|it| it.windows(8).any(|it| it == b"_private"))
-    });
+    let kept = member.kept();
     rig.kill("apply");
     member.release(&kept);
     rig.cli("space change _private/bob/s/ --new-epoch");
@@ -103,6 +101,19 @@ fn a_lie_about_a_rejection_cannot_make_the_outcome_false() {
         "late|executed|\nlie|rejected|invalid\nnext|executed|",
     );
     assert_eq!(rig.versions("_private/bob/s/1"), 1);
+
+    // This attempt arrives after its epoch has ended, so the request is encrypted again.
+    member.withhold("_private/bob/s/2", 410, "expired");
+    rig.outbox_through(&member, "erp");
+    rig.local("SELECT ledger.put('stale', '_private/bob/s/2', '2')");
+    let kept = member.kept();
+    rig.kill("apply");
+    rig.cli("space change _private/bob/s/ --new-epoch");
+    member.release(&kept);
+    rig.outbox(&["--key=erp"]);
+    assert_says(&rig.settled(), "stale|executed|");
+    let attempt = rig.local("SELECT attempt FROM consortium.requests WHERE id = 'stale'");
+    assert_eq!((&attempt[..], rig.versions("_private/bob/s/2")), ("1", 1));
 }
 
 #[test]

@@ -54,7 +54,10 @@ impl Withholder {
     /// Keeps the submissions that contain `text`, and claims that they fail with `code`.
     pub(super) fn withhold(&self, text: &'static str, status: u16, code: &'static str) {
         let problem = Problem::new(status, code, "the member lies", "ignore it");
-        self.shared.lies().rule = Some((text, problem));
+        *self.shared.lies() = Lies {
+            rule: Some((text, problem)),
+            kept: Vec::new(),
+        };
     }
 
     /// Waits until a submission has been kept, and returns it.

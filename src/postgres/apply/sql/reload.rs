@@ -124,14 +124,12 @@ impl Reload<'_> {
 impl Merge<'_> {
     async fn run(mut self, listing: &mut Listing<'_>) -> Result<(), Halt> {
         let (report, mut done) = (self.reload.plan.report, 0);
-        report.begin("fill", 0);
         while let Some(page) = listing.take() {
             done += page.entries.len() as u64;
             let closed = listing.closed.clone();
             try_join(self.page(page.entries, &closed), listing.advance(page.rest)).await?;
             report.advance(done);
         }
-        report.end();
         self.sweep.finish();
         self.delete_strays(&[], &listing.closed).await?;
         self.want_all(&listing.closed).await

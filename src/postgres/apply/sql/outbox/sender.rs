@@ -212,11 +212,10 @@ impl<'a> Sender<'a> {
         self.is_fresh = false;
         let mut group = Group::default();
         for request in requests {
-            let (operation, reads_state) = self.prepare(request).await?;
-            if reads_state && is_waiting {
+            let Some(operation) = self.prepare(request, is_waiting).await? else {
                 let next = self.submit(group).await?;
                 return Ok(next.unwrap_or(Next::Events));
-            }
+            };
             let keys = private_keys(&operation);
             let bytes = TRANSACTION_BYTES + operation.len();
             let is_suspect = |name: i64| self.suspects.contains_key(&name);
@@ -242,11 +241,16 @@ impl<'a> Sender<'a> {
         Ok(self.submit(group).await?.unwrap_or(Next::Nothing))
     }
 
-    /// Returns the bytes to sign, and whether they depend on a value that was read from the ledger.
-    async fn prepare(&mut self, request: &Request) -> Result<(Bytes, bool), Halt> {
+    /// Returns the bytes to sign, or `None` if they depend on earlier requests, which `is_waiting`
+    /// says are not settled.
+    async fn prepare(
+        &mut self,
+        request: &Request,
+        is_waiting: bool,
+    ) -> Result<Option<Bytes>, Halt> {
         let mut refusal = self.suspects.get(&request.name()).cloned().flatten();
         while refusal.is_none() {
-            match self.try_to_prepare(request).await {
+            match self.try_to_prepare(request, is_waiting).await {
                 Ok(prepared) => return Ok(prepared),
                 Err(Unsent::Failed(halt)) => return Err(halt),
                 Err(Unsent::Refused(why)) if self.is_fresh => refusal = Some(why),
@@ -263,18 +267,26 @@ impl<'a> Sender<'a> {
             (&message as _, Type::TEXT),
         ];
         self.client.execute_typed(note, &values).await?;
-        Ok((empty_operation(), false))
+        Ok(Some(empty_operation()))
     }
 
-    async fn try_to_prepare(&self, request: &Request) -> Result<(Bytes, bool), Unsent> {
+    async fn try_to_prepare(
+        &self,
+        request: &Request,
+        is_waiting: bool,
+    ) -> Result<Option<Bytes>, Unsent> {
         let plain = request.operation(&self.plan.ledger, self.keyring, self.floor);
         let plain = plain.await?;
-        let prepared = self.keyring.prepare(plain.clone(), &request.seed).await?;
+        let prepared = self.keyring.prepare(plain.clone(), &request.seed).await;
         // The client itself compares a value that the members cannot see.
         let compares = |(_, it): &(Bytes, Condition)| matches!(it, Condition::Value(_));
-        let reads_state =
-            prepared != plain && transaction_of(&plain).conditions.iter().any(compares);
-        Ok((prepared, reads_state))
+        if is_waiting
+            && prepared.as_ref() != Ok(&plain)
+            && transaction_of(&plain).conditions.iter().any(compares)
+        {
+            return Ok(None);
+        }
+        Ok(Some(prepared?))
     }
 
     /// Makes later reads show a state from after the current requests were committed.
