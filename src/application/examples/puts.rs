@@ -7,8 +7,9 @@
 //! The program fills a state with `keys` keys, and then measures `puts` puts in blocks of `block`.
 //! `order` is `new` for random new keys, `old` for random existing keys, or `sorted`. With `rows`,
 //! each operation is a transaction with that many puts. `cache=MIB` gives `records` a store and a
-//! cache of that size, and saves the state after every `save` blocks. `load=1` also times loading
-//! the state from its entries. The printed root must be the same in every release.
+//! cache of that size, and saves the state after every `save` blocks. `removed=1` first removes a
+//! key, after which format 4 looks up each new one. `load=1` also times loading the state from its
+//! entries. The printed root must be the same in every release.
 //!
 //! To count instructions, run it under `valgrind --tool=callgrind` with the option
 //! `--toggle-collect='*execute_counted*'`.
@@ -61,6 +62,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         puts_per_block: number("block", 1000)? as usize,
         puts_per_operation: number("rows", 1)? as usize,
         format: number("format", 4)?.try_into()?,
+        has_removed_key: number("removed", 0)? > 0,
         cache_bytes: Some((number("cache", 0)? as usize) << 20).filter(|bytes| *bytes > 0),
         blocks_per_save: number("save", 20)?,
     };

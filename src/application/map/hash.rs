@@ -25,7 +25,7 @@ pub(super) const BRANCH_BYTES: usize = 2 + 2 * 32;
 
 /// Keys and values are copied behind their tags and hashed in groups of about this size, which fits
 /// in the processor's cache.
-const TAGGED_BYTES_MAX: usize = 32 << 10;
+const TAGGED_BYTES_MAX: usize = 16 << 10;
 
 fn hash(kind: u8, bytes: &[u8]) -> Digest {
     let mut hasher = Hasher::new(Domain::Map);

@@ -4,6 +4,7 @@
 //! independent and can share vector lanes.
 
 use consortium_crypto::{Digest, Domain};
+use smallvec::SmallVec;
 
 use super::bucket::{ENTRIES_MAX, Entry};
 use super::hash::{BRANCH, BRANCH_BYTES, LEAF, LEAF_BYTES, first_difference};
@@ -140,8 +141,9 @@ impl Hashes {
         for (level, indexes) in self.levels.iter().enumerate() {
             let length = if level == 0 { LEAF_BYTES } else { BRANCH_BYTES };
             let input = |index: &u32| &self.jobs[*index as usize].input[..length];
-            let inputs: Vec<&[u8]> = indexes.iter().map(input).collect();
-            for (index, hash) in indexes.iter().zip(Digest::of_many(Domain::Map, &inputs)) {
+            let inputs = indexes.iter().map(input);
+            let hashes = Digest::of_many(Domain::Map, &SmallVec::<[_; 256]>::from_iter(inputs));
+            for (index, hash) in indexes.iter().zip(hashes) {
                 let Job { parent, side, .. } = self.jobs[*index as usize];
                 match self.jobs.get_mut(parent as usize) {
                     Some(parent) => parent.input[2..].as_chunks_mut().0[usize::from(side)] = hash.0,

@@ -37,6 +37,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use consortium_crypto::{Digest, Domain, Hasher};
+use consortium_lanes::Region;
 use serde_json::Value;
 
 use self::dispatch::dry_run::Derived;
@@ -85,6 +86,7 @@ pub use self::queries::{catalog, closed, envelopes, wanted};
 use self::state::counters::{Counters, Tally};
 pub use self::state::draft::ROWS_BYTES_MAX;
 use self::state::draft::{Draft, State};
+use self::state::lookahead::Lookahead;
 use self::state::removals::Removals;
 #[doc(hidden)]
 pub use self::state::saved::Image;
@@ -117,8 +119,8 @@ const EXPIRY_WORK: u64 = 16 << 20;
 const EXPIRY_WORK_PER_OPERATION: u64 = 8 << 10;
 const EXPIRY_WORK_MAX: u64 = 64 << 20;
 
-/// The number of operations whose rows are fetched together before they execute.
-const PREFETCHED_OPERATIONS: usize = 32;
+/// How much of the next operation is loaded into the processor's cache while one executes.
+const PREFETCHED_BYTES: usize = 1024;
 
 /// The `records` application.
 #[derive(Debug)]
@@ -295,15 +297,12 @@ impl Application for Records {
             removals,
             ..
         } = self;
-        let (mut returned, mut pages) = (BTreeMap::new(), Vec::new());
+        let mut returned = BTreeMap::new();
+        draft.ahead = Lookahead::of_block(block.operations);
         let results = block.operations.iter().enumerate().map(|(index, bytes)| {
-            if index.is_multiple_of(PREFETCHED_OPERATIONS) {
-                let next = block.operations[index..].iter().take(PREFETCHED_OPERATIONS);
-                let key = |bytes| kv::Operation::from_bytes(bytes).ok()?.key();
-                pages = draft.prefetch(next.map(|bytes| key(bytes).unwrap_or_default()));
-            }
-            if let Some(page) = pages.get(index % PREFETCHED_OPERATIONS + 1) {
-                page.prefetch();
+            draft.ahead.begin_operation(index);
+            if let Some(next) = block.operations.get(index + 1) {
+                Region::of(*next).first(PREFETCHED_BYTES).prefetch();
             }
             let signer = signers.of(index);
             let step = Step {
@@ -321,6 +320,7 @@ impl Application for Records {
             step.run(bytes)
         });
         let results = results.collect();
+        draft.ahead = Lookahead::default();
         let remover = Remover {
             draft,
             spaces,

@@ -16,6 +16,7 @@ mod ruled;
 mod saved;
 mod state;
 mod transcripts;
+mod workload;
 
 use std::collections::BTreeSet;
 
@@ -26,6 +27,7 @@ use serde_json::json;
 use super::super::Signer;
 use super::super::tree::tests::Counted;
 use super::*;
+use crate::{PageAddress, Stored};
 
 const SECOND: u64 = 1_000_000;
 /// The signers that have a name before they first sign.

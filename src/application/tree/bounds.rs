@@ -34,15 +34,18 @@ impl Bounds {
             .zip(last)
             .map_or(0, |(low, high)| shared_bytes(low, high));
         let mut end = HEADER_BYTES + lows.len() * SLOT_BYTES;
-        let mut bytes = Vec::with_capacity(end + lows.clone().map(<[u8]>::len).sum::<usize>());
-        bytes.extend_from_slice([number(lows.len()), number(shared)].as_flattened());
-        for low in lows.clone() {
+        let length = end + lows.clone().map(<[u8]>::len).sum::<usize>();
+        let mut packed = Arc::<[u8]>::from_iter(std::iter::repeat_n(0, length));
+        let bytes = Arc::get_mut(&mut packed).expect("new bounds must not be shared");
+        bytes[..HEADER_BYTES].copy_from_slice([number(lows.len()), number(shared)].as_flattened());
+        for (index, low) in lows.enumerate() {
+            bytes[end..][..low.len()].copy_from_slice(low);
             end += low.len();
-            bytes.extend_from_slice(&head(low.get(shared..).unwrap_or_default()).to_le_bytes());
-            bytes.extend_from_slice(&number(end));
+            let slot = &mut bytes[HEADER_BYTES + index * SLOT_BYTES..][..SLOT_BYTES];
+            slot[..8].copy_from_slice(&head(low.get(shared..).unwrap_or_default()).to_le_bytes());
+            slot[8..].copy_from_slice(&number(end));
         }
-        lows.for_each(|low| bytes.extend_from_slice(low));
-        Self(bytes.into())
+        Self(packed)
     }
 
     pub(super) fn bytes(&self) -> &[u8] {
@@ -62,6 +65,7 @@ impl Bounds {
         u32::from_le_bytes(*bytes.expect("a number must lie within the bounds")) as usize
     }
 
+    #[inline]
     fn len(&self) -> usize {
         self.number(0)
     }

@@ -4,129 +4,173 @@
 //! A leaf that is replaced soon is therefore never written to disk. If there is no store or it is
 //! full, all leaves stay in memory. Readers of the tree see no difference. A leaf that an edit has
 //! replaced leaves memory as soon as it is stored, because only earlier versions contain it.
+//!
+//! The executor only chooses the pages to evict. The store can write them on another thread.
 
-use std::collections::VecDeque;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
+use consortium_crypto::Digest;
 
 use super::super::Store;
 use super::leaf::Leaf;
+use super::page::NewPage;
+use super::slots::{Frame, Slots, memory_bytes};
 
-/// The approximate total size of the leaves that stay in memory. Tests use a small size, so that
-/// their few leaves are evicted too.
+/// The approximate total size of the leaves that stay in memory, unless the store asks for another.
+/// Tests use a small size, so that their few leaves are evicted too.
 const MEMORY_BYTES: usize = if cfg!(test) { 16 << 10 } else { 128 << 20 };
-/// Dropped and retired leaves are subtracted from the total this many times while the cache is
-/// filled once.
-const SWEEPS: usize = 8;
-/// One eviction frees the cache's size divided by this number.
-const EVICTED_PARTS: usize = 512;
-/// The memory that a leaf and its place in the queue take in addition to its rows.
-const LEAF_OVERHEAD_BYTES: usize = 160;
+/// The size of one eviction. It makes a write worth its system call, but does not delay the log.
+const EVICTED_BYTES_MAX: usize = 256 << 10;
+/// One eviction frees at most the cache's size divided by this number.
+const EVICTED_PARTS: usize = 64;
+/// After the store has failed, the cache's size divided by this number is admitted before the next
+/// attempt.
+const RETRY_PARTS: usize = 8;
+
+/// What the cache shares with the evictions that are in progress.
+#[derive(Debug, Default)]
+struct Evictions {
+    /// The size of the pages that will leave memory once they are written.
+    pending_bytes: AtomicUsize,
+    /// The size of the pages that must be admitted before the next eviction.
+    pause_bytes: AtomicUsize,
+}
 
 /// Tracks the in-memory leaves of a tree and its clones.
+///
+/// A cache without a store never loads or unloads a page of an existing leaf. It can therefore edit
+/// a temporary copy of a tree without disturbing the original's cache.
 #[derive(Debug, Default)]
 pub(crate) struct Cache {
     store: Option<Arc<dyn Store>>,
-    /// The size that the store has asked for in place of [`MEMORY_BYTES`].
-    bytes_max: Option<usize>,
-    /// The leaves with their sizes, oldest first. Some may already have been dropped.
-    leaves: VecDeque<(Weak<Leaf>, usize)>,
-    /// The total of the sizes in `leaves`.
-    held: usize,
-    /// The size of the leaves admitted since the last sweep.
-    admitted: usize,
-    /// Whether the store has failed since the last sweep.
-    has_failed: bool,
+    bytes_max: usize,
+    slots: Slots,
+    evictions: Arc<Evictions>,
 }
 
 impl Cache {
     /// Creates a cache that evicts leaves to `store`.
     pub(crate) fn new(store: Arc<dyn Store>) -> Self {
         Self {
-            bytes_max: store.cache_bytes(),
+            bytes_max: store.cache_bytes().unwrap_or(MEMORY_BYTES),
             store: Some(store),
             ..Self::default()
         }
     }
 
-    /// Creates a cache for a temporary copy of a tree. It counts as full, so that reading through
-    /// it leaves no page in memory that the original's cache does not know about.
-    pub(crate) fn full() -> Self {
-        Self {
-            held: MEMORY_BYTES + 1,
-            ..Self::default()
-        }
+    #[cfg(test)]
+    pub(super) fn held_bytes(&self) -> usize {
+        self.slots.held_bytes()
     }
 
-    fn bytes_max(&self) -> usize {
-        self.bytes_max.unwrap_or(MEMORY_BYTES)
+    /// Returns an empty page with room for exactly `row_bytes` bytes of rows.
+    pub(super) fn page(&self, row_bytes: usize) -> NewPage {
+        NewPage::new(self.slots.buffer(1 + row_bytes), row_bytes)
+    }
+
+    /// Creates a leaf from a complete page and its hash.
+    pub(super) fn leaf(&mut self, page: NewPage, hash: Digest) -> Arc<Leaf> {
+        let leaf = Arc::new(Leaf::describing(page.bytes(), hash));
+        if leaf.bytes == 0 {
+            // Evicting an empty page would free next to nothing, and take a block of the store.
+            leaf.keep(Frame::untracked(Bytes::copy_from_slice(page.bytes())));
+        } else {
+            self.admit(&leaf, page.into_buffer());
+        }
+        leaf
+    }
+
+    /// Creates a leaf from runs of encoded rows. `NewLeaves` is faster for many leaves.
+    pub(super) fn leaf_of(&mut self, runs: &[&[u8]]) -> Arc<Leaf> {
+        let mut page = self.page(runs.iter().map(|run| run.len()).sum());
+        runs.iter().for_each(|run| page.append(run));
+        let hash = page.hash();
+        self.leaf(page, hash)
     }
 
     /// Returns the body of a row in a leaf that is probably about to change. The page stays in
     /// memory unless it is oversized, so that the change does not read it again.
     pub(super) fn load(&mut self, leaf: &Arc<Leaf>, key: &[u8]) -> Option<Bytes> {
-        if let Some(page) = &*leaf.in_memory() {
-            return page.get(key);
+        if let Some(body) = leaf.get_in_memory(key) {
+            return body;
         }
         let page = leaf.page();
+        let length = page.bytes().len();
+        assert_eq!(
+            length,
+            leaf.page_bytes(),
+            "a page must have its leaf's size"
+        );
         let body = page.get(key);
         // If the store is full, nothing can be evicted, and reads must not fill the memory.
-        if leaf.long_key().is_none() && self.held <= self.bytes_max() {
-            *leaf.in_memory() = Some(page);
-            self.admit(leaf);
+        let has_room = self.store.is_some() && self.excess_bytes(self.slots.held_bytes()) == 0;
+        if leaf.long_key().is_none() && has_room {
+            self.admit(leaf, page.into_bytes());
         }
         body
     }
 
-    /// Tracks a leaf whose page has come into memory, and evicts older leaves if necessary.
-    pub(super) fn admit(&mut self, leaf: &Arc<Leaf>) {
-        if self.store.is_none() {
-            return;
-        }
-        let bytes = leaf.bytes as usize + LEAF_OVERHEAD_BYTES;
-        self.leaves.push_back((Arc::downgrade(leaf), bytes));
-        self.held += bytes;
-        self.admitted += bytes;
-        if self.admitted > self.bytes_max() / SWEEPS {
-            let is_held = |leaf: &Weak<Leaf>| leaf.upgrade().is_some_and(|it| !it.is_retired());
-            self.leaves.retain(|(leaf, _)| is_held(leaf));
-            self.held = self.leaves.iter().map(|(_, bytes)| bytes).sum();
-            (self.admitted, self.has_failed) = (0, false);
-        }
-        if self.held > self.bytes_max() && !self.has_failed {
-            self.evict();
-        }
-    }
-
-    /// Tells the cache that an edit has replaced `leaf`. A cache without a store does nothing,
-    /// because it may belong to a temporary copy of the tree.
+    /// Tells the cache that an edit has replaced `leaf`.
     pub(super) fn retire(&self, leaf: &Leaf) {
         if self.store.is_some() {
             leaf.retire();
         }
     }
 
-    fn evict(&mut self) {
-        let Some(store) = &self.store else { return };
-        let (mut held, mut count, mut evicted) = (self.held, 0, Vec::new());
-        while let Some((leaf, bytes)) = self.leaves.get(count)
-            && held > self.bytes_max() - self.bytes_max() / EVICTED_PARTS
+    /// Puts the page of `leaf` into memory, and evicts older leaves if necessary.
+    fn admit(&mut self, leaf: &Arc<Leaf>, buffer: Bytes) {
+        let (frame, held_bytes) = self.slots.occupy(leaf, buffer);
+        leaf.keep(frame);
+        let shorten = |bytes: usize| (bytes > 0).then(|| bytes.saturating_sub(memory_bytes(leaf)));
+        let pause = &self.evictions.pause_bytes;
+        // The update fails if there is no pause to shorten.
+        if pause
+            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, shorten)
+            .is_err()
+            && let Some(store) = &self.store
+            && self.excess_bytes(held_bytes) > 0
         {
-            evicted.extend(leaf.upgrade());
-            (held, count) = (held - bytes, count + 1);
+            while self.evict(store) && self.excess_bytes(self.slots.held_bytes()) > 0 {}
         }
-        if let Err(error) = Leaf::store_all(evicted.iter().map(|leaf| &**leaf), &**store) {
-            tracing::warn!(
-                %error,
-                held = self.held,
-                "cannot move records to disk, so they stay in memory"
-            );
-            self.has_failed = true;
-            return;
+    }
+
+    /// Returns by how much the cache is too large, apart from the pages that are being written.
+    fn excess_bytes(&self, held_bytes: usize) -> usize {
+        let pending_bytes = self.evictions.pending_bytes.load(Ordering::Relaxed);
+        held_bytes.saturating_sub(self.bytes_max.saturating_add(pending_bytes))
+    }
+
+    /// Evicts a few pages. Returns false if there is none, or if the store has failed.
+    fn evict(&self, store: &Arc<dyn Store>) -> bool {
+        let bytes = (self.bytes_max / EVICTED_PARTS).clamp(1, EVICTED_BYTES_MAX);
+        let mut leaves = self.slots.oldest(bytes);
+        if leaves.is_empty() {
+            return false;
         }
-        evicted.iter().for_each(|leaf| leaf.unload());
-        self.leaves.drain(..count);
-        self.held = held;
+        leaves.retain(|leaf| !leaf.unload());
+        if !leaves.is_empty() {
+            store.offload(self.write_job(leaves, Arc::clone(store)));
+        }
+        self.evictions.pause_bytes.load(Ordering::Relaxed) == 0
+    }
+
+    /// Returns the job that stores `leaves` and removes their pages from memory.
+    fn write_job(&self, leaves: Vec<Arc<Leaf>>, store: Arc<dyn Store>) -> Box<dyn FnOnce() + Send> {
+        let bytes: usize = leaves.iter().map(|leaf| memory_bytes(leaf)).sum();
+        let (evictions, pause_bytes) = (Arc::clone(&self.evictions), self.bytes_max / RETRY_PARTS);
+        evictions.pending_bytes.fetch_add(bytes, Ordering::Relaxed);
+        Box::new(move || {
+            if let Err(error) = Leaf::store_all(leaves.iter().map(|leaf| &**leaf), &*store) {
+                tracing::warn!(%error, "cannot move records to disk, so they stay in memory");
+                let pause = &evictions.pause_bytes;
+                pause.store(pause_bytes.max(1), Ordering::Relaxed);
+            }
+            for leaf in leaves {
+                leaf.unload();
+            }
+            evictions.pending_bytes.fetch_sub(bytes, Ordering::Relaxed);
+        })
     }
 }

@@ -4,23 +4,27 @@
 //! the rules for splitting and merging must not change. Rows stay encoded throughout: the unchanged
 //! rows between two edits are copied as one run.
 //!
+//! The tree is rewritten one level at a time, starting with the leaves. A node's children therefore
+//! have their hashes when it is built, and each of them is fetched from memory only once.
+//!
 //! Invariants:
 //! - Untouched subtrees are shared with the old tree.
 //! - A leaf has at most [`LEAF_BYTES_MAX`] bytes of rows, or a single row.
 //! - An inner page has at most [`CHILDREN_MAX`] children, and an inner root has at least two.
 
-use std::borrow::Cow;
+use std::ops::Range;
 
 use bytes::Bytes;
+use smallvec::SmallVec;
 
 use super::super::Change;
 use super::bounds::{Bounds, shared_bytes};
 use super::cache::Cache;
 use super::fence;
 use super::node::{Inner, Node};
-use super::page::{Page, row_bytes, rows_in, write_row};
-use super::route::{Route, Visit};
-use super::unhashed::Unhashed;
+use super::page::{encode_row, row_bytes, rows_in};
+use super::route::{Position, Visit, announce, route};
+use super::unhashed::{NewLeaves, NewParents};
 
 /// The maximum size of a leaf's rows. Together with the kind byte, they fill a 4 KiB page.
 pub(crate) const LEAF_BYTES_MAX: usize = 4095;
@@ -31,6 +35,9 @@ pub(super) const CHILDREN_MAX: usize = 16;
 const LEAF_BYTES_JOINED: u64 = 2048;
 const CHILDREN_JOINED: usize = 8;
 
+/// How many steps ahead an inner node is prefetched. Its children follow half as far ahead.
+const STEPS_AHEAD: usize = 4;
+
 /// Returns the root after applying `edits`, and appends the changed page boundaries to `fences`.
 pub(super) fn apply(
     root: &Node,
@@ -38,144 +45,228 @@ pub(super) fn apply(
     cache: &mut Cache,
     fences: &mut Vec<Change>,
 ) -> Node {
-    let mut route = Route::new(root, edits);
     // An empty batch must not even join the children of the root.
-    let Some(first) = route.next(root.level(), edits.len()) else {
+    if edits.is_empty() {
         return root.clone();
-    };
-    let mut editor = Editor {
-        route,
-        edits,
-        unhashed: Unhashed::new(cache),
-        fences,
-        stack: Vec::new(),
-        rows: Vec::new(),
-    };
-    editor.edit(&[], first);
-    while editor.stack.len() > 1 {
-        editor.cut_children(0);
     }
-    editor.unhashed.finish();
-    let mut root = editor.stack.remove(0).node;
+    let mut levels = route(root, edits);
+    let leaves = levels.pop().expect("a tree must have a level of leaves");
+    let mut rewritten = rewrite_leaves(&leaves, edits, cache, fences);
+    let mut editor = ParentEditor {
+        cache,
+        fences,
+        parents: NewParents::default(),
+        origins: Vec::new(),
+    };
+    while let Some(visits) = levels.pop() {
+        rewritten = editor.rewrite_level(&visits, rewritten);
+    }
+    while rewritten.len() > 1 {
+        let children = rewritten.iter().map(|new| new.placed(&[]));
+        editor.cut(Position::default(), &Vec::from_iter(children));
+        rewritten = editor.finish_level();
+    }
+    let mut root = rewritten.remove(0).node;
     while let [only] = root.below() {
         root = only.clone();
     }
     root
 }
 
-/// A node of the new tree with its lower bound, which is usually borrowed from the old tree.
-struct Placed<'a> {
-    low: Cow<'a, [u8]>,
+/// Where a new node belongs.
+struct Origin {
+    /// The position of the node that it replaces.
+    position: Position,
+    /// Its lower bound if it was split off, or `None` if it has the bound of the replaced node.
+    low: Option<Box<[u8]>>,
+}
+
+impl Origin {
+    /// Returns the origin of a node of `level`, and records its boundary if that is new.
+    fn new(position: Position, level: u8, low: Option<&[u8]>, fences: &mut Vec<Change>) -> Self {
+        fences.extend(low.map(|low| (fence(level, low), Some(Bytes::new()))));
+        let low = low.map(Box::from);
+        Self { position, low }
+    }
+}
+
+/// A new node that has no parent yet.
+struct Rewritten {
+    origin: Origin,
     node: Node,
 }
 
-struct Editor<'a, 'b> {
-    route: Route<'a>,
-    edits: &'b [Change],
-    unhashed: Unhashed<'b>,
-    fences: &'b mut Vec<Change>,
-    /// The nodes that have no parent yet, in key order. Those of the lowest level are on top.
-    stack: Vec<Placed<'a>>,
-    /// Temporary space for the encoded rows of one edited leaf.
-    rows: Vec<u8>,
+impl Rewritten {
+    fn all(origins: Vec<Origin>, nodes: Vec<Node>) -> Vec<Self> {
+        assert_eq!(origins.len(), nodes.len(), "each node must have an origin");
+        let both = origins.into_iter().zip(nodes);
+        both.map(|(origin, node)| Self { origin, node }).collect()
+    }
+
+    /// `replaced_low` is the lower bound of the node that this one replaces.
+    fn placed<'a>(&'a self, replaced_low: &'a [u8]) -> Placed<'a> {
+        let (low, node) = (self.origin.low.as_deref(), self.node.clone());
+        let low = low.unwrap_or(replaced_low);
+        Placed { low, node }
+    }
 }
 
-impl<'a> Editor<'a, '_> {
-    /// Applies the edits of `visit` to its node, and pushes the resulting nodes of the same level.
-    fn edit(&mut self, low: &'a [u8], visit: Visit<'a>) {
-        let inner = match visit.node {
-            Node::Inner(inner) => inner,
-            Node::Leaf(leaf) => {
-                let (edits, rows) = (&self.edits[visit.edits], &mut self.rows);
-                leaf.with_page(|page| merge_rows(page.row_bytes(), edits, rows));
-                self.unhashed.retire(leaf);
-                return self.cut_rows(low.into());
+/// A child of a new node, with its lower bound.
+struct Placed<'a> {
+    low: &'a [u8],
+    node: Node,
+}
+
+/// Applies `edits` to the leaves that they reach, and returns the resulting leaves in key order.
+fn rewrite_leaves(
+    visits: &[Visit<'_>],
+    edits: &[Change],
+    cache: &mut Cache,
+    fences: &mut Vec<Change>,
+) -> Vec<Rewritten> {
+    let pages = announce(visits);
+    // Some of the leaves will be split.
+    let count = visits.len() + visits.len() / 2;
+    let (mut leaves, mut origins) = (NewLeaves::new(cache, count), Vec::with_capacity(count));
+    let (mut merge, mut rows) = (Merge::default(), Vec::new());
+    for (step, visit) in visits.iter().enumerate() {
+        if let Some(next) = visits.get(step + 1) {
+            next.node.prefetch();
+            pages[step + 1].prefetch();
+        }
+        let leaf = visit
+            .node
+            .as_leaf()
+            .expect("an edited page must be present");
+        let edits = &edits[visit.edits.clone()];
+        // Rows that fit in one leaf are copied straight into its page.
+        let page = leaf.with_rows(|old| {
+            let bytes = merge.plan(old, edits);
+            let mut page = (bytes <= LEAF_BYTES_MAX).then(|| leaves.cache.page(bytes));
+            rows.clear();
+            match &mut page {
+                Some(page) => merge.write(old, edits, |part| page.append(part)),
+                None => merge.write(old, edits, |part| rows.extend_from_slice(part)),
             }
-            Node::Dropped(_) | Node::Missing => unreachable!("an edited page must be present"),
-        };
-        let (start, mut is_split, mut next) = (self.stack.len(), false, 0);
-        while let Some(child) = self.route.next(inner.level - 1, visit.edits.end) {
-            self.keep(inner, next..child.index);
-            next = child.index + 1;
-            let before = self.stack.len();
-            self.edit(inner.bounds.get(child.index), child);
-            is_split |= self.stack.len() > before + 1;
+            page
+        });
+        leaves.cache.retire(leaf);
+        origins.push(Origin::new(visit.position, 0, None, fences));
+        if let Some(page) = page {
+            leaves.add(page);
+            continue;
         }
-        self.keep(inner, next..inner.below.len());
-        self.join(start);
-        let count = self.stack.len() - start;
-        if is_split || count != inner.below.len() || count > CHILDREN_MAX {
-            return self.cut_children(start);
+        let mut rest = &rows[..];
+        while let (bytes, Some(separator)) = first_leaf(rest) {
+            leaves.add_rows(&rest[..bytes]);
+            origins.push(Origin::new(visit.position, 0, Some(separator), fences));
+            rest = &rest[bytes..];
         }
-        let below = self.stack.drain(start..).map(|child| child.node);
-        let node = Inner::unhashed(inner.bounds.clone(), below.collect());
-        let (low, node) = (inner.bounds.get(0).into(), self.unhashed.inner(node));
-        self.stack.push(Placed { low, node });
+        leaves.add_rows(rest);
     }
+    Rewritten::all(origins, leaves.finish())
+}
 
-    /// Pushes children of `inner` that no edit reaches.
-    fn keep(&mut self, inner: &'a Inner, indexes: std::ops::Range<usize>) {
-        self.stack.extend(indexes.map(|index| Placed {
-            low: inner.bounds.get(index).into(),
-            node: inner.below[index].clone(),
-        }));
-    }
+/// Rewrites the inner levels.
+struct ParentEditor<'a> {
+    cache: &'a mut Cache,
+    fences: &'a mut Vec<Change>,
+    /// The new nodes of the current level, and the origin of each.
+    parents: NewParents,
+    origins: Vec<Origin>,
+}
 
-    /// Splits `self.rows` into leaves of about equal size. The first one starts at `low`.
-    fn cut_rows(&mut self, mut low: Cow<'a, [u8]>) {
-        let mut rest = &self.rows[..];
-        loop {
-            let (bytes, separator) = first_leaf(rest);
-            let node = self.unhashed.leaf(Page::of_rows(&[&rest[..bytes]]));
-            self.stack.push(Placed { low, node });
-            let Some(separator) = separator else {
-                return;
+impl ParentEditor<'_> {
+    /// Gives the nodes of `visits` their new `children`, and returns the resulting nodes.
+    fn rewrite_level(&mut self, visits: &[Visit<'_>], children: Vec<Rewritten>) -> Vec<Rewritten> {
+        let count = visits.len() + visits.len() / 8;
+        self.parents.reserve(count);
+        self.origins.reserve(count);
+        let parent = |child: &Rewritten| child.origin.position.parent;
+        for changed in children.chunk_by(|one, next| parent(one) == parent(next)) {
+            let step = parent(&changed[0]);
+            if let Some(later) = visits.get(step + STEPS_AHEAD) {
+                later.node.prefetch();
+            }
+            if let Some(Node::Inner(soon)) = visits.get(step + STEPS_AHEAD / 2).map(|it| it.node) {
+                soon.bounds.prefetch();
+                soon.below.iter().for_each(Node::prefetch_summary);
+            }
+            let Node::Inner(inner) = visits[step].node else {
+                unreachable!("a parent must be an inner node")
             };
-            self.fences.push((fence(0, separator), Some(Bytes::new())));
-            (low, rest) = (separator.to_vec().into(), &rest[bytes..]);
+            self.rewrite(visits[step].position, inner, changed);
+        }
+        self.finish_level()
+    }
+
+    fn finish_level(&mut self) -> Vec<Rewritten> {
+        Rewritten::all(std::mem::take(&mut self.origins), self.parents.take())
+    }
+
+    /// Adds the nodes that replace `inner`, some of whose children have `changed`.
+    fn rewrite(&mut self, position: Position, inner: &Inner, changed: &[Rewritten]) {
+        // Usually no child is split or joined, so that the new node can share the old bounds.
+        if inner.below.len() <= CHILDREN_MAX && changed.iter().all(|new| new.origin.low.is_none()) {
+            let mut children = SmallVec::<[&Node; CHILDREN_MAX]>::from_iter(&inner.below);
+            for new in changed {
+                children[new.origin.position.index] = &new.node;
+            }
+            if !children.windows(2).any(|two| fit_one([two[0], two[1]])) {
+                let below = children.into_iter().cloned().collect();
+                self.origins.push(Origin {
+                    position,
+                    low: None,
+                });
+                let bounds = inner.bounds.clone();
+                return self.parents.add(Inner::unhashed(bounds, below));
+            }
+        }
+        let (mut children, mut changed) = (Children::new(), changed.iter().peekable());
+        for (index, old) in inner.below.iter().enumerate() {
+            let (low, mut is_replaced) = (inner.bounds.get(index), false);
+            while let Some(new) = changed.next_if(|new| new.origin.position.index == index) {
+                self.push_or_join(&mut children, new.placed(low));
+                is_replaced = true;
+            }
+            if !is_replaced {
+                let node = old.clone();
+                self.push_or_join(&mut children, Placed { low, node });
+            }
+        }
+        self.cut(position, &children);
+    }
+
+    /// Appends `right` to `children`, or merges it into the last one if both are small or empty.
+    fn push_or_join<'a>(&mut self, children: &mut Children<'a>, right: Placed<'a>) {
+        match children.last_mut() {
+            Some(left) if fit_one([&left.node, &right.node]) => {
+                let key = fence(right.node.level(), right.low);
+                self.fences.push((key, None));
+                left.node = joined([&left.node, &right.node], self.cache);
+            }
+            Some(_) | None => children.push(right),
         }
     }
 
-    /// Replaces the nodes from `start` on the stack with parents of about equal size.
-    fn cut_children(&mut self, start: usize) {
-        let mut children = self.stack.split_off(start).into_iter();
+    /// Adds parents of about equal size for `children`.
+    fn cut(&mut self, position: Position, children: &[Placed<'_>]) {
         let count = children.len();
         let share = count.div_ceil(count.div_ceil(CHILDREN_MAX));
-        while let Some(first) = children.as_slice().first() {
-            let low = first.low.clone();
-            let lows = children.as_slice().iter().take(share);
-            let bounds = Bounds::new(lows.map(|child| &child.low[..]));
-            let below = children.by_ref().take(share).map(|child| child.node);
-            let node = self
-                .unhashed
-                .inner(Inner::unhashed(bounds, below.collect()));
-            if self.stack.len() > start {
-                let key = fence(node.level(), &low);
-                self.fences.push((key, Some(Bytes::new())));
-            }
-            self.stack.push(Placed { low, node });
+        for (index, children) in children.chunks(share).enumerate() {
+            let bounds = Bounds::new(children.iter().map(|child| child.low));
+            let below = children.iter().map(|child| child.node.clone());
+            let parent = Inner::unhashed(bounds, below.collect());
+            let low = (index > 0).then_some(children[0].low);
+            let origin = Origin::new(position, parent.level, low, self.fences);
+            self.origins.push(origin);
+            self.parents.add(parent);
         }
-    }
-
-    /// Merges small or empty neighbours among the nodes from `start`, from left to right.
-    fn join(&mut self, start: usize) {
-        let mut left = start;
-        for right in start + 1..self.stack.len() {
-            let both = [&self.stack[left].node, &self.stack[right].node];
-            if fit_one(both) {
-                let key = fence(both[0].level(), &self.stack[right].low);
-                self.fences.push((key, None));
-                self.stack[left].node = joined(both, &mut self.unhashed);
-            } else {
-                left += 1;
-                if left < right {
-                    self.stack.swap(left, right);
-                }
-            }
-        }
-        self.stack.truncate(left + 1);
     }
 }
+
+/// The children of a rewritten node, which can be too many for one page.
+type Children<'a> = SmallVec<[Placed<'a>; 2 * CHILDREN_MAX]>;
 
 fn fit_one([left, right]: [&Node; 2]) -> bool {
     if let [Node::Inner(left), Node::Inner(right)] = [left, right] {
@@ -189,15 +280,18 @@ fn fit_one([left, right]: [&Node; 2]) -> bool {
     one + other <= LEAF_BYTES_JOINED || one == 0 || other == 0
 }
 
-fn joined(both: [&Node; 2], unhashed: &mut Unhashed<'_>) -> Node {
-    if both[0].level() == 0 {
-        let [one, other] = both.map(Node::whole_page);
-        return unhashed.leaf(Page::of_rows(&[one.row_bytes(), other.row_bytes()]));
+fn joined(both: [&Node; 2], cache: &mut Cache) -> Node {
+    let [Node::Leaf(left), Node::Leaf(right)] = both else {
+        return Node::parent_of(&both.map(Node::children).concat());
+    };
+    // A leaf that is joined with an empty one keeps its page, which then need not be read.
+    if left.bytes == 0 || right.bytes == 0 {
+        return both[usize::from(left.bytes == 0)].clone();
     }
-    let children = both.map(Node::children).concat();
-    let bounds = Bounds::new(children.iter().map(|child| &child.low[..]));
-    let below = children.into_iter().map(|child| child.node);
-    unhashed.inner(Inner::unhashed(bounds, below.collect()))
+    let (one, other) = (left.page(), right.page());
+    cache.retire(left);
+    cache.retire(right);
+    Node::Leaf(cache.leaf_of(&[one.row_bytes(), other.row_bytes()]))
 }
 
 /// Returns the size of the first leaf that the encoded `rows` are split into. If more leaves
@@ -216,20 +310,39 @@ fn first_leaf(rows: &[u8]) -> (usize, Option<&[u8]>) {
     (rows.len(), None)
 }
 
-/// Fills `out` with the encoded rows `old` after applying `edits`.
-fn merge_rows(old: &[u8], edits: &[Change], out: &mut Vec<u8>) {
-    out.clear();
-    let (mut rows, mut start) = (rows_in(old).peekable(), 0);
-    for (key, body) in edits {
-        let mut end = start;
-        while let Some(row) = rows.next_if(|row| row.0 < &key[..]) {
-            end += row_bytes(row);
+/// Merges edits into the encoded rows of a leaf.
+#[derive(Default)]
+struct Merge {
+    /// The runs of old rows that are kept: one before each edit, and one after the last.
+    kept: Vec<Range<usize>>,
+}
+
+impl Merge {
+    /// Finds the places of `edits` in `old`, and returns the size of the resulting rows.
+    fn plan(&mut self, old: &[u8], edits: &[Change]) -> usize {
+        self.kept.clear();
+        let (mut rows, mut start, mut added) = (rows_in(old).peekable(), 0, 0);
+        for (key, body) in edits {
+            let mut end = start;
+            while let Some(row) = rows.next_if(|row| row.0 < &key[..]) {
+                end += row_bytes(row);
+            }
+            self.kept.push(start..end);
+            start = end + rows.next_if(|row| row.0 == &key[..]).map_or(0, row_bytes);
+            added += body.as_ref().map_or(0, |body| row_bytes((key, body)));
         }
-        out.extend_from_slice(&old[start..end]);
-        start = end + rows.next_if(|row| row.0 == &key[..]).map_or(0, row_bytes);
-        if let Some(body) = body {
-            write_row(key, body, out);
+        self.kept.push(start..old.len());
+        added + self.kept.iter().map(Range::len).sum::<usize>()
+    }
+
+    /// Passes the resulting rows to `append`. The other arguments must be those of the last plan.
+    fn write(&self, old: &[u8], edits: &[Change], mut append: impl FnMut(&[u8])) {
+        append(&old[self.kept[0].clone()]);
+        for ((key, body), kept) in edits.iter().zip(&self.kept[1..]) {
+            if let Some(body) = body {
+                encode_row(key, body, &mut append);
+            }
+            append(&old[kept.clone()]);
         }
     }
-    out.extend_from_slice(&old[start..]);
 }

@@ -14,7 +14,8 @@ use consortium_lanes::Region;
 
 use super::super::{Store, Stored};
 use super::edit::LEAF_BYTES_MAX;
-use super::page::Page;
+use super::page::{Page, body_in, rows_in};
+use super::slots::Frame;
 
 /// A leaf. The fields that are read when its parent is rewritten come first, so that they are next
 /// to the reference count in memory.
@@ -25,10 +26,9 @@ pub(super) struct Leaf {
     pub(super) bytes: u32,
     /// Whether only earlier versions of the tree contain the leaf.
     is_replaced: AtomicBool,
-    /// The page's hash, which `Unhashed` sets before the leaf is part of a tree.
-    pub(super) hash: OnceLock<Digest>,
+    pub(super) hash: Digest,
     long: Option<Box<Long>>,
-    page: Mutex<Option<Page>>,
+    frame: Mutex<Option<Frame>>,
     stored: OnceLock<Box<dyn Stored>>,
 }
 
@@ -52,23 +52,19 @@ impl AsRef<[u8]> for InUse {
 }
 
 impl Leaf {
-    /// Creates a leaf in memory.
+    /// Creates a leaf that stays in memory, because no cache knows about it.
     pub(super) fn new(page: Page) -> Arc<Self> {
-        let hash = page.hash();
-        let leaf = Self::unhashed(page);
-        leaf.hash.get_or_init(|| hash);
-        leaf
+        let leaf = Self::describing(page.bytes(), page.hash());
+        leaf.keep(Frame::untracked(page.into_bytes()));
+        Arc::new(leaf)
     }
 
-    /// Creates a leaf whose hash the caller will set.
-    pub(super) fn unhashed(page: Page) -> Arc<Self> {
-        let bytes = page.row_bytes().len();
-        let long_row = (bytes > LEAF_BYTES_MAX).then(|| page.rows().next());
+    /// Creates a leaf for `page`. The caller must pass the page itself to [`Leaf::keep`].
+    pub(super) fn describing(page: &[u8], hash: Digest) -> Self {
+        let rows = &page[1..];
+        let long_row = (rows.len() > LEAF_BYTES_MAX).then(|| rows_in(rows).next());
         let long_key = long_row.flatten().map(|(key, _)| key.into());
-        Arc::new(Self {
-            page: Mutex::new(Some(page)),
-            ..Self::without_page(bytes, long_key)
-        })
+        Self::without_page(hash, rows.len(), long_key)
     }
 
     /// Creates a leaf for a page that is already in the store, without reading it.
@@ -79,20 +75,19 @@ impl Leaf {
         handle: Box<dyn Stored>,
     ) -> Arc<Self> {
         Arc::new(Self {
-            hash: hash.into(),
             stored: handle.into(),
-            ..Self::without_page(bytes, long_key)
+            ..Self::without_page(hash, bytes, long_key)
         })
     }
 
-    fn without_page(bytes: usize, long_key: Option<Box<[u8]>>) -> Self {
+    fn without_page(hash: Digest, bytes: usize, long_key: Option<Box<[u8]>>) -> Self {
         let in_use = Mutex::default();
         Self {
             bytes: u32::try_from(bytes).expect("a page must be under 4 GiB"),
             is_replaced: AtomicBool::new(false),
-            hash: OnceLock::new(),
+            hash,
             long: long_key.map(|key| Box::new(Long { key, in_use })),
-            page: Mutex::new(None),
+            frame: Mutex::new(None),
             stored: OnceLock::new(),
         }
     }
@@ -133,32 +128,64 @@ impl Leaf {
         Ok(())
     }
 
-    /// Returns the page if it is in memory.
-    pub(super) fn in_memory(&self) -> MutexGuard<'_, Option<Page>> {
-        self.page.lock().unwrap_or_else(PoisonError::into_inner)
+    fn frame(&self) -> MutexGuard<'_, Option<Frame>> {
+        self.frame.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Returns the memory of the page, which is empty if the page is on disk or oversized.
-    pub(super) fn page_region(&self) -> Region {
-        let page = self.in_memory();
-        let page = page.as_ref().filter(|_| self.long.is_none());
-        page.map_or_else(Region::default, |page| Region::of(&page.bytes()[..]))
+    /// Puts the page into memory.
+    pub(super) fn keep(&self, frame: Frame) {
+        *self.frame() = Some(frame);
     }
 
-    /// Passes the page to `read`. Unlike [`Leaf::page`], this does not share a page in memory,
-    /// which would allocate its reference count.
-    pub(super) fn with_page<T>(&self, read: impl FnOnce(&Page) -> T) -> T {
-        if let Some(page) = &*self.in_memory() {
-            return read(page);
+    /// Returns the encoded rows in the leaf's own `frame`.
+    fn rows_in<'a>(&self, frame: &'a Frame) -> &'a [u8] {
+        &frame.buffer[1..self.page_bytes()]
+    }
+
+    /// Returns the memory of the page, or `None` if it is only on disk. The region of an oversized
+    /// page is empty, because it is too long to prefetch.
+    pub(super) fn page_region(&self) -> Option<Region> {
+        let bytes = self.long.as_ref().map_or(self.page_bytes(), |_| 0);
+        let frame = self.frame();
+        Some(Region::of(&frame.as_ref()?.buffer[..bytes]))
+    }
+
+    /// Tells the store that the page will soon be read.
+    pub(super) fn announce(&self) {
+        if let Some(handle) = self.handle() {
+            handle.announce();
         }
-        read(&self.page())
     }
 
-    /// Removes the page from memory if it has been stored.
-    pub(super) fn unload(&self) {
-        if self.handle().is_some() {
-            *self.in_memory() = None;
+    /// Passes the encoded rows to `read`, which must not use a leaf or admit one to the cache.
+    /// Unlike [`Leaf::page`], this does not share a page, which would allocate its reference count.
+    pub(super) fn with_rows<T>(&self, read: impl FnOnce(&[u8]) -> T) -> T {
+        if let Some(frame) = &*self.frame() {
+            return read(self.rows_in(frame));
         }
+        read(self.page().row_bytes())
+    }
+
+    /// Returns the body of the row with this `key`.
+    pub(super) fn get(&self, key: &[u8]) -> Option<Bytes> {
+        self.get_in_memory(key)
+            .unwrap_or_else(|| self.page().get(key))
+    }
+
+    /// Returns the result of [`Leaf::get`] if the page is in memory.
+    pub(super) fn get_in_memory(&self, key: &[u8]) -> Option<Option<Bytes>> {
+        let frame = self.frame();
+        let frame = frame.as_ref()?;
+        Some(body_in(self.rows_in(frame), key).map(|body| frame.buffer.slice_ref(body)))
+    }
+
+    /// Removes the page from memory if it has been stored, and returns whether it has.
+    pub(super) fn unload(&self) -> bool {
+        let is_stored = self.handle().is_some();
+        if is_stored {
+            *self.frame() = None;
+        }
+        is_stored
     }
 
     /// Notes that the newest tree no longer contains the leaf. Earlier versions can be kept for
@@ -169,17 +196,12 @@ impl Leaf {
         self.unload();
     }
 
-    /// Returns whether the leaf has been replaced and its page has left memory.
-    pub(super) fn is_retired(&self) -> bool {
-        self.is_replaced.load(Ordering::Relaxed) && self.in_memory().is_none()
-    }
-
     /// Returns the leaf's page. If the store cannot read it, this logs the reason and unwinds,
     /// because a member cannot continue without its state. A damaged disk is not a bug in the
     /// program, so no panic message is printed.
     pub(super) fn page(&self) -> Page {
-        if let Some(page) = self.in_memory().clone() {
-            return page;
+        if let Some(frame) = &*self.frame() {
+            return Page::trusted(frame.buffer.slice(..self.page_bytes()));
         }
         let bytes = self.read().unwrap_or_else(|error| {
             tracing::error!(%error, "cannot read stored records; check the disk");

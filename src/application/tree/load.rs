@@ -13,27 +13,25 @@ use consortium_crypto::Digest;
 
 use super::cache::Cache;
 use super::node::{Child, DROPPED, Node, PINNED, PageId};
-use super::page::{Page, write_row};
-use super::unhashed::Unhashed;
+use super::page::write_row;
+use super::unhashed::NewLeaves;
 use super::{FENCE, Tree};
 
 /// A tree under construction.
 pub(crate) struct Loader<'a> {
-    unhashed: Unhashed<'a>,
+    leaves: NewLeaves<'a>,
     fences: Fences,
-    leaves: Vec<Child>,
-    /// The lower bound of the leaf that is being filled with `rows`.
-    low: Bytes,
+    /// The lower bounds of `leaves`, and last that of the leaf that is being filled with `rows`.
+    lows: Vec<Bytes>,
     rows: Vec<u8>,
 }
 
 impl<'a> Loader<'a> {
     pub(crate) fn new(cache: &'a mut Cache) -> Self {
         Self {
-            unhashed: Unhashed::new(cache),
+            leaves: NewLeaves::new(cache, 0),
             fences: Fences::default(),
-            leaves: Vec::new(),
-            low: Bytes::new(),
+            lows: vec![Bytes::new()],
             rows: Vec::new(),
         }
     }
@@ -58,16 +56,16 @@ impl<'a> Loader<'a> {
         while let Some(next) = self.fences.take(0, None) {
             self.close(next);
         }
-        self.close(Bytes::new());
-        self.unhashed.finish();
-        root_of(self.leaves, self.fences)
+        self.leaves.add_rows(&self.rows);
+        let leaves = self.lows.into_iter().zip(self.leaves.finish());
+        let leaves = leaves.map(|(low, node)| Child { low, node });
+        root_of(leaves.collect(), self.fences)
     }
 
     /// Finishes the current leaf, and starts one with the lower bound `next`.
     fn close(&mut self, next: Bytes) {
-        let node = self.unhashed.leaf(Page::of_rows(&[&self.rows]));
-        let low = std::mem::replace(&mut self.low, next);
-        self.leaves.push(Child { low, node });
+        self.leaves.add_rows(&self.rows);
+        self.lows.push(next);
         self.rows.clear();
     }
 }

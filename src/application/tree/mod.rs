@@ -7,6 +7,11 @@
 //! bound. Row keys must sort after `!`. Its body is empty, unless the page is pinned or dropped
 //! (see `pins`).
 //!
+//! Inner nodes are always in memory, and versions share them by reference counts. The pages of
+//! leaves occupy the slots of a cache (`slots`), or are only on disk. A block finds the leaves of
+//! its keys together (`lookup`), and its edits rewrite the tree one level at a time (`edit`). Both
+//! tell the store which pages they will read, so that the reads overlap.
+//!
 //! Invariants:
 //! - The same batches of edits give the same pages on every member.
 //! - A clone takes constant time, and later edits do not affect it.
@@ -17,12 +22,14 @@ mod cache;
 mod edit;
 mod leaf;
 mod load;
+mod lookup;
 mod node;
 mod page;
 mod pieces;
 mod pins;
 mod route;
 mod saved;
+mod slots;
 mod unhashed;
 mod walk;
 
@@ -33,11 +40,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use consortium_crypto::Digest;
-use consortium_lanes::Region;
 
 pub(crate) use self::cache::Cache;
 pub(crate) use self::edit::LEAF_BYTES_MAX;
 pub(crate) use self::load::Loader;
+pub(crate) use self::lookup::{Located, Place};
 pub use self::node::PageId;
 use self::node::{Child, Leaf, Node};
 pub(crate) use self::page::{BODY, Page, read_row, write_row};
@@ -52,55 +59,9 @@ use super::Change;
 /// The first byte of a key that records a page boundary (a fence).
 const FENCE: u8 = b'!';
 
-/// The number of inner levels that have too many nodes for the processor's cache in a large tree.
-const COLD_LEVELS: u8 = 2;
-
 /// Returns the key that records a page boundary, given the page's level and lower bound.
 fn fence(level: u8, low: &[u8]) -> Bytes {
     [&[FENCE, level], low].concat().into()
-}
-
-/// The leaf in which a key belongs. It is the same on every member, wherever the leaf is kept.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Place {
-    pub(crate) hash: Digest,
-    pub(crate) bytes: u64,
-    /// Whether the leaf is oversized.
-    pub(crate) is_long: bool,
-    /// Whether the leaf is oversized and its only row has this key.
-    pub(crate) is_long_row: bool,
-}
-
-/// The result of looking for a key, before its leaf is read.
-pub(crate) struct Found<'a> {
-    /// The leaf, or `None` if it has been dropped.
-    leaf: Option<&'a Arc<Leaf>>,
-    key: &'a [u8],
-}
-
-impl Found<'_> {
-    /// Describes the leaf without reading it.
-    pub(crate) fn place(&self) -> Place {
-        let leaf = self.leaf.expect("a dropped row must not be accessed");
-        let hash = leaf.hash.get();
-        Place {
-            hash: *hash.expect("a leaf in a tree must have been hashed"),
-            bytes: leaf.bytes.into(),
-            is_long: leaf.long_key().is_some(),
-            is_long_row: leaf.long_key() == Some(self.key),
-        }
-    }
-
-    /// Returns the row's body, and keeps its leaf in `cache` for the change that usually follows.
-    pub(crate) fn load(&self, cache: &mut Cache) -> Option<Bytes> {
-        cache.load(self.leaf_to_read()?, self.key)
-    }
-
-    /// Returns the leaf, unless it is known not to contain the key.
-    fn leaf_to_read(&self) -> Option<&Arc<Leaf>> {
-        self.leaf
-            .filter(|leaf| leaf.long_key().is_none_or(|only| only == self.key))
-    }
 }
 
 /// A sorted, authenticated collection of rows. A clone is an independent snapshot.
@@ -113,6 +74,12 @@ impl Default for Tree {
     fn default() -> Self {
         let root = Node::Leaf(Leaf::new(Page::of_rows(&[])));
         Self { root }
+    }
+}
+
+impl Drop for Tree {
+    fn drop(&mut self) {
+        std::mem::replace(&mut self.root, Node::Missing).drop_by_levels();
     }
 }
 
@@ -134,76 +101,14 @@ impl Tree {
         self.root.hash()
     }
 
+    /// Returns whether `other` is a clone of this tree, and neither has changed since.
+    pub(crate) fn is_same(&self, other: &Self) -> bool {
+        self.root.is_same(&other.root)
+    }
+
     /// Returns the total size of all rows.
     pub(crate) fn bytes(&self) -> u64 {
         self.root.bytes()
-    }
-
-    /// Returns the body of the row with this `key`. A dropped row is not found.
-    pub(crate) fn get(&self, key: &[u8]) -> Option<Bytes> {
-        let found = self.find(key);
-        found.leaf_to_read()?.with_page(|page| page.get(key))
-    }
-
-    /// Returns whether the leaf in which `key` belongs has been dropped.
-    pub(crate) fn is_dropped(&self, key: &[u8]) -> bool {
-        self.find(key).leaf.is_none()
-    }
-
-    /// Finds the leaf in which `key` belongs, without reading it.
-    pub(crate) fn find<'a>(&'a self, key: &'a [u8]) -> Found<'a> {
-        let mut node = &self.root;
-        let leaf = loop {
-            match node {
-                Node::Inner(inner) => node = &inner.below[inner.bounds.child_of(key)],
-                Node::Leaf(leaf) => break Some(leaf),
-                Node::Dropped(_) => break None,
-                Node::Missing => unreachable!("a member's own tree must have no missing page"),
-            }
-        };
-        Found { leaf, key }
-    }
-
-    /// Loads the nodes that lead to a few dozen `keys` into the processor's cache, and returns the
-    /// memory of each key's page. The lookups advance in step, so that their cache misses overlap.
-    /// This never reads the disk.
-    pub(crate) fn prefetch<'a>(&self, keys: impl Iterator<Item = &'a [u8]>) -> Vec<Region> {
-        let mut walks = Vec::from_iter(keys.map(|key| (&self.root, key)));
-        for level in (1..=self.root.level()).rev() {
-            // The few nodes of the higher levels are in the cache anyway.
-            let is_cold = level <= COLD_LEVELS;
-            for (node, _) in walks.iter().filter(|_| is_cold) {
-                if let Node::Inner(inner) = node {
-                    inner.bounds.prefetch();
-                }
-            }
-            for (node, key) in &mut walks {
-                if let Node::Inner(inner) = node {
-                    *node = &inner.below[inner.bounds.child_of(key)];
-                    if level <= COLD_LEVELS + 1 {
-                        node.prefetch();
-                    }
-                }
-            }
-        }
-        let region = |(node, _): (&Node, _)| match node {
-            Node::Leaf(leaf) => leaf.page_region(),
-            Node::Inner(_) | Node::Dropped(_) | Node::Missing => Region::default(),
-        };
-        walks.into_iter().map(region).collect()
-    }
-
-    /// Estimates the cost of reading a long value, without reading the disk. A row that is too long
-    /// for a normal leaf gets an oversized leaf of its own. Returns the size of the leaf in which
-    /// `key` belongs if that leaf is oversized, and 0 otherwise.
-    pub(crate) fn long_row_bytes(&self, key: &[u8]) -> usize {
-        let bytes = self.find(key).leaf.map_or(0, |leaf| leaf.bytes as usize);
-        if bytes > LEAF_BYTES_MAX { bytes } else { 0 }
-    }
-
-    /// Describes the leaf in which `key` belongs, without reading it.
-    pub(crate) fn place_of(&self, key: &[u8]) -> Place {
-        self.find(key).place()
     }
 
     /// Returns the size of the leaves that a scan of `prefix` opens, without reading them. It stops
@@ -232,7 +137,7 @@ impl Tree {
     }
 
     /// Applies `edits`, which must be strictly sorted by key. Appends the added and removed page
-    /// boundaries to `fences`, in the order in which they changed.
+    /// boundaries to `fences`. If a boundary appears twice, the later change is the valid one.
     pub(crate) fn apply(&mut self, edits: &[Change], cache: &mut Cache, fences: &mut Vec<Change>) {
         assert!(
             edits.is_sorted_by(|(one, _), (next, _)| one < next),

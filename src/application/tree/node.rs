@@ -4,7 +4,7 @@
 //! An inner node does not store its page, which is encoded from the children's bounds and hashes
 //! when it is hashed or put into a proof. A node's contents never change.
 
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use consortium_crypto::Digest;
@@ -19,7 +19,11 @@ use super::walk::Missing;
 
 /// The size of the first fields of a leaf or an inner node, which are read when its parent is
 /// rewritten.
-const SUMMARY_BYTES: usize = 48;
+const SUMMARY_BYTES: usize = 43;
+
+/// How many steps ahead a node is prefetched before it is dropped. The reference counts of its
+/// children follow half as far ahead.
+const DROPS_AHEAD: usize = 4;
 
 /// The first byte of the [`Node::mark`] of a pin, and of a dropped node.
 pub(super) const PINNED: u8 = 1;
@@ -66,8 +70,8 @@ pub(super) struct Child {
 pub(super) struct Inner {
     /// The total size of the rows below.
     bytes: u64,
-    /// The page's hash, which `Unhashed` sets before the node is part of a tree.
-    pub(super) hash: OnceLock<Digest>,
+    /// The page's hash, which is set before the node is shared.
+    pub(super) hash: Digest,
     pub(super) level: u8,
     /// The number of children, up to 255.
     pub(super) width: u8,
@@ -85,7 +89,7 @@ impl Inner {
     pub(super) fn unhashed(bounds: Bounds, below: Below) -> Self {
         Self {
             bytes: below.iter().map(Node::bytes).sum(),
-            hash: OnceLock::new(),
+            hash: Digest::ZERO,
             level: below.first().map_or(0, Node::level).saturating_add(1),
             width: below.len().try_into().unwrap_or(u8::MAX),
             is_pinned: false,
@@ -98,11 +102,11 @@ impl Inner {
     /// Returns a node with the same page. The children `below` must have the same digests.
     pub(super) fn with(&self, below: Below, is_pinned: bool) -> Node {
         let mut inner = Self::unhashed(self.bounds.clone(), below);
-        (inner.hash, inner.is_pinned) = (self.hash.clone(), is_pinned);
+        (inner.hash, inner.is_pinned) = (self.hash, is_pinned);
         Node::Inner(Arc::new(inner))
     }
 
-    /// Appends the node's page to `out`. Its children must have been hashed.
+    /// Appends the node's page to `out`.
     pub(super) fn write_page(&self, out: &mut Vec<u8>) {
         let children = self.below.iter().enumerate();
         let rows = children.map(|(index, child)| (self.bounds.get(index), child.hash()));
@@ -117,28 +121,61 @@ impl Inner {
     }
 }
 
-impl Drop for Inner {
-    fn drop(&mut self) {
-        // Prefetch the children's reference counts, so that their cache misses overlap.
-        self.below.iter().for_each(Node::prefetch_summary);
-    }
-}
-
 impl Node {
     /// Creates the parent of `children`, which must not be empty.
     pub(super) fn parent_of(children: &[Child]) -> Self {
         let bounds = Bounds::new(children.iter().map(|child| &child.low[..]));
         let below = children.iter().map(|child| child.node.clone());
         let mut inner = Inner::unhashed(bounds, below.collect());
-        inner.hash = inner.page().hash().into();
+        inner.hash = inner.page().hash();
         Self::Inner(Arc::new(inner))
     }
 
     /// Creates an inner node from a page in a proof and its children.
     pub(super) fn proved(page: Page, below: Below) -> Self {
         let mut inner = Inner::unhashed(Bounds::new(std::iter::empty()), below);
-        (inner.hash, inner.proved) = (page.hash().into(), Some(Box::new(page)));
+        (inner.hash, inner.proved) = (page.hash(), Some(Box::new(page)));
         Self::Inner(Arc::new(inner))
+    }
+
+    /// Drops the subtree one level at a time. A recursive drop would wait for memory at each node,
+    /// whereas this knows the next nodes of a level early enough to prefetch them.
+    pub(super) fn drop_by_levels(self) {
+        if !self.is_last_reference() {
+            return;
+        }
+        let mut nodes = vec![self];
+        while !nodes.is_empty() {
+            let mut below = Vec::with_capacity(2 * nodes.len() * usize::from(nodes[0].level() > 0));
+            let mut rest = nodes.into_iter();
+            while let Some(node) = rest.next() {
+                if let Some(later) = rest.as_slice().get(DROPS_AHEAD) {
+                    later.prefetch();
+                }
+                if let Some(soon) = rest.as_slice().get(DROPS_AHEAD / 2) {
+                    soon.below().iter().for_each(Node::prefetch_count);
+                }
+                if let Self::Inner(mut inner) = node
+                    && let Some(inner) = Arc::get_mut(&mut inner)
+                {
+                    below.extend(inner.below.drain(..).filter(Node::is_last_reference));
+                }
+            }
+            nodes = below;
+        }
+    }
+
+    fn is_last_reference(&self) -> bool {
+        match self {
+            Self::Leaf(leaf) => Arc::strong_count(leaf) == 1,
+            Self::Inner(inner) => Arc::strong_count(inner) == 1,
+            Self::Dropped(_) | Self::Missing => false,
+        }
+    }
+
+    #[inline]
+    fn prefetch_count(&self) {
+        self.region().first(0).with_counts().prefetch();
     }
 
     #[inline]
@@ -156,32 +193,38 @@ impl Node {
         self.region().with_counts().prefetch();
     }
 
+    /// Prefetches the fields that are read when the node's parent is rewritten.
     #[inline]
-    fn prefetch_summary(&self) {
+    pub(super) fn prefetch_summary(&self) {
         self.region().first(SUMMARY_BYTES).with_counts().prefetch();
-    }
-
-    /// Prefetches the memory that is read when the node is rewritten, apart from the node itself.
-    pub(super) fn prefetch_contents(&self) {
-        match self {
-            Self::Leaf(leaf) => leaf.page_region().prefetch(),
-            Self::Inner(inner) => {
-                inner.bounds.prefetch();
-                inner.below.iter().for_each(Node::prefetch_summary);
-            }
-            Self::Dropped(_) | Self::Missing => {}
-        }
     }
 
     #[inline]
     pub(super) fn hash(&self) -> Digest {
-        let hash = match self {
-            Self::Leaf(leaf) => leaf.hash.get(),
-            Self::Inner(inner) => inner.hash.get(),
-            Self::Dropped(id) => Some(&id.digest),
-            Self::Missing => Some(&Digest::ZERO),
-        };
-        *hash.expect("a node must be hashed before its parent")
+        match self {
+            Self::Leaf(leaf) => leaf.hash,
+            Self::Inner(inner) => inner.hash,
+            Self::Dropped(id) => id.digest,
+            Self::Missing => Digest::ZERO,
+        }
+    }
+
+    /// Returns whether both are the same node in memory. Equal digests do not imply that, because
+    /// an equal leaf may be at a different address, and an equal subtree may have been dropped.
+    pub(super) fn is_same(&self, other: &Self) -> bool {
+        match (self, other) {
+            (Self::Leaf(one), Self::Leaf(other)) => Arc::ptr_eq(one, other),
+            (Self::Inner(one), Self::Inner(other)) => Arc::ptr_eq(one, other),
+            (Self::Dropped(one), Self::Dropped(other)) => Arc::ptr_eq(one, other),
+            (Self::Leaf(_) | Self::Inner(_) | Self::Dropped(_) | Self::Missing, _) => false,
+        }
+    }
+
+    pub(super) fn as_leaf(&self) -> Option<&Arc<Leaf>> {
+        match self {
+            Self::Leaf(leaf) => Some(leaf),
+            Self::Inner(_) | Self::Dropped(_) | Self::Missing => None,
+        }
     }
 
     /// Returns the total size of the rows in the subtree, without those that have been dropped.
@@ -219,10 +262,7 @@ impl Node {
 
     /// Returns the key of the only row of an oversized leaf.
     pub(super) fn long_key(&self) -> Option<&[u8]> {
-        match self {
-            Self::Leaf(leaf) => leaf.long_key(),
-            Self::Inner(_) | Self::Dropped(_) | Self::Missing => None,
-        }
+        self.as_leaf()?.long_key()
     }
 
     /// Returns the height above the leaves, which are level 0.

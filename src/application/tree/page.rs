@@ -7,7 +7,7 @@
 //! The digest is BLAKE3 under `Domain::Map`. It cannot collide with the map's hashes, whose tags
 //! end at `04`.
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use consortium_crypto::{Digest, Domain};
 
 use super::super::map::VALUE_BYTES_MAX;
@@ -39,6 +39,11 @@ impl Page {
         Self(bytes.into())
     }
 
+    /// Wraps bytes that this member has encoded or already checked.
+    pub(super) fn trusted(bytes: Bytes) -> Self {
+        Self(bytes)
+    }
+
     /// Returns the page that `write` encodes.
     pub(super) fn written(write: impl FnOnce(&mut Vec<u8>)) -> Self {
         let mut bytes = Vec::with_capacity(1024);
@@ -63,6 +68,10 @@ impl Page {
         &self.0
     }
 
+    pub(super) fn into_bytes(self) -> Bytes {
+        self.0
+    }
+
     /// Returns the encoded rows, without the kind byte.
     pub(super) fn row_bytes(&self) -> &[u8] {
         &self.0[1..]
@@ -82,8 +91,7 @@ impl Page {
 
     /// Returns the body of the row with this `key`.
     pub(super) fn get(&self, key: &[u8]) -> Option<Bytes> {
-        let (_, body) = self.rows().find(|row| row.0 == key)?;
-        Some(self.slice_ref(body))
+        body_in(self.row_bytes(), key).map(|body| self.slice_ref(body))
     }
 
     /// Converts a slice of this page to [`Bytes`] without copying.
@@ -96,6 +104,51 @@ impl Page {
         let later = self.rows().skip(1);
         later.take_while(|(low, _)| *low <= key).count()
     }
+}
+
+/// The page of a leaf that is being written, at the start of a buffer that may be longer.
+pub(super) struct NewPage {
+    buffer: BytesMut,
+    written: usize,
+    /// The size of the complete page.
+    length: usize,
+}
+
+impl NewPage {
+    pub(super) fn new(mut buffer: BytesMut, row_bytes: usize) -> Self {
+        buffer[0] = LEAF;
+        Self {
+            buffer,
+            written: 1,
+            length: 1 + row_bytes,
+        }
+    }
+
+    /// Appends encoded rows, or a part of one.
+    #[inline]
+    pub(super) fn append(&mut self, bytes: &[u8]) {
+        self.buffer[self.written..][..bytes.len()].copy_from_slice(bytes);
+        self.written += bytes.len();
+    }
+
+    /// Returns the page, which must be complete.
+    pub(super) fn bytes(&self) -> &[u8] {
+        assert_eq!(self.written, self.length, "a page must have its size");
+        &self.buffer[..self.length]
+    }
+
+    pub(super) fn hash(&self) -> Digest {
+        Digest::of(Domain::Map, self.bytes())
+    }
+
+    pub(super) fn into_buffer(self) -> Bytes {
+        self.buffer.freeze()
+    }
+}
+
+/// Returns the body of the row with this `key` among encoded `rows`.
+pub(super) fn body_in<'a>(rows: &'a [u8], key: &[u8]) -> Option<&'a [u8]> {
+    rows_in(rows).find(|row| row.0 == key).map(|row| row.1)
 }
 
 /// Appends an inner page with these lower bounds and hashes of children.
@@ -127,15 +180,21 @@ pub(super) fn row_bytes(row: Row<'_>) -> usize {
 /// Appends an encoded row to `out`.
 #[inline]
 pub(crate) fn write_row(key: &[u8], body: &[u8], out: &mut Vec<u8>) {
+    encode_row(key, body, |part| out.extend_from_slice(part));
+}
+
+/// Passes the parts of an encoded row to `append`.
+#[inline]
+pub(super) fn encode_row(key: &[u8], body: &[u8], mut append: impl FnMut(&[u8])) {
     let length = u16::try_from(key.len()).expect("the length of a row's key must fit in u16");
-    out.extend_from_slice(&length.to_le_bytes());
-    out.extend_from_slice(key);
     assert!(
         body.len() <= BODY.max,
         "a row's body must be within the size limit"
     );
-    out.extend_from_slice(&(body.len() as u32).to_le_bytes());
-    out.extend_from_slice(body);
+    append(&length.to_le_bytes());
+    append(key);
+    append(&(body.len() as u32).to_le_bytes());
+    append(body);
 }
 
 /// Decodes the next row.

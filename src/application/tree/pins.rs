@@ -21,7 +21,7 @@ use super::super::Change;
 use super::cache::Cache;
 use super::edit::CHILDREN_MAX;
 use super::node::{Below, Child, Leaf, Node, PageId};
-use super::page::{Page, row_bytes};
+use super::page::row_bytes;
 use super::{Tree, fence};
 
 /// The description of a pin.
@@ -203,9 +203,7 @@ impl Cutter<'_> {
             let leaf = if !rows.is_empty() && rows.len() == page.row_bytes().len() {
                 Arc::clone(leaf)
             } else {
-                let leaf = Leaf::new(Page::of_rows(&[rows]));
-                self.cache.admit(&leaf);
-                leaf
+                self.cache.leaf_of(&[rows])
             };
             let (low, node) = (low.clone(), Node::Leaf(leaf));
             Child { low, node }

@@ -1,68 +1,74 @@
 //! Finds the nodes that a sorted batch of edits reaches, one level at a time.
 //!
 //! Knowing each level's nodes in advance lets the editor prefetch a node's memory a few steps
-//! before it rewrites that node.
+//! before it rewrites that node, and tell the store about all pages before it reads the first.
 
 use std::ops::Range;
 
+use consortium_lanes::Region;
+
 use super::super::Change;
+use super::edit::CHILDREN_MAX;
 use super::node::Node;
 
 /// How many steps ahead a node is prefetched. Its contents are prefetched half as far ahead.
-const STEPS_AHEAD: usize = 4;
+const STEPS_AHEAD: usize = 8;
+
+/// The position of a node in the tree that is being edited.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Position {
+    /// The index of its parent among the visits of the level above.
+    pub(super) parent: usize,
+    /// Its index among that parent's children.
+    pub(super) index: usize,
+}
 
 /// A node with the edits that belong to it.
-#[derive(Clone)]
 pub(super) struct Visit<'a> {
     pub(super) node: &'a Node,
-    /// The node's position in its parent.
-    pub(super) index: usize,
+    pub(super) position: Position,
     pub(super) edits: Range<usize>,
 }
 
-/// The visits of each level in key order, and how many of them have been made.
-pub(super) struct Route<'a>(Vec<(Vec<Visit<'a>>, usize)>);
-
-impl<'a> Route<'a> {
-    pub(super) fn new(root: &'a Node, edits: &[Change]) -> Self {
-        let mut visits = vec![Visit {
-            node: root,
-            index: 0,
-            edits: 0..edits.len(),
-        }];
-        let mut levels = Vec::new();
-        for _ in 0..root.level() {
-            let below = next_level(&visits, edits);
-            levels.push((std::mem::replace(&mut visits, below), 0));
-        }
-        levels.push((visits, 0));
-        levels.reverse();
-        Self(levels)
+/// Returns the visits of each level in key order, starting with the root.
+pub(super) fn route<'a>(root: &'a Node, edits: &[Change]) -> Vec<Vec<Visit<'a>>> {
+    let mut levels = Vec::with_capacity(usize::from(root.level()) + 1);
+    levels.push(vec![Visit {
+        node: root,
+        position: Position::default(),
+        edits: 0..edits.len(),
+    }]);
+    for above in 0..usize::from(root.level()) {
+        levels.push(next_level(&levels[above], edits));
     }
+    levels
+}
 
-    /// Returns the next visit of `level`, if its edits start before the index `end`.
-    pub(super) fn next(&mut self, level: u8, end: usize) -> Option<Visit<'a>> {
-        let (visits, made) = &mut self.0[usize::from(level)];
-        let visit = visits.get(*made).filter(|it| it.edits.start < end)?;
-        if let Some(later) = visits.get(*made + STEPS_AHEAD) {
+/// Announces the visited leaves that are only on disk, so that their reads overlap. Returns the
+/// memory of each leaf's page.
+pub(super) fn announce(leaves: &[Visit<'_>]) -> Vec<Region> {
+    let region = |(step, visit): (usize, &Visit<'_>)| {
+        if let Some(later) = leaves.get(step + STEPS_AHEAD) {
             later.node.prefetch();
         }
-        if let Some(soon) = visits.get(*made + STEPS_AHEAD / 2) {
-            soon.node.prefetch_contents();
+        let leaf = visit.node.as_leaf()?;
+        let region = leaf.page_region();
+        if region.is_none() {
+            leaf.announce();
         }
-        *made += 1;
-        Some(visit.clone())
-    }
+        region
+    };
+    let regions = leaves.iter().enumerate().map(region);
+    regions.map(Option::unwrap_or_default).collect()
 }
 
 fn next_level<'a>(visits: &[Visit<'a>], edits: &[Change]) -> Vec<Visit<'a>> {
-    let mut below = Vec::with_capacity(edits.len().min(4 * visits.len()));
+    let mut below = Vec::with_capacity(edits.len().min(CHILDREN_MAX * visits.len()));
     for (step, visit) in visits.iter().enumerate() {
-        // These steps are short, so they prefetch further ahead.
-        if let Some(later) = visits.get(step + 2 * STEPS_AHEAD) {
+        if let Some(later) = visits.get(step + STEPS_AHEAD) {
             later.node.prefetch();
         }
-        if let Some(Node::Inner(soon)) = visits.get(step + STEPS_AHEAD).map(|it| it.node) {
+        if let Some(Node::Inner(soon)) = visits.get(step + STEPS_AHEAD / 2).map(|it| it.node) {
             soon.bounds.prefetch();
         }
         assert!(!visit.node.is_pinned(), "pinned rows must not change");
@@ -82,7 +88,10 @@ fn next_level<'a>(visits: &[Visit<'a>], edits: &[Change]) -> Vec<Visit<'a>> {
             }
             below.push(Visit {
                 node: &inner.below[index],
-                index,
+                position: Position {
+                    parent: step,
+                    index,
+                },
                 edits: start..start + 1 + count,
             });
             start += 1 + count;

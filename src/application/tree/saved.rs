@@ -74,7 +74,7 @@ impl Tree {
     /// Returns the pages that [`Tree::save`] would write, in key order.
     pub(crate) fn unstored(&self, saved: Option<&Self>) -> UnstoredPages {
         let changes = self.changes_since(saved).swap_remove(0);
-        let leaves = changes.iter().filter_map(|(_, it)| leaf_of(it.as_ref()?));
+        let leaves = changes.iter().filter_map(|(_, it)| it.as_ref()?.as_leaf());
         let leaves = VecDeque::from_iter(leaves.filter(|it| it.handle().is_none()).cloned());
         let bytes = leaves.iter().map(|leaf| leaf.page_bytes()).sum();
         UnstoredPages { leaves, bytes }
@@ -93,7 +93,7 @@ impl Tree {
             for changes in changes.chunks(LEAVES_AT_ONCE) {
                 let leaves = changes
                     .iter()
-                    .filter_map(|(_, node)| leaf_of(node.as_ref()?));
+                    .filter_map(|(_, node)| node.as_ref()?.as_leaf());
                 Leaf::store_all(leaves.map(|leaf| &**leaf), store)?;
                 for (low, node) in changes {
                     key.clear();
@@ -144,7 +144,7 @@ fn compare(old: Vec<Child>, new: Vec<Child>) -> (Vec<Changed>, Vec<Child>, Vec<C
         let before = old.next_if(|_| order.is_le());
         let after = new.next_if(|_| order.is_ge());
         if let (Some(before), Some(after)) = (&before, &after)
-            && is_shared(&before.node, &after.node)
+            && before.node.is_same(&after.node)
         {
             continue;
         }
@@ -160,26 +160,9 @@ fn compare(old: Vec<Child>, new: Vec<Child>) -> (Vec<Changed>, Vec<Child>, Vec<C
     }
 }
 
-/// Equal digests would not be enough, because an equal leaf may be at a different address.
-fn is_shared(one: &Node, other: &Node) -> bool {
-    match (one, other) {
-        (Node::Leaf(one), Node::Leaf(other)) => Arc::ptr_eq(one, other),
-        (Node::Inner(one), Node::Inner(other)) => Arc::ptr_eq(one, other),
-        (Node::Dropped(one), Node::Dropped(other)) => Arc::ptr_eq(one, other),
-        (Node::Leaf(_) | Node::Inner(_) | Node::Dropped(_) | Node::Missing, _) => false,
-    }
-}
-
-fn leaf_of(node: &Node) -> Option<&Arc<Leaf>> {
-    match node {
-        Node::Leaf(leaf) => Some(leaf),
-        Node::Inner(_) | Node::Dropped(_) | Node::Missing => None,
-    }
-}
-
 /// Appends the value of a node's directory entry to `out`.
 fn describe(node: &Node, out: &mut Vec<u8>) -> io::Result<()> {
-    let Some(leaf) = leaf_of(node) else {
+    let Some(leaf) = node.as_leaf() else {
         out.extend_from_slice(&node.mark());
         return Ok(());
     };

@@ -1,5 +1,6 @@
 //! The ordered tree beside a plain map: in memory, in a store, stored and loaded again.
 
+mod evictions;
 mod pins;
 mod previous;
 
@@ -71,6 +72,20 @@ impl Subject {
         let (edits, mut fences) = (Vec::from_iter(edits), Vec::new());
         self.tree.apply(&edits, &mut self.cache, &mut fences);
         apply_changes(&mut self.tables, [fences, edits].concat());
+    }
+
+    /// Like [`Subject::apply`], and compares the result with that of the reference editor.
+    fn apply_and_compare(&mut self, edits: impl IntoIterator<Item = Change>) {
+        let edits = Vec::from_iter(BTreeMap::from_iter(edits));
+        let (mut fences, mut expected) = (Vec::new(), self.tables.clone());
+        let mut editor = previous::Editor {
+            fences: &mut fences,
+        };
+        let root = editor.root(&self.tree.root, &edits);
+        apply_changes(&mut expected, [fences, edits.clone()].concat());
+        self.apply(edits);
+        assert_eq!(self.tree.root(), root.hash());
+        assert!(self.tables == expected);
     }
 
     /// Holds the tree against the tables, and every page against its bound.
@@ -239,7 +254,7 @@ fn any_short_key(rng: &mut ChaCha8Rng, length_max: usize) -> Vec<u8> {
 fn pages_and_their_boundaries_are_those_of_the_previous_editor() {
     for seed in 0..4 {
         let mut rng = ChaCha8Rng::seed_from_u64(seed);
-        let (mut tree, mut oracle) = (Tree::default(), Tree::default().root);
+        let (mut tree, mut oracle) = (Tree::default(), Tree::default().root.clone());
         let mut cache = Cache::new(Arc::new(Counted::default()));
         let mut keys: Vec<Bytes> = Vec::new();
         for round in 0..80 {
@@ -268,12 +283,19 @@ fn pages_and_their_boundaries_are_those_of_the_previous_editor() {
             };
             oracle = editor.root(&oracle, &edits);
             assert_eq!(tree.root(), oracle.hash(), "seed {seed}, round {round}");
+            // Only the order of the changes to one boundary matters.
+            for changes in [&mut fences, &mut expected] {
+                changes.sort_by(|one, other| one.0.cmp(&other.0));
+            }
             assert_eq!(fences, expected, "seed {seed}, round {round}");
             tree.apply(&[], &mut cache, &mut fences);
             assert_eq!((tree.root(), &fences), (oracle.hash(), &expected));
-            tree.prefetch(edits.iter().map(|(key, _)| &key[..]));
-            for (key, body) in edits.iter().step_by(7) {
+            let mut leaves = Vec::new();
+            tree.locate(edits.iter().map(|(key, _)| &key[..]), &mut leaves);
+            assert_eq!(leaves.len(), edits.len());
+            for ((key, body), leaf) in edits.iter().zip(&leaves).step_by(7) {
                 assert_eq!(&tree.get(key), body, "seed {seed}, round {round}");
+                assert_eq!(&leaf.found(key).load(&mut cache), body, "seed {seed}");
             }
         }
     }
@@ -365,12 +387,12 @@ fn a_replaced_leaf_leaves_memory_once_it_is_stored_unless_a_temporary_copy_repla
             write();
         }
         let mut copy = before.clone();
-        copy.apply(&[set(7, 1)], &mut Cache::full(), &mut Vec::new());
-        assert!(leaf.in_memory().is_some());
+        copy.apply(&[set(7, 1)], &mut Cache::default(), &mut Vec::new());
+        assert!(leaf.page_region().is_some());
         subject.apply([set(7, 2)]);
-        assert_eq!(leaf.in_memory().is_none(), is_stored_first);
+        assert_eq!(leaf.page_region().is_none(), is_stored_first);
         write();
-        assert!(leaf.in_memory().is_none());
+        assert!(leaf.page_region().is_none());
         assert_eq!(before.get(&wanted), set(7, 500).1);
     }
 }

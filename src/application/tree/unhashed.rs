@@ -1,4 +1,5 @@
-//! Collects new nodes and hashes them in groups, so that their pages share vector lanes.
+//! Collects the new nodes of one level and hashes them in groups, so that their pages share vector
+//! lanes.
 //!
 //! A group is hashed soon after it was built, while its pages are still in the processor's cache.
 //! Its leaves then go to the [`Cache`], so even a large batch holds only a few pages of its own.
@@ -6,96 +7,106 @@
 use std::sync::Arc;
 
 use consortium_crypto::{Digest, Domain};
+use smallvec::SmallVec;
 
 use super::cache::Cache;
-use super::leaf::Leaf;
 use super::node::{Inner, Node};
-use super::page::Page;
+use super::page::NewPage;
 
-/// The number of leaves that are hashed together.
-const LEAVES_AT_ONCE: usize = 32;
-/// The inner nodes of a level wait until there are this many.
-const INNER_NODES_MIN: usize = 16;
+/// The number of nodes that are hashed together.
+const NODES_AT_ONCE: usize = 32;
 
-/// The nodes that have no hash yet.
-pub(super) struct Unhashed<'a> {
-    cache: &'a mut Cache,
-    leaves: Vec<Arc<Leaf>>,
-    /// The inner nodes by level, starting with level 1.
-    levels: Vec<Vec<Arc<Inner>>>,
-    /// Temporary space for the pages of inner nodes.
-    buffer: Vec<u8>,
+type Inputs<'a> = SmallVec<[&'a [u8]; NODES_AT_ONCE]>;
+
+/// New leaves, in the order in which they were added.
+pub(super) struct NewLeaves<'a> {
+    pub(super) cache: &'a mut Cache,
+    hashed: Vec<Node>,
+    unhashed: Vec<NewPage>,
 }
 
-impl<'a> Unhashed<'a> {
-    pub(super) fn new(cache: &'a mut Cache) -> Self {
+impl<'a> NewLeaves<'a> {
+    /// Makes room for about `count` leaves.
+    pub(super) fn new(cache: &'a mut Cache, count: usize) -> Self {
         Self {
             cache,
-            leaves: Vec::new(),
-            levels: Vec::new(),
-            buffer: Vec::new(),
+            hashed: Vec::with_capacity(count),
+            unhashed: Vec::with_capacity(count.min(NODES_AT_ONCE)),
         }
     }
 
-    /// See [`Cache::retire`].
-    pub(super) fn retire(&self, leaf: &Leaf) {
-        self.cache.retire(leaf);
-    }
-
-    /// Creates a leaf, whose hash is set at the latest by [`Unhashed::finish`].
-    pub(super) fn leaf(&mut self, page: Page) -> Node {
-        if self.leaves.len() == LEAVES_AT_ONCE {
-            self.hash(INNER_NODES_MIN);
+    pub(super) fn add(&mut self, page: NewPage) {
+        self.unhashed.push(page);
+        if self.unhashed.len() == NODES_AT_ONCE {
+            self.hash();
         }
-        let leaf = Leaf::unhashed(page);
-        self.leaves.push(Arc::clone(&leaf));
-        Node::Leaf(leaf)
     }
 
-    /// Like [`Unhashed::leaf`], for an inner node.
-    pub(super) fn inner(&mut self, inner: Inner) -> Node {
-        let (level, inner) = (usize::from(inner.level), Arc::new(inner));
-        if self.levels.len() < level {
-            self.levels.resize_with(level, Vec::new);
+    /// Adds a leaf with these encoded rows.
+    pub(super) fn add_rows(&mut self, rows: &[u8]) {
+        let mut page = self.cache.page(rows.len());
+        page.append(rows);
+        self.add(page);
+    }
+
+    pub(super) fn finish(mut self) -> Vec<Node> {
+        self.hash();
+        self.hashed
+    }
+
+    fn hash(&mut self) {
+        let inputs = self.unhashed.iter().map(NewPage::bytes);
+        let hashes = Digest::of_many(Domain::Map, &Inputs::from_iter(inputs));
+        for (page, hash) in self.unhashed.drain(..).zip(hashes) {
+            self.hashed.push(Node::Leaf(self.cache.leaf(page, hash)));
         }
-        self.levels[level - 1].push(Arc::clone(&inner));
-        Node::Inner(inner)
+    }
+}
+
+/// New inner nodes, in the order in which they were added.
+#[derive(Default)]
+pub(super) struct NewParents {
+    nodes: Vec<Node>,
+    /// The pages of the last nodes, which have no hash yet, and the offset at which each one ends.
+    pages: Vec<u8>,
+    ends: Vec<usize>,
+}
+
+impl NewParents {
+    /// Makes room for about `count` nodes.
+    pub(super) fn reserve(&mut self, count: usize) {
+        self.nodes.reserve(count);
     }
 
-    /// Hashes all remaining nodes.
-    pub(super) fn finish(&mut self) {
-        self.hash(0);
-    }
-
-    /// Hashes the leaves, and then each level until one has fewer than `nodes_min` nodes. The
-    /// levels above that one must wait too, because their pages contain its hashes.
-    fn hash(&mut self, nodes_min: usize) {
-        let pages = Vec::from_iter(self.leaves.iter().map(|leaf| leaf.in_memory()));
-        let inputs = pages.iter().map(|page| {
-            let page = page.as_ref().expect("a new leaf must be in memory");
-            &page.bytes()[..]
-        });
-        let hashes = Digest::of_many(Domain::Map, &Vec::from_iter(inputs));
-        drop(pages);
-        for (leaf, hash) in self.leaves.drain(..).zip(hashes) {
-            leaf.hash.get_or_init(|| hash);
-            self.cache.admit(&leaf);
+    /// Encodes the node's page at once, while its children are still in the processor's cache.
+    pub(super) fn add(&mut self, inner: Inner) {
+        inner.write_page(&mut self.pages);
+        self.ends.push(self.pages.len());
+        self.nodes.push(Node::Inner(Arc::new(inner)));
+        if self.ends.len() == NODES_AT_ONCE {
+            self.hash();
         }
-        for nodes in &mut self.levels {
-            if nodes.len() < nodes_min {
-                return;
+    }
+
+    /// Removes and returns the nodes.
+    pub(super) fn take(&mut self) -> Vec<Node> {
+        self.hash();
+        std::mem::take(&mut self.nodes)
+    }
+
+    fn hash(&mut self) {
+        let starts = std::iter::once(&0).chain(&self.ends);
+        let inputs = starts.zip(&self.ends);
+        let inputs = inputs.map(|(start, end)| &self.pages[*start..*end]);
+        let hashes = Digest::of_many(Domain::Map, &Inputs::from_iter(inputs));
+        let first = self.nodes.len() - hashes.len();
+        for (node, hash) in self.nodes[first..].iter_mut().zip(hashes) {
+            if let Node::Inner(inner) = node {
+                let inner = Arc::get_mut(inner).expect("a node without a hash must not be shared");
+                inner.hash = hash;
             }
-            self.buffer.clear();
-            let mut ends = vec![0];
-            for node in &*nodes {
-                node.write_page(&mut self.buffer);
-                ends.push(self.buffer.len());
-            }
-            let inputs = ends.windows(2).map(|ends| &self.buffer[ends[0]..ends[1]]);
-            let hashes = Digest::of_many(Domain::Map, &Vec::from_iter(inputs));
-            for (node, hash) in nodes.drain(..).zip(hashes) {
-                node.hash.get_or_init(|| hash);
-            }
         }
+        self.pages.clear();
+        self.ends.clear();
     }
 }

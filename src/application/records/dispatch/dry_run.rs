@@ -48,7 +48,7 @@ impl Derived {
     ) -> Option<Tried> {
         let (bytes, signer) = (*block.operations.first()?, signers.of(0));
         let mut keys = named_keys(bytes)?;
-        let mut draft = Draft::new(state.clone(), Cache::full(), Counters::default());
+        let mut draft = Draft::new(state.clone(), Cache::default(), Counters::default());
         draft.begin_block(signers);
         draft.counters.key_bytes = self.key_bytes.clone();
         draft.counters.stored_bytes = self.stored_bytes.clone();

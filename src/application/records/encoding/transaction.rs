@@ -129,15 +129,38 @@ impl Transaction {
             return Some(conditions);
         }
         for _ in 0..conditions {
-            KEY.read(cursor).ok()?;
-            match cursor.u8().ok()? {
-                1 => VALUE.read(cursor).ok()?,
-                2 => cursor.take(size_of::<u64>()).ok()?,
-                _ => continue,
-            };
+            read_condition_key(cursor)?;
         }
         Some(conditions + usize::from(cursor.u16().ok()?))
     }
+
+    /// Passes the keys of the changes and then those of the conditions to `visit`, which is the
+    /// order in which they are looked up. Returns `None` at the first sign that `bytes` is not a
+    /// transaction.
+    pub(crate) fn visit_keys(bytes: &[u8], mut visit: impl FnMut(&[u8])) -> Option<()> {
+        let cursor = &mut cursor_over(bytes.strip_prefix(&[TRANSACT])?);
+        let count = cursor.u16().ok()?;
+        let conditions = &mut cursor_over(cursor.rest());
+        for _ in 0..count {
+            read_condition_key(cursor)?;
+        }
+        for _ in 0..cursor.u16().ok()? {
+            visit(KEY.read(cursor).ok()?);
+            read_some(cursor, |cursor| VALUE.read(cursor)).ok()?;
+        }
+        (0..count).try_for_each(|_| read_condition_key(conditions).map(&mut visit))
+    }
+}
+
+/// Skips a condition without checking its kind, and returns its key.
+fn read_condition_key<'a>(cursor: &mut Cursor<'a>) -> Option<&'a [u8]> {
+    let key = KEY.read(cursor).ok()?;
+    match cursor.u8().ok()? {
+        1 => VALUE.read(cursor).ok()?,
+        2 => cursor.take(size_of::<u64>()).ok()?,
+        _ => &[],
+    };
+    Some(key)
 }
 
 fn write_count(count: usize, out: &mut Vec<u8>) -> Result<(), FormError> {

@@ -10,6 +10,7 @@ use crate::records::encoding::rows::{self, CHARGE, DUE, ENTRY, Head, Version};
 use crate::records::encoding::space::Keep;
 use crate::records::state::counters::version_charge;
 use crate::records::state::draft::{DROPPED_MAX, Draft, after, keep, marker_retention};
+use crate::records::state::lookahead::announce_expiry;
 use crate::records::state::removals::{Kind, Removals};
 use crate::records::state::spaces::Spaces;
 
@@ -44,6 +45,8 @@ impl Draft {
             due.extend(is_due.then_some(row));
             is_due && due.len() < keys_max + operations
         });
+        let keys = due.iter().filter_map(|row| Some(rows::read_due(row)?.1));
+        announce_expiry(&self.state.tree, &mut self.cache, keys);
         for row in due {
             if work_max == Some(0) {
                 break;

@@ -377,7 +377,7 @@ impl Remover<'_> {
                 .draft
                 .row_work(&rows::earlier(key, head.version.number));
             self.draft
-                .write(key, self.spaces.of(key), Some(head), deletion);
+                .write(key, self.spaces.of(key), Some(head), deletion, None);
         }
         Ok(())
     }

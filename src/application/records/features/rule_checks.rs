@@ -117,7 +117,9 @@ impl Step<'_, '_> {
     /// Returns the value of a key that the operation changes. The check of the signer's rights has
     /// already counted the work of reading it.
     fn value_before(&mut self, key: &[u8]) -> Option<Bytes> {
-        let Ok(head) = self.draft.metered_head(key, |_, _| Ok::<_, Infallible>(()));
+        let Ok(head) = self
+            .draft
+            .metered_head(key, &|_, _| false, |_, _| Ok::<_, Infallible>(()));
         head?.version.value
     }
 

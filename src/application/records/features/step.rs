@@ -19,7 +19,7 @@ use crate::records::encoding::paid::{Paid, Stamp};
 use crate::records::encoding::rows::{self, APPROVALS, Head};
 use crate::records::encoding::space::Space;
 use crate::records::state::counters::{class_refund, key_charge, version_charge};
-use crate::records::state::draft::Draft;
+use crate::records::state::draft::{Draft, versions_to_drop};
 use crate::records::state::removals::{Kind, Removals};
 use crate::records::state::spaces::Spaces;
 use crate::{Block, Outcome, Signer, Signers};
@@ -94,10 +94,14 @@ impl Step<'_, '_> {
         {
             return Err(closed(prefix));
         }
+        let drops_oldest =
+            |key: &[u8], head: &Head| versions_to_drop(head, self.spaces.of(key)) > 0;
         let (meter, applications) = (&mut self.meter, self.draft.applications);
-        let head = self.draft.metered_head(key, |place, buffered| {
-            meter.touch_at(applications, place, buffered, is_written)
-        })?;
+        let head = self
+            .draft
+            .metered_head(key, &drops_oldest, |place, buffered| {
+                meter.touch_at(applications, place, buffered, is_written)
+            })?;
         // A closing's marker is not a version, so it must not satisfy a condition on one.
         Ok(head.filter(|head| frozen.is_none() || *head != marker()))
     }

@@ -21,7 +21,6 @@ use crate::records::encoding::rows::{self, Head, Version};
 use crate::records::encoding::transaction::{Condition, Transaction};
 use crate::records::state::counters::is_stand_in;
 use crate::records::state::draft::versions_to_drop;
-use crate::records::state::prefetch::Prefetcher;
 use crate::tree::LEAF_BYTES_MAX;
 use crate::{Outcome, Signer};
 
@@ -70,7 +69,6 @@ impl Step<'_, '_> {
         let mut growth = Growth::default();
         growth.add(self.draft, self.signer.account(), key, &head, new);
         self.take_room(growth)?;
-        let new = new.map(|value| self.draft.buffer.concat(&[value]));
         self.write(key, head, new);
         Ok(Bytes::from_static(result_text))
     }
@@ -112,9 +110,7 @@ impl Step<'_, '_> {
             .keys(transaction.conditions.len() + transaction.changes.len())?;
         let mut growth = Growth::default();
         let (mut heads, mut heads_left) = (Vec::new(), KEPT_HEADS_MAX);
-        let mut prefetcher = Prefetcher::default();
-        for (index, (key, new)) in transaction.changes.iter().enumerate() {
-            prefetcher.advance(self.draft, &transaction.changes, index);
+        for (key, new) in &transaction.changes {
             let checked = self.check_write(key, new.as_deref());
             let head = checked.inspect_err(|_| *self.failed_key = Some(key.clone()))?;
             let new = new.as_deref().map(|value| self.as_stored(key, value));
@@ -162,12 +158,15 @@ impl Step<'_, '_> {
         // A transaction changes each key once, so the entries from the checks are still current.
         for ((key, new), kept) in transaction.changes.into_iter().zip(heads) {
             let head = kept.unwrap_or_else(|| self.draft.head(&key));
-            let version = self
-                .draft
-                .next_number(&key, self.spaces.of(&key), head.as_ref());
+            // The number of a new key needs a lookup, so it is skipped unless it is reported.
+            let number = || {
+                self.draft
+                    .next_number(&key, self.spaces.of(&key), head.as_ref())
+            };
+            let version = reports_effects.then(number).unwrap_or_default();
             let effect = Effect::of(version, value(&head).is_some(), new.is_some());
             if effect != Effect::Nothing {
-                self.write(&key, head, new);
+                self.write(&key, head, new.as_deref());
             }
             if reports_effects {
                 write!(result_text, "{effect} ").expect("writing to a String must not fail");
@@ -265,7 +264,7 @@ impl Step<'_, '_> {
         Ok(())
     }
 
-    fn write(&mut self, key: &[u8], head: Option<Head>, value: Option<Bytes>) {
+    fn write(&mut self, key: &[u8], head: Option<Head>, value: Option<&[u8]>) {
         self.returned.remove(key);
         let mut signer = self.signer.name();
         for cosigner in self.cosigners {
@@ -277,11 +276,12 @@ impl Step<'_, '_> {
             time_us: self.block.timestamp_us,
             client: *self.signer.key().unwrap_or(&PublicKey(Digest::ZERO)),
             signer,
-            value,
+            value: value.map(|_| Bytes::new()),
             is_forgotten: false,
         };
         self.removals.note_write(self.draft, key, &next);
-        self.draft.write(key, self.spaces.of(key), head, next);
+        self.draft
+            .write(key, self.spaces.of(key), head, next, value);
     }
 }
 

@@ -13,9 +13,9 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use consortium_crypto::Digest;
-use consortium_lanes::Region;
 
 use super::counters::{Counters, Position};
+use super::lookahead::{DropsOldest, Lookahead};
 use super::ranges::{self, Retired};
 use super::waiting::{RowBuffer, Waiting};
 use crate::kv::{ENTRY_BYTES, STATE_BYTES_MAX};
@@ -72,6 +72,7 @@ pub(crate) struct Draft {
     pub(crate) state: State,
     pub(crate) cache: Cache,
     pub(crate) counters: Counters,
+    pub(crate) ahead: Lookahead,
     /// How often the buffered rows have been applied. Each time rewrites the pages that they touch.
     pub(crate) applications: u64,
     rows: Waiting,
@@ -101,6 +102,7 @@ impl Draft {
             state,
             cache,
             counters,
+            ahead: Lookahead::default(),
             applications: 0,
             rows: Waiting::default(),
             buffer: RowBuffer::default(),
@@ -148,87 +150,108 @@ impl Draft {
     pub(crate) fn metered_head<E>(
         &mut self,
         key: &[u8],
+        drops_oldest: DropsOldest<'_>,
         charge: impl FnOnce(Place, Option<u64>) -> Result<(), E>,
     ) -> Result<Option<Head>, E> {
         let row = &mut self.scratch;
         row.clear();
         row.push(ENTRY);
         row.extend_from_slice(key);
-        let (found, buffered) = (self.state.tree.find(row), self.rows.get(row));
+        let (tree, buffered) = (&self.state.tree, self.rows.get(row));
+        let located = self.ahead.take(row, tree, &mut self.cache, drops_oldest);
+        let found = located.map_or_else(|| tree.find(row), |leaf| leaf.found(row));
         charge(found.place(), buffered.map(body_bytes))?;
         let body = buffered.cloned();
         let body = body.unwrap_or_else(|| found.load(&mut self.cache));
         Ok(body.map(|body| Head::from_body(&body).expect("a stored entry must decode")))
     }
 
-    /// Prefetches the tree nodes for the newest versions of a few dozen `keys`, and returns the
-    /// memory of their pages.
-    pub(crate) fn prefetch<'a>(&self, keys: impl Iterator<Item = &'a [u8]>) -> Vec<Region> {
-        let (mut rows, mut ends) = (Vec::new(), vec![0]);
-        for key in keys {
-            rows.push(ENTRY);
-            rows.extend_from_slice(key);
-            ends.push(rows.len());
-        }
-        let rows = ends.windows(2).map(|ends| &rows[ends[0]..ends[1]]);
-        self.state.tree.prefetch(rows)
-    }
-
     pub(crate) fn set_head(&mut self, key: &[u8], head: &Head) {
-        self.scratch.clear();
-        head.write_metadata(&mut self.scratch);
+        let body = self.encode_head(head, head.version.value.as_deref());
         let row = self.buffer.concat(&[&[ENTRY], key]);
-        self.set_version(row, &head.version);
-    }
-
-    /// Sets `row` to the metadata in `scratch`, followed by the value of `version`.
-    fn set_version(&mut self, row: Bytes, version: &Version) {
-        let value = version.value.as_deref().unwrap_or_default();
-        let body = self.buffer.concat(&[&self.scratch, value]);
         self.set(row, Some(body));
     }
 
-    /// Stores the version `next` as the newest one of `key`, and gives it a version number. The
-    /// previous version, `head`, moves into the history. Old versions are then dropped according to
-    /// the key's retention rules.
+    /// Returns the body of an entry, which is the metadata of `head` followed by `value`.
+    fn encode_head(&mut self, head: &Head, value: Option<&[u8]>) -> Bytes {
+        self.scratch.clear();
+        head.write_metadata(&mut self.scratch);
+        let value = value.unwrap_or_default();
+        self.buffer.concat(&[&self.scratch, value])
+    }
+
+    /// Stores `next` with `value` as the newest version of `key`, and gives it a version number.
+    /// The previous version, `head`, moves into the history. Old versions are then dropped
+    /// according to the key's retention rules.
+    ///
+    /// `next.value` only has to say whether there is a value. The value is copied once, into its
+    /// row, which the map's change then shares.
     pub(crate) fn write(
         &mut self,
         key: &[u8],
         space: Option<&Space>,
         head: Option<Head>,
         next: Version,
+        value: Option<&[u8]>,
     ) {
-        self.edits
-            .push((self.buffer.concat(&[key]), next.value.clone()));
-        self.counters.add_newest(key, &next);
-        let now_us = next.time_us;
         let number = self.next_number(key, space, head.as_ref());
-        let next = Version { number, ..next };
-        self.add_class(key, &next);
-        let Some(mut head) = head else {
-            let head = Head {
-                oldest: number,
-                forgotten: number - 1,
-                is_due: false,
-                version: next,
-            };
-            return self.set_head(key, &head);
-        };
-        let beyond = versions_to_drop(&head, space);
-        let replaced = mem::replace(&mut head.version, next);
-        self.count_as_earlier(key, &replaced);
-        self.scratch.clear();
-        replaced.write_metadata(&mut self.scratch);
-        self.set_version(rows::earlier(key, replaced.number), &replaced);
-        let keep = keep(space);
-        (0..beyond).for_each(|_| self.drop_oldest(key, &mut head));
-        let due_us = (keep.seconds > 0).then(|| after(now_us, keep));
-        if let Some(due_us) = due_us.or_else(|| self.marker_expiry(&head, space))
-            && !mem::replace(&mut head.is_due, true)
-        {
+        let (mut next, due_us) = self.next_head(space, head.as_ref(), Version { number, ..next });
+        let row = self.buffer.concat(&[&[ENTRY], key]);
+        let body = self.encode_head(&next, value);
+        next.version.value = value.map(|value| body.slice(body.len() - value.len()..));
+        // The order of the following changes decides when the buffer is applied, so it is frozen.
+        self.edits
+            .push((row.slice(1..), next.version.value.clone()));
+        self.counters.add_newest(key, &next.version);
+        self.add_class(key, &next.version);
+        if let Some(mut head) = head {
+            self.move_to_history(key, &head.version);
+            while head.oldest < next.oldest {
+                self.drop_oldest(key, &mut head);
+            }
+        }
+        if let Some(due_us) = due_us {
             self.set(rows::due(due_us, key), Some(Bytes::new()));
         }
-        self.set_head(key, &head);
+        self.set(row, Some(body));
+    }
+
+    /// Returns the entry after `version` has replaced `head`, and the time of the expiry row that
+    /// must be added for it, if any.
+    fn next_head(
+        &self,
+        space: Option<&Space>,
+        head: Option<&Head>,
+        version: Version,
+    ) -> (Head, Option<u64>) {
+        let Some(head) = head else {
+            let first = Head {
+                oldest: version.number,
+                forgotten: version.number - 1,
+                is_due: false,
+                version,
+            };
+            return (first, None);
+        };
+        let mut next = Head {
+            oldest: head.oldest + versions_to_drop(head, space),
+            version,
+            ..*head
+        };
+        let keep = keep(space);
+        let due_us = (keep.seconds > 0).then(|| after(next.version.time_us, keep));
+        let due_us = due_us.or_else(|| self.marker_expiry(&next, space));
+        next.is_due |= due_us.is_some();
+        (next, due_us.filter(|_| !head.is_due))
+    }
+
+    fn move_to_history(&mut self, key: &[u8], replaced: &Version) {
+        self.count_as_earlier(key, replaced);
+        self.scratch.clear();
+        replaced.write_metadata(&mut self.scratch);
+        let value = replaced.value.as_deref().unwrap_or_default();
+        let body = self.buffer.concat(&[&self.scratch, value]);
+        self.set(rows::earlier(key, replaced.number), Some(body));
     }
 
     fn count_as_earlier(&mut self, key: &[u8], replaced: &Version) {

@@ -4,7 +4,7 @@
 pub(super) mod closings;
 pub(super) mod counters;
 pub(super) mod draft;
-pub(super) mod prefetch;
+pub(super) mod lookahead;
 mod ranges;
 mod readers;
 pub(super) mod removals;

@@ -1,44 +1,145 @@
-//! Guards the work that `records` does for each put of a large block: how often it allocates
-//! memory, and how many bytes it hashes. Both counts are independent of the machine.
+//! Guards the work that `records` does for each put of a large block. The counts do not depend on
+//! the machine. The example `puts` prints them for other loads.
 
-use consortium_crypto::hashed_bytes_in_thread;
-
+use super::workload::{Order, Workload};
 use super::*;
 
-const PUTS: u64 = 1_000;
-const VALUE_BYTES: u64 = 500;
-/// A put makes about six allocations, so one more for each put exceeds this budget.
-const ALLOCATIONS_MAX: u64 = 7 * PUTS;
-/// The format requires hashing a value for its digest in the map, and again as part of its page.
-/// The rest of the budget is for metadata and inner nodes, and is too small for a third pass.
-const HASHED_BYTES_MAX: u64 = (2 * VALUE_BYTES + 750) * PUTS;
+/// Random new keys in a state that is about eight times as large as the cache.
+const RANDOM: Workload = Workload {
+    keys: 24_000,
+    puts: 2_000,
+    order: Order::New,
+    value_bytes: 512,
+    puts_per_block: 200,
+    puts_per_operation: 1,
+    format: 4,
+    has_removed_key: false,
+    cache_bytes: Some(2 << 20),
+    blocks_per_save: 5,
+};
+
+/// The most that a put may cost on average. Each limit is about 5% above the measured count.
+struct CostsMax {
+    hashed_bytes: f64,
+    allocations: f64,
+    allocated_bytes: f64,
+    written_bytes: f64,
+    reads: f64,
+    /// Nothing announces the pages that every block scans for expired rows, nor a small neighbour
+    /// that is joined.
+    unannounced_reads: f64,
+}
+
+fn assert_within(workload: Workload, most: CostsMax) {
+    let costs = workload.run(&mut Records::new());
+    let checks = [
+        ("hashed bytes", costs.hashed_bytes, most.hashed_bytes),
+        ("allocations", costs.allocations, most.allocations),
+        (
+            "allocated bytes",
+            costs.allocated_bytes,
+            most.allocated_bytes,
+        ),
+        ("written bytes", costs.written_bytes, most.written_bytes),
+        ("reads", costs.reads, most.reads),
+        (
+            "unannounced reads",
+            costs.unannounced_reads,
+            most.unannounced_reads,
+        ),
+    ];
+    let each = checks.map(|(name, total, most)| (name, total as f64 / workload.puts as f64, most));
+    let is_within = each.iter().all(|(_, count, most)| count <= most);
+    assert!(
+        is_within,
+        "the counts for each put, and their limits: {each:?}"
+    );
+}
 
 #[test]
-fn a_put_of_a_new_key_stays_within_its_budgets_for_allocations_and_hashing() {
-    let value = "v".repeat(VALUE_BYTES as usize);
-    let operation = |number| bytes(&put(&format!("key-{number:08}"), &value));
-    let operations: Vec<Vec<u8>> = (0..3 * PUTS).map(operation).collect();
-    let operations: Vec<&[u8]> = operations.iter().map(Vec::as_slice).collect();
-    let members = Arc::new(BTreeSet::from(["alice".into()]));
-    let signers = Signers::new(vec![signer("alice"); PUTS as usize], members);
-    let signers = signers.under(LedgerRules::new(3, 0));
-    let (mut records, mut costs) = (Records::new(), (0, 0));
-    // Only the last block counts, because the first ones allocate buffers that are reused.
-    for (height, operations) in (1..).zip(operations.chunks(PUTS as usize)) {
-        let block = Block {
-            height,
-            timestamp_us: height * SECOND,
-            operations,
-            sealed: true,
-        };
-        let hashed_before = hashed_bytes_in_thread();
-        let memory = allocation_counter::measure(|| {
-            let results = records.execute_signed(&block, &signers).results;
-            assert!(results.iter().all(|outcome| outcome.code == 0));
-        });
-        costs = (memory.count_total, hashed_bytes_in_thread() - hashed_before);
-    }
-    let (allocations, hashed_bytes) = costs;
-    assert!(allocations < ALLOCATIONS_MAX, "{allocations} allocations");
-    assert!(hashed_bytes < HASHED_BYTES_MAX, "{hashed_bytes} bytes");
+fn ascending_keys_stay_within_their_budgets() {
+    let workload = Workload {
+        keys: 1_000,
+        order: Order::Sorted,
+        cache_bytes: None,
+        ..RANDOM
+    };
+    let most = CostsMax {
+        hashed_bytes: 1_930.0,
+        allocations: 6.1,
+        allocated_bytes: 6_300.0,
+        written_bytes: 0.0,
+        reads: 0.0,
+        unannounced_reads: 0.0,
+    };
+    assert_within(workload, most);
+}
+
+#[test]
+fn random_keys_stay_within_their_budgets() {
+    let most = CostsMax {
+        hashed_bytes: 5_900.0,
+        allocations: 12.9,
+        allocated_bytes: 9_900.0,
+        written_bytes: 3_600.0,
+        reads: 0.98,
+        unannounced_reads: 0.055,
+    };
+    assert_within(RANDOM, most);
+}
+
+#[test]
+fn random_keys_in_transactions_after_a_removal_stay_within_their_budgets() {
+    let workload = Workload {
+        puts_per_operation: 50,
+        has_removed_key: true,
+        ..RANDOM
+    };
+    let most = CostsMax {
+        hashed_bytes: 5_900.0,
+        allocations: 17.6,
+        allocated_bytes: 11_400.0,
+        written_bytes: 3_600.0,
+        reads: 0.96,
+        unannounced_reads: 0.045,
+    };
+    assert_within(workload, most);
+}
+
+#[test]
+fn overwrites_stay_within_their_budgets() {
+    let workload = Workload {
+        order: Order::Old,
+        ..RANDOM
+    };
+    let most = CostsMax {
+        hashed_bytes: 7_400.0,
+        allocations: 22.8,
+        allocated_bytes: 14_100.0,
+        written_bytes: 5_030.0,
+        reads: 1.15,
+        unannounced_reads: 0.105,
+    };
+    assert_within(workload, most);
+}
+
+#[test]
+fn overwrites_that_drop_the_oldest_version_stay_within_their_budgets() {
+    let workload = Workload {
+        keys: 1_500,
+        puts: 24_000,
+        order: Order::Old,
+        puts_per_block: 100,
+        cache_bytes: Some(1 << 20),
+        ..RANDOM
+    };
+    let most = CostsMax {
+        hashed_bytes: 8_650.0,
+        allocations: 31.0,
+        allocated_bytes: 18_300.0,
+        written_bytes: 6_480.0,
+        reads: 2.45,
+        unannounced_reads: 0.115,
+    };
+    assert_within(workload, most);
 }

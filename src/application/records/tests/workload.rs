@@ -16,6 +16,9 @@ use super::{
     Stored, Transaction, kv,
 };
 
+/// A time after which the history of a key outside every space has expired.
+const RETENTION_US: u64 = 31 * 86_400 * 1_000_000;
+
 /// The keys that the puts write.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Order {
@@ -38,6 +41,8 @@ pub(crate) struct Workload {
     /// With more than one put, an operation is a transaction.
     pub(crate) puts_per_operation: usize,
     pub(crate) format: u8,
+    /// Whether a key has been removed before. From format 4, each new key then needs a lookup.
+    pub(crate) has_removed_key: bool,
     /// The size of the cache, or `None` to keep all pages in memory and save nothing.
     pub(crate) cache_bytes: Option<usize>,
     pub(crate) blocks_per_save: u64,
@@ -138,7 +143,17 @@ impl Workload {
             unsaved: None,
             saved: None,
             costs: Costs::default(),
+            start_us: 0,
         };
+        if self.has_removed_key {
+            let (key, value) = (&b"removed"[..], &[][..]);
+            let changes = [
+                kv::Operation::Put { key, value },
+                kv::Operation::Delete { key },
+            ];
+            member.execute_encoded(&changes.map(|it| it.to_bytes().expect("the key is valid")));
+            member.start_us = RETENTION_US;
+        }
         // Fill in several sorted passes, which is quick and leaves pages as full as random puts do.
         for pass in 0..3 {
             let mut numbers = Vec::from_iter((pass..self.keys).step_by(3).map(scatter));
@@ -177,6 +192,8 @@ struct Member<'a> {
     unsaved: Option<Image>,
     saved: Option<Image>,
     costs: Costs,
+    /// The time from which blocks are counted.
+    start_us: u64,
 }
 
 impl Member<'_> {
@@ -192,10 +209,15 @@ impl Member<'_> {
     }
 
     fn execute(&mut self, numbers: &[u64]) {
-        let (workload, application) = (self.workload, &mut *self.application);
+        let workload = self.workload;
         let value = Bytes::from(vec![7; workload.value_bytes]);
         let operations = numbers.chunks(workload.puts_per_operation);
         let encoded = Vec::from_iter(operations.map(|it| workload.encode(it, &value)));
+        self.execute_encoded(&encoded);
+    }
+
+    fn execute_encoded(&mut self, encoded: &[Vec<u8>]) {
+        let (workload, application) = (self.workload, &mut *self.application);
         let (key, member) = (PublicKey(Digest([1; 32])), Arc::<str>::from("alice"));
         let members = Arc::new(BTreeSet::from([member.clone()]));
         let signers = Signers::new(vec![Signer::Member { key, member }; encoded.len()], members);
@@ -203,7 +225,7 @@ impl Member<'_> {
         let height = application.height() + 1;
         let block = Block {
             height,
-            timestamp_us: height * 10_000,
+            timestamp_us: self.start_us + height * 10_000,
             operations: &Vec::from_iter(encoded.iter().map(Vec::as_slice)),
             sealed: true,
         };

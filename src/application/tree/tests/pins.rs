@@ -19,6 +19,7 @@ fn pinned_pages_never_change_and_dropping_them_keeps_the_root() {
     for seed in 0..consortium_testing::tiered(2, 40) {
         let mut rng = ChaCha8Rng::seed_from_u64(seed);
         let (mut subject, mut model) = (Subject::default(), BTreeMap::new());
+        subject.cache = Cache::new(Arc::new(Counted::default()));
         let (mut pins, mut archive) = (Vec::<(Range<Bytes>, Pin)>::new(), BTreeMap::new());
         // The first and the last row are never pinned.
         let mut edits = vec![set(0, 1), set(9999, 1)];
@@ -28,7 +29,7 @@ fn pinned_pages_never_change_and_dropping_them_keeps_the_root() {
         for round in 0..40 {
             edits.retain(|(key, _)| !pins.iter().any(|(range, _)| range.contains(key)));
             apply_changes(&mut model, edits.clone());
-            subject.apply(edits);
+            subject.apply_and_compare(edits);
             let (tree, mut fences) = (&mut subject.tree, Vec::new());
 
             // Ranges start and end at few keys, so that they often touch.

@@ -134,6 +134,7 @@ impl Editor<'_> {
 fn fit_one(left: &Node, right: &Node) -> bool {
     let (one, other) = (left.bytes(), right.bytes());
     match left.level() {
+        _ if left.is_pinned() || right.is_pinned() => false,
         0 => one + other <= LEAF_BYTES_JOINED || one == 0 || other == 0,
         _ => left.below().len() + right.below().len() <= CHILDREN_JOINED,
     }
