@@ -1,6 +1,6 @@
 // The page as a clerk uses it: tables, downloads, search, history, agreements and documents.
 //
-// Set `PICTURES` to a directory to get screenshots. `clerk-table.png` is the one in the manual.
+// Set `PICTURES` to a directory to get screenshots. The manual shows the top of `clerk-table.png`.
 
 import assert from "node:assert/strict";
 import { createHash } from "node:crypto";
@@ -270,7 +270,7 @@ test("a hostile writer cannot add markup or displace the common columns", async 
   const odd = `{"__proto__":"p","constructor":"c","${HOSTILE}":"${HOSTILE}"}`;
   await write(
     bob,
-    Array.from({ length: 20 }, (_, i) => [`odd/!${i}`, junk(i)]),
+    Array.from({ length: 19 }, (_, i) => [`odd/!${i}`, junk(i)]),
   );
   await write(bob, [
     ["odd/a", odd],
@@ -280,7 +280,7 @@ test("a hostile writer cannot add markup or displace the common columns", async 
     ["odd/d", Uint8Array.of(0xff, 0)],
     ["odd/e", "שלום 120"],
   ]);
-  const text = await browser.visit("keys/odd/", /Read all 26.*Only the 30 most common fields/s);
+  const text = await browser.visit("keys/odd/", /Read all 25.*Only the 30 most common fields/s);
   const headings = await browser.texts(".sheet th button");
   assert.deepEqual([headings.length, ...headings.slice(1, 3)], [34, "__proto__", "constructor"]);
   assert.match(text, /\{"amount":1,"amount":2\}.*hexff00.*שלום 120/s);
@@ -301,13 +301,13 @@ test("a hostile writer cannot add markup or displace the common columns", async 
 });
 
 test("a search finds part of a key or value, and says how much it has covered", async () => {
-  await search("-1617", /Searched all 653 entries, as of block.*claims\/C-1617.*amount/s);
+  await search("-1617", /Searched all 652 entries, as of block.*claims\/C-1617.*amount/s);
   assert.deepEqual(await browser.texts(".finder mark"), ["-1617"]);
-  await search("no such words", /Nothing was found.*Searched all 653/s);
+  await search("no such words", /Nothing was found.*Searched all 652/s);
   await search("cargo", /Found 50 so far.*Searched only the first 349 entries/s);
   await browser.picture("clerk-search");
   await browser.click("Continue");
-  await browser.sees(/Searched all 653/);
+  await browser.sees(/Searched all 652/);
   assert.equal((await browser.texts(".finder tbody tr")).length, 88);
 });
 
