@@ -79,6 +79,10 @@ class Server:
         self._run("pg_basebackup", "-D", "data", "-R", "-N", *source)
         self.start()
 
+    def promote(self) -> None:
+        # A query that calls `pg_promote` could be cancelled by a conflict with recovery.
+        self._run("pg_ctl", "promote", "--wait")
+
     def back_up(self) -> Path:
         backup = self.dir / "backup"
         shutil.rmtree(backup, ignore_errors=True)

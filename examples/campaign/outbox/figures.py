@@ -24,7 +24,6 @@ RATE_RATIO_MIN = 0.5
 LATENCY_RATIO_MAX, LATENCY_SLACK_MS = 3, 20
 #: Memory counts as flat if ten times the entries need at most this multiple.
 MEMORY_RATIO_MAX = 1.25
-LONE_REQUESTS = 100
 #: A space is filled in transactions of this many entries, just as `share` packs its rows.
 ENTRIES_PER_TRANSACTION = 100
 STEP_SECONDS_MAX = 3600
@@ -55,6 +54,7 @@ END LOOP; END $$"""
 class Figures:
     def __init__(self, ledger: Ledger, size: int) -> None:
         self.ledger, self.size = ledger, size
+        self.lone_count = min(size // 100 + 1, 200)
         self.server = Server(ledger.site, "erp")
         self.facts: dict[str, float] = {"size": size}
         self._misses: list[str] = []
@@ -120,7 +120,7 @@ class Figures:
         pipes = dict.fromkeys(("stdin", "stdout"), subprocess.PIPE)
         process = ledger.site.spawn(command, ledger.variables, cwd=ledger.dir, **pipes)
         assert process.stdin and process.stdout
-        for number in range(LONE_REQUESTS):
+        for number in range(self.lone_count):
             start = time.monotonic()
             print(f"put alone/{number} v", file=process.stdin, flush=True)
             require(process.stdout.readline(), "submit has ended")
@@ -137,7 +137,7 @@ class Figures:
         apply = self._apply("requests", "--spaces", "idle/", "--outbox")
         self._await("requests", "NOT EXISTS (SELECT FROM ledger.outbox)")
         sql("CREATE UNLOGGED TABLE latency (ms float)", "requests")
-        sql(LONE.format(count=LONE_REQUESTS), "requests")
+        sql(LONE.format(count=self.lone_count), "requests")
         middle = "SELECT percentile_cont(0.5) WITHIN GROUP (ORDER BY ms) FROM latency"
         lone_ms = self._record("lone request, median ms", float(sql(middle, "requests")))
         self._expect("latency", lone_ms <= LATENCY_RATIO_MAX * direct_ms + LATENCY_SLACK_MS)
@@ -153,7 +153,7 @@ class Figures:
         require(status == 0, f"the requests have failed, see {self.server.dir}/sessions.log")
         executed = "FROM ledger.outbox WHERE state = 'executed'"
         last = f"EXISTS (SELECT {executed} AND id = 'r{size - 1}')"
-        self._await("requests", last, f"(SELECT count(*) {executed}) = {size + LONE_REQUESTS}")
+        self._await("requests", last, f"(SELECT count(*) {executed}) = {size + self.lone_count}")
         rate = self._record("outbox, requests per second", size / (time.monotonic() - start))
         self._expect("rate", rate >= RATE_RATIO_MIN * direct)
         apply.remove()

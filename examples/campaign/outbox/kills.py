@@ -27,7 +27,7 @@ from .ledger import MEMBERS, Ledger
 SPACES = "orders/,_private/alice/prices/"
 RULES = "\"amounts are positive\" = 'new.cents > 0'\n"
 #: Signatures expire after half as many blocks, so requests are signed again all the time.
-EXPIRY_BLOCKS_MAX = 80
+EXPIRY_BLOCKS_MAX = 24
 REQUESTS_PER_FAULT = 30
 PAUSE_SECONDS = 0.02
 KINDS = ("put", "invalid", "shared key", "confidential", "cas", "transact")
@@ -136,6 +136,9 @@ class Kills:
             self.spare.stop()
         session = self.primary.start_session(self._script())
         time.sleep(self.random.uniform(0.1, 1.2) * REQUESTS_PER_FAULT * PAUSE_SECONDS)
+        # A backup has pending requests, and is a few faults old when it is restored.
+        if fault == "apply":
+            self._backup = self.primary.back_up()
         self._inject(fault)
         session.wait(DEADLINE_SECONDS)
         self.ledger.site.reap(session)
@@ -164,12 +167,9 @@ class Kills:
                 self._split()
             case "restore":
                 self.primary.restore(self._backup)
-                # Some backups are used several times, and lack more each time.
-                if self.random.random() < 0.7:
-                    self._backup = self.primary.back_up()
 
     def _promote(self) -> None:
-        self.spare.sql("SELECT pg_promote()")
+        self.spare.promote()
         self.primary, self.spare = self.spare, self.primary
 
     def _split(self) -> None:
