@@ -9,6 +9,7 @@ from .companies import Key
 from .machines import Machine
 
 MARK = "SECRET-"
+READERS_OUTPUTS = ("billing-follower.out", "consortium-deliver@erp.out")
 UNMODELLED = ("people/", "closed/", "queue/")
 
 
@@ -25,6 +26,15 @@ class Space:
     prefix: str
     owner: Key | None
     readers: list[Key]
+    #: The directory of a database server that has, or once had, a decrypted copy.
+    copied_to: Path | None = None
+
+    def may_be_in(self, path: Path) -> bool:
+        """Tells whether the file `path` may contain the space's values."""
+        applications = [it.machine.dir for it in self.readers if it is it.company.billing]
+        if path.parent in applications and path.name in READERS_OUTPUTS:
+            return True
+        return self.copied_to is not None and path.is_relative_to(self.copied_to)
 
 
 @dataclass

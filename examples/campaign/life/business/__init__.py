@@ -7,10 +7,12 @@ from .archive import Archive
 from .books import Books
 from .claims import Claims
 from .confidential import Confidential
+from .deliveries import Deliveries
 from .health import Health
 from .invoices import Invoices
 from .leaks import Leaks
 from .limited import Limited
+from .outbox import Outbox
 from .people import People
 from .proofs import Proofs
 from .queues import Queues
@@ -35,6 +37,8 @@ FEATURES: list[type[Feature]] = [
     Rights,
     Follower,
     Tables,
+    Outbox,
+    Deliveries,
     Archive,
     Claims,
     Leaks,

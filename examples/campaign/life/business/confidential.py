@@ -1,8 +1,6 @@
 """Each company shares deals with partners, and its application keeps notes that only it reads."""
 
 from collections import defaultdict
-from functools import partial
-from pathlib import Path
 
 from ..companies import Company, Key
 from ..model import Space, is_modelled
@@ -29,7 +27,7 @@ class Confidential(Feature):
         self.life.put(owner, {f"{prefix}first": self._secret(space)})
 
     def _secret(self, space: Space) -> str:
-        return self.life.model.new_secret(partial(_is_output_of_reader, space))
+        return self.life.model.new_secret(space.may_be_in)
 
     def work(self) -> None:
         life = self.life
@@ -40,8 +38,3 @@ class Confidential(Feature):
                 writes[writer][f"{space.prefix}latest"] = self._secret(space)
         for writer, entries in writes.items():
             life.put(writer, entries)
-
-
-def _is_output_of_reader(space: Space, path: Path) -> bool:
-    applications = [it for it in space.readers if it is it.company.billing]
-    return any(path == it.machine.dir / "billing-follower.out" for it in applications)

@@ -61,6 +61,7 @@ STEPS = {
     "prune": Step(storage.prune),
     "archive-outage": Step(storage.archive_outage),
     "failover": Step(databases.fail_over),
+    "restore-database": Step(databases.restore_database),
     "sharing-outage": Step(databases.sharing_outage),
     "weeks-pass": Step(clocks.weeks_pass),
     "months-pass": Step(clocks.months_pass),

@@ -1,5 +1,6 @@
-"""The supplier's database fails over to a standby, or one end of the shared table crashes."""
+"""A database fails over or is restored, or one end of the shared table crashes."""
 
+from ..business.outbox import Outbox
 from ..business.tables import APPLY, SHARE, Tables
 from ..expect import eventually, require
 from ..world import Life
@@ -16,8 +17,18 @@ def fail_over(life: Life) -> None:
     eventually(lambda: require(old.sql(synchronous), "the standby does not connect"))
     tables.work()
     old.stop(crash=life.random.random() < 0.5)
-    new.sql("SELECT pg_promote()")
+    new.promote()
     tables.primary, tables.standby = new, old
+
+
+def restore_database(life: Life) -> None:
+    """The backup has one request that may be pending, and lacks others that have executed."""
+    outbox = life.feature(Outbox)
+    outbox.meanwhile()
+    backup = outbox.server.back_up()
+    outbox.work()
+    outbox.server.restore(backup)
+    outbox.repeat_requests()
 
 
 def sharing_outage(life: Life) -> None:

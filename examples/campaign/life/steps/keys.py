@@ -3,6 +3,7 @@
 import shutil
 
 from .. import manual
+from ..business import deliveries, outbox
 from ..business.agreements import Agreements
 from ..companies import Key
 from ..expect import require
@@ -63,7 +64,7 @@ def replace_application(life: Life) -> None:
     key = life.pick().billing
     life.feature(Agreements).involve(key)
     life.retire(key)
-    with key.company.stopped("billing-*", "consortium-share@*"):
+    with key.company.stopped("billing-*", "consortium-share@*", outbox.UNIT, deliveries.UNIT):
         outcome = life.follow(REPLACE, key.company, NAME="billing")
     spaces.accept_new_key(life, key, outcome)
 
