@@ -72,7 +72,7 @@ fn a_document_in_every_kind_of_space_is_fetched_proved_and_erased() {
     // The last proof carries a forgettable value, which must not be replaceable.
     let proof = ledger.read("p").expect("a proof");
     let [name, other] = ["contract", "contrabt"].map(hex::encode);
-    ledger.write("p", proof.replace(&name, &other));
+    ledger.write("p", proof.replacen(&name, &other, 1));
     let (exit, report) = ledger.verify("contract.pdf");
     assert_eq!(exit, 4);
     assert!(
