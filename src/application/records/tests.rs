@@ -6,6 +6,7 @@ mod confidential;
 mod costs;
 mod forms;
 mod forms_format_3;
+mod lookahead;
 mod past;
 mod quotas;
 mod reads;

@@ -23,13 +23,19 @@ use crate::tests::apply_changes;
 #[derive(Debug, Default)]
 pub(crate) struct Counted {
     pub(crate) bytes: Arc<AtomicUsize>,
+    pub(crate) announcements: Arc<AtomicUsize>,
     is_full: AtomicBool,
     reads: Arc<AtomicUsize>,
     writes: AtomicUsize,
 }
 
 #[derive(Debug)]
-struct Held(Bytes, Arc<AtomicUsize>, Arc<AtomicUsize>);
+struct Held {
+    page: Bytes,
+    total: Arc<AtomicUsize>,
+    reads: Arc<AtomicUsize>,
+    announcements: Arc<AtomicUsize>,
+}
 
 impl Store for Counted {
     fn put(&self, bytes: &[u8]) -> io::Result<Box<dyn Stored>> {
@@ -38,23 +44,30 @@ impl Store for Counted {
         }
         self.bytes.fetch_add(bytes.len(), Ordering::Relaxed);
         self.writes.fetch_add(1, Ordering::Relaxed);
-        let (total, reads) = (Arc::clone(&self.bytes), Arc::clone(&self.reads));
-        let held = Held(Bytes::copy_from_slice(bytes), total, reads);
-        Ok(Box::new(held))
+        Ok(Box::new(Held {
+            page: Bytes::copy_from_slice(bytes),
+            total: Arc::clone(&self.bytes),
+            reads: Arc::clone(&self.reads),
+            announcements: Arc::clone(&self.announcements),
+        }))
     }
 }
 
 impl Stored for Held {
     fn read(&self) -> io::Result<Bytes> {
-        self.2.fetch_add(1, Ordering::Relaxed);
+        self.reads.fetch_add(1, Ordering::Relaxed);
         // A disk returns a new copy each time.
-        Ok(Bytes::copy_from_slice(&self.0))
+        Ok(Bytes::copy_from_slice(&self.page))
+    }
+
+    fn announce(&self) {
+        self.announcements.fetch_add(1, Ordering::Relaxed);
     }
 }
 
 impl Drop for Held {
     fn drop(&mut self) {
-        self.1.fetch_sub(self.0.len(), Ordering::Relaxed);
+        self.total.fetch_sub(self.page.len(), Ordering::Relaxed);
     }
 }
 
