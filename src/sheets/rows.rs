@@ -103,7 +103,7 @@ fn unreadable(error: csv::Error, line: u64) -> Error {
 }
 
 /// Removes the differences that depend on the program that saved a cell: spaces around it, the
-/// form of its line breaks, and accents that are stored apart from their letters.
+/// form of its spaces and line breaks, and accents that are stored apart from their letters.
 pub(crate) fn tidy(cell: &str) -> Cow<'_, str> {
     let mut text = Cow::Borrowed(cell.trim());
     // The parser takes quotes literally if a space precedes them, as in `1, "Weber"`.
@@ -115,6 +115,9 @@ pub(crate) fn tidy(cell: &str) -> Cow<'_, str> {
     }
     if text.contains('\r') {
         text = text.replace("\r\n", "\n").into();
+    }
+    if text.contains('\u{a0}') {
+        text = text.replace('\u{a0}', " ").into();
     }
     // Normalising other text would only replace variants of Chinese characters, which names use.
     let is_combining =

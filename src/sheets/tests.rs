@@ -62,6 +62,7 @@ fn a_file_gives_the_same_entries_however_it_was_saved() {
         format!("\u{feff}{CLEAN}"),
         CLEAN.replace('\n', "\r\n"),
         CLEAN.replace('\n', "\r"),
+        CLEAN.replace(' ', "\u{a0}"),
         CLEAN.replace('\n', ",,\n\n  \n,,,,\n"),
         CLEAN.replace('ü', "u\u{308}"),
         CLEAN.replace("id,name,amount", " ID ,Name, \"AMOUNT\""),
