@@ -8,7 +8,9 @@ from .books import Books
 from .claims import Claims
 from .confidential import Confidential
 from .deliveries import Deliveries
+from .documents import Documents
 from .health import Health
+from .imports import Imports
 from .invoices import Invoices
 from .leaks import Leaks
 from .limited import Limited
@@ -30,6 +32,8 @@ FEATURES: list[type[Feature]] = [
     Agreements,
     Confidential,
     People,
+    Imports,
+    Documents,
     Limited,
     Books,
     Queues,
