@@ -152,7 +152,7 @@ test("a space is a table that can be filtered, sorted and downloaded", async () 
   assert.match(name, /^claims-block-\d+\.csv$/);
   assert.equal(
     head,
-    `\uFEFF"key",${fields.map((it) => `"value.${it}"`)},"value","state","signer","time"`,
+    `\uFEFF"key",${fields.map((it) => `"value.${it}"`)},"value","state","version","signer","time"`,
   );
   assert.deepEqual(
     rows.map((it) => /C-\d+/.exec(it)[0]),
@@ -287,7 +287,7 @@ test("a hostile writer cannot add markup or displace the common columns", async 
   await assertInert();
   await browser.picture("clerk-hostile");
   const [, head, ...rows] = await download();
-  assert.equal(head.split('","').length, 256 + 5);
+  assert.equal(head.split('","').length, 256 + 6);
   assert.ok(
     rows.some((it) => it.includes('""9-249"":1')),
     "a value that does not fit stays whole",
@@ -431,6 +431,11 @@ test("a dropped document is checked against an entry, or found among the entries
   await browser.visit("about", /What is checked/);
   await drop("signed.pdf", /✓ The file matches.*Searched all.*contracts\/7/s);
   await browser.picture("clerk-document-search");
+  writeFileSync(join(ledger.folder, "row.proof"), '{\n  "attachment": "00",\n  "proof": ""}');
+  await drop("row.proof", /cannot check a proof with an attachment/);
+  await browser.visit("keys/contracts/", CHECKED);
+  await download();
+  await browser.sees(/contains the keys that decrypt the documents/);
   await browser.visit("keys/exact/", CHECKED);
   await drop("signed.pdf", /None of the searched entries records.*Only keys under exact\//s);
 

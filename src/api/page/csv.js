@@ -95,12 +95,14 @@ export async function csvOf(items, fields, separator) {
       ...names.map((it) => (fits ? fieldCell(item.fields?.get(it), separator) : "")),
       fits || item.gap ? "" : valueCell(item, separator),
       item.gap ?? "present",
+      item.stamp ? String(Number(item.stamp.version)) : "",
       ...[item.stamp?.signer, item.stamp?.time].map((it) => textCell(String(it ?? ""), separator)),
     ]);
   };
   // The prefix keeps a field from posing as the column `signer`.
   const headings = names.map((it) => textCell(`value.${it}`, separator));
-  const parts = ["\uFEFF", line(["key", ...headings, "value", "state", "signer", "time"])];
+  const own = ["value", "state", "version", "signer", "time"];
+  const parts = ["\uFEFF", line(["key", ...headings, ...own])];
   for (let start = 0; start < items.length; start += ROWS_PER_PART) {
     const some = items.slice(start, start + ROWS_PER_PART);
     parts.push(some.map(row).join(""));

@@ -11,6 +11,8 @@
 export const FIELDS_MAX = 256;
 const TOKEN = /"[^"\\]*(?:\\.[^"\\]*)*"|[{}[\]:,]/g;
 const NUMBER = /^(-?)(\d+)(?:\.(\d+))?(?:[eE]([-+]?\d{1,9}))?$/;
+const DOCUMENT_BYTES_MAX = 2 ** 40;
+const ID = /^"[0-9a-f]{32}"$/;
 const DIGEST = /^"[0-9a-f]{64}"$/;
 
 /**
@@ -55,6 +57,9 @@ export function textOf(json) {
 export function documentIn(fields) {
   const [name, size, sha256] = ["name", "size", "sha256"].map((it) => fields?.get(it) ?? "");
   if (name[0] !== '"' || !/^\d{1,13}$/.test(size) || !DIGEST.test(sha256)) return null;
+  const [id, secret] = ["id", "secret"].map((it) => fields?.get(it) ?? "null");
+  const isStorable = (id === "null" || ID.test(id)) && (secret === "null" || DIGEST.test(secret));
+  if (!isStorable || Number(size) > DOCUMENT_BYTES_MAX) return null;
   return { name: textOf(name), size: Number(size), sha256: textOf(sha256) };
 }
 

@@ -7,7 +7,7 @@ import { text } from "./bytes.js";
 import { csvOf } from "./csv.js";
 import { button, el, link, note, remark, renew, save } from "./dom.js";
 import { closingsTable } from "./entries.js";
-import { FIELDS_MAX } from "./fields.js";
+import { FIELDS_MAX, isSecret } from "./fields.js";
 import { pause } from "./members.js";
 import { numberIn, to } from "./places.js";
 import { entries, progressOf } from "./scan.js";
@@ -277,6 +277,10 @@ export class SheetView {
     save(file, name);
     const cut =
       truncated > 0 ? ` It truncates ${show.count(truncated, "cell")} at 32,000 characters.` : "";
-    this.#saved.textContent = `Saved ${entries(items.length)} as ${name}.${cut}`;
+    const hasSecrets = items.some(({ fields }) => fields && isSecret(fields, "secret"));
+    const warning = hasSecrets
+      ? " It contains the keys that decrypt the documents. Delete value.secret before you share it."
+      : "";
+    this.#saved.textContent = `Saved ${entries(items.length)} as ${name}.${cut}${warning}`;
   }
 }

@@ -21,6 +21,8 @@ import { size } from "./units.js";
 const FILE_BYTES_MAX = 64 << 20;
 /** Other files are not parsed, because that can take long and the error would quote them. */
 const BEGINNING = /^\s*\{\s*"proof"\s*:/;
+/** A proof that carries a forgettable value or a large row, which only the program checks. */
+const ATTACHMENT = /^\s*\{\s*"attachment"\s*:/;
 const BEGINNING_BYTES = 64;
 
 /** @type {File[]} */
@@ -62,6 +64,10 @@ async function check(member, file, prefix) {
   ];
   const read = (/** @type {Blob} */ blob) => blob.text().catch(() => null);
   const beginning = await read(file.slice(0, BEGINNING_BYTES));
+  if (beginning !== null && ATTACHMENT.test(beginning)) {
+    const how = "Check it with: consortium verify --proof FILE";
+    return [note("open", "This page cannot check a proof with an attachment.", how)];
+  }
   if (beginning !== null && !BEGINNING.test(beginning)) {
     if (member.genesis.application === "records") return [documentSearch(member, file, prefix)];
     return invalid("it is not a proof or disclosure file");
