@@ -76,7 +76,7 @@ impl Setting {
     /// caused. In a quarter of the runs, this makes accounts rest again and again.
     pub(crate) fn pretended_work(&self, height: u64) -> Option<Span> {
         let is_costly = self.seed % 4 == 3 && height.is_multiple_of(5);
-        is_costly.then(|| Span::from_ms(20 * (height % 32)))
+        is_costly.then(|| Span::from_ms(20))
     }
 
     pub(crate) fn draw(options: &Options) -> Self {

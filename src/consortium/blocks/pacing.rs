@@ -186,7 +186,7 @@ impl Pacing {
     }
 
     /// Returns since when all our blocks have been complete, or `None` if one is not.
-    pub(crate) fn idle_since(&self) -> Option<Time> {
+    fn idle_since(&self) -> Option<Time> {
         self.open().next().is_none().then_some(self.completed.at)
     }
 

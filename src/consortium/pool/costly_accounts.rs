@@ -15,6 +15,7 @@
 //! - We never put a costly account's transactions into a batch with those of another account.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::sync::Arc;
 
 use consortium_blocks::CheckedBatch;
@@ -27,8 +28,8 @@ use super::Pool;
 /// An account is costly if its work in one block takes this long. Less work is hardly noticeable
 /// beside the fixed cost of a block.
 const COSTLY: Span = Span::from_ms(10);
-/// The longest rest. The quotas of `records` keep the work of a block below this.
-const REST_MAX: Span = Span::from_ms(500);
+/// The longest rest. The quotas of `records` keep a block well below this, even on a slow machine.
+const REST_MAX: Span = Span::from_ms(2_000);
 /// How long an account counts as costly after its rest, and as active after its last batch.
 const MEMORY: Span = Span::from_ms(1_000);
 
@@ -87,18 +88,33 @@ impl Pool {
         self.accounts.register = Some(Arc::clone(register));
     }
 
-    /// Records that a block with these `batches` has executed. `work` has a key of each account
-    /// that caused extra work, and the time that this work takes. Call it before [`Pool::commit`].
-    pub(crate) fn charge(&mut self, now: Time, batches: &[Digest], work: &[(PublicKey, Span)]) {
-        let all = &mut self.accounts;
+    /// Records that a block with these `batches` has executed `during` a period. `work` has a key of
+    /// each account that caused extra work, with an estimate of it. Call this before
+    /// [`Pool::commit`].
+    pub(crate) fn charge(
+        &mut self,
+        during: Range<Time>,
+        batches: &[Digest],
+        work: &[(PublicKey, Span)],
+    ) {
+        let (all, now) = (&mut self.accounts, during.end);
+        all.costly.retain(|_, until| now - *until < MEMORY);
+        // Machines differ in speed, so the estimates only divide the time that the block took.
+        let took_us = u128::from((now - during.start).min(REST_MAX).0);
+        let total_us: u128 = work.iter().map(|(_, time)| u128::from(time.0)).sum();
+        for (key, time) in work.iter().filter(|(_, time)| *time >= COSTLY) {
+            let rest = Span((took_us * u128::from(time.0) / total_us) as u64);
+            let until = all.costly.entry(all.account_of(key)).or_insert(now);
+            *until = (now.max(*until) + rest).min(now + REST_MAX);
+        }
         let served = batches.iter().filter_map(|it| all.batches.get(it));
         all.active.extend(served.flatten().map(|it| (*it, now)));
-        all.active.retain(|_, at| now - *at < MEMORY);
-        all.costly.retain(|_, until| now - *until < MEMORY);
-        for (key, time) in work.iter().filter(|(_, time)| *time >= COSTLY) {
-            let until = all.costly.entry(all.account_of(key)).or_insert(now);
-            *until = (now.max(*until) + *time).min(now + REST_MAX);
+        if !all.costly.is_empty() {
+            // Accounts that have waited for a slow block are active too.
+            let waiting = all.batches.values().flatten();
+            all.active.extend(waiting.map(|it| (*it, now)));
         }
+        all.active.retain(|_, at| now - *at < MEMORY);
     }
 
     /// Decides which accounts are left out of the next proposal. None is if `may_rest` is false.

@@ -132,8 +132,9 @@ impl Consortium {
     /// Members suspect a leader whose blocks keep passing over a batch, or that orders nothing for
     /// a progress timeout. Every rest ends well before either, whichever release they run.
     fn choose_resting(&mut self, now: Time, may_wait: bool) -> Option<Span> {
-        let idle_max = Span(self.options.pace.least.0 / OVERDUE_SHARE);
-        let idle_since = self.pacing.idle_since().unwrap_or(now);
+        let is_busy = self.chain.has_pending() || self.ordering.has_open();
+        let idle_since = if is_busy { now } else { self.applied_at };
+        let idle_max = Span(self.ordering.timeout().0 / OVERDUE_SHARE);
         let idle_left = (idle_since + idle_max) - now;
         let oldest = self.pool.oldest_wait(now).unwrap_or_default();
         let may_rest = may_wait && idle_left > Span(0) && !self.pacing.has_passed_over(now, oldest);
@@ -142,7 +143,7 @@ impl Consortium {
     }
 
     /// Reports the work that the executing block caused beyond what the sizes of its operations
-    /// suggest. `work` has a key of each account that caused some, and the time that it takes. Call
+    /// suggest. `work` has a key of each account that caused some, with an estimate of its time. Call
     /// this before [`Command::Executed`](crate::Command::Executed).
     #[doc(hidden)]
     pub fn charge(&mut self, work: Vec<(PublicKey, Span)>) {
@@ -204,6 +205,7 @@ impl Consortium {
     /// Starts to execute the next block, if no block is executing and all its batches are here.
     pub(super) fn apply(&mut self, now: Time, out: &mut Out) {
         if self.chain.prepare_next() && self.prefetch(now, out) {
+            self.began_at = now;
             self.chain.begin_next(&self.pool, &self.view, out);
         }
     }
@@ -250,8 +252,9 @@ impl Consortium {
             self.pool.use_names(&register);
             self.follow_register(now, height, &register, out);
         }
+        self.applied_at = now;
         let extra_work = std::mem::take(&mut self.extra_work);
-        self.pool.charge(now, &batches, &extra_work);
+        self.pool.charge(self.began_at..now, &batches, &extra_work);
         let resent = if has_busy {
             self.pool.commit_busy(self.chain.ledger(), &batches)
         } else {

@@ -67,6 +67,9 @@ pub struct Consortium {
     pacing: Pacing,
     /// What the driver has reported about the executing block with [`Consortium::charge`].
     extra_work: Vec<(PublicKey, Span)>,
+    /// When a block last began to execute, and when one was last applied.
+    began_at: Time,
+    applied_at: Time,
     catchup: CatchUp,
     overlay: HostedOverlay,
     spreading: Spreading,

@@ -194,6 +194,8 @@ impl Consortium {
             seals: Seals::default(),
             pacing: Pacing::new(options.genesis.parameters.window),
             extra_work: Vec::new(),
+            began_at: now,
+            applied_at: now,
             catchup: CatchUp::in_view(options.me, &view, has_key),
             overlay,
             direct_engine,
