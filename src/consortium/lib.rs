@@ -23,7 +23,6 @@ pub mod hosted;
 mod hosted_overlay;
 #[doc(hidden)]
 pub mod journal;
-mod lap_times;
 pub(crate) mod leaderless;
 pub mod ledger;
 #[doc(hidden)]
@@ -38,8 +37,6 @@ pub mod newcomer_overlay;
 mod overview;
 pub mod pool;
 mod replica;
-#[doc(hidden)]
-pub mod switch;
 mod views;
 mod wall_clock;
 

@@ -69,14 +69,11 @@ const IMPURE_OUTSIDE_TESTS: &[&str] = &[
 ];
 
 /// The exceptions, each with its file, the name that it may use, and the reason.
-const IMPURE_ALLOWED: &[(&str, &str, &str)] = &[
-    (
-        "src/consortium/lookup.rs",
-        "HashMap",
-        "it offers no iteration",
-    ),
-    ("src/consortium/switch.rs", "std::env", "it is temporary"),
-];
+const IMPURE_ALLOWED: &[(&str, &str, &str)] = &[(
+    "src/consortium/lookup.rs",
+    "HashMap",
+    "it offers no iteration",
+)];
 
 /// The files that a program writes. The rules do not apply to them.
 const GENERATED: [&str; 2] = [

@@ -2,6 +2,7 @@
 //! members outside the committee.
 
 pub(super) mod chain;
+mod lap_times;
 pub(super) mod pacing;
 pub(super) mod parcel;
 pub(super) mod plugins;

@@ -24,9 +24,8 @@ use std::collections::VecDeque;
 use consortium_committee::Height;
 use consortium_machine::{Span, Time};
 
-use crate::lap_times::LapTimes;
+use super::lap_times::LapTimes;
 use crate::pool::{BLOCK_BYTES_TARGET, TURN_BLOCKS_LEAST};
-use crate::switch::on;
 
 #[cfg(test)]
 mod tests;
@@ -40,7 +39,7 @@ pub(crate) const PIPELINE_BYTES: usize = 64 << 10;
 /// The longest time that a proposal waits for the previous block to complete. Making a block takes
 /// about a tenth of this time.
 const PAUSE_MAX: Span = Span::from_ms(100);
-/// The longest time that the leader waits for clients to submit again after a slow block.
+/// The longest time that the leader waits for a light signer to submit again.
 const RETURN_MAX: Span = Span::from_ms(10);
 /// A block with more bytes than this is assumed to serve several clients.
 const CROWD_BYTES: usize = 2048;
@@ -185,11 +184,6 @@ impl Pacing {
         self.recent.iter().filter(move |it| it.height > completed)
     }
 
-    /// Returns since when all our blocks have been complete, or `None` if one is not.
-    fn idle_since(&self) -> Option<Time> {
-        self.open().next().is_none().then_some(self.completed.at)
-    }
-
     /// Returns whether so many proposals have passed over a batch of this `age` that the next one
     /// must contain it.
     pub(crate) fn has_passed_over(&self, now: Time, age: Span) -> bool {
@@ -203,13 +197,13 @@ impl Pacing {
         if let Some(plan) = self.plan_beside_flood(now, backlog, patience) {
             return plan;
         }
-        if backlog.bytes == 0 || backlog.bytes >= BLOCK_BYTES_GOAL && on("goal") {
+        if backlog.bytes == 0 || backlog.bytes >= BLOCK_BYTES_GOAL {
             return Plan::Full;
         }
         if backlog.is_pipelined && backlog.bytes < PIPELINE_BYTES {
             return Plan::AwaitDecision;
         }
-        let waiting = self.wait_for_clients(backlog.bytes).filter(|_| on("pace"));
+        let waiting = self.wait_for_clients(backlog.bytes);
         match waiting.map(|(since, wait)| (since + wait.min(patience)) - now) {
             None | Some(Span(0)) => Plan::Full,
             Some(rest) => Plan::Wait(rest),
@@ -219,37 +213,27 @@ impl Pacing {
     /// Returns from when and for how long the leader should collect more than `ready` bytes.
     fn wait_for_clients(&self, ready: usize) -> Option<(Time, Span)> {
         let (last, lap) = (self.recent.back()?, self.laps.last());
-        let is_queued = self.laps.queued().0 > lap.0 / 3 && on("queued");
-        let is_crowded = lap < QUICK && lap > Span(0) && last.bytes > CROWD_BYTES && on("crowded");
+        let is_queued = self.laps.queued().0 > lap.0 / 3;
+        let is_crowded = lap < QUICK && lap > Span(0) && last.bytes > CROWD_BYTES;
         if !is_queued && !is_crowded {
             return None;
         }
-        let Some(since) = self.idle_since() else {
-            return on("open").then_some((last.at, PAUSE_MAX));
-        };
-        // Some clients will not submit again, so do not wait for all of them.
-        let waited = self.completed.waiting_bytes;
-        let lacks_clients = is_crowded && ready < (last.bytes + waited) / 8 * 7;
+        if self.open().next().is_some() {
+            return Some((last.at, PAUSE_MAX));
+        }
+        // Small clients submit again one by one, which takes about as long as their last block did.
+        // Proposing sooner would split them into two sets that each pay for a block. Some will not
+        // return, so do not wait for all of them.
         let has_small_clients =
             last.batches >= SMALL_CLIENTS_BATCHES && last.bytes <= PIPELINE_BYTES;
-        if lacks_clients && has_small_clients && on("small_clients") {
-            // These clients submit again one by one, which takes about as long as their last block
-            // did. Proposing sooner would split them into two sets that each pay for a block.
-            Some((since, lap))
-        } else if lacks_clients && waited > 0 && on("two_sets") {
-            // One set of clients was served by the last block, and another has been waiting.
-            Some((since, Span(lap.0 / 2)))
-        } else if is_queued && ready < last.bytes && on("return") {
-            Some((since, Span(lap.0 / 4).min(RETURN_MAX)))
-        } else {
-            None
-        }
+        let expected = (last.bytes + self.completed.waiting_bytes) / 8 * 7;
+        (is_crowded && has_small_clients && ready < expected).then_some((self.completed.at, lap))
     }
 
     /// Decides about the next block if a light signer competes with a flood. A batch is overdue
     /// once it has waited for `patience`.
     fn plan_beside_flood(&self, now: Time, backlog: Backlog, patience: Span) -> Option<Plan> {
-        let light_bytes = backlog.light_bytes.filter(|_| on("small"))?;
+        let light_bytes = backlog.light_bytes?;
         let latest = || self.recent.iter().rev().take(FOLLOWING_BLOCKS);
         let since_light = latest().position(|block| block.light_bytes > 0);
         let doublings = (light_bytes > 0).then_some(0).or(since_light)?;
@@ -280,7 +264,7 @@ impl Pacing {
         // A client often sends its next transaction as soon as it has a result. As in anticipatory
         // disk scheduling (Iyer and Druschel, 2001), wait briefly for it after a light block.
         let rest = (self.completed.at + self.laps.fastest().min(RETURN_MAX)) - now;
-        if doublings == 0 && rest > Span(0) && on("light_wait") {
+        if doublings == 0 && rest > Span(0) {
             return Some(Plan::Wait(rest));
         }
         Some(Plan::Small {

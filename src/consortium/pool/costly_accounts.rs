@@ -88,8 +88,8 @@ impl Pool {
         self.accounts.register = Some(Arc::clone(register));
     }
 
-    /// Records that a block with these `batches` has executed `during` a period. `work` has a key of
-    /// each account that caused extra work, with an estimate of it. Call this before
+    /// Records that a block with these `batches` has executed `during` a period. `work` has a key
+    /// of each account that caused extra work, with an estimate of it. Call this before
     /// [`Pool::commit`].
     pub(crate) fn charge(
         &mut self,
@@ -119,10 +119,18 @@ impl Pool {
 
     /// Decides which accounts are left out of the next proposal. None is if `may_rest` is false.
     /// If some are, returns the longest time after which the decision must be made again.
-    pub(crate) fn choose_resting(&mut self, now: Time, may_rest: bool) -> Option<Span> {
+    ///
+    /// `is_backlog_old` ends the rests if several accounts are costly. The turn of a single account
+    /// clears the backlog, but alternating ones could keep it up, and make the leader look slow.
+    pub(crate) fn choose_resting(
+        &mut self,
+        now: Time,
+        may_rest: bool,
+        is_backlog_old: bool,
+    ) -> Option<Span> {
         let all = &mut self.accounts;
         all.resting.clear();
-        if !may_rest || all.costly.is_empty() || !crate::switch::on("turns") {
+        if !may_rest || all.costly.is_empty() || is_backlog_old && all.costly.len() > 1 {
             return None;
         }
         let open = self.open_proposals.digests();

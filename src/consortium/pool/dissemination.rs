@@ -62,7 +62,7 @@ impl Dissemination {
     pub(crate) fn arm_flush(&mut self, pool: &Pool, is_embedded: bool, out: &mut Out) {
         if !self.is_flush_armed && pool.has_unsent() && pool.may_send() {
             self.is_flush_armed = true;
-            let delay = match (is_embedded && crate::switch::on("embedded"), pool.has_own()) {
+            let delay = match (is_embedded, pool.has_own()) {
                 (true, true) => GATHER_EMBEDDED,
                 (true, false) => Span(0),
                 (false, _) => pool.gathers_for(),

@@ -15,8 +15,6 @@
 use consortium_crypto::Digest;
 use consortium_machine::{Span, Time};
 
-use crate::lap_times::LapTimes;
-
 /// The lowest target latency. It is long enough for blocks to be large, and short enough that the
 /// next client in the queue waits for little more than two blocks.
 const TARGET: Span = Span::from_ms(60);
@@ -58,7 +56,6 @@ pub(super) struct FlowControl {
     /// The baseline latency, measured on a batch that did not queue behind our other batches. It is
     /// zero before the first measurement.
     lone: Span,
-    laps: LapTimes,
     probe: Option<Probe>,
 }
 
@@ -68,14 +65,8 @@ impl FlowControl {
         Self {
             limit: FIRST,
             lone: Span(0),
-            laps: LapTimes::default(),
             probe: None,
         }
-    }
-
-    /// Returns how long the last measured batch spent in queues.
-    pub(super) fn queued(&self) -> Span {
-        self.laps.queued()
     }
 
     /// Returns how much work, in bytes, may be in flight.
@@ -127,7 +118,6 @@ impl FlowControl {
             return;
         };
         let took = now - probe.since;
-        self.laps.note(took, now);
         if probe.is_lone || self.lone == Span(0) || took < self.lone {
             self.lone = took;
         }
@@ -158,11 +148,9 @@ impl FlowControl {
         self.probe.take_if(|probe| probe.batch == *batch);
     }
 
-    /// Discards the running measurement and the recorded latencies, for example because they
-    /// include a leader change.
+    /// Discards the running measurement, for example because it includes a leader change.
     pub(super) fn interrupt(&mut self) {
         self.probe = None;
-        self.laps = LapTimes::default();
     }
 }
 

@@ -97,7 +97,6 @@ use self::signers::Signers;
 use self::unheld::Unheld;
 use self::weight::{Weight, cost};
 use super::{Denied, Ledger};
-use crate::switch::on;
 
 /// The maximum size of the transactions that this member has admitted and not yet seen committed.
 pub const POOL_BYTES_MAX: usize = 64 << 20;
@@ -132,8 +131,6 @@ pub const BATCH_BYTES_TARGET: usize = 256 << 10;
 /// The batch delay: how long transactions are collected while one of our earlier batches is in
 /// flight.
 pub const GATHER: Span = Span::from_ms(4);
-/// The longest batch delay, which applies when our batches spend time in queues.
-const GATHER_MAX: Span = Span::from_ms(20);
 /// How many digests of committed batches are remembered, so that late copies can be ignored.
 pub const COMMITTED_MAX: usize = 1 << 16;
 /// How many acknowledgements are kept per committee member for batches that have not arrived yet.
@@ -208,9 +205,6 @@ pub struct Pool {
     overtaken: OvertakenBatches,
     expected_wait: ExpectedWait,
     flow_control: FlowControl,
-    /// Whether our last batch had several transaction groups, which suggests that several clients
-    /// are active.
-    has_several_clients: bool,
     /// Whether light signers were competing with a flood when the last batch arrived.
     is_contested: bool,
     /// The last applied height.
@@ -245,7 +239,6 @@ impl Pool {
             overtaken: OvertakenBatches::default(),
             expected_wait: ExpectedWait::new(),
             flow_control: FlowControl::new(),
-            has_several_clients: false,
             is_contested: false,
             applied: Height(0),
             refused: 0,
@@ -327,10 +320,10 @@ impl Pool {
         let is_idle = self.own.total() == Weight::default() || own <= 2 * self.flow_control.limit();
         let (signed, group) = group.into_inner();
         let queued = Queued { signed, group };
-        let (rejected, late_ms) = if wait > patience && !is_idle && on("expected") {
+        let (rejected, late_ms) = if wait > patience && !is_idle {
             (Some(queued), Span(wait.0 - patience.0).as_ms())
         } else {
-            let is_light = self.signers.deserves_priority(&queued.group, now) && on("express");
+            let is_light = self.signers.deserves_priority(&queued.group, now);
             (self.own.admit(queued, read_bytes, is_light), 0)
         };
         let Some(queued) = rejected else {
@@ -346,32 +339,15 @@ impl Pool {
         })
     }
 
-    /// Returns how long to collect transactions before building a batch.
-    ///
-    /// While one of our batches is in flight, we wait. The wait is longer if our batches have been
-    /// spending time in queues.
-    ///
-    /// If none is in flight, we normally send at once. The exception is when our batches have been
-    /// queueing and several clients are active. We then wait briefly, because the clients of the
-    /// batch that just committed are likely to submit again.
+    /// Returns how long to collect transactions before building a batch. We wait only while one of
+    /// our batches is in flight.
     pub fn gathers_for(&self) -> Span {
-        let queued = if on("gather") {
-            self.flow_control.queued()
-        } else {
-            Span(0)
-        };
-        if self.has_own() {
-            queued.clamp(GATHER, GATHER_MAX)
-        } else if queued > GATHER && self.has_several_clients && on("several") {
-            GATHER
-        } else {
-            Span(0)
-        }
+        if self.has_own() { GATHER } else { Span(0) }
     }
 
     /// Returns whether flow control allows another batch to be sent.
     pub fn may_send(&self) -> bool {
-        self.flow_control.has_room(self.own.sent()) || !on("flow")
+        self.flow_control.has_room(self.own.sent())
     }
 
     /// Returns whether a full batch or a light signer's group can be sent, in which case
@@ -383,7 +359,7 @@ impl Pool {
     /// Returns the maximum cost of our next batch. The leader cannot split a batch, so batches are
     /// small while it has to keep blocks small.
     fn batch_cost_max(&self) -> u64 {
-        if self.is_contested && on("small_batches") {
+        if self.is_contested {
             self.flow_control.small_batch_cost_max()
         } else {
             self.flow_control.batch_cost_max()
@@ -415,7 +391,6 @@ impl Pool {
             let Some(batch) = self.close(ledger, now, &mut adopted) else {
                 continue;
             };
-            self.has_several_clients = batch.groups.len() > 1;
             self.expected_wait.sent(batch.digest, now);
             self.flow_control
                 .sent(batch.digest, now, sent, self.own.waits());

@@ -240,7 +240,7 @@ fn a_batch_at_its_size_is_due_and_no_batch_exceeds_it() {
 }
 
 #[test]
-fn a_lone_group_goes_at_once_and_others_gather_for_longer_where_batches_queue_up() {
+fn groups_are_collected_only_while_one_of_our_batches_is_in_flight() {
     let mut pool = pool();
     for sequence in [1, 2] {
         admit(&mut pool, group(1, sequence, FAR, 10)).expect("there is room");
@@ -248,20 +248,7 @@ fn a_lone_group_goes_at_once_and_others_gather_for_longer_where_batches_queue_up
     }
     let own = flush(&mut pool)[0].digest;
     assert_eq!(pool.gathers_for(), GATHER, "an own batch is under way");
-    let took = |pool: &mut Pool, ms| {
-        pool.flow_control.sent(own, NOW, 1, false);
-        let arrived = NOW + Span::from_ms(ms);
-        pool.flow_control.arrived(arrived, &own, false);
-        pool.gathers_for()
-    };
-    assert_eq!(took(&mut pool, 5), GATHER);
-    assert_eq!(took(&mut pool, 17), Span::from_ms(12));
-    assert_eq!(took(&mut pool, 900), GATHER_MAX);
     pool.commit(Height(1), &[own]);
-    assert_eq!(pool.gathers_for(), GATHER, "its two clients come again");
-    admit(&mut pool, group(1, 3, FAR, 10)).expect("there is room");
-    let lone = flush(&mut pool)[0].digest;
-    pool.commit(Height(2), &[lone]);
     assert_eq!(pool.gathers_for(), Span(0));
 }
 

@@ -138,13 +138,13 @@ impl Consortium {
         let idle_left = (idle_since + idle_max) - now;
         let oldest = self.pool.oldest_wait(now).unwrap_or_default();
         let may_rest = may_wait && idle_left > Span(0) && !self.pacing.has_passed_over(now, oldest);
-        let rest = self.pool.choose_resting(now, may_rest);
+        let rest = self.pool.choose_resting(now, may_rest, oldest >= idle_max);
         rest.map(|rest| rest.min(idle_left))
     }
 
     /// Reports the work that the executing block caused beyond what the sizes of its operations
-    /// suggest. `work` has a key of each account that caused some, with an estimate of its time. Call
-    /// this before [`Command::Executed`](crate::Command::Executed).
+    /// suggest. `work` has a key of each account that caused some, with an estimate of its time.
+    /// Call this before [`Command::Executed`](crate::Command::Executed).
     #[doc(hidden)]
     pub fn charge(&mut self, work: Vec<(PublicKey, Span)>) {
         self.extra_work = work;

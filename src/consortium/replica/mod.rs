@@ -212,9 +212,7 @@ impl Consortium {
                     out.save(Record::Voter(self.view.id(), record));
                 }
                 Output::Save(fsm::Record::Payload(height, payload)) => {
-                    if crate::switch::on("payload") {
-                        out.save(Record::Payload(height, payload));
-                    }
+                    out.save(Record::Payload(height, payload));
                 }
                 Output::Save(fsm::Record::Decision(certificate)) => {
                     self.decisions.push(certificate);

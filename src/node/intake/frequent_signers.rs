@@ -40,9 +40,6 @@ impl FrequentSigners {
 
     /// Counts one valid signature for each of `keys`.
     pub(super) fn count(&self, keys: impl IntoIterator<Item = PublicKey>) {
-        if !consortium_replica::switch::on("tables") {
-            return;
-        }
         let state = &mut *self.state();
         for key in keys {
             let count = state.counts.entry(key).or_default();

@@ -4,7 +4,7 @@
 //! We assume that the fastest recent lap involved no queueing. Any extra time in another lap counts
 //! as queueing delay. The recorded minimum is slowly raised, so that a permanently slower network
 //! is not mistaken for a queue forever. When the queueing delay is high, the leader builds larger
-//! blocks and the pool builds larger batches.
+//! blocks.
 
 use consortium_machine::{Span, Time};
 
