@@ -137,6 +137,7 @@ impl Etcd {
             let writers = Arc::new(writers);
             let gauge = Gauge {
                 pids: self.pids(),
+                dirs: vec![self.dir.path().into()],
                 ..Gauge::default()
             };
             let measured = measure(&writers, &self.load, &gauge, None, progress).await?;

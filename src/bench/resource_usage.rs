@@ -15,6 +15,11 @@ use crate::Ledger;
 /// The length of a clock tick in `/proc`. Linux always reports 100 ticks per second to user space.
 pub(crate) const TICK_US: f64 = 10_000.0;
 
+/// The positions of two counters in a block device's `stat` file, and their unit on every device.
+const READ_SECTORS_FIELD: usize = 2;
+const WRITTEN_SECTORS_FIELD: usize = 6;
+const SECTOR_BYTES: f64 = 512.0;
+
 /// The processes, directories and HTTP addresses to read from.
 #[derive(Default)]
 pub(crate) struct Gauge {
@@ -30,7 +35,7 @@ pub(crate) struct Reading {
     /// The processor time of the calling thread, on which the clients run.
     pub(crate) own_us: Option<f64>,
     pub(crate) rss_max_mib: Option<f64>,
-    /// The bytes that the servers have made the disk write and read.
+    /// The bytes that the servers' disk has written and read.
     pub(crate) disk_written_bytes: Option<f64>,
     pub(crate) disk_read_bytes: Option<f64>,
     pub(crate) log_bytes: Option<f64>,
@@ -86,8 +91,8 @@ impl Gauge {
                 .map(|all| all.iter().sum()),
             own_us: processor_us("/proc/thread-self/stat"),
             rss_max_mib: rss.max_by(f64::total_cmp),
-            disk_written_bytes: self.io_counter("write_bytes:"),
-            disk_read_bytes: self.io_counter("read_bytes:"),
+            disk_written_bytes: self.device_bytes(WRITTEN_SECTORS_FIELD),
+            disk_read_bytes: self.device_bytes(READ_SECTORS_FIELD),
             log_bytes: sum(&texts, "log_appended_bytes", ""),
             table_bytes: bytes(|path| !is_log(path)),
             syncs: sum(&texts, "fsync", ""),
@@ -102,11 +107,16 @@ impl Gauge {
         }
     }
 
-    /// Sums a line of `/proc/PID/io` over all servers.
-    fn io_counter(&self, name: &str) -> Option<f64> {
-        let counts = self.pids.iter().map(|pid| proc_number(*pid, "io", name));
-        let sum: Option<f64> = counts.sum();
-        sum.filter(|_| !self.pids.is_empty())
+    /// Returns a count of sectors, in bytes, for the device that holds the first server's data.
+    ///
+    /// This includes other programs. `/proc/PID/io` would not, but it counts the whole cached
+    /// region (folio) that a write touches, which can be fifty times what reaches the disk.
+    fn device_bytes(&self, field: usize) -> Option<f64> {
+        let device = rustix::fs::stat(self.dirs.first()?.as_path()).ok()?.st_dev;
+        let (major, minor) = (rustix::fs::major(device), rustix::fs::minor(device));
+        let text = fs::read_to_string(format!("/sys/dev/block/{major}:{minor}/stat")).ok()?;
+        let sectors: f64 = text.split_whitespace().nth(field)?.parse().ok()?;
+        Some(sectors * SECTOR_BYTES)
     }
 
     async fn metrics(&self) -> Vec<String> {
