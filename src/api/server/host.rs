@@ -90,11 +90,13 @@ pub trait Host: Send + Sync + 'static {
     }
 
     /// Like [`Host::submit_deferred`], for distinct transactions of one client that are each signed
-    /// alone. Each is given with its sequence number, and can be rejected without the others.
+    /// alone. Each is given with its sequence number, and can be rejected without the others. At
+    /// most `at_once` of them may be in progress at a time.
     #[doc(hidden)]
     fn submit_bundle(
         &self,
         _bundle: Vec<(u64, SignedGroup)>,
+        _at_once: usize,
         _wait: Wait,
     ) -> Answer<'_, DeferredAnswers> {
         let reason = "this member accepts only one signed group in a request".into();

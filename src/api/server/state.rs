@@ -142,7 +142,7 @@ pub(super) struct AppState {
     pub(super) readers: Arc<Slots>,
     pub(super) budget: ResponseBudget,
     /// One permit for each transaction of a bundle that has been passed to the member.
-    pub(super) bundled: Semaphore,
+    pub(super) bundled: Arc<Semaphore>,
     /// Becomes true when the server begins to shut down.
     pub(super) closing: watch::Sender<bool>,
 }
@@ -154,7 +154,7 @@ impl AppState {
             limits,
             readers: Slots::new(limits.readers_max),
             budget: ResponseBudget::default(),
-            bundled: Semaphore::new(BUNDLED_MAX),
+            bundled: Arc::new(Semaphore::new(BUNDLED_MAX)),
             closing: watch::Sender::new(false),
         })
     }

@@ -18,7 +18,6 @@ use tokio::time::{sleep, timeout};
 
 use super::access::{Need, Pass};
 use super::bundle;
-use super::deferred::DeferredAnswers;
 use super::errors::respond;
 use super::extract::{Ask, GROUP_FRAME_BYTES, Media, read_body};
 use super::host::Answer;
@@ -72,7 +71,13 @@ pub(super) async fn submit(
             let sequences = bundle::sequences(&groups, &host.about().bounds)?;
             admit(&member, &pass, &groups)?;
             let client = groups[0].client;
-            let answer = submit_signed(&member, groups, sequences, query.wait);
+            let answer = match <[SignedGroup; 1]>::try_from(groups) {
+                Ok([group]) => host.submit_deferred(group, query.wait),
+                Err(groups) => {
+                    let numbered = sequences.into_iter().zip(groups).collect();
+                    bundle::submit(&member, numbered, query.wait)
+                }
+            };
             let deferred = wait(state, limit, answer).await;
             let deferred = deferred.map_err(|problem| match &*problem.code {
                 "not_listed" => host.not_listed(&client),
@@ -104,24 +109,6 @@ pub(super) async fn submit(
             Ok(Json(member.with_chance(submitted)).into_response())
         }
     }
-}
-
-/// Submits one group, or a bundle if there are several.
-fn submit_signed(
-    Member { host, state }: &Member,
-    groups: Vec<SignedGroup>,
-    sequences: Vec<u64>,
-    wait: Wait,
-) -> Answer<'_, DeferredAnswers> {
-    let bundle: Vec<_> = match <[SignedGroup; 1]>::try_from(groups) {
-        Ok([group]) => return host.submit_deferred(group, wait),
-        Err(groups) => sequences.into_iter().zip(groups).collect(),
-    };
-    Box::pin(async move {
-        // The semaphore is never closed.
-        let _permits = state.bundled.acquire_many(bundle.len() as u32).await;
-        host.submit_bundle(bundle, wait).await
-    })
 }
 
 /// Checks that the caller may learn the result of every transaction in `groups`, counts them

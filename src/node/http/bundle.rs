@@ -4,7 +4,7 @@ use consortium_api::{self as api, DeferredAnswers, Refusal, Wait};
 use consortium_blocks::SignedGroup;
 use consortium_committee::Height;
 use consortium_crypto::Digest;
-use futures_util::future::join_all;
+use futures_util::{StreamExt, stream};
 
 use super::group_proof::Origin;
 use super::host::{promise, refusal};
@@ -16,6 +16,7 @@ use crate::intake::pending_replies::{Settled, Settlement};
 pub(super) async fn submit(
     handle: &Handle,
     bundle: Vec<(u64, SignedGroup)>,
+    at_once: usize,
     wait: Wait,
 ) -> Result<DeferredAnswers, Refusal> {
     refuse_if_removed(&handle.parts)?;
@@ -23,16 +24,17 @@ pub(super) async fn submit(
         let reason = "the bundle is empty".into();
         return Err(Refusal::Malformed { reason });
     };
-    let submissions = bundle.into_iter().map(|(sequence, group)| async move {
+    let submissions = stream::iter(bundle).map(|(sequence, group)| async move {
         (sequence, handle.submit_group(group, promise(wait)).await)
     });
+    let responses: Vec<_> = submissions.buffered(at_once).collect().await;
     let mut all = Settlement {
         transactions: Vec::new(),
         certificate: None,
         client,
     };
     let (mut origins, mut rejected) = (Vec::new(), Vec::new());
-    for (position, (sequence, response)) in join_all(submissions).await.into_iter().enumerate() {
+    for (position, (sequence, response)) in responses.into_iter().enumerate() {
         let group = match response {
             Ok(response) => {
                 all.transactions.extend(response.settlement.transactions);

@@ -78,9 +78,10 @@ impl api::Host for Handle {
     fn submit_bundle(
         &self,
         bundle: Vec<(u64, SignedGroup)>,
+        at_once: usize,
         wait: Wait,
     ) -> Answer<'_, api::DeferredAnswers> {
-        Box::pin(super::bundle::submit(self, bundle, wait))
+        Box::pin(super::bundle::submit(self, bundle, at_once, wait))
     }
 
     fn submit_operation(&self, operation: api::Operation, wait: Wait) -> Answer<'_, Answers> {
