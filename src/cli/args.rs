@@ -576,7 +576,7 @@ pub(crate) struct VerifyArgs {
     pub(crate) proof: Option<PathBuf>,
     /// Also check that this file is a document that the proof shows.
     #[arg(long, value_name = "FILE", requires = "proof")]
-    #[arg(conflicts_with_all = ["evidence", "views"])]
+    #[arg(conflicts_with_all = ["evidence", "views"], env = "CONSORTIUM_VERIFY_FILE")]
     pub(crate) file: Option<PathBuf>,
     /// Verify evidence against a member, as JSON from `faults -o json` or as hexadecimal.
     #[arg(long, value_name = "FILE", conflicts_with = "proof")]

@@ -152,9 +152,8 @@ impl Survey {
     }
 
     /// Returns the decimal sign, or a cell that leaves it open.
-    fn decimal(&self, separator: u8) -> Result<char, (u64, String)> {
-        // Locales with a decimal comma do not put commas between cells.
-        let unclear_point = self.unclear_point.as_ref().filter(|_| separator != b',');
+    fn decimal(&self, may_have_commas: bool) -> Result<char, (u64, String)> {
+        let unclear_point = self.unclear_point.as_ref().filter(|_| may_have_commas);
         match self.unclear_groups.as_ref().or(unclear_point) {
             _ if self.commas > self.points => Ok(','),
             Some(example) if self.points == 0 => Err(example.clone()),
@@ -199,6 +198,9 @@ impl Columns {
         let mut surveys = Vec::from_iter(header.cells.iter().map(|_| Survey::default()));
         let mut totals_line = None;
         while rows.advance_below(header)? {
+            if rows.has_swallowed_row(header.separator) {
+                return Err(Problem::OpenQuote.at(rows.line));
+            }
             for (survey, cell) in surveys.iter_mut().zip(rows.cells()) {
                 if !cell.trim().is_empty() {
                     survey.add(rows.line, &tidy(cell));
@@ -218,12 +220,15 @@ impl Columns {
         if let Some(line) = totals_line.filter(|_| !is_confirmed) {
             return Err(Problem::Totals.at(line));
         }
+        // Some programs put commas between cells even in a locale with a decimal comma.
+        let may_have_commas =
+            header.separator != b',' || surveys.iter().any(|it| it.commas > it.points);
         for column in &mut columns.all {
             let survey = &surveys[column.index];
             if !column.is_stated && column.index != columns.key_index {
                 column.kind = survey.kind();
             }
-            column.choose_format(survey, header, options)?;
+            column.choose_format(survey, may_have_commas, options)?;
         }
         Ok(columns)
     }
@@ -288,13 +293,13 @@ impl Column {
     fn choose_format(
         &mut self,
         survey: &Survey,
-        header: &Header,
+        may_have_commas: bool,
         options: &Options,
     ) -> Result<(), Error> {
         let column = self.name.clone();
         if self.kind == Kind::Number {
             let stated = options.locale.map(|it| Ok(it.decimal));
-            self.decimal = (stated.unwrap_or_else(|| survey.decimal(header.separator)))
+            self.decimal = (stated.unwrap_or_else(|| survey.decimal(may_have_commas)))
                 .map_err(|(line, cell)| Problem::AmbiguousNumber { column, cell }.at(line))?;
         } else if self.kind == Kind::Date {
             let stated = options.locale.and_then(|it| it.order).map(Ok);
@@ -314,7 +319,8 @@ impl Column {
             let column = self.name.clone();
             return Err(Problem::Control { column });
         }
-        if !self.is_stated && number::is_rounded(cell) {
+        let is_stated_number = self.is_stated && self.kind == Kind::Number;
+        if !is_stated_number && number::is_rounded(cell) {
             let (column, cell) = (self.name.clone(), cell.to_owned());
             return Err(Problem::Rounded { column, cell });
         }

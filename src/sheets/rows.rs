@@ -14,6 +14,8 @@ use crate::text::{Decoding, Text};
 const SEPARATORS: [u8; 4] = *b",;\t|";
 /// How many rows are searched for the header.
 const HEADER_ROWS_MAX: usize = 50;
+/// A line above the header has at most a label and a value.
+const TITLE_CELLS_MAX: usize = 2;
 const COLUMNS_MAX: usize = 1000;
 /// Every value repeats the names of its fields, so a long name would multiply the size of a file.
 pub(crate) const HEADING_BYTES_MAX: usize = 512;
@@ -75,6 +77,17 @@ impl<R: Read> Rows<R> {
             }
         }
         Ok(false)
+    }
+
+    /// Returns whether a quote seems to have been closed only by a quote in a later row. The parser
+    /// accepts that, and keeps the second quote of that row's pair at the end of the cell.
+    pub(crate) fn has_swallowed_row(&self, separator: u8) -> bool {
+        self.cells().any(|cell| {
+            cell.ends_with('"')
+                && cell.contains('\n')
+                && cell.contains(char::from(separator))
+                && cell.matches('"').count() % 2 == 1
+        })
     }
 
     pub(crate) fn cell_count(&self) -> usize {
@@ -165,7 +178,9 @@ impl Candidate {
             let has_key = rows.cells().any(|it| names.contains(&field_name(it)));
             key_line = key_line.or(has_key.then_some(rows.line));
             let width = rows.cells().filter(|it| !it.trim().is_empty()).count();
-            if (has_key, width) > best_rank {
+            // A row of data can be wider than the header, and have the key column's name in a cell.
+            let is_settled = best_rank > (true, TITLE_CELLS_MAX);
+            if (has_key, width) > best_rank && !is_settled {
                 best_rank = (has_key, width);
                 best = Some(Header {
                     separator,

@@ -209,6 +209,19 @@ fn a_table_that_is_hidden_in_a_cell_stays_a_cell() {
 }
 
 #[test]
+fn a_file_that_would_silently_lose_digits_or_rows_is_rejected() {
+    for (file, words, why) in [
+        ("id,a,b\n1,\"12,50\",1.250", "", "different numbers"),
+        ("id,a,b\n1,\"Weber,10\n2,\"Stone\",20", "", "never closed"),
+        ("id,a\n1,4.00638E+12", "a:text", "rounded"),
+    ] {
+        assert!(read(file, words)[0].contains(why), "{file}");
+    }
+    let unnamed = read(",id,a,b\n0,1,x,y\n1,2,ID,z", "");
+    assert!(unnamed[0].starts_with("line 2: ") && unnamed[0].contains("no name"));
+}
+
+#[test]
 fn a_legacy_encoding_other_than_the_western_one_must_be_named() {
     let text = "id,x\n1,Проверка кодировки файла\n";
     let file = encoding_rs::WINDOWS_1251.encode(text).0;

@@ -45,6 +45,18 @@ impl DocumentCheck {
         if self.save.is_some() {
             only(&documents)?;
         }
+        if self.store.is_some() {
+            // A value that only looks like a document must not pass as one that was checked.
+            let values = transaction.changes.iter().flat_map(|(_, value)| value);
+            let digests = values.filter(|it| String::from_utf8_lossy(it).contains("\"sha256\""));
+            if digests.count() > documents.len() {
+                let what = "a value in the agreement has a digest, but is not a valid document";
+                return Err(Failure::refused(what, "ask for a new proposal"));
+            }
+            if documents.is_empty() {
+                warn("the agreement has no document, so nothing was fetched or checked");
+            }
+        }
         for document in &documents {
             match &self.store {
                 Some(url) => store::download(common, document, url, self.save.as_deref())?,
