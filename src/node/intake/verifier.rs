@@ -23,7 +23,7 @@ use consortium_application::Application;
 use consortium_blocks::{BatchRef, CheckedBatch, Group, LedgerRules, Proposal, SignedGroup};
 use consortium_committee::{MemberId, View, Vote};
 use consortium_crypto::internal::vouch;
-use consortium_crypto::{Check, UnpackedKeys, Verifier};
+use consortium_crypto::{Check, UnpackedKeys};
 use consortium_fsm as fsm;
 use consortium_machine::Input;
 use consortium_membership::register::{self, Act};
@@ -31,7 +31,6 @@ use consortium_net::{Inbound, Lane};
 use consortium_replica::{Command, FrameChecker, HearError, Heard, Opened};
 use tokio::sync::oneshot;
 
-use super::frequent_signers::{self, FrequentSigners};
 use super::pending_replies::{PendingReplies, Promise, Refused, Response};
 use super::signature_cache::SignatureCache;
 use crate::messages::{CheckedGroup, FRAMES_MAX, InboxItem, Inputs, SUBMISSIONS_MAX};
@@ -89,8 +88,6 @@ pub(crate) struct Checks {
     frame_checker: RwLock<Arc<FrameChecker>>,
     /// The current committee's keys, decompressed for faster verification.
     seat_keys: RwLock<UnpackedKeys>,
-    /// The same for the clients that sign most often.
-    frequent_signers: FrequentSigners,
     /// An instance of the application that is used only to validate operations.
     application: Box<dyn Application>,
     /// The counts of invalid frames.
@@ -113,7 +110,6 @@ impl Checks {
         Self {
             seat_keys: RwLock::new(seat_keys(&frame_checker.view)),
             frame_checker: RwLock::new(Arc::new(frame_checker)),
-            frequent_signers: FrequentSigners::default(),
             application,
             dropped,
             signature_cache: SignatureCache::default(),
@@ -256,35 +252,12 @@ impl Checks {
             one.skip(|check| seat_keys.verdict(check) == Some(true));
         }
         drop(seat_keys);
-        let checks = opened.iter().flat_map(Opened::checks);
-        let keys: Vec<_> = checks.map(|check| check.key).collect();
-        let is_few = keys.len() <= frequent_signers::SIGNATURES_MAX;
-        for one in opened.iter_mut().filter(|_| is_few) {
-            one.skip(|check| self.frequent_signers.confirms(check));
-        }
         let judged = frame_checker.judge(opened);
-        if is_few && !keys.is_empty() && judged.iter().all(Result::is_ok) {
-            self.frequent_signers.count(keys);
-        }
         let sound = names.into_iter().zip(&judged);
         let sound = sound.filter(|(_, heard)| heard.is_ok());
         self.signature_cache
             .note(sound.flat_map(|(names, _)| names));
         judged
-    }
-
-    /// Returns whether all of these clients' signatures are valid.
-    fn are_all_valid(&self, verifier: &Verifier, signatures: &[Check]) -> bool {
-        if signatures.len() > frequent_signers::SIGNATURES_MAX {
-            return verifier.all_valid(signatures);
-        }
-        let frequent = &self.frequent_signers;
-        let others = signatures.iter().filter(|check| !frequent.confirms(check));
-        let are_valid = verifier.all_valid(&Vec::from_iter(others.cloned()));
-        if are_valid {
-            frequent.count(signatures.iter().map(|check| check.key));
-        }
-        are_valid
     }
 
     /// Returns whether a peer's batch may be ordered. From format 3 any batch may, because the
@@ -560,7 +533,7 @@ fn admit(
         }
         let frame_checker = checks.frame_checker();
         let verifier = &frame_checker.verifier;
-        let all = checks.are_all_valid(verifier, &signatures);
+        let all = verifier.all_valid(&signatures);
         let mut groups = Vec::with_capacity(opened.len());
         for ((submission, group), check) in opened.into_iter().zip(&signatures) {
             if !all && !verifier.is_valid(&check.key, &check.statement, &check.signature) {
