@@ -90,7 +90,7 @@ fn secrets_are_encrypted_for_the_current_epoch_and_forgettable_values_are_upload
     rig.local("SELECT ledger.put('t', 't/outside', '1')");
     let want = ["e", "p", "s"]
         .map(|it| format!("{it}1|executed|\n{it}2|executed|\n{it}3|rejected|mismatch"));
-    assert_eq!(rig.settled(), want.join("\n") + "\nt|rejected|denied");
+    assert_eq!(rig.settled(), want.join("\n") + "\nt|rejected|limited");
     for key in keys {
         assert_eq!(rig.cli(&format!("get {key} --key shop")).trim(), "second");
     }

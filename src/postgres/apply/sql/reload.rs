@@ -183,13 +183,16 @@ impl Merge<'_> {
         let (table, space) = (self.table.qualified(), self.table.literal());
         let (height, time_us, has_history) =
             (self.height, self.time_us, self.reload.plan.has_history);
+        let identity = self.table.identity();
+        // A row that somebody has added to the table by hand was never on the ledger.
         let statement = |strays: &str| {
             format!(
                 "WITH gone AS (DELETE FROM {table} WHERE {strays} RETURNING key, stored_key)
                 INSERT INTO ledger.history (space, is_deleted, key, stored_key, height, time)
                 SELECT {space}, true, key, stored_key, {height},
                     timestamptz 'epoch' + interval '1 microsecond' * {time_us}
-                FROM gone WHERE {has_history}"
+                FROM gone WHERE {has_history} AND EXISTS (SELECT FROM ledger.history h
+                    WHERE h.space = {space} AND h.{identity} = gone.{identity})"
             )
         };
         let deleted = self.sweep.strays(self.table, listed, closed, statement);

@@ -65,7 +65,7 @@ impl Table<'_> {
     }
 
     /// Returns the column by which an entry is found.
-    fn identity(self) -> &'static str {
+    pub(super) fn identity(self) -> &'static str {
         if self.space.is_hidden {
             "stored_key"
         } else {

@@ -26,9 +26,7 @@ use std::collections::BTreeMap;
 use std::mem;
 
 use consortium_api::{DetailedEvent, Encoding, Event, Wait};
-use consortium_application::records::{
-    Code, Operation, Records, code_name, digest_in, without_epoch,
-};
+use consortium_application::records::{Code, Operation, Records, digest_in, without_epoch};
 use consortium_application::{Application, kv};
 use consortium_client::Page;
 use consortium_client::blocks::Genesis;
@@ -79,7 +77,7 @@ const OTHER_KEY: &str = "a key that this database does not know has used the req
 struct Outcome {
     state: &'static str,
     attempt: u64,
-    code: Option<&'static str>,
+    code: Option<String>,
     message: Option<String>,
     height: u64,
     /// The operation, if it has forgettable values that must still be uploaded.
@@ -296,7 +294,7 @@ impl Outcome {
             executed: None,
         };
         if operation == empty_operation() {
-            outcome.code = Some("refused");
+            outcome.code = Some("refused".into());
             outcome.message = Some("apply has refused to send the request".into());
         } else if code == 0 {
             let changes = transaction_of(&operation).changes;
@@ -311,10 +309,14 @@ impl Outcome {
         {
             (outcome.state, outcome.attempt) = ("pending", outcome.attempt + 1);
         } else {
-            outcome.code = Some(code_name(code).unwrap_or("other"));
+            // Only the JSON of a result names the ledger's own codes as well.
+            let named = serde_json::to_value(&event.result).unwrap_or_default();
+            let name = named["code_name"].as_str();
+            outcome.code = Some(name.map_or_else(|| code.to_string(), str::to_owned));
             outcome.message = Some(match kv::Code::try_from(code) {
                 Ok(kv::Code::Absent) => "the key does not exist".into(),
                 Ok(kv::Code::Mismatch) => "the key does not have the expected value".into(),
+                _ if name == Some("limited") => "the key of apply may not write this".into(),
                 Ok(_) | Err(_) => text,
             });
         }
@@ -331,7 +333,7 @@ async fn settle(
     let sequences = Vec::from_iter(outcomes.keys());
     let states = Vec::from_iter(all().map(|it| it.state));
     let attempts = Vec::from_iter(all().map(|it| it.attempt.cast_signed()));
-    let codes = Vec::from_iter(all().map(|it| it.code));
+    let codes = Vec::from_iter(all().map(|it| &it.code));
     let messages = Vec::from_iter(all().map(|it| &it.message));
     let heights = Vec::from_iter(all().map(|it| it.height.cast_signed()));
     let expiries = all().map(|it| window.end_after(it.height.saturating_sub(1)));
