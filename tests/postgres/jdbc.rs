@@ -16,15 +16,15 @@ const SPACES: &str = "orders/,shipments/,invoices/,_private/maker/prices/";
 
 fn create_spaces(rig: &Rig) {
     for (rules, words) in [
-        ("orders", "orders/ --writers buyer,maker --as buyer"),
+        ("orders", "orders/ --writers buyer,maker --dir buyer"),
         (
             "shipments",
-            "shipments/ --writers carrier,buyer --as carrier",
+            "shipments/ --writers carrier,buyer --dir carrier",
         ),
-        ("invoices", "invoices/ --writers maker,bank --as maker"),
+        ("invoices", "invoices/ --writers maker,bank --dir maker"),
         (
             "prices",
-            "_private/maker/prices/ --writers maker --readers buyer --as maker",
+            "_private/maker/prices/ --writers maker --readers buyer --dir maker",
         ),
     ] {
         let rules = format!("{EXAMPLE}/{rules}.toml");
@@ -43,7 +43,7 @@ fn a_java_program_makes_the_purchase_through_jdbc() {
         return;
     };
     rig.new_ledger(&COMPANIES, &[]);
-    rig.done(&["reading-key", "announce", "--as", "buyer"]);
+    rig.done(&["reading-key", "announce", "--dir", "buyer", "--as", "buyer"]);
     create_spaces(&rig);
     // The driver cannot use a Unix socket.
     rig.bob.stop("INT");
@@ -73,11 +73,12 @@ fn a_java_program_makes_the_purchase_through_jdbc() {
     ));
     let printed = run(&mut java).unwrap_or_else(|why| panic!("{why}"));
     let expected = [
-        "maker: rejected: space invoices/ of maker: only the bank marks an invoice paid",
+        "maker: rejected: space invoices/ of maker: rule \"only the bank marks an invoice paid\" is \
+         not met",
         "bank: executed",
         "buyer: 120000 cents were paid, signed by bank",
     ];
     assert_eq!(Vec::from_iter(printed.lines()), expected);
-    let invoice = rig.done(&["get", "invoices/1", "--certified"]);
+    let invoice = rig.done(&["get", "invoices/1", "--certified", "--dir", "bank"]);
     assert!(invoice.contains("paid"), "{invoice}");
 }
