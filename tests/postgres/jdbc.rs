@@ -73,8 +73,8 @@ fn a_java_program_makes_the_purchase_through_jdbc() {
     ));
     let printed = run(&mut java).unwrap_or_else(|why| panic!("{why}"));
     let expected = [
-        "maker: rejected: space invoices/ of maker: rule \"only the bank marks an invoice paid\" is \
-         not met",
+        "maker: rejected: space invoices/ of maker: rule \"only the bank marks an invoice paid\" \
+         is not met",
         "bank: executed",
         "buyer: 120000 cents were paid, signed by bank",
     ];
