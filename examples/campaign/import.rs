@@ -103,7 +103,7 @@ fn measure(command: &mut Command) -> Figure {
         if let Some(status) = child.try_wait().expect("a child process") {
             break status;
         }
-        std::thread::sleep(SAMPLE_PAUSE);
+        std::thread::park_timeout(SAMPLE_PAUSE);
     };
     assert!(status.success(), "{command:?}");
     Figure {

@@ -23,7 +23,8 @@ impl Ledger {
         let line = format!("verify --genesis ledger/genesis.json --proof p --file {file} -o json");
         let output = self.place.run(&Vec::from_iter(line.split(' ')));
         let report = serde_json::from_slice(&output.stdout);
-        (code(&output), report.expect(&err(&output)))
+        let report = report.unwrap_or_else(|_| panic!("{}", err(&output)));
+        (code(&output), report)
     }
 }
 
