@@ -102,6 +102,8 @@ pub(crate) struct Export {
     separator: u8,
     decimal: char,
     key_index: usize,
+    /// The columns `key` and `version`, if the file has both.
+    origin: Option<(usize, usize)>,
     state_index: Option<usize>,
     value_index: Option<usize>,
     fields: BTreeMap<String, usize>,
@@ -135,6 +137,7 @@ impl Export {
             separator: header.separator,
             decimal: options.locale.map_or(usual, |it| it.decimal),
             key_index: key_index.ok_or_else(|| header.lacks(&options.key_column))?,
+            origin: index_of("key").zip(index_of("version")),
             state_index: index_of("state"),
             value_index: index_of("value"),
             fields,
@@ -156,6 +159,14 @@ impl Export {
             Some(_) => Vec::new(),
             None => recover(cell, self.separator),
         }
+    }
+
+    /// Returns the version of `key` that the current row was exported from, or `None` if the row is
+    /// being copied to another key. A row without a number, such as an added one, has version 0.
+    pub(crate) fn version(&self, rows: &Rows<impl Read>, key: &[u8]) -> Option<u64> {
+        let (key_index, version_index) = self.origin?;
+        let is_same_key = recover(rows.cell(key_index), self.separator) == key;
+        is_same_key.then(|| rows.cell(version_index).trim().parse().unwrap_or(0))
     }
 
     pub(crate) fn value(&self, rows: &Rows<impl Read>) -> Result<Vec<u8>, Problem> {

@@ -33,6 +33,8 @@ pub struct Entry {
     pub key: Vec<u8>,
     /// A JSON object, or whatever value an export contains.
     pub value: Vec<u8>,
+    /// The version of this key that the row was exported from, if the file says so.
+    pub exported_version: Option<u64>,
 }
 
 /// An iterator over the entries of a file. It continues after an invalid row, so that the caller
@@ -148,7 +150,11 @@ fn next_row(
                 (typed_name(name, options), columns.value(rows))
             }
         };
-        return Ok(Some(entry(rows.line, name, value, options)));
+        let mut row = entry(rows.line, name, value, options);
+        if let (Ok(entry), Layout::Export(export)) = (&mut row, layout) {
+            entry.exported_version = export.version(rows, &entry.key);
+        }
+        return Ok(Some(row));
     }
     Ok(None)
 }
@@ -214,5 +220,10 @@ fn entry(
         key: Some(String::from_utf8_lossy(&key).into_owned()),
         ..problem.at(line)
     })?;
-    Ok(Entry { line, key, value })
+    Ok(Entry {
+        line,
+        key,
+        value,
+        exported_version: None,
+    })
 }

@@ -7,6 +7,9 @@ use std::os::unix::fs::FileExt;
 
 use crate::Entry;
 
+/// Stands for an entry without an exported version. No version reaches this number.
+const NO_VERSION: u64 = u64::MAX;
+
 /// Reads a file from an offset, independently of its other readers.
 pub(crate) struct Section<'a> {
     pub(crate) file: &'a File,
@@ -66,6 +69,8 @@ impl Spool {
     pub fn push(&mut self, entry: &Entry) -> io::Result<u64> {
         self.file.write_all(&0_u64.to_le_bytes())?;
         self.file.write_all(&entry.line.to_le_bytes())?;
+        let version = entry.exported_version.unwrap_or(NO_VERSION);
+        self.file.write_all(&version.to_le_bytes())?;
         write_part(&entry.key, &mut self.file)?;
         write_part(&entry.value, &mut self.file)?;
         let offset = self.bytes;
@@ -105,15 +110,21 @@ impl Spool {
 }
 
 fn size_of_record(entry: &Entry) -> u64 {
-    (4 * size_of::<u64>() + entry.key.len() + entry.value.len()) as u64
+    (5 * size_of::<u64>() + entry.key.len() + entry.value.len()) as u64
 }
 
 fn read_record(input: &mut impl Read, offset: u64) -> io::Result<Spooled> {
     let (mark, line) = (read_number(input)?, read_number(input)?);
+    let exported_version = Some(read_number(input)?).filter(|it| *it != NO_VERSION);
     let (key, value) = (read_part(input)?, read_part(input)?);
     Ok(Spooled {
         offset,
         mark,
-        entry: Entry { line, key, value },
+        entry: Entry {
+            line,
+            key,
+            value,
+            exported_version,
+        },
     })
 }

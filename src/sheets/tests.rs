@@ -329,6 +329,7 @@ fn a_spool_returns_its_entries_with_their_marks() {
         line,
         key: line.to_string().into(),
         value: vec![7; 400 * line as usize],
+        exported_version: line.checked_sub(1),
     };
     let mut spool = Spool::new().expect("a temporary file");
     let offsets = [0, 1, 2].map(|line| spool.push(&entry(line)).expect("room"));

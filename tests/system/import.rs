@@ -158,6 +158,34 @@ fn a_changed_or_deleted_entry_is_replaced_only_on_request() {
 }
 
 #[test]
+fn an_edited_export_does_not_revert_later_changes() {
+    let ledger = Ledger::of("alice");
+    ledger.write("rows.csv", "key,name\nc/1,one\nc/2,two\nc/3,three\n");
+    assert_eq!(ledger.import("rows.csv"), [3, 0, 0, 0]);
+    let edited = ledger.done("list c/ -o csv --fields").replace("one", "uno");
+    ledger.write("export.csv", &edited);
+    ledger.done("submit put c/2 newer");
+    ledger.done("submit del c/3");
+    let conflicts = "line 3, key \"c/2\": the entry has a newer*line 4, key \"c/3\"*nothing was";
+    ledger.fails("import export.csv --existing replace", 1, conflicts);
+    assert_eq!(ledger.versions("c/"), [1, 2]);
+
+    // The import's own write is a newer version too, but is no conflict for a second run.
+    ledger.write(
+        "first.csv",
+        String::from_iter(edited.split_inclusive('\n').take(2)),
+    );
+    assert_eq!(ledger.import("first.csv --existing replace"), [0, 1, 0, 0]);
+    assert_eq!(ledger.import("first.csv --existing replace"), [0, 0, 1, 0]);
+
+    // The file's versions say nothing about the keys of a copy.
+    ledger.done("submit put copy/c/1 a");
+    ledger.done("submit put copy/c/1 b");
+    let copy = "first.csv --prefix copy/ --existing replace";
+    assert_eq!(ledger.import(copy), [0, 1, 0, 0]);
+}
+
+#[test]
 fn a_killed_import_is_finished_without_writing_a_row_twice() {
     let ledger = Ledger::of("alice");
     let count = consortium_testing::tiered(150_u64, 3_000);

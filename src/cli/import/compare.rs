@@ -116,10 +116,12 @@ impl Import<'_> {
             Some(held) => compare(entry, held),
         };
         let version = now.number;
+        let is_newer = entry.exported_version.is_some_and(|it| version > it);
         Ok(match (found, self.args.existing) {
             (Found::Same, _) => Plan::Unchanged,
             // An old file must not bring back what somebody has had erased.
             (Found::Forgotten, _) | (Found::Other, Existing::Keep) => Plan::Keep,
+            (Found::Other, _) if is_newer => Plan::Outdated,
             (Found::Undelivered, _) | (Found::Other, Existing::Replace) => Plan::Write { version },
             (Found::Other, Existing::Stop) => Plan::Conflict,
         })

@@ -103,11 +103,14 @@ enum Plan {
     Keep,
     /// The key has another value, and the user has not said what to do.
     Conflict,
+    /// The key has another value, which is newer than the export that the row comes from.
+    Outdated,
 }
 
 impl Plan {
     /// These are stored in the spool as the highest numbers, which no version reaches.
-    const WITHOUT_VERSION: [Self; 3] = [Self::Unchanged, Self::Keep, Self::Conflict];
+    const WITHOUT_VERSION: [Self; 4] =
+        [Self::Unchanged, Self::Keep, Self::Conflict, Self::Outdated];
 
     fn to_mark(self) -> u64 {
         match self {
@@ -115,6 +118,7 @@ impl Plan {
             Self::Unchanged => u64::MAX,
             Self::Keep => u64::MAX - 1,
             Self::Conflict => u64::MAX - 2,
+            Self::Outdated => u64::MAX - 3,
         }
     }
 

@@ -204,6 +204,11 @@ impl<'a> Report<'a> {
             (Plan::Write { .. }, None) => return ("not sent", None),
             (Plan::Unchanged, _) => (&mut counts.unchanged, "unchanged"),
             (Plan::Keep, _) => (&mut counts.kept, "keep"),
+            (Plan::Outdated, _) => {
+                let what = "the entry has a newer version than the one in the export";
+                let next = "remove the row from the file, or export again and repeat your edit";
+                return ("conflict", Some(Failure::refused(what, next)));
+            }
             (Plan::Conflict, _) => {
                 let what = "the key has another value, or was deleted";
                 let next =
