@@ -29,6 +29,7 @@ def main(genesis_file: str, proof_file: str) -> None:
         genesis, proof = Genesis.load(genesis_file), parse_json(Path(proof_file).read_bytes())
         is_disclosure = isinstance(proof, dict) and proof.get("proof") == DISCLOSURE
         shown = genesis.check_disclosure(proof) if is_disclosure else genesis.check(proof)
+        attachment = genesis.check_attachment(proof) if "attachment" in proof else None
     except (ProofError, ValueError) as error:
         print(f"refused: {error}", file=sys.stderr)
         sys.exit(4)
@@ -44,6 +45,8 @@ def main(genesis_file: str, proof_file: str) -> None:
     told = dataclasses.asdict(shown, dict_factory=without_proofs)
     if isinstance(shown, Disclosed):
         told["name_claimed"] = shown.is_name_claimed
+    if attachment:
+        told["attachment"] = dataclasses.asdict(attachment)
     print(json.dumps(told, indent=2, default=written))
 
 

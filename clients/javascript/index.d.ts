@@ -164,6 +164,8 @@ export interface Proved {
   proof: string;
   /** If a read may be out of date, a message that gives its age. */
   stale?: string;
+  /** The verified content that the file carried, which `proof` omits. A large row is JSON. */
+  attachment?: { kind: "forgettable value" | "large row"; key: Uint8Array; value: Uint8Array };
 }
 
 export interface ProvedTransaction extends Proved {

@@ -5,6 +5,7 @@
 
 import { answerFormat3 } from "./answers.js";
 import { checkNoSurplus } from "./arguments.js";
+import { detach, verifyAttachment } from "./attachment.js";
 import { bytes, hex, isWide, parseExactly, Reader, same, timeOf, uint, unhex } from "./bytes.js";
 import { ENVELOPE_SALT, verifyDisclosure } from "./disclosure.js";
 import { isSigned } from "./ed25519.js";
@@ -30,7 +31,8 @@ import { certifiers, KnownSteps, ViewChain } from "./views.js";
  * @property {number} seats How many could have.
  */
 /**
- * @typedef {{certified: Certified, proof: string, stale?: string}} Proved `proof` is the text of
+ * @typedef {{certified: Certified, proof: string, stale?: string, attachment?:
+ *   import("./attachment.js").Attachment}} Proved `proof` is the text of
  *   its file. A read that may be out of date has `stale`, which says how old it is.
  */
 /**
@@ -99,13 +101,15 @@ export class Verifier {
    */
   check(proof, ...surplus) {
     checkNoSurplus("check(proof)", surplus);
-    const checked = this.#shown(proof);
+    const { rest, content } = refusing("the proof is malformed", () => detach(proof));
+    const checked = this.#shown(rest);
     const mayBeClosed = this.format >= 4 && this.genesis.application === "records";
     need(
       !(mayBeClosed && checked.kind === "value" && checked.value === null),
       "the proof does not show that the key is absent, because the key may be closed",
     );
-    return checked;
+    if (!content) return checked;
+    return { ...checked, attachment: verifyAttachment(content, checked, this.genesis.application) };
   }
 
   /**
@@ -436,7 +440,8 @@ function valueOf(checked, key) {
 }
 
 /** Returns the value that the result of a `record` query shows. @param {ProvedPage} page */
-export function valueIn({ query, entries, certified, proof, stale }) {
+export function valueIn({ query, entries, certified, proof, stale, attachment }) {
   const [kind, value] = [/** @type {const} */ ("value"), entries.at(0)?.value ?? null];
-  return { kind, key: query.key, value, certified, proof, ...(stale && { stale }) };
+  const optional = { ...(stale && { stale }), ...(attachment && { attachment }) };
+  return { kind, key: query.key, value, certified, proof, ...optional };
 }

@@ -432,7 +432,7 @@ test("a dropped document is checked against an entry, or found among the entries
   await drop("signed.pdf", /✓ The file matches.*Searched all.*contracts\/7/s);
   await browser.picture("clerk-document-search");
   writeFileSync(join(ledger.folder, "row.proof"), '{\n  "attachment": "00",\n  "proof": ""}');
-  await drop("row.proof", /cannot check a proof with an attachment/);
+  await drop("row.proof", /This file proves nothing/);
   await browser.visit("keys/contracts/", CHECKED);
   await download();
   await browser.sees(/contains the keys that decrypt the documents/);

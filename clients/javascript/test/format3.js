@@ -12,8 +12,8 @@ import { readHeader } from "../disclosure.js";
 import * as format3 from "../format3.js";
 import { statement } from "../genesis.js";
 import { Guard } from "../guard.js";
-import { hash } from "../hashes.js";
-import { ConfidentialError, Key, ProofError } from "../index.js";
+import { blake3, hash } from "../hashes.js";
+import { ConfidentialError, Key, ProofError, Verifier } from "../index.js";
 import * as operations from "../operations.js";
 import { readQuery, writeQuery } from "../queries.js";
 import {
@@ -629,4 +629,49 @@ test("a changed operation decodes only to what encodes it, and hides no plain va
       if (isPlain) assert.ok(format3.hasPlainPrivateValue(data), hex(data));
     }
   }
+});
+
+/** Checks the proof `plain` with an attachment, which is invalid if `expected` is null. */
+function checkAttached(plain, digits, expected) {
+  const [verifier, line] = [new Verifier(ledger.genesis), `  "attachment": "${digits}",\n`];
+  const good = `{\n${line}${plain.slice(2)}`;
+  const others = [digits.slice(2), `${digits}00`, digits.toUpperCase(), ""];
+  const bad = others.map((other) => good.replace(digits, other));
+  bad.push(good.replace(line, line + line), ...(expected === null ? [good] : []));
+  for (const form of expected === null ? [] : [good, JSON.parse(good)]) {
+    const { attachment, ...rest } = verifier.check(form);
+    assert.equal(text(attachment.value), expected);
+    assert.deepEqual(rest, verifier.check(plain));
+  }
+  for (const file of bad) assert.throws(() => verifier.check(file), ProofError);
+}
+
+test("an attached large row is verified and returned", async () => {
+  const row = unhex("016200000000026869" + "01610100000001ff" + "01630200000000");
+  const head = `{"":{"id":1,"pieces":2,"digest":"${hex(blake3(row))}"}}`;
+  for (const [key, held, expected] of [
+    ["a/_tables/1", head, String.raw`{"":["c"],"a":"\\xff","b":"hi"}`],
+    ["a/2", head, null],
+    ["a/_tables/3", `${head} `, null],
+  ]) {
+    for (const { proof } of [await maker.put(key, held), await maker.get(key)]) {
+      checkAttached(proof, hex(row), expected);
+    }
+  }
+});
+
+test("an attached forgettable value is verified and returned", async () => {
+  writeFileSync(joinPath(ledger.folder, "deed"), "Bob buys 40 chairs");
+  for (const command of [
+    "space create deeds/ --writers alice --forgettable",
+    "file put deeds/1 deed --store files",
+    "file get deeds/1 --store files --out copy --proof deed.proof",
+  ]) {
+    await ledger.run(...command.split(" "), "--dir", "ledger", "--as", "alice");
+  }
+  const lines = ledger.read("deed.proof").split("\n");
+  const digits = lines.splice(1, 1)[0].split('"')[3];
+  const value = text(unhex(digits).subarray(32));
+  assert.equal(JSON.parse(value).name, "deed");
+  checkAttached(lines.join("\n"), digits, value);
 });

@@ -18,6 +18,7 @@ from .answers import (
     Unreadable,
 )
 from .asynchronous import AsyncClient, AsyncEvents, AsyncFeed, AsyncListing, PendingListing
+from .attachment import Attachment
 from .business_rules import DryRun
 from .client import Client, Listing
 from .credentials import Credentials
@@ -56,6 +57,7 @@ __all__ = [
     "AsyncEvents",
     "AsyncFeed",
     "AsyncListing",
+    "Attachment",
     "Change",
     "Client",
     "Closing",

@@ -26,6 +26,13 @@ def digest(domain: str, data: bytes) -> bytes:
     return derive(context, data)
 
 
+def plain_digest(data: bytes) -> bytes:
+    """Returns the BLAKE3 hash without a domain, which covers the pieces of a large row."""
+    if HAS_LIBRARIES:
+        return blake3(data).digest()
+    return struct.pack("<8I", *tree(IV, data, 0, ROOT))
+
+
 # Responses from the same block carry the same certificate.
 @lru_cache(maxsize=1024)
 def is_signed(key: bytes, signature: bytes, statement: bytes) -> bool:

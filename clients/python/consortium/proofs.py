@@ -17,6 +17,7 @@ from itertools import pairwise
 from typing import Any, Generic, NamedTuple, Self, TypeVar
 
 from .answers import Provenance, answer
+from .attachment import Attachment, detach, listed_in, verify, written_by
 from .crypto import digest, is_signed
 from .disclosure import ENVELOPE_SALT, ConfidentialError, Disclosure
 from .encoding import Reader, Text, fixed, parse_json, part, statement, time_of, u
@@ -171,9 +172,12 @@ class Genesis:
         as the ledger writes it. Check that the result is about the key or query that you expect.
         """
         with malformed_is_invalid():
-            proof = read_proof(proof)
+            rest, attached = detach(proof)
+            proof = read_proof(rest)
             need(proof["proof"] != DISCLOSURE, "this is a disclosure: use check_disclosure")
             shown = self._shown(proof, self.certified(proof))
+            if attached is not None:
+                self._attachment(attached, shown)
         if self.format >= 4 and self.parameters["application"] == "records":
             need(
                 not isinstance(shown, Value) or shown.value is not None,
@@ -184,6 +188,22 @@ class Genesis:
         if isinstance(shown, Page) and is_get and not shown.items and self.format >= 4:
             return value_in(shown)
         return shown
+
+    def check_attachment(self, proof: Json | Text) -> Attachment | None:
+        """Verifies a proof or a disclosure, and returns the content that it carries, if any."""
+        with malformed_is_invalid():
+            rest, attached = detach(proof)
+            fields = read_proof(rest)
+            is_disclosure = fields["proof"] == DISCLOSURE
+            shown = self.check_disclosure(fields) if is_disclosure else self.check(fields)
+            return None if attached is None else self._attachment(attached, shown)
+
+    def _attachment(self, data: bytes, shown: Result | Value | Page[Any] | Disclosed) -> Attachment:
+        if isinstance(shown, Result):
+            return verify(data, written_by(shown, self.parameters["application"]))
+        if isinstance(shown, Page):
+            return verify(data, listed_in(shown.items))
+        return verify(data, [(shown.key, shown.value)])
 
     def _check_without_steps(self, short: Json) -> Result | Value | Page[Any]:
         """Like `check`, for a well-formed proof that lacks its steps, all of which are known."""
@@ -215,7 +235,8 @@ class Genesis:
     def check_disclosure(self, proof: Json | Text) -> Disclosed:
         """Like `check`, but for a file from `Client.disclose` or `consortium disclose`."""
         try:
-            fields = read_proof(proof)
+            rest, attached = detach(proof)
+            fields = read_proof(rest)
             need(fields["proof"] == DISCLOSURE, "the proof is not a disclosure")
             page = self.check(fields["state"])
             found = page.items[0] if isinstance(page, Page) and page.items else None
@@ -231,6 +252,8 @@ class Genesis:
             need(is_held, "the envelope is not the one that the ledger refers to")
             sealed = entry.value if envelope is None else envelope
             key = content.verify(entry.key, fixed(entry.client or ""), sealed or b"")
+            if attached is not None:
+                verify(attached, [(key, value)])
         except ConfidentialError as error:
             raise ProofError(str(error)) from None
         except MALFORMED as error:

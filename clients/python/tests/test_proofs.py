@@ -56,6 +56,54 @@ class Proofs(Ledger):
                     with self.assertRaises(ProofError, msg=json.dumps(proof)):
                         genesis.check(proof)
 
+    def check_attached(self, plain: str, digits: str, expected: bytes | None) -> None:
+        """Checks the proof `plain` with an attachment, which is invalid if `expected` is None."""
+        genesis, line = self.genesis(), f'  "attachment": "{digits}",\n'
+        good = "{\n" + line + plain[2:]
+        others = (digits[:-2], digits + "00", digits.upper(), digits[2:] + digits[:2], "")
+        bad = [good.replace(digits, other, 1) for other in others] + [good.replace(line, 2 * line)]
+        self.assertIsNone(genesis.check_attachment(plain))
+        if expected is None:
+            bad.append(good)
+        else:
+            for form in (good, json.loads(good)):
+                found = genesis.check_attachment(form)
+                self.assertEqual(found and found.value, expected)
+            (self.folder / "attached").write_text(good)
+            report = self.verb("verify", "--genesis", "ledger/genesis.json", "--proof", "attached")
+            self.assertEqual(report["disclosed"], expected.decode())
+            self.assertEqual(genesis.check(good), genesis.check(plain))
+        for file in bad:
+            self.assertRaises(ProofError, genesis.check, file)
+            self.assertRaises(ProofError, genesis.check_attachment, file)
+
+    def test_an_attached_large_row_is_verified_and_returned(self) -> None:
+        ledger = self.client()
+        row = b"\1b\0\0\0\0\2hi" + b"\1a\1\0\0\0\1\xff" + b"\1c\2\0\0\0\0"
+        head = '{"":{"id":1,"pieces":2,"digest":"' + crypto.plain_digest(row).hex() + '"}}'
+        for key, held, expected in [
+            ("a/_tables/1", head, rb'{"":["c"],"a":"\\xff","b":"hi"}'),
+            ("a/2", head, None),
+            ("a/_tables/3", head + " ", None),
+        ]:
+            shown: list[Any] = [ledger.put(key, held), ledger.get(key), ledger.history(key).first]
+            for one in shown:
+                self.check_attached(json.dumps(one.proof, indent=2) + "\n", row.hex(), expected)
+
+    def test_an_attached_forgettable_value_is_verified_and_returned(self) -> None:
+        (self.folder / "deed").write_text("Bob buys 40 chairs")
+        for command in (
+            "space create people/ --writers alice --forgettable",
+            "file put people/1 deed --store files",
+            "file get people/1 --store files --out copy --proof deed.proof",
+        ):
+            self.verb(*command.split(), "--dir", "ledger", "--as", "alice")
+        first, line, rest = (self.folder / "deed.proof").read_text().split("\n", 2)
+        digits = line.split('"')[3]
+        value = bytes.fromhex(digits)[32:]
+        self.assertEqual(json.loads(value)["name"], "deed")
+        self.check_attached(f"{first}\n{rest}", digits, value)
+
     def test_a_list_that_lacks_a_page_ends_before_the_gap_and_says_so(self) -> None:
         ledger = self.client()
         whole = ledger.list("r/", limit=1000).first

@@ -3,12 +3,13 @@
 //
 // The file stays in the browser. Everything that is shown is read from the verified proof.
 
+import { ATTACHMENT_BYTES_MAX } from "./attachment.js";
 import { documentSearch, offerToEntry, onlyTheFirst, picker } from "./documents.js";
 import { heading, note, remark } from "./dom.js";
 import { ProofError } from "./errors.js";
 import { clipped } from "./grid.js";
 import { here, to } from "./places.js";
-import { words } from "./shown.js";
+import { whole, words } from "./shown.js";
 import { statementOf } from "./statements.js";
 import { verdictOfFile } from "./trust.js";
 import { size } from "./units.js";
@@ -18,11 +19,9 @@ import { size } from "./units.js";
 /** @import { Member } from "./member.js" */
 
 /** The largest proof file that the ledger writes. A larger file is not even read. */
-const FILE_BYTES_MAX = 64 << 20;
+const FILE_BYTES_MAX = (64 << 20) + 2 * ATTACHMENT_BYTES_MAX;
 /** Other files are not parsed, because that can take long and the error would quote them. */
-const BEGINNING = /^\s*\{\s*"proof"\s*:/;
-/** A proof that carries a forgettable value or a large row, which only the program checks. */
-const ATTACHMENT = /^\s*\{\s*"attachment"\s*:/;
+const BEGINNING = /^\s*\{\s*"(proof|attachment)"\s*:/;
 const BEGINNING_BYTES = 64;
 
 /** @type {File[]} */
@@ -64,10 +63,6 @@ async function check(member, file, prefix) {
   ];
   const read = (/** @type {Blob} */ blob) => blob.text().catch(() => null);
   const beginning = await read(file.slice(0, BEGINNING_BYTES));
-  if (beginning !== null && ATTACHMENT.test(beginning)) {
-    const how = "Check it with: consortium verify --proof FILE";
-    return [note("open", "This page cannot check a proof with an attachment.", how)];
-  }
   if (beginning !== null && !BEGINNING.test(beginning)) {
     if (member.genesis.application === "records") return [documentSearch(member, file, prefix)];
     return invalid("it is not a proof or disclosure file");
@@ -84,6 +79,10 @@ async function check(member, file, prefix) {
     return invalid(words(error.message.slice(0, 300)));
   }
   const [sentence, ...details] = statementOf(proved, member.genesis);
+  if (proved.attachment) {
+    const { kind, value } = proved.attachment;
+    details.push(remark(`The proved value stands for this ${kind}:`), whole(value, "card"));
+  }
 
   return [
     verdictOfFile(member, proved, sentence),

@@ -66,7 +66,8 @@ fn open(key: &[u8], held: &[u8], attachment: &[u8]) -> Option<(Bytes, &'static s
         return is_true.then(|| (Bytes::copy_from_slice(value), "forgettable value"));
     }
     let is_shared = String::from_utf8_lossy(key).contains(TABLES);
-    let head = LargeRow::of(held).filter(|_| is_shared)?;
+    // JSON parsers differ in what they tolerate, so all verifiers accept only one spelling.
+    let head = LargeRow::of(held).filter(|it| is_shared && it.to_json() == held)?;
     // The digest does not depend on where the pieces were cut.
     let mut pieces = vec![&[][..]; head.pieces as usize];
     *pieces.first_mut()? = attachment;
