@@ -139,6 +139,45 @@ fn a_new_key_waits_until_the_signatures_of_the_old_one_have_expired() {
 }
 
 #[test]
+fn a_lost_request_that_is_repeated_under_a_new_key_executes_once() {
+    let Some(mut rig) = solo(&[], SHORT_EXPIRY) else {
+        return;
+    };
+    let member = Withholder::new(&rig.bob_url());
+    member.withhold("t/lost", 503, "not_ready");
+    rig.outbox_through(&member, "erp");
+    let request = "SELECT ledger.put('lost', 't/lost', '1')";
+    rig.local(request);
+    let kept = member.kept();
+    rig.kill("apply");
+    // A failover loses the commit.
+    rig.local("DELETE FROM consortium.requests");
+    rig.outbox(&["--key=shop"]);
+    rig.arrives("(SELECT height < fence FROM consortium.outbox)");
+    rig.local(request);
+    assert_eq!(rig.settled(), "lost|executed|");
+    assert_says(&member.release(&kept), "expired");
+    assert_eq!(rig.versions("t/lost"), 1);
+}
+
+#[test]
+fn a_restored_request_is_unknown_if_another_client_of_the_member_has_executed_it() {
+    let Some(mut rig) = solo(&[], SHORT_EXPIRY) else {
+        return;
+    };
+    rig.outbox(&["--key=erp"]);
+    rig.kill("apply");
+    rig.local("SELECT ledger.put('a', 't/a', '1')");
+    rig.copy_database("bob", "backup");
+    rig.outbox(&["--key=shop"]);
+    assert_eq!(rig.settled(), "a|executed|");
+    rig.copy_database("backup", "bob");
+    rig.outbox(&["--key=erp"]);
+    assert_eq!(rig.settled(), "a|unknown|");
+    assert_eq!(rig.versions("t/a"), 1);
+}
+
+#[test]
 fn pending_requests_become_unknown_if_their_events_may_have_been_pruned() {
     let Some(mut rig) = solo(&["--checkpoint-blocks=8"], SHORT_EXPIRY) else {
         return;

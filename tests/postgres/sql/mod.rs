@@ -67,10 +67,11 @@ impl Rig {
         assert!(found.is_some(), "{query}\nwant {want}\ngot {got:?}");
     }
 
-    /// Waits until no request is pending, and returns `id|state|code` for each, in order.
+    /// Waits until no request is pending, and returns `id|state|code` for each, in order. Rows
+    /// without an id are left out, because any transaction of the key can appear as one.
     fn settled(&mut self) -> String {
         self.arrives("NOT EXISTS (SELECT FROM ledger.outbox WHERE state = 'pending')");
-        self.local("SELECT id, state, code FROM ledger.outbox ORDER BY id")
+        self.local("SELECT id, state, code FROM ledger.outbox WHERE id IS NOT NULL ORDER BY id")
     }
 
     /// Returns how many versions the ledger has of `key`, which must exist.

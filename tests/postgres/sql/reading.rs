@@ -3,6 +3,7 @@
 use serde_json::json;
 
 use super::solo;
+use crate::postgres::run;
 use crate::{Rig, assert_says, program};
 
 impl Rig {
@@ -126,6 +127,41 @@ fn a_table_follows_its_space_from_its_creation_through_a_closing_to_its_removal(
     rig.apply(&["--spaces=t/,fresh=t/", "--history"]);
     rig.shows(&keys("fresh"), "t/b/1");
     rig.passes_check();
+}
+
+#[test]
+fn a_space_that_is_replaced_while_apply_is_down_is_not_followed() {
+    let Some(mut rig) = solo(&[], 100_000) else {
+        return;
+    };
+    rig.cli("space create p/ --writers bob --forgettable");
+    rig.cli("submit put p/old 1");
+    let options = ["--spaces=p/,t/", "--history", "--forgettable", "--again"];
+    rig.apply(&options[..3]);
+    let states = "SELECT state FROM ledger.spaces";
+    let keys = "SELECT string_agg(key, ',' ORDER BY key) FROM
+        (TABLE ledger.p UNION ALL TABLE ledger.t) every";
+    let values = "SELECT count(raw) FROM ledger.history";
+    rig.shows(states, "current\ncurrent");
+    rig.shows(values, "1");
+
+    rig.kill("apply");
+    rig.cli("space remove t/");
+    rig.cli("space remove p/ --entries --vote");
+    for prefix in ["p/", "t/"] {
+        let create = ["space", "create", prefix, "--writers=bob", "--dir=bob"];
+        rig.until("the end of the removal", |rig| {
+            rig.cli("submit put filler 1");
+            run(&mut rig.command(&create)).is_ok()
+        });
+        rig.cli(&format!("submit put {prefix}new 2"));
+    }
+    rig.apply(&options[..3]);
+    rig.shows(states, "removed\nremoved");
+    rig.shows(keys, "");
+    rig.shows(values, "0");
+    rig.apply(&options);
+    rig.shows(keys, "p/new,t/new");
 }
 
 #[test]

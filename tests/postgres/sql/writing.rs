@@ -94,7 +94,8 @@ fn secrets_are_encrypted_for_the_current_epoch_and_forgettable_values_are_upload
     for key in keys {
         assert_eq!(rig.cli(&format!("get {key} --key shop")).trim(), "second");
     }
-    let kept = "SELECT count(*) FROM consortium.requests WHERE num_nonnulls(value, seed) > 0";
+    let kept = "SELECT count(*) FROM consortium.requests
+        WHERE num_nonnulls(value, seed) > 0 OR key ^@ '_private/'";
     assert_eq!(rig.local(kept), "0");
 
     // `apply` has just used the old epoch, so the ledger may reject its first attempt.

@@ -5,7 +5,7 @@ use std::mem;
 use bytes::Bytes;
 
 use super::row::{FORGOTTEN, Row};
-use super::table::{Erased, Table};
+use super::table::{Erased, Table, retry};
 use crate::Halt;
 
 /// A change of one table that has not been written yet.
@@ -21,6 +21,8 @@ pub(super) enum Action {
     },
     /// Discards the versions from before the space was created, as the ledger does.
     ClearHistory,
+    /// Deletes the rows from this height on, which a reload has taken from another space.
+    DeleteSince(u64),
 }
 
 /// Writes `actions` in order, with one statement for each run of writes or erasures.
@@ -50,6 +52,11 @@ pub(super) async fn write_actions(table: Table<'_>, actions: &[Action]) -> Resul
                     let space = table.literal();
                     let clear = format!("DELETE FROM ledger.history WHERE space = {space}");
                     table.client.batch_execute(&clear).await?;
+                }
+                Action::DeleteSince(height) => {
+                    let name = table.qualified();
+                    let delete = format!("DELETE FROM {name} WHERE height >= {height}");
+                    table.client.batch_execute(&delete).await.map_err(retry)?;
                 }
             }
         }

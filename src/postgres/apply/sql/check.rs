@@ -34,6 +34,7 @@ pub(in crate::apply) async fn check(
     for (name, space) in &saved.tables {
         let table = Table {
             client,
+            report: plan.report,
             name,
             space,
         };

@@ -119,6 +119,7 @@ impl<'a> Copies<'a> {
             let mut space = known.clone().unwrap_or_default();
             let table = Table {
                 client,
+                report: self.plan.report,
                 name,
                 space: &space,
             };
@@ -263,25 +264,24 @@ impl<'a> Copies<'a> {
     }
 
     /// Notices that one of the spaces is created or removed without a vote.
-    #[expect(
-        clippy::wildcard_enum_match_arm,
-        reason = "the other operations leave the spaces in place"
-    )]
     fn on_space_operation(&mut self, event: &DetailedEvent) -> bool {
-        let prefix = match Part::operation_of(event) {
-            Some(Operation::CreateSpaceWith(new)) => new.prefix,
-            Some(
-                Operation::CreateSpace(prefix, _)
-                | Operation::ClaimSpace(prefix, _)
-                | Operation::RemoveSpace(prefix),
-            ) => prefix,
+        let (prefix, is_creation) = match Part::operation_of(event) {
+            Some(Operation::CreateSpaceWith(new)) => (new.prefix, true),
+            Some(Operation::CreateSpace(it, _) | Operation::ClaimSpace(it, _)) => (it, true),
+            Some(Operation::RemoveSpace(prefix)) => (prefix, false),
             _ => return false,
         };
         let (sequence, mut has_changed) = (event.event.sequence, false);
         let tables = self.saved.tables.iter_mut();
         for (name, space) in tables.filter(|(_, it)| it.prefix.as_bytes() == prefix) {
             has_changed = true;
-            if sequence >= space.from {
+            let was_loaded = space.first.is_some_and(|first| first <= sequence);
+            if is_creation && was_loaded && space.condition != Condition::Excluded {
+                // Our space must have been removed, even if no reload has found its prefix free.
+                (space.condition, space.is_stale) = (Condition::Removed, true);
+                let actions = self.actions.entry(name.clone()).or_default();
+                actions.push(Action::DeleteSince(event.event.height.0));
+            } else if sequence >= space.from {
                 space.mark_stale();
                 self.is_reload_urgent |= space.condition == Condition::Missing;
             } else if space.first > Some(sequence) {
@@ -311,6 +311,7 @@ impl<'a> Copies<'a> {
         for (name, actions) in mem::take(&mut self.actions) {
             let table = Table {
                 client,
+                report: self.plan.report,
                 name: &name,
                 space: &self.saved.tables[&name],
             };

@@ -58,6 +58,7 @@ pub(super) async fn run(
                 Some(space) => {
                     let table = Table {
                         client,
+                        report: plan.report,
                         name,
                         space,
                     };

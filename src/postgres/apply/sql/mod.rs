@@ -90,13 +90,13 @@ impl<'a> Sql<'a> {
             return Ok(None);
         }
         let (now, signer) = (present(plan, 0).await?, own_signer(plan).await);
-        let (name, member) = signer.map(|it| (it.name, it.member)).unzip();
+        let member = signer.map(|it| it.member);
         let member = member.or_else(|| plan.sql.member.clone());
         Ok(Some(Self {
             plan,
             signals,
-            copies: Copies::open(plan, client, saved, &now, member).await?,
-            outbox: Outbox::open(plan, client, &now, name).await?,
+            copies: Copies::open(plan, client, saved, &now, member.clone()).await?,
+            outbox: Outbox::open(plan, client, &now, member).await?,
             changed: BTreeSet::new(),
         }))
     }

@@ -51,15 +51,19 @@ struct Merge<'a> {
 
 impl Reload<'_> {
     pub(super) async fn run(self, name: &str, space: &mut Space) -> Result<(), Halt> {
+        let before = space.clone();
         let recent = self.describe(space).await?;
         let (plan, client) = (self.plan, self.client);
         let table = Table {
             client,
+            report: plan.report,
             name,
             space,
         };
-        if space.is_forgettable && !space.is_followed() {
+        if before.is_forgettable && !(space.is_forgettable && space.is_followed()) {
             // Removing a forgettable space erases all of its values.
+            let space = &before;
+            let table = Table { space, ..table };
             table.erase(Erased::All, FORGOTTEN).await?;
             table.erase_history(Erased::All, FORGOTTEN).await?;
         }
@@ -115,8 +119,14 @@ impl Reload<'_> {
             let answer = ledger.page(&query, State::Since(page.height.0)).await?;
             names = answer.answer.confidential.map(|it| it.names);
         }
-        space.is_forgettable = found.rules.is_forgettable;
-        (space.is_confidential, space.is_hidden) = (names.is_some(), names == Some(Names::Hidden));
+        let is_hidden = names == Some(Names::Hidden);
+        let kind = (found.rules.is_forgettable, names.is_some(), is_hidden);
+        if space.first.is_none() {
+            (space.is_forgettable, space.is_confidential, space.is_hidden) = kind;
+        } else if kind != (space.is_forgettable, space.is_confidential, space.is_hidden) {
+            // A space never changes its kind, so another one has taken the prefix.
+            space.condition = Condition::Removed;
+        }
         Ok(page)
     }
 }

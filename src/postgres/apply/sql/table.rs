@@ -2,7 +2,8 @@
 //!
 //! Rows travel as arrays, so that one statement handles thousands. An operator's index or
 //! constraint can reject a partner's value, which must not stop the copy. A batch that fails is
-//! therefore halved until the row is found, and that row is stored without its value.
+//! therefore halved until the row is found, and that row is stored without its value. If that
+//! fails too, the row is left out and reported.
 
 use std::collections::BTreeSet;
 
@@ -12,12 +13,12 @@ use postgres_protocol::escape::escape_literal;
 use tokio_postgres::types::Type;
 use tokio_postgres::{Client, Error};
 
-use super::row::Row;
+use super::row::{Row, key_text};
 use super::state::Space;
-use crate::Halt;
 use crate::apply::copy::with_suffix;
 use crate::connect::{qualified, quoted};
 use crate::halt::plain;
+use crate::{Halt, Report};
 
 /// The columns that a space's table and the history have in common.
 const COLUMNS: &str = "key, value, raw, signers, height, time, problem, stored_key, reference";
@@ -33,6 +34,7 @@ const ROWS: &str = "(SELECT key COLLATE \"C\" AS key, raw, height, problem, stor
 #[derive(Clone, Copy)]
 pub(super) struct Table<'a> {
     pub(super) client: &'a Client,
+    pub(super) report: &'a dyn Report,
     pub(super) name: &'a str,
     pub(super) space: &'a Space,
 }
@@ -209,7 +211,11 @@ impl Table<'_> {
                 problem: Some(why.into()),
                 ..row.clone()
             };
-            if self.attempt(insert, &[&without_value]).await?.is_some() {
+            if let Some(why) = self.attempt(insert, &[&without_value]).await? {
+                // The stored key is no hidden name, which must stay out of the log.
+                let (key, name) = (key_text(&row.stored_key), self.name);
+                let note = format!("{key} is left out of ledger.{name} or its history: {why}");
+                self.report.note(&plain(&note));
                 rejected.push(row);
             }
         }

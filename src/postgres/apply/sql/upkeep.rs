@@ -56,7 +56,7 @@ pub(super) async fn run(plan: &Plan<'_>, signals: &Signals) -> Infallible {
     repeat(round, |why| plan.report.note(&why)).await
 }
 
-/// Reports the tables that are not copied, and the requests that are stuck or unknown.
+/// Reports the tables that are not copied, and the requests that are stuck, unknown or undelivered.
 async fn watch(
     plan: &Plan<'_>,
     signals: &Signals,
@@ -70,7 +70,10 @@ async fn watch(
         )
     };
     let (pending, unknown) = (first("pending"), first("unknown"));
-    let ask = format!("SELECT {pending} < now() - interval '5 minutes', {unknown} IS NOT NULL");
+    let ask = format!(
+        "SELECT {pending} < now() - interval '5 minutes', {unknown} IS NOT NULL,
+            EXISTS (SELECT FROM consortium.requests WHERE code = 'undelivered')"
+    );
     loop {
         let mut problems = Vec::new();
         for (name, space) in state::load(client).await?.unwrap_or_default().tables {
@@ -101,6 +104,13 @@ async fn watch(
                 problems.push(
                     "ledger.outbox has requests whose outcome is unknown, and which wait for \
                      ledger.resolve"
+                        .into(),
+                );
+            }
+            if found.get(2) {
+                problems.push(
+                    "ledger.outbox has requests with the code undelivered, whose forgettable \
+                     values must be written again"
                         .into(),
                 );
             }

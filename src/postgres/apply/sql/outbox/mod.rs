@@ -15,7 +15,9 @@
 //! and any copies of the database. If events have been pruned, pending requests become `unknown`.
 //!
 //! The ledger does not recognise a duplicate that another key has signed. After a change of keys,
-//! pending requests therefore wait behind a *fence*, which is the last expiry of the old key.
+//! all requests therefore wait behind a *fence*, which is the last expiry of the old key. That
+//! includes later requests, because they may repeat one that a failover has lost. A restored
+//! database may not know of a change, so nothing is signed until it has caught up with the ledger.
 
 mod request;
 mod sender;
@@ -63,6 +65,7 @@ const SETTLE: &str = "
             ELSE excluded.message END,
         height = excluded.height, expiry = excluded.expiry, executed = excluded.executed,
         settled_at = excluded.settled_at,
+        key = CASE WHEN excluded.settled_at IS NULL THEN r.key ELSE consortium.kept_key(r.key) END,
         value = CASE WHEN excluded.settled_at IS NULL THEN r.value END,
         arguments = CASE WHEN excluded.settled_at IS NULL THEN r.arguments END,
         seed = CASE WHEN excluded.settled_at IS NULL THEN r.seed END";
@@ -90,16 +93,18 @@ pub(super) struct Outbox {
     /// All events of the blocks up to this height have been processed.
     height: u64,
     saved_height: u64,
+    /// The number of events that the ledger had when the outbox was opened.
+    opened_at: u64,
     window: Window,
     /// The bits by which most other transactions of our key can be told from requests.
     tag: u64,
     key: Vec<u8>,
     former_keys: Vec<Vec<u8>>,
     former_until: u64,
-    /// The name of our key, such as `alice/erp`.
-    name: Option<String>,
+    /// The member to which our key belongs.
+    member: Option<String>,
     outcomes: BTreeMap<i64, Outcome>,
-    /// The requests that another key with our name has signed.
+    /// The requests that another key of our member has signed.
     doubtful: Vec<i64>,
     has_gap: bool,
     has_uploads: bool,
@@ -111,7 +116,7 @@ impl Outbox {
         plan: &Plan<'_>,
         client: &Client,
         now: &Page,
-        name: Option<String>,
+        member: Option<String>,
     ) -> Result<Option<Self>, Halt> {
         let keyring = plan.ledger.keyring.as_ref().filter(|_| plan.sql.has_outbox);
         let (rules, exists) = (&plan.ledger.rules, has_table(client, "outbox").await?);
@@ -123,7 +128,7 @@ impl Outbox {
             Some(keyring) => create(client, keyring, &chain, now, window).await?,
             None => return Ok(None),
         }
-        let mut outbox = Self::load(client, name).await?;
+        let mut outbox = Self::load(client, now, member).await?;
         // What was signed for another ledger cannot execute here, but may have executed there.
         let adopt = "WITH changed AS (
                 UPDATE consortium.outbox SET chain = $1, window_blocks = $2, fence = 0,
@@ -147,21 +152,25 @@ impl Outbox {
         Ok(Some(outbox))
     }
 
-    async fn load(client: &Client, name: Option<String>) -> Result<Self, Halt> {
-        let ask = "SELECT next, height, window_blocks, get_byte(uuid_send(identity), 0)::bigint,
-            former_until, key, former_keys FROM consortium.outbox";
-        let row = client.query_typed_one(ask, &[]).await?;
+    async fn load(client: &Client, now: &Page, member: Option<String>) -> Result<Self, Halt> {
+        let open = "UPDATE consortium.outbox SET opened_at = $1
+            RETURNING next, height, window_blocks, get_byte(uuid_send(identity), 0)::bigint,
+                former_until, key, former_keys";
+        let opened_at = now.sequence.cast_signed();
+        let values = [(&opened_at as _, Type::INT8)];
+        let row = client.query_typed_one(open, &values).await?;
         let number = |index: usize| row.get::<_, i64>(index).cast_unsigned();
         Ok(Self {
             next: number(0),
             height: number(1),
             saved_height: number(1),
+            opened_at: now.sequence,
             window: Window(number(2)),
             tag: number(3),
             former_until: number(4),
             key: row.get(5),
             former_keys: row.get(6),
-            name,
+            member,
             outcomes: BTreeMap::new(),
             doubtful: Vec::new(),
             has_gap: false,
@@ -179,8 +188,7 @@ impl Outbox {
         self.former_keys.push(mem::replace(&mut self.key, key));
         self.former_until = end;
         let update = "UPDATE consortium.outbox SET key = $1, former_keys = $2, former_until = $3,
-            fence = CASE WHEN EXISTS (SELECT FROM consortium.requests
-                WHERE settled_at IS NULL AND id IS NOT NULL) THEN $3 ELSE fence END";
+            fence = $3";
         let end = end.cast_signed();
         let values = [
             (&self.key as _, Type::BYTEA),
@@ -220,24 +228,26 @@ impl Outbox {
             event.sequence + 1,
             self.height.max(height.saturating_sub(1)),
         );
-        let ends_window = height >= self.window.end_after(self.saved_height);
+        let is_awaited =
+            height >= self.window.end_after(self.saved_height) || self.next == self.opened_at;
         if (event.client_sequence >> 2) & 0xff != self.tag {
-            return ends_window;
+            return is_awaited;
         }
         let sequence = (event.client_sequence & !ATTEMPT_MASK).cast_signed();
         let signer = &event.client.as_bytes()[..];
         let is_former =
             height <= self.former_until && self.former_keys.iter().any(|it| it == signer);
+        let member = (detailed.signer.as_deref()).and_then(|it| it.split('/').next());
         if signer == self.key || is_former {
             let outcome = Outcome::of(event);
             self.has_uploads |= outcome.executed.is_some();
             self.outcomes.insert(sequence, outcome);
-        } else if self.name.is_some() && detailed.signer == self.name {
-            // The key was replaced twice since this copy of the database was made. A name has no
-            // proof, so the event cannot settle the request.
+        } else if member.is_some() && member == self.member.as_deref() {
+            // The outbox may have had this key after this copy of the database was made. A name has
+            // no proof, so the event cannot settle the request.
             self.doubtful.push(sequence);
         } else {
-            return ends_window;
+            return is_awaited;
         }
         true
     }

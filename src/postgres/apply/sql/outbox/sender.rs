@@ -139,7 +139,8 @@ impl<'a> Sender<'a> {
         }
         // One statement has one snapshot, on which the choice of the expiry relies.
         let ask = format!(
-            "SELECT {COLUMNS}, next, o.height, window_blocks, fence, o.key AS signer, chain
+            "SELECT {COLUMNS}, next, o.height, window_blocks, fence, opened_at, chain,
+                o.key AS signer
             FROM consortium.requests r, consortium.outbox o
             WHERE is_one AND sequence = ANY ($1) AND state || '' = 'pending' AND executed IS NULL
             ORDER BY number"
@@ -156,6 +157,9 @@ impl<'a> Sender<'a> {
             return Err(Halt::passing("the outbox has another key or ledger"));
         }
         let number = |name: &str| first.get::<_, i64>(name).cast_unsigned();
+        if number("next") < number("opened_at") {
+            return Ok(Next::Events);
+        }
         let passed = self.tip.filter(|(_, events)| *events <= number("next"));
         let height = number("height").max(passed.map_or(0, |(height, _)| height));
         let expiry = Window(number("window_blocks")).end_after(height);

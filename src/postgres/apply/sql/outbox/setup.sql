@@ -14,7 +14,9 @@ CREATE TABLE consortium.outbox (
     former_keys bytea[] NOT NULL DEFAULT '{}',
     former_until bigint NOT NULL DEFAULT 0,
     -- Nothing is signed until `height` has reached this.
-    fence bigint NOT NULL DEFAULT 0
+    fence bigint NOT NULL DEFAULT 0,
+    -- Nothing is signed until `next` has reached this.
+    opened_at bigint NOT NULL DEFAULT 0
 );
 
 -- A row without an id stands for an event whose request this database has lost.
@@ -43,6 +45,13 @@ CREATE TABLE consortium.requests (
 );
 CREATE INDEX ON consortium.requests (state, number) WHERE settled_at IS NULL AND id IS NOT NULL;
 CREATE INDEX ON consortium.requests (number) WHERE executed IS NOT NULL;
+CREATE INDEX ON consortium.requests (number) WHERE code = 'undelivered';
+
+-- Returns the key that a settled request keeps. A confidential key may be a hidden name, which
+-- `forget` could not reach here.
+CREATE FUNCTION consortium.kept_key(key text) RETURNS text LANGUAGE sql IMMUTABLE AS $$
+    SELECT CASE WHEN NOT starts_with(key, '_private/') THEN key END
+$$;
 
 CREATE VIEW ledger.outbox AS
     SELECT id, operation, key, state, code, message, height, requested_by, requested_at, settled_at
@@ -87,7 +96,8 @@ BEGIN
         VALUES (name, id, operation, key, value, arguments, gen_random_uuid(), session_user)
         ON CONFLICT DO NOTHING;
     IF NOT FOUND THEN
-        UPDATE consortium.requests r SET id = id, operation = operation, key = key,
+        UPDATE consortium.requests r SET id = id, operation = operation,
+                key = CASE WHEN r.settled_at IS NULL THEN key ELSE consortium.kept_key(key) END,
                 value = CASE WHEN r.settled_at IS NULL THEN value END,
                 arguments = CASE WHEN r.settled_at IS NULL THEN arguments END,
                 seed = CASE WHEN r.settled_at IS NULL THEN gen_random_uuid() END,
@@ -164,8 +174,8 @@ BEGIN
     ELSIF state IN ('executed', 'rejected') THEN
         UPDATE consortium.requests r SET state = state, code = 'resolved', settled_at = now(),
                 message = format('%s has decided the outcome', session_user),
-                value = NULL, arguments = NULL, seed = NULL
-            WHERE r.id = id AND r.state = 'unknown';
+                value = NULL, arguments = NULL, seed = NULL, key = consortium.kept_key(r.key)
+            WHERE r.id = id AND (r.state = 'unknown' OR r.code = 'undelivered' AND r.state = state);
     ELSE
         RAISE 'the state must be executed, rejected or pending'
             USING ERRCODE = 'invalid_parameter_value';

@@ -35,7 +35,7 @@ pub(in crate::apply::sql) async fn upload(
     );
     let settle = "WITH done AS (UPDATE consortium.requests SET state = 'executed', code = $2,
             message = coalesce($3, message), settled_at = now(), executed = NULL, value = NULL,
-            arguments = NULL, seed = NULL WHERE sequence = $1)
+            arguments = NULL, seed = NULL, key = consortium.kept_key(key) WHERE sequence = $1)
         SELECT pg_notify('ledger', 'outbox')";
     loop {
         let rows = client.query_typed(&ask, &[]).await?;
