@@ -150,6 +150,9 @@ pub(super) async fn run(common: &Common, args: &DeliverArgs) -> Result<(), Failu
     if member_dir.is_none() && remote.is_none() {
         say("note: no member monitors this process, which needs --dir MEMBER_DIR or --key");
     }
+    if args.from.is_some() && store.position().is_some() {
+        say("note: --from is ignored, because this delivery has a position. Use another name");
+    }
     let verb = store.position().map_or("starts", |_| "resumes");
     say(format!(
         "the delivery in {} {verb} at {from}",

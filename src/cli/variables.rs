@@ -20,6 +20,7 @@ fn is_ambiguous(command: &str, option: &str) -> bool {
         "may" => command == "client restore",
         "key" => command == "key",
         "dry-run" => command == "space change",
+        "spaces" => command == "apply",
         "revision" => command.starts_with("rules"),
         // In these commands it is the member's own name, like the setting.
         "name" => !matches!(command, "key" | "member join"),
@@ -38,7 +39,7 @@ fn can_be_meant(command: &str, option: &str, value: &str) -> bool {
         // The signing key in a shell must not decide which file `key protect` changes.
         ("key", "key") => false,
         // These options never had the short variable.
-        (_, "dry-run" | "revision") => false,
+        (_, "dry-run" | "revision" | "spaces") => false,
         ("tail", "format") | ("init", "clients") => !is_numeric,
         (_, "for" | "format" | "from" | "clients") => is_numeric,
         (_, "may") => value.contains('='),

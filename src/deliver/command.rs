@@ -35,7 +35,10 @@ impl Command {
         match timeout(RUN_TIME_MAX, run).await {
             Ok(Ok(status)) if status.success() => Ok(()),
             Ok(Ok(status)) => Err(format!("the command has failed ({status})")),
-            Ok(Err(error)) => Err(format!("the command cannot be started: {error}")),
+            Ok(Err(error)) => Err(format!(
+                "the command {:?} cannot be started: {error}",
+                self.program
+            )),
             Err(_) => Err(format!(
                 "the command has not ended within {} s",
                 RUN_TIME_MAX.as_secs()

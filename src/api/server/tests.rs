@@ -121,7 +121,6 @@ async fn a_bundle_has_at_most_256_distinct_transactions_that_one_key_has_signed_
         (vec![alone(1), alone(1)], "same sequence"),
         (vec![alone(1), group(&[2, 3], 1)], "signed alone"),
         (vec![alone(1), foreign], "one key"),
-        ((0..257).map(alone).collect(), "at most 256"),
     ] {
         let body: Vec<u8> = groups.iter().flat_map(codec::encode).collect();
         let answer = server.post("/v1/transactions", OCTETS, body).await;
@@ -129,6 +128,15 @@ async fn a_bundle_has_at_most_256_distinct_transactions_that_one_key_has_signed_
         assert!(message.contains(why), "{message}");
     }
     assert!(server.host.asked().groups.is_empty());
+
+    // This server's limit on a body is too low for so many transactions.
+    let read = |count: u64| {
+        let body = (0..count).flat_map(|sequence| codec::encode(&alone(sequence)));
+        super::bundle::read_groups(&Vec::from_iter(body).into())
+    };
+    assert_eq!(read(256).unwrap().len(), 256);
+    let message = read(257).unwrap_err().message;
+    assert!(message.contains("at most 256"), "{message}");
 }
 
 #[tokio::test]

@@ -78,7 +78,9 @@ async fn watch(
         let mut problems = Vec::new();
         for (name, space) in state::load(client).await?.unwrap_or_default().tables {
             let why = match space.condition {
-                Condition::Missing => "no space has exactly that prefix",
+                Condition::Missing => {
+                    "no space has exactly that prefix. Look it up with `consortium space show`"
+                }
                 Condition::Removed => {
                     "that space was removed. Take it out of --spaces, or restart with --again if \
                      you trust a new space there"
