@@ -18,8 +18,8 @@ import { size } from "./units.js";
 /** @import { Content } from "./dom.js" */
 /** @import { Member } from "./member.js" */
 
-/** The largest proof file that the ledger writes. A larger file is not even read. */
-const FILE_BYTES_MAX = (64 << 20) + 2 * ATTACHMENT_BYTES_MAX;
+/** The largest proof that the ledger writes, without an attachment. A larger one is not read. */
+const PROOF_BYTES_MAX = 64 << 20;
 /** Other files are not parsed, because that can take long and the error would quote them. */
 const BEGINNING = /^\s*\{\s*"(proof|attachment)"\s*:/;
 const BEGINNING_BYTES = 64;
@@ -67,7 +67,9 @@ async function check(member, file, prefix) {
     if (member.genesis.application === "records") return [documentSearch(member, file, prefix)];
     return invalid("it is not a proof or disclosure file");
   }
-  if (file.size > FILE_BYTES_MAX) return invalid(`a proof has at most ${size(FILE_BYTES_MAX)}`);
+  const hasAttachment = BEGINNING.exec(beginning ?? "")?.[1] === "attachment";
+  const bytesMax = PROOF_BYTES_MAX + (hasAttachment ? 2 * ATTACHMENT_BYTES_MAX : 0);
+  if (file.size > bytesMax) return invalid(`a proof has at most ${size(bytesMax)}`);
   const content = await file.arrayBuffer().catch(() => null);
   if (content === null) return [note("bad", "The file cannot be read.", "Choose it again.")];
   let proved;
