@@ -1,7 +1,7 @@
 //! The requests and responses of the bootstrap protocol.
 //!
 //! Every variable-length field has a limit, so that a response fits in one network frame. The
-//! encoding is in `docs/reference/formats.md`.
+//! encoding is in `src/consortium/FORMATS.md`.
 
 use bytes::Bytes;
 use consortium_blocks::body::Checkpoint;

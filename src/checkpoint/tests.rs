@@ -97,7 +97,7 @@ fn a_segment_is_of_its_leaf_alone() {
     }
 }
 
-/// The root by hand from `docs/reference/formats.md`, and frozen.
+/// The root by hand from `src/consortium/FORMATS.md`, and frozen.
 #[test]
 fn the_root_of_a_manifest_is_the_specified_one() {
     let hash = |parts: &[&[u8]]| blake3::derive_key("consortium 1 snapshot", &parts.concat());

@@ -2,7 +2,7 @@
 //!
 //! A randomly sampled committee can contain more than f faulty members, even if less than a third
 //! of all members are faulty. This module finds the smallest size 3f + 1 for which that is
-//! acceptably unlikely, given the assumed fraction of faulty members. `docs/internals/committee.md`
+//! acceptably unlikely, given the assumed fraction of faulty members. `src/committee/README.md`
 //! has examples.
 //!
 //! All arithmetic is on integers, so every member gets the same size. Failure probabilities are

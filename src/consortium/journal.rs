@@ -5,7 +5,7 @@
 //! entry. Entries are numbered, so that the `log_replay` module can skip the copies and restore the
 //! original order.
 //!
-//! The encoding is in `docs/reference/formats.md`.
+//! The encoding is in `src/consortium/FORMATS.md`.
 
 use bytes::{Buf, Bytes};
 use consortium_committee::{Height, ViewId};

@@ -7,7 +7,7 @@
 //! name, so nothing executes twice. From format 4, the file also has the ids that are remembered.
 //!
 //! The genesis file contains a digest of the names and of the application's state digest.
-//! `docs/reference/formats.md` specifies the format.
+//! `src/consortium/FORMATS.md` specifies the format.
 //!
 //! Invariants:
 //! - The entries of a file are streamed, and are compared with the genesis file whenever they are

@@ -1,6 +1,6 @@
 """Checks the error probability that a proof file states.
 
-Nobody signs the field `chance`, so it is computed again. docs/internals/engines.md derives the
+Nobody signs the field `chance`, so it is computed again. src/consensus/README.md derives the
 bound of `snowball`. The operations have the same order as in the ledger, so that they round alike.
 """
 

@@ -1,4 +1,4 @@
-//! The messages of a bootstrap are frozen: each is built by hand from `docs/reference/formats.md`
+//! The messages of a bootstrap are frozen: each is built by hand from `src/consortium/FORMATS.md`
 //! and equals the file.
 
 use std::fmt::Write;

@@ -2,7 +2,7 @@
 //! SenderQueue).
 //!
 //! This wrapper filters messages before the crate sees them, and works around the liveness bugs
-//! listed in `docs/internals/honeybadger.md`.
+//! listed in `src/consensus/honeybadger/README.md`.
 //!
 //! Invariants:
 //! - The same inputs in the same order produce the same outputs, so an epoch can be replayed from

@@ -3,7 +3,7 @@
 //! It wraps the hbbft crate's implementation of Miller et al., "The Honey Badger of BFT Protocols"
 //! (2016), and adds retransmission, crash recovery and key generation. Every protocol message that
 //! it sends can be reproduced from its journal. No type of the crate is visible outside this
-//! module. See `docs/internals/honeybadger.md`.
+//! module. See `src/consensus/honeybadger/README.md`.
 
 mod backing;
 mod epoch;

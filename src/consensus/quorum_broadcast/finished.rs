@@ -1,7 +1,7 @@
 //! The quorum of signatures that completed a round of `quorum-broadcast`.
 //!
 //! Anyone who knows the view's participants can verify this record. Its format is described in
-//! `docs/internals/engines.md`.
+//! `src/consensus/README.md`.
 
 use bytes::Bytes;
 use consortium_blocks::codec::{self, DecodeError};

@@ -1,7 +1,7 @@
 //! Computes an upper bound on the probability that two correct members decide on different blocks
 //! at the same height.
 //!
-//! `docs/internals/engines.md` derives the formula. Every platform computes the same bound, because
+//! `src/consensus/README.md` derives the formula. Every platform computes the same bound, because
 //! the code uses only addition, subtraction, multiplication and division. IEEE 754 specifies the
 //! results of these operations exactly.
 

@@ -5,7 +5,7 @@
 //! anyone.
 //!
 //! With few members, each participant asks all others (the `census` module). With many members, it
-//! asks random samples (the `sampling` module). `docs/internals/engines.md` derives the bound on
+//! asks random samples (the `sampling` module). `src/consensus/README.md` derives the bound on
 //! the probability of a wrong decision.
 
 mod ball;

@@ -9,7 +9,7 @@
 //!    snapshot. From format 4, the table of ids comes first, in fixed ranges of its chunks.
 //! 3. The application's state, in segments that the application chooses.
 //!
-//! The encodings are in `docs/reference/formats.md`.
+//! The encodings are in `src/consortium/FORMATS.md`.
 //!
 //! Invariants:
 //! - Members that have applied the same blocks produce the same segments.

@@ -4,7 +4,7 @@
 //! The *participants* are those that were on the membership list when the view began. The gate
 //! submits block certificates to the engine. Each participant announces which blocks its own engine
 //! has output, and the gate collects these announcements. It releases a block once the block is
-//! final and executed. `docs/internals/gate.md` describes the protocol.
+//! final and executed. `src/consortium/gate/README.md` describes the protocol.
 //!
 //! Handling an input only records the new information and sets a flag. `replica::gate`
 //! later sees the flag and takes all the steps that have become possible.

@@ -1,7 +1,7 @@
 //! The messages between the members' finality gates, which travel in [`Message::Engine`], and the
 //! records that a gate saves for a restart.
 //!
-//! The encodings are in `docs/reference/formats.md`.
+//! The encodings are in `src/consortium/FORMATS.md`.
 
 use bytes::Bytes;
 use consortium_blocks::{Header, codec};

@@ -1,7 +1,7 @@
 //! The digest of the ledger's state, by which members can compare their ledgers.
 //!
 //! Members that have applied the same blocks have the same digest. The state is hashed field by
-//! field, as `docs/reference/formats.md` specifies, so that it does not depend on a serialisation
+//! field, as `src/consortium/FORMATS.md` specifies, so that it does not depend on a serialisation
 //! library. `checkpoints::snapshot` uses the same functions for a checkpoint's state digest.
 
 use std::sync::Arc;

@@ -2,8 +2,8 @@
 //!
 //! The reference figures come from section 5 of the SWIM paper (Das, Gupta and Motivala, 2002),
 //! from Lifeguard (Dadgar, Phillips and Currey, 2018), and from the Go library
-//! `backbone81/membership`, which was measured on an i9-14900K. `docs/internals/swim.md` lists the
-//! results.
+//! `backbone81/membership`, which was measured on an i9-14900K. `src/membership/swim/README.md`
+//! lists the results.
 
 mod cost;
 mod paper;

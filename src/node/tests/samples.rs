@@ -1,4 +1,4 @@
-//! Tests members on loopback whose committee is a random sample (`docs/internals/committee.md`).
+//! Tests members on loopback whose committee is a random sample (`src/committee/README.md`).
 
 use consortium_blocks::{Body, Parameters, ViewRules};
 use consortium_committee::{Height, MemberId, Risk};

@@ -1,7 +1,7 @@
 //! The cost model, which converts a member's counted work into processor time.
 //!
 //! Time is linear in the counts, and work that is not counted is free.
-//! `docs/internals/simulator.md` lists the default costs.
+//! `src/sim/README.md` lists the default costs.
 
 use serde::Serialize;
 

@@ -3,7 +3,7 @@
 //! Real replicas run without faults in virtual time. Their work is counted, and a cost model
 //! converts it into processor time. The counts are therefore those of the real code, and only the
 //! times are estimates. The same [`Experiment`] always gives the same [`Figures`]. See
-//! `docs/internals/simulator.md`.
+//! `src/sim/README.md`.
 
 mod cluster;
 mod costs;

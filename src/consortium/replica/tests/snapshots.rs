@@ -50,7 +50,7 @@ fn a_snapshot_of_fixed_inputs_is_frozen_and_reads_back() {
     });
     let (manifest, taken) = cut.expect("nothing fails");
 
-    // The head of the ledger's segment, by hand from docs/reference/formats.md.
+    // The head of the ledger's segment, by hand from src/consortium/FORMATS.md.
     let (leaf, head) = &segments[0];
     assert_eq!(leaf.section, Section::Ledger);
     let parts = codec::encode(ledger.parts());
