@@ -1,4 +1,4 @@
-//! Connects to a cloud store or a webhook, through `HTTPS_PROXY` unless `NO_PROXY` exempts the host.
+//! Connects to a cloud store or webhook, through `HTTPS_PROXY` unless `NO_PROXY` exempts the host.
 //!
 //! Plain HTTP is never proxied, because an instance's own credentials service uses it.
 
