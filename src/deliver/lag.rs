@@ -14,7 +14,7 @@ use crate::{Lag, Plan, Standing};
 
 const MEASURE_EVERY: Duration = Duration::from_secs(2);
 
-/// What the sender has achieved.
+/// The sender's progress.
 #[derive(Debug, Default)]
 pub(crate) struct Progress {
     /// The sequence number of the first transaction that has not been passed.

@@ -36,7 +36,7 @@ pub use self::sender::Receiver;
 pub use self::store::{Store, StoreError, skip};
 pub use self::webhook::{Webhook, WebhookError};
 
-/// What a delivery reads, and where it sends it.
+/// The source and the destination of a delivery.
 pub struct Plan<'a> {
     /// The members to read from.
     pub members: &'a Members,

@@ -66,7 +66,7 @@ pub struct Store {
     chain: Digest,
     position: Option<Position>,
     blocked: Option<String>,
-    /// What the file contains.
+    /// The contents of the file.
     saved: Option<Saved>,
     _lock: File,
 }

@@ -12,7 +12,7 @@ pub struct Error {
     pub line: Option<u64>,
     /// The row's key, if it could be read.
     pub key: Option<String>,
-    /// What is wrong.
+    /// A description of the problem.
     pub problem: Box<Problem>,
 }
 

@@ -9,7 +9,7 @@ use crate::rows::{Header, Rows, field_name, tidy};
 use crate::text::{Decoding, Encoding, Text};
 use crate::{Locale, json};
 
-/// What the user has said about a file.
+/// The user's options for reading a file.
 #[derive(Clone, Debug, Default)]
 pub struct Options {
     /// The start of every key.

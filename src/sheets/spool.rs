@@ -50,7 +50,7 @@ pub struct Spool {
 /// An entry in a [`Spool`].
 #[derive(Debug)]
 pub struct Spooled {
-    /// Where the entry is in the spool.
+    /// The entry's position in the spool.
     pub offset: u64,
     /// The number that was last given to [`Spool::mark`], or 0.
     pub mark: u64,

@@ -72,7 +72,7 @@ fn first_group_bytes(body: &[u8]) -> Option<usize> {
 }
 
 /// Checks that several groups form a bundle, and returns the sequence numbers of its transactions.
-/// A single group is no bundle, so it is not checked and has none.
+/// A single group is not a bundle, so it is not checked and the result is empty.
 pub(super) fn sequences(groups: &[SignedGroup], bounds: &Bounds) -> Result<Vec<u64>, Problem> {
     let bad = |why: &str| Problem::malformed(format!("invalid bundle: {why}"));
     let mut sequences = Vec::new();

@@ -29,7 +29,7 @@ const EVICTED_PARTS: usize = 64;
 /// attempt.
 const RETRY_PARTS: usize = 8;
 
-/// What the cache shares with the evictions that are in progress.
+/// The state that the cache shares with the evictions that are in progress.
 #[derive(Debug, Default)]
 struct Evictions {
     /// The size of the pages that will leave memory once they are written.

@@ -73,7 +73,7 @@ pub(super) fn apply(
     root
 }
 
-/// Where a new node belongs.
+/// The place of a new node in the tree.
 struct Origin {
     /// The position of the node that it replaces.
     position: Position,

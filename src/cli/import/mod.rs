@@ -92,7 +92,7 @@ fn column_type(text: &str) -> Result<(String, Kind), &'static str> {
     Ok((name.trim().to_owned(), kind.trim().parse()?))
 }
 
-/// What the import does with a row.
+/// The action that the import takes for a row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Plan {
     /// Write it, if the key still has this version. A key that was never written has version 0.

@@ -56,7 +56,7 @@ pub struct SqlOptions {
     pub member: Option<String>,
 }
 
-/// What the writer and the tasks beside it tell each other.
+/// The signals between the writer and its background tasks.
 #[derive(Default)]
 pub(super) struct Signals {
     /// Wakes the sender if it waits for requests to be settled.

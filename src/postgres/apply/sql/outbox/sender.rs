@@ -1,7 +1,7 @@
 //! Signs and sends the pending requests in order, one group at a time.
 //!
-//! The members' responses only tell the sender when to go on. It forgets them at any error, because
-//! sending a request again is harmless.
+//! The members' responses only tell the sender when to resume. It forgets them at any error,
+//! because sending a request again is harmless.
 //!
 //! The ledger keeps the order within a group, and a group follows only once all earlier requests
 //! have a proved result. Only a request that must be encrypted again can be overtaken, so a group
