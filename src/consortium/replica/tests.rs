@@ -322,6 +322,8 @@ struct Bench {
     pruned: Option<(Height, Option<usize>)>,
     /// Who heard that it is too far behind.
     stranded: BTreeSet<usize>,
+    /// The members that reported between two views that they cannot vote.
+    vacant_between_views: BTreeSet<usize>,
     /// What the operator of each was told.
     changes: Vec<(usize, Change)>,
 }
@@ -352,6 +354,7 @@ impl Bench {
             late: None,
             pruned: None,
             stranded: BTreeSet::new(),
+            vacant_between_views: BTreeSet::new(),
             changes: Vec::new(),
         };
         for n in 0..members() {

@@ -278,7 +278,9 @@ impl Consortium {
     }
 
     pub(super) fn count_losses(&mut self) {
-        let (me, is_vacant) = (self.options.me, self.is_vacant());
+        // A member that could not vote in the old view still cannot until the next one begins.
+        let stays_vacant = self.handover.is_between() && self.vacancies.losses().is_vacant;
+        let (me, is_vacant) = (self.options.me, self.is_vacant() || stays_vacant);
         let (register, connected) = (self.chain.ledger().register(), self.catchup.connected());
         self.vacancies
             .recount(me, is_vacant, &self.view, register, connected);

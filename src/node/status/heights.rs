@@ -60,7 +60,7 @@ impl Heights {
         let Input::Message { from, message } = input else {
             return;
         };
-        if let Some(height) = proved(message) {
+        if let Some(height) = proved(message).map(|ballot| ballot.height) {
             self.on_certified(now, height);
             self.on_mentioned(*from, height);
         } else if let Some(height) = said(message) {

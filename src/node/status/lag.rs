@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use consortium_committee::{Height, MemberId, View, ViewId};
+use consortium_committee::{Ballot, Height, MemberId, View, ViewId};
 use consortium_fsm as fsm;
 use consortium_machine::Input;
 use consortium_replica::{Command, Consortium, Heard};
@@ -57,8 +57,8 @@ pub(crate) struct Lag(Mutex<State>);
 
 #[derive(Debug)]
 struct State {
-    /// The connected peers, and when each connected. Only known peers can connect, so the map is
-    /// bounded.
+    /// The connected peers, and when the silence of each began. Only known peers can connect, so
+    /// the map is bounded.
     linked: BTreeMap<MemberId, Instant>,
     /// The height that each peer last claimed.
     said: BTreeMap<MemberId, Height>,
@@ -119,10 +119,8 @@ impl Lag {
     pub(crate) fn on_input(&self, now: Instant, input: &Input<Consortium>) {
         match input {
             Input::Message { from, message } => {
-                if let Some(height) = proved(message) {
-                    let mut state = self.state();
-                    state.rise(now, height);
-                    state.said.insert(*from, height);
+                if let Some(ballot) = proved(message) {
+                    self.state().on_certificate(now, *from, ballot);
                 } else if let Some(height) = said(message) {
                     self.state().said.insert(*from, height);
                 }
@@ -183,6 +181,19 @@ impl Lag {
 }
 
 impl State {
+    /// Records a certificate that a peer has sent.
+    fn on_certificate(&mut self, now: Instant, from: MemberId, ballot: &Ballot) {
+        self.rise(now, ballot.height);
+        let theirs = self.later.get(&from);
+        if theirs.is_none_or(|(view, _)| *view <= ballot.view) {
+            self.said.insert(from, ballot.height);
+        } else if let Some(since) = self.linked.get_mut(&from) {
+            // The peer is helping us through a view that it has left, so we do not know its own
+            // height yet, and it is not silent either.
+            *since = now;
+        }
+    }
+
     /// Records that the ledger has reached `height`.
     fn rise(&mut self, now: Instant, height: Height) {
         if height <= self.top {
@@ -262,15 +273,15 @@ impl State {
     }
 }
 
-/// Returns the height that a message proves with a certificate.
-pub(super) fn proved(message: &Heard) -> Option<Height> {
+/// Returns the ballot that a message proves with a certificate.
+pub(super) fn proved(message: &Heard) -> Option<&Ballot> {
     if let Heard::Certificate(certificate) = message {
-        return Some(certificate.ballot.height);
+        return Some(&certificate.ballot);
     }
     let Heard::Extent(extent) = message else {
         return None;
     };
-    Some(extent.certificate.ballot.height)
+    Some(&extent.certificate.ballot)
 }
 
 /// Returns the height that a message's sender claims to have reached.

@@ -110,3 +110,13 @@ fn a_new_view_starts_with_nothing_lost() {
         assert_eq!(losses(&bench, n).reachable, 4);
     }
 }
+
+#[test]
+fn a_member_without_a_key_reports_so_until_the_next_view_has_begun() {
+    rotate_every(8);
+    let mut bench = without(&[3]);
+    bench.submit_each(0, 1..=20, 40);
+    bench.pass(2_000);
+    assert_eq!(bench.vacant_between_views, BTreeSet::from([3]));
+    assert!(!losses(&bench, 3).is_vacant);
+}

@@ -38,6 +38,10 @@ impl Bench {
         if let Some((_, taken)) = self.late.take_if(|(who, _)| *who == n) {
             self.command(n, Command::Taken(taken));
         }
+        self.replicas[n].count_losses();
+        if self.replicas[n].overview().losses.is_vacant {
+            self.vacant_between_views.insert(n);
+        }
         let enter = Command::Enter(view.id(), key.map(Box::new), true);
         self.command(n, enter);
     }

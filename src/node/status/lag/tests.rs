@@ -144,6 +144,23 @@ fn who_follows_may_lack_the_last_second_and_no_more() {
 }
 
 #[test]
+fn certificates_of_a_view_that_the_peers_have_left_do_not_tell_their_heights() {
+    let mut tested = Member::new(4, true);
+    for n in 1..4 {
+        tested.command(Command::Connected(member(n)));
+        tested.command(Command::Elsewhere(member(n), ViewId(1)));
+    }
+    tested.pass(5_000, 0);
+    (1..4).for_each(|n| tested.certificate(n, 40));
+    tested.view = view(1, 4);
+    let why = tested.behind(40).expect("view 1 may have blocks");
+    assert!(why.contains("0 of the 2 required"), "{why}");
+    (1..3).for_each(|n| tested.certificate(n, 42));
+    assert!(tested.behind(40).is_some());
+    assert_eq!(tested.behind(42), None);
+}
+
+#[test]
 fn one_liar_changes_nothing() {
     let mut tested = Member::new(4, true);
     (1..4).for_each(|n| tested.status(n, 100));
