@@ -28,7 +28,7 @@ use super::view_rules::{ViewRules, ViewRulesError};
 /// adds closed books and lifetimes that are measured in time. All versions use [`FORMAT_VERSION`]
 /// for headers and frames.
 ///
-/// Versions 1 to 3 are frozen, so a change to what a ledger computes must raise this number.
+/// Versions 1 to 4 are frozen, so a change to what a ledger computes must raise this number.
 pub const GENESIS_VERSION: u8 = 4;
 
 /// The upper limit for the parameter `ahead_max`. A lagging member must receive all blocks up to
