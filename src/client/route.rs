@@ -271,8 +271,8 @@ impl<'a> Routing<'a> {
         })
     }
 
-    /// Returns whether it is pointless to go on, because every member denies access, rejects the
-    /// transactions or is down. The client still waits for those that are down if only f deny,
+    /// Returns whether it is pointless to continue, because every member denies access, rejects
+    /// the transactions or is down. The client still waits for those that are down if only f deny,
     /// since these may be faulty.
     fn has_too_few_members(&self) -> bool {
         let listed = self.stats.member_order().len();

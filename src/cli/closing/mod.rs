@@ -48,7 +48,7 @@ directory of a `dev` ledger, one run does everything. It is safe to interrupt an
 
 Example:  consortium space close invoices/2026/ --archive s3://books/ledger --as alice";
 
-/// What nobody can prevent once the members have dropped the keys.
+/// Warns of a risk that cannot be prevented once the members have dropped the keys.
 const OLD_CLIENTS: &str = "Clients from before format 4 do not know closed keys. A dishonest \
     member can prove to their `get` that such a key is absent, and their lists fail at this prefix \
     unless the members serve it from an archive. Upgrade the clients that read these keys";

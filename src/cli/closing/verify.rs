@@ -54,7 +54,7 @@ fn check(common: &Common, book: &Book) -> Result<(), BookError> {
         }
         next = batch.next;
     }
-    // This is no fault, because a value may never have been uploaded.
+    // This is only a warning, because a value may never have been uploaded.
     if missing > 0 {
         let prefix = show::text(&book.closing.prefix);
         say(format!(

@@ -219,7 +219,8 @@ pub(crate) async fn run(common: &Common, command: &ClientCommand) -> Result<(), 
                 None => None,
             };
             member.revoke(&targets, name).await?.print(common)?;
-            // The ledger keeps the limit for the name's next key, and has room for only so many.
+            // The ledger would keep the limit for the name's next key, but its room for limits is
+            // bounded.
             if limit.is_some() {
                 limits::set(&targets, &member, name, None).await?;
             }

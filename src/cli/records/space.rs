@@ -135,7 +135,7 @@ pub(crate) enum SpaceCommand {
         #[command(flatten)]
         signing: Signing,
     },
-    /// Freeze a prefix for ever, and move its entries from the members to archives.
+    /// Freeze a prefix permanently, and move its entries from the members to archives.
     #[command(after_help = closing::HELP)]
     Close(CloseArgs),
     #[command(flatten)]

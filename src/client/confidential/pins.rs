@@ -168,8 +168,8 @@ impl Pins {
         Ok(pinned.is_some_and(|it| it.digest == list.digest()))
     }
 
-    /// Pins a list that the members show, or fails if nobody whom the client knows stands behind
-    /// it. `signer` is the reader that has signed it, and `own` is the client's key.
+    /// Pins a list that the members show, or fails if no reader that the client knows has vouched
+    /// for it. `signer` is the reader that has signed it, and `own` is the client's key.
     pub(super) fn advance(
         &self,
         list: &List,

@@ -1,8 +1,8 @@
 //! Signs and checks reading keys and lists of readers, so that a proof alone is not enough for
 //! either of them. A quorum of members can certify any state, but cannot sign for a reader.
 //!
-//! Formats before 4 have no signatures, and earlier clients make none. What is unsigned is compared
-//! with what this client remembers, and is accepted only with a warning.
+//! Formats before 4 have no signatures, and earlier clients make none. An unsigned list or key is
+//! compared with what this client remembers, and is accepted only with a warning.
 //!
 //! Invariants:
 //! - Values are sealed, and readers are changed, only for a space that [`Keyring::checked`] gave.

@@ -197,7 +197,8 @@ pub(super) fn warnings(parts: &Parts) -> Vec<String> {
     let now_us = parts.shared_status.tip().header.timestamp_us;
     let is_waiting = |closing: &&Closing| {
         let mut confirmations = closing.confirmations.iter();
-        // A member that objects is not warned for ever. Dropping comes only after `ready_us`.
+        // The warning expires, because a member may object on purpose. It stays once `ready_us` is
+        // set, because only then can the entries be dropped.
         let age_seconds = now_us.saturating_sub(closing.closed_by.time_us) / 1_000_000;
         closing.phase <= Phase::Copying
             && (age_seconds < CLOSING_WAIT_SECONDS || closing.ready_us.is_some())

@@ -1,7 +1,7 @@
 //! Rereads the stored snapshots slowly, so that damage is repaired before they are needed.
 //!
 //! A snapshot reuses the unchanged segments of the previous one without reading them, so a damaged
-//! segment would be inherited for ever. Reading it removes it from the index, and the next snapshot
+//! segment would be inherited forever. Reading it removes it from the index, and the next snapshot
 //! then writes it again from the state. The scrubber runs on the `checkpointer` thread, because
 //! that thread also deletes snapshots.
 

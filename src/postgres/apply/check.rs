@@ -131,7 +131,7 @@ impl Checker<'_> {
                 ..Checked::default()
             }]);
         }
-        // A member can leave a transaction open for ever, which must not keep us from the others.
+        // A member can leave a transaction open forever. We must still check the other members.
         let is_incomplete =
             self.unaligned.contains(owner) || source.height == 0 && source.waiting.is_some();
         let incomplete = || plain(&format!("the last changes of {owner} are incomplete"));

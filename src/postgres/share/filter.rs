@@ -37,7 +37,8 @@ const SETTINGS: [(&str, &str); 7] = [
     ("bytea_output", "hex"),
 ];
 
-/// The settings that release ecc340d7 took from the role. It ignored variables such as `PGTZ`.
+/// The settings that releases before 0.4.0 took from the role. They ignored variables such as
+/// `PGTZ`.
 const EARLIER_SETTINGS: [&str; 4] = ["search_path", "timezone", "datestyle", "lc_monetary"];
 
 /// The names and values of settings, in the order in which they are applied.

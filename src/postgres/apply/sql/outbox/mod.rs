@@ -129,7 +129,8 @@ impl Outbox {
             None => return Ok(None),
         }
         let mut outbox = Self::load(client, now, member).await?;
-        // What was signed for another ledger cannot execute here, but may have executed there.
+        // A request that was signed for another ledger cannot execute here, but may have executed
+        // there.
         let adopt = "WITH changed AS (
                 UPDATE consortium.outbox SET chain = $1, window_blocks = $2, fence = 0,
                     former_until = 0 WHERE chain <> $1 RETURNING 1),
