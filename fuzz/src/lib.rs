@@ -14,6 +14,7 @@ use self::budget::{Allowance, Budget};
 
 mod archives;
 mod budget;
+mod bundles;
 mod costs;
 mod documents;
 mod fixture;
@@ -28,7 +29,7 @@ mod rules;
 mod sheets;
 
 /// All fuzz targets. Each has a program of the same name in `fuzz/fuzz_targets/`.
-pub const TARGETS: [&Target; 11] = [
+pub const TARGETS: [&Target; 12] = [
     &OPERATIONS,
     &COSTS,
     &PROOFS,
@@ -40,9 +41,11 @@ pub const TARGETS: [&Target; 11] = [
     &RULES,
     &SHEETS,
     &DOCUMENTS,
+    &BUNDLES,
 ];
 
 pub use self::archives::ARCHIVES;
+pub use self::bundles::BUNDLES;
 pub use self::costs::{COSTS, costs_report};
 pub use self::documents::DOCUMENTS;
 pub use self::frames::FRAMES;

@@ -10,8 +10,6 @@ use axum::http::HeaderMap;
 use axum::http::header::{CONTENT_LENGTH, CONTENT_TYPE};
 use axum::http::request::Parts;
 use bytes::{Bytes, BytesMut};
-use consortium_blocks::SignedGroup;
-use consortium_crypto::{Digest, PublicKey, Signature};
 use futures_util::StreamExt;
 use serde::de::{DeserializeOwned, Error as _};
 use serde::{Deserialize, Deserializer};
@@ -20,10 +18,6 @@ use tokio::time::{Instant, timeout_at};
 use super::access::Pass;
 use super::state::AppState;
 use crate::Problem;
-
-/// The number of bytes that a signed group of transactions (`SignedGroup`) needs in addition to the
-/// transactions. These bytes hold the client's key, a length and the signature.
-pub(super) const GROUP_FRAME_BYTES: usize = 32 + 8 + 64;
 
 /// Extracts the query parameters.
 pub(super) struct Ask<T>(pub(super) T);
@@ -157,32 +151,5 @@ async fn receive(request: Request, bytes_max: usize, limit: Duration) -> Result<
         first
     } else {
         whole.freeze()
-    })
-}
-
-/// Decodes a signed group of transactions without copying the transactions.
-///
-/// The layout is that of `blocks::codec`. Every field has a fixed position, so each [`SignedGroup`]
-/// has only one valid encoding.
-pub(super) fn read_group(body: &Bytes) -> Result<SignedGroup, Problem> {
-    let bad = |why: &str| Problem::malformed(format!("invalid signed transactions: {why}"));
-    let Some(operations) = body.len().checked_sub(GROUP_FRAME_BYTES) else {
-        return Err(bad(
-            "the body is too short to contain a public key, a length field and a signature",
-        ));
-    };
-    let mut client = [0; 32];
-    client.copy_from_slice(&body[..32]);
-    let mut length = [0; 8];
-    length.copy_from_slice(&body[32..40]);
-    if u64::from_le_bytes(length) != operations as u64 {
-        return Err(bad("the length field does not match the size of the body"));
-    }
-    let mut signature = [0; 64];
-    signature.copy_from_slice(&body[40 + operations..]);
-    Ok(SignedGroup {
-        client: PublicKey(Digest(client)),
-        bytes: body.slice(40..40 + operations),
-        signature: Signature(signature),
     })
 }

@@ -27,6 +27,7 @@ mod read_timeout;
 mod reads;
 mod response_budget;
 mod routes;
+mod signed_body;
 mod slots;
 mod state;
 mod status;

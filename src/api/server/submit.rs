@@ -19,8 +19,9 @@ use tokio::time::{sleep, timeout};
 use super::access::{Need, Pass};
 use super::bundle;
 use super::errors::respond;
-use super::extract::{Ask, GROUP_FRAME_BYTES, Media, read_body};
+use super::extract::{Ask, Media, read_body};
 use super::host::Answer;
+use super::signed_body::{self, GROUP_FRAME_BYTES};
 use super::state::{AppState, Limits, Member};
 use crate::{Operation, Problem, ProvedAnswers, Settled, Submitted, Wait};
 
@@ -67,8 +68,9 @@ pub(super) async fn submit(
     let body = read_body(state, &pass, request, bytes_max).await?;
     match media {
         Media::Octets => {
-            let groups = bundle::read_groups(&body)?;
-            let sequences = bundle::sequences(&groups, &host.about().bounds)?;
+            let groups = signed_body::read_groups(&body).map_err(Problem::malformed)?;
+            let sequences = signed_body::sequences(&groups, &host.about().bounds)
+                .map_err(Problem::malformed)?;
             admit(&member, &pass, &groups)?;
             let client = groups[0].client;
             let answer = match <[SignedGroup; 1]>::try_from(groups) {

@@ -15,8 +15,7 @@ use proptest::prelude::*;
 use serde_json::{Value as Json, json};
 
 use self::fake::{Running, Script, check, golden, group, secret, submitted};
-use super::bundle::read_groups;
-use super::extract::read_group;
+use super::signed_body::{read_group, read_groups};
 use crate::*;
 
 const OCTETS: &str = "application/octet-stream";
@@ -132,10 +131,10 @@ async fn a_bundle_has_at_most_256_distinct_transactions_that_one_key_has_signed_
     // This server's limit on a body is too low for so many transactions.
     let read = |count: u64| {
         let body = (0..count).flat_map(|sequence| codec::encode(&alone(sequence)));
-        super::bundle::read_groups(&Vec::from_iter(body).into())
+        read_groups(&Vec::from_iter(body).into())
     };
     assert_eq!(read(256).unwrap().len(), 256);
-    let message = read(257).unwrap_err().message;
+    let message = read(257).unwrap_err();
     assert!(message.contains("at most 256"), "{message}");
 }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, duplex};
 use tokio::net::TcpStream;
 
-use super::super::extract::GROUP_FRAME_BYTES;
+use super::super::signed_body::GROUP_FRAME_BYTES;
 use super::*;
 use crate::server::write_timeout::WriteTimeout;
 

@@ -1,0 +1,79 @@
+//! Fuzzes the parser of a submission's binary body, which is one signed group or a bundle.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use consortium_blocks::{Bounds, GROUP_TRANSACTIONS_MAX, SignedGroup, Transaction, codec};
+use consortium_committee::Height;
+use consortium_crypto::Digest;
+
+use crate::budget::{Budget, Cost};
+use crate::fixture::{CLIENT, KEYS, put};
+use crate::{Run, Target};
+
+// The parser is private to `consortium-api`, and uses nothing else from that crate.
+#[path = "../../src/api/server/signed_body.rs"]
+mod parser;
+
+/// The fuzz target that parses the binary bodies of `POST /v1/transactions`.
+pub const BUNDLES: Target = Target {
+    name: "bundles",
+    budget: Budget {
+        fixed: Cost {
+            peak_bytes: Budget::PARSER.fixed.peak_bytes + RESERVED_BYTES_MAX,
+            allocated_bytes: Budget::PARSER.fixed.allocated_bytes + RESERVED_BYTES_MAX,
+            ..Budget::PARSER.fixed
+        },
+        ..Budget::PARSER
+    },
+    seeds,
+    body,
+};
+
+/// What the decoder reserves for a group that claims more transactions than it has. The first such
+/// group ends the parsing.
+const RESERVED_BYTES_MAX: u64 = 1 << 20;
+
+/// These are small, so that the fuzzer can exceed them.
+const BOUNDS: Bounds = Bounds {
+    transaction_bytes_max: 64,
+    batch_bytes_max: 4 << 10,
+};
+
+fn body(input: &[u8]) -> Run {
+    let Ok(groups) = parser::read_groups(&Bytes::copy_from_slice(input)) else {
+        return Run::accepted_if(false);
+    };
+    assert!((1..=GROUP_TRANSACTIONS_MAX).contains(&groups.len()));
+    let encoded: Vec<u8> = groups.iter().flat_map(codec::encode).collect();
+    assert_eq!(encoded, input);
+    let Ok(sequences) = parser::sequences(&groups, &BOUNDS) else {
+        return Run::accepted_if(false);
+    };
+    if groups.len() > 1 {
+        assert_eq!(BTreeSet::from_iter(&sequences).len(), groups.len());
+        for (group, sequence) in groups.iter().zip(sequences) {
+            assert_eq!(group.client, groups[0].client);
+            let transactions = group.transactions(&BOUNDS).expect("the group was checked");
+            assert!(transactions.iter().map(|it| it.sequence).eq([sequence]));
+        }
+    }
+    Run::accepted_if(true)
+}
+
+/// Returns a group of two transactions, a small bundle and the largest one.
+fn seeds() -> Vec<Vec<u8>> {
+    let group = |sequences: &[u64]| {
+        let transaction = |sequence: &u64| Transaction {
+            sequence: *sequence,
+            expiry: Height(1_000),
+            operation: put(b"key", b"value").into(),
+        };
+        let transactions: Vec<_> = sequences.iter().map(transaction).collect();
+        let signer = &KEYS[CLIENT].identity;
+        codec::encode(&SignedGroup::sign(&Digest::ZERO, signer, &transactions))
+    };
+    let bundle = |count: u64| -> Vec<u8> { (0..count).flat_map(|it| group(&[it])).collect() };
+    let most = GROUP_TRANSACTIONS_MAX as u64;
+    vec![group(&[1, 2]), bundle(3), bundle(most)]
+}
