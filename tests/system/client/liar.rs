@@ -9,10 +9,18 @@ use std::thread;
 
 /// Changes a request's path before the member sees it.
 type Ask = dyn Fn(&str) -> String + Send + Sync;
-/// Changes the body of a submission before the member sees it.
-type Submit = dyn Fn(Vec<u8>) -> Vec<u8> + Send + Sync;
+/// Decides what happens to a submission, given its body.
+type Submit = dyn Fn(Vec<u8>) -> Handling + Send + Sync;
 /// Changes one line of a response's body, given the request's path.
 type Tell = dyn Fn(&str, &str) -> String + Send + Sync;
+
+/// What the proxy does with a submission.
+pub(crate) enum Handling {
+    /// Passes this body on to the member.
+    Forward(Vec<u8>),
+    /// Sends this response. Its HTTP status is the field `status`, or otherwise 200.
+    Respond(serde_json::Value),
+}
 
 pub(crate) struct Liar {
     address: SocketAddr,
@@ -25,7 +33,7 @@ impl Liar {
         ask: impl Fn(&str) -> String + Send + Sync + 'static,
         tell: impl Fn(&str, &str) -> String + Send + Sync + 'static,
     ) -> Self {
-        Self::start(member, ask, |body| body, tell)
+        Self::start(member, ask, Handling::Forward, tell)
     }
 
     /// A member that can submit other transactions than it was given.
@@ -34,13 +42,22 @@ impl Liar {
         submit: impl Fn(Vec<u8>) -> Vec<u8> + Send + Sync + 'static,
         tell: impl Fn(&str, &str) -> String + Send + Sync + 'static,
     ) -> Self {
-        Self::start(member, str::to_owned, submit, tell)
+        let forward = move |body| Handling::Forward(submit(body));
+        Self::start(member, str::to_owned, forward, tell)
+    }
+
+    /// A member whose responses to submissions can come from the test.
+    pub(crate) fn intercepting(
+        member: &str,
+        handle: impl Fn(Vec<u8>) -> Handling + Send + Sync + 'static,
+    ) -> Self {
+        Self::start(member, str::to_owned, handle, |_, line| line.to_owned())
     }
 
     fn start(
         member: &str,
         ask: impl Fn(&str) -> String + Send + Sync + 'static,
-        submit: impl Fn(Vec<u8>) -> Vec<u8> + Send + Sync + 'static,
+        submit: impl Fn(Vec<u8>) -> Handling + Send + Sync + 'static,
         tell: impl Fn(&str, &str) -> String + Send + Sync + 'static,
     ) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
@@ -133,6 +150,12 @@ fn read_head(stream: &mut impl BufRead) -> io::Result<Vec<String>> {
     stream.lines().take_while(is_in_head).collect()
 }
 
+fn respond(client: &mut TcpStream, response: &serde_json::Value) -> io::Result<()> {
+    let status = response["status"].as_u64().unwrap_or(200);
+    let head = format!("HTTP/1.0 {status} Intercepted\r\ncontent-type: application/json");
+    client.write_all(format!("{head}\r\nconnection: close\r\n\r\n{response}").as_bytes())
+}
+
 fn relay(
     mut client: TcpStream,
     member: &str,
@@ -154,7 +177,10 @@ fn relay(
     let mut body = vec![0; length.unwrap_or(0)];
     request.read_exact(&mut body)?;
     if method == "POST" && path.starts_with("/v1/transactions") {
-        body = submit(body);
+        match submit(body) {
+            Handling::Forward(changed) => body = changed,
+            Handling::Respond(response) => return respond(&mut client, &response),
+        }
     }
 
     let mut response = send(member, method, &ask(path), &body)?;

@@ -7,7 +7,7 @@ use consortium::blocks::{SignedGroup, codec};
 use serde_json::{Value, json};
 
 use crate::client::calls::{create_space, put, read};
-use crate::client::liar::{Liar, fetch};
+use crate::client::liar::{Handling, Liar, fetch, submit_together};
 use crate::client::scene::Scene;
 use crate::client::topic::{Topic, rows};
 
@@ -20,6 +20,8 @@ fn all_clients_behave_alike() {
         a_rejected_put_does_not_fail_its_neighbours,
         the_proof_of_a_put_does_not_show_its_neighbours,
         a_member_that_takes_one_signature_in_a_request_executes_each_put_once,
+        puts_that_an_overloaded_member_refuses_are_sent_again_and_execute_once,
+        only_the_puts_that_a_member_had_no_room_for_are_sent_again,
     ]);
 }
 
@@ -105,5 +107,73 @@ fn a_member_that_takes_one_signature_in_a_request_executes_each_put_once(scene: 
     // The second bundle is still in flight when the first is refused.
     let keys = keys(scene, "old", PUTS + 2);
     assert_eq!(put_all(scene, &keys), successes(keys.len()));
+    assert_eq!(scene.settle() - before, keys.len() as u64);
+}
+
+fn overload(status: u16, code: &str) -> Value {
+    json!({ "status": status, "code": code, "message": "later", "help": "", "retry_after_ms": 10 })
+}
+
+fn puts_that_an_overloaded_member_refuses_are_sent_again_and_execute_once(scene: &mut Scene<'_>) {
+    if scene.is_command_line() {
+        return;
+    }
+    let submissions = Arc::new(AtomicUsize::new(0));
+    let (counted, real) = (Arc::clone(&submissions), scene.members[0].clone());
+    let refuse = move |body: Vec<u8>| match counted.fetch_add(1, Ordering::Relaxed) {
+        0 => Handling::Respond(overload(429, "busy")),
+        1 => Handling::Respond(overload(503, "not_ready")),
+        // A member that shuts down can refuse transactions that it has already passed on.
+        2 => {
+            submit_together(&real, &[body]);
+            Handling::Respond(overload(503, "closing"))
+        }
+        _ => Handling::Forward(body),
+    };
+    let member = Liar::intercepting(&scene.members[0], refuse);
+    scene.connect_only_to(member.url());
+    let (keys, before) = (keys(scene, "refused", 8), scene.settle());
+    assert_eq!(put_all(scene, &keys), successes(keys.len()));
+    assert!(submissions.load(Ordering::Relaxed) > 3);
+    assert_eq!(scene.settle() - before, keys.len() as u64);
+}
+
+/// Splits the body of a submission into its encoded groups.
+fn groups_in(mut body: &[u8]) -> Vec<&[u8]> {
+    let mut groups = Vec::new();
+    while !body.is_empty() {
+        // A group consists of a key, a length, the transactions and a signature.
+        let length = u64::from_le_bytes(body[32..40].try_into().expect("eight bytes"));
+        let (group, rest) = body.split_at(32 + 8 + length as usize + 64);
+        groups.push(group);
+        body = rest;
+    }
+    groups
+}
+
+fn only_the_puts_that_a_member_had_no_room_for_are_sent_again(scene: &mut Scene<'_>) {
+    /// The member takes only the first puts of a bundle. A client that repeated those would never
+    /// get further.
+    const ROOM: usize = 12;
+    // The Rust client sends groups, which a member accepts whole or not at all.
+    if scene.is_command_line() || scene.name == "rust" {
+        return;
+    }
+    let refusals = Arc::new(AtomicUsize::new(0));
+    let (counted, real) = (Arc::clone(&refusals), scene.members[0].clone());
+    let accept_some = move |body: Vec<u8>| {
+        let groups = groups_in(&body);
+        let (accepted, refused) = groups.split_at(ROOM.min(groups.len()));
+        counted.fetch_add(refused.len(), Ordering::Relaxed);
+        let mut response = submit_together(&real, &[accepted.concat()]).remove(0);
+        let entries = response["transactions"].as_array_mut().expect("a list");
+        entries.resize(groups.len(), json!({ "error": overload(429, "busy") }));
+        Handling::Respond(response)
+    };
+    let member = Liar::intercepting(&scene.members[0], accept_some);
+    scene.connect_only_to(member.url());
+    let (keys, before) = (keys(scene, "partly", 3 * ROOM), scene.settle());
+    assert_eq!(put_all(scene, &keys), successes(keys.len()));
+    assert!(refusals.load(Ordering::Relaxed) > 0);
     assert_eq!(scene.settle() - before, keys.len() as u64);
 }
