@@ -1,6 +1,8 @@
 //! A ledger of real processes whose committee changes. It counts the acknowledged writes, so that a
 //! test can check at the end that every member has all of them.
 
+use std::fs;
+
 use serde_json::Value;
 
 use crate::support::{Place, Running};
@@ -50,11 +52,11 @@ impl Ledger {
     }
 
     pub(crate) fn api(&self, name: &str) -> String {
-        let config = self.place.json(&["config", "print", "--dir", name]);
-        format!(
-            "http://{}",
-            config["listen_api"].as_str().expect("an address")
-        )
+        // Reading the file is much cheaper than `config print`, and most commands need all of them.
+        let settings = fs::read_to_string(self.place.path(name).join("member.toml"));
+        let settings: toml::Table = settings.expect("a member").parse().expect("valid settings");
+        let address = settings["listen_api"].as_str().expect("an address");
+        format!("http://{address}")
     }
 
     pub(crate) fn done(&self, args: &[&str]) -> Value {
@@ -125,11 +127,17 @@ impl Ledger {
                 let got = self.place.run(&["get", &last, "--dir", name]);
                 (got.stdout == b"value\n").then_some(())
             });
-            for number in 0..self.written {
-                let got = self
-                    .place
-                    .done(&["get", &format!("k{number}"), "--dir", name]);
-                assert_eq!(got, "value\n", "k{number} at {name}");
+            // `list` reads the newest certified state, which may be older than what `get` reads.
+            let entries = self.place.until("a list that has the last write", || {
+                let listed = self.place.json(&["list", "k", "--dir", name]);
+                let entries = listed["entries"].as_array().expect("a list");
+                let has_last = entries.iter().any(|entry| entry["key"] == last);
+                has_last.then(|| entries.clone())
+            });
+            for key in (0..self.written).map(|number| format!("k{number}")) {
+                let entry = entries.iter().find(|entry| entry["key"] == key);
+                let value = entry.and_then(|entry| entry["value"].as_str());
+                assert_eq!(value, Some("value"), "{key} at {name}");
             }
         }
     }
