@@ -4,6 +4,8 @@
 //! The bugs are declared in `mutants`. A seed counts as detecting a bug only if the same seed
 //! passes without the bug.
 
+use std::collections::BTreeSet;
+use std::sync::{Mutex, PoisonError};
 use std::time::Instant;
 
 use consortium_machine::mutants::Mutant;
@@ -89,6 +91,26 @@ pub struct Hunt {
     pub plants: Vec<Prey>,
 }
 
+/// The runs that are known to pass without a bug, by their replay commands. One seed often detects
+/// several bugs, and its run without a bug is the longer one, because no violation ends it early.
+#[derive(Default)]
+struct CleanRuns(Mutex<BTreeSet<String>>);
+
+impl CleanRuns {
+    fn is_clean(&self, options: &Options) -> bool {
+        let known = || self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let replay = options.replay();
+        if known().contains(&replay) {
+            return true;
+        }
+        let is_clean = run(options).violations.is_empty();
+        if is_clean {
+            known().insert(replay);
+        }
+        is_clean
+    }
+}
+
 /// Searches for each bug in `plants` in at most `count` runs, starting at `options.seed`. Uses
 /// `threads` threads, and calls `progress` with each result.
 pub fn hunt(
@@ -98,8 +120,9 @@ pub fn hunt(
     threads: usize,
     progress: &(dyn Fn(&Prey) + Sync),
 ) -> Hunt {
+    let clean_runs = CleanRuns::default();
     let search = |number| {
-        let prey = hunt_one(options, plants[number as usize], count);
+        let prey = hunt_one(options, plants[number as usize], count, &clean_runs);
         progress(&prey);
         prey
     };
@@ -112,7 +135,7 @@ pub fn hunt(
     Hunt { plants: found }
 }
 
-fn hunt_one(options: &Options, plant: Mutant, count: u64) -> Prey {
+fn hunt_one(options: &Options, plant: Mutant, count: u64, clean_runs: &CleanRuns) -> Prey {
     let start = Instant::now();
     let cast = VILLAINS.iter().find(|(needs, _)| *needs == plant);
     let villain = cast.map(|(_, villain)| *villain);
@@ -155,7 +178,7 @@ fn hunt_one(options: &Options, plant: Mutant, count: u64) -> Prey {
         };
         prey.seeds_tried += 1;
         let broken = run(&planted).violations.into_iter().next();
-        if let Some(first) = broken.filter(|_| run(&sound).violations.is_empty()) {
+        if let Some(first) = broken.filter(|_| clean_runs.is_clean(&sound)) {
             prey.found = true;
             prey.seed = Some(first.seed);
             prey.oracle = Some(first.oracle);
