@@ -19,6 +19,7 @@ mod upgrades;
 use consortium_committee::Height;
 use consortium_machine::{Input, Span};
 use consortium_replica::Command;
+use consortium_testing::tiered;
 
 use super::event_queue::Happening;
 use super::links::Spread;
@@ -442,7 +443,8 @@ fn work_that_one_member_alone_admitted_beside_a_leader_that_stands_still_is_comm
 /// L5: regencies stop, whatever share of a leader's links flaps.
 #[test]
 fn links_of_leaders_that_flap_for_minutes_change_few_regencies_and_then_none() {
-    for (seed, share) in [(80, 1), (81, 2), (82, 3), (83, 3)] {
+    let cases = [(80, 1), (81, 2), (82, 3), (83, 3)];
+    for (seed, share) in cases.into_iter().take(tiered(3, 4)) {
         let mut world = warmed(seed);
         let mut rng = Rng::new(seed, 9);
         let mut changes = Vec::new();
@@ -473,12 +475,10 @@ fn links_of_leaders_that_flap_for_minutes_change_few_regencies_and_then_none() {
 
 #[test]
 fn planted_bugs_that_need_the_network_are_found_where_it_does_nothing_else() {
-    let subtle = [
-        Mutant::LowestLock,
-        Mutant::UnprovedLock,
-        Mutant::StopDataReused,
-        Mutant::DecisionProvesBelow,
-    ];
+    let common = [Mutant::LowestLock, Mutant::DecisionProvesBelow];
+    // In `./test`, the model checker of `fsm` finds these two, which takes less time.
+    let rare = [Mutant::UnprovedLock, Mutant::StopDataReused];
+    let subtle = tiered(common.to_vec(), [common, rare].concat());
     let options = Options {
         steps: 60_000,
         faults: Faults::none().with(Fault::Ambush),
@@ -490,7 +490,7 @@ fn planted_bugs_that_need_the_network_are_found_where_it_does_nothing_else() {
 
 #[test]
 fn views_rotate_where_nothing_goes_wrong() {
-    for seed in 90..93 {
+    for seed in 90..tiered(91, 93) {
         let report = assert_clean(&Options {
             seed,
             steps: 20_000,

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use consortium_machine::{Span, Time};
+use consortium_testing::tiered;
 
 use super::chain::TRUNK;
 use super::scenario::{Crashes, FORK, Faulty};
@@ -40,12 +41,12 @@ fn gates_conform(members: usize, seeds: u64) {
 #[test]
 fn every_gate_conforms_among_up_to_4() {
     (1..=3).for_each(|members| gates_conform(members, 1));
-    gates_conform(4, 9);
+    gates_conform(4, tiered(3, 9));
 }
 
 #[test]
 fn every_gate_conforms_among_7() {
-    gates_conform(7, 2);
+    gates_conform(7, tiered(1, 2));
 }
 
 #[test]
@@ -69,7 +70,7 @@ fn honeybadger_conforms_with_a_secret_coin() {
 
 #[test]
 fn snowball_conforms_where_it_samples() {
-    conforms(SAMPLING, 20, 2);
+    conforms(SAMPLING, 20, tiered(1, 2));
 }
 
 #[test]
@@ -119,7 +120,7 @@ fn snowball_settles_two_blocks_also_with_a_third_silent_or_a_tenth_lying() {
                 second_percent,
                 ..FORK
             };
-            for seed in 0..5 {
+            for seed in 0..tiered(2, 5) {
                 let ends = ends(text, members, fork, seed);
                 assert_eq!(ends, [TRUNK + 1], "{members}, {fork:?}, seed {seed}");
             }

@@ -183,7 +183,7 @@ fn a_flood_of_altered_messages_from_one_member_moves_nothing_and_is_not_kept() {
         .concat();
         let said: Vec<_> = sent(&said).collect();
         let mut bench = Bench::new(text, 4);
-        for place in 0..20_000 {
+        for place in 0..consortium_testing::tiered(4_000, 20_000) {
             let mut bytes = said[rng.random_range(0..said.len())].to_vec();
             for _ in 0..rng.random_range(1..4) {
                 let at = rng.random_range(0..bytes.len());

@@ -96,14 +96,13 @@ fn two_heights_hold_in_two_regencies() {
 }
 
 #[test]
-fn every_bug_that_breaks_the_rules_is_found() {
-    let (one, two): (&[u64], &[u64]) = (&[2], &[1, 1]);
-    let cases = [
+fn planted_bugs_that_break_the_rules_are_found() {
+    let one: &[u64] = &[2];
+    assert_all_found(&[
         (Mutant::SmallQuorum, one, 1),
         (Mutant::BlindAccept, one, 1),
         (Mutant::LockLost, one, 1),
         (Mutant::RegencyForgotten, one, 1),
-        (Mutant::LowestLock, one, 2),
         (Mutant::UnprovedLock, one, 1),
         (Mutant::ShortSync, one, 1),
         (Mutant::BoundIgnored, one, 1),
@@ -111,10 +110,22 @@ fn every_bug_that_breaks_the_rules_is_found() {
         (Mutant::StopDataReused, one, 2),
         (Mutant::LockLowered, one, 1),
         (Mutant::LateBytes, one, 1),
-        // The trap of a window above one.
-        (Mutant::DecisionProvesBelow, two, 1),
-    ];
-    for (bug, digests, regencies) in cases {
+    ]);
+}
+
+#[test]
+#[ignore = "long: the simulator finds these bugs in less time"]
+fn planted_bugs_that_need_a_deep_search_are_found() {
+    assert_all_found(&[
+        (Mutant::LowestLock, &[2], 2),
+        // This bug needs a window of more than one height.
+        (Mutant::DecisionProvesBelow, &[1, 1], 1),
+    ]);
+}
+
+/// Asserts that each bug breaks a rule in the scope with the given digests and regencies.
+fn assert_all_found(cases: &[(Mutant, &'static [u64], u64)]) {
+    for &(bug, digests, regencies) in cases {
         mutants::plant(Some(bug));
         let found = explore(Scope {
             digests,

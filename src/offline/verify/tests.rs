@@ -17,12 +17,11 @@ use consortium_node::testing::{World, block_at, block_mut, edit_tables, open_red
 use consortium_node::{keys, recovery, testing as world};
 use consortium_replica::Record;
 use consortium_storage::{Batch, Direction, Range};
+use consortium_testing::tiered;
 
 use super::*;
 
 const BLOCKS: u64 = 40;
-/// How many flips the tests try; more by hand with `CONSORTIUM_FLIPS`.
-const FLIPS: usize = 200;
 
 fn verify(world: &World) -> Verdict {
     verify_with(world, world.genesis.clone())
@@ -141,7 +140,8 @@ fn a_log_without_certificates_at_its_end_is_ok_and_says_so() {
 fn any_flipped_bit_of_any_file_is_found_and_named() {
     let world = written_world();
     let flips = std::env::var("CONSORTIUM_FLIPS").ok();
-    let flips = flips.and_then(|count| count.parse().ok()).unwrap_or(FLIPS);
+    let flips = flips.and_then(|count| count.parse().ok());
+    let flips: usize = flips.unwrap_or(tiered(50, 200));
     let names: Vec<PathBuf> = files(&world.data()).into_keys().collect();
     let used: Vec<(&PathBuf, u64)> = names
         .iter()

@@ -16,7 +16,7 @@ fn checkpoints(seed: u64, faults: &str, every: u32) -> Options {
 
 #[test]
 fn checkpoints_prune_where_nothing_goes_wrong() {
-    for seed in 0..3 {
+    for seed in 0..tiered(1, 3) {
         let report = assert_clean(&checkpoints(seed, "none", 20));
         assert!(report.blocks > 40, "seed {seed}");
     }
@@ -24,7 +24,7 @@ fn checkpoints_prune_where_nothing_goes_wrong() {
 
 #[test]
 fn worlds_with_checkpoints_and_faults_order_and_settle() {
-    for seed in [1, 2, 12] {
+    for seed in [1, 2, 12].into_iter().take(tiered(1, 3)) {
         assert_clean(&checkpoints(seed, "all", 20));
     }
 }
@@ -32,7 +32,7 @@ fn worlds_with_checkpoints_and_faults_order_and_settle() {
 #[test]
 fn wiped_members_fetch_a_snapshot_beside_liars() {
     let mut fetched = 0;
-    for &seed in consortium_testing::tiered(&[5, 15][..], &[3, 5, 15, 29, 33]) {
+    for &seed in tiered(&[5, 15][..], &[3, 5, 15, 29, 33]) {
         let options = Options {
             membership: Some(12),
             rotation_blocks: 40,

@@ -14,8 +14,9 @@ fn assert_clean_under_all(options: &Options) -> Vec<Report> {
 }
 
 #[test]
-fn committees_of_four_seven_and_ten_break_no_rule_under_every_fault() {
-    for (seed, members) in [(1, 4), (2, 4), (3, 7), (4, 10)] {
+fn committees_of_several_sizes_break_no_rule_under_every_fault() {
+    let cases = [(1, 4), (3, 7), (2, 4), (4, 10)];
+    for (seed, members) in cases.into_iter().take(tiered(2, 4)) {
         assert_clean_under_all(&Options {
             members,
             steps: 20_000,

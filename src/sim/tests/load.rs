@@ -35,7 +35,7 @@ fn executed(world: &World) -> u64 {
 
 #[test]
 fn three_times_the_load_that_a_ledger_can_do_changes_no_leader_and_costs_no_speed() {
-    for mut world in (0..).filter_map(steady).take(2) {
+    for mut world in (0..).filter_map(steady).take(tiered(1, 2)) {
         let seed = world.ground.options.seed;
         let before = (executed(&world), world.counts.regencies);
         let mut could = 0;
@@ -67,7 +67,7 @@ fn a_leader_far_away_orders_what_is_asked_or_is_replaced() {
     const PER_SECOND: u64 = 400;
     let has_small = |world: &World| world.ground.setting.large < 10;
     let worlds = (0..).filter_map(steady).filter(has_small);
-    for mut world in worlds.take(2) {
+    for mut world in worlds.take(tiered(1, 2)) {
         let seed = world.ground.options.seed;
         let leader = world.leader().expect("somebody leads");
         let times = 560_000 / world.ground.setting.weather.delay_us;

@@ -50,7 +50,7 @@ fn accusations(world: &World, villain: usize) -> Vec<u64> {
 #[test]
 fn no_villain_breaks_a_rule_or_stops_the_others() {
     for (index, kind) in VillainKind::all().enumerate() {
-        for seed in [0, 1] {
+        for seed in 0..consortium_testing::tiered(1, 2) {
             println!("{kind}");
             assert_clean(&options(seed * 100 + index as u64, kind.0));
         }

@@ -50,7 +50,7 @@ fn read(rows: &[Row]) -> Vec<StoredResult> {
 #[test]
 fn any_transactions_are_read_as_they_were_written() {
     let mut chance = ChaCha8Rng::seed_from_u64(1);
-    for count in 0..1_000 {
+    for count in (0..1_000).step_by(consortium_testing::tiered(7, 1)) {
         let kept = kept(&mut chance, count);
         let rows = result_rows(HEIGHT, &kept);
         assert_eq!(read(&rows), kept);

@@ -115,8 +115,9 @@ fn a_flipped_bit_of_any_object_is_found_and_named() {
     let archived = Archived::new();
     for name in archived.names("") {
         let bytes = archived.read(&name).len();
-        for part in 0..24 {
-            let at = part * (bytes - 1) / 23;
+        let parts = tiered(5, 23);
+        for part in 0..=parts {
+            let at = part * (bytes - 1) / parts;
             let verdict = archived.changed(&name, |mut bytes| {
                 bytes[at] ^= 0x10;
                 bytes
