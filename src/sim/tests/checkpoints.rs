@@ -194,7 +194,7 @@ fn an_idle_chain_without_a_quorum_offers_no_fresh_block_and_that_is_found() {
 
 #[test]
 fn planted_bugs_of_checkpoints_break_a_rule_within_a_few_worlds() {
-    // Each shows in one world of seven or more (docs/internals/figures.md), so that seeds that
+    // Each shows in one world of seven or more, so that seeds that
     // change with the code leave some. `passed-hint` is rarer, and has a test of the replica
     // instead.
     let plants = [Mutant::AnySegment, Mutant::AnyAnchor, Mutant::LoneHint];
