@@ -69,6 +69,8 @@ pub struct Applying {
 pub trait Report {
     /// Reports something that the operator should know.
     fn note(&self, text: &str);
+    /// Reports something that is probably a mistake, but does not fail the health check.
+    fn warning(&self, text: &str);
     /// Reports why the work is waiting, or `None` when it resumes.
     fn waits(&self, why: Option<&str>);
     /// Starts a long task of approximately `rows` rows, and ends the previous task.

@@ -142,17 +142,25 @@ impl<'a> Reporter<'a> {
             job.details(details);
         }
     }
-}
 
-impl Report for Reporter<'_> {
-    fn note(&self, text: &str) {
+    fn say_once(&self, line: String) {
         let mut said = self.said.borrow_mut();
         if said.len() >= NOTES_MAX {
             said.clear();
         }
-        if said.insert(text.into()) {
-            say(format!("note: {text}"));
+        if said.insert(line.clone()) {
+            say(line);
         }
+    }
+}
+
+impl Report for Reporter<'_> {
+    fn note(&self, text: &str) {
+        self.say_once(format!("note: {text}"));
+    }
+
+    fn warning(&self, text: &str) {
+        self.say_once(format!("warning: {text}"));
     }
 
     fn waits(&self, why: Option<&str>) {

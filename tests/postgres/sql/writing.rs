@@ -64,6 +64,33 @@ fn each_kind_of_request_gets_the_outcome_that_the_ledger_gives_it() {
 }
 
 #[test]
+fn a_restart_without_the_earlier_options_warns_and_loses_nothing() {
+    let Some(mut rig) = solo(&[], 100_000) else {
+        return;
+    };
+    let options = ["--key=erp", "--outbox", "--spaces=t/"];
+    rig.apply(&options);
+    rig.arrives("(SELECT state = 'current' FROM ledger.spaces)");
+
+    rig.apply(&options[..1]);
+    rig.wait_for_log("apply", "applies the shared tables");
+    let log = rig.log("apply");
+    assert_says(&log, "warning: ledger.t is no longer updated");
+    assert_says(&log, "Add t=t/ to that option");
+    assert_says(&log, "warning: the requests in ledger.outbox are not sent");
+    assert_eq!(rig.local("SELECT state FROM ledger.spaces"), "excluded");
+    rig.local("SELECT ledger.put('a', 't/a', '1')");
+    rig.cli("submit put t/b 2");
+
+    rig.apply(&["--key=erp", "--outbox", "--spaces=t=t/"]);
+    assert_eq!(rig.settled(), "a|executed|");
+    rig.shows("SELECT key FROM ledger.t ORDER BY 1", "t/a\nt/b");
+    let log = rig.log("apply");
+    assert!(!log.contains("is no longer updated"), "{log}");
+    assert!(!log.contains("are not sent"), "{log}");
+}
+
+#[test]
 fn secrets_are_encrypted_for_the_current_epoch_and_forgettable_values_are_uploaded() {
     let Some(mut rig) = solo(&[], 100_000) else {
         return;

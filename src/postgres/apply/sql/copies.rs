@@ -136,7 +136,14 @@ impl<'a> Copies<'a> {
             }
             match prefix {
                 None if !exists => continue,
-                None => (space.condition, space.is_stale) = (Condition::Excluded, false),
+                None => {
+                    (space.condition, space.is_stale) = (Condition::Excluded, false);
+                    self.plan.report.warning(&plain(&format!(
+                        "ledger.{name} is no longer updated, because --spaces does not name it. \
+                         Add {name}={} to that option, or drop the table if you do not need it",
+                        space.prefix
+                    )));
+                }
                 Some(prefix) if !exists => {
                     table.create().await?;
                     space = Space::default();

@@ -92,11 +92,19 @@ impl<'a> Sql<'a> {
         let (now, signer) = (present(plan, 0).await?, own_signer(plan).await);
         let member = signer.map(|it| it.member);
         let member = member.or_else(|| plan.sql.member.clone());
+        let copies = Copies::open(plan, client, saved, &now, member.clone()).await?;
+        let outbox = Outbox::open(plan, client, &now, member).await?;
+        if outbox.is_some() && !plan.sql.has_outbox {
+            plan.report.warning(
+                "the requests in ledger.outbox are not sent, because apply runs without --outbox. \
+                 Restart it with that option to send them",
+            );
+        }
         Ok(Some(Self {
             plan,
             signals,
-            copies: Copies::open(plan, client, saved, &now, member.clone()).await?,
-            outbox: Outbox::open(plan, client, &now, member).await?,
+            copies,
+            outbox,
             changed: BTreeSet::new(),
         }))
     }
