@@ -156,15 +156,17 @@ async fn follow(
     events: &mut Tail,
     writer: &mut Writer<'_>,
 ) -> Result<Result<Infallible, AskError>, Halt> {
-    let mut first = None;
+    let (mut first, mut read_ahead) = (None, None);
     loop {
         let until_save = match first {
             Some(_) => Some(PAUSE),
             None => (!writer.is_saved()).then_some(IDLE_EVERY),
         };
-        let step = match until_save.into_iter().chain(writer.until_retry()).min() {
-            Some(patience) => timeout(patience, events.step()).await,
-            None => Ok(events.step().await),
+        let patience = until_save.into_iter().chain(writer.until_retry()).min();
+        let step = match (read_ahead.take(), patience) {
+            (Some(step), _) => Ok(step),
+            (None, Some(patience)) => timeout(patience, events.step()).await,
+            (None, None) => Ok(events.step().await),
         };
         let is_due = match step {
             Ok(Ok(step)) => {
@@ -181,8 +183,22 @@ async fn follow(
             Err(_silence) => true,
         };
         if is_due {
-            writer.commit().await?;
+            read_ahead = commit_and_read(events, writer).await?;
             first = None;
         }
+    }
+}
+
+/// Commits, and returns the next step of `events` if it has arrived in the meantime. Events are
+/// fetched and verified in batches, so this prepares a whole batch while the database is writing.
+async fn commit_and_read(
+    events: &mut Tail,
+    writer: &mut Writer<'_>,
+) -> Result<Option<Result<Chosen, AskError>>, Halt> {
+    let mut commit = Box::pin(writer.commit());
+    tokio::select! {
+        biased;
+        committed = &mut commit => committed.map(|()| None),
+        step = events.step() => commit.await.map(|()| Some(step)),
     }
 }
