@@ -22,12 +22,14 @@ use crate::{Halt, Report};
 
 /// The columns that a space's table and the history have in common.
 const COLUMNS: &str = "key, value, raw, signers, height, time, problem, stored_key, reference";
-/// The rows that [`query`] passes, as a table `u`.
+/// The rows that [`query`] passes, as a table `u`. The arrays are expanded in a select list,
+/// because PostgreSQL stores the whole result of a function in `FROM` before it reads any of it.
 const ROWS: &str = "(SELECT key COLLATE \"C\" AS key, raw, height, problem, stored_key, reference,
         CASE WHEN problem IS NULL THEN convert_from(raw, 'UTF8')::jsonb END AS value,
         string_to_array(signers, ',') AS signers, is_deleted, place,
         timestamptz 'epoch' + interval '1 microsecond' * us AS time
-    FROM unnest($1, $2, $3, $4, $5, $6, $7, $8, $9) WITH ORDINALITY
+    FROM (SELECT unnest($1), unnest($2), unnest($3), unnest($4), unnest($5), unnest($6),
+            unnest($7), unnest($8), unnest($9), generate_series(1, cardinality($1))::bigint)
         u(key, stored_key, raw, problem, reference, signers, height, us, is_deleted, place)) u";
 
 /// The table of one space.
