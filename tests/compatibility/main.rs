@@ -1,9 +1,13 @@
 //! Checks that the programs and the stored data of earlier releases keep working.
 
+mod chain;
 mod fixture;
 mod format_3;
+mod format_4;
+mod operands;
 #[cfg(all(feature = "hbbft", feature = "lab"))]
 mod public_api;
+mod recorded;
 mod renamed;
 mod stores;
 #[expect(dead_code, reason = "the system tests use the rest")]

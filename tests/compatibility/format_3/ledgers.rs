@@ -5,13 +5,13 @@
 //! years old, so the first new block expires the agreements and the history outside spaces.
 
 use std::collections::BTreeSet;
-use std::fs;
 
 use consortium::application::records::code_name;
 use serde_json::{Value, json};
 
-use crate::fixture::{founders, settle_ports, told, unpack, verifies, verify};
-use crate::support::{Dev, Place, code, err};
+use crate::fixture::{founders, told, unpack};
+use crate::recorded::{fails, kind, replays_identically, resume, row_keys, run, stop, words};
+use crate::support::{Place, code};
 
 const FOUNDED: &str = "format-3.tar.xz";
 const UPGRADED: &str = "format-3-upgraded.tar.xz";
@@ -44,10 +44,8 @@ fn a_ledger_of_format_3_has_every_operation_and_code_and_replays_identically() {
     }
 
     // The rows `j` and `m` exist only during a removal and in a successor, so `limits` has them.
-    let restore = "restore --archive archive --genesis ledger/genesis.json --dir successor";
-    place.done(&words(restore));
-    let state = fs::read(place.path("successor/genesis.state")).expect("a state file");
-    assert_eq!(row_kinds(&state), "!acdefghknprswxy");
+    let rows = BTreeSet::from_iter(row_keys(&place).iter().map(|key| char::from(key[0])));
+    assert_eq!(String::from_iter(rows), "!acdefghknprswxy");
 }
 
 #[test]
@@ -160,58 +158,6 @@ fn a_ledger_that_was_upgraded_to_format_3_resumes() {
     stop(&place, dev);
 }
 
-/// Verifies everything offline, and returns the events that executing the archive produces.
-fn replays_identically(place: &Place) -> Vec<Value> {
-    verifies(place);
-    let expected = told(place, "expected");
-    for (file, texts) in expected["proofs"].as_object().expect("proofs") {
-        let shown = verify(place, "--proof", file).to_string();
-        for text in texts.as_array().expect("a list") {
-            let text = text.as_str().expect("text");
-            assert!(shown.contains(text), "{file} lacks {text}: {shown}");
-        }
-    }
-    let tail = "tail --archive archive --genesis ledger/genesis.json --from 0 -o json";
-    let events = place.done(&words(tail));
-    let events = events.lines().map(serde_json::from_str);
-    let events: Vec<Value> = events.collect::<Result<_, _>>().expect("JSON");
-    for wanted in expected["results"].as_array().expect("a list") {
-        let event = &events[wanted["event"].as_u64().expect("a number") as usize];
-        let result = &event["result"];
-        let mut bytes = result["value"].as_str().expect("a result").to_owned();
-        if result["encoding"] == "utf8" {
-            bytes = hex::encode(bytes);
-        }
-        let found = json!({"event": event["sequence"], "code": result["code"], "bytes": bytes});
-        assert_eq!(found, *wanted, "{event}");
-    }
-    events
-}
-
-/// Starts the members, and checks that the stored commands print what they did before. Alice starts
-/// from her local database, and bob has to rebuild his from the checkpoint and the log.
-fn resume(place: &Place) -> (Dev, Value) {
-    settle_ports(place);
-    fs::remove_dir_all(place.path("ledger/bob/data/tables")).expect("a database");
-    let (dev, expected) = (Dev::start(place, &[]), told(place, "expected"));
-    place.agree(&["--dir", "ledger"], founders(place).len());
-    for read in expected["reads"].as_array().expect("a list") {
-        let command = read["command"].as_str().expect("a command");
-        match read["output"].as_str() {
-            Some(output) => assert_eq!(run(place, command).trim_end(), output, "{command}"),
-            None => fails(place, command, ""),
-        }
-    }
-    (dev, expected)
-}
-
-/// Stops the members once they agree, and replays the old and the new blocks of one of them.
-fn stop(place: &Place, dev: Dev) {
-    place.agree(&["--dir", "ledger"], founders(place).len());
-    assert_eq!(dev.0.end("INT"), Some(0));
-    verify(place, "--dir", "ledger/alice");
-}
-
 /// Checks that `apply` copies alice's tables, and decrypts the one that she has shared with bob.
 #[cfg(feature = "postgres")]
 fn applies_the_tables(place: &Place) {
@@ -229,50 +175,4 @@ fn applies_the_tables(place: &Place) {
     place.until("the shared rows", || {
         server.comes_true("postgres", &is_copied, 1).then_some(())
     });
-}
-
-fn words(line: &str) -> Vec<&str> {
-    line.split(' ').collect()
-}
-
-/// Runs a command on the ledger, and returns its output.
-fn run(place: &Place, line: &str) -> String {
-    place.done(&words(&format!("{line} --dir ledger")))
-}
-
-/// Runs a command on the ledger that must fail with `reason`.
-fn fails(place: &Place, line: &str, reason: &str) {
-    let output = place.run(&words(&format!("{line} --dir ledger")));
-    let message = err(&output);
-    assert_eq!(code(&output), 1, "{line}: {message}");
-    assert!(message.contains(reason), "{line}: {message}");
-}
-
-/// Returns the name of an event's operation, or its tag if events show it in hex. For a proposal to
-/// vote on an operation of the application, it returns the tag of that operation.
-fn kind(operation: &Value) -> &str {
-    match (operation.as_str(), operation["bytes"].as_str()) {
-        (Some(digits), _) => &digits[..2],
-        (_, Some(own)) if own.starts_with("0015") => &own[12..14],
-        (_, Some(own)) => &own[..4],
-        (None, None) => {
-            let mut names = operation.as_object().expect("an operation").keys();
-            names.next().expect("a name")
-        }
-    }
-}
-
-/// Returns the distinct first bytes of the keys in a successor's state file.
-fn row_kinds(state: &[u8]) -> String {
-    let rest = state.strip_prefix(b"consortium state 1\n");
-    let (executed, rest) = rest.and_then(<[u8]>::split_first_chunk).expect("a count");
-    let mut rest = &rest[48 * u64::from_le_bytes(*executed) as usize + 8..];
-    let keys_and_values = std::iter::from_fn(|| {
-        let (length, after) = rest.split_first_chunk()?;
-        let (part, after) = after.split_at(u32::from_le_bytes(*length) as usize);
-        rest = after;
-        Some(part)
-    });
-    let kinds = keys_and_values.step_by(2).map(|key| char::from(key[0]));
-    BTreeSet::from_iter(kinds).into_iter().collect()
 }

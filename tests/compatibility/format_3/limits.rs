@@ -1,9 +1,7 @@
 //! Pins the limits of format 3 that need too much data or time for a stored ledger.
 //!
 //! Each test executes blocks on `records` with a simulated clock, and asserts the numbers that the
-//! manual gives. It then compares a *fingerprint* of everything that members must agree on: the
-//! results, the state roots, the accounts' use, the counted work and the snapshot. The fingerprints
-//! were recorded when the format was frozen, and also cover the constants that no assertion names.
+//! manual gives. It then compares the fingerprint of the chain.
 
 use consortium::application::Application;
 use consortium::application::records::{self, Code, Records};
@@ -12,7 +10,7 @@ use consortium::crypto::Digest;
 use consortium_rules::{RuleSet, Steps};
 use serde_json::json;
 
-use super::chain::{
+use crate::chain::{
     Chain, DAY_US, FORMAT_3, MEMBERS, SECOND_US, change_readers, conditions, create, delete,
     encode, key, members, part, propose, put, readers, requires, set_rules,
 };
@@ -50,7 +48,11 @@ fn each_field_of_an_operation_has_its_limit() {
         assert!(Records::new().check(&plain).is_ok(), "format 2 allows it");
         assert!(!is_valid(plain));
     }
-    assert_eq!(Chain::new().run("alice", vec![0x1f]).code, 4, "malformed");
+    assert_eq!(
+        Chain::new(FORMAT_3).run("alice", vec![0x1f]).code,
+        4,
+        "malformed"
+    );
 }
 
 #[test]
@@ -78,7 +80,7 @@ fn resources_and_rules_have_their_limits() {
 
 #[test]
 fn an_account_gets_its_share_and_the_common_room_of_the_work_of_a_block() {
-    let mut chain = Chain::new();
+    let mut chain = Chain::new(FORMAT_3);
     // Of 65,536 keys, the common room has 49,153. The least share is 4,096.
     let mut operations = vec![conditions(4096, None); 13];
     operations.extend([conditions(1, None), conditions(1, None)]);
@@ -104,7 +106,7 @@ fn an_account_gets_its_share_and_the_common_room_of_the_work_of_a_block() {
 
 #[test]
 fn pages_removals_and_expiry_are_bounded_in_each_block() {
-    let mut chain = Chain::new();
+    let mut chain = Chain::new(FORMAT_3);
     // Each value fills one ordinary page.
     let keys = Vec::from_iter((0..8000).map(|number| format!("p/{number:04}")));
     for keys in keys.chunks(1000) {
@@ -148,7 +150,7 @@ fn pages_removals_and_expiry_are_bounded_in_each_block() {
 
 #[test]
 fn history_agreements_and_charges_end_on_time() {
-    let mut chain = Chain::new();
+    let mut chain = Chain::new(FORMAT_3);
     let stored = |chain: &Chain| chain.used(Resource::StoredBytes, "alice");
     chain.block("alice", vec![put("key", 5); 12]);
     assert_eq!(chain.used(Resource::KeyBytes, "alice"), 128 + 3);
@@ -199,10 +201,7 @@ fn history_agreements_and_charges_end_on_time() {
     assert_eq!(chain.used(Resource::StoredBytes, "bob"), 0);
 
     // A successor ledger notes the time of its first block.
-    let mut entries = chain.records.entries().map(Ok);
-    chain.records = Records::new();
-    chain.records.load(&mut entries, 0).expect("valid rows");
-    chain.block("alice", []);
+    chain.succeed();
     assert_eq!(chain.rows(b'm'), 1);
     chain.has_fingerprint("3d4988db9ef458687d8d30d770399b01");
 }
@@ -217,7 +216,7 @@ fn rules_that_do_not_fit_hold_no_room() {
     with_rules[0] = 0x18;
 
     // Alice has no `key_bytes` of her own, and the common room has exactly enough for the rules.
-    let mut chain = Chain::new();
+    let mut chain = Chain::new(FORMAT_3);
     chain.block("alice", [create("s/")]);
     for account in MEMBERS.into_iter().chain([UNNAMED]) {
         let share = if account == "bob" {
@@ -243,7 +242,7 @@ fn rules_that_do_not_fit_hold_no_room() {
 
 #[test]
 fn an_agreement_continues_the_count_of_its_acceptance() {
-    let mut chain = Chain::new();
+    let mut chain = Chain::new(FORMAT_3);
     let (mut set, reads) = (RuleSet::default(), ["get('k') == null"; 15].join(" && "));
     set.add("reads", &reads).expect("a valid rule");
     chain.block("alice", [create("s/"), set_rules(0, set.to_bytes())]);
@@ -262,7 +261,7 @@ fn an_agreement_continues_the_count_of_its_acceptance() {
 
 #[test]
 fn rules_and_readers_have_their_charges_and_limits() {
-    let mut chain = Chain::new();
+    let mut chain = Chain::new(FORMAT_3);
     let mut set = RuleSet::default();
     set.add("reads", "get('k') == null").expect("a valid rule");
     let set = set.to_bytes();

@@ -11,7 +11,6 @@
 //! - The result of an invalid operation in a block, in `src/host/tests/upgrade.rs`.
 //! - The encryption, with `tests/golden/confidential.json`.
 
-mod chain;
 mod language;
 mod ledgers;
 mod limits;

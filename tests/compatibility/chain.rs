@@ -1,4 +1,8 @@
 //! Executes blocks on `records` with a simulated clock, and encodes the operations for them.
+//!
+//! A chain keeps a *fingerprint* of everything that members must agree on: the results, the state
+//! roots, the accounts' use, the counted work and the snapshot. The tests compare it with the one
+//! that was recorded when the format was frozen, which covers the constants that they do not name.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -9,38 +13,44 @@ use consortium::blocks::quota::{Resource, Shares, UNNAMED};
 use consortium::crypto::{Digest, Domain, Hasher, PublicKey};
 use serde_json::{Value, json};
 
-pub(super) const FORMAT_3: LedgerRules = LedgerRules::new(3, 0);
-pub(super) const MEMBERS: [&str; 4] = ["alice", "bob", "carol", "dave"];
-pub(super) const SECOND_US: u64 = 1_000_000;
-pub(super) const DAY_US: u64 = 86_400 * SECOND_US;
+pub(crate) const FORMAT_3: LedgerRules = LedgerRules::new(3, 0);
+pub(crate) const FORMAT_4: LedgerRules = LedgerRules::new(4, 0);
+pub(crate) const MEMBERS: [&str; 4] = ["alice", "bob", "carol", "dave"];
+pub(crate) const SECOND_US: u64 = 1_000_000;
+pub(crate) const DAY_US: u64 = 86_400 * SECOND_US;
 
 /// The application of a ledger with four members, whose blocks are one microsecond apart.
-pub(super) struct Chain {
-    pub(super) records: Records,
-    pub(super) shares: Shares,
-    pub(super) time_us: u64,
+pub(crate) struct Chain {
+    pub(crate) records: Records,
+    rules: LedgerRules,
+    pub(crate) members: Arc<BTreeSet<Arc<str>>>,
+    pub(crate) shares: Shares,
+    pub(crate) time_us: u64,
     fingerprint: Hasher,
 }
 
 impl Chain {
-    pub(super) fn new() -> Self {
+    pub(crate) fn new(rules: LedgerRules) -> Self {
         Self {
             records: Records::new(),
+            rules,
+            members: members(),
             shares: Shares::default(),
             time_us: 1_800_000_000 * SECOND_US,
             fingerprint: Hasher::new(Domain::State),
         }
     }
 
-    pub(super) fn block(
+    pub(crate) fn block(
         &mut self,
         who: &str,
         operations: impl IntoIterator<Item = Vec<u8>>,
     ) -> Vec<Outcome> {
         let operations = Vec::from_iter(operations);
-        let signers = Signers::new(vec![signer(who); operations.len()], members());
+        let members = Arc::clone(&self.members);
+        let signers = Signers::new(vec![signer(who); operations.len()], members);
         let signers = signers.with_shares(Arc::new(self.shares.clone()));
-        let signers = signers.under(FORMAT_3).with_names(|key| {
+        let signers = signers.under(self.rules).with_names(|key| {
             let name = key.as_bytes().split(|byte| *byte == 0).next();
             signer(str::from_utf8(name.unwrap_or_default()).expect("a name"))
         });
@@ -71,12 +81,12 @@ impl Chain {
     }
 
     /// Executes one operation in a block of its own.
-    pub(super) fn run(&mut self, who: &str, operation: Vec<u8>) -> Outcome {
+    pub(crate) fn run(&mut self, who: &str, operation: Vec<u8>) -> Outcome {
         self.block(who, [operation]).remove(0)
     }
 
     /// Executes operations in one block, and returns how many precede the first postponed one.
-    pub(super) fn fitting(
+    pub(crate) fn fitting(
         &mut self,
         operations: impl IntoIterator<Item = Vec<u8>>,
     ) -> Option<usize> {
@@ -85,12 +95,12 @@ impl Chain {
     }
 
     /// Executes an empty block `later_us` after the block at `time_us`.
-    pub(super) fn wait(&mut self, time_us: u64, later_us: u64) {
+    pub(crate) fn wait(&mut self, time_us: u64, later_us: u64) {
         self.time_us = time_us + later_us - 1;
         self.block("alice", []);
     }
 
-    pub(super) fn used(&self, resource: Resource, account: &str) -> u64 {
+    pub(crate) fn used(&self, resource: Resource, account: &str) -> u64 {
         let usage = self.records.reader().usage();
         let found = usage.resources.iter().find(|it| it.resource == resource);
         let used = found.expect("a resource").accounts.get(account);
@@ -98,14 +108,22 @@ impl Chain {
     }
 
     /// Returns the number of rows of one kind.
-    pub(super) fn rows(&self, kind: u8) -> usize {
+    pub(crate) fn rows(&self, kind: u8) -> usize {
         let rows = self.records.entries();
         rows.filter(|(key, _)| key[0] == kind).count()
     }
 
+    /// Continues as a successor ledger, which has the same rows and starts again at height 0.
+    pub(crate) fn succeed(&mut self) {
+        let mut entries = self.records.entries().map(Ok);
+        self.records = Records::new();
+        self.records.load(&mut entries, 0).expect("valid rows");
+        self.block("alice", []);
+    }
+
     /// Executes empty blocks until the removal that the last block started has ended.
     #[track_caller]
-    pub(super) fn finish_removal(&mut self) {
+    pub(crate) fn finish_removal(&mut self) {
         assert_eq!(self.rows(b'j'), 1, "the removal needs several blocks");
         while self.records.reader().usage().removals > 0 {
             self.block("alice", []);
@@ -113,7 +131,7 @@ impl Chain {
     }
 
     #[track_caller]
-    pub(super) fn has_fingerprint(mut self, expected: &str) {
+    pub(crate) fn has_fingerprint(mut self, expected: &str) {
         for chunk in self.records.snapshot(64 << 10).chunks {
             self.note(&chunk);
         }
@@ -121,12 +139,12 @@ impl Chain {
     }
 }
 
-pub(super) fn members() -> Arc<BTreeSet<Arc<str>>> {
+pub(crate) fn members() -> Arc<BTreeSet<Arc<str>>> {
     Arc::new(MEMBERS.map(Arc::from).into())
 }
 
 /// Returns the key of a signer, which is its name followed by zeros.
-pub(super) fn key(who: &str) -> PublicKey {
+pub(crate) fn key(who: &str) -> PublicKey {
     let mut key = [0; 32];
     key[..who.len()].copy_from_slice(who.as_bytes());
     PublicKey(Digest(key))
@@ -149,31 +167,31 @@ fn signer(who: &str) -> Signer {
     }
 }
 
-pub(super) fn part(bytes: impl AsRef<[u8]>) -> Vec<u8> {
+pub(crate) fn part(bytes: impl AsRef<[u8]>) -> Vec<u8> {
     let bytes = bytes.as_ref();
     [&(bytes.len() as u32).to_le_bytes(), bytes].concat()
 }
 
-pub(super) fn encode(operation: Value) -> Vec<u8> {
+pub(crate) fn encode(operation: Value) -> Vec<u8> {
     let encoded = Records::new().operation_from_json(&operation);
     encoded.expect("a valid operation")
 }
 
-pub(super) fn put(key: &str, value_bytes: usize) -> Vec<u8> {
+pub(crate) fn put(key: &str, value_bytes: usize) -> Vec<u8> {
     [vec![1], part(key), part(vec![b'1'; value_bytes])].concat()
 }
 
-pub(super) fn delete(key: &str) -> Vec<u8> {
+pub(crate) fn delete(key: &str) -> Vec<u8> {
     [vec![3], part(key)].concat()
 }
 
-pub(super) fn create(prefix: &str) -> Vec<u8> {
+pub(crate) fn create(prefix: &str) -> Vec<u8> {
     encode(json!({"create_space": {"prefix": prefix, "writers": ["everybody"]}}))
 }
 
 /// Encodes a transaction that requires each of `keys` to have `version`. It sets the key `k` if
 /// `value_bytes` is given.
-pub(super) fn requires(keys: &[String], version: u64, value_bytes: Option<usize>) -> Vec<u8> {
+pub(crate) fn requires(keys: &[String], version: u64, value_bytes: Option<usize>) -> Vec<u8> {
     let mut out = [&[0x10][..], &(keys.len() as u16).to_le_bytes()].concat();
     for key in keys {
         out.extend([&part(key)[..], &[2], &version.to_le_bytes()].concat());
@@ -186,11 +204,11 @@ pub(super) fn requires(keys: &[String], version: u64, value_bytes: Option<usize>
 }
 
 /// Encodes a transaction with `count` conditions, which hold if the key `k` was never written.
-pub(super) fn conditions(count: usize, value_bytes: Option<usize>) -> Vec<u8> {
+pub(crate) fn conditions(count: usize, value_bytes: Option<usize>) -> Vec<u8> {
     requires(&vec!["k".to_owned(); count], 0, value_bytes)
 }
 
-pub(super) fn propose(parties: usize, seconds: usize, transaction: Vec<u8>) -> Vec<u8> {
+pub(crate) fn propose(parties: usize, seconds: usize, transaction: Vec<u8>) -> Vec<u8> {
     let mut out = vec![0x1c, parties as u8];
     out.extend((0..parties).flat_map(|number| part(format!("bob/{number}"))));
     [
@@ -201,13 +219,13 @@ pub(super) fn propose(parties: usize, seconds: usize, transaction: Vec<u8>) -> V
     .concat()
 }
 
-pub(super) fn set_rules(replaces: u32, rule_set: impl AsRef<[u8]>) -> Vec<u8> {
+pub(crate) fn set_rules(replaces: u32, rule_set: impl AsRef<[u8]>) -> Vec<u8> {
     let replaces = replaces.to_le_bytes().into();
     [vec![0x19], part("s/"), replaces, part(rule_set)].concat()
 }
 
 /// Encodes the readers `bob/00`, `bob/01` and so on, and `grants` grants for alice.
-pub(super) fn readers(readers: usize, grants: usize) -> Vec<u8> {
+pub(crate) fn readers(readers: usize, grants: usize) -> Vec<u8> {
     let mut out = vec![readers as u8];
     for name in (0..readers).map(|number| format!("bob/{number:02}")) {
         out.extend([&part(&name)[..], key(&name).as_bytes()].concat());
@@ -228,7 +246,7 @@ pub(super) fn readers(readers: usize, grants: usize) -> Vec<u8> {
     out
 }
 
-pub(super) fn change_readers(revision: u8, readers: Vec<u8>) -> Vec<u8> {
+pub(crate) fn change_readers(revision: u8, readers: Vec<u8>) -> Vec<u8> {
     let rest = vec![revision, 0, 0, 0, 0, 0];
     [vec![0x1b], part("_private/alice/"), rest, readers].concat()
 }

@@ -1,0 +1,123 @@
+//! Checks a stored ledger against its file `expected.json`.
+//!
+//! From format 3, a script writes the stored ledgers. It knows the result of each operation and the
+//! output of each command in advance, and lists them in that file once the ledger has confirmed
+//! them. `format_3/script/recorder.py` does the recording for all formats.
+
+use std::fs;
+
+use serde_json::{Value, json};
+
+use crate::fixture::{founders, settle_ports, told, verifies, verify};
+use crate::support::{Dev, Place, code, err};
+
+/// Verifies everything offline, and returns the events that executing the archive produces.
+pub(crate) fn replays_identically(place: &Place) -> Vec<Value> {
+    verifies(place);
+    let expected = told(place, "expected");
+    for (file, texts) in expected["proofs"].as_object().expect("proofs") {
+        let shown = verify(place, "--proof", file).to_string();
+        for text in texts.as_array().expect("a list") {
+            let text = text.as_str().expect("text");
+            assert!(shown.contains(text), "{file} lacks {text}: {shown}");
+        }
+    }
+    let tail = "tail --archive archive --genesis ledger/genesis.json --from 0 -o json";
+    let events = place.done(&words(tail));
+    let events = events.lines().map(serde_json::from_str);
+    let events: Vec<Value> = events.collect::<Result<_, _>>().expect("JSON");
+    for wanted in expected["results"].as_array().expect("a list") {
+        let event = &events[wanted["event"].as_u64().expect("a number") as usize];
+        let result = &event["result"];
+        let mut bytes = result["value"].as_str().expect("a result").to_owned();
+        if result["encoding"] == "utf8" {
+            bytes = hex::encode(bytes);
+        }
+        let found = json!({"event": event["sequence"], "code": result["code"], "bytes": bytes});
+        assert_eq!(found, *wanted, "{event}");
+    }
+    events
+}
+
+/// Starts the members, and checks that the stored commands print what they did before. Alice starts
+/// from her local database, and bob has to rebuild his from the checkpoint and the log.
+pub(crate) fn resume(place: &Place) -> (Dev, Value) {
+    settle_ports(place);
+    fs::remove_dir_all(place.path("ledger/bob/data/tables")).expect("a database");
+    let (dev, expected) = (Dev::start(place, &[]), told(place, "expected"));
+    place.agree(&["--dir", "ledger"], founders(place).len());
+    for read in expected["reads"].as_array().expect("a list") {
+        let command = read["command"].as_str().expect("a command");
+        match read["output"].as_str() {
+            Some(output) => assert_eq!(run(place, command).trim_end(), output, "{command}"),
+            None => fails(place, command, ""),
+        }
+    }
+    (dev, expected)
+}
+
+/// Stops the members once they agree, and replays the old and the new blocks of one of them.
+pub(crate) fn stop(place: &Place, dev: Dev) {
+    place.agree(&["--dir", "ledger"], founders(place).len());
+    assert_eq!(dev.0.end("INT"), Some(0));
+    verify(place, "--dir", "ledger/alice");
+}
+
+pub(crate) fn words(line: &str) -> Vec<&str> {
+    line.split(' ').collect()
+}
+
+/// Runs a command on the ledger, and returns its output.
+pub(crate) fn run(place: &Place, line: &str) -> String {
+    place.done(&words(&format!("{line} --dir ledger")))
+}
+
+/// Runs a command on the ledger that must fail with `reason`.
+pub(crate) fn fails(place: &Place, line: &str, reason: &str) {
+    let output = place.run(&words(&format!("{line} --dir ledger")));
+    let message = err(&output);
+    assert_eq!(code(&output), 1, "{line}: {message}");
+    assert!(message.contains(reason), "{line}: {message}");
+}
+
+/// Returns the name of an event's operation, or its tag if events show it in hex. For a proposal to
+/// vote on an operation of the application, it returns the tag of that operation.
+pub(crate) fn kind(operation: &Value) -> &str {
+    match (operation.as_str(), operation["bytes"].as_str()) {
+        (Some(digits), _) => &digits[..2],
+        (_, Some(own)) if own.starts_with("0015") => &own[12..14],
+        (_, Some(own)) => &own[..4],
+        (None, None) => {
+            let mut names = operation.as_object().expect("an operation").keys();
+            names.next().expect("a name")
+        }
+    }
+}
+
+/// Restores a successor from the archive, and returns the keys of the rows in its state file.
+pub(crate) fn row_keys(place: &Place) -> Vec<Vec<u8>> {
+    let restore = "restore --archive archive --genesis ledger/genesis.json --dir successor";
+    place.done(&words(restore));
+    let state = fs::read(place.path("successor/genesis.state")).expect("a state file");
+    let mut rest = &state[..];
+    if let Some(ids) = state.strip_prefix(b"consortium ids 1\n") {
+        let (chunks, after) = ids.split_first_chunk().expect("a count");
+        rest = after;
+        for _ in 0..u32::from_le_bytes(*chunks) {
+            take_part(&mut rest).expect("a chunk");
+        }
+    }
+    let after = rest.strip_prefix(b"consortium state 1\n");
+    let (executed, after) = after.and_then(<[u8]>::split_first_chunk).expect("a count");
+    rest = &after[48 * u64::from_le_bytes(*executed) as usize + 8..];
+    let keys_and_values = std::iter::from_fn(|| take_part(&mut rest));
+    keys_and_values.step_by(2).map(<[u8]>::to_vec).collect()
+}
+
+/// Takes a u32 length and that many bytes from the start of `rest`.
+fn take_part<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
+    let (length, after) = rest.split_first_chunk()?;
+    let (part, after) = after.split_at(u32::from_le_bytes(*length) as usize);
+    *rest = after;
+    Some(part)
+}
