@@ -228,11 +228,15 @@ impl Server {
     /// Returns whether `condition` becomes true within `seconds`. It may refer to tables and
     /// columns that do not exist yet.
     pub(crate) fn comes_true(&self, database: &str, condition: &str, seconds: u64) -> bool {
+        // Some conditions read a whole table, so the pause grows with the duration of a poll.
         let wait = format!(
-            "SET statement_timeout = '{seconds}s'; DO $wait$ BEGIN LOOP
+            "SET statement_timeout = '{seconds}s';
+            DO $wait$ DECLARE poll_began timestamptz; BEGIN LOOP
+                poll_began := clock_timestamp();
                 BEGIN EXIT WHEN {condition};
                 EXCEPTION WHEN undefined_table OR undefined_column OR invalid_schema_name THEN END;
-                COMMIT; PERFORM pg_sleep(0.02);
+                COMMIT; PERFORM pg_sleep_for(
+                    least(interval '20 ms' + 4 * (clock_timestamp() - poll_began), '200 ms'));
             END LOOP; END $wait$"
         );
         match self.try_sql(database, &wait) {
