@@ -22,9 +22,14 @@ fn live(options: &str, variables: &Settings) {
 #[test]
 fn a_business_survives_the_procedures_of_the_manual() {
     // The seed 3 founds a ledger of format 3.
-    let quick = "--seed 3 --only switch replace-identity lose-disk";
-    let steps = tiered(quick, "--steps 25");
-    live(steps, &[]);
+    let steps = tiered("switch", "switch replace-identity lose-disk");
+    live(&format!("--seed 3 --only {steps}"), &[]);
+}
+
+#[test]
+#[ignore = "long: a life of 25 steps"]
+fn a_business_survives_procedures_in_a_random_order() {
+    live("--steps 25", &[]);
 }
 
 #[test]
