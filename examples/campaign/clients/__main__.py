@@ -11,7 +11,8 @@ import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager
 from functools import partial
 from pathlib import Path
 from statistics import median
@@ -19,6 +20,7 @@ from typing import NamedTuple
 from urllib.request import ProxyHandler, build_opener
 
 HERE = Path(__file__).resolve().parent
+CLIENTS = HERE.parents[2] / "clients"
 TEST_PYTHON = HERE.parents[2] / "target/servers/python/bin/python"
 """`./test` installs it, with the libraries that make the client fast."""
 VALUE_BYTES = 512
@@ -97,6 +99,14 @@ class Ledger:
         return sum(float(it.split()[-1]) for it in counters)
 
 
+class Release(NamedTuple):
+    """One side of a comparison. Its clients use members that run its program."""
+
+    clients: Path
+    program: str
+    ledger: Ledger
+
+
 def children_seconds() -> float:
     times = os.times()
     return times.children_user + times.children_system
@@ -116,44 +126,41 @@ def print_row(title: str, client: str, versions: list[Callable[[], Sample]], rou
     print(f"| {title} | {client} | {' | '.join(cells)} |", flush=True)
 
 
-def report(ledger: Ledger, options: argparse.Namespace) -> None:
-    clients = [it.resolve() for it in (HERE.parents[2] / "clients", options.baseline) if it]
-    programs = [it for it in (options.program, options.baseline_program) if it]
+def write_events(ledger: Ledger) -> range:
+    """Fills the ledger for a while, and returns the events that all its readers then follow."""
+    first = ledger.event_count()
+    ledger.measure(CLIENTS, "Python", "concurrent", range(0))
+    return range(first, ledger.event_count())
+
+
+def report(releases: list[Release], options: argparse.Namespace) -> None:
     columns = ["Load", "Client", "Per second", "Processor time, µs", "Requests"]
-    if options.baseline or options.baseline_program:
+    if len(releases) > 1:
         columns += [*(f"Baseline: {it.lower()}" for it in columns[2:]), "Ratio of rates"]
     print(f"| {' | '.join(columns)} |\n{'|---' * len(columns)}|")
-    events = range(0)
+    events = {it.ledger: range(0) for it in releases}
     for load in (it for it in LOADS if it in options.loads):
-        if load in ("events", "tail") and not events:
-            # All readers follow the same events, which are the last ones of the ledger.
-            first = ledger.event_count()
-            ledger.measure(clients[0], "Python", "concurrent", events)
-            events = range(first, ledger.event_count())
+        if load in ("events", "tail"):
+            events = {ledger: it or write_events(ledger) for ledger, it in events.items()}
         if load == "tail":
-            versions = [partial(ledger.tail, it, events) for it in programs]
+            versions = [partial(it.ledger.tail, it.program, events[it.ledger]) for it in releases]
             print_row(LOADS[load], "Command line", [*versions], options.rounds)
             continue
         for language in ("Python", "JavaScript"):
-            versions = [partial(ledger.measure, it, language, load, events) for it in clients]
+            versions = [
+                partial(it.ledger.measure, it.clients, language, load, events[it.ledger])
+                for it in releases
+            ]
             print_row(LOADS[load], language, [*versions], options.rounds)
 
 
-def main() -> None:
-    parser = argparse.ArgumentParser("campaign clients", description=__doc__)
-    parser.add_argument("--program", required=True, help="the consortium program")
-    python = str(TEST_PYTHON) if TEST_PYTHON.exists() else sys.executable
-    parser.add_argument("--python", default=python, help="has blake3 and cryptography")
-    parser.add_argument("--baseline", type=Path, help="the directory clients/ of another release")
-    parser.add_argument("--baseline-program", help="the consortium program of another release")
-    parser.add_argument("--loads", nargs="+", choices=LOADS, default=[*LOADS])
-    parser.add_argument("--seconds", type=float, default=5, help="the duration of each load")
-    parser.add_argument("--rounds", type=int, default=3, help="each cell is their median")
-    options = parser.parse_args()
+@contextmanager
+def running(program: str, options: argparse.Namespace) -> Iterator[Ledger]:
+    """Runs four members of `program` in a temporary directory."""
     with tempfile.TemporaryDirectory() as root:
         directory, log = Path(root, "ledger"), Path(root, "log")
-        command = [options.program, "dev", "--members", "4", "--dir", str(directory)]
-        if options.baseline or options.baseline_program:
+        command = [program, "dev", "--members", "4", "--dir", str(directory)]
+        if options.baseline and not options.baseline_program:
             command += ["--format", BASELINE_FORMAT]
         environment = os.environ | {"CONSORTIUM_HOME": f"{root}/home"}
         with (
@@ -165,9 +172,31 @@ def main() -> None:
             try:
                 if "CONSORTIUM_READY=1\n" not in (dev.stdout or ()):
                     sys.exit(f"the members did not start:\n{log.read_text()}")
-                report(Ledger(directory, options.python, options.seconds), options)
+                yield Ledger(directory, options.python, options.seconds)
             finally:
                 dev.terminate()
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser("campaign clients", description=__doc__)
+    parser.add_argument("--program", required=True, help="the consortium program")
+    python = str(TEST_PYTHON) if TEST_PYTHON.exists() else sys.executable
+    parser.add_argument("--python", default=python, help="has blake3 and cryptography")
+    parser.add_argument("--baseline", type=Path, help="the directory clients/ of another release")
+    parser.add_argument("--baseline-program", help="runs a second ledger for the baseline")
+    parser.add_argument("--loads", nargs="+", choices=LOADS, default=[*LOADS])
+    parser.add_argument("--seconds", type=float, default=5, help="the duration of each load")
+    parser.add_argument("--rounds", type=int, default=3, help="each cell is their median")
+    options = parser.parse_args()
+    with ExitStack() as ledgers:
+        ledger = ledgers.enter_context(running(options.program, options))
+        releases = [Release(CLIENTS, options.program, ledger)]
+        if options.baseline_program:
+            ledger = ledgers.enter_context(running(options.baseline_program, options))
+        if options.baseline or options.baseline_program:
+            clients = (options.baseline or CLIENTS).resolve()
+            releases.append(Release(clients, options.baseline_program or options.program, ledger))
+        report(releases, options)
 
 
 if __name__ == "__main__":
