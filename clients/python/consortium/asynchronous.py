@@ -27,8 +27,9 @@ from .events import Events
 from .feed import Feed
 from .keys import Key
 from .operations import encode_put
+from .outcome import Outcome
 from .proofs import Genesis, Page, Result
-from .put_queue import Grouping, Outcome, check_grouping, settle
+from .put_queue import Grouping, PutQueue, check_grouping
 
 P = ParamSpec("P")
 R = TypeVar("R")
@@ -76,11 +77,23 @@ class Relay:
         self.loop = loop
         self._lock = threading.Lock()
         self._ended: list[asyncio.Future[None]] = []
+        self._is_starting = False
+
+    def start_soon(self, queue: PutQueue) -> None:
+        """Starts a round after the other tasks that are ready to run, so that they can join it."""
+
+        def start() -> None:
+            self._is_starting = False
+            queue.start()
+
+        if not self._is_starting:
+            self._is_starting = True
+            self.loop.call_soon(start)
 
     def end_of(self, outcome: Outcome) -> "asyncio.Future[None]":
         """Returns a future that completes when `outcome` has."""
         future: asyncio.Future[None] = self.loop.create_future()
-        outcome.add_done_callback(lambda _: self._add(future))
+        outcome.on_end(partial(self._add, future))
         return future
 
     def _add(self, future: "asyncio.Future[None]") -> None:
@@ -205,7 +218,7 @@ class AsyncClient:
         for scope in self._calls:
             scope.cancel()
         for outcome in self._puts:
-            settle(outcome, Unreachable(CLOSED))
+            outcome.end(Unreachable(CLOSED))
         for stream in [*self._streams]:
             await stream.close()
         self._client.close()
@@ -237,11 +250,10 @@ class AsyncClient:
         if id is None:
             queue = client._queue()
             outcome = queue.add(key, value)
-            # The other tasks that are ready to run can still join this round.
             loop = asyncio.get_running_loop()
-            loop.call_soon(queue.start)
             if not self._relay or self._relay.loop is not loop:
                 self._relay = Relay(loop)
+            self._relay.start_soon(queue)
             self._puts.add(outcome)
             try:
                 await self._relay.end_of(outcome)

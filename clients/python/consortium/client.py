@@ -691,8 +691,12 @@ class Client:
     def _prover(
         self, path: str, check: Callable[[object], Proved]
     ) -> Callable[[Member, float], Proved]:
+        verified: builtins.list[Proved] = []
+
         def prove(member: Member, seconds: float) -> Proved:
-            return check(fetch_proof(member, seconds, self.genesis, path))
+            proved = check(fetch_proof(member, seconds, self.genesis, path, verified))
+            verified[:] = [proved]
+            return proved
 
         return prove
 

@@ -27,6 +27,8 @@ IDLE_SECONDS = 30.0
 
 Idle = deque[tuple[socket.socket, int, float]]
 """Idle connections, each with the id of the process that used it and the time of that use."""
+Selector = getattr(selectors, "PollSelector", selectors.SelectSelector)
+"""Unlike the default selector, this one needs only one system call to check a socket once."""
 
 
 class TimedReader(io.RawIOBase):
@@ -150,7 +152,7 @@ class Connections:
 
 def is_quiet(idle: socket.socket | io.RawIOBase) -> bool:
     """Returns False if the other side has closed a connection, or has sent something."""
-    with selectors.DefaultSelector() as selector:
+    with Selector() as selector:
         selector.register(idle, selectors.EVENT_READ)
         return not selector.select(0)
 

@@ -19,20 +19,24 @@ LAST_US = 253_402_300_799_999_999
 
 
 def raw(data: Text) -> bytes:
-    if not isinstance(data, str | bytes):
+    if isinstance(data, bytes):
+        return data
+    if not isinstance(data, str):
         raise TypeError(f"keys and values must be str or bytes, not {type(data).__name__}")
-    return data.encode() if isinstance(data, str) else data
+    return data.encode()
 
 
 def u(bits: int, *numbers: int) -> bytes:
     """Encodes unsigned integers of `bits` bits each."""
+    if len(numbers) == 1:
+        return numbers[0].to_bytes(bits // 8, "little")
     return b"".join([number.to_bytes(bits // 8, "little") for number in numbers])
 
 
 def part(data: Text, bits: int = 32) -> bytes:
     """Prefixes `data` with its length."""
     data = raw(data)
-    return u(bits, len(data)) + data
+    return len(data).to_bytes(bits // 8, "little") + data
 
 
 def without_repeats(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
@@ -61,7 +65,8 @@ def decode(text: str, encoding: str) -> bytes:
 def fixed(digits: str, size: int = 32) -> bytes:
     """Decodes a fixed-size field. The size check stops bytes from moving between hashed fields."""
     data = bytes.fromhex(digits)
-    need(len(data) == size, f"a field has {len(data)} bytes instead of {size}")
+    if len(data) != size:
+        raise ProofError(f"a field has {len(data)} bytes instead of {size}")
     return data
 
 

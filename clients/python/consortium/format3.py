@@ -265,11 +265,11 @@ def transaction_of(operation: Operation | None) -> Transaction | None:
 
 def has_plain_private_value(data: bytes) -> bool:
     """Returns whether an operation would publish a value under `_private/`."""
-    if not data or data[0] not in (PUT, CAS, TRANSACT, *PROPOSE, *ACCEPT):
+    if PRIVATE not in data or data[0] not in (PUT, CAS, TRANSACT, *PROPOSE, *ACCEPT):
         return False
     transaction = transaction_of(decode(data))
     if transaction is None:
         # A malformed operation stays in its block too.
-        return PRIVATE in data
+        return True
     values = (it.value for it in transaction.steps if it.key.startswith(PRIVATE))
     return any(value is not None and sealed_epoch(value) is None for value in values)

@@ -19,7 +19,7 @@ from .interface import ClientInterface
 from .invisible import printable
 from .keyring import Keyring
 from .member import Member
-from .near_miss import Match, as_private, looks_private, matches, search
+from .near_miss import Match, as_private, is_far_from_protected, looks_private, matches, search
 from .operations import CREATE_SPACE, STAND_IN
 from .records import Query
 from .reservation import keep_out_private_values
@@ -166,7 +166,9 @@ class Guard:
         return None
 
     def _refuse_near_miss(self, key: bytes) -> None:
-        if not self._client._allows_near_misses and (what := self.near_miss(key)):
+        if self._client._allows_near_misses or is_far_from_protected(self._spaces, key):
+            return
+        if what := self.near_miss(key):
             advice = "correct the key, or create the client with allow_near_miss=True"
             raise Refused(422, "near_miss", f"{what}: {advice}")
 

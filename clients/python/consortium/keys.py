@@ -170,7 +170,9 @@ class Key:
         return self._signed(chain, transactions).encoded
 
     def _signed(self, chain: bytes, transactions: list[Unsigned]) -> Signed:
-        each = [u(64, it.sequence, it.expiry) + part(it.operation, 64) for it in transactions]
+        each = [
+            u(64, it.sequence, it.expiry, len(it.operation)) + it.operation for it in transactions
+        ]
         group = u(64, len(transactions)) + b"".join(each)
         name = digest("group", group)
         signature = self._secret.sign(statement("group", chain, self._public, name))

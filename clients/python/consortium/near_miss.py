@@ -9,6 +9,7 @@ from collections.abc import Iterator
 from itertools import dropwhile
 from typing import NamedTuple
 
+from .disclosure import PRIVATE
 from .invisible import INVISIBLE
 from .space_search import Found, Spaces
 
@@ -58,6 +59,21 @@ def as_private(key: bytes) -> bytes | None:
     text = text_of(key)
     typed = text[: next(end for end, it in visible(text) if it == "/")].encode()
     return b"_private/" + key[len(typed) :] if b"_" in typed else None
+
+
+def is_far_from_protected(spaces: Spaces, key: bytes) -> bool:
+    """Returns True if the first letter of `key` already rules out a near miss that matters.
+
+    This spares most keys the search. It needs the whole list of spaces.
+    """
+    initial, whole = key[:1].lower(), spaces.part(b"")
+    if spaces.is_scoped or not whole or whole.until is not None or not initial.isalnum():
+        return False
+    return not any(
+        (it.forgettable or it.prefix.startswith(PRIVATE))
+        and it.prefix.lstrip(b"/ _")[:1].lower() == initial
+        for it in spaces.known.values()
+    )
 
 
 def matches(spaces: Spaces, key: bytes) -> Iterator[Match]:

@@ -11,7 +11,7 @@ from typing import Any, cast
 
 from .disclosure import Disclosure
 from .encoding import Text, parse_json, raw
-from .errors import need
+from .errors import ProofError, need
 
 PROOF_BYTES_MAX = 64 << 20
 """The limit for a file without its view chain, which grows with the ledger's age."""
@@ -115,5 +115,6 @@ def pick(name: str, value: Any, form: Any) -> Any:
         fits = form.fullmatch(value) if isinstance(value, str) else is_null
     else:
         fits = type(value) is form
-    need(fits, f"the field {name!r} is malformed")
+    if not fits:
+        raise ProofError(f"the field {name!r} is malformed")
     return value

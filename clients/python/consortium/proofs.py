@@ -13,6 +13,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from datetime import datetime
+from functools import lru_cache
 from itertools import pairwise
 from typing import Any, Generic, NamedTuple, Self, TypeVar
 
@@ -374,7 +375,13 @@ def header_of(given: Json) -> Header:
     out += u(64, given["timestamp_us"])
     for link in (given["checkpoint"], given["reconfiguration"]):
         out += u(64, link["height"]) + fixed(link["digest"])
-    return read_header(Reader(out))
+    return header_in(out)
+
+
+# A write's result and the reads that follow it mostly have the same header.
+@lru_cache(maxsize=16)
+def header_in(encoded: bytes) -> Header:
+    return read_header(Reader(encoded))
 
 
 def linked_headers(given: list[Json]) -> list[Header]:

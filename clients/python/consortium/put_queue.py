@@ -22,7 +22,6 @@ import threading
 import time
 from collections import deque
 from collections.abc import Callable, Iterator
-from concurrent.futures import CancelledError, Future, InvalidStateError
 from contextlib import contextmanager, suppress
 from functools import partial
 from typing import Literal, NamedTuple, TypeVar, get_args
@@ -35,12 +34,11 @@ from .guard import Guard
 from .interface import ClientInterface
 from .keys import Key, Unsigned
 from .operations import encode_put
+from .outcome import Outcome
 from .results import Result
 
 T = TypeVar("T")
 Grouping = Literal["directory", "any"]
-Outcome = Future[Result | None]
-"""Its result is None if the caller must submit the put by itself. Nothing was sent in that case."""
 
 GROUP_PUTS_MAX = 256
 """The ledger's limit."""
@@ -110,7 +108,7 @@ class PutQueue:
         """Queues a put, which waits at least until `start` is called."""
         client, outcome = self._client, Outcome()
         if key.startswith(PRIVATE):
-            outcome.set_result(None)
+            outcome.end(None)
             return outcome
         directory = None
         if call or client._grouping:
@@ -142,7 +140,7 @@ class PutQueue:
                 most = BUNDLE_PUTS_MAX if time.monotonic() > self._no_bundles_until else 1
                 overhead += SIGNED_OVERHEAD_BYTES
             while waiting and len(puts) < most:
-                if waiting[0].outcome.done():
+                if waiting[0].outcome.has_ended():
                     waiting.popleft()
                     continue
                 room -= len(waiting[0].operation) + overhead
@@ -181,11 +179,11 @@ class PutQueue:
                     client._check_size(put.operation)
                     guard.check(put.operation)
                 except NeedsCaller:
-                    settle(put.outcome, None)
+                    put.outcome.end(None)
                 except (Unreachable, ProofError):
                     raise
                 except Error as error:
-                    settle(put.outcome, error)
+                    put.outcome.end(error)
         except (Unreachable, ProofError) as error:
             # Otherwise each round of a long queue would wait for a timeout of its own.
             self._fail_before(count, error)
@@ -197,18 +195,18 @@ class PutQueue:
         with self._lock:
             late = [it for each in self._waiting.values() for it in each if it.number < count]
         for put in late:
-            settle(put.outcome, own_copy(error))
+            put.outcome.end(own_copy(error))
 
     def _send(self, group: Group, expiry: int | None) -> None:
         sequences = memoryview(secrets.token_bytes(8 * len(group.puts))).cast("Q")
         numbered = zip(sequences, group.puts, strict=True)
-        puts = {sequence: it for sequence, it in numbered if not it.outcome.done()}
+        puts = {sequence: it for sequence, it in numbered if not it.outcome.has_ended()}
         count = self._count
 
         def report(sequence: int, outcome: Result | Error) -> None:
             if isinstance(outcome, Result) and outcome.code:
                 outcome = Rejected(outcome)
-            settle(puts[sequence].outcome, outcome)
+            puts[sequence].outcome.end(outcome)
 
         submission = Submission(self._client, group.label.signer, report)
         if puts and expiry is not None:
@@ -241,37 +239,26 @@ def waiting_for(outcomes: list[Outcome], queue: PutQueue) -> Iterator[list[Outco
             check()
             queue.start()
             yield outcomes
-    except CancelledError:
-        raise Cancelled from None
     finally:
         cancel()
-
-
-def settle(outcome: Outcome, value: Result | Exception | None) -> None:
-    """Ends a put, unless it has ended or has been cancelled."""
-    with suppress(InvalidStateError):
-        if isinstance(value, Exception):
-            outcome.set_exception(value)
-        else:
-            outcome.set_result(value)
 
 
 def serve(puts: list[Put], work: Callable[[], T]) -> T | None:
     """Runs `work` for as long as one of `puts` has not ended. If it fails, they all do."""
     scope, ended = Scope(), itertools.count(1)
 
-    def on_end(_: Outcome) -> None:
+    def on_end() -> None:
         if next(ended) == len(puts):
             scope.cancel()
 
     for put in puts:
-        put.outcome.add_done_callback(on_end)
+        put.outcome.on_end(on_end)
     try:
         with suppress(Cancelled), scope.entered():
             return work()
     except Exception as error:
         for put in puts:
-            settle(put.outcome, own_copy(error) if isinstance(error, Error) else error)
+            put.outcome.end(own_copy(error) if isinstance(error, Error) else error)
     return None
 
 

@@ -7,6 +7,7 @@ Invariant: a proof that is returned has only steps that this client has verified
 """
 
 import time
+from collections.abc import Iterable
 from typing import Any
 
 from .errors import Refused, Unreachable, need
@@ -16,16 +17,29 @@ from .proofs import Genesis, Json, Page, Result, Value, malformed_is_invalid
 
 OLD_MEMBER_SECONDS = 60.0
 """How long a member that has refused `views=false` is asked without it. It may be upgraded."""
+CONTENT = ("header", "key", "map")
+"""The fields of a proof of a state that decide what it shows."""
 
 
 def fetch_proof(
-    member: Member, seconds: float, genesis: Genesis, path: str
+    member: Member,
+    seconds: float,
+    genesis: Genesis,
+    path: str,
+    verified: Iterable[Value | Page[Any]] = (),
 ) -> Result | Value | Page[Any]:
-    """Verifies the proof that `member` has at `path`, which must include a query string."""
+    """Verifies the proof that `member` has at `path`, which must include a query string.
+
+    `verified` has the responses of other members. If one of them has the same header and content,
+    it is returned instead, because another certificate for that header would prove nothing new.
+    """
     proof = ask_without_steps(member, seconds, path).get("proof")
     with malformed_is_invalid():
         need(isinstance(proof, dict) and proof, "the proof is missing")
         short: Json = dict(proof or {})
+        for known in verified:
+            if all(short.get(name) == known.proof[name] for name in CONTENT):
+                return known
         steps = short.pop("views", [])
         need(short["proof"] != DISCLOSURE, "the proof is of an unknown kind")
         header = read_proof(short)["header"]

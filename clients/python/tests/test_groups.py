@@ -7,7 +7,7 @@ import warnings
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
-from unittest.mock import patch
+from unittest.mock import Mock, patch
 
 from consortium import (
     AsyncClient,
@@ -19,7 +19,10 @@ from consortium import (
     SigningWarning,
     Unreachable,
 )
+from consortium.client import asking
+from consortium.crypto import is_signed
 from consortium.proofs import read_group
+from consortium.space_search import page_query
 
 from .ledger import TIMEOUT, Ledger
 
@@ -100,6 +103,31 @@ class Groups(Ledger):
             self.assertEqual(shown_by(result), [result.operation])
             self.assertEqual(genesis.check(result.proof), result)
         self.assertLessEqual(len(seen), 30, seen)
+
+    def test_a_lone_put_costs_three_requests_and_the_signatures_of_one_certificate(self) -> None:
+        urls, seen = self.watching()
+        ledger = self.client(urls)
+
+        def cost() -> tuple[int, int]:
+            requests, checks = len(seen), is_signed.cache_info().misses
+            ledger.put("cheap", "1")
+            return len(seen) - requests, is_signed.cache_info().misses - checks
+
+        # The first put needs more, and so can any put on a busy machine.
+        costs = (cost() for _ in range(30))
+        self.assertTrue(any(requests == 3 and checks <= 4 for requests, checks in costs))
+
+    def test_a_read_verifies_equal_responses_once_and_every_other_one(self) -> None:
+        ledger, (path, check) = self.client(), asking(page_query(b""), None)
+        told = ledger._members.order[0].ask(path, TIMEOUT)
+        member = Mock(is_old_until=0, ask=lambda *_: told)
+        prove = ledger._prover(path, check)
+        self.assertIs(prove(member, TIMEOUT), prove(member, TIMEOUT))
+        valid = told["proof"]
+        later = valid["header"] | {"height": valid["header"]["height"] + 1}
+        for change in ({"map": valid["map"][:-2]}, {"key": "00"}, {"header": later}):
+            told["proof"] = valid | change
+            self.assertRaises(ProofError, prove, member, TIMEOUT)
 
     def test_a_lone_put_needs_no_request_for_its_height_or_its_proof(self) -> None:
         urls, seen = self.watching()
@@ -212,7 +240,10 @@ class Groups(Ledger):
             lambda it: it["transactions"][1]["result"].update(code=6),
             lambda it: it["transactions"][1]["result"].update(code=False),
             lambda it: it["transactions"][1]["result"].update(value="x"),
-            lambda it: it["transactions"][1].update(index=it["transactions"][0]["index"]),
+            # The puts of a bundle can have the same index in different blocks.
+            lambda it: it["transactions"][1].update(
+                {name: it["transactions"][0][name] for name in ("height", "index")}
+            ),
             lambda it: it["transactions"].reverse(),
             lambda it: it["transactions"].pop(),
             lambda it: it["proof"]["path"].append("00" * 32),
