@@ -39,7 +39,7 @@ import { Confidential, createConfidential } from "./readers.js";
 import { EventVerifier } from "./receipts.js";
 import { BusinessRules } from "./rules.js";
 import { Sealer } from "./sealing.js";
-import { fetchProof } from "./view-chain.js";
+import { fetchProof, verifyingOnce } from "./view-chain.js";
 import { faultsOf } from "./views.js";
 
 /** @import { Data } from "./bytes.js" */
@@ -427,8 +427,9 @@ export class Client {
   /** @param {Data} key */
   async #storedValue(key) {
     const path = `v1/kv?certified=true&encoding=hex&key=${hex(bytes(key))}`;
+    const verify = verifyingOnce((proof) => this.verifier.__unconfirmedValue(proof, key));
     const prove = async (/** @type {Ask} */ ask) =>
-      this.verifier.__unconfirmedValue(await fetchProof(ask, this.verifier, path), key);
+      verify(await fetchProof(ask, this.verifier, path));
     const inTree = () => this.#page({ name: "record", key: bytes(key), at: null }).then(valueIn);
     const hasTree = this.verifier.genesis.application === "records";
     const deadline = performance.now() + this.#members.timeoutMs;
@@ -632,9 +633,9 @@ export class Client {
 
   /** @param {Query} query @param {number} [state] */
   #prover(query, state) {
+    const verify = verifyingOnce((proof) => this.verifier.page(proof, query));
     return async (/** @type {Ask} */ ask) => {
-      const proof = await fetchProof(ask, this.verifier, pathOf(query, state));
-      const page = this.verifier.page(proof, query);
+      const page = verify(await fetchProof(ask, this.verifier, pathOf(query, state)));
       need(
         state === undefined || page.certified.height === state,
         "the page is from another state",

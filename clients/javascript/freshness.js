@@ -105,8 +105,10 @@ async function askRound(members, seen, prove, limitMs, failures) {
   const answers = [];
   /** @type {Map<URL, Promise<{url: URL, proved?: T, error?: unknown}>>} */
   const waiting = new Map();
-  const hedge = pause(GRACE_MS, signal).then(() => "hedge");
-  const ends = [pause(limitMs, signal).then(() => "end")];
+  const timers = [];
+  const after = (ms, word) => new Promise((resolve) => timers.push(setTimeout(resolve, ms, word)));
+  const hedge = after(GRACE_MS, "hedge");
+  const ends = [after(limitMs, "end")];
   const start = performance.now();
   let [faults, isHedging, firstMs] = [faultsOf(Math.max(seen.seats, listed)), false, 0];
   try {
@@ -116,10 +118,10 @@ async function askRound(members, seen, prove, limitMs, failures) {
       const isFresh = answers.some(({ proved }) => proved.certified.height >= seen.height);
       if (isFresh && missing <= 0) break;
       if (isFresh && answers.length >= Math.min(faults + 1, listed - faults)) {
-        ends.push(pause(Math.max(GRACE_MS, 4 * firstMs), signal).then(() => "end"));
+        ends.push(after(Math.max(GRACE_MS, 4 * firstMs), "end"));
       }
       if (withheldIn(failures, faults, listed)) {
-        ends.push(pause(GRACE_MS, signal).then(() => "end"));
+        ends.push(after(GRACE_MS, "end"));
       }
       const count = isHedging ? listed : Math.max(missing, 1) - waiting.size;
       for (const url of unasked.splice(0, count)) {
@@ -156,7 +158,9 @@ async function askRound(members, seen, prove, limitMs, failures) {
       } else throw error;
     }
   } finally {
-    over.abort();
+    for (const timer of timers) clearTimeout(timer);
+    // Aborting is costly even for requests that have ended.
+    if (waiting.size > 0) over.abort();
   }
   for (const url of waiting.keys()) {
     if (!failures.has(url)) failures.set(url, unreachable(url, undefined));

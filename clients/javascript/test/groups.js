@@ -9,6 +9,7 @@ import { bytes, hex } from "../bytes.js";
 import { Key, LedgerError, ProofError, text, Verifier } from "../index.js";
 import { Members } from "../members.js";
 import { PutQueue } from "../put-queue.js";
+import { verifyingOnce } from "../view-chain.js";
 import { all, changing, Front, Ledger, until } from "./support.js";
 
 const SUBMIT = "/v1/transactions?";
@@ -92,6 +93,29 @@ test("a lone put needs no request for its height or its proof", async () => {
   const routes = new Set(seen.map(({ url }) => url.split("?")[0]));
   assert.deepEqual(routes, new Set(["/v1/spaces", "/v1/transactions"]));
   assert.deepEqual([client.verifier.check(result.proof), result.neighbours], [result, 0]);
+});
+
+test("a lone put costs three requests and one verified page of spaces", async () => {
+  const { client, seen } = await behind(4);
+  const { verifier } = client;
+  let pages = 0;
+  verifier.page = (...given) => (pages++, Verifier.prototype.page.apply(verifier, given));
+  // The first put needs more, and so can any put on a busy machine.
+  await until("a cheap put", async () => {
+    seen.length = pages = 0;
+    await client.put("cheap", "1");
+    return seen.length === 3 && pages === 1;
+  });
+});
+
+test("a read verifies every response that differs from the last valid one", () => {
+  const proof = { header: { height: 1 }, key: "", map: "00" };
+  const verify = verifyingOnce((it) => (it === proof ? "valid" : assert.fail("invalid")));
+  assert.deepEqual([verify(proof), verify(structuredClone(proof))], ["valid", "valid"]);
+  for (const change of [{ header: { height: 2 } }, { key: "00" }, { map: "01" }]) {
+    // A failure must not be remembered, so each is tried twice.
+    for (let i = 0; i < 2; i++) assert.throws(() => verify({ ...proof, ...change }), /invalid/);
+  }
 });
 
 test("one member's page of spaces does not stand for the height", async () => {
@@ -219,7 +243,8 @@ test("no false result is accepted", async () => {
     ({ transactions }) => (transactions[1].result.code = 6),
     ({ transactions }) => (transactions[1].result.code = "0"),
     ({ transactions }) => (transactions[1].result.value = "x"),
-    ({ transactions }) => (transactions[1].index = transactions[0].index),
+    // The puts of a bundle can have the same index in different blocks.
+    ({ transactions: [{ height, index }, second] }) => Object.assign(second, { height, index }),
     ({ transactions }) => transactions.reverse(),
     ({ transactions }) => transactions.pop(),
     ({ proof }) => proof.path.push("00".repeat(32)),

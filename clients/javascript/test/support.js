@@ -22,9 +22,12 @@ export const exec = promisify(execFile);
 
 /** What `look` gives, once that is something. */
 export async function until(what, look) {
-  for (const end = Date.now() + PATIENCE_MS; Date.now() < end; await sleep(50)) {
+  const end = Date.now() + PATIENCE_MS;
+  // The pauses grow, because each look can start a process.
+  for (let pauseMs = 50; Date.now() < end; pauseMs = Math.min(1.5 * pauseMs, 400)) {
     const found = await look();
     if (found) return found;
+    await sleep(pauseMs);
   }
   throw new Error(`waited in vain for ${what}`);
 }
