@@ -512,12 +512,25 @@ fn a_ledger_takes_proves_and_tells_what_was_put() {
 
 #[test]
 #[cfg(feature = "lab")]
-fn bench_fills_delays_floods_and_compares_with_another_program() {
+fn bench_fills_delays_floods_and_compares_with_an_earlier_program() {
+    use std::os::unix::fs::PermissionsExt;
     let home = tempfile::tempdir().expect("a directory");
+    // Like an earlier release, this program creates format 3 and starts members of no other.
+    let (program, earlier) = (
+        env!("CARGO_BIN_EXE_consortium"),
+        home.path().join("earlier"),
+    );
+    let script = format!(
+        "#!/bin/sh\nfor dir; do :; done\n\
+         [ $1 = init ] || grep -q '\"version\": 3' \"$dir/genesis.json\" || exit 1\n\
+         CONSORTIUM_FORMAT=3 exec '{program}' \"$@\"\n"
+    );
+    fs::write(&earlier, script).expect("written");
+    fs::set_permissions(&earlier, fs::Permissions::from_mode(0o700)).expect("it is ours");
     let line = "bench --application records --members 2 --seconds 0.2 --clients 1 --fill 200 \
                 --round-trip-ms 4 --flood 2 -o json --baseline";
     let mut words: Vec<&str> = line.split(' ').collect();
-    words.push(env!("CARGO_BIN_EXE_consortium"));
+    words.push(earlier.to_str().expect("UTF-8"));
     let ours = json(&run(home.path(), &words));
     for report in [&ours, &ours["baseline"]] {
         let number = |place| report.pointer(place).and_then(Value::as_f64).expect(place);

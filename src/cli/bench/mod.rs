@@ -4,6 +4,7 @@
 //! `consortium-bench` measure it. It always stops the processes that it started, even if it fails.
 
 mod args;
+mod other_program;
 mod tables;
 mod tls;
 
@@ -238,6 +239,9 @@ impl Bench<'_> {
         signals: &mut Signals,
     ) -> Result<Report, Failure> {
         let mut options = LedgerOptions::new(members, self.args.tables.name());
+        if let Some(program) = program {
+            options.founding.version = other_program::ledger_format(program)?;
+        }
         options.parameters.application = super::tools::known_application(&self.args.application)?;
         let engines = &self.args.engines;
         engines.apply_to(&mut options.parameters, members.into())?;
