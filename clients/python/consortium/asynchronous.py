@@ -27,7 +27,7 @@ from .events import Events
 from .feed import Feed
 from .keys import Key
 from .operations import encode_put
-from .outcome import Outcome
+from .outcome import Outcome, after_ends
 from .proofs import Genesis, Page, Result
 from .put_queue import Grouping, PutQueue, check_grouping
 
@@ -101,6 +101,9 @@ class Relay:
             self._ended.append(future)
             if len(self._ended) > 1:
                 return
+        after_ends(self._wake)
+
+    def _wake(self) -> None:
         # The loop may have been closed since the put was cancelled.
         with suppress(RuntimeError):
             self.loop.call_soon_threadsafe(self._deliver)

@@ -21,6 +21,7 @@ from .group_proof import check_group
 from .interface import ClientInterface
 from .keys import Key, Signed, Unsigned
 from .member import Member
+from .outcome import ending_together
 from .proofs import Json, malformed_is_invalid
 from .results import Result
 from .view_chain import learn_views
@@ -116,8 +117,9 @@ class Submission:
             learn_views(member, seconds, genesis, view)
             with malformed_is_invalid():
                 results = check_group(genesis, groups, response)
-            for result in results:
-                self._finish(result)
+            with ending_together():
+                for result in results:
+                    self._finish(result)
         refusal = None
         for transaction, told in zip(transactions, answers, strict=True):
             if transaction.sequence not in self._pending:

@@ -10,10 +10,14 @@ Invariants:
 """
 
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from contextvars import ContextVar
 
 from .cancellation import Cancelled
 from .results import Result
+
+DEFERRED: ContextVar[list[Callable[[], object]] | None] = ContextVar("deferred", default=None)
 
 
 class Outcome:
@@ -61,3 +65,27 @@ class Outcome:
                 # Another thread has taken the last one.
                 return
             callback()
+
+
+@contextmanager
+def ending_together() -> Iterator[None]:
+    """Holds back the calls of `after_ends` while several puts end.
+
+    If an event loop woke for the first one, that caller's next put would need a round of its own.
+    """
+    deferred: list[Callable[[], object]] = []
+    before = DEFERRED.set(deferred)
+    try:
+        yield
+    finally:
+        DEFERRED.reset(before)
+        for wake in deferred:
+            wake()
+
+
+def after_ends(wake: Callable[[], object]) -> None:
+    """Calls `wake` as soon as the puts that are ending together have all ended."""
+    if (deferred := DEFERRED.get()) is None:
+        wake()
+    else:
+        deferred.append(wake)

@@ -21,6 +21,7 @@ from consortium import (
 )
 from consortium.client import asking
 from consortium.crypto import is_signed
+from consortium.groups import Submission
 from consortium.proofs import read_group
 from consortium.space_search import page_query
 
@@ -103,6 +104,20 @@ class Groups(Ledger):
             self.assertEqual(shown_by(result), [result.operation])
             self.assertEqual(genesis.check(result.proof), result)
         self.assertLessEqual(len(seen), 30, seen)
+
+    def test_writers_whose_puts_end_together_share_their_next_request_too(self) -> None:
+        async def write(ledger: AsyncClient, number: int) -> None:
+            for _ in range(4):
+                await ledger.put(f"again/{number}", "1")
+
+        async def run() -> None:
+            async with self.asynchronous(grouping="any") as ledger:
+                await asyncio.gather(*(write(ledger, number) for number in range(32)))
+
+        send = Submission.send_group
+        with patch.object(Submission, "send_group", autospec=True, side_effect=send) as sent:
+            asyncio.run(run())
+        self.assertEqual([len(call.args[1]) for call in sent.call_args_list], [32] * 4)
 
     def test_a_lone_put_costs_three_requests_and_the_signatures_of_one_certificate(self) -> None:
         urls, seen = self.watching()
