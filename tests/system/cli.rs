@@ -523,7 +523,7 @@ fn bench_fills_delays_floods_and_compares_with_an_earlier_program() {
     let script = format!(
         "#!/bin/sh\nfor dir; do :; done\n\
          [ $1 = init ] || grep -q '\"version\": 3' \"$dir/genesis.json\" || exit 1\n\
-         CONSORTIUM_FORMAT=3 exec '{program}' \"$@\"\n"
+         CONSORTIUM_INIT_FORMAT=3 exec '{program}' \"$@\"\n"
     );
     fs::write(&earlier, script).expect("written");
     fs::set_permissions(&earlier, fs::Permissions::from_mode(0o700)).expect("it is ours");
