@@ -28,14 +28,15 @@ from consortium.records import Query
 
 DONE, ABSENT, MISMATCH, FULL, RAW = 0, 1, 2, 3, 5
 DENIED, FIXED, UNMET, OCCUPIED, NEEDS_VOTE, BAD_RULES, NO_SPACE, FORGETTABLE = range(6, 14)
-COSTLY, RESERVED, RULE, CONFIDENTIAL, STALE_EPOCH, AGREEMENT = range(14, 20)
+COSTLY, RESERVED, RULE, CONFIDENTIAL, STALE_EPOCH, AGREEMENT, CLOSED = range(14, 21)
 CREATED, REPLACED, EFFECTIVE, FELL = b"\0", b"\1", b"\0", b"\2"
 TIMEOUT_SECONDS = 120
 EXPIRY_HEIGHT = 50_000
 """No test reaches this height, so the transactions stay in the duplicate detection table."""
 ZERO = "zero"
 """The signer whose key is all zeros. By the rules of ZIP-215, anyone can sign for it."""
-CLOCK_OFFSET = "-730d"
+DAY_SECONDS = 86_400
+CLOCK_OFFSET_SECONDS = -730 * DAY_SECONDS
 """The program runs two years in the past. Everything that can expire has then already done so when
 a test adds a block, and the test takes the same course on any later day."""
 
@@ -111,6 +112,7 @@ class Recorder:
         self.confidential: list[str] = []
         """Texts that must not appear in any member's files."""
         self._secrets: dict[str, Ed25519PrivateKey] = {}
+        self._clock_offset_seconds = CLOCK_OFFSET_SECONDS
         self._sequences = count(1)
         self._processes: list[subprocess.Popen[str]] = []
         (folder / "home").mkdir(mode=0o700, parents=True)
@@ -135,7 +137,7 @@ class Recorder:
             "CONSORTIUM_HOME": str(self.folder / "home"),
             "CONSORTIUM_LOG_LEVEL": "error",
             "LD_PRELOAD": str(max(Path("/usr/lib").glob("*/faketime/libfaketimeMT.so.1"))),
-            "FAKETIME": CLOCK_OFFSET,
+            "FAKETIME": str(self._clock_offset_seconds),
             "FAKETIME_DONT_FAKE_MONOTONIC": "1",
             "NO_FAKE_STAT": "1",
         }
@@ -161,7 +163,8 @@ class Recorder:
         assert output and "CONSORTIUM_READY=1\n" in output, "the ledger did not start"
         cluster = json.loads((self.folder / "ledger/cluster.json").read_text())
         self.genesis = Genesis.load(self.folder / "ledger/genesis.json")
-        self.api = Member(cluster["members"][0]["api"], None, None)
+        self.address: str = cluster["members"][0]["api"]
+        self.api = Member(self.address, None, None)
         self.client = Client([it["api"] for it in cluster["members"]], self.genesis)
 
     def stop(self) -> None:
@@ -169,6 +172,19 @@ class Recorder:
             process = self._processes.pop()
             process.send_signal(signal.SIGINT)
             process.wait()
+
+    def skip(self, seconds: int) -> None:
+        """Restarts the members with a clock that is later by this much."""
+        self.stop()
+        self._clock_offset_seconds += seconds
+        self.start()
+
+    def set_parameters(self, **parameters: int) -> None:
+        """Changes the genesis file, before the ledger is started."""
+        for file in self.folder.rglob("genesis.json"):
+            genesis = json.loads(file.read_text())
+            genesis["parameters"] |= parameters
+            file.write_text(json.dumps(genesis, indent=2) + "\n")
 
     def _secret(self, signer: str) -> Ed25519PrivateKey:
         """Returns a member's identity key, or the key of that name in `home`, which it creates."""
@@ -192,11 +208,16 @@ class Recorder:
             return b"\1" + bytes(63)
         return self._secret(signer).sign(statement(tag, self.genesis.chain, *fields))
 
-    def post(self, signer: str, operations: dict[int, bytes], expiry: int = EXPIRY_HEIGHT) -> int:
+    def expiry(self) -> int:
+        """Returns the height at which a new transaction expires."""
+        return EXPIRY_HEIGHT
+
+    def post(self, signer: str, operations: dict[int, bytes], expiry: int | None = None) -> int:
         """Sends operations, by their sequence numbers, as one group.
 
         Returns the number of those that have executed. The ledger was busy for the others.
         """
+        expiry = expiry or self.expiry()
         each = (u(64, number, expiry) + part(it, 64) for number, it in operations.items())
         group, key = u(64, len(operations)) + b"".join(each), self.key(signer)
         signed = key + part(group, 64) + self.sign(signer, "group", key, digest("group", group))
@@ -234,12 +255,12 @@ class Recorder:
     def do(self, signer: str, operation: bytes, code: int = DONE, result: Text = b"") -> Result:
         return self.group(signer, Case(operation, code, result))[0]
 
-    def refuses_plain(self, signer: str, operation: bytes) -> None:
-        """Checks that a member refuses to order `operation`, because it has a plain value."""
+    def refuses(self, signer: str, operation: bytes, reason: str = "must be encrypted") -> None:
+        """Checks that a member refuses to order `operation`."""
         try:
             self.post(signer, self.numbered([operation]))
         except Refused as error:
-            assert "must be encrypted" in str(error), error
+            assert reason in str(error), error
         else:
             raise AssertionError(f"the member has accepted {operation!r}")
 
@@ -259,12 +280,12 @@ class Recorder:
         consent = self.key(signer) + self.sign(signer, "client", part(member), part(name))
         self.do(member, b"\0\x13" + part(name) + consent, DONE, EFFECTIVE)
 
-    def join_request(self, signer: str, name: str) -> bytes:
+    def join_request(self, signer: str, name: str, address: str = "") -> bytes:
         consensus = f"{signer}-consensus"
         fields = bytes(8 + 32) + self.key(signer) + self.key(consensus)
         proof = self.sign(consensus, "possess", fields) + self.sign(signer, "certify", fields)
-        # The address is empty, so the stored ledger never dials it.
-        return b"\0\2" + part(name) + part("") + b"\0" + self.key(consensus) + proof
+        # The address is empty by default, so that the stored ledger never dials it.
+        return b"\0\2" + part(name) + part(address) + b"\0" + self.key(consensus) + proof
 
     def reads(self, line: str, output: str | None) -> None:
         """Records a command that must always print `output`, or must fail if that is None."""
@@ -306,15 +327,17 @@ class Recorder:
         cluster = self.folder / "ledger/cluster.json"
         cluster.write_text(cluster.read_text().replace(str(self.folder), "/srv"))
 
-        for log in self.folder.glob("ledger/*/member.log"):
-            log.unlink()
+        # With `clock.txt`, the members would wait for someone to confirm that years have passed.
+        for pattern in ("member.log", "clock.txt", "databases/archive-*.json"):
+            for file in self.folder.glob(f"ledger/*/{pattern}"):
+                file.unlink()
 
         def anonymous(info: tarfile.TarInfo) -> tarfile.TarInfo:
             info.uid, info.gid, info.uname, info.gname, info.mtime = 0, 0, "", "", 0
             return info
 
         forbidden = [str(self.folder.parent), *self.confidential]
-        with tarfile.open(path, "w:xz", format=tarfile.GNU_FORMAT) as tar:
+        with tarfile.open(path, "w:xz", format=tarfile.GNU_FORMAT, preset=9) as tar:
             for file in sorted(self.folder.rglob("*")):
                 name = str(file.relative_to(self.folder))
                 data = file.read_bytes() if file.is_file() else b""

@@ -5,8 +5,8 @@
 
 It needs PostgreSQL, libfaketime, and the dependencies of the Python client with the extra
 `confidential`. The ledgers in `tests/compatibility` are never written again, because their purpose
-is to show what the release that froze the format did. This script says what they contain, and is a
-starting point for the ledgers of a later format.
+is to show what the release that froze the format did. This script says what they contain, and
+the scripts of later formats import its modules.
 """
 
 import json
@@ -54,7 +54,7 @@ PROBE = transact({}, {"_private/": ""})
 def founded(ledger: Recorder) -> None:
     """Fills a closed ledger of format 3."""
     ledger.start()
-    ledger.refuses_plain("alice", PROBE)
+    ledger.refuses("alice", PROBE)
     for signer in ("stranger", ZERO):
         ledger.vote(b"\0\x0e" + ledger.key(signer) + b"\1")
     ledger.name_client("bob", "shop")
@@ -99,10 +99,7 @@ def founded(ledger: Recorder) -> None:
 
 def upgraded(ledger: Recorder) -> None:
     """Writes what only format 2 allows, upgrades the ledger, and shows what becomes of that."""
-    for file in ledger.folder.rglob("genesis.json"):
-        genesis = json.loads(file.read_text())
-        genesis["parameters"]["remembered_max"] = 1024
-        file.write_text(json.dumps(genesis, indent=2) + "\n")
+    ledger.set_parameters(remembered_max=1024)
     ledger.start()
     ledger.do(ZERO, put("zero", "x"), DONE, CREATED)
     ledger.group(
@@ -128,7 +125,7 @@ def upgraded(ledger: Recorder) -> None:
 
     status = json.loads(ledger.command("upgrade consent --format 3 -o json"))
     ledger.expected["since"] = status["since"]
-    ledger.refuses_plain("alice", PROBE)
+    ledger.refuses("alice", PROBE)
     ledger.reads("submit --as alice put _private/probed again", None)
     ledger.reads("get _private/probed", "plain")
     ledger.group(
