@@ -184,13 +184,10 @@ impl State {
     /// Records a certificate that a peer has sent.
     fn on_certificate(&mut self, now: Instant, from: MemberId, ballot: &Ballot) {
         self.rise(now, ballot.height);
+        // A peer that helps us through a view that it has left does not tell its own height.
         let theirs = self.later.get(&from);
         if theirs.is_none_or(|(view, _)| *view <= ballot.view) {
             self.said.insert(from, ballot.height);
-        } else if let Some(since) = self.linked.get_mut(&from) {
-            // The peer is helping us through a view that it has left, so we do not know its own
-            // height yet, and it is not silent either.
-            *since = now;
         }
     }
 
@@ -235,7 +232,10 @@ impl State {
     /// Returns the reason for rejecting reads if more than f peers are in a later view.
     fn elsewhere(&mut self, now: Instant, position: &OwnPosition<'_>) -> Option<String> {
         let view = position.view.id();
-        self.later.retain(|_, (theirs, _)| *theirs > view);
+        for (member, _) in self.later.extract_if(.., |_, (theirs, _)| *theirs <= view) {
+            // We could not read the peer's messages until now, so it has not been silent.
+            self.linked.entry(member).and_modify(|since| *since = now);
+        }
         let grace = if self.is_settled {
             GRACE
         } else {

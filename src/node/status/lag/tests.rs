@@ -150,8 +150,8 @@ fn certificates_of_a_view_that_the_peers_have_left_do_not_tell_their_heights() {
         tested.command(Command::Connected(member(n)));
         tested.command(Command::Elsewhere(member(n), ViewId(1)));
     }
-    tested.pass(5_000, 0);
     (1..4).for_each(|n| tested.certificate(n, 40));
+    tested.pass(5_000, 40);
     tested.view = view(1, 4);
     let why = tested.behind(40).expect("view 1 may have blocks");
     assert!(why.contains("0 of the 2 required"), "{why}");
