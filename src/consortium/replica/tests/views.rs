@@ -38,6 +38,10 @@ impl Bench {
         if let Some((_, taken)) = self.late.take_if(|(who, _)| *who == n) {
             self.command(n, Command::Taken(taken));
         }
+        assert!(
+            !self.replicas[n].ordering.has_voter(),
+            "member {n} can still sign for the view that has ended"
+        );
         self.replicas[n].count_losses();
         if self.replicas[n].overview().losses.is_vacant {
             self.vacant_between_views.insert(n);
