@@ -17,7 +17,10 @@ const VALUES: &str = "1e37 '2027-01-31' timestamp(1800000000) duration('-90m') c
 #[test]
 fn every_operator_has_the_same_result_and_cost_for_every_type() {
     let [forms, values] = [FORMS, VALUES].map(|all| Vec::from_iter(all.split_whitespace()));
-    assert_eq!(fingerprint(Second, &forms, &values), "unrecorded");
+    assert_eq!(
+        fingerprint(Second, &forms, &values),
+        "2d437770eac4e0a3fd90a03ced372314"
+    );
 }
 
 #[test]

@@ -136,7 +136,7 @@ fn a_closing_has_its_charge_and_waits_14_days_for_the_last_member() {
     assert_eq!(phase(&chain, "s/1/"), CLOSED);
     assert_eq!(chain.used(Resource::KeyBytes, "alice"), 128 + 3 + charge);
     assert_eq!(chain.used(Resource::StoredBytes, "alice"), 128 + 3 + 1);
-    chain.has_fingerprint("unrecorded");
+    chain.has_fingerprint("96aa20b2361e7d5696d79076a6184324");
 }
 
 #[test]
@@ -155,7 +155,7 @@ fn an_account_has_64_unfinished_closings_in_a_ledger_of_up_to_384_members() {
         Arc::make_mut(&mut chain.members).extend(others);
         assert_eq!(chain.run("bob", close(&format!("t/{count}"))).bytes, text);
     }
-    chain.has_fingerprint("unrecorded");
+    chain.has_fingerprint("342c7420ec5937a0814d04e389d6d3ab");
 }
 
 #[test]
@@ -186,7 +186,7 @@ fn dropping_is_bounded_in_each_block_and_a_successor_asks_for_new_confirmations(
         chain.run("alice", put("s/1/0", 1)).code,
         Code::Closed as u16
     );
-    chain.has_fingerprint("unrecorded");
+    chain.has_fingerprint("d900adf30c3151bf9e5c1f41fceadda4");
 }
 
 #[test]
@@ -220,7 +220,7 @@ fn deletion_markers_expire_on_time_and_leave_16_ranges_of_version_numbers() {
         chain.block("alice", [put(key, 1)]);
         assert!(has_version(&mut chain, key, number), "{key}");
     }
-    chain.has_fingerprint("unrecorded");
+    chain.has_fingerprint("1b4d9135d63981a942111a3620ba476d");
 }
 
 #[test]
@@ -238,7 +238,7 @@ fn remembering_version_numbers_counts_as_work() {
     let remove = encode(json!({"remove_account": {"account": "carol"}}));
     assert_eq!(chain.run("vote", remove).code, 0);
     assert_eq!((chain.rows(b'e'), chain.rows(b'v')), (0, 2 * 16));
-    chain.has_fingerprint("unrecorded");
+    chain.has_fingerprint("1a5ee72b12a4c0f3b8dfa928a98e4133");
 }
 
 #[test]
@@ -260,5 +260,5 @@ fn a_forgettable_value_is_charged_by_its_size_class_until_it_is_erased() {
     chain.block("alice", [[vec![0x13], part("f/1")].concat()]);
     let stored = chain.used(Resource::StoredBytes, "alice");
     assert_eq!(stored, 4 * version_bytes);
-    chain.has_fingerprint("unrecorded");
+    chain.has_fingerprint("167b8605cec1160068b3bc586e013750");
 }

@@ -5,9 +5,10 @@
 //! release would disagree with those of earlier ones. Do not adapt the expected values. Apply the
 //! change only from a new format, as `CONTRIBUTING.md` explains.
 //!
-//! Unit tests pin three further parts of the format:
-//! - The reserve in the allowance of views, and which entries leave a full audit trail or a full
-//!   list of former names, in `src/membership/register/tests/format_4.rs`.
+//! Unit tests pin four further parts of the format:
+//! - The reserve in the allowance of views, the audit trail beyond 2,048 entries, and a full list
+//!   of former names, in `src/membership/register/tests/format_4.rs`.
+//! - The block from which a client's limit applies, in `src/host/tests/write_limits.rs`.
 //! - The room for ids and the encoding of their chunks, in `src/consortium/ledger/tests/ids.rs`.
 //! - The syntax and the steps of revision 2 of the rules, in `src/rules/tests/second.rs`.
 
