@@ -225,12 +225,14 @@ export async function* messages(url, path, signal) {
     return coming.catch(failed).finally(() => clearTimeout(timer));
   };
   signal?.addEventListener("abort", end);
+  let reader;
   try {
     const response = await within(OPENING_MS, open(url, path, { signal: stream.signal }));
     if (!response.ok || !response.body) {
       throw refusalOf(response.status, await within(OPENING_MS, textOf(response)), url);
     }
-    const [read, decoder] = [gathering(response.body.getReader()), new TextDecoder()];
+    reader = response.body.getReader();
+    const [read, decoder] = [gathering(reader), new TextDecoder()];
     // Only a whole message is a sign of life, or a member could stall a reader with single bytes.
     let deadline = performance.now() + SILENCE_MS;
     for (let held = ""; held.length <= EVENT_LENGTH_MAX && performance.now() < deadline; ) {
@@ -250,6 +252,8 @@ export async function* messages(url, path, signal) {
     }
   } finally {
     signal?.removeEventListener("abort", end);
+    // Do not rely on the signal alone, because an open connection keeps Node.js running.
+    reader?.cancel().catch(() => {});
     end();
   }
 }

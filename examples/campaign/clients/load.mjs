@@ -39,3 +39,5 @@ if (settings.load === "events") while (isRunning()) await follow();
 else await Promise.all(Array.from({ length: settings.in_flight }, write));
 const { user, system } = process.cpuUsage(used);
 console.log(JSON.stringify([count, (performance.now() - start) / 1000, (user + system) / 1e6]));
+// The client of an earlier release can leave a stream open, which would keep Node.js running.
+process.exit();
