@@ -53,7 +53,8 @@ impl From<ConfigError> for Failure {
 fn for_node(error: &NodeError) -> NextStep {
     match error {
         NodeError::Config(_) => {
-            "correct member.toml; `consortium config print` lists every setting with its default"
+            "correct member.toml or the variable; `consortium config print` lists every setting \
+             with its default"
                 .into()
         }
         NodeError::Key(error) => for_key(error),

@@ -176,7 +176,8 @@ fn advice_for_dir(error: &VerifyError) -> &'static str {
             "put the .state file that 'restore' wrote next to the genesis file"
         }
         VerifyError::Config(_) => {
-            "correct member.toml; `consortium config print` lists every setting with its default"
+            "correct member.toml or the variable; `consortium config print` lists every setting \
+             with its default"
         }
         VerifyError::Running { .. } => "try again, or stop that member first",
         VerifyError::Genesis(_) | VerifyError::Application(_) => {

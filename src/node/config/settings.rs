@@ -14,6 +14,8 @@ use super::{CONFIG_FILE, Config, ConfigError, text_in};
 
 /// The largest allowed idle timeout, which is one day.
 const IDLE_SECONDS_MAX: u64 = 86_400;
+/// A larger cache than 1 TiB is probably a number of bytes.
+const STATE_CACHE_MIB_MAX: u32 = 1 << 20;
 /// The environment variable that overrides `api_hosts`. It contains names separated by commas.
 const API_HOSTS_VARIABLE: &str = "CONSORTIUM_API_HOSTS";
 /// The keys that [`Settings::to_toml`] writes only if they differ from their defaults.
@@ -206,6 +208,12 @@ impl Settings {
             );
             return Err(refused(place, reason));
         }
+        let mib = settings.state_cache_mib;
+        if mib > STATE_CACHE_MIB_MAX {
+            let reason =
+                format!("state_cache_mib = {mib}: it must be at most {STATE_CACHE_MIB_MAX}");
+            return Err(refused(place, reason));
+        }
         let percent = settings.datagram_loss_percent;
         if percent > 100 {
             let reason = format!("datagram_loss_percent = {percent}: it must be between 0 and 100");
@@ -366,10 +374,19 @@ mod tests {
             "datagram_loss_percent = 101",
             "datagram_loss_percent = 1000",
             "statistics_seconds = -1",
+            "state_cache_mib = 134217728",
         ] {
             let error = Config::parse("member.toml", text, |_| None).expect_err(text);
             assert!(error.to_string().contains(text), "{error}");
         }
+    }
+
+    #[test]
+    fn an_invalid_variable_is_named_instead_of_the_file() {
+        let name = "CONSORTIUM_STATE_CACHE_MIB";
+        let variable = |asked: &str| (asked == name).then(|| "-1".to_owned());
+        let error = Config::parse("member.toml", "", variable).expect_err("a negative size");
+        assert!(error.to_string().starts_with(name), "{error}");
     }
 
     #[test]

@@ -2,6 +2,8 @@
 //!
 //! Errors name the offending key and its value, or the line if the text is not valid TOML.
 
+use std::collections::BTreeMap;
+
 use consortium_blocks::lookalike;
 use consortium_bootstrap::Pin;
 use toml::{Table, Value};
@@ -134,6 +136,7 @@ pub(super) fn merged(
         }
         *known = value;
     }
+    let mut variable_of = BTreeMap::new();
     for (key, value) in &mut table {
         let name = format!("{VARIABLE_PREFIX}{}", key.to_uppercase());
         let is_list = value.is_table() || value.is_array();
@@ -149,6 +152,7 @@ pub(super) fn merged(
             };
             let typed = typed(value, &given);
             *value = typed.ok_or_else(|| refused(&name, format!("'{given}' is {wanted}")))?;
+            variable_of.insert(key.clone(), name);
         }
     }
     let number = |key: &str| table[key].as_integer();
@@ -160,7 +164,10 @@ pub(super) fn merged(
         table.extend(Table::try_from(Config::default()).expect("the defaults must be valid TOML"));
     }
     let read: Result<Settings, toml::de::Error> = table.clone().try_into();
-    let mut settings = read.map_err(|error| refused(place, blamed(&table, &error)))?;
+    let mut settings = read.map_err(|error| match blamed(&table) {
+        Some((key, reason)) => refused(variable_of.get(key).map_or(place, String::as_str), reason),
+        None => refused(place, error.message().to_owned()),
+    })?;
     settings.api_hosts.take_if(|_| !has_api_hosts);
     settings.api_open.take_if(|_| !has_api_open);
     Ok(settings)
@@ -215,23 +222,23 @@ fn at(text: &str, error: &toml::de::Error) -> String {
     format!("line {}, '{line}': {}{hint}", number + 1, error.message())
 }
 
-/// Describes a deserialisation error, and names the key that caused it. The parser does not report
-/// that key. We find it by deserialising the default settings repeatedly, each time with one of the
-/// user's values.
-fn blamed(table: &Table, error: &toml::de::Error) -> String {
-    let alone = table.iter().find_map(|(key, value)| {
+/// Returns the key that caused a deserialisation error, and a description. The parser does not
+/// report that key. We find it by deserialising the default settings repeatedly, each time with one
+/// of the user's values.
+fn blamed(table: &Table) -> Option<(&String, String)> {
+    table.iter().find_map(|(key, value)| {
         let mut others = defaults();
         let usual = others.insert(key.clone(), value.clone())?;
         let read: Result<Settings, toml::de::Error> = others.try_into();
         let error = read.err()?;
         let message = error.message();
-        Some(if usual.is_array() || usual.is_table() {
+        let reason = if usual.is_array() || usual.is_table() {
             format!("{key}: {message}")
         } else {
             format!("{key} = {value}: {message}; the default is {usual}")
-        })
-    });
-    alone.unwrap_or_else(|| error.message().to_owned())
+        };
+        Some((key, reason))
+    })
 }
 
 /// Returns `text` with its `pin` setting replaced, and all other lines unchanged.
