@@ -547,6 +547,10 @@ fn bench_fills_delays_floods_and_compares_with_an_earlier_program() {
         assert!(number("/delay/p50_round_trips") >= 1.0, "{report}");
     }
     assert!(ours["baseline"]["ratios"]["latency_p50"].is_f64(), "{ours}");
+
+    let other = run(home.path(), &["bench", "--baseline", "/usr/bin/true"]);
+    assert_eq!((code(&other), out(&other).as_str()), (2, ""));
+    assert!(err(&other).contains("'/usr/bin/true' cannot create a ledger"));
 }
 
 #[test]

@@ -178,13 +178,9 @@ fn check_new_ledger_options(args: &BenchArgs, is_running: bool) -> Result<(), Fa
         let what = format!("--round-trip-ms needs 2 to {DELAYED_MEMBERS_MAX} members");
         return Err(Failure::usage(what, "give another number to --members"));
     }
-    let mut programs = args.program.iter().chain(&args.baseline);
-    if let Some(missing) = programs.find(|program| !program.is_file()) {
-        let what = format!("the program '{}' does not exist", missing.display());
-        return Err(Failure::usage(
-            what,
-            "give the path of a `consortium` executable",
-        ));
+    // Find out now if a program is unusable, instead of after the first measurement.
+    for program in args.program.iter().chain(&args.baseline) {
+        other_program::ledger_format(program)?;
     }
     Ok(())
 }

@@ -13,21 +13,26 @@ use crate::node::member_dir::read_genesis;
 
 /// Returns the format of the ledgers that `program` creates.
 pub(super) fn ledger_format(program: &Path) -> Result<u8, Failure> {
+    let next = "give the path of a `consortium` executable";
+    if !program.is_file() {
+        let what = format!("the program '{}' does not exist", program.display());
+        return Err(Failure::usage(what, next));
+    }
     let dir = TempDir::create("format")?;
     let created = Command::new(program)
         .args(["init", "--members", "1", "--dir"])
         .arg(dir.path())
         .stdin(Stdio::null())
         .output();
+    let genesis = dir.path().join("genesis.json");
     let why = match created {
-        Ok(output) if output.status.success() => {
-            return Ok(read_genesis(&dir.path().join("genesis.json"))?.version);
-        }
-        Ok(output) => String::from_utf8_lossy(&output.stderr).trim().to_owned(),
+        Ok(_) if genesis.is_file() => return Ok(read_genesis(&genesis)?.version),
+        Ok(output) => match String::from_utf8_lossy(&output.stderr).trim() {
+            "" => format!("`init` wrote no genesis file ({})", output.status),
+            message => message.to_owned(),
+        },
         Err(error) => error.to_string(),
     };
-    Err(Failure::usage(
-        format!("'{}' cannot create a ledger: {why}", program.display()),
-        "give the path of a `consortium` executable",
-    ))
+    let what = format!("'{}' cannot create a ledger: {why}", program.display());
+    Err(Failure::usage(what, next))
 }
