@@ -1,4 +1,4 @@
-//! Compiles only while the public API of commits f9668fb and ecc340d7 is still available.
+//! Compiles only while the public API of every release since commit f9668fb is still available.
 
 /// Fails to compile unless the type implements the traits.
 macro_rules! implements {
@@ -10,3 +10,4 @@ macro_rules! implements {
 
 mod ecc340d7;
 mod f9668fb;
+mod v0_4_0;
