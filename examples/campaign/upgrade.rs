@@ -56,6 +56,14 @@ pub(crate) fn run(plan: &Plan, Arguments { old }: &Arguments) -> Result<Value, L
         let to = (from + 1).to_string();
         status = of_member(&run, number, &["upgrade", "consent", "--format", &to]);
         let is_last = number + 1 == plan.members;
+        if is_last {
+            // A restart makes a member forget the others' consents until they repeat them, so its
+            // own `consent` can return before the switch.
+            status = run.members.until("the switch", |_| {
+                let status = of_member(&run, number, &["upgrade", "status"]);
+                (status["rules"]["format"] != from).then_some(status)
+            });
+        }
         assert_eq!(status["rules"]["format"], from + u64::from(is_last));
         // A member whose snapshot differs halts, which the final check of the history finds.
         of_member(&run, number, &["checkpoint", "now"]);
