@@ -18,7 +18,7 @@ class Retries(Feature):
         if life.format() < 4:
             return
         signer, key = life.random.choice(life.upgraded()).billing, life.unique("orders/order")
-        self._submit(signer, key)
+        signer.run(*self._put(key)).succeeded()
         life.model.record(key, "open")
         life.put(signer, {key: "paid"})
         self.written.append((signer, self._key_file(signer), key))
@@ -36,12 +36,13 @@ class Retries(Feature):
             signer, key = life.random.choice(valid)
             for name in ("ids", "ids-by-expiry"):
                 shutil.rmtree(signer.machine.home / name, ignore_errors=True)
-            self._submit(signer, key)
+            # The block may have been pruned, and then one member cannot prove the first result.
+            signer.run_through(signer.company, *self._put(key)).succeeded()
 
     @staticmethod
     def _key_file(signer: Key) -> bytes:
         return (signer.machine.home / f"{signer.client}.key").read_bytes()
 
     @staticmethod
-    def _submit(signer: Key, key: str) -> None:
-        signer.run("submit", "put", key, "open", "--id", key).succeeded()
+    def _put(key: str) -> list[str]:
+        return ["submit", "put", key, "open", "--id", key]
