@@ -11,6 +11,8 @@ class Retries(Feature):
         super().__init__(life)
         #: The signer, the contents of its key file at the time, and the key that it wrote.
         self.written: list[tuple[Key, bytes, str]] = []
+        #: The genesis file of the ledger on which each key was written.
+        self.genesis_of: dict[str, bytes] = {}
 
     def work(self) -> None:
         life = self.life
@@ -22,6 +24,7 @@ class Retries(Feature):
         life.model.record(key, "open")
         life.put(signer, {key: "paid"})
         self.written.append((signer, self._key_file(signer), key))
+        self.genesis_of[key] = self._genesis()
 
     def check(self) -> None:
         """Repeats an old write. If it executes, the next comparison with the model fails."""
@@ -37,7 +40,15 @@ class Retries(Feature):
             for name in ("ids", "ids-by-expiry"):
                 shutil.rmtree(signer.machine.home / name, ignore_errors=True)
             # The block may have been pruned, and then one member cannot prove the first result.
-            signer.run_through(signer.company, *self._put(key)).succeeded()
+            outcome = signer.run_through(signer.company, *self._put(key))
+            # A successor inherits only the ids of the last 24 hours.
+            if outcome.status and self.genesis_of[key] != self._genesis():
+                outcome.failed_with("expired")
+            else:
+                outcome.succeeded()
+
+    def _genesis(self) -> bytes:
+        return (self.life.companies[0].member_dir / "genesis.json").read_bytes()
 
     @staticmethod
     def _key_file(signer: Key) -> bytes:
