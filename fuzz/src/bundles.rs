@@ -30,8 +30,8 @@ pub const BUNDLES: Target = Target {
     body,
 };
 
-/// What the decoder reserves for a group that claims more transactions than it has. The first such
-/// group ends the parsing.
+/// The memory that the decoder reserves for a group that claims more transactions than it has. The
+/// first such group ends the parsing.
 const RESERVED_BYTES_MAX: u64 = 1 << 20;
 
 /// These are small, so that the fuzzer can exceed them.

@@ -14,7 +14,7 @@ type Submit = dyn Fn(Vec<u8>) -> Handling + Send + Sync;
 /// Changes one line of a response's body, given the request's path.
 type Tell = dyn Fn(&str, &str) -> String + Send + Sync;
 
-/// What the proxy does with a submission.
+/// The ways in which the proxy can handle a submission.
 pub(crate) enum Handling {
     /// Passes this body on to the member.
     Forward(Vec<u8>),
