@@ -12,8 +12,7 @@ use consortium_committee::Height;
 use crate::config::Settings;
 use crate::store::index::Index;
 
-/// Recent blocks leave this much free, besides a tenth of the disk and room for one more snapshot.
-/// They therefore never cause the alert about a full disk.
+/// Recent blocks leave this much free, besides room for one more snapshot.
 const RESERVE_BYTES: u64 = 1 << 30;
 
 /// The limits on recent blocks. The default keeps none.
@@ -24,10 +23,15 @@ pub(crate) struct RecentBlocks {
     data: PathBuf,
 }
 
-/// Returns how many bytes recent blocks may take, if they now take `kept`. Using only half of the
-/// spare room leaves the rest for their indexes and for growth between two measurements.
+/// Returns how many bytes recent blocks may take, if they now take `kept`.
+///
+/// They leave a tenth of the disk free, because less raises an alert. They use only half of the
+/// rest, which leaves room for their indexes and for growth between two measurements. If other
+/// files have filled a large disk beyond that, they may still take a hundredth of what is usable,
+/// because pruning so little would cause a gap in the archive without relieving the disk.
 fn room(kept: u64, free: u64, disk: u64, snapshot: u64) -> u64 {
-    (kept + free).saturating_sub(disk / 10 + snapshot + RESERVE_BYTES) / 2
+    let usable = (kept + free).saturating_sub(snapshot + RESERVE_BYTES);
+    (usable.saturating_sub(disk / 10) / 2).max(usable / 100)
 }
 
 /// Returns the last height from `first` to `last` that `is_expired`, by binary search.
@@ -106,15 +110,17 @@ mod tests {
 
     #[test]
     fn recent_blocks_take_half_of_the_spare_room_and_give_it_back() {
-        for (kept, free, want) in [
-            (0, 56, 20),
-            (20, 36, 20),
-            (20, 10, 7),
-            (0, 16, 0),
-            (4, 1, 0),
-        ] {
+        for (kept, free, want) in [(0, 56, 20), (20, 36, 20), (20, 10, 7), (0, 6, 0), (4, 1, 0)] {
             let got = room(kept << 30, free << 30, 100 << 30, 5 << 30);
             assert_eq!(got, want << 30, "{kept} GiB kept and {free} GiB free");
+        }
+    }
+
+    #[test]
+    fn a_large_disk_that_other_files_have_filled_still_has_room_for_a_few_blocks() {
+        for (kept, free) in [(0, 106), (1, 105), (30, 76)] {
+            let got = room(kept << 30, free << 30, 2000 << 30, 5 << 30);
+            assert_eq!(got, 1 << 30, "{kept} GiB kept and {free} GiB free");
         }
     }
 

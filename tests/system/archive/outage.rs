@@ -199,7 +199,7 @@ fn survive_an_outage(stores: &[Store]) {
     ledger.json("alice", "forget people/17 --as alice");
 
     let status = ledger.fill("a warning", |it| warns(it, "will soon prune"));
-    let needs = "members keep recent blocks only if a tenth of the disk and 1 GiB are free";
+    let needs = "this test needs 2 GiB of free disk space, or the members keep too few blocks";
     assert_eq!(status["first_block"], 1, "{needs}");
     let log = place.path("ledger/alice/data/log/00000001.log");
     let status = ledger.fill("pruning", |it| warns(it, "has pruned") && !log.exists());
