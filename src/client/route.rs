@@ -447,6 +447,12 @@ impl<'a> Routing<'a> {
                 reason
             }
             Some(error) => return error.clone(),
+            None if self.result_quorum.probably_executed().is_some() => &format!(
+                "a member reported a result without a proof, as it does if it has pruned the \
+                 block. {} members must confirm such a result, so give the addresses of more \
+                 members",
+                self.result_quorum.faults_and_one()
+            ),
             None => "no response",
         };
         timed_out(waited, self.denials.after(last))

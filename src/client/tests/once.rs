@@ -187,3 +187,15 @@ async fn one_of_two_members_can_confirm_the_order_of_a_first_attempt_but_not_of_
         }
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_timeout_says_that_the_only_member_reported_a_result_without_a_proof() {
+    let has_pruned = Acts::Lies(|answers| answers.proof = None);
+    let world = World::rotated([has_pruned; 4], 0, |world| world.listed = 1);
+    match submit_with_id(&world.client(Options::default()), Wait::Durable).await {
+        Err(ClientError::TimedOut { last, .. }) => {
+            assert!(last.contains("2 members must confirm"), "{last}");
+        }
+        other => panic!("{other:?}"),
+    }
+}
