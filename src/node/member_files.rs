@@ -293,6 +293,8 @@ impl MemberFiles {
         progress: &Progress,
     ) -> Result<Recovered, NodeError> {
         let (config, settings) = (&options.config, Settings::load_beside_config(&options.dir)?);
+        let cache_bytes = settings.state_cache_bytes();
+        tracing::info!(state_cache_mib = cache_bytes >> 20, "opening the state");
         let opening = Opening {
             store: &self.store,
             genesis: &self.genesis,
@@ -302,7 +304,7 @@ impl MemberFiles {
                 u64::from(config.resources.tables_cache_mib) << 20,
             ),
             cache: CacheOptions {
-                bytes: Some(settings.state_cache_bytes()),
+                bytes: Some(cache_bytes),
                 ..CacheOptions::default()
             },
             log_file_bytes: config.resources.log_file_mib << 20,
