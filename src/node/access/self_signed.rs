@@ -36,7 +36,9 @@ pub fn create(
         rcgen::date_time_ymd(1970, 1, 1) + since_epoch.unwrap_or_default()
     };
     let create = || {
-        let (mut params, key) = (CertificateParams::new(hosts)?, KeyPair::generate()?);
+        // A handshake with P-384, which is the library's default, takes several times as long.
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
+        let mut params = CertificateParams::new(hosts)?;
         // Clients look up a trusted certificate by its subject, so members must not share one.
         let unique = sha256(&[key.public_key_raw()]);
         let subject = format!("consortium member {}", hex::encode(&unique.0[..8]));
