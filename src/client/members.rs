@@ -85,6 +85,12 @@ impl Members {
         }
     }
 
+    /// Returns the APIs of the current members. It returns the same allocation until they change.
+    #[doc(hidden)]
+    pub fn current_apis(&self) -> Arc<[Api]> {
+        self.current().apis
+    }
+
     /// Returns the first successful response to a request, without verifying it.
     ///
     /// The closure `question` sends the request, given one member's API and the remaining time.

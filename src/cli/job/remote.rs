@@ -2,9 +2,14 @@
 //!
 //! Each listed member is asked whether the job's key is one of its own, and each is served
 //! separately. A member that lies or hangs therefore cannot keep the reports from the right one.
+//!
+//! If discovery finds other members, all of them are asked again. An entry of the old list may have
+//! passed to a newcomer while its own member was down, and would never pass back.
 
 use std::cell::{Cell, RefCell};
 use std::convert::Infallible;
+use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use consortium_api::SignedJobReport;
@@ -15,7 +20,7 @@ use super::{Job, REPORT_EVERY, lock};
 use crate::cli::output::say;
 use crate::cli::target::QUICK;
 use crate::cli::terminal;
-use crate::client::{Api, AskError};
+use crate::client::{Api, AskError, Members};
 use crate::crypto::{Digest, SecretKey};
 
 /// How long to wait before asking a member again that does not know the key as its own.
@@ -23,9 +28,17 @@ const ASK_EVERY: Duration = Duration::from_secs(60);
 /// The time after which the operator is told that no report has arrived.
 const WARN_AFTER: Duration = Duration::from_secs(15);
 
+type Claims = Rc<[(Api, Cell<bool>)]>;
+
+fn no_claims(apis: &[Api]) -> Claims {
+    let unclaimed = |api: &Api| (api.clone(), Cell::new(false));
+    apis.iter().map(unclaimed).collect()
+}
+
 pub(crate) struct Remote {
-    /// The listed members, each with whether it has claimed the key.
-    members: Vec<(Api, Cell<bool>)>,
+    members: Members,
+    /// The members that are being asked, each with whether it has claimed the key.
+    claims: RefCell<Claims>,
     chain: Digest,
     secret: SecretKey,
     /// Why the last report has not arrived.
@@ -36,7 +49,8 @@ impl Remote {
     pub(crate) fn new(apis: Vec<Api>, chain: Digest, secret: SecretKey) -> Self {
         let unclaimed = "no member in --api has confirmed that --key is one of its named clients";
         Self {
-            members: apis.into_iter().map(|it| (it, Cell::new(false))).collect(),
+            claims: RefCell::new(no_claims(&apis)),
+            members: Members::new(apis, QUICK),
             chain,
             secret,
             failure: RefCell::new(Some(unclaimed.into())),
@@ -44,12 +58,6 @@ impl Remote {
     }
 
     pub(crate) async fn keep_reporting(&self, job: &Job) -> Infallible {
-        let reports = self.members.iter().map(async |(api, is_ours)| {
-            loop {
-                let is_foreign = self.send(job, api, is_ours).await.is_ok() && !is_ours.get();
-                sleep(if is_foreign { ASK_EVERY } else { REPORT_EVERY }).await;
-            }
-        });
         let warning = async {
             sleep(WARN_AFTER).await;
             while self.failure.borrow().is_none() {
@@ -57,13 +65,40 @@ impl Remote {
             }
             self.warn();
         };
-        let _: (Vec<()>, ()) = tokio::join!(join_all(reports), warning);
-        std::future::pending().await
+        let reports = async {
+            loop {
+                self.report_until_the_members_change(job).await;
+            }
+        };
+        tokio::join!(reports, warning).0
+    }
+
+    async fn report_until_the_members_change(&self, job: &Job) {
+        let apis = self.members.current_apis();
+        let claims = no_claims(&apis);
+        self.claims.replace(Rc::clone(&claims));
+        let reports = claims.iter().map(async |(api, is_ours)| {
+            loop {
+                let is_foreign = self.send(job, api, is_ours).await.is_ok() && !is_ours.get();
+                sleep(if is_foreign { ASK_EVERY } else { REPORT_EVERY }).await;
+            }
+        });
+        let change = async {
+            sleep(REPORT_EVERY).await;
+            while Arc::ptr_eq(&apis, &self.members.current_apis()) {
+                sleep(REPORT_EVERY).await;
+            }
+        };
+        tokio::select! {
+            _ = join_all(reports), if !claims.is_empty() => {}
+            () = change => {}
+        }
     }
 
     /// Sends the last report of a job that has ended.
     pub(crate) async fn report_end(&self, job: &Job) {
-        let members = self.members.iter();
+        let claims = Rc::clone(&self.claims.borrow());
+        let members = claims.iter();
         join_all(members.map(|(api, is_ours)| self.send(job, api, is_ours))).await;
         self.warn();
     }

@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::net::{TcpListener, TcpStream};
-use std::process::Command;
+use std::process::{Command, Stdio};
 
 use super::{failure_at, sign_up};
 use crate::access::keys::{command, configure, found, start_all, url};
@@ -195,4 +195,32 @@ fn clients_outlive_all_the_members_that_they_first_knew() {
         }
         write_and_read(scenes, "no-founder");
     });
+}
+
+#[test]
+#[ignore = "long: waits until a job has missed its member"]
+fn a_job_finds_its_member_again_although_a_newcomer_joined_before_the_outage() {
+    let names = ["alice", "bob", "carol", "dave"];
+    let place = &found(&names.join(","));
+    let mut running = start_all(place, &names.join(","));
+    command(place, "client add erp --may read", "alice");
+    let line = format!(
+        "deliver erp --key erp --genesis ledger/genesis.json --api {} -- /bin/cat",
+        url(place, "alice")
+    );
+    let mut deliver = place.program(&Vec::from_iter(line.split(' ')));
+    deliver.stderr(fs::File::create(place.path("erp.log")).expect("a file"));
+    let _job = Running(deliver.stdout(Stdio::null()).spawn().expect("it starts"));
+    let report = place.path("ledger/alice/databases/deliver-erp.json");
+    place.until("the first report", || report.exists().then_some(()));
+
+    running.push(admit(place, "erin", &names));
+    drop(running.remove(0));
+    fs::remove_file(&report).expect("it exists");
+    place.until("the job's note", || {
+        let log = fs::read_to_string(place.path("erp.log")).expect("a log");
+        log.contains("cannot report").then_some(())
+    });
+    let _alice = place.start("ledger/alice");
+    place.until("another report", || report.exists().then_some(()));
 }
