@@ -10,6 +10,7 @@ import re
 import sys
 from collections.abc import Iterator
 from contextlib import suppress
+from itertools import product
 from pathlib import Path
 from typing import NamedTuple
 
@@ -91,13 +92,17 @@ class Claims(Feature):
     def _search(self, erased: list[Claim]) -> None:
         assert self._kept
         is_control_recovered = False
+        # The clients' files repeat a few hundred digests many times, and each costs a trial.
+        nonces: dict[bytes, Path] = {}
         for path, content in self._files():
             is_control_recovered |= opens(self._kept, content)
-            nonces = re.findall(rb"[0-9a-f]{64}", content) if "home" in path.parts else []
+            if "home" in path.parts:
+                nonces |= dict.fromkeys(re.findall(rb"[0-9a-f]{64}", content), path)
             for claim in erased:
                 require(not opens(claim, content), f"{claim.key!r} is recovered from {path}")
-                is_confirmed = any(confirms(claim, bytes.fromhex(it.decode())) for it in nonces)
-                require(not is_confirmed, f"{path} confirms a guess of {claim.key!r}")
+        for claim, (nonce, path) in product(erased, nonces.items()):
+            is_confirmed = confirms(claim, bytes.fromhex(nonce.decode()))
+            require(not is_confirmed, f"{path} confirms a guess of {claim.key!r}")
         require(is_control_recovered, "the reader does not even recover a value that is kept")
         for claim in erased:
             of_id = hashlib.sha256(claim.key).digest()
