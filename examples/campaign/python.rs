@@ -1,6 +1,7 @@
 //! Starts the campaigns that only run commands, and are therefore Python packages.
 
 use std::os::unix::process::CommandExt;
+use std::path::Path;
 use std::process::{Command, ExitCode};
 
 use clap::Args;
@@ -18,7 +19,14 @@ pub(crate) struct Arguments {
 /// Replaces this process, so that signals reach the campaign. Returns only if that fails.
 pub(crate) fn run(package: &str, plan: &Plan, arguments: &Arguments) -> ExitCode {
     let packages = concat!(env!("CARGO_MANIFEST_DIR"), "/examples/campaign");
-    let error = Command::new("python3")
+    // The Python that `./test` installs has the libraries that the client needs.
+    let installed = Path::new(packages).join("../../target/servers/python/bin/python");
+    let python = if installed.exists() {
+        installed
+    } else {
+        "python3".into()
+    };
+    let error = Command::new(python)
         .env("PYTHONPATH", packages)
         .args(["-B", "-m", package, "--program"])
         .arg(&plan.program)

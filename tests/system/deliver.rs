@@ -5,7 +5,6 @@
 use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader};
-use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use serde_json::{Value, json};
@@ -83,8 +82,7 @@ fn skip_as_advised(place: &Place, name: &str, cause: &str) -> String {
 
 /// Starts `receiver.py`, and returns it with its URL.
 fn webhook(place: &Place) -> Option<(Running, String)> {
-    let installed = Path::new(ROOT).join("target/servers/python/bin/python");
-    let python = std::env::var_os("TEST_PYTHON").map_or(installed, PathBuf::from);
+    let python = crate::python::interpreter();
     if !python.exists() {
         consortium_testing::skip("Python with standardwebhooks and cloudevents is not installed");
         return None;

@@ -64,12 +64,9 @@ fn it_writes_plain_values_under_private_only_before_format_3() {
 #[test]
 fn all_three_clients_read_each_others_confidential_values() {
     let what = "confidential values between the three clients";
-    let installed = concat!(
-        env!("CARGO_MANIFEST_DIR"),
-        "/target/servers/python/bin/python"
-    );
-    let python = std::env::var("TEST_PYTHON").unwrap_or_else(|_| installed.to_owned());
-    if has_node(what) && has(&[python.as_str(), "--version"], what, "Python (./test)") {
+    let python = crate::python::interpreter();
+    let python = python.to_str().expect("a UTF-8 path");
+    if has_node(what) && has(&[python, "--version"], what, "Python (./test)") {
         run(&[], "clients/javascript/test/three-clients.js");
     }
 }

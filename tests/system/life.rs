@@ -9,14 +9,14 @@ use consortium_testing::tiered;
 use crate::stores::{Settings, Store};
 
 fn live(options: &str, variables: &Settings) {
-    let status = Command::new("python3")
+    let status = Command::new(crate::python::interpreter())
         .current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/examples/campaign"))
         .envs(variables.iter().cloned())
         .args(["-B", "-m", "life", "--program"])
         .arg(env!("CARGO_BIN_EXE_consortium"))
         .args(options.split(' '))
         .status();
-    assert!(status.expect("python3 is installed").success());
+    assert!(status.expect("`./test` installs Python").success());
 }
 
 #[test]

@@ -12,6 +12,12 @@ use tempfile::TempDir;
 
 const ROOT: &str = env!("CARGO_MANIFEST_DIR");
 
+/// Returns `TEST_PYTHON`, or else the Python that `./test` installs with the client's libraries.
+pub(crate) fn interpreter() -> PathBuf {
+    let installed = Path::new(ROOT).join("target/servers/python/bin/python");
+    std::env::var_os("TEST_PYTHON").map_or(installed, PathBuf::from)
+}
+
 /// A copy of the client, and a Python with its tools.
 struct Checkout {
     folder: TempDir,
@@ -20,8 +26,7 @@ struct Checkout {
 
 impl Checkout {
     fn new() -> Option<Self> {
-        let installed = Path::new(ROOT).join("target/servers/python/bin/python");
-        let python = std::env::var_os("TEST_PYTHON").map_or(installed, PathBuf::from);
+        let python = interpreter();
         if !python.exists() {
             consortium_testing::skip("Python with the client's tools is not installed");
             return None;

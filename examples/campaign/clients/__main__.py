@@ -21,8 +21,6 @@ from urllib.request import ProxyHandler, build_opener
 
 HERE = Path(__file__).resolve().parent
 CLIENTS = HERE.parents[2] / "clients"
-TEST_PYTHON = HERE.parents[2] / "target/servers/python/bin/python"
-"""`./test` installs it, with the libraries that make the client fast."""
 VALUE_BYTES = 512
 IN_FLIGHT = 256
 TIMEOUT_SECONDS = 600
@@ -180,8 +178,7 @@ def running(program: str, options: argparse.Namespace) -> Iterator[Ledger]:
 def main() -> None:
     parser = argparse.ArgumentParser("campaign clients", description=__doc__)
     parser.add_argument("--program", required=True, help="the consortium program")
-    python = str(TEST_PYTHON) if TEST_PYTHON.exists() else sys.executable
-    parser.add_argument("--python", default=python, help="has blake3 and cryptography")
+    parser.add_argument("--python", default=sys.executable, help="has blake3 and cryptography")
     parser.add_argument("--baseline", type=Path, help="the directory clients/ of another release")
     parser.add_argument("--baseline-program", help="runs a second ledger for the baseline")
     parser.add_argument("--loads", nargs="+", choices=LOADS, default=[*LOADS])

@@ -11,7 +11,7 @@ mod rust;
 
 use std::fmt::Display;
 use std::io::{BufRead, BufReader, Write};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{ChildStdout, Command, Stdio};
 use std::time::Duration;
 
@@ -40,8 +40,7 @@ pub(crate) fn start<'a>(place: &'a Place, name: &str) -> Option<Box<dyn Driver +
         "rust" => Box::new(Rust::new(place)),
         "cli" => Box::new(CommandLine::new(place)),
         "python" => {
-            let installed = Path::new(ROOT).join("target/servers/python/bin/python");
-            let python = std::env::var_os("TEST_PYTHON").map_or(installed, PathBuf::from);
+            let python = crate::python::interpreter();
             let python = python.to_str().expect("a UTF-8 path");
             let (what, need) = ("behaviours of the Python client", "Python (./test)");
             has(&[python, "-c", "import cryptography"], what, need).then_some(())?;
