@@ -103,6 +103,12 @@ fn every_kind_of_space_takes_a_file_once_and_gives_it_back_as_an_export() {
             ledger.done(&format!("forget {prefix}008"));
             let again = ledger.import(&format!("{options} --existing replace"));
             assert_eq!(again, [0, 0, 1, 1], "{prefix}");
+            for later in ["del KEY", "put KEY other"] {
+                let later = later.replace("KEY", &format!("{prefix}008"));
+                ledger.done(&format!("submit {later}"));
+                let again = ledger.import(&format!("{options} --existing replace"));
+                assert_eq!(again, [0, 0, 1, 1], "{later}");
+            }
         }
     }
     let copy = "export.csv --prefix copy/ --key-column id";
@@ -206,4 +212,36 @@ fn a_killed_import_is_finished_without_writing_a_row_twice() {
     assert_eq!(ledger.versions("people/"), vec![json!(1); count as usize]);
     let export = ledger.done("list people/ -o csv --fields");
     assert_eq!(export.matches("\"name ").count() as u64, count);
+}
+
+#[test]
+fn an_interrupted_import_finishes_the_uploads_that_no_later_run_could() {
+    const PREFIX: &str = "_private/alice/once/";
+    let ledger = Ledger::of("alice");
+    let rows = (0..200).map(|number| format!("{number:04},name {number}\n"));
+    ledger.write("rows.csv", format!("key,name\n{}", String::from_iter(rows)));
+    let terms = "--writers alice --readers alice --forgettable --once";
+    ledger.done(&format!("space create {PREFIX} {terms}"));
+    let options = format!("rows.csv --prefix {PREFIX}");
+    let start = |count_before: usize| {
+        let line = format!("import {options}");
+        let mut command = ledger.place.program(&Ledger::words(&line));
+        let child = command.stdout(Stdio::null()).stderr(Stdio::null()).spawn();
+        let running = Running(child.expect("the program starts"));
+        let has_written = || (ledger.versions(PREFIX).len() > count_before).then_some(());
+        ledger.place.until("a written row", has_written);
+        running
+    };
+    start(0).end("TERM");
+    let written = ledger.versions(PREFIX).len();
+    let export = ledger.done(&format!("list {PREFIX} -o csv --fields"));
+    assert_eq!(export.matches("\"name ").count(), written);
+
+    // A kill can lose some values, which must not block the other rows.
+    if written < 200 {
+        start(written).kill();
+    }
+    let [_, replaced, ..] = ledger.import(&format!("{options} --existing keep"));
+    assert_eq!(replaced, 0);
+    assert_eq!(ledger.versions(PREFIX), vec![json!(1); 200]);
 }

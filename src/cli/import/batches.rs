@@ -9,12 +9,13 @@ use std::future::ready;
 
 use bytes::Bytes;
 use consortium_sheets::{Entry, Spooled};
-use futures_util::{StreamExt, stream};
+use futures_util::{FutureExt, StreamExt, stream};
 
 use super::report::Report;
-use super::{Import, Plan, Rows, bytes_in_operation, temporary};
+use super::{Existing, Import, Plan, Rows, bytes_in_operation, temporary};
 use crate::api::{Outcome, Wait};
 use crate::application::records::{Code, Condition, Operation, Transaction};
+use crate::cli::dev::Signals;
 use crate::cli::failure::Failure;
 use crate::cli::outcome::{Kind, describe};
 use crate::cli::rejection::rejection;
@@ -31,6 +32,9 @@ const WRITES_MAX: usize = 32;
 const ERASABLE_ROWS_MAX: usize = 8;
 /// How often the keys of one batch are read again while other writers keep changing them.
 const REFRESHES_MAX: usize = 3;
+/// The advice for a row whose key already exists in a space whose entries never change.
+const TAKEN: &str = "add --existing keep to skip such rows. If a killed import has left this key \
+                     without its value, write the row under another key";
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Mode {
@@ -67,9 +71,15 @@ impl Import<'_> {
             .map(async |batch| self.settle(rows, batch?, mode).await)
             .buffered(batches_max);
         report.start_pass(mode, rows.count);
+        // The same applies to a signal, if the next run could not finish those uploads.
+        let must_finish = rows.is_erasable && mode == Mode::Write;
+        let mut signals = must_finish.then(Signals::listen).transpose()?;
         while let Some(batch) = results.next().await {
             if let Err(error) = batch.and_then(|batch| report.rows(batch)) {
                 failure.get_or_insert(error);
+            }
+            if let Some(()) = signals.as_mut().and_then(|it| it.any().now_or_never()) {
+                failure.get_or_insert(Failure::refused("the import was interrupted", ""));
             }
             is_stopped.set(failure.is_some() || report.has_enough_problems());
         }
@@ -121,8 +131,19 @@ impl Import<'_> {
                 refreshes += 1;
                 ranges.push(range);
             } else if let [row] = part {
+                let is_taken = outcome.code == Code::Fixed as u16
+                    && matches!(row.plan, Plan::Write { version: 1.. });
+                if is_taken && self.args.existing == Existing::Keep {
+                    row.plan = Plan::Keep;
+                    let marked = rows.spool.mark(row.offset, row.plan.to_mark());
+                    marked.map_err(temporary)?;
+                    continue;
+                }
                 let mut failure = rejection(&self.client, &operation, &outcome).await;
                 failure.what = describe(Kind::Transact, &outcome);
+                if is_taken {
+                    failure.next = TAKEN.into();
+                }
                 row.verdict = Some(Err(Box::new(failure)));
                 if mode == Mode::Write {
                     break;

@@ -117,6 +117,16 @@ impl Import<'_> {
         };
         let version = now.number;
         let is_newer = entry.exported_version.is_some_and(|it| version > it);
+        // An export of the current version cannot have anything that was forgotten before it.
+        let is_current = entry.exported_version == Some(version);
+        let found = match (found, self.args.existing) {
+            (Found::Other, Existing::Stop | Existing::Replace)
+                if !is_current && self.was_ever_forgotten(stored_key, now).await? =>
+            {
+                Found::Forgotten
+            }
+            (found, _) => found,
+        };
         Ok(match (found, self.args.existing) {
             (Found::Same, _) => Plan::Unchanged,
             // An old file must not bring back what somebody has had erased.
@@ -125,6 +135,27 @@ impl Import<'_> {
             (Found::Undelivered, _) | (Found::Other, Existing::Replace) => Plan::Write { version },
             (Found::Other, Existing::Stop) => Plan::Conflict,
         })
+    }
+
+    /// Returns whether a version before `now` was forgotten.
+    async fn was_ever_forgotten(&self, stored_key: &[u8], now: &Version) -> Result<bool, Failure> {
+        let is_ordinary =
+            |it: &Version| it.value.as_ref().is_some_and(|it| digest_in(it).is_none());
+        let history = Query::History {
+            key: Bytes::copy_from_slice(stored_key),
+            from: None,
+            limit: LIMIT_MAX,
+        };
+        let mut next = (now.number > 1 && !is_ordinary(now)).then_some(history);
+        while let Some(query) = next {
+            let answer = self.client.query(query.clone()).await?.answer;
+            let mut versions = answer.entries.iter().filter_map(|it| it.version.as_ref());
+            if let Some(decisive) = versions.find(|it| it.is_forgotten || is_ordinary(it)) {
+                return Ok(decisive.is_forgotten);
+            }
+            next = query.after(&answer);
+        }
+        Ok(false)
     }
 
     /// Compares a row with a confidential value.
