@@ -41,6 +41,8 @@ pub enum Problem {
     NoColumn { name: String, found: String },
     #[error("two columns are named {}", shown(name))]
     RepeatedColumn { name: String },
+    #[error("either this line or line {other_line} could be the header")]
+    TwoHeaders { other_line: u64 },
     #[error("the header has over 1,000 columns, or a very long name")]
     LargeHeader,
     #[error("the column {} is not part of an export", shown(name))]
@@ -107,6 +109,9 @@ impl Problem {
             ),
             Self::NoColumn { .. } => "check the names in --key-column and --types".into(),
             Self::RepeatedColumn { .. } | Self::LargeHeader => "correct the header".into(),
+            Self::TwoHeaders { .. } => {
+                "remove the title above the header, or else the empty line below the header".into()
+            }
             Self::ForeignColumn { .. } => {
                 "remove the column, or put \"value.\" before its name to make it a field".into()
             }
@@ -123,7 +128,9 @@ impl Problem {
                 as_text(column)
             ),
             Self::ExportedNumber { .. } => {
-                "give the --locale of the export, or put an apostrophe before text".into()
+                "write it without a separator of thousands, or give the --locale of the export. If \
+                 it is meant as text, put an apostrophe before it"
+                    .into()
             }
             Self::Rounded { .. } => {
                 "format the column as text in the spreadsheet, and enter its digits again".into()

@@ -203,9 +203,10 @@ impl Export {
         } else if number::is_rounded(cell) {
             let (column, cell) = (column(), cell.to_owned());
             return Err(Problem::Rounded { column, cell });
-        } else if number::is_numeric(cell) && !number::is_code(cell) {
+        } else if number::is_numeric(cell) && !number::is_code(cell.trim()) {
             // Exports have no grouping, so `1.234` may come from a locale with the other sign.
-            let number = number::parse(cell, self.decimal).filter(|it| !it.is_grouped);
+            let number = number::parse(cell.trim(), self.decimal);
+            let number = number.filter(|it| it.has_fraction || !it.is_grouped);
             let number = number.ok_or_else(|| Problem::ExportedNumber {
                 column: column(),
                 cell: cell.to_owned(),

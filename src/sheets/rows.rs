@@ -163,13 +163,16 @@ struct Candidate {
     width: usize,
     /// The first line that names the key column, which can be a title above the header.
     key_line: Option<u64>,
+    /// The line of a row that is the header if this one is a wide title.
+    rival_line: Option<u64>,
 }
 
 impl Candidate {
     /// Returns the first of the widest rows that have one of `names`, or of all if none has.
     fn find(sample: &str, separator: u8, names: &[String]) -> Option<Self> {
         let mut rows = Rows::new(Text::new(sample.as_bytes(), Decoding::PLAIN), separator);
-        let (mut best, mut best_rank, mut key_line) = (None, (false, 0), None);
+        let (mut best, mut best_rank) = (None::<Header>, (false, 0));
+        let (mut key_line, mut rival_line) = (None, None);
         // The sample can end within a row, so errors are left to the pass over the whole file.
         for skipped in 0..HEADER_ROWS_MAX {
             if !rows.advance().unwrap_or(false) {
@@ -188,12 +191,19 @@ impl Candidate {
                     cells: rows.cells().map(str::to_owned).collect(),
                     skipped,
                 });
+            } else if let Some(header) = best.as_ref().filter(|_| has_key && is_settled)
+                && skipped == header.skipped + 1
+                && rows.line > header.line + 1
+                && !rows.cells().eq(&header.cells)
+            {
+                rival_line = Some(rows.line);
             }
         }
         Some(Self {
             header: best?,
             width: best_rank.1,
             key_line,
+            rival_line,
         })
     }
 }
@@ -212,6 +222,7 @@ impl Header {
         let Candidate {
             mut header,
             key_line,
+            rival_line,
             ..
         } = best.ok_or(Problem::Empty)?;
         // Excel can add thousands of empty columns.
@@ -220,6 +231,8 @@ impl Header {
         let is_long = |cell: &String| cell.len() > HEADING_BYTES_MAX;
         if key_line.is_none() {
             Err(header.lacks(key_column).into())
+        } else if let Some(other_line) = rival_line {
+            Err(Problem::TwoHeaders { other_line }.at(header.line))
         } else if header.cells.len() > COLUMNS_MAX || header.cells.iter().any(is_long) {
             Err(Problem::LargeHeader.at(header.line))
         } else {

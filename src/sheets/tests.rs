@@ -146,7 +146,7 @@ fn a_column_has_one_type_that_loses_nothing() {
 #[test]
 fn a_mistake_is_reported_with_its_line_and_a_next_step() {
     let long = format!("id,x\n1,\"{}", "a\n".repeat(600_000));
-    let cases: [(&[u8], &str); 21] = [
+    let cases: [(&[u8], &str); 22] = [
         (
             b"id;x\n1;1.234",
             r#"line 2: "1.234" in the column "x" can be read as diff*--locale"#,
@@ -177,6 +177,10 @@ fn a_mistake_is_reported_with_its_line_and_a_next_step() {
         (b"id,x\n,a", "line 2: the row has no key"),
         (b"id,x\n1,5\nTotal,5", "line 3: *totals"),
         (b"id,X,x\n1,2,3", "line 1: two columns"),
+        (
+            b"Report for;ID;4711\n\nid;n;m\n1;2;3",
+            "line 1: either this line or line 3*remove the title",
+        ),
         (
             b"nr;x\n1;2",
             "no column is named \"id\"*\"nr\", \"x\"*--key-column",
@@ -310,6 +314,17 @@ fn an_export_that_lacks_a_value_is_not_imported_in_its_place() {
     let entries = read(file, "");
     assert!(entries[0].contains("does not contain the whole value"));
     assert_eq!(entries[1..], [r#"c/x {"id":"x"}"#]);
+}
+
+#[test]
+fn a_number_in_an_edited_export_is_accepted_if_it_has_only_one_meaning() {
+    let entries = read(
+        "key;value.id;value.n\na;1;1.300,50\nb;2;80 \nc;3;1.300\n",
+        "",
+    );
+    let accepted = [r#"c/1 {"id":1,"n":1300.50}"#, r#"c/2 {"id":2,"n":80}"#];
+    assert_eq!(entries[..2], accepted);
+    assert!(entries[2].contains("separator of thousands"), "{entries:?}");
 }
 
 #[test]
