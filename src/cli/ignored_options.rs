@@ -96,6 +96,9 @@ fn rules(command: &str, given: &ArgMatches) -> Vec<Rule> {
             ignore(options, has("evidence"), why);
             let why = "with --views; only the view chain is verified";
             ignore("proof archive", has("views") && !has("evidence"), why);
+            let has_other = (has("proof") || has("archive")) && !has("views") && !has("evidence");
+            let why = "with --proof or --archive; the directory is not verified";
+            ignore("dir", has_other, why);
         }
         "bench" => {
             let why = "because --api or --dir selects a running ledger";

@@ -146,9 +146,10 @@ pub(crate) fn run(common: &Common, args: &VerifyArgs) -> Result<(), Failure> {
     }
     let start = Instant::now();
     let mut report = match (&args.proof, &common.dir, &args.archive) {
-        (Some(proof), None, None) => of_proof(proof, &genesis)?,
+        // The directory may come from the environment, so it yields to the other options.
+        (Some(proof), _, None) => of_proof(proof, &genesis)?,
         (None, Some(dir), None) => Source::Member(dir).verify(common, &genesis)?,
-        (None, None, Some(url)) => of_archive(common, url, &genesis, genesis_file)?,
+        (None, _, Some(url)) => of_archive(common, url, &genesis, genesis_file)?,
         (None, None, None) if args.predecessor.is_some() => of_genesis(&genesis),
         _ => {
             return Err(Failure::usage(

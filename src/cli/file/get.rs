@@ -59,6 +59,9 @@ pub(crate) struct GetArgs {
 impl GetArgs {
     fn download(&self, common: &Common, document: &Document) -> Result<(), Failure> {
         let Some(url) = &self.store else {
+            if document.id().is_some() && self.proof.is_none() {
+                say("note: the document's bytes were not checked, because --store was not given");
+            }
             return Ok(());
         };
         // The store may come from the environment, and must not fail a request for a proof.
@@ -71,6 +74,13 @@ impl GetArgs {
 }
 
 pub(super) async fn run(common: &Common, args: &GetArgs) -> Result<(), Failure> {
+    if args.out.is_some() && args.out == args.proof {
+        let what = "the proof would overwrite the document";
+        return Err(Failure::usage(
+            what,
+            "give --out and --proof different files",
+        ));
+    }
     if let Some(id) = args.agreement {
         let mut agreement = agreements::read(common, id, &args.reader.signing()).await?;
         let is_chosen = |key: &Bytes| args.key.as_ref().is_none_or(|it| it.as_bytes() == key);

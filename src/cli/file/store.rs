@@ -70,9 +70,11 @@ fn failure(error: Error<Failure>, path: &Path) -> Failure {
     match error {
         Error::File(error) => Failure::file(path, &error),
         Error::Store(failure) => failure,
-        Error::NotStored => {
-            Failure::refused(what, "get it from its writer, and check it with --file")
-        }
+        Error::NotStored => Failure::refused(
+            what,
+            "get the file from its writer. To check it, save a proof with `file get KEY --proof \
+             PROOF`, and pass both to `verify --proof PROOF --file FILE`",
+        ),
         Error::Missing { .. } | Error::Changed { .. } | Error::Mismatch => Failure::violation(
             format!("{what}, so nothing was saved"),
             "check --store, or ask the document's writer for the file",
