@@ -171,6 +171,9 @@ test("a space is a table that can be filtered, sorted and downloaded", async () 
   await browser.sees(/Read all 620/);
   assert.deepEqual(await column(1), keys.slice(25, 50));
 
+  await filter("Filter amount", ">5,000");
+  await browser.sees(/No entry matches the filters. Write numbers without commas/);
+
   await browser.click("Clear filters");
   await filter("Filter filed", "2026-02..2026-03");
   await filter("Find", "MÜLL");

@@ -21,7 +21,9 @@ export class Browser {
   async start(...flags) {
     mkdirSync(this.downloads);
     const home = { HOME: this.folder, XDG_CONFIG_HOME: this.folder, XDG_CACHE_HOME: this.folder };
-    this.driver = spawn("chromedriver", ["--port=0"], { env: { ...process.env, ...home } });
+    // The page chooses the separator of its downloads by the browser's language.
+    const env = { ...process.env, ...home, LANGUAGE: "en_US", LC_ALL: "C.UTF-8" };
+    this.driver = spawn("chromedriver", ["--port=0"], { env });
     const [, port] = await says(this.driver, /started successfully on port (\d+)\./);
     const args = [...FLAGS, ...flags, `user-data-dir=${join(this.folder, "profile")}`];
     // As root it does not start otherwise.

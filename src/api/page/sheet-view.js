@@ -191,7 +191,11 @@ export class SheetView {
 
     const isFiltered = choice.filters.size > 0 || choice.search.trim() !== "";
     const rows = `Rows ${show.number(start + 1)} to ${show.number(start + items.length)} of `;
-    const none = isFiltered ? "No entry matches the filters." : "There are no entries to show.";
+    const hasComma = [...choice.filters.values()].some((it) => /\d,\d/.test(it));
+    const hint = hasComma ? " Write numbers without commas, as in 1000.5." : "";
+    const none = isFiltered
+      ? `No entry matches the filters.${hint}`
+      : "There are no entries to show.";
     const matching = isFiltered ? " that match" : "";
     this.#range.textContent = items.length > 0 ? rows + show.number(total) + matching : none;
     this.#clear.hidden = !isFiltered;
