@@ -96,6 +96,33 @@ export function tlsFailureIn(member, error) {
   return undefined;
 }
 
+const DENIAL_MS = 600_000;
+
+/**
+ * The members that have rejected the credentials, which a stream does not ask for a while. A denial
+ * must expire, because a member may only have lagged, and its place may pass to a newcomer.
+ * @extends {Map<URL, AccessError>}
+ */
+export class Denials extends Map {
+  /** @type {Map<URL, number>} */
+  #times = new Map();
+
+  /** @override @param {URL} member @param {AccessError} error */
+  set(member, error) {
+    this.#times.set(member, performance.now());
+    return super.set(member, error);
+  }
+
+  /** Removes the denials that are older than ten minutes. */
+  expire(nowMs = performance.now()) {
+    for (const [member, timeMs] of this.#times) {
+      if (nowMs - timeMs < DENIAL_MS) continue;
+      this.#times.delete(member);
+      this.delete(member);
+    }
+  }
+}
+
 /** Combines several members' errors under their most common code. @param {AccessError[]} errors */
 export function denial(errors) {
   const count = (/** @type {AccessError} */ { code }) =>

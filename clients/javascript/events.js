@@ -4,7 +4,7 @@
 // Holds: sequences ascend, and without a filter none is left out. Every event is verified
 // before it is delivered (receipts.js).
 
-import { AccessError, denial } from "./access.js";
+import { AccessError, denial, Denials } from "./access.js";
 import { bytes, hex, join, parseExactly } from "./bytes.js";
 import { LedgerError, need, ProofError } from "./errors.js";
 import { backoffMs, isRefusal, open, pause, refusalOf, textOf, unreachable } from "./members.js";
@@ -65,13 +65,13 @@ export async function* follow(listed, verifier, following, timeoutMs) {
   /** The members that failed to deliver event `next` on their last turn. @type {Set<URL>} */
   const unproved = new Set();
   let idleTurn = -Infinity;
-  /** The errors of the members that rejected the credentials. @type {Map<URL, AccessError>} */
-  const denied = new Map();
+  const denied = new Denials();
   const advance = (/** @type {number} */ to) => {
     if (to > next) unproved.clear();
     [next, failures, refusals, lie, unprovedMs] = [to, 0, 0, undefined, 0];
   };
   for (let turn = 0; !signal?.aborted; turn++) {
+    denied.expire();
     const urls = listed.filter((url) => !denied.has(url));
     if (urls.length === 0) throw denial([...denied.values()]);
     const member = urls[turn % urls.length];

@@ -3,7 +3,7 @@
 // This covers what no proof does, such as the signer's name, and the events of a member that is too
 // old to prove them. If f other members agree with the streaming one, one of the f + 1 is correct.
 
-import { AccessError, denial } from "./access.js";
+import { AccessError, denial, Denials } from "./access.js";
 import { timeOf } from "./bytes.js";
 import { LedgerError, need } from "./errors.js";
 import { eventOf, messages } from "./events.js";
@@ -30,8 +30,7 @@ export class Witnesses {
    * @type {Map<URL, {height: number, events: Map<number, object>}>}
    */
   #blocks = new Map();
-  /** The witnesses that have rejected the credentials. @type {Map<URL, AccessError>} */
-  #denied = new Map();
+  #denied = new Denials();
   /** The witnesses that show no blocks to the token. @type {Set<URL>} */
   #scoped = new Set();
 
@@ -46,6 +45,7 @@ export class Witnesses {
    * @param {URL} streaming @param {number} sequence @param {number} needed
    */
   async have(streaming, sequence, needed) {
+    this.#denied.expire();
     let missing = Math.min(needed, this.#urls.length - 1);
     const others = this.#urls.filter((url) => url !== streaming && !this.#denied.has(url));
     const restOf = (/** @type {URL} */ url) => this.#restingUntil.get(url) ?? 0;
@@ -77,6 +77,7 @@ export class Witnesses {
    * @param {URL} streaming @param {Event} event @param {number} needed
    */
   async compare(streaming, event, needed) {
+    this.#denied.expire();
     const start = performance.now();
     const isAvailable = (/** @type {URL} */ url) =>
       url !== streaming && (this.#restingUntil.get(url) ?? start) <= start;

@@ -10,6 +10,7 @@ import { buffer } from "node:stream/consumers";
 import { after, before, test } from "node:test";
 import { inspect } from "node:util";
 
+import { Denials } from "../access.js";
 import { bytes, hex } from "../bytes.js";
 import { AccessError, Client, Credentials, Key, text } from "../index.js";
 import { loadCredentials, tlsFetch } from "../node-tls.js";
@@ -448,4 +449,12 @@ test("a stream ends when its last token is revoked", async () => {
   assert.equal((await events.next()).value.sequence, next.sequence);
   const ending = assert.rejects(events.next(), { code: "unauthenticated", message: /revoked/ });
   await Promise.all([revoke(ledger.members[3]), ending]);
+});
+
+test("a member's denial is forgotten after ten minutes", () => {
+  const denied = new Denials().set(new URL("https://a.invalid"), new AccessError("forbidden", {}));
+  denied.expire(performance.now() + 590_000);
+  assert.equal(denied.size, 1);
+  denied.expire(performance.now() + 600_000);
+  assert.equal(denied.size, 0);
 });

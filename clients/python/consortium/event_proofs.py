@@ -24,7 +24,7 @@ from .encoding import decode, fixed, parse_json, time_of, u
 from .errors import AccessError, ProofError, Refused, Unreachable, need
 from .event_stream import batches
 from .member import Member, read
-from .members import FAILURES, PATIENCE, PAUSE, Members, denial
+from .members import FAILURES, PATIENCE, PAUSE, Denials, Members, denial
 from .operations import Operation, keys_of, read_operation, to_json
 from .proofs import CODES, Genesis, Header, Json, Result, header_of, linked_headers, read_group
 from .receipt_log import RECEIPT, check_receipts
@@ -305,14 +305,15 @@ class Witnesses:
     def __init__(self, members: Members, genesis: Genesis) -> None:
         self._members, self._genesis = members, genesis
         self._resting_until: dict[Member, float] = {}
-        # The witnesses that have rejected the credentials, and those that show them no blocks.
-        self._denied: dict[Member, AccessError] = {}
+        self._denied = Denials()
+        # The witnesses that show no blocks to the credentials.
         self._scoped: set[Member] = set()
         # The events, by sequence, of the block that each witness was last asked for.
         self._blocks: dict[Member, tuple[int, dict[int, Event]]] = {}
 
     def have(self, streaming: Member, sequence: int) -> bool:
         """Returns whether enough witnesses report that the event `sequence` exists."""
+        self._denied.expire()
         missing = self._members.convincing(self._genesis.seats) - 1
         for witness in self._members.order:
             if missing > 0 and witness is not streaming and witness not in self._denied:
@@ -335,6 +336,7 @@ class Witnesses:
 
     def compare(self, streaming: Member, event: Event) -> Verdict:
         needed = max(self._members.faults(self._genesis.seats), 1)
+        self._denied.expire()
         start, agreeing, is_contradicted = time.monotonic(), 0, False
         others = [
             it for it in self._members.order if it is not streaming and it not in self._denied

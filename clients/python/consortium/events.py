@@ -16,7 +16,7 @@ from .errors import AccessError, ProofError, Unreachable, need
 from .event_proofs import Event, EventVerifier, read_claim
 from .event_stream import SILENCE, Message, batches
 from .member import Member, read
-from .members import FAILURES, PATIENCE, PAUSE, Members
+from .members import FAILURES, PATIENCE, PAUSE, Denials, Members
 from .proofs import MALFORMED, Genesis
 
 PASSED_MAX = 1 << 20
@@ -50,8 +50,7 @@ class Events:
         self._genesis, self._show = genesis, show
         self._verifier = EventVerifier(members, genesis, prefix, signer)
         self._steps: Generator[Event | None, None, None] | None = None
-        # The members that have rejected the credentials. This stream does not ask them again.
-        self._denied: dict[Member, AccessError] = {}
+        self._denied = Denials()
         # Closing cancels the scope and replaces it. A connection belongs to the scope that made it.
         self._scope = self._connected_in = Scope()
         self._reading = threading.Lock()
@@ -85,6 +84,7 @@ class Events:
                 # One member must not end the stream while another one restarts.
                 faults = max(self._members.faults(self._genesis.seats), 1)
                 rejections = min(faults + 1, len(self._members.order))
+                self._denied.expire()
                 [self._steps] = self._members.ask(
                     self._open, is_read=True, rejections=rejections, denied=self._denied
                 )

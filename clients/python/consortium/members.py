@@ -30,6 +30,30 @@ FAILURES = (Error, OSError, HTTPException, *MALFORMED)
 """The exceptions that a member can cause by being down, rejecting a request or lying."""
 
 
+class Denials(dict[Member, AccessError]):
+    """The members that have rejected the credentials, which a stream does not ask for a while.
+
+    A denial must expire, because a member may only have lagged, and its place may pass to a
+    newcomer.
+    """
+
+    LIFETIME_SECONDS = 600
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._times: dict[Member, float] = {}
+
+    def __setitem__(self, member: Member, error: AccessError) -> None:
+        self._times[member] = time.monotonic()
+        super().__setitem__(member, error)
+
+    def expire(self) -> None:
+        for member, since in list(self._times.items()):
+            if time.monotonic() - since >= self.LIFETIME_SECONDS:
+                del self._times[member]
+                self.pop(member, None)
+
+
 def denial(errors: Iterable[AccessError]) -> AccessError:
     """Combines the errors of several members into one that names each member and cause."""
     errors = list(errors)

@@ -33,6 +33,7 @@ from consortium import (
     StaleWarning,
     Unreachable,
 )
+from consortium.members import Denials
 
 from .guarded import Guarded, Reply, always, problem
 from .ledger import TIMEOUT
@@ -40,6 +41,18 @@ from .ledger import TIMEOUT
 Request = BaseHTTPRequestHandler
 Forward = Callable[[], Reply]
 SECRET = "consortium_5ec2e7"
+
+
+class RememberedDenials(unittest.TestCase):
+    def test_a_members_denial_is_forgotten_after_ten_minutes(self):
+        denied = Denials()
+        with patch("consortium.members.time") as clock:
+            clock.monotonic.return_value = 1000
+            denied["member"] = AccessError("forbidden", {})
+            for now, count in ((1599, 1), (1600, 0)):
+                clock.monotonic.return_value = now
+                denied.expire()
+                self.assertEqual(len(denied), count)
 
 
 class Mistakes(unittest.TestCase):
