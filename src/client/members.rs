@@ -164,7 +164,7 @@ impl Members {
     ) -> Option<T> {
         let mut answers: Vec<T> = answers.into_iter().collect();
         answers.sort_by_key(|answer| std::cmp::Reverse(height(answer)));
-        let liars = Sizes::of(self.apis.len().max(1)).f;
+        let liars = Sizes::of(self.current().apis.len().max(1)).f;
         let place = liars.min(answers.len().checked_sub(1)?);
         Some(answers.swap_remove(place))
     }

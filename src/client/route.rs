@@ -437,6 +437,8 @@ impl<'a> Routing<'a> {
             Some(problem) => return ClientError::Refused { problem },
             None => {}
         }
+        let lacks_witnesses = self.result_quorum.probably_executed().is_some()
+            && self.stats.member_order().len() < self.result_quorum.faults_and_one();
         let last = match &self.last {
             Some(ClientError::TimedOut { last, .. }) => last,
             // Report a timeout, because members were reached and may still execute the
@@ -447,7 +449,7 @@ impl<'a> Routing<'a> {
                 reason
             }
             Some(error) => return error.clone(),
-            None if self.result_quorum.probably_executed().is_some() => &format!(
+            None if lacks_witnesses => &format!(
                 "a member reported a result without a proof, as it does if it has pruned the \
                  block. {} members must confirm such a result, so give the addresses of more \
                  members",

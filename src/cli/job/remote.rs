@@ -27,6 +27,7 @@ use crate::crypto::{Digest, SecretKey};
 const ASK_EVERY: Duration = Duration::from_secs(60);
 /// The time after which the operator is told that no report has arrived.
 const WARN_AFTER: Duration = Duration::from_secs(15);
+const UNCLAIMED: &str = "no member in --api has confirmed that --key is one of its named clients";
 
 type Claims = Rc<[(Api, Cell<bool>)]>;
 
@@ -47,13 +48,12 @@ pub(crate) struct Remote {
 
 impl Remote {
     pub(crate) fn new(apis: Vec<Api>, chain: Digest, secret: SecretKey) -> Self {
-        let unclaimed = "no member in --api has confirmed that --key is one of its named clients";
         Self {
             claims: RefCell::new(no_claims(&apis)),
             members: Members::new(apis, QUICK),
             chain,
             secret,
-            failure: RefCell::new(Some(unclaimed.into())),
+            failure: RefCell::new(Some(UNCLAIMED.into())),
         }
     }
 
@@ -77,6 +77,7 @@ impl Remote {
         let apis = self.members.current_apis();
         let claims = no_claims(&apis);
         self.claims.replace(Rc::clone(&claims));
+        self.failure.replace(Some(UNCLAIMED.into()));
         let reports = claims.iter().map(async |(api, is_ours)| {
             loop {
                 let is_foreign = self.send(job, api, is_ours).await.is_ok() && !is_ours.get();
