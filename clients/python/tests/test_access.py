@@ -19,7 +19,7 @@ from http.server import BaseHTTPRequestHandler
 from pathlib import Path
 from queue import SimpleQueue
 from typing import Any
-from unittest.mock import patch
+from unittest.mock import Mock, patch
 
 from consortium import (
     AccessError,
@@ -44,11 +44,11 @@ SECRET = "consortium_5ec2e7"
 
 
 class RememberedDenials(unittest.TestCase):
-    def test_a_members_denial_is_forgotten_after_ten_minutes(self):
+    def test_a_members_denial_is_forgotten_after_ten_minutes(self) -> None:
         denied = Denials()
         with patch("consortium.members.time") as clock:
             clock.monotonic.return_value = 1000
-            denied["member"] = AccessError("forbidden", {})
+            denied[Mock()] = AccessError("forbidden", {})
             for now, count in ((1599, 1), (1600, 0)):
                 clock.monotonic.return_value = now
                 denied.expire()
