@@ -22,12 +22,13 @@ class WriteAndRead {
             assert written.getSequence().toString().equals(written.getSequenceText()) : written;
         } while (written.getSequence().toBigInteger().bitLength() < 64);
 
-        assert api.value("from/java", true, null).getValue().equals("hello");
-        var found = api.transaction(written.getClient(), written.getSequence(), true);
+        assert api.value("from/java", true, null, null).getValue().equals("hello");
+        var found = api.transaction(written.getClient(), written.getSequence(), true, null);
         assert found.getHeight().equals(written.getHeight()) : found;
         var stored = api.block(written.getHeight(), null, null).getTransactions().get(0);
         assert ((Map<?, ?>) stored.getOperation()).containsKey("put") : stored;
-        assert api.callList("from/j", null, null, null, null, null, null).getEntries().size() == 1;
+        var listed = api.callList("from/j", null, null, null, null, null, null, null);
+        assert listed.getEntries().size() == 1;
         assert api.status().getStatus().getName().equals("alice");
         assert api.health().getName().equals("alice");
 
