@@ -93,6 +93,8 @@ def move(life: Life) -> None:
         company.host = host
         company.configure(listen_p2p=company.address, listen_api=f"{host}:{API_PORT}")
         life.follow(START_ELSEWHERE, company)
+        # A job exits if its only address does not respond when it starts.
+        company.await_ready()
     if (company.member_dir / "api.crt").exists():
         renew_certificate_of(life, company)
     life.follow(BACK_UP, company)
