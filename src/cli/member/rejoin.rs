@@ -97,7 +97,16 @@ async fn ask(common: &Common, args: &RejoinArgs) -> Result<(), Failure> {
     let operation = Operation::Rejoin(key);
     let result = match own {
         Some(own) if own.consensus != Some(key.key) => {
-            submit(&targets, std::slice::from_ref(&folder), &operation).await?
+            match submit(&targets, std::slice::from_ref(&folder), &operation).await {
+                Ok(result) => result,
+                // The request of an interrupted run may have executed since `list` was read.
+                Err(failure) => {
+                    let now = membership(&targets, false).await.ok();
+                    let has_key = |it: &MemberEntry| it.consensus == Some(key.key);
+                    let now = now.filter(|list| entry(list, me).is_some_and(has_key));
+                    OperationResult::in_effect(operation.name(), now.ok_or(failure)?.height)
+                }
+            }
         }
         Some(_) => OperationResult::in_effect(operation.name(), list.height),
         None => {
