@@ -43,6 +43,7 @@ mod reading;
 mod records;
 mod recovery;
 mod refusals;
+mod rejoin;
 mod restore;
 mod rights;
 mod rules;
