@@ -22,22 +22,22 @@ use crate::{Run, Target, input};
 
 // These modules are private to `consortium-offline`, so their source files are included
 // directly. This works because they depend only on public types.
-#[path = "../../src/node/books/anchor.rs"]
+#[path = "../../src/member/node/books/anchor.rs"]
 #[allow(dead_code, reason = "only the parser is fuzzed")]
 mod anchor;
-#[path = "../../src/offline/archive/extent.rs"]
+#[path = "../../src/member/offline/archive/extent.rs"]
 #[allow(dead_code, reason = "only the parser is fuzzed")]
 mod extent;
-#[path = "../../src/offline/archive/manifest.rs"]
+#[path = "../../src/member/offline/archive/manifest.rs"]
 #[allow(dead_code, reason = "only the parser is fuzzed")]
 mod manifest;
-#[path = "../../src/node/books/pack.rs"]
+#[path = "../../src/member/node/books/pack.rs"]
 #[allow(dead_code, reason = "only the parser is fuzzed")]
 mod pack;
-#[path = "../../src/offline/archive/proof.rs"]
+#[path = "../../src/member/offline/archive/proof.rs"]
 #[allow(dead_code, reason = "only the parser is fuzzed")]
 mod proof;
-#[path = "../../src/node/predecessor_state/file.rs"]
+#[path = "../../src/member/node/predecessor_state/file.rs"]
 mod state_file;
 
 /// The fuzz target that parses archived blocks and their certificates.

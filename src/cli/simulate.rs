@@ -1,7 +1,7 @@
 //! The `simulate` command, which runs the simulator and prints its report.
 //!
 //! A violation exits with status 4 and prints the command that replays it. See
-//! `src/sim/README.md`.
+//! `src/lab/sim/README.md`.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;

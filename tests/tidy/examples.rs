@@ -23,7 +23,7 @@ fn breaks(rule: impl Fn(&Source) -> Vec<String>, path: &str, text: &str) -> bool
 fn a_use_tree_is_read_whole() {
     let text =
         "use crate::{\n    blocks::{Header, codec::{self, read}},\n    crypto::*, fsm as f,\n};";
-    let found = paths("src/node/lib.rs", text);
+    let found = paths("src/member/node/lib.rs", text);
     let expected = [
         "blocks::Header",
         "blocks::codec",
@@ -37,7 +37,7 @@ fn a_use_tree_is_read_whole() {
 #[test]
 fn a_tree_that_starts_before_the_crate_is_read() {
     let text = "use {std::fmt, crate::{crypto::Digest, blocks}, super::driver};";
-    let found = paths("src/node/lib.rs", text);
+    let found = paths("src/member/node/lib.rs", text);
     assert_eq!(found, ["crypto::Digest", "blocks", "driver"]);
 }
 
@@ -46,7 +46,7 @@ fn a_path_in_an_expression_is_read() {
     let text =
         "fn f() -> crate::crypto::Digest { let x = crate::net::<u8>(); g(crate::api::A { x }) }";
     assert_eq!(
-        paths("src/node/lib.rs", text),
+        paths("src/member/node/lib.rs", text),
         ["crypto::Digest", "net", "api::A"]
     );
 }
@@ -54,7 +54,7 @@ fn a_path_in_an_expression_is_read() {
 #[test]
 fn each_line_of_a_tree_is_named() {
     let found = source(
-        "src/node/lib.rs",
+        "src/member/node/lib.rs",
         "use crate::{\n    crypto::Digest,\n    blocks,\n};",
     );
     let lines: Vec<_> = found
@@ -123,17 +123,23 @@ fn code_behind_a_string_is_still_read() {
 #[test]
 fn only_the_imports_of_a_cycle_are_reported() {
     let mut sources = vec![
-        source("src/node/start.rs", "use crate::{http, store};"),
-        source("src/node/http/reads.rs", "use super::super::store::Index;"),
-        source("src/node/store/mod.rs", "use crate::error::Error;"),
-        source("src/node/store/tests.rs", "use crate::start;"),
-        source("src/sim/store.rs", "use crate::start;"),
+        source("src/member/node/start.rs", "use crate::{http, store};"),
+        source(
+            "src/member/node/http/reads.rs",
+            "use super::super::store::Index;",
+        ),
+        source("src/member/node/store/mod.rs", "use crate::error::Error;"),
+        source("src/member/node/store/tests.rs", "use crate::start;"),
+        source("src/lab/sim/store.rs", "use crate::start;"),
     ];
     assert_eq!(import_cycle("node", &sources), [""; 0]);
-    sources.push(source("src/node/store/index.rs", "use crate::http::Page;"));
+    sources.push(source(
+        "src/member/node/store/index.rs",
+        "use crate::http::Page;",
+    ));
     let expected = [
-        "src/node/http/reads.rs:1: http imports store, which is on a cycle",
-        "src/node/store/index.rs:1: store imports http, which is on a cycle",
+        "src/member/node/http/reads.rs:1: http imports store, which is on a cycle",
+        "src/member/node/store/index.rs:1: store imports http, which is on a cycle",
     ];
     assert_eq!(import_cycle("node", &sources), expected);
 }
@@ -152,7 +158,7 @@ fn clocks_and_io_are_rejected_only_in_deterministic_crates() {
         "use rand::rngs::OsRng;",
     ] {
         assert!(breaks(purity, "src/fsm/lib.rs", text), "{text}");
-        assert!(!breaks(purity, "src/node/lib.rs", text), "{text}");
+        assert!(!breaks(purity, "src/member/node/lib.rs", text), "{text}");
     }
     let fine = "use std::time::Duration; use std::collections::BTreeMap; fn fs(net: u8) {}";
     assert!(!breaks(purity, "src/fsm/lib.rs", fine));
@@ -180,7 +186,7 @@ fn tests_of_deterministic_crates_may_read_files_but_no_clock() {
 fn the_small_rules_find_their_faults() {
     let mark = concat!("// TO", "DO: later");
     let long_line = format!("//! {}", "x".repeat(97));
-    let own = "src/node/lib.rs";
+    let own = "src/member/node/lib.rs";
     assert!(breaks(head, own, "fn f() {}"));
     assert!(breaks(leftovers, own, mark));
     assert!(breaks(leftovers, own, "fn f() { dbg!(1) }"));
@@ -195,7 +201,7 @@ fn the_small_rules_find_their_faults() {
     ));
     assert!(!breaks(
         unwraps,
-        "src/node/tests.rs",
+        "src/member/node/tests.rs",
         "fn f() { x.unwrap() }"
     ));
 }
@@ -209,18 +215,22 @@ fn sleeping_tests_are_found() {
     ));
     assert!(breaks(
         sleeps,
-        "src/node/tests.rs",
+        "src/member/node/tests.rs",
         "use tokio::time::{sleep};"
     ));
     assert!(breaks(
         sleeps,
-        "src/node/lib.rs",
+        "src/member/node/lib.rs",
         "#[cfg(test)] mod t { fn f() { sleep(d) } }"
     ));
-    assert!(!breaks(sleeps, "src/node/lib.rs", "fn f() { sleep(d) }"));
     assert!(!breaks(
         sleeps,
-        "src/sim/tests.rs",
+        "src/member/node/lib.rs",
+        "fn f() { sleep(d) }"
+    ));
+    assert!(!breaks(
+        sleeps,
+        "src/lab/sim/tests.rs",
         "fn f() { world.sleep(d) }"
     ));
 }
@@ -231,12 +241,12 @@ fn bincode_signing_and_the_simulated_scheme_keep_to_their_files() {
     let vote = "fn f() { key.sign(&SignBytes::new(Tag::Write, c)) }";
     let fake = "fn f() { simulated_verifier(w) }";
     let encode = "fn f() { bincode::encode(x) }";
-    assert!(breaks(bincode, "src/net/frame.rs", encode));
+    assert!(breaks(bincode, "src/member/net/frame.rs", encode));
     assert!(!breaks(bincode, CODEC, encode));
     assert!(breaks(signing, "src/fsm/normal/mod.rs", sign));
     assert!(breaks(
         signing,
-        "src/node/lib.rs",
+        "src/member/node/lib.rs",
         "fn f() { map(SecretKey::sign) }"
     ));
     assert!(!breaks(signing, "src/fsm/tests.rs", sign));
@@ -247,12 +257,12 @@ fn bincode_signing_and_the_simulated_scheme_keep_to_their_files() {
     assert!(breaks(signing, SIGNERS[0].0, ballot));
     assert!(breaks(
         vouching,
-        "src/net/link.rs",
+        "src/member/net/link.rs",
         "fn f() { vouch(vote) }"
     ));
     assert!(!breaks(vouching, VOTER, "fn f() { vouch(vote) }"));
-    assert!(breaks(simulated, "src/node/lib.rs", fake));
-    assert!(!breaks(simulated, "src/sim/world.rs", fake));
+    assert!(breaks(simulated, "src/member/node/lib.rs", fake));
+    assert!(!breaks(simulated, "src/lab/sim/world.rs", fake));
     assert!(!breaks(simulated, "src/fsm/tests.rs", fake));
 }
 

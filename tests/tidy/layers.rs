@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use crate::source::{Source, module_of};
 use crate::{SOURCES, at, check, fail, on_cycles};
 
-const RECORDS: &str = "src/application/records/";
+const RECORDS: &str = "src/apps/application/records/";
 
 /// The directories of `records`, from the lowest layer. Its `mod.rs` is above them all.
 const LAYERS: [&str; 5] = ["encoding", "state", "queries", "features", "dispatch"];
@@ -106,6 +106,6 @@ fn a_comparison_with_the_name_of_records_is_found_only_in_its_hosts() {
         "it.application_name() != \"records\"",
     ] {
         let count = |path| named_applications(&Source::new(path, text)).len();
-        assert_eq!(["src/node/a.rs", "src/cli/a.rs"].map(count), [1, 0]);
+        assert_eq!(["src/member/node/a.rs", "src/cli/a.rs"].map(count), [1, 0]);
     }
 }

@@ -3,6 +3,9 @@
 //! Comments, strings and characters produce no tokens. Code that a macro generates, and files that
 //! are included with `#[path]` or `include!`, are not seen.
 
+/// The directories in `src` that group several crates.
+pub(crate) const FAMILIES: [&str; 6] = ["apps", "base", "connectors", "lab", "member", "tools"];
+
 /// One file: as written, and as tokens without comments and strings.
 pub(crate) struct Source {
     pub(crate) path: String,
@@ -49,9 +52,9 @@ impl Source {
             .any(|(first, last)| (*first..=*last).contains(&line))
     }
 
-    /// Returns the directory in `src` that contains this file.
+    /// Returns the name of the directory of this file's crate, such as `node`.
     pub(crate) fn home(&self) -> Option<&str> {
-        Some(self.path.strip_prefix("src/")?.split_once('/')?.0)
+        Some(below_family(&self.path)?.split_once('/')?.0)
     }
 
     /// Lines on which these tokens follow each other.
@@ -288,7 +291,17 @@ fn tokens(code: &str) -> Vec<Token> {
 
 /// Returns a file's module in its crate. For example, `src/fsm/normal/tests.rs` is `normal::tests`.
 pub(crate) fn module_of(path: &str) -> Vec<String> {
-    let parts = path.trim_end_matches(".rs").split('/').skip(2);
+    let path = below_family(path).unwrap_or(path);
+    let parts = path.trim_end_matches(".rs").split('/').skip(1);
     let parts = parts.filter(|name| !["lib", "mod"].contains(name));
     parts.map(str::to_owned).collect()
+}
+
+/// Returns the part of a path in `src` that begins with the directory of its crate.
+fn below_family(path: &str) -> Option<&str> {
+    let path = path.strip_prefix("src/")?;
+    match path.split_once('/') {
+        Some((directory, rest)) if FAMILIES.contains(&directory) => Some(rest),
+        _ => Some(path),
+    }
 }

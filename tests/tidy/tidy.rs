@@ -96,15 +96,21 @@ const VIRTUAL_CLOCKS: &[&str] = &["src/client/tests.rs", "src/client/tail/tests.
 
 /// The other files that sign, and what they sign. None may name a ballot or the tag of a vote.
 const SIGNERS: &[(&str, &str)] = &[
-    ("src/crypto/keys.rs", "the schemes themselves"),
-    ("src/crypto/threshold/pairing.rs", "the scheme of shares"),
+    ("src/base/crypto/keys.rs", "the schemes themselves"),
+    (
+        "src/base/crypto/threshold/pairing.rs",
+        "the scheme of shares",
+    ),
     (
         "src/committee/view.rs",
         "proofs that a consensus key is held",
     ),
-    ("src/confidential/mac.rs", "HMAC, which ring calls signing"),
+    (
+        "src/apps/confidential/mac.rs",
+        "HMAC, which ring calls signing",
+    ),
     ("src/blocks/transaction.rs", "groups of a client"),
-    ("src/node/http/signed_reply.rs", "replies to clients"),
+    ("src/member/node/http/signed_reply.rs", "replies to clients"),
     ("src/api/jobs.rs", "a job's reports to its own member"),
     ("src/api/statements/jws.rs", "statements about API access"),
     ("src/api/server/access/keys.rs", "greetings to clients"),
@@ -115,9 +121,12 @@ const SIGNERS: &[(&str, &str)] = &[
     ),
     ("src/client/discovery/mod.rs", "short-lived tokens"),
     ("src/client/discovery/session.rs", "the tokens of sessions"),
-    ("src/node/directory/book.rs", "a member's own statements"),
     (
-        "src/sim/actors/clients.rs",
+        "src/member/node/directory/book.rs",
+        "a member's own statements",
+    ),
+    (
+        "src/lab/sim/actors/clients.rs",
         "groups of clients that do wrong",
     ),
     (
@@ -142,7 +151,10 @@ const SIGNERS: &[(&str, &str)] = &[
         "items that the host submitted to that engine",
     ),
     ("examples/campaign/pieces.rs", "groups, to time it"),
-    ("src/net/tls.rs", "certificates of transport connections"),
+    (
+        "src/member/net/tls.rs",
+        "certificates of transport connections",
+    ),
     (
         "src/membership/envelope.rs",
         "messages of overlays, by the identity key",
@@ -168,9 +180,9 @@ const VOUCHERS: &[&str] = &[
     "src/consortium/replica/views.rs",
     "src/fsm/normal.rs",
     "src/fsm/repair.rs",
-    "src/host/recovery/replay.rs",
-    "src/node/intake/verifier.rs",
-    "src/node/single_member.rs",
+    "src/member/host/recovery/replay.rs",
+    "src/member/node/intake/verifier.rs",
+    "src/member/node/single_member.rs",
 ];
 
 /// Tags of votes, which only the voter signs.
@@ -409,7 +421,7 @@ fn signing(s: &Source) -> Vec<String> {
 }
 
 fn simulated(s: &Source) -> Vec<String> {
-    if matches!(s.home(), Some("crypto" | "sim" | "lab")) {
+    if matches!(s.home(), Some("crypto" | "sim" | "experiments")) {
         return Vec::new();
     }
     let uses = ["simulated_key", "simulated_verifier"].map(|f| s.sequences_outside_tests(&[f]));

@@ -1,7 +1,7 @@
 //! `lab scale`, which predicts the performance of ledgers of several sizes.
 //!
 //! `sim::scale` runs real replicas and charges simulated time for each signature, frame and sync.
-//! The assumed costs are printed with the results. See `src/sim/README.md`.
+//! The assumed costs are printed with the results. See `src/lab/sim/README.md`.
 
 use std::ops::RangeInclusive;
 

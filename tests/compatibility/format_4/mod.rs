@@ -8,9 +8,9 @@
 //! Unit tests pin four further parts of the format:
 //! - The reserve in the allowance of views, the audit trail beyond 2,048 entries, and a full list
 //!   of former names, in `src/membership/register/tests/format_4.rs`.
-//! - The block from which a client's limit applies, in `src/host/tests/write_limits.rs`.
+//! - The block from which a client's limit applies, in `src/member/host/tests/write_limits.rs`.
 //! - The room for ids and the encoding of their chunks, in `src/consortium/ledger/tests/ids.rs`.
-//! - The syntax and the steps of revision 2 of the rules, in `src/rules/tests/second.rs`.
+//! - The syntax and the steps of revision 2 of the rules, in `src/apps/rules/tests/second.rs`.
 
 mod language;
 mod ledgers;

@@ -31,7 +31,7 @@ fn wrong_flags_are_refused_with_what_is_right() {
 
 #[test]
 fn every_price_is_documented_and_has_its_flag() {
-    let page = include_str!("../../../sim/README.md");
+    let page = include_str!("../../../lab/sim/README.md");
     let costs = |flags: &str| serde_json::to_value(parsed(flags).unwrap().costs()).unwrap();
     for (name, price) in costs("").as_object().unwrap() {
         let flag = format!("--{}", name.replace('_', "-"));
