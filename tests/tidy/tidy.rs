@@ -92,7 +92,7 @@ const VOTER: &str = "src/committee/voter.rs";
 const UNTIL: &str = "tests/testing/lib.rs";
 
 /// Tests that may sleep, because they pause tokio's clock.
-const VIRTUAL_CLOCKS: &[&str] = &["src/client/tests.rs", "src/client/tail/tests.rs"];
+const VIRTUAL_CLOCKS: &[&str] = &["src/client/tests/mod.rs", "src/client/tail/tests.rs"];
 
 /// The other files that sign, and what they sign. None may name a ballot or the tag of a vote.
 const SIGNERS: &[(&str, &str)] = &[

@@ -26,7 +26,7 @@ fn find_vague_types(value: &Value, place: &str, found: &mut Vec<String>) {
 
 #[test]
 fn every_integer_has_a_width_and_every_array_has_items() {
-    let document = serde_json::from_str(include_str!("../../src/api/openapi.json"));
+    let document = serde_json::from_str(include_str!("../../../src/api/openapi.json"));
     let mut found = Vec::new();
     find_vague_types(&document.expect("JSON"), "", &mut found);
     assert_eq!(found, [""; 0]);

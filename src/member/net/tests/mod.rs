@@ -937,7 +937,7 @@ fn members_reject_tls_1_2_although_the_api_accepts_it() {
 
 #[test]
 fn one_tls_library_with_one_provider_is_in_the_tree() {
-    let names: Vec<&str> = include_str!("../../../Cargo.lock")
+    let names: Vec<&str> = include_str!("../../../../Cargo.lock")
         .lines()
         .filter_map(|line| line.strip_prefix("name = \"")?.strip_suffix('"'))
         .collect();

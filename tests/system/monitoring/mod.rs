@@ -285,7 +285,7 @@ fn a_waiting_decision_is_supported_only_once_more_than_f_members_approve() {
 #[test]
 fn every_alert_rule_passes_its_tests_and_has_a_runbook_entry() {
     let (rules, tests) = (read_shipped("alerts.yml"), read_shipped("alerts.test.yml"));
-    let runbook = include_str!("../../docs/operate/alerts.md");
+    let runbook = include_str!("../../../docs/operate/alerts.md");
     let headings = runbook.lines().filter_map(|line| line.strip_prefix("## "));
     let names = rules
         .lines()
