@@ -15,7 +15,7 @@ use crate::revision::Revision;
 use crate::steps::{CONVERSION, LOOKUP, MAP_ENTRY, REPEATED_LOOKUP, Steps};
 use crate::tree::{Binary, Input, Logic, Macro, Node, Unary};
 use crate::value::{Heap, Span, Value};
-use crate::{additions, functions, inputs};
+use crate::{extensions, functions, inputs};
 
 /// The length of the longest key that the ledger can store.
 const KEY_BYTES_MAX: usize = 1024;
@@ -247,7 +247,7 @@ impl<'a> Evaluator<'a> {
         };
         let start = index(&operands[1])?;
         let end = operands.get(2).map(index).transpose()?;
-        additions::substring(text, start, end, self.heap, self.steps)
+        extensions::substring(text, start, end, self.heap, self.steps)
     }
 
     fn each(&mut self, kind: Macro, collection: &'a Node, body: &'a Node) -> Evaluated {

@@ -3,8 +3,8 @@
 use std::cmp::Ordering;
 use std::iter;
 
-use crate::additions;
 use crate::evaluate::Evaluated;
+use crate::extensions;
 use crate::json::integer_of;
 use crate::rejection::Failure;
 use crate::revision::Revision;
@@ -17,7 +17,7 @@ const PLACES_MAX: i64 = 18;
 
 pub(crate) fn unary(function: Unary, a: Value, heap: &mut Heap, steps: &mut Steps) -> Evaluated {
     if heap.revision >= Revision::Second
-        && let Some(result) = additions::unary(function, a, heap, steps)?
+        && let Some(result) = extensions::unary(function, a, heap, steps)?
     {
         return Ok(result);
     }
@@ -55,7 +55,7 @@ pub(crate) fn binary(
     steps: &mut Steps,
 ) -> Evaluated {
     if heap.revision >= Revision::Second
-        && let Some(result) = additions::binary(function, a, b, heap, steps)?
+        && let Some(result) = extensions::binary(function, a, b, heap, steps)?
     {
         return Ok(result);
     }
@@ -138,7 +138,7 @@ fn order(a: Value, b: Value, heap: &Heap, steps: &mut Steps) -> Result<Option<Or
             steps.spend_bytes(a.len().min(b.len()))?;
             Some(heap.bytes(a).cmp(heap.bytes(b)))
         }
-        _ if heap.revision >= Revision::Second => additions::order(a, b, heap, steps)?,
+        _ if heap.revision >= Revision::Second => extensions::order(a, b, heap, steps)?,
         _ => None,
     })
 }

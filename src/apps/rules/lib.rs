@@ -14,12 +14,12 @@
 //! - No rule and no value can cause a panic.
 //! - The time and memory of a check are proportional to its steps, and its recursion is bounded.
 
-mod additions;
 #[cfg(feature = "files")]
 mod cases;
 mod context;
 mod evaluate;
 mod example;
+mod extensions;
 #[cfg(feature = "files")]
 mod file;
 mod functions;

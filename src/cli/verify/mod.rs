@@ -7,10 +7,10 @@
 pub(super) mod attachment;
 mod disclosure;
 mod document;
-mod format_3;
 mod proof;
 mod statement;
 pub(super) mod stored;
+mod terms;
 
 use std::path::Path;
 use std::time::Instant;

@@ -4,7 +4,7 @@
 //! transaction has the signer's key but not its name, and a header that may be later than the
 //! transaction's block. The proof of a query has the names and times that the application stored.
 
-use super::format_3;
+use super::terms;
 use crate::application::records::{Answer, Entry, Query, digest_in};
 use crate::blocks::proof::Proved;
 use crate::blocks::{Genesis, Header, Step, time};
@@ -89,7 +89,7 @@ pub(super) fn value(key: &[u8], value: Option<&[u8]>, header: &Header) -> String
 
 /// States the answer to a query. Also returns its items, which follow the report.
 pub(super) fn page(query: &Query, answer: &Answer, header: &Header) -> (String, String) {
-    let (fact, items) = format_3::page(query, answer, header.timestamp_us)
+    let (fact, items) = terms::page(query, answer, header.timestamp_us)
         .unwrap_or_else(|| (listing(query, answer, header), show::page(query, answer)));
     (format!("{}, {fact}", moment(header)), items)
 }

@@ -42,7 +42,7 @@ impl Register {
             }
             None => self.roster.as_ref()?.ballots.get(id)?.opened,
         };
-        let opened_us = self.additions()?.opened_us.get(&opened)?;
+        let opened_us = self.times_and_limits()?.opened_us.get(&opened)?;
         Some(opened_us.saturating_add(BALLOT_LIFETIME_US))
     }
 
@@ -60,7 +60,7 @@ impl Register {
     #[doc(hidden)]
     pub fn before_block(&self, height: Height, previous_us: u64, time_us: u64) -> Option<Self> {
         let is_due = |opened_us: &u64| opened_us.saturating_add(BALLOT_LIFETIME_US) <= time_us;
-        let times = &self.additions()?.opened_us;
+        let times = &self.times_and_limits()?.opened_us;
         if height != self.since && !times.values().next().is_some_and(is_due) {
             return None;
         }
@@ -87,7 +87,7 @@ impl Register {
     /// those that have ended. Call it after the operations of a block.
     #[doc(hidden)]
     pub fn note_times(&mut self, time_us: u64) {
-        let Some(noted) = self.additions().map(|it| &it.opened_us) else {
+        let Some(noted) = self.times_and_limits().map(|it| &it.opened_us) else {
             return;
         };
         let heights = (self.ballots.values().map(|it| it.opened))
@@ -96,7 +96,7 @@ impl Register {
         let time = |height| (height, noted.get(&height).copied().unwrap_or(time_us));
         let times: BTreeMap<Height, u64> = heights.map(time).collect();
         if times != *noted {
-            self.additions_mut().opened_us = times;
+            self.times_and_limits_mut().opened_us = times;
         }
     }
 }

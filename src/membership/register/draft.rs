@@ -139,7 +139,9 @@ impl<'a> Draft<'a> {
         let (Some(roster), Some(before)) = rosters else {
             return false;
         };
-        if roster.additions.limits.is_empty() || !is_own(operation) && Arc::ptr_eq(roster, before) {
+        if roster.times_and_limits.limits.is_empty()
+            || !is_own(operation) && Arc::ptr_eq(roster, before)
+        {
             return false;
         }
         let Some(holder) = roster.names.present.get(key) else {

@@ -99,7 +99,7 @@ impl Register {
 
     /// Returns the address with which the ballot `id` would invite a key, if it fixes one.
     pub fn invited_address(&self, id: &Digest) -> Option<&str> {
-        Some(self.additions()?.addresses.get(id)?)
+        Some(self.times_and_limits()?.addresses.get(id)?)
     }
 
     pub(super) fn invited_terms(&self, id: &Digest) -> Option<Terms> {
@@ -141,7 +141,10 @@ impl Register {
             if let Some(roster) = self.roster.as_mut().map(Arc::make_mut) {
                 roster.invitations.insert(id, terms.name);
                 if !terms.address.is_empty() {
-                    roster.additions_mut().addresses.insert(id, terms.address);
+                    roster
+                        .times_and_limits_mut()
+                        .addresses
+                        .insert(id, terms.address);
                 }
             }
         }
@@ -155,7 +158,10 @@ impl Register {
         if let Some(roster) = roster.filter(|it| !it.invitations.keys().all(is_open)) {
             let roster = Arc::make_mut(roster);
             roster.invitations.retain(|id, _| is_open(id));
-            roster.additions.addresses.retain(|id, _| is_open(id));
+            roster
+                .times_and_limits
+                .addresses
+                .retain(|id, _| is_open(id));
         }
     }
 }

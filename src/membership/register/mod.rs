@@ -14,7 +14,6 @@
 
 mod absence;
 mod act;
-mod additions;
 mod apply_operation;
 mod audit;
 mod ballot;
@@ -36,6 +35,7 @@ mod rows;
 mod slate;
 mod text;
 mod threshold_key;
+mod times_and_limits;
 #[doc(hidden)]
 pub mod upgrade;
 mod view_allowance;
@@ -57,7 +57,6 @@ use consortium_crypto::{Digest, PublicKey, Verifier};
 
 pub use self::absence::{ACCUSERS_MAX, ACCUSERS_MIN, Absence};
 pub use self::act::{Act, ClientRefusal, Consent, MOVED_BYTES_MAX};
-use self::additions::Additions;
 pub use self::audit::{AUDIT_MAX, Audit, Deed, Entry, Say};
 pub use self::ballot::{
     BALLOT_BLOCKS_MAX, BALLOTS_MAX, BALLOTS_PER_MEMBER_MAX, Ballot, Majority, REQUESTS_MAX,
@@ -71,6 +70,7 @@ pub use self::member::{Certified, Member, Status};
 pub use self::names::{
     CLIENTS_PER_MEMBER_MAX, FORMER_NAMES_MAX, NAMED_CLIENTS_MAX, NameChange, Named, is_signer_name,
 };
+use self::times_and_limits::TimesAndLimits;
 use consortium_util::Reader;
 
 use self::names::{Founders, Names};
@@ -271,7 +271,7 @@ impl Register {
                 ballots,
                 quotas,
                 invitations: BTreeMap::new(),
-                additions: Additions::default(),
+                times_and_limits: TimesAndLimits::default(),
             })
         });
         register.base = register.footing();
@@ -489,7 +489,9 @@ impl Register {
     /// Returns whether the register has changed since genesis.
     pub fn is_touched(&self) -> bool {
         let has_named = |roster: &Arc<Roster>| {
-            roster.names.is_touched() || !roster.quotas.is_empty() || roster.additions.is_used
+            roster.names.is_touched()
+                || !roster.quotas.is_empty()
+                || roster.times_and_limits.is_used
         };
         self.audit.count() > 0
             || self.since > Height(0)

@@ -8,10 +8,10 @@ use consortium_committee::{Height, MemberId};
 use consortium_crypto::Digest;
 use serde::{Deserialize, Serialize};
 
-use super::additions::Additions;
 use super::names::Names;
 use super::quotas::Quotas;
 use super::rows::Fields;
+use super::times_and_limits::TimesAndLimits;
 use super::{BALLOT_BLOCKS_MAX, Register};
 
 /// The names and application ballots of a version 2 ledger.
@@ -23,13 +23,13 @@ pub(super) struct Roster {
     /// The name in each open ballot on a named invitation. It is not hashed, because the id of the
     /// ballot covers it.
     pub(super) invitations: BTreeMap<Digest, String>,
-    pub(super) additions: Additions,
+    pub(super) times_and_limits: TimesAndLimits,
 }
 
 impl Roster {
-    pub(super) fn additions_mut(&mut self) -> &mut Additions {
-        self.additions.is_used = true;
-        &mut self.additions
+    pub(super) fn times_and_limits_mut(&mut self) -> &mut TimesAndLimits {
+        self.times_and_limits.is_used = true;
+        &mut self.times_and_limits
     }
 
     pub(super) fn hash_into(&self, out: &mut Fields<'_>) {
@@ -50,8 +50,8 @@ impl Roster {
         if !self.quotas.is_empty() {
             self.quotas.hash_into(out);
         }
-        if self.additions.is_used {
-            self.additions.hash_into(out);
+        if self.times_and_limits.is_used {
+            self.times_and_limits.hash_into(out);
         }
     }
 }

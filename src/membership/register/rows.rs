@@ -149,7 +149,7 @@ impl Register {
         let later = [
             codec::encode(&roster.quotas),
             codec::encode(&roster.invitations),
-            codec::encode(&roster.additions),
+            codec::encode(&roster.times_and_limits),
             codec::encode(&self.audit.origins),
         ];
         parts.extend(later.into_iter().take(later_parts(roster, &self.audit)));
@@ -323,7 +323,7 @@ fn split_roster<'a>(
         ballots: codec::decode(ballots, ENCODED_BYTES_MAX)?,
         quotas: decode_or_default(later.first())?,
         invitations: decode_or_default(later.get(1))?,
-        additions: decode_or_default(later.get(2))?,
+        times_and_limits: decode_or_default(later.get(2))?,
     };
     audit.origins = decode_or_default(later.get(3))?;
     if later.len() != later_parts(&roster, audit) || !audit.is_consistent() {
@@ -338,7 +338,7 @@ fn later_parts(roster: &Roster, audit: &Audit) -> usize {
     let are_empty = [
         roster.quotas.is_empty(),
         roster.invitations.is_empty(),
-        !roster.additions.is_used,
+        !roster.times_and_limits.is_used,
         audit.origins.is_empty(),
     ];
     let last = are_empty.iter().rposition(|is_empty| !is_empty);

@@ -34,7 +34,9 @@ impl Register {
         let Some((number, burst)) = self.view_charge(signer, operation) else {
             return self.execute_within(members_max, place, signer, operation);
         };
-        let refilled_us = self.additions().and_then(|it| it.refilled_us.get(&number));
+        let refilled_us = self
+            .times_and_limits()
+            .and_then(|it| it.refilled_us.get(&number));
         let refilled_us = refilled_us.map_or(time_us, |it| time_us.max(*it));
         let earliest_us = refilled_us.saturating_sub((burst - 1) * VIEW_US);
         if time_us < earliest_us {
@@ -42,7 +44,7 @@ impl Register {
         }
         let outcome = self.execute_within(members_max, place, signer, operation);
         if outcome.code == 0 {
-            let all = &mut self.additions_mut().refilled_us;
+            let all = &mut self.times_and_limits_mut().refilled_us;
             all.retain(|_, refilled_us| *refilled_us > time_us);
             all.insert(number, refilled_us.saturating_add(VIEW_US));
         }
@@ -52,7 +54,7 @@ impl Register {
     /// Returns the member that pays for the view which `operation` would start, and how much of its
     /// allowance it may use for that.
     fn view_charge(&self, signer: &PublicKey, operation: &[u8]) -> Option<(u32, u64)> {
-        self.additions()?;
+        self.times_and_limits()?;
         let member = self.members.get(&MemberId::of(signer));
         let member = member.filter(|it| it.status.has_vote())?;
         let operation = Operation::from_bytes(operation).ok()?;

@@ -39,7 +39,7 @@ pub(super) fn read(reader: &mut Reader<'_>) -> Result<Option<WriteLimit>, Malfor
 impl Roster {
     pub(super) fn limit_of(&self, holder: &Holder) -> Option<&WriteLimit> {
         let name = (holder.number, holder.client.clone()?);
-        self.additions.limits.get(&name)
+        self.times_and_limits.limits.get(&name)
     }
 
     /// Sets or lifts the limit of a client of the member with the serial number `member`.
@@ -50,23 +50,23 @@ impl Roster {
         limit: Option<WriteLimit>,
     ) -> Result<(), Refusal> {
         let name = (member, client);
-        if self.additions.limits.get(&name) == limit.as_ref() {
+        if self.times_and_limits.limits.get(&name) == limit.as_ref() {
             return Err(Refusal::NoChange);
         }
-        let mut limits = self.additions.limits.clone();
+        let mut limits = self.times_and_limits.limits.clone();
         limits.remove(&name);
         if let Some(limit) = limit {
             let members = BTreeSet::from_iter(self.names.present.values().map(|it| it.number));
             limits.retain(|(number, _), _| members.contains(number));
             let share = (LIMITS_MAX / members.len().max(1)).clamp(1, CLIENTS_PER_MEMBER_MAX);
             let own = limits.keys().filter(|(number, _)| *number == member);
-            let is_new = !self.additions.limits.contains_key(&name);
+            let is_new = !self.times_and_limits.limits.contains_key(&name);
             if is_new && (own.count() >= share || limits.len() >= LIMITS_MAX) {
                 return Err(Refusal::Full);
             }
             limits.insert(name, limit);
         }
-        self.additions_mut().limits = limits;
+        self.times_and_limits_mut().limits = limits;
         Ok(())
     }
 }
@@ -81,12 +81,15 @@ impl Register {
     /// Returns the limits of the current members' client names.
     #[doc(hidden)]
     pub fn write_limits(&self) -> WriteLimits {
-        let Some(additions) = self.additions().filter(|it| !it.limits.is_empty()) else {
+        let Some(times_and_limits) = self.times_and_limits().filter(|it| !it.limits.is_empty())
+        else {
             return WriteLimits::new();
         };
         let members = self.roster.iter().flat_map(|it| it.names.present.values());
         let members = members.filter(|it| it.client.is_none()).map(|member| {
-            let later = additions.limits.range((member.number, String::new())..);
+            let later = times_and_limits
+                .limits
+                .range((member.number, String::new())..);
             let own = later.take_while(|((number, _), _)| *number == member.number);
             let own = own.map(|((_, client), limit)| (client.clone(), limit.clone()));
             (member.member.clone(), own.collect())

@@ -263,7 +263,7 @@ fn the_largest_roster_fits_its_rows_and_forgets_the_oldest_names_first() {
     let prefixes = Vec::from_iter((0..8).map(|n| format!("{n:032}")));
     let limit = consortium_blocks::WriteLimit::try_from(prefixes).expect("the longest limit");
     let names = (0..write_limits::LIMITS_MAX as u32).map(|n| (n, "c".repeat(64)));
-    roster.additions_mut().limits = names.map(|name| (name, limit.clone())).collect();
+    roster.times_and_limits_mut().limits = names.map(|name| (name, limit.clone())).collect();
     land.register.clients = Some(
         (0..consortium_blocks::LISTED_CLIENTS_MAX)
             .map(key)

@@ -16,7 +16,7 @@ use serde_json::{Map, Value, json};
 use super::agreement::{Agreement, Proposal};
 use super::closing::{Closing, Erasure};
 use super::code::code_name;
-use super::json_format_3::{ConfidentialForm, GrantForm, ReaderForm, RuleSetForm};
+use super::json_terms::{ConfidentialForm, GrantForm, ReaderForm, RuleSetForm};
 use super::json_transaction::TransactForm;
 use super::operation::{Operation, SpaceChange};
 use super::query::{Answer, Entry, Next, Query};

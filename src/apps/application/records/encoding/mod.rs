@@ -8,7 +8,7 @@ pub(super) mod erasable;
 pub(super) mod forgettable;
 pub(super) mod form;
 pub(super) mod json;
-mod json_format_3;
+mod json_terms;
 mod json_transaction;
 mod key_access;
 pub(super) mod operation;

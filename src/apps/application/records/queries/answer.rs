@@ -7,7 +7,7 @@
 
 use bytes::Bytes;
 
-use super::answer_format_3 as format_3;
+use super::answer_terms as terms;
 use super::scan::{each_row, head, read_head};
 use crate::read::cursor_over;
 use crate::records::encoding::closing::{Closing, Erasure};
@@ -73,7 +73,7 @@ pub(crate) fn answer(walk: &Walk, query: &Query) -> Result<Answer, Missing> {
         }
         Query::Rules(prefix, at) => {
             let is_early = |stamp: &Stamp| past.includes(*at, stamp.height, stamp.time_us);
-            format_3::rules(walk, prefix, is_early, &mut page)?;
+            terms::rules(walk, prefix, is_early, &mut page)?;
             None
         }
         Query::Confidential {
@@ -83,33 +83,33 @@ pub(crate) fn answer(walk: &Walk, query: &Query) -> Result<Answer, Missing> {
             limit,
         } => {
             page.succeeded_us = succeeded_us(walk)?;
-            page.confidential = format_3::confidential(walk, key)?;
+            page.confidential = terms::confidential(walk, key)?;
             match (&page.confidential, reader) {
                 (Some(space), Some(reader)) => {
-                    format_3::grants(walk, &space.id, reader, *from, *limit, &mut page.grants)?
+                    terms::grants(walk, &space.id, reader, *from, *limit, &mut page.grants)?
                 }
                 (None, _) | (_, None) => None,
             }
         }
         Query::ReadingKeys(keys) => {
-            page.reading_keys = format_3::reading_keys(walk, keys)?;
+            page.reading_keys = terms::reading_keys(walk, keys)?;
             None
         }
         Query::Signatures(subjects) => {
-            page.signatures = format_3::signatures(walk, subjects)?;
+            page.signatures = terms::signatures(walk, subjects)?;
             None
         }
         Query::Agreement(id) => {
-            page.agreements.extend(format_3::agreement(walk, id)?);
+            page.agreements.extend(terms::agreement(walk, id)?);
             None
         }
         Query::Agreements {
             member,
             from,
             limit,
-        } => format_3::agreements(walk, member, from, *limit, &mut page.agreements)?,
+        } => terms::agreements(walk, member, from, *limit, &mut page.agreements)?,
         Query::Provenance { key, version } => {
-            format_3::provenance(walk, key, *version, &mut page)?;
+            terms::provenance(walk, key, *version, &mut page)?;
             None
         }
     };

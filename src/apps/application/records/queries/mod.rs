@@ -1,7 +1,7 @@
 //! Reads from an immutable state, and their proofs.
 
 mod answer;
-mod answer_format_3;
+mod answer_terms;
 pub mod catalog;
 pub mod closed;
 pub mod envelopes;

@@ -5,7 +5,7 @@ mod closings;
 mod confidential;
 mod costs;
 mod forms;
-mod forms_format_3;
+mod forms_of_terms;
 mod lookahead;
 mod past;
 mod quotas;

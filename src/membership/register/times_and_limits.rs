@@ -1,4 +1,5 @@
-//! The state that format 4 added to the register.
+//! The times and limits that the register keeps from format 4: when ballots were opened, each
+//! member's allowance of views, and what limited clients may write.
 //!
 //! It is stored and hashed only if it is not empty, and the block that switches to format 4 leaves
 //! it empty. A program of format 3 can therefore complete that block and agree on its state.
@@ -16,7 +17,7 @@ use super::rows::Fields;
 
 /// Members are identified by their serial numbers, and times are block times.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Additions {
+pub(super) struct TimesAndLimits {
     /// Whether anything was ever added. It keeps a register that has changed distinct from that of
     /// the genesis, after the only request has expired or the only limit has been lifted.
     pub(super) is_used: bool,
@@ -31,7 +32,7 @@ pub(super) struct Additions {
     pub(super) addresses: BTreeMap<Digest, String>,
 }
 
-impl Additions {
+impl TimesAndLimits {
     pub(super) fn hash_into(&self, out: &mut Fields<'_>) {
         out.number(self.opened_us.len() as u64);
         for (height, time_us) in &self.opened_us {
@@ -50,15 +51,15 @@ impl Additions {
 }
 
 impl Register {
-    /// Returns the additions, or `None` below format 4.
-    pub(super) fn additions(&self) -> Option<&Additions> {
+    /// Returns the times and limits, or `None` below format 4.
+    pub(super) fn times_and_limits(&self) -> Option<&TimesAndLimits> {
         let roster = self.roster.as_ref();
         let roster = roster.filter(|_| self.rules_in_effect.has_format_4());
-        roster.map(|it| &it.additions)
+        roster.map(|it| &it.times_and_limits)
     }
 
-    pub(super) fn additions_mut(&mut self) -> &mut Additions {
+    pub(super) fn times_and_limits_mut(&mut self) -> &mut TimesAndLimits {
         let roster = self.roster.as_mut();
-        Arc::make_mut(roster.expect("a ledger of format 4 must have names")).additions_mut()
+        Arc::make_mut(roster.expect("a ledger of format 4 must have names")).times_and_limits_mut()
     }
 }
