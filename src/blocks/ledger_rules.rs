@@ -51,17 +51,6 @@ impl LedgerRules {
             None
         }
     }
-
-    /// Returns whether shared resources are divided between the members, and the work of an
-    /// operation is bounded. Both apply from format 3.
-    pub const fn has_quotas(self) -> bool {
-        self.format >= 3
-    }
-
-    /// Returns whether the additions of format 4 apply, which they also do in later formats.
-    pub const fn has_format_4(self) -> bool {
-        self.format >= 4
-    }
 }
 
 /// The default is format 2, because that is what programs expect if they never set any rules.

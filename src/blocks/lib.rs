@@ -15,7 +15,9 @@ mod chance;
 mod checkpoint;
 mod checkpoint_rules;
 pub mod codec;
+mod compat;
 pub mod evidence;
+mod feature;
 #[doc(hidden)]
 pub mod genesis;
 mod header;
@@ -52,6 +54,7 @@ pub use chance::Chance;
 pub use chance::WithChance;
 pub use checkpoint::CheckpointError;
 pub use checkpoint_rules::{CheckpointRules, SEGMENT_BYTES_MAX};
+pub use feature::Feature;
 pub use genesis::{
     ADDRESS_BYTES_MAX, Bounds, Clients, Founder, GENESIS_VERSION, Genesis, GenesisError,
     LISTED_CLIENTS_MAX, NAME_BYTES_MAX, Parameters, is_address, is_name, is_signer_name,

@@ -6,6 +6,7 @@
 use std::path::Path;
 
 use bytes::Bytes;
+use consortium_blocks::Feature;
 use consortium_confidential::PRIVATE;
 use consortium_rules::{Reason, Revision, RuleSet};
 
@@ -36,7 +37,7 @@ impl Switch {
         let answers = members.ask_most(|api, limit| async move { api.upgrade(limit).await });
         let answers = answers.await.into_iter().flatten();
         let status = answers.max_by_key(|it| it.rules.format())?;
-        Some(if status.rules.has_format_4() {
+        Some(if status.rules.has(Feature::ExtendedRules) {
             Self::At(status.since.0)
         } else {
             Self::NotYet
@@ -53,7 +54,7 @@ impl Switch {
 
 fn is_founded_with_it(targets: &Targets) -> bool {
     let genesis = targets.genesis.as_ref();
-    genesis.is_some_and(|it| it.rules().has_format_4())
+    genesis.is_some_and(|it| it.rules().has(Feature::ExtendedRules))
 }
 
 /// Returns `rules`, which were read from `path`, in the revision that the ledger would give them.

@@ -96,7 +96,7 @@ pub(super) fn page(query: &Query, answer: &Answer, header: &Header) -> (String, 
 
 #[expect(
     clippy::wildcard_enum_match_arm,
-    reason = "`format_3` describes the other queries"
+    reason = "`terms` describes the other queries"
 )]
 fn listing(query: &Query, answer: &Answer, header: &Header) -> String {
     // A page says nothing about the items before its start, which the question names.

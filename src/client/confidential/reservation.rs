@@ -16,10 +16,9 @@ use std::sync::LazyLock;
 use bytes::Bytes;
 use consortium_api::Wait;
 use consortium_application::records::{
-    Code, Condition, Operation, Transaction, is_new_in_format_3, plain_private_key,
-    private_key_with_value,
+    Code, Condition, Operation, Transaction, plain_private_key, private_key_with_value,
 };
-use consortium_blocks::{LedgerRules, SignedGroup};
+use consortium_blocks::{Feature, LedgerRules, SignedGroup};
 use memchr::memmem::Finder;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
@@ -41,8 +40,8 @@ impl Client {
     #[doc(hidden)]
     pub fn may_be_unreserved(&self, operation: &[u8]) -> bool {
         let format = self.shared.rules.genesis().map(|genesis| genesis.version);
-        format.is_some_and(|it| !LedgerRules::new(it, 0).has_quotas())
-            && !is_new_in_format_3(operation)
+        format.is_some_and(|it| !LedgerRules::new(it, 0).has(Feature::ConfidentialSpaces))
+            && !Operation::has_later_tag(operation)
     }
 
     /// Returns a client that treats `_private/` as an ordinary prefix, if a probe shows that it is

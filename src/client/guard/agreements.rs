@@ -1,6 +1,7 @@
 //! Warns if an agreement can execute on other terms than its parties see, which format 3 allows.
 
 use consortium_application::records::{Condition, Operation, Query};
+use consortium_blocks::Feature;
 
 use super::checks::Checker;
 use super::quoted;
@@ -18,7 +19,7 @@ impl Checker<'_> {
         let is_confidential = keys.any(|key| is_private(key));
         let mut conditions = all.conditions.iter();
         let has_version = conditions.any(|(_, it)| matches!(it, Condition::Version(1..)));
-        if !(is_confidential || has_version) || self.has_format_4().await? {
+        if !(is_confidential || has_version) || self.has(Feature::SpaceSerials).await? {
             return Ok(());
         }
         if is_confidential {

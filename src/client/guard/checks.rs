@@ -10,6 +10,7 @@ use consortium_api::Problem;
 use consortium_application::kv;
 use consortium_application::records::wanted::plain_keys;
 use consortium_application::records::{Condition, Operation, digest_in};
+use consortium_blocks::Feature;
 use consortium_confidential::{Header, Names, PRIVATE};
 use tokio::time::Instant;
 
@@ -160,7 +161,7 @@ impl Checker<'_> {
             )
             .await;
         }
-        let has_size_classes = !forgettable.is_empty() && self.has_format_4().await?;
+        let has_size_classes = !forgettable.is_empty() && self.has(Feature::SizeClasses).await?;
         let space = |(prefix, is_once)| ForgettableSpace {
             prefix,
             is_once,
@@ -169,12 +170,13 @@ impl Checker<'_> {
         Ok(forgettable.into_iter().map(space).collect())
     }
 
-    pub(super) async fn has_format_4(&mut self) -> Result<bool, AskError> {
-        let is_known = &self.shared.guard.has_format_4;
-        if !is_known.load(Ordering::Relaxed) && self.spaces.source.has_format_4().await? {
-            is_known.store(true, Ordering::Relaxed);
+    pub(super) async fn has(&mut self, feature: Feature) -> Result<bool, AskError> {
+        let known_format = &self.shared.guard.known_format;
+        let format = feature.first_format();
+        if known_format.load(Ordering::Relaxed) < format && self.spaces.source.has(feature).await? {
+            known_format.fetch_max(format, Ordering::Relaxed);
         }
-        Ok(is_known.load(Ordering::Relaxed))
+        Ok(known_format.load(Ordering::Relaxed) >= format)
     }
 
     fn stays_plain(&self, key: &[u8], value: &[u8]) -> bool {

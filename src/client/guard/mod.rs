@@ -20,7 +20,7 @@ mod tests;
 
 use std::collections::BTreeSet;
 use std::io::Write;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::AtomicU8;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -71,8 +71,8 @@ pub(crate) struct Guard {
     expired_at: Mutex<Option<Instant>>,
     on_warning: Mutex<Option<WarningHandler>>,
     warned: Mutex<BTreeSet<String>>,
-    /// Whether the ledger is known to have format 4, which it then never loses.
-    has_format_4: AtomicBool,
+    /// A format that the ledger is known to have reached, or 0. A ledger's format never falls.
+    known_format: AtomicU8,
 }
 
 #[derive(Default)]

@@ -6,6 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use consortium_api::{Encoding, Problem};
 use consortium_application::records::{Answer, LIMIT_MAX, Mode, Next, Query, Range};
+use consortium_blocks::Feature;
 use consortium_committee::Height;
 use consortium_confidential::Names;
 use serde::Deserialize;
@@ -37,7 +38,8 @@ pub(super) struct Ledger {
     failure: Option<(Instant, AskError)>,
     names: BTreeMap<Bytes, Option<Names>>,
     lists: BTreeMap<(String, Option<String>), bool>,
-    has_format_4: Option<bool>,
+    /// Whether the ledger has reached each format that a check has asked about.
+    formats: BTreeMap<u8, bool>,
 }
 
 impl Ledger {
@@ -52,7 +54,7 @@ impl Ledger {
             failure: None,
             names: BTreeMap::new(),
             lists: BTreeMap::new(),
-            has_format_4: None,
+            formats: BTreeMap::new(),
         }
     }
 
@@ -99,14 +101,20 @@ impl Ledger {
         genesis.is_none_or(|it| it.version < 3 || it.successor_of.is_some())
     }
 
-    /// Returns whether the genesis file or f + 1 members say that the ledger has format 4.
-    pub(super) async fn has_format_4(&mut self) -> Result<bool, AskError> {
-        if self.rules.genesis().is_some_and(|it| it.version >= 4) {
+    /// Returns whether the genesis file or f + 1 members say that the ledger has `feature`.
+    pub(super) async fn has(&mut self, feature: Feature) -> Result<bool, AskError> {
+        if self
+            .rules
+            .genesis()
+            .is_some_and(|genesis| genesis.rules().has(feature))
+        {
             return Ok(true);
         }
-        if let Some(has_format_4) = self.has_format_4 {
-            return Ok(has_format_4);
+        let format = feature.first_format();
+        if let Some(is_reached) = self.formats.get(&format) {
+            return Ok(*is_reached);
         }
+
         let (members, faults) = (self.members.clone(), self.rules.faults());
         let limit = members.limit;
         let question = |api: Api| async move {
@@ -115,12 +123,13 @@ impl Ledger {
                 Err(error) if error.has_code("unknown_path") || error.is_access_denied() => {
                     Ok(false)
                 }
-                status => Ok(status?.rules.has_format_4()),
+                status => Ok(status?.rules.has(feature)),
             }
         };
         let agreed = self.retry(|| members.agreed(faults, question, bool::eq));
-        let has_format_4 = Box::pin(agreed).await?.contains(&true);
-        Ok(*self.has_format_4.insert(has_format_4))
+        let is_reached = Box::pin(agreed).await?.contains(&true);
+        self.formats.insert(format, is_reached);
+        Ok(is_reached)
     }
 
     pub(super) async fn has_entries(&mut self, prefix: &[u8]) -> Result<bool, AskError> {

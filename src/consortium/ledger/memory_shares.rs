@@ -21,8 +21,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use consortium_blocks::Parameters;
 use consortium_blocks::quota::{Division, Resource, UNNAMED};
+use consortium_blocks::{Feature, Parameters};
 use consortium_committee::{Height, MEMBERS_MAX, MemberId};
 use consortium_crypto::PublicKey;
 use consortium_membership::register::{Charge, Register, is_own};
@@ -221,7 +221,7 @@ impl Ledger {
             let until = expiries.iter().copied().chain(last).max().unwrap_or(height);
             add(Charge::Reserve(*member), expiries.len() as u64, until);
         }
-        if before.rules_in_effect().has_quotas() && !Arc::ptr_eq(before, &self.register) {
+        if before.rules_in_effect().has(Feature::Quotas) && !Arc::ptr_eq(before, &self.register) {
             let after = &self.register;
             let named = before
                 .accounts()
@@ -254,7 +254,7 @@ impl Ledger {
 
 /// Returns the most transactions that a ledger with this register can remember.
 pub(super) fn remembered_most(parameters: &Parameters, register: &Register) -> usize {
-    if register.rules_in_effect().has_quotas() {
+    if register.rules_in_effect().has(Feature::Quotas) {
         remembered_ceiling(parameters)
     } else {
         parameters.remembered_max as usize

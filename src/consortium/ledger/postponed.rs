@@ -6,6 +6,7 @@
 
 use std::collections::BTreeSet;
 
+use consortium_blocks::Feature;
 use consortium_membership::register::{Register, is_own};
 
 use super::Name;
@@ -29,7 +30,9 @@ impl Postponed {
         judgement: &mut Judgement,
         outcomes: &mut Vec<Outcome>,
     ) -> Self {
-        if !register.rules_in_effect().has_quotas() || !outcomes.iter().any(Outcome::is_postponed) {
+        if !register.rules_in_effect().has(Feature::Postponement)
+            || !outcomes.iter().any(Outcome::is_postponed)
+        {
             return Self::default();
         }
         let pairs = judgement.fresh.drain(..).zip(outcomes.drain(..));

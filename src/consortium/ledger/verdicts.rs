@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use consortium_blocks::{Group, Transaction, WriteLimit};
+use consortium_blocks::{Feature, Group, Transaction, WriteLimit};
 use consortium_committee::Height;
 use consortium_crypto::{Digest, Domain, PublicKey};
 use consortium_machine::mutants::{self, Mutant};
@@ -100,7 +100,7 @@ impl Ledger {
 
 /// Decides the fate of each transaction in `groups`, for the next block at `height`.
 pub(super) fn judge(ledger: &Ledger, height: Height, groups: Vec<Group>) -> Judgement {
-    let has_quotas = ledger.register.rules_in_effect().has_quotas();
+    let has_quotas = ledger.register.rules_in_effect().has(Feature::Quotas);
     let count = groups.iter().map(|group| group.transactions.len()).sum();
     let mut block = BlockJudge {
         room: has_quotas.then(|| MemoryRoom::new(ledger, count)),
@@ -245,7 +245,7 @@ impl<'a> BlockJudge<'a> {
             {
                 let room = (self.id_room).get_or_insert_with(|| IdRoom::new(ledger, self.count));
                 id_account = room.take(ledger, &name.0);
-                if id_account.is_none() && ledger.rules_in_effect().has_format_4() {
+                if id_account.is_none() && ledger.rules_in_effect().has(Feature::LastingIds) {
                     return Fate::Busy;
                 }
             }

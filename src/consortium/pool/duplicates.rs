@@ -21,7 +21,7 @@
 //! this after dropping a batch, we accept the batch again and the leader orders it once. See
 //! [`Pool::miss`] and [`Pool::wants`].
 
-use consortium_blocks::{BatchRef, Body, Bounds, CheckedBatch, Group};
+use consortium_blocks::{BatchRef, Body, Bounds, CheckedBatch, Feature, Group};
 use consortium_committee::{MemberId, Seat, SeatSet};
 use consortium_crypto::internal::vouch;
 use consortium_crypto::{Digest, Verified};
@@ -267,7 +267,10 @@ impl Pool {
         let taken = |digest: &Digest| self.committed.contains(digest);
         // Members accept a repeated batch when we retransmit it (see `wants`). Below format 3, some
         // of them may run a release that never does.
-        let may_repeat = ledger.register().rules_in_effect().has_quotas();
+        let may_repeat = ledger
+            .register()
+            .rules_in_effect()
+            .has(Feature::Postponement);
         match open.close(taken, self.options.batch_bytes_max, may_repeat) {
             Ok(batch) => {
                 self.committed.remove(&batch.digest);
@@ -303,11 +306,14 @@ impl Pool {
     /// Returns the copies that arrived while we were still executing the block, from a member that
     /// finished it sooner. The caller must add them as if they had arrived now.
     pub(crate) fn commit_busy(&mut self, ledger: &Ledger, digests: &[Digest]) -> Vec<Resent> {
-        let has_quotas = ledger.register().rules_in_effect().has_quotas();
+        let may_postpone = ledger
+            .register()
+            .rules_in_effect()
+            .has(Feature::Postponement);
         let can_execute = |digest: &&Digest| {
             let stored = self.batch_store.get(digest).map(|entry| &entry.batch);
             let batch = stored.or(self.inline_batches.get(*digest));
-            has_quotas && batch.is_some_and(|batch| !ledger.has_settled(batch))
+            may_postpone && batch.is_some_and(|batch| !ledger.has_settled(batch))
         };
         let unfinished: Vec<&Digest> = digests.iter().filter(can_execute).collect();
         let copy_of = |digest: &&Digest| {

@@ -22,7 +22,7 @@ mod tests;
 
 use bytes::Bytes;
 use consortium_application::Application;
-use consortium_blocks::Signers;
+use consortium_blocks::{Feature, Signers};
 use consortium_committee::{Certificate, Height};
 use consortium_crypto::{Digest, PublicKey};
 use consortium_machine::Span;
@@ -55,7 +55,9 @@ pub trait StoredChain {
 pub fn execute(application: &mut dyn Application, block: &Execute) -> Execution {
     let rules = block.signers.rules();
     let rejection = |(index, operation): (usize, &Bytes)| {
-        if rules.format() >= 3 && application.check_under(rules, operation).is_err() {
+        if rules.has(Feature::InvalidOperationResults)
+            && application.check_under(rules, operation).is_err()
+        {
             Some(Refusal::Malformed.code())
         } else {
             let is_limited = exceeds_limit(application, &block.signers, index, operation);

@@ -11,7 +11,7 @@ use std::sync::{Arc, Weak};
 use std::time::Instant;
 
 use consortium_application::{Application, Reader};
-use consortium_blocks::{Genesis, SignedGroup};
+use consortium_blocks::{Feature, Genesis, SignedGroup};
 use consortium_committee::{Height, MemberId};
 use consortium_crypto::PublicKey;
 use consortium_net::{Net, Stats};
@@ -146,7 +146,7 @@ impl Handle {
         // that in order to send it again, so its position is reported only after execution.
         let may_postpone = || {
             let (_, register) = self.parts.shared_status.register();
-            register.rules_in_effect().has_quotas()
+            register.rules_in_effect().has(Feature::Postponement)
         };
         let is_held = promise == Promise::Ordered && may_postpone();
         let received = Instant::now();

@@ -10,8 +10,8 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
 
-use consortium_blocks::Clients;
 use consortium_blocks::evidence::FaultKind;
+use consortium_blocks::{Clients, Feature};
 use consortium_committee::{Height, MemberId, ViewId};
 use consortium_crypto::{Digest, PublicKey};
 use serde::{Deserialize, Serialize};
@@ -277,7 +277,7 @@ impl Register {
         let (audit, members) = (&mut self.audit, &self.members);
         audit.next += 1;
         audit.entries.push_back(entry);
-        if !self.rules_in_effect.has_format_4() {
+        if !self.rules_in_effect.has(Feature::FairAuditTrail) {
             if audit.entries.len() > AUDIT_MAX {
                 audit.entries.pop_front();
             }

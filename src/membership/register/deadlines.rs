@@ -11,6 +11,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use consortium_blocks::Feature;
 use consortium_committee::{Height, MemberId};
 use consortium_crypto::Digest;
 
@@ -22,7 +23,7 @@ pub const BALLOT_LIFETIME_US: u64 = 14 * 86_400 * 1_000_000;
 impl Register {
     /// Returns the height at which the age in blocks is judged. From format 4, it is always 0.
     pub(super) fn aged_height(&self, height: Height) -> Height {
-        if self.rules_in_effect.has_format_4() {
+        if self.rules_in_effect.has(Feature::TimedBallots) {
             Height(0)
         } else {
             height

@@ -51,7 +51,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use consortium_blocks::{Bounds, Clients, Genesis, LedgerRules, Outcome, ViewRules};
+use consortium_blocks::{Bounds, Clients, Feature, Genesis, LedgerRules, Outcome, ViewRules};
 use consortium_committee::{Height, KeyProof, MemberId, SeatKey, ViewId};
 use consortium_crypto::{Digest, PublicKey, Verifier};
 
@@ -441,7 +441,7 @@ impl Register {
     /// Returns whether the list of clients admits every client that a member has named.
     pub fn admits_named_clients(&self) -> bool {
         let listed = self.clients.as_ref();
-        self.rules_in_effect.format() >= 3
+        self.rules_in_effect.has(Feature::NamedClients)
             && listed.is_some_and(|keys| keys.contains(&Clients::MEMBERS))
     }
 

@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 pub use consortium_blocks::is_signer_name;
-use consortium_blocks::{Founder, LedgerRules, Signer};
+use consortium_blocks::{Feature, Founder, LedgerRules, Signer};
 use consortium_committee::{Height, MemberId};
 use consortium_crypto::PublicKey;
 use serde::{Deserialize, Serialize};
@@ -209,7 +209,7 @@ impl Names {
         if self.former.len() <= FORMER_NAMES_MAX {
             return;
         }
-        let account = |holder: &Holder| rules.has_format_4().then_some(holder.number);
+        let account = |holder: &Holder| rules.has(Feature::FairAuditTrail).then_some(holder.number);
         let largest = largest_holders(self.former.values().map(account));
         let former = self.former.iter();
         let candidates = former.filter(|(_, holder)| largest.contains(&account(holder)));

@@ -10,6 +10,7 @@
 //! - A request enters the audit trail only once a member has voted on it, so that strangers cannot
 //!   displace the members' history.
 
+use consortium_blocks::Feature;
 use consortium_committee::{Height, MemberId};
 use consortium_crypto::{Digest, Domain, Hasher, PublicKey};
 
@@ -17,7 +18,7 @@ use super::{Asked, Ballot, Deed, Done, Motion, Operation, Register, Say};
 
 impl Register {
     pub(super) fn binds_ballots(&self) -> bool {
-        self.rules_in_effect.format() >= 3
+        self.rules_in_effect.has(Feature::BoundBallots)
     }
 
     /// Returns the pending request of the key that `motion` would admit, if ballots are bound.

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use consortium_blocks::WriteLimit;
+use consortium_blocks::{Feature, WriteLimit};
 use consortium_committee::Height;
 use consortium_crypto::Digest;
 use serde::{Deserialize, Serialize};
@@ -54,7 +54,7 @@ impl Register {
     /// Returns the times and limits, or `None` below format 4.
     pub(super) fn times_and_limits(&self) -> Option<&TimesAndLimits> {
         let roster = self.roster.as_ref();
-        let roster = roster.filter(|_| self.rules_in_effect.has_format_4());
+        let roster = roster.filter(|_| self.rules_in_effect.has(Feature::TimedBallots));
         roster.map(|it| &it.times_and_limits)
     }
 

@@ -10,7 +10,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use consortium_blocks::LedgerRules;
+use consortium_blocks::{Feature, LedgerRules};
 use consortium_committee::{Height, MemberId};
 use consortium_crypto::{SecretKey, SignBytes, Signature, Verifier};
 use consortium_machine::mutants::{self, Mutant};
@@ -196,7 +196,7 @@ impl Register {
             announced.iter().collect(),
         ];
         let consents = |id: &MemberId| signatures.contains_key(id) && self.consenter(id).is_some();
-        if self.rules_in_effect.format() < 3 {
+        if !self.rules_in_effect.has(Feature::QuorumUpgrades) {
             return groups.iter().flatten().all(|id| consents(id));
         }
         // An id without an entry stands for a member of its own, which cannot consent.

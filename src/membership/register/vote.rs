@@ -4,7 +4,7 @@
 //! again when it passes, because the register may have changed in between. Only the votes of
 //! members that still have a vote are counted.
 
-use consortium_blocks::{Clients, LISTED_CLIENTS_MAX, ViewRules};
+use consortium_blocks::{Clients, Feature, LISTED_CLIENTS_MAX, ViewRules};
 use consortium_committee::{Height, MemberId, POSITIONS_MAX, WEIGHT_MAX};
 use consortium_crypto::{Digest, PublicKey};
 
@@ -183,7 +183,7 @@ impl Register {
             }
             Motion::Weight(id, weight) => self.check_weight(id, *weight),
             Motion::Client(Clients::MEMBERS, true)
-                if self.clients.is_none() && self.rules_in_effect.format() >= 3 =>
+                if self.clients.is_none() && self.rules_in_effect.has(Feature::NamedClients) =>
             {
                 Ok(())
             }

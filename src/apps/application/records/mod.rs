@@ -36,6 +36,7 @@ use std::io;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use consortium_blocks::Feature;
 use consortium_crypto::{Digest, Domain, Hasher};
 use consortium_lanes::Region;
 use serde_json::Value;
@@ -243,18 +244,20 @@ impl Application for Records {
     }
 
     fn check_under(&self, rules: LedgerRules, operation: &[u8]) -> Result<(), CheckError> {
-        if !rules.has_quotas() && Operation::has_format_3_tag(operation) {
-            Err(check_error("this operation requires a ledger of format 3"))
-        } else if !rules.has_format_4() && Operation::has_format_4_tag(operation) {
-            Err(check_error("this operation requires a ledger of format 4"))
-        } else if rules.has_quotas() && Transaction::count_keys(operation) > Some(KEYS_MAX) {
+        if let Some(format) = Operation::missing_format(operation, rules) {
+            Err(check_error(format!(
+                "this operation requires a ledger of format {format}"
+            )))
+        } else if rules.has(Feature::MeteredWork)
+            && Transaction::count_keys(operation) > Some(KEYS_MAX)
+        {
             Err(check_error(format!(
                 "a transaction can have at most {KEYS_MAX} conditions and changes together, \
                  so split it into smaller ones"
             )))
         } else {
             let plain = private::find(operation, private::is_plain_under(rules))?;
-            if plain.is_some() && rules.has_quotas() {
+            if plain.is_some() && rules.has(Feature::ConfidentialSpaces) {
                 return Err(check_error(private::PLAIN));
             }
             Ok(())
@@ -277,20 +280,25 @@ impl Application for Records {
             draft.set(rows::SUCCEEDED.into(), Some(time));
             closer::clear_confirmations(draft, spaces);
         }
-        let (has_quotas, count) = (signers.rules().has_quotas(), block.operations.len());
+        let rules = signers.rules();
+        let count = block.operations.len();
         let work_max = EXPIRY_WORK_MAX.min(EXPIRY_WORK + EXPIRY_WORK_PER_OPERATION * count as u64);
-        if has_quotas {
+        if rules.has(Feature::Quotas) {
             draft.end_charges(block.timestamp_us);
+        }
+        if rules.has(Feature::Agreements) {
             draft.expire_agreements(block.timestamp_us, count);
         }
         draft.expire(
             block.timestamp_us,
             count,
-            has_quotas.then_some(work_max),
+            rules.has(Feature::MeteredWork).then_some(work_max),
             spaces,
         );
         draft.find_old_markers(spaces, &mut self.removals);
-        let mut budget = has_quotas.then(|| Budget::new(self.limits, self.tallies(), signers));
+        let mut budget = rules
+            .has(Feature::Quotas)
+            .then(|| Budget::new(self.limits, self.tallies(), signers));
         let Self {
             draft,
             spaces,

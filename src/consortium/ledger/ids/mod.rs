@@ -22,7 +22,7 @@ mod table;
 
 use std::sync::Arc;
 
-use consortium_blocks::{Parameters, Transaction};
+use consortium_blocks::{Feature, Parameters, Transaction};
 use consortium_committee::Height;
 use consortium_crypto::Digest;
 use consortium_membership::register::is_own;
@@ -186,7 +186,7 @@ impl Ledger {
         let records = records.filter_map(|(fresh, executed)| {
             Some((fresh.id_account?, IdRecord::new(&fresh.name, executed)))
         });
-        if self.register.rules_in_effect().has_format_4() {
+        if self.register.rules_in_effect().has(Feature::LastingIds) {
             agreed.append(records, block.timestamp_us, &mut changes);
         } else if let Some(local) = local {
             local.append(records, block.timestamp_us, &mut changes);

@@ -7,8 +7,8 @@
 
 use std::collections::BTreeMap;
 
-use consortium_blocks::Parameters;
 use consortium_blocks::quota::{Division, Resource, Shares, UNNAMED};
+use consortium_blocks::{Feature, Parameters};
 use consortium_crypto::PublicKey;
 
 use super::chunk::{Account, UNNAMED_ACCOUNT};
@@ -59,9 +59,10 @@ pub(in crate::ledger) struct IdRoom {
 impl IdRoom {
     /// Measures the room for the next block, which has `transactions` transactions.
     pub(in crate::ledger) fn new(ledger: &Ledger, transactions: usize) -> Self {
-        let has_format_4 = ledger.rules_in_effect().has_format_4();
-        let local = ledger.ids.local.as_ref().filter(|_| !has_format_4);
-        let table = local.unwrap_or(&ledger.ids.agreed);
+        let table = match &ledger.ids.local {
+            Some(local) if !ledger.rules_in_effect().has(Feature::LastingIds) => local,
+            _ => &ledger.ids.agreed,
+        };
         let limit = ids_limit(&ledger.parameters);
         let shares = id_shares(&ledger.parameters, &ledger.shares);
         let division = Division::new(limit, &ledger.voters).voted(&shares, Resource::Transactions);

@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use consortium_application::kv::Operation;
-use consortium_blocks::{Genesis, Group, INLINE_BYTES_MAX, SignedGroup, Transaction};
+use consortium_blocks::{Feature, Genesis, Group, INLINE_BYTES_MAX, SignedGroup, Transaction};
 use consortium_committee::Height;
 use consortium_crypto::internal::vouch;
 use consortium_crypto::{Digest, SecretKey, Verified};
@@ -275,7 +275,7 @@ impl Clients {
             }
             client.past.push(transactions.clone());
             if let [only] = &transactions[..]
-                && self.genesis.rules().has_format_4()
+                && self.genesis.rules().has(Feature::LastingIds)
                 && (only.expiry.0).is_multiple_of(id_step_blocks(&self.genesis.parameters))
             {
                 client.ids.push(only.clone());

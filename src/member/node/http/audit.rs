@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use consortium_api::{Ballots, Membership, NamedMember};
 use consortium_application::Application;
 use consortium_application::words::{describe, readable_json};
-use consortium_blocks::{Founder, Genesis, time};
+use consortium_blocks::{Feature, Founder, Genesis, time};
 use consortium_committee::{Height, MemberId};
 use consortium_crypto::Digest;
 use consortium_membership::register::{Act, BALLOT_BLOCKS_MAX, Deed, Register, words};
@@ -82,7 +82,7 @@ pub(super) fn described(
         }
         ballot.proposer = proposer(register, &ballot.id).map(|id| NamedMember::new(id, label(&id)));
         ballot.opened_time = time_of(ballot.opened);
-        let is_timed = register.rules_in_effect().has_format_4();
+        let is_timed = register.rules_in_effect().has(Feature::TimedBallots);
         ballot.expires = (!is_timed).then(|| ballot.opened.plus(BALLOT_BLOCKS_MAX));
         ballot.expires_time = register.deadline_us(&ballot.id).map(time::write);
     }

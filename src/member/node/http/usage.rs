@@ -9,7 +9,7 @@ use std::sync::atomic::AtomicU64;
 
 use consortium_api::{AccountUsage, ResourceUsage, Usage};
 use consortium_blocks::quota::{Division, Resource, UNNAMED};
-use consortium_blocks::time;
+use consortium_blocks::{Feature, time};
 use consortium_crypto::PublicKey;
 use consortium_membership::register::Charge;
 use consortium_replica::ledger::{id_shares, ids_limit};
@@ -41,7 +41,7 @@ pub(super) fn usage(parts: &Parts) -> Usage {
     let (stored, remembered) = (reader.usage(), parts.shared_status.remembered());
     let mut usage = Usage::default();
     usage.height.0 = reader.height();
-    usage.has_shares = register.rules_in_effect().has_quotas();
+    usage.has_shares = register.rules_in_effect().has(Feature::Quotas);
     usage.removals = stored.removals as u64;
 
     let none = BTreeMap::new();
@@ -86,7 +86,7 @@ pub(super) fn usage(parts: &Parts) -> Usage {
 /// Describes the table of ids, which exists from format 4. Ids expire, so there is no forecast.
 fn ids_report(parts: &Parts) -> Option<ResourceUsage> {
     let (_, register) = parts.shared_status.register();
-    if !register.rules_in_effect().has_format_4() {
+    if !register.rules_in_effect().has(Feature::LastingIds) {
         return None;
     }
     let (members, parameters) = (register.voters_names(), &parts.who.genesis.parameters);

@@ -16,7 +16,7 @@ use std::collections::hash_map::Entry;
 use std::collections::{BTreeSet, HashMap};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use consortium_blocks::{Group, GroupError};
+use consortium_blocks::{Feature, Group, GroupError};
 use consortium_committee::{Certificate, Height};
 use consortium_crypto::{Digest, Domain, PublicKey};
 use consortium_replica::{Answer, Applied, Denied, Verdict};
@@ -325,7 +325,7 @@ impl PendingReplies {
     pub(crate) fn applied(&self, applied: &Applied) {
         let mut state = self.state();
         if let Some(register) = &applied.register {
-            state.may_postpone = register.rules_in_effect().has_quotas();
+            state.may_postpone = register.rules_in_effect().has(Feature::Postponement);
         }
         let is_copy = |answer: &&Answer| matches!(answer.verdict, Verdict::Repeated(_));
         state.copies += applied.answers.iter().filter(is_copy).count() as u64;

@@ -20,7 +20,9 @@ use std::thread;
 
 use bytes::Bytes;
 use consortium_application::Application;
-use consortium_blocks::{BatchRef, CheckedBatch, Group, LedgerRules, Proposal, SignedGroup};
+use consortium_blocks::{
+    BatchRef, CheckedBatch, Feature, Group, LedgerRules, Proposal, SignedGroup,
+};
 use consortium_committee::{MemberId, View, Vote};
 use consortium_crypto::internal::vouch;
 use consortium_crypto::{Check, UnpackedKeys};
@@ -265,7 +267,7 @@ impl Checks {
     fn admits(&self, batch: &CheckedBatch) -> bool {
         let rules = self.rules();
         let mut transactions = batch.groups.iter().flat_map(|group| &group.transactions);
-        rules.format() >= 3
+        rules.has(Feature::InvalidOperationResults)
             || transactions.all(|one| self.check(&one.operation, rules, Origin::Peer).is_ok())
     }
 
@@ -307,7 +309,7 @@ impl Checks {
         frame_checker: &FrameChecker,
         order: &fsm::Message,
     ) -> Result<bool, HearError> {
-        if self.rules().format() >= 3 {
+        if self.rules().has(Feature::InvalidOperationResults) {
             return Ok(true); // `admits` would accept any batch, so none need be decoded again.
         }
         let (fsm::Message::Propose(_, payload)

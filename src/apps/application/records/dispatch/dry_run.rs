@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use consortium_blocks::Feature;
 
 use crate::records::encoding::operation::Operation;
 use crate::records::features::budget::{Budget, Limits, Meter};
@@ -55,7 +56,7 @@ impl Derived {
         let used = [&self.key_bytes, &self.stored_bytes, &self.spaces.counts];
         let mut budget = Budget::new(self.limits, used, signers);
         budget.checks.reads = Some(Vec::new());
-        let in_effect = signers.rules().has_quotas().then_some(&mut budget);
+        let in_effect = signers.rules().has(Feature::Quotas).then_some(&mut budget);
         let mut failed_key = None;
         let step = Step {
             draft: &mut draft,

@@ -1,6 +1,7 @@
 //! Decodes an operation, and passes it to the feature that executes it.
 
 use bytes::Bytes;
+use consortium_blocks::Feature;
 
 use crate::Outcome;
 use crate::kv::{self, outcome};
@@ -14,11 +15,10 @@ impl Step<'_, '_> {
     pub(crate) fn run(mut self, bytes: &[u8]) -> Outcome {
         let done = if self.meter.must_wait() {
             Some(Err(Outcome::postponed()))
-        } else if self.has_quotas() && Transaction::count_keys(bytes) > Some(KEYS_MAX) {
-            Some(Err(costly()))
-        } else if !self.has_quotas() && Operation::has_format_3_tag(bytes)
-            || !self.has_format_4() && Operation::has_format_4_tag(bytes)
+        } else if self.has(Feature::MeteredWork) && Transaction::count_keys(bytes) > Some(KEYS_MAX)
         {
+            Some(Err(costly()))
+        } else if Operation::missing_format(bytes, self.signers.rules()).is_some() {
             None
         } else if Operation::has_records_tag(bytes) {
             let read = Operation::from_bytes(bytes).ok();

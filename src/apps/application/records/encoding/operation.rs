@@ -5,6 +5,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use consortium_blocks::LedgerRules;
 use consortium_confidential::ReadingKey;
 use consortium_crypto::{Digest, Signature};
 
@@ -166,19 +167,25 @@ impl Operation {
         bytes.first() >= Some(&TRANSACT)
     }
 
-    /// Returns whether `bytes` has the tag of an operation that format 3 added.
-    pub(crate) fn has_format_3_tag(bytes: &[u8]) -> bool {
-        matches!(bytes.first(), Some(CLAIM_SPACE..=REJECT))
+    /// Returns the format that introduced the tag of `bytes`, or `None` if the application has
+    /// known that tag from the start. Format 4 has reserved more tags than it uses.
+    fn first_format(bytes: &[u8]) -> Option<u8> {
+        match bytes.first() {
+            Some(CLAIM_SPACE..=REJECT) => Some(3),
+            Some(0x30..=0x3f) => Some(4),
+            _ => None,
+        }
     }
 
-    /// Returns whether `bytes` has one of the tags that are reserved for format 4.
-    pub(crate) fn has_format_4_tag(bytes: &[u8]) -> bool {
-        matches!(bytes.first(), Some(0x30..=0x3f))
+    /// Returns the format that the operation in `bytes` needs, if `rules` have an earlier one.
+    pub(crate) fn missing_format(bytes: &[u8], rules: LedgerRules) -> Option<u8> {
+        Self::first_format(bytes).filter(|format| *format > rules.format())
     }
 
     /// Returns whether `bytes` has a tag that clients of format 2 do not know.
-    pub(crate) fn has_later_tag(bytes: &[u8]) -> bool {
-        Self::has_format_3_tag(bytes) || Self::has_format_4_tag(bytes)
+    #[doc(hidden)]
+    pub fn has_later_tag(bytes: &[u8]) -> bool {
+        Self::first_format(bytes).is_some()
     }
 
     /// Returns whether `bytes` has the tag of a proposal, an acceptance or a rejection.

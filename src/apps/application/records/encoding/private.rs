@@ -4,7 +4,7 @@
 //! plain value there before it is ordered, and judge by the key alone, without trusting any state.
 
 use bytes::Bytes;
-use consortium_blocks::LedgerRules;
+use consortium_blocks::{Feature, LedgerRules};
 use consortium_confidential::{Header, PRIVATE};
 
 use super::erasable::sealed_epoch;
@@ -33,7 +33,7 @@ pub fn private_key_with_value(operation: &[u8]) -> Option<Bytes> {
     find(operation, |_| true).ok()?
 }
 
-/// Returns whether `operation` is of a kind that exists only from format 3.
+/// The old name of [`Operation::has_later_tag`], which existing programs may use.
 #[doc(hidden)]
 pub fn is_new_in_format_3(operation: &[u8]) -> bool {
     Operation::has_later_tag(operation)
@@ -50,7 +50,9 @@ pub fn needs_reader(rules: LedgerRules, operation: &[u8]) -> bool {
             | Operation::ChangeReaders(..),
         ) => true,
         Ok(Operation::CreateSpaceWith(space)) => space.confidential.is_some(),
-        Ok(_) | Err(_) => rules.has_quotas() && private_key_with_value(operation).is_some(),
+        Ok(_) | Err(_) => {
+            rules.has(Feature::ConfidentialSpaces) && private_key_with_value(operation).is_some()
+        }
     }
 }
 
@@ -60,7 +62,7 @@ fn is_plain(value: &[u8]) -> bool {
 
 /// Returns the test for a plain value under `rules`. Format 3 accepts only envelopes.
 pub(crate) fn is_plain_under(rules: LedgerRules) -> fn(&[u8]) -> bool {
-    if rules.has_format_4() {
+    if rules.has(Feature::ErasableSecrets) {
         is_plain
     } else {
         |value| Header::read(value).is_err()

@@ -6,6 +6,7 @@
 //! certified results, so they must not change.
 
 use bytes::Bytes;
+use consortium_blocks::Feature;
 use consortium_crypto::Digest;
 
 use super::agreements::rejection;
@@ -29,7 +30,7 @@ const REWRITTEN: &str = "a version in a condition was written after the proposal
 impl Draft {
     /// Returns the key of the row that an open agreement has from format 4.
     pub(super) fn agreed_spaces_row(&self, id: &Digest) -> Option<Bytes> {
-        self.has_format_4()
+        self.has(Feature::SpaceSerials)
             .then(|| row_under(AGREED_SPACES, id.as_bytes()))
     }
 }

@@ -14,6 +14,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use consortium_blocks::Feature;
 use consortium_confidential::{self as encryption, Header, PRIVATE, ReadingKey};
 use consortium_crypto::{PublicKey, Signature};
 
@@ -277,7 +278,7 @@ impl Step<'_, '_> {
 
     /// Returns what the state keeps of the `value` that an operation has for `key`.
     pub(crate) fn as_stored<'v>(&self, key: &[u8], value: &'v [u8]) -> &'v [u8] {
-        if key.starts_with(PRIVATE.as_bytes()) && self.has_format_4() {
+        if key.starts_with(PRIVATE.as_bytes()) && self.has(Feature::ErasableSecrets) {
             without_epoch(value)
         } else {
             value

@@ -5,6 +5,7 @@
 //! change.
 
 use bytes::Bytes;
+use consortium_blocks::Feature;
 
 use crate::records::encoding::rows::{self, CHARGE, DUE, ENTRY, Head, Version};
 use crate::records::encoding::space::Keep;
@@ -18,7 +19,7 @@ use crate::records::state::spaces::Spaces;
 /// is raised by one for each operation in the block.
 const EXPIRED_MAX: usize = 64;
 /// The same from format 4. It is higher because one transaction can change hundreds of keys.
-const EXPIRED_MAX_FROM_FORMAT_4: usize = 1024;
+const EXPIRED_MAX_WITH_MARKERS: usize = 1024;
 
 /// Charges for expiry rows end on the hour, which bounds the number of their rows for one account.
 const CHARGE_STEP_US: u64 = 3_600_000_000;
@@ -34,8 +35,8 @@ impl Draft {
         mut work_max: Option<u64>,
         spaces: &Spaces,
     ) {
-        let keys_max = if self.has_format_4() {
-            EXPIRED_MAX_FROM_FORMAT_4
+        let keys_max = if self.has(Feature::ExpiringMarkers) {
+            EXPIRED_MAX_WITH_MARKERS
         } else {
             EXPIRED_MAX
         };
@@ -116,7 +117,7 @@ impl Draft {
     /// In the first block of format 4 that finds a space, starts to look for the deletion markers
     /// that earlier formats have left without an expiry row.
     pub(crate) fn find_old_markers(&mut self, spaces: &Spaces, removals: &mut Removals) {
-        if self.has_format_4()
+        if self.has(Feature::ExpiringMarkers)
             && spaces.len() > 0
             && self.start_serials()
             && spaces.iter().any(|it| marker_retention(it).is_some())

@@ -10,7 +10,7 @@
 //! - Only a vote of the members can loosen a space's mode or retention.
 
 use bytes::Bytes;
-use consortium_blocks::is_signer_name;
+use consortium_blocks::{Feature, is_signer_name};
 use consortium_crypto::{Digest, PublicKey};
 
 use super::write_limits::check_not_read_only;
@@ -45,7 +45,7 @@ impl Spaces {
         if let Some(other) = self.overlapping(&prefix) {
             return Err(other.refused(Code::Occupied, "spaces do not overlap"));
         }
-        if !signers.rules().has_quotas() && self.len() >= SPACES_MAX {
+        if !signers.rules().has(Feature::Quotas) && self.len() >= SPACES_MAX {
             return Err(kv::outcome(kv::Code::Full, Bytes::new()));
         }
         let space = Space {
@@ -81,7 +81,9 @@ impl Spaces {
         rules.keep.seconds = change.keep_seconds.unwrap_or(rules.keep.seconds);
         let is_looser = rules.mode < before.rules.mode || !rules.keep.covers(before.rules.keep);
         let mut owners = Vec::from_iter(change.owner.clone());
-        if let Some(joint) = owners.pop_if(|it| it.is_joint() && signers.rules().has_quotas()) {
+        if let Some(joint) =
+            owners.pop_if(|it| it.is_joint() && signers.rules().has(Feature::JointOwners))
+        {
             if !joint.accounts().is_sorted_by(|one, next| one < next) {
                 let why = "joint owners must be sorted and must not be repeated";
                 return Err(before.refused(Code::BadRules, why));
@@ -149,7 +151,8 @@ fn invalid_reason<'a>(
         // Reject a client name that contains `/`, `,` or `#`, because no client can have such a
         // name. Also reject the all-zero key, because anyone can sign for it.
         let is_impossible = matches!(who, Who::Client(_, name) if name.contains(['/', ',', '#']));
-        let is_impossible = is_impossible || signers.rules().has_quotas() && !can_exist(who);
+        let is_impossible =
+            is_impossible || signers.rules().has(Feature::ReservedNames) && !can_exist(who);
         if is_impossible || *who == Who::Key(PublicKey(Digest::ZERO)) {
             return Some(format!("nobody can be {who}"));
         }

@@ -6,6 +6,7 @@
 //! it together and have owned the space ever since.
 
 use bytes::Bytes;
+use consortium_blocks::Feature;
 use consortium_rules::{Revision, Rule, RuleSet};
 
 use super::budget::LaterWrites;
@@ -122,7 +123,7 @@ impl Step<'_, '_> {
     /// Records the revision of the rules that were just stored at `prefix`, charges for their
     /// memory, and keeps the rest of the block from writing there.
     pub(crate) fn start_rules(&mut self, prefix: &Bytes) {
-        if self.has_format_4() {
+        if self.has(Feature::ExtendedRules) {
             self.spaces.ruled.store_revision(self.draft, prefix);
         }
         if let Some((account, key_bytes)) = self.spaces.ruled.charge_at(prefix) {
@@ -159,7 +160,7 @@ impl Step<'_, '_> {
         let steps = COMPILE_STEPS_PER_BYTE * rule_set.len() as u64;
         self.meter.steps(steps)?;
         let invalid = || refused(Code::BadRules, "the rules do not compile");
-        let revision = if self.has_format_4() {
+        let revision = if self.has(Feature::ExtendedRules) {
             Revision::Second
         } else {
             Revision::First

@@ -4,6 +4,7 @@
 //! results, so they must not change.
 
 use bytes::Bytes;
+use consortium_blocks::Feature;
 use consortium_blocks::quota::Resource;
 
 use super::reserved;
@@ -70,7 +71,7 @@ impl Step<'_, '_> {
         }
         // The history of deleted keys would otherwise appear to belong to the new owner.
         for (key, head) in deleted {
-            if self.has_quotas() {
+            if self.has(Feature::Quotas) {
                 self.draft
                     .charge_expiry_row(&key, &head, self.block.timestamp_us);
             }
@@ -113,7 +114,7 @@ impl Step<'_, '_> {
             .spaces
             .changed(prefix, change, self.signer, self.signers)?;
         let before = self.spaces.owned(prefix, self.signer)?.clone();
-        if !self.has_quotas() {
+        if !self.has(Feature::Quotas) {
             self.spaces.store(self.draft, space, None);
             return Ok(Bytes::new());
         }
@@ -138,7 +139,8 @@ impl Step<'_, '_> {
         operation: &[u8],
     ) -> Result<Bytes, Outcome> {
         let space = self.spaces.owned(prefix, self.signer)?.clone();
-        if self.has_quotas() && space.rules.is_forgettable && *self.signer == Signer::Vote {
+        if self.has(Feature::Removals) && space.rules.is_forgettable && *self.signer == Signer::Vote
+        {
             return self.clear_space(prefix).map(|()| Bytes::new());
         }
         self.check_not_removed(Some(&space))?;
@@ -208,7 +210,7 @@ impl Step<'_, '_> {
         if let Some(prefix) = self.spaces.closings.overlapping(&space.prefix) {
             return Err(closed(prefix));
         }
-        if self.has_quotas() {
+        if self.has(Feature::ReservedNames) {
             reserved::check_member_space(&space.prefix, self.signer, self.signers)?;
             self.check_private_prefix(&space.prefix, is_confidential)?;
             self.check_not_removed(None)?;
@@ -269,7 +271,7 @@ impl Step<'_, '_> {
         }
         let mut count = || {
             // From format 4, remembering a key's version number costs as much again.
-            let rows_per_key = 1 + usize::from(self.draft.has_format_4());
+            let rows_per_key = 1 + usize::from(self.draft.has(Feature::ExpiringMarkers));
             self.meter.keys(rows_per_key * found.len())?;
             found.iter().try_for_each(|(key, head)| {
                 let mut earlier =
@@ -292,7 +294,7 @@ impl Step<'_, '_> {
         is_last: impl Fn(&Head) -> bool,
     ) -> Result<Option<Vec<(Bytes, Head)>>, Outcome> {
         let prefix = rows::row(ENTRY, prefix);
-        if self.has_quotas() {
+        if self.has(Feature::MeteredWork) {
             let work = self.draft.scan_work(&prefix, SCAN_WORK_MAX);
             // An ordinary prefix needs two pages, which the charge for its key covers.
             self.meter.long(

@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use consortium_blocks::Feature;
 use consortium_blocks::quota::Resource;
 use consortium_crypto::{Digest, Domain};
 
@@ -69,18 +70,15 @@ impl Growth {
 }
 
 impl Step<'_, '_> {
-    pub(crate) fn has_quotas(&self) -> bool {
-        self.signers.rules().has_quotas()
-    }
-
-    pub(crate) fn has_format_4(&self) -> bool {
-        self.signers.rules().has_format_4()
+    pub(crate) fn has(&self, feature: Feature) -> bool {
+        self.signers.rules().has(feature)
     }
 
     /// Returns whether `key` belongs to a shared table, which only transactions may write.
     pub(crate) fn is_table_key(&self, key: &[u8]) -> bool {
         key.first() == Some(&b'_')
-            && (is_reserved(key) || self.has_quotas() && reserved::is_private_table(key))
+            && (is_reserved(key)
+                || self.has(Feature::ConfidentialSpaces) && reserved::is_private_table(key))
     }
 
     /// Returns the newest version of `key`, after counting the work of reading or changing it.

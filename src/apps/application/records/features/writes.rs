@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write;
 
 use bytes::Bytes;
+use consortium_blocks::Feature;
 use consortium_confidential::PRIVATE;
 use consortium_crypto::{Digest, PublicKey};
 
@@ -94,7 +95,9 @@ impl Step<'_, '_> {
     }
 
     pub(crate) fn transact(&mut self, mut transaction: Transaction) -> Result<Bytes, Outcome> {
-        let declared = self.has_format_4().then(|| transaction.take_declaration());
+        let declared = self
+            .has(Feature::SizeClasses)
+            .then(|| transaction.take_declaration());
         let declared = declared.flatten();
         self.draft.declared_class = declared.map(|it| it.class);
         let result = match declared.filter(|it| it.is_kv).and(transaction.as_kv()) {
@@ -202,7 +205,7 @@ impl Step<'_, '_> {
         } else if is_reserved(key) {
             return Err(reserved::refusal());
         }
-        if self.has_quotas() {
+        if self.has(Feature::Quotas) {
             self.check_quota_write(key, head.as_ref(), new)?;
             if key.starts_with(PRIVATE.as_bytes()) {
                 self.check_envelope(key, signed)?;
@@ -248,7 +251,7 @@ impl Step<'_, '_> {
             }
         }
         // A put in a forgettable space can add one size class and drop older ones, side by side.
-        if self.has_format_4() && space.is_some_and(|it| it.rules.is_forgettable) {
+        if self.has(Feature::SizeClasses) && space.is_some_and(|it| it.rules.is_forgettable) {
             let row = rows::size_class(key, head.map_or(0, |it| it.oldest));
             self.meter.touch(self.draft, &row, true)?;
         }

@@ -12,6 +12,7 @@ use std::mem;
 use std::ops::Range;
 
 use bytes::Bytes;
+use consortium_blocks::{Feature, LedgerRules};
 use consortium_crypto::Digest;
 
 use super::counters::{Counters, Position};
@@ -90,7 +91,8 @@ pub(crate) struct Draft {
     pub(crate) digests: Option<Vec<ChangedDigest>>,
     /// [`ROWS_BYTES_MAX`], except in tests.
     pub(crate) rows_bytes_max: u64,
-    pub(super) has_format_4: bool,
+    /// The rules of the block that is executing.
+    rules: LedgerRules,
     pub(super) retired: Retired,
     /// The size class that the operation which is executing has declared.
     pub(crate) declared_class: Option<SizeClass>,
@@ -112,7 +114,7 @@ impl Draft {
             changes: Vec::new(),
             digests: None,
             rows_bytes_max: ROWS_BYTES_MAX,
-            has_format_4: false,
+            rules: LedgerRules::default(),
             retired: Retired::default(),
             declared_class: None,
         }
@@ -120,14 +122,14 @@ impl Draft {
 
     /// Takes note of the format and the members of the block that is about to execute.
     pub(crate) fn begin_block(&mut self, signers: &Signers) {
-        self.has_format_4 = signers.rules().has_format_4();
-        if self.has_format_4 {
+        self.rules = signers.rules();
+        if self.has(Feature::ExpiringMarkers) {
             self.prepare_ranges(signers.members());
         }
     }
 
-    pub(crate) fn has_format_4(&self) -> bool {
-        self.has_format_4
+    pub(crate) fn has(&self, feature: Feature) -> bool {
+        self.rules.has(feature)
     }
 
     /// Returns whether puts must be rejected. The Merkle map has the same size limit as in `kv`,
@@ -269,7 +271,8 @@ impl Draft {
     /// Returns when a key in `space` is removed, if only its deletion marker is left.
     pub(crate) fn marker_expiry(&self, head: &Head, space: Option<&Space>) -> Option<u64> {
         let is_marker = head.version.value.is_none() && head.oldest == head.version.number;
-        let keep = marker_retention(space.filter(|_| is_marker && self.has_format_4)?)?;
+        let keep =
+            marker_retention(space.filter(|_| is_marker && self.has(Feature::ExpiringMarkers))?)?;
         Some(after(head.version.time_us, keep))
     }
 

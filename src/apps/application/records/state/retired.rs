@@ -19,6 +19,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use consortium_blocks::Feature;
 use consortium_confidential::PRIVATE;
 
 use super::draft::Draft;
@@ -56,7 +57,7 @@ impl Draft {
 
     /// Removes a key with all its versions.
     pub(crate) fn purge(&mut self, key: &[u8], head: Head, spaces: &Spaces) {
-        if self.has_format_4 {
+        if self.has(Feature::ExpiringMarkers) {
             self.retire(key, head.version.number, spaces);
         }
         self.drop_key(key, head);

@@ -5,6 +5,7 @@ use std::ops::Bound::{Included, Unbounded};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use consortium_blocks::Feature;
 
 use super::closings::Closings;
 use super::counters::Tally;
@@ -97,7 +98,7 @@ impl Spaces {
     /// Adds or replaces a space and its rows.
     pub(crate) fn store(&mut self, draft: &mut Draft, space: Space, payer: Option<String>) {
         let before = self.at(&space.prefix);
-        if before.is_none() && draft.has_format_4() {
+        if before.is_none() && draft.has(Feature::SpaceSerials) {
             draft.add_serial(&space.prefix);
         }
         if before.is_some_and(|it| it.owner.is_joint() && it.owner != space.owner) {
@@ -125,13 +126,13 @@ impl Spaces {
         if let Some(space) = self.by_prefix.get(prefix) {
             self.ruled.on_remove(draft, space, by);
             self.confidential.on_remove(draft, space);
-            if draft.has_format_4() {
+            if draft.has(Feature::SpaceSerials) {
                 draft.remove_serial(prefix);
             }
         }
         self.take_out(draft, prefix);
         draft.set(rows::row(SPACE, prefix), None);
-        if draft.has_format_4() {
+        if draft.has(Feature::ExpiringMarkers) {
             // The space's region joins those on both sides of it.
             draft.merge_ranges(prefix, self);
         }

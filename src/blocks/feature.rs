@@ -1,0 +1,93 @@
+//! The behaviours that depend on a ledger's format, and the format that introduced each.
+//!
+//! Code asks [`LedgerRules::has`] for a feature instead of comparing format numbers, so that each
+//! branch says which behaviour it selects.
+
+use super::ledger_rules::LedgerRules;
+
+/// A behaviour that a ledger has from some format on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Feature {
+    /// Shared resources, such as storage and spaces, are divided between the members.
+    Quotas,
+    /// The work of an operation is metered and bounded.
+    MeteredWork,
+    /// A block can postpone a transaction, which the client then sends again.
+    Postponement,
+    /// A block may contain an invalid operation, which gets a result like any other.
+    InvalidOperationResults,
+    /// Transactions can wait until several parties have accepted them.
+    Agreements,
+    /// Spaces can hold encrypted values, and the prefix `_private/` is reserved for them.
+    ConfidentialSpaces,
+    /// A space can have several owners.
+    JointOwners,
+    /// Members' prefixes and the all-zero key are reserved, and a writer must be able to exist.
+    ReservedNames,
+    /// A vote can remove data, and clears a forgettable space when it removes it.
+    Removals,
+    /// A ballot on a request to join is bound to the content of that request.
+    BoundBallots,
+    /// A ledger can admit every client that a member has named.
+    NamedClients,
+    /// An upgrade needs the consent of all but f members, instead of all.
+    QuorumUpgrades,
+    /// Prefixes can be closed, which moves their entries into books.
+    Closings,
+    /// The members agree on a table of ids, so that a retry is recognised for a time.
+    LastingIds,
+    /// Ballots and requests expire at a time instead of at a height.
+    TimedBallots,
+    /// The audit trail and the former names of clients are divided between the members.
+    FairAuditTrail,
+    /// Deletion markers expire, and the state remembers their version numbers instead.
+    ExpiringMarkers,
+    /// Each space has a serial number, which binds an agreement to the spaces that it writes.
+    SpaceSerials,
+    /// A forgettable value is charged by the size class that its writer declares.
+    SizeClasses,
+    /// A space can be both confidential and forgettable.
+    ErasableSecrets,
+    /// Reading keys and lists of readers are signed.
+    SignedReaders,
+    /// New business rules use the second revision of their language.
+    ExtendedRules,
+}
+
+impl Feature {
+    /// Returns the format that introduced this feature.
+    pub const fn first_format(self) -> u8 {
+        match self {
+            Self::Quotas
+            | Self::MeteredWork
+            | Self::Postponement
+            | Self::InvalidOperationResults
+            | Self::Agreements
+            | Self::ConfidentialSpaces
+            | Self::JointOwners
+            | Self::ReservedNames
+            | Self::Removals
+            | Self::BoundBallots
+            | Self::NamedClients
+            | Self::QuorumUpgrades => 3,
+            Self::Closings
+            | Self::LastingIds
+            | Self::TimedBallots
+            | Self::FairAuditTrail
+            | Self::ExpiringMarkers
+            | Self::SpaceSerials
+            | Self::SizeClasses
+            | Self::ErasableSecrets
+            | Self::SignedReaders
+            | Self::ExtendedRules => 4,
+        }
+    }
+}
+
+impl LedgerRules {
+    /// Returns whether a ledger with these rules has `feature`.
+    pub const fn has(self, feature: Feature) -> bool {
+        self.format() >= feature.first_format()
+    }
+}
