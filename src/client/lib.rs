@@ -41,65 +41,16 @@
 //!
 //! `docs/use/write-a-client.md` is the full guide.
 
-mod agreement;
-mod block_pace;
-mod certified;
-mod checked;
-mod closed;
 mod compat;
 pub mod confidential;
 mod connect;
-mod credentials;
-mod denial;
-mod discovery;
-mod dry_run;
 mod error;
-#[doc(hidden)]
-pub mod event_check;
-mod event_verifier;
-mod events;
-mod failed_key;
 pub mod feed;
-mod forgettable;
-#[doc(hidden)]
-pub mod freshness;
-mod gather;
-mod guard;
-mod hedge;
-mod ids;
 mod invisible;
 mod keystore;
-mod known_views;
-mod ledger_height;
-mod link;
-mod liveness;
-mod member_api;
-mod member_order;
-mod members;
-mod missing_proofs;
-mod proof_file;
-mod proposals;
-mod prove;
-mod prover;
-mod records;
-#[cfg(feature = "confidential")]
-mod repeatable;
-mod resend_timer;
-mod result_quorum;
-mod revocation;
-mod roots;
-mod route;
-mod rule_warnings;
-mod rules;
-mod salting;
-mod session;
-mod submit_response;
-mod tail;
-mod transport;
-mod view_file;
-mod views;
-mod witnesses;
-mod writes;
+mod read;
+mod verify;
+mod write;
 
 #[cfg(test)]
 mod tests;
@@ -122,50 +73,55 @@ pub use {
     consortium_committee as committee, serde_json,
 };
 
-use self::block_pace::BlockPace;
-pub use self::certified::CertifiedValue;
-#[doc(hidden)]
-pub use self::closed::{closing_query, dropped_at};
 #[allow(deprecated)]
 pub use self::compat::Home;
 pub use self::compat::{Doors, Rules};
-pub use self::credentials::{Credentials, CredentialsFile};
-pub use self::discovery::Discovery;
+pub use self::connect::credentials::{Credentials, CredentialsFile};
+pub use self::connect::discovery::Discovery;
 #[doc(hidden)]
-pub use self::discovery::KEYS_DISABLED_CODE;
+pub use self::connect::discovery::KEYS_DISABLED_CODE;
+pub use self::connect::event_stream::EventStream;
+use self::connect::link::Link;
+pub use self::connect::member_api::Api;
+#[doc(hidden)]
+pub use self::connect::member_api::{StatusDetails, Surroundings};
+pub use self::connect::members::Members;
+pub use self::connect::roots::Roots;
+pub use self::connect::transport::{Asked, HttpTransport, Transport};
 pub use self::error::{AskError, ClientError};
-pub use self::events::EventStream;
-pub use self::failed_key::failed_key_of;
-pub use self::forgettable::Forgettable;
-#[doc(hidden)]
-pub use self::freshness::Proved;
-#[doc(hidden)]
-pub use self::guard::{NEAR_MISS_CODE, new_forgettable_space};
 #[doc(hidden)]
 pub use self::invisible::is_invisible;
 pub use self::invisible::printable;
 pub use self::keystore::{ID_BYTES_MAX, IDS_MAX, Kept, Keystore, sequence_of};
-use self::link::Link;
-pub use self::member_api::Api;
+pub use self::read::certified::CertifiedValue;
 #[doc(hidden)]
-pub use self::member_api::{StatusDetails, Surroundings};
-pub use self::members::Members;
-pub use self::proof_file::{ProofFile, check_proof_file, is_map_absence};
-pub use self::proposals::{AgreementEvent, AgreementStep};
-pub use self::records::Page;
-pub use self::resend_timer::{TIMEOUT_MS_MAX, TIMEOUT_MS_MIN};
-use self::result_quorum::{ResultQuorum, TransactionResult};
-pub use self::roots::Roots;
-use self::route::{Submission, route};
-pub use self::rules::{Shown, TrustRoot, check_proof};
+pub use self::read::closed::{closing_query, dropped_at};
 #[doc(hidden)]
-pub use self::salting::{ForgettableSpace, needs_salt};
-use self::session::{Job, Session};
-pub use self::tail::Tail;
+pub use self::read::freshness;
 #[doc(hidden)]
-pub use self::tail::{OTHER_LEDGER_CODE, other_ledger};
-pub use self::transport::{Asked, HttpTransport, Transport};
-pub use self::views::walk_views;
+pub use self::read::freshness::Proved;
+pub use self::read::records::Page;
+pub use self::read::tail::Tail;
+#[doc(hidden)]
+pub use self::read::tail::{OTHER_LEDGER_CODE, other_ledger};
+#[doc(hidden)]
+pub use self::verify::event_check;
+pub use self::verify::proof_file::{ProofFile, check_proof_file, is_map_absence};
+pub use self::verify::trust_root::{Shown, TrustRoot, check_proof};
+pub use self::verify::views::walk_views;
+pub use self::write::agreements::{AgreementEvent, AgreementStep};
+use self::write::block_pace::BlockPace;
+pub use self::write::failed_key::failed_key_of;
+pub use self::write::forgettable::Forgettable;
+#[doc(hidden)]
+pub use self::write::guard::{NEAR_MISS_CODE, new_forgettable_space};
+pub use self::write::resend_timer::{TIMEOUT_MS_MAX, TIMEOUT_MS_MIN};
+use self::write::result_quorum::{ResultQuorum, TransactionResult};
+use self::write::route::{Submission, route};
+#[doc(hidden)]
+pub use self::write::salting::{ForgettableSpace, needs_salt};
+use self::write::session::{Job, Session};
+use self::write::{forgettable, guard, ids};
 
 /// Digests, keys and signatures.
 pub mod crypto {

@@ -92,7 +92,7 @@ const VOTER: &str = "src/committee/voter.rs";
 const UNTIL: &str = "tests/testing/lib.rs";
 
 /// Tests that may sleep, because they pause tokio's clock.
-const VIRTUAL_CLOCKS: &[&str] = &["src/client/tests/mod.rs", "src/client/tail/tests.rs"];
+const VIRTUAL_CLOCKS: &[&str] = &["src/client/tests/mod.rs", "src/client/read/tail/tests.rs"];
 
 /// The other files that sign, and what they sign. None may name a ballot or the tag of a vote.
 const SIGNERS: &[(&str, &str)] = &[
@@ -119,8 +119,11 @@ const SIGNERS: &[(&str, &str)] = &[
         "src/client/confidential/signatures.rs",
         "reading keys and lists of readers",
     ),
-    ("src/client/discovery/mod.rs", "short-lived tokens"),
-    ("src/client/discovery/session.rs", "the tokens of sessions"),
+    ("src/client/connect/discovery/mod.rs", "short-lived tokens"),
+    (
+        "src/client/connect/discovery/session.rs",
+        "the tokens of sessions",
+    ),
     (
         "src/member/node/directory/book.rs",
         "a member's own statements",

@@ -22,7 +22,7 @@ use super::memory::Memory;
 use super::opener::Fetched;
 use super::{ConfidentialError, Keyring, Sealer, forms, is_private};
 use crate::keystore::random_bytes;
-use crate::salting::Salted;
+use crate::write::salting::Salted;
 use crate::{ClientError, Keystore};
 
 /// The start of the names of the files with nonces.

@@ -24,7 +24,7 @@ use tokio::time::{Instant, sleep};
 
 use super::pins::Predecessors;
 use super::{ConfidentialError, is_private};
-use crate::guard::{PAGE_SPACES, resume};
+use crate::write::guard::{PAGE_SPACES, resume};
 use crate::{AskError, Members, Page, Rules, lock};
 
 /// How long what was read of a space is used. This bounds how long a writer can miss a new epoch.

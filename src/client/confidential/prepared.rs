@@ -16,7 +16,7 @@ use tokio::time::Instant;
 use super::erasable::Deliveries;
 use super::{ConfidentialError, Keyring, forms};
 use crate::ClientError;
-use crate::salting::Salted;
+use crate::write::salting::Salted;
 
 /// An operation that is safe to sign, with the values that must stay out of its block.
 struct Prepared {

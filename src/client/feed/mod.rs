@@ -29,9 +29,9 @@ use consortium_committee::Height;
 pub use self::change::{Cause, Change, Kind};
 use self::effects::{Interest, before_tag};
 pub use self::position::{ParsePositionError, Position};
-use crate::agreement::since;
 use crate::confidential::{Header, is_possible, is_private};
 use crate::error::{invalid, malformed};
+use crate::read::withheld::since;
 use crate::{Api, AskError, Client, ClientError, Members, Proved, Rules, Tail};
 
 const UNKNOWN_NAME: &str = "the hidden name of a deleted key does not open";

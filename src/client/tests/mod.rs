@@ -23,9 +23,9 @@ use consortium_crypto::{Digest, Domain};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout};
 
-use super::resend_timer::{ResendTimer, TIMEOUT_MS_MAX, TIMEOUT_MS_MIN};
-use super::session::{GroupBounds, Job, take_group};
 use super::*;
+use crate::write::resend_timer::{ResendTimer, TIMEOUT_MS_MAX, TIMEOUT_MS_MIN};
+use crate::write::session::{GroupBounds, Job, take_group};
 
 /// Ready `ms` milliseconds later by the tests' own clock, which is paused and jumps.
 async fn later(ms: u64) {
@@ -907,13 +907,13 @@ fn a_group_of_which_nothing_executes_is_refusals() {
         id_expiry: None,
     };
     let mut result_quorum =
-        super::result_quorum::ResultQuorum::new(&rules, &submission, std::iter::once(4), 1);
+        crate::write::result_quorum::ResultQuorum::new(&rules, &submission, std::iter::once(4), 1);
     let answers = ProvedAnswers {
         certificate: None,
         transactions: vec![Settled::Refused(refused)],
         proof: None,
     };
-    let evidence = super::missing_proofs::AnswersWithProofs {
+    let evidence = crate::write::missing_proofs::AnswersWithProofs {
         answers,
         singles: Default::default(),
     };
@@ -927,7 +927,7 @@ fn a_group_of_which_nothing_executes_is_refusals() {
 
 #[test]
 fn messages_of_a_stream_are_events_comments_or_the_end() {
-    use super::events::read_message;
+    use crate::connect::event_stream::read_message;
     assert_eq!(read_message(b":\n\n"), Ok(None));
     assert_eq!(read_message(b"retry: 1000\n\n"), Ok(None));
     let client = "0".repeat(64);
@@ -955,7 +955,7 @@ fn messages_of_a_stream_are_events_comments_or_the_end() {
 
 #[test]
 fn clients_that_were_refused_together_come_back_apart_and_none_too_early() {
-    use super::member_order::MemberOrder;
+    use crate::write::member_order::MemberOrder;
     let now = tokio::time::Instant::now();
     let rests = (0..100).map(|seed| {
         let mut member_order = MemberOrder::new(1, seed);

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::*;
-use crate::missing_proofs::AnswersWithProofs;
+use crate::write::missing_proofs::AnswersWithProofs;
 
 const CORRECT: [Acts; 4] = [Acts::After(5); 4];
 

@@ -1,0 +1,381 @@
+//! Errors that mean that the client has no access to a member.
+//!
+//! A *denial* is a rejected token or a TLS handshake that failed because of a certificate.
+//! Repeating the request cannot help, so an operation does not ask that member again. But a denial
+//! says nothing about the request or about the other members, and a faulty member can send one at
+//! will. It therefore neither counts as a rejection nor shortens the wait for other members. An
+//! operation fails with a denial only when every member has denied it.
+
+use std::borrow::Cow;
+use std::collections::{BTreeMap, BTreeSet};
+
+use consortium_api::Problem;
+use consortium_keyfiles::obstacles;
+use rustls::sign::CertifiedKey;
+use rustls::{AlertDescription, CertificateError, InvalidMessage};
+
+use crate::{AskError, ClientError};
+
+const UNAUTHENTICATED: &str = "unauthenticated";
+const FORBIDDEN: &str = "forbidden";
+const PROXY_UNAUTHORIZED: &str = "proxy_unauthorized";
+const PROXY_FORBIDDEN: &str = "proxy_forbidden";
+const TLS_FAILED: &str = "tls_failed";
+/// The code with which a member that uses TLS answers plain HTTP.
+const TLS_REQUIRED: &str = "tls_required";
+/// The code of a request whose answer is permitted, but whose proof would show keys that the token
+/// may not read. It is not a denial, because the client may have another way (see `withheld`).
+pub(crate) const PROOF_WITHHELD: &str = "proof_withheld";
+/// The status of a [`TLS_FAILED`] problem, for which no response exists. nginx logs the same number
+/// for a certificate error.
+const TLS_STATUS: u16 = 495;
+/// The most characters that are quoted from one member's explanation.
+const QUOTED_MAX: usize = 400;
+
+impl AskError {
+    /// Returns whether the member rejected the client's credentials, or TLS failed in a way that a
+    /// retry cannot fix. The error is then a [`Problem`] that names the member and the cause. Its
+    /// code is `unauthenticated`, `forbidden`, `proxy_unauthorized`, `proxy_forbidden` or
+    /// `tls_failed`.
+    pub fn is_access_denied(&self) -> bool {
+        matches!(self, Self::Problem(problem) if is_denial(problem))
+    }
+
+    /// Returns whether enough members withheld a proof because the token may not read every key.
+    #[doc(hidden)]
+    pub fn is_proof_withheld(&self) -> bool {
+        self.has_code(PROOF_WITHHELD)
+    }
+
+    /// Returns the error of a request that all members failed, given one error for each member.
+    #[doc(hidden)]
+    pub fn of_all(errors: impl IntoIterator<Item = Self>) -> Self {
+        let (mut denials, mut count, mut other) = (Denials::default(), 0, None);
+        for error in errors {
+            count += 1;
+            // An error response says more about the cause than a failed connection does.
+            if !denials.note(&error) && !matches!(other, Some(Self::Problem(_))) {
+                other = Some(error);
+            }
+        }
+        denials.conclude(count, other)
+    }
+}
+
+impl ClientError {
+    /// Returns whether every member denied access, see [`AskError::is_access_denied`].
+    pub fn is_access_denied(&self) -> bool {
+        matches!(self, Self::Refused { problem } if is_denial(problem))
+    }
+}
+
+pub(crate) fn is_denial(problem: &Problem) -> bool {
+    let codes = [
+        UNAUTHENTICATED,
+        FORBIDDEN,
+        PROXY_UNAUTHORIZED,
+        PROXY_FORBIDDEN,
+        TLS_FAILED,
+    ];
+    codes.contains(&&*problem.code)
+}
+
+/// The denials that one operation has received, at most one from each member.
+#[derive(Debug, Default)]
+pub(crate) struct Denials(Vec<Problem>);
+
+impl Denials {
+    /// Records `error` if it is a denial, and returns whether it is.
+    pub(crate) fn note(&mut self, error: &AskError) -> bool {
+        if let AskError::Problem(problem) = error
+            && is_denial(problem)
+        {
+            self.0.push(problem.clone());
+            return true;
+        }
+        false
+    }
+
+    pub(crate) fn count(&self) -> usize {
+        self.0.len()
+    }
+
+    /// Returns one problem that names each member and cause, once `listed` members have denied.
+    pub(crate) fn of_all(&self, listed: usize) -> Option<Problem> {
+        let first = self.0.first().filter(|_| self.0.len() >= listed)?;
+        let mut helps: Vec<&str> = Vec::new();
+        for problem in &self.0 {
+            if !helps.contains(&&*problem.help) {
+                helps.push(&problem.help);
+            }
+        }
+        Some(Problem {
+            message: self.causes(),
+            help: Cow::Owned(helps.join(". Also ")),
+            ..first.clone()
+        })
+    }
+
+    /// Appends the denials, if there are any, to the `reason` why the other members failed.
+    pub(crate) fn after(&self, reason: &str) -> String {
+        if self.0.is_empty() {
+            return reason.to_owned();
+        }
+        format!("{reason}; {}", self.causes())
+    }
+
+    /// Returns the error of a request that none of the `listed` members served. `other` is the most
+    /// informative error that is not a denial.
+    pub(crate) fn conclude(&self, listed: usize, other: Option<AskError>) -> AskError {
+        if let Some(problem) = self.of_all(listed) {
+            return AskError::Problem(problem);
+        }
+        match other.unwrap_or(AskError::Silent) {
+            error @ (AskError::Broken(_) | AskError::Silent) if !self.0.is_empty() => {
+                AskError::Broken(self.after(&error.to_string()))
+            }
+            error @ (AskError::Broken(_)
+            | AskError::Silent
+            | AskError::Problem(_)
+            | AskError::Malformed(_)) => error,
+        }
+    }
+
+    /// Lists each cause once, after the addresses of the members that gave it.
+    fn causes(&self) -> String {
+        let mut causes: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
+        for Problem { message, .. } in &self.0 {
+            // An address contains no space. A custom transport may not name the member.
+            let (member, cause) = message.split_once(": ").unwrap_or(("a member", message));
+            causes.entry(cause).or_default().insert(member);
+        }
+        let lines = causes
+            .into_iter()
+            .map(|(cause, members)| format!("{}: {cause}", Vec::from_iter(members).join(", ")));
+        Vec::from_iter(lines).join("; ")
+    }
+}
+
+/// Returns the denial for a response from the member at `base`, or `None` if the response is not
+/// one. `said` is the response's JSON error, and `token` is the secret that the request carried.
+pub(crate) fn of_response(
+    base: &str,
+    status: u16,
+    said: Option<&Problem>,
+    token: Option<&str>,
+) -> Option<Problem> {
+    let (code, cause, help) = match said {
+        Some(said) if said.code == TLS_REQUIRED => {
+            let help = "use https:// in the address";
+            return Some(tls_failed(base, "this port requires TLS", help));
+        }
+        Some(said) if !is_denial(said) => return None,
+        Some(said) if status == 403 => (
+            FORBIDDEN,
+            quoted(&said.message, token),
+            "ask the member's operator for a token with that scope (`consortium token add`)",
+        ),
+        Some(said) => (
+            UNAUTHENTICATED,
+            quoted(&said.message, token),
+            if token.is_some() {
+                "check that the token was issued by this member, or ask its operator for a new \
+                 one (`consortium token add`)"
+            } else {
+                "no token was sent, so get one from the member's operator (`consortium token \
+                 add`) and give it with --token-file or --credentials"
+            },
+        ),
+        None if status == 401 && token.is_some() => (
+            PROXY_UNAUTHORIZED,
+            "the proxy in front of the member rejected the token (HTTP 401)".into(),
+            "ask the member's operator which credentials the proxy requires",
+        ),
+        None if status == 401 => (
+            PROXY_UNAUTHORIZED,
+            "the proxy in front of the member requires a valid user name and password (HTTP 401)"
+                .into(),
+            "give them in the address, as in https://NAME:PASSWORD@HOST",
+        ),
+        None if status == 403 => (
+            PROXY_FORBIDDEN,
+            "the proxy in front of the member forbids this request (HTTP 403)".into(),
+            "ask the member's operator which credentials the proxy requires",
+        ),
+        None => return None,
+    };
+    Some(Problem::new(status, code, format!("{base}: {cause}"), help))
+}
+
+/// Returns the error for a proof that the member at `base` withheld, as it `said`.
+pub(crate) fn withheld(base: &str, said: &Problem, token: Option<&str>) -> Problem {
+    let message = format!("{base}: {}", quoted(&said.message, token));
+    let help = "ask the member's operator for a token with the scope read, without a prefix \
+                (`consortium token add`)";
+    Problem::new(403, PROOF_WITHHELD, message, help)
+}
+
+/// Returns the denial for the member at `base`, which left an event out of an unfiltered stream.
+pub(crate) fn skipped(base: &str, sequence: u64) -> Problem {
+    let message = format!(
+        "{base}: the member left out event {sequence}, as it does if the token lacks the scope read"
+    );
+    let help = "follow only a prefix that the token may read (--prefix), or ask the member's \
+                operator for a token with the scope read";
+    Problem::new(403, FORBIDDEN, message, help)
+}
+
+/// Returns a member's explanation as one short line, without the token in case it was echoed.
+fn quoted(message: &str, token: Option<&str>) -> String {
+    let message = token.map_or_else(|| message.to_owned(), |it| message.replace(it, "…"));
+    let visible = |letter: char| if letter.is_control() { ' ' } else { letter };
+    message.chars().take(QUOTED_MAX).map(visible).collect()
+}
+
+/// Returns the denial for a TLS error with the member at `base`, or `None` if a retry may succeed.
+/// `identity` is the client's own certificate.
+pub(crate) fn of_tls(
+    base: &str,
+    error: &rustls::Error,
+    identity: Option<&CertifiedKey>,
+) -> Option<Problem> {
+    let (cause, help) = if let Some(obstacle) = obstacles::of_error(error) {
+        (
+            format!("its TLS certificate {obstacle}"),
+            "ask the member's operator to replace the certificate",
+        )
+    } else if let rustls::Error::InvalidCertificate(error) = error {
+        of_certificate(error)
+    } else if let rustls::Error::AlertReceived(alert) = error {
+        let (cause, help) = of_alert(*alert)?;
+        match identity.and_then(|it| obstacles::check_algorithms(&it.cert).err()) {
+            Some(obstacle) => (format!("{cause}. The client certificate {obstacle}"), help),
+            None => (cause, help),
+        }
+    } else if let rustls::Error::PeerIncompatible(_) = error {
+        of_alert(AlertDescription::ProtocolVersion)?
+    } else if *error == InvalidMessage::InvalidContentType.into() {
+        (
+            "this port does not use TLS".into(),
+            "use http:// in the address, or set api_certificate in the member's member.toml",
+        )
+    } else {
+        return None;
+    };
+    Some(tls_failed(base, &cause, help))
+}
+
+/// Returns the denial for a certificate that is not in the greeting of the member at `base`.
+pub(crate) fn unsigned_certificate(base: &str) -> Problem {
+    let cause = "its TLS certificate is not one that the member's identity has signed";
+    let help = "if the member is behind a proxy, its operator must set api_proxy_certificate. \
+                Otherwise something on the network intercepts TLS";
+    tls_failed(base, cause, help)
+}
+
+/// Replaces the advice about tokens in `denied` with advice for one of the ledger's keys.
+pub(crate) fn advise_key(denied: &mut Problem) {
+    if [UNAUTHENTICATED, FORBIDDEN, PROOF_WITHHELD].contains(&&*denied.code) {
+        let help = "check --key. A key's own member names it with `consortium client add`, and \
+                    sets its scopes with `consortium client allow`. A new company needs \
+                    `consortium member invite`";
+        denied.help = help.into();
+    }
+}
+
+/// Returns whether a new greeting and a new token may avoid `error`.
+pub(crate) fn needs_new_session(error: &AskError) -> bool {
+    error.has_code(UNAUTHENTICATED) || error.has_code(TLS_FAILED)
+}
+
+/// Describes `error` in one short line.
+pub(crate) fn cause(error: &AskError) -> String {
+    quoted(&error.to_string(), None)
+}
+
+/// Returns the denial for an `http` address whose response is not HTTP, as from a TLS server.
+pub(crate) fn not_plain_http(base: &str) -> Problem {
+    let help = "use https:// in the address if the member has a certificate, and check that the \
+                port is its listen_api";
+    tls_failed(base, "this port does not speak plain HTTP", help)
+}
+
+fn tls_failed(base: &str, cause: &str, help: &'static str) -> Problem {
+    let message = format!("{base}: {}", quoted(cause, None));
+    Problem::new(TLS_STATUS, TLS_FAILED, message, help)
+}
+
+#[expect(
+    clippy::wildcard_enum_match_arm,
+    reason = "rustls has many rare errors"
+)]
+fn of_certificate(error: &CertificateError) -> (String, &'static str) {
+    let renew =
+        "check this machine's clock, and ask the member's operator to renew the certificate";
+    let (cause, help) = match error {
+        CertificateError::Expired | CertificateError::ExpiredContext { .. } => {
+            ("has expired".into(), renew)
+        }
+        CertificateError::NotValidYet | CertificateError::NotValidYetContext { .. } => {
+            ("is not valid yet".into(), renew)
+        }
+        CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. } => (
+            format!("has the wrong name ({error})"),
+            "use a host name that the certificate lists, or ask the member's operator for a \
+             certificate with this name",
+        ),
+        // The signature is bad if a trusted certificate only has the same name as the issuer.
+        CertificateError::UnknownIssuer | CertificateError::BadSignature => (
+            "has an unknown issuer".into(),
+            "get the issuer's certificate from the member's operator, and trust it with --ca FILE \
+             or with \"ca\" in the credentials file",
+        ),
+        CertificateError::ApplicationVerificationFailure => (
+            "is not the one that api_certificate in member.toml names".into(),
+            "check that this member is the one that runs at the address, and look in its log \
+             output for a certificate that it could not load",
+        ),
+        // An untrusted certificate from `openssl req -x509` ends up here too.
+        _ => (
+            format!("has an unknown issuer or is invalid ({error})"),
+            "if it is self-signed, trust it with --ca FILE. Otherwise ask the member's operator \
+             to replace it",
+        ),
+    };
+    (format!("its TLS certificate {cause}"), help)
+}
+
+#[expect(clippy::wildcard_enum_match_arm, reason = "TLS has many rare alerts")]
+fn of_alert(alert: AlertDescription) -> Option<(String, &'static str)> {
+    let present = "give a client certificate that the member accepts with --client-cert and \
+                   --client-key, or in the credentials file";
+    let (cause, help) = match alert {
+        AlertDescription::CertificateRequired => ("it requires a client certificate", present),
+        AlertDescription::CertificateExpired => (
+            "it refused the client certificate, which has expired or is not valid yet",
+            present,
+        ),
+        AlertDescription::UnknownCA => (
+            "it refused the client certificate, whose issuer it does not trust",
+            present,
+        ),
+        AlertDescription::BadCertificate
+        | AlertDescription::UnsupportedCertificate
+        | AlertDescription::CertificateRevoked
+        | AlertDescription::CertificateUnknown
+        | AlertDescription::DecryptError
+        | AlertDescription::AccessDenied => ("it refused the client certificate", present),
+        // OpenSSL sends this alert for a missing client certificate in TLS 1.2.
+        AlertDescription::HandshakeFailure => (
+            "it refused the TLS handshake",
+            "ask the member's operator whether it requires a client certificate, and whether it \
+             offers ECDHE with AES-GCM or ChaCha20. A server with a P-521 key is not supported",
+        ),
+        AlertDescription::ProtocolVersion => (
+            "it supports neither TLS 1.2 nor TLS 1.3 with a modern cipher",
+            "enable them on the server; in nginx, set ssl_protocols TLSv1.2 TLSv1.3",
+        ),
+        _ => return None,
+    };
+    Some((cause.into(), help))
+}

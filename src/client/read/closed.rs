@@ -1,0 +1,266 @@
+//! Reads the keys of closed prefixes (see `docs/use/closing.md`).
+//!
+//! Once members have dropped a key, the Merkle map can prove it absent, but the ordered tree
+//! cannot. An absence therefore counts only if the tree confirms it. Few members may have the
+//! archive, so the newest of f + 1 answers cannot be had. It is not needed either: closed keys
+//! never change, so any proof from after the closing is current.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use consortium_api::{CLOSED_CODE, ForgettableValue, Records, first_key};
+use consortium_application::kv::KEY_BYTES_MAX;
+use consortium_application::records::{Closing, Next, Phase, Query, Range, digest_in, stand_in};
+use consortium_application::{Service, offers};
+use consortium_blocks::proof::{Proof, StateProof};
+use consortium_committee::Height;
+use consortium_crypto::Digest;
+
+use super::prover::Prover;
+use crate::connect::hedge::Hedge;
+use crate::error::malformed;
+use crate::{AskError, CertifiedValue, Client, ClientError, Members, Page, Proved, TrustRoot};
+
+impl ClientError {
+    /// Returns whether the members no longer have the key, because its prefix is closed.
+    pub fn is_closed_key(&self) -> bool {
+        matches!(self, Self::Refused { problem } if problem.code == CLOSED_CODE)
+    }
+}
+
+/// Returns the query for the closing in which `query` starts.
+#[doc(hidden)]
+pub fn closing_query(query: &Query) -> Option<Query> {
+    let key = first_key(query)?;
+    let key = key.slice(..key.len().min(KEY_BYTES_MAX));
+    Some(Query::Closings(Range::of(key)).limited(1))
+}
+
+/// Returns the closing in which `query` starts, if the members have begun to drop it. `closings`
+/// is the result of [`closing_query`].
+#[doc(hidden)]
+pub fn dropped_at<'a>(query: &Query, closings: &'a Page) -> Option<&'a Closing> {
+    let (key, closing) = (first_key(query)?, closings.answer.closings.first()?);
+    (key.starts_with(&closing.prefix) && closing.phase >= Phase::Dropping).then_some(closing)
+}
+
+/// Returns the time from which on any state gives the current answer to `query`, if the query
+/// starts in a dropped prefix. `is_pinned` says whether the request names its state.
+pub(crate) fn current_since_us(query: &Query, is_pinned: bool, closings: &Page) -> Option<u64> {
+    let closing = dropped_at(query, closings)?;
+    // A wider listing goes on to keys that are still open.
+    let is_wider = matches!(query, Query::List(range, _) | Query::Diff(range, ..)
+        if !range.prefix.starts_with(&closing.prefix));
+    Some(if is_wider && !is_pinned {
+        closings.time_us
+    } else {
+        closing.closed_by.time_us
+    })
+}
+
+/// Returns the first page that any member proves in a state that is not older than `since_us`.
+pub(crate) async fn frozen_page<F>(
+    since_us: u64,
+    hedge: &Hedge,
+    limit: Duration,
+    prove: impl Fn(usize, Duration) -> F,
+) -> Option<Page>
+where
+    F: Future<Output = Result<Page, AskError>>,
+{
+    let current = |member, limit| {
+        let page = prove(member, limit);
+        async move {
+            let page = Some(page.await?).filter(|it| it.time_us >= since_us);
+            page.ok_or_else(|| malformed("its proof is from an old state"))
+        }
+    };
+    Some(hedge.first(limit, current).await.ok()?.1)
+}
+
+impl CertifiedValue {
+    /// Returns whether this is an absence that the ordered tree must confirm.
+    pub(crate) fn may_be_closed(&self, rules: &TrustRoot) -> bool {
+        let application = rules.genesis().map(|it| it.parameters.application_name());
+        self.value.is_none() && application.is_some_and(|it| offers(it, Service::Queries))
+    }
+
+    /// Returns the value in the result of [`Query::Get`]. If that confirms the map's `absence` on a
+    /// ledger of an earlier format, the map's proof is kept, because older verifiers expect it.
+    fn of_page(mut page: Page, absence: Option<Self>, rules: &TrustRoot) -> Self {
+        let value = page.answer.entries.pop().and_then(|it| it.version?.value);
+        let is_older = rules.genesis().is_some_and(|it| it.version < 4);
+        if let Some(mut absence) = absence.filter(|_| is_older && value.is_none()) {
+            absence.stale_for = absence.stale_for.or(page.stale_for);
+            return absence;
+        }
+        Self {
+            value,
+            height: page.height,
+            state_root: page.header().state.unwrap_or_default(),
+            stale_for: page.stale_for,
+            proof: page.proof,
+        }
+    }
+}
+
+impl TrustRoot {
+    /// Verifies the certificate of an anchor, and returns its state root.
+    #[doc(hidden)]
+    pub fn anchor_root(&self, anchor: &StateProof) -> Result<Digest, ClientError> {
+        self.certified_root(anchor)
+    }
+}
+
+impl Client {
+    /// Returns the first page of the closings that overlap `prefix`.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`Client::get`].
+    pub async fn closings(&self, prefix: impl Into<Bytes>) -> Result<Page, ClientError> {
+        self.query(Query::Closings(Range::of(prefix))).await
+    }
+
+    /// Like [`Client::next_page`], but continues after a closed prefix that no member serves, and
+    /// adds its closing to `skipped`. The keys under that prefix still exist.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`Client::get`].
+    pub async fn next_open_page(
+        &self,
+        page: &Page,
+        skipped: &mut Vec<Closing>,
+    ) -> Result<Option<Page>, ClientError> {
+        let error = match self.next_page(page).await {
+            Err(error) if error.is_closed_key() => error,
+            next => return next,
+        };
+        let next = page.query.after(&page.answer);
+        let Some((query, next)) = next.as_ref().and_then(closing_query).zip(next) else {
+            return Err(error);
+        };
+        let closings = self.query(query).await?;
+        let skip = dropped_at(&next, &closings).and_then(|it| Some((it, page.skipping(it)?)));
+        let (closing, before) = skip.ok_or(error)?;
+        skipped.push(closing.clone());
+        self.next_page(&before).await
+    }
+
+    /// Reads `key` through the ordered tree, if the map calls it absent or closed.
+    pub(crate) async fn confirmed(
+        &self,
+        key: &[u8],
+        found: Result<CertifiedValue, ClientError>,
+    ) -> Result<CertifiedValue, ClientError> {
+        let is_unsure = |it: &CertifiedValue| it.may_be_closed(&self.shared.rules);
+        if !found
+            .as_ref()
+            .map_or_else(ClientError::is_closed_key, is_unsure)
+        {
+            return found;
+        }
+        match self
+            .query(Query::Get(Bytes::copy_from_slice(key), None))
+            .await
+        {
+            Ok(page) => Ok(CertifiedValue::of_page(
+                page,
+                found.ok(),
+                &self.shared.rules,
+            )),
+            Err(error) if error.is_closed_key() => Err(error),
+            // A custom transport need not support queries.
+            Err(_) if self.shared.link().transport.doors().is_empty() => found,
+            Err(error) => Err(found.err().unwrap_or(error)),
+        }
+    }
+}
+
+impl Page {
+    /// Returns this page of a list or diff, changed so that the next one starts after `closing`.
+    #[doc(hidden)]
+    pub fn skipping(&self, closing: &Closing) -> Option<Self> {
+        let mut page = self.clone();
+        page.answer.next = closing.end().map(Next::Key);
+        matches!(self.query, Query::List(..) | Query::Diff(..)).then_some(page)
+    }
+}
+
+impl Members {
+    /// Like [`Client::confirmed`].
+    pub(crate) async fn confirmed(
+        &self,
+        key: &[u8],
+        found: Result<CertifiedValue, AskError>,
+        rules: &TrustRoot,
+    ) -> Result<CertifiedValue, AskError> {
+        let height = match &found {
+            Ok(value) if value.may_be_closed(rules) => value.height,
+            Err(error) if error.has_code(CLOSED_CODE) => Height(0),
+            Ok(_) | Err(_) => return found,
+        };
+        let query = Query::Get(Bytes::copy_from_slice(key), None);
+        match self.query_since(height, query, rules).await {
+            Ok(page) => Ok(CertifiedValue::of_page(page, found.ok(), rules)),
+            Err(error) => Err(found.err().unwrap_or(error)),
+        }
+    }
+
+    /// Requests the anchor of the closed `prefix`, and returns the first one that `check` accepts.
+    #[doc(hidden)]
+    pub async fn anchor<T>(
+        &self,
+        prefix: &[u8],
+        rules: &TrustRoot,
+        check: impl Fn(StateProof) -> Result<T, String>,
+    ) -> Result<T, AskError> {
+        let (members, check) = (self.current(), &check);
+        let prover = &Prover::of(&members.apis, rules.clone().with_complete_proofs());
+        let path = &format!("/v1/book?prefix={}&certified=true", hex::encode(prefix));
+        let ask = |member, limit| async move {
+            match prover.records(member, path, limit).await? {
+                Some(Proof::State(anchor)) => check(anchor).map_err(malformed),
+                Some(Proof::Transaction(_)) | None => Err(malformed("it contains no anchor")),
+            }
+        };
+        Ok(members.hedge.first(self.limit, ask).await?.1)
+    }
+
+    /// Requests a batch of the pages of `prefix`, and returns the first one that `check` accepts.
+    #[doc(hidden)]
+    pub async fn closed_pages<T>(
+        &self,
+        prefix: &[u8],
+        from: &[u8],
+        check: impl Fn(Vec<Bytes>) -> Result<T, String>,
+    ) -> Result<T, AskError> {
+        let (prefix, from, check) = (hex::encode(prefix), hex::encode(from), &check);
+        let path = &format!("/v1/book?prefix={prefix}&from={from}");
+        let decode = |page: &serde_json::Value| const_hex::decode(page.as_str()?).ok();
+        let asked = self.ask(|api, limit| async move {
+            let response: Records = api.get(path, limit).await?;
+            let pages = response.page.get("pages").and_then(|it| it.as_array());
+            let pages = pages.and_then(|it| it.iter().map(|it| Some(decode(it)?.into())).collect());
+            check(pages.ok_or_else(|| malformed("it contains no pages"))?).map_err(malformed)
+        });
+        asked.await
+    }
+
+    /// Downloads the salt and the forgettable value of `key` that have the salted digest `digest`.
+    #[doc(hidden)]
+    pub async fn salted(&self, key: &[u8], digest: Digest) -> Result<([u8; 32], Bytes), AskError> {
+        let name = hex::encode(key);
+        let path = &format!("/v1/forgettable?key={name}&encoding=hex&digest={digest}");
+        let asked = self.ask(|api, limit| async move {
+            let given: ForgettableValue = api.get(path, limit).await?;
+            let salt = const_hex::decode_to_array::<_, 32>(&given.salt).ok();
+            let both = salt.zip(given.encoding.read(&given.value).map(Bytes::from));
+            let both =
+                both.filter(|(salt, it)| digest_in(&stand_in(key, salt, it)) == Some(digest));
+            both.ok_or_else(|| malformed("the value does not match its salted digest"))
+        });
+        asked.await
+    }
+}

@@ -1,0 +1,15 @@
+//! Reads values, queries, proofs and events from the members.
+//!
+//! `certified` and `records` fetch answers with their proofs, and `freshness` chooses the newest.
+//! `tail` follows the events. The proofs themselves are checked in `verify`.
+
+pub(crate) mod certified;
+pub(crate) mod closed;
+#[doc(hidden)]
+pub mod freshness;
+pub(crate) mod prove;
+pub(crate) mod prover;
+pub(crate) mod records;
+pub(crate) mod tail;
+pub(crate) mod withheld;
+pub(crate) mod witnesses;

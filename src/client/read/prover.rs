@@ -1,0 +1,195 @@
+//! Fetches proofs without the view chain, and fills in the steps that the client has verified.
+//!
+//! The view chain grows with the ledger's age, so the client asks members to leave it out. If a
+//! proof is from a view that the client does not know yet, the same member must supply the missing
+//! steps within the time of its request. A member that lies about its view therefore delays only
+//! its own response. The rest of each proof is left for the caller to verify.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use consortium_api::StateProofs;
+use consortium_blocks::proof::Proof;
+use consortium_blocks::{Header, Step};
+use consortium_committee::ViewId;
+use consortium_crypto::PublicKey;
+use tokio::time::{Instant, timeout_at};
+
+use crate::error::malformed;
+use crate::verify::known_views::Goal;
+use crate::verify::views::reach;
+use crate::{Api, AskError, HttpTransport, Members, Transport, TrustRoot};
+
+/// The number of steps that are verified without a pause, which is as many as a page has.
+const STEPS_AT_ONCE: usize = 100;
+
+/// Requests proofs from the members of one ledger.
+pub(crate) struct Prover {
+    /// A transport that asks for short proofs, if that is possible.
+    pub(crate) transport: Arc<dyn Transport>,
+    pub(crate) rules: TrustRoot,
+}
+
+impl Prover {
+    pub(crate) fn new(transport: Arc<dyn Transport>, rules: TrustRoot) -> Self {
+        // Without a genesis file there are no verified steps with which to complete a proof.
+        let needs_steps = !rules.is_checked() && !rules.has_short_proofs();
+        let short = transport.with_short_proofs().filter(|_| !needs_steps);
+        let transport = short.unwrap_or(transport);
+        Self { transport, rules }
+    }
+
+    pub(crate) fn of(apis: &[Api], rules: TrustRoot) -> Self {
+        Self::new(Arc::new(HttpTransport(apis.to_vec())), rules)
+    }
+
+    /// Returns a prover for proofs that no caller gets to see.
+    pub(crate) fn short(&self) -> Self {
+        let rules = self.rules.clone().with_short_proofs();
+        Self::new(Arc::clone(&self.transport), rules)
+    }
+
+    /// Requests the proof of the value of `key`.
+    pub(crate) async fn value(
+        &self,
+        member: usize,
+        key: &[u8],
+        limit: Duration,
+    ) -> Result<Option<Proof>, AskError> {
+        let start = Instant::now();
+        let value = self.transport.value(member, key, true, limit).await?;
+        self.filled(member, value.proof, start, limit).await
+    }
+
+    /// Requests the proof of the query in `path`.
+    pub(crate) async fn records(
+        &self,
+        member: usize,
+        path: &str,
+        limit: Duration,
+    ) -> Result<Option<Proof>, AskError> {
+        let start = Instant::now();
+        let records = self.transport.records(member, path, limit).await?;
+        self.filled(member, records.proof, start, limit).await
+    }
+
+    /// Requests the proof of the transaction with the given client and sequence.
+    pub(crate) async fn transaction(
+        &self,
+        member: usize,
+        name: (PublicKey, u64),
+        limit: Duration,
+    ) -> Result<Option<Proof>, AskError> {
+        let start = Instant::now();
+        let found = self.transport.transaction(member, name, limit).await?;
+        self.filled(member, found.proof, start, limit).await
+    }
+
+    /// Requests the proofs of several keys.
+    pub(crate) async fn proofs(
+        &self,
+        member: usize,
+        keys: &[Bytes],
+        limit: Duration,
+    ) -> Result<StateProofs, AskError> {
+        let start = Instant::now();
+        let mut proofs = self.transport.proofs(member, keys, limit).await?;
+        let sent = std::mem::take(&mut proofs.views);
+        let steps = self.steps(member, &proofs.header, sent, start, limit);
+        proofs.views = steps.await?;
+        Ok(proofs)
+    }
+
+    async fn filled(
+        &self,
+        member: usize,
+        mut proof: Option<Proof>,
+        start: Instant,
+        limit: Duration,
+    ) -> Result<Option<Proof>, AskError> {
+        if let Some(proof) = &mut proof {
+            let sent = std::mem::take(proof.views_mut());
+            let steps = self.steps(member, proof.header(), sent, start, limit);
+            *proof.views_mut() = steps.await?;
+        }
+        Ok(proof)
+    }
+
+    /// Returns the verified steps for a proof with `header`. `sent` are the steps that came with
+    /// the proof, as they do from a member of an earlier release.
+    async fn steps(
+        &self,
+        member: usize,
+        header: &Header,
+        sent: Vec<Step>,
+        start: Instant,
+        limit: Duration,
+    ) -> Result<Vec<Step>, AskError> {
+        // The caller rejects a proof of another ledger with a better explanation.
+        if !self.rules.is_checked() || header.chain != *self.rules.chain() {
+            return Ok(sent);
+        }
+        let goal = self.rules.goal(header.view);
+        let reached = async {
+            let needed = usize::try_from(header.view.0).map_or(sent.len(), |it| it.min(sent.len()));
+            // Verifying holds a lock that all requests share, so let them run in between.
+            let firsts = (1..).step_by(STEPS_AT_ONCE).map(ViewId);
+            for (steps, first) in sent[..needed].chunks(STEPS_AT_ONCE).zip(firsts) {
+                if first > ViewId(1) {
+                    tokio::task::yield_now().await;
+                }
+                self.rules.add_steps(goal, first, steps)?;
+            }
+            reach(&self.rules, &*self.transport, member, goal).await
+        };
+        match start.checked_add(limit) {
+            Some(end) => timeout_at(end, reached).await.or(Err(AskError::Silent))??,
+            None => reached.await?,
+        }
+        let steps = self.rules.steps(goal);
+        steps.ok_or_else(|| malformed("the committee of its proof is not known"))
+    }
+}
+
+impl Members {
+    /// Turns a [short proof](TrustRoot::with_short_proofs) into one that can be verified offline.
+    /// This fetches the committee changes since genesis that `rules` does not have yet.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`Members::ask`], and with [`AskError::Malformed`] if steps are missing and
+    /// `rules` has no genesis file.
+    pub async fn complete(&self, proof: &mut Proof, rules: &TrustRoot) -> Result<(), AskError> {
+        let view = proof.header().view;
+        if proof.views().len() as u64 == view.0 {
+            return Ok(());
+        }
+        let members = self.current();
+        let (goal, transport) = (Goal::ChainTo(view), &HttpTransport(members.apis.to_vec()));
+        let fetch = |member, _| reach(rules, transport, member, goal);
+        members.hedge.first(self.limit, fetch).await?;
+        let none = || malformed("completing a proof needs the genesis file");
+        *proof.views_mut() = rules.steps(goal).ok_or_else(none)?;
+        Ok(())
+    }
+
+    /// Requests the proof of a transaction, and returns the first one that is valid and for which
+    /// `is_wanted` is true.
+    #[doc(hidden)]
+    pub async fn transaction_proof(
+        &self,
+        name: (PublicKey, u64),
+        rules: &TrustRoot,
+        is_wanted: impl Fn(crate::Shown) -> bool,
+    ) -> Result<Proof, AskError> {
+        let members = self.current();
+        let (prover, is_wanted) = (&Prover::of(&members.apis, rules.clone()), &is_wanted);
+        let prove = |member, limit| async move {
+            let proof = prover.transaction(member, name, limit).await?;
+            let proof = proof.filter(|proof| rules.check_proof(proof).is_ok_and(is_wanted));
+            proof.ok_or_else(|| malformed("it does not prove this transaction"))
+        };
+        Ok(members.hedge.first(self.limit, prove).await?.1)
+    }
+}

@@ -1,0 +1,164 @@
+//! Proposes, accepts, rejects and follows agreements, which are transactions that execute only when
+//! all their parties have accepted them. See `docs/use/agreements.md`.
+
+use consortium_api::{Event, Submitted, Wait};
+use consortium_application::records::{Agreement, Operation, Proposal, Transaction};
+use consortium_crypto::{Digest, PublicKey};
+
+use crate::confidential::is_private;
+#[cfg(feature = "confidential")]
+use crate::confidential::{ConfidentialError, Keyring};
+use crate::error::invalid;
+use crate::{Client, ClientError};
+
+/// A successful step of an agreement, as an event of the `records` application shows it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct AgreementEvent {
+    /// The agreement's id.
+    pub id: Digest,
+    /// What happened.
+    pub step: AgreementStep,
+}
+
+/// What an operation did to an agreement. Expiry is not an operation, so it has no event.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum AgreementStep {
+    /// The event's signer proposed it.
+    Proposed(Proposal),
+    /// The event's signer accepted it, but other parties have not.
+    #[non_exhaustive]
+    Accepted {
+        /// The parties that are still missing.
+        waiting_for: Vec<String>,
+    },
+    /// The last party accepted it, and its transaction has made its changes.
+    #[non_exhaustive]
+    Executed {
+        /// The proposer's key, for which any confidential values are sealed.
+        proposer: PublicKey,
+        /// The names of the proposer and of all who accepted.
+        signers: Vec<String>,
+        /// The transaction.
+        transaction: Transaction,
+    },
+    /// The event's signer rejected or withdrew it.
+    Rejected,
+}
+
+impl AgreementEvent {
+    /// Decodes `event`. Returns `None` if it is not about an agreement, or if it was rejected.
+    #[expect(
+        clippy::wildcard_enum_match_arm,
+        reason = "the other operations concern no agreement"
+    )]
+    pub fn of(event: &Event) -> Option<Self> {
+        let result = Some(&event.result).filter(|result| result.code == 0)?;
+        let operation = hex::decode(event.operation.as_str()?).ok()?;
+        let result = String::from_utf8(result.encoding.read(&result.value)?).ok()?;
+        let names = |names: &str| Vec::from_iter(names.split(',').map(str::to_owned));
+        let (id, step) = match Operation::from_bytes(&operation).ok()? {
+            Operation::Propose(proposal) => {
+                (result.parse().ok()?, AgreementStep::Proposed(proposal))
+            }
+            Operation::Accept(id, transaction) => match result.strip_prefix("executed ") {
+                Some(rest) => {
+                    let (proposer, signers) = rest.split_once(' ')?;
+                    let step = AgreementStep::Executed {
+                        proposer: proposer.parse().ok()?,
+                        signers: names(signers),
+                        transaction,
+                    };
+                    (id, step)
+                }
+                None => {
+                    let waiting_for = names(result.strip_prefix("waiting for ")?);
+                    (id, AgreementStep::Accepted { waiting_for })
+                }
+            },
+            Operation::Reject(id) => (id, AgreementStep::Rejected),
+            _ => return None,
+        };
+        Some(Self { id, step })
+    }
+}
+
+impl Client {
+    /// Proposes an agreement, and waits until that is durable. If the result's code is 0, its value
+    /// is the agreement's id in hex.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`Client::transact`].
+    pub async fn propose(&self, proposal: Proposal) -> Result<Submitted, ClientError> {
+        let operation = Operation::Propose(proposal).to_bytes();
+        self.write(operation.map_err(invalid)?).await
+    }
+
+    /// Accepts an agreement that [`Client::agreement`] has returned, and waits until that is
+    /// durable. The result's value is `waiting for PARTIES`, or begins with `executed`.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`Client::submit`]. It also fails with [`ClientError::Refused`], before anything
+    /// is signed, if the agreement has a key under `_private/`, because a party must not agree to a
+    /// name or a value that it has not decrypted. Use `Keyring::accept` for those.
+    pub async fn accept(&self, agreement: &Agreement) -> Result<Submitted, ClientError> {
+        let all = &agreement.transaction;
+        let read = all.conditions.iter().map(|(key, _)| key);
+        let mut keys = read.chain(all.changes.iter().map(|(key, _)| key));
+        if keys.any(|key| is_private(key)) {
+            return Err(invalid(
+                "the agreement has a confidential key, so nothing was sent; accept it with \
+                 Keyring::accept, which decrypts it first",
+            ));
+        }
+        self.accept_unopened(agreement).await
+    }
+
+    /// Rejects or withdraws the open agreement with this id, and waits until that is durable.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`Client::submit`].
+    pub async fn reject(&self, id: Digest) -> Result<Submitted, ClientError> {
+        let operation = Operation::Reject(id).to_bytes().map_err(invalid)?;
+        self.submit(operation.into(), Wait::Durable).await
+    }
+
+    async fn accept_unopened(&self, agreement: &Agreement) -> Result<Submitted, ClientError> {
+        let operation = Operation::Accept(agreement.id, agreement.transaction.clone());
+        let operation = operation.to_bytes().map_err(invalid)?;
+        self.submit(operation.into(), Wait::Durable).await
+    }
+}
+
+#[cfg(feature = "confidential")]
+impl Keyring {
+    /// Like [`Client::propose`], but encrypts the values under `_private/`.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`Keyring::submit`].
+    pub async fn propose(&self, proposal: Proposal) -> Result<Submitted, ConfidentialError> {
+        let operation = Operation::Propose(proposal).to_bytes();
+        let operation = operation.map_err(|why| ConfidentialError::Client(invalid(why)))?;
+        self.submit(operation.into(), None, Wait::Durable).await
+    }
+
+    /// Like [`Client::accept`], but also accepts confidential values. Use
+    /// [`Keyring::open_transaction`] with the proposer's key to inspect them first.
+    ///
+    /// # Errors
+    ///
+    /// Fails before anything is signed if one of the values or hidden names does not open.
+    pub async fn accept(&self, agreement: &Agreement) -> Result<Submitted, ConfidentialError> {
+        let proposer = &agreement.proposer.client;
+        let opened = self.open_transaction(&agreement.transaction, proposer);
+        self.check_spaces(&opened.await?).await?;
+        self.secure_values(agreement).await?;
+        let submitted = self.client().accept_unopened(agreement).await;
+        submitted.map_err(ConfidentialError::Client)
+    }
+}

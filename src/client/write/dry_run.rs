@@ -1,0 +1,81 @@
+//! Asks the members whether a write would pass now, without submitting it.
+
+use std::time::Duration;
+
+use consortium_api::{DryRun, DryRunRequest, Problem};
+use hyper::Method;
+
+use crate::connect::denial::is_denial;
+use crate::connect::member_api::parse;
+use crate::read::withheld::since;
+use crate::{Api, AskError, Client, ClientError};
+
+impl Api {
+    /// Returns the result that a write would have in this member's newest state
+    /// (`POST /v1/dry-run`).
+    pub async fn dry_run(
+        &self,
+        request: &DryRunRequest,
+        limit: Duration,
+    ) -> Result<DryRun, AskError> {
+        let body = serde_json::to_vec(request).expect("a request should serialize to JSON");
+        let sent = self.exchange(Method::POST, "/v1/dry-run", body.into(), limit, limit);
+        let (status, body) = sent.await?;
+        parse(status, &body)
+    }
+}
+
+impl Client {
+    /// Returns the result that an encoded `put`, `del`, `cas` or `transact` of `records` would have
+    /// if this client submitted it now. Nothing is signed or stored.
+    ///
+    /// The result has no proof, so f + 1 members must give it, or all if the client knows fewer.
+    /// Another write can change it at any time. Forgettable values are replaced with salted
+    /// digests, as they would be in a write. An operation on a confidential space must first be
+    /// sealed with a `Keyring`.
+    ///
+    /// # Errors
+    ///
+    /// [`ClientError::Refused`] if the operation is invalid or of another kind, or if the client's
+    /// token may not read a key on which the result depends. Otherwise fails like [`Client::get`].
+    pub async fn dry_run(&self, operation: &[u8]) -> Result<DryRun, ClientError> {
+        self.refuse_unsealed_by_key(operation)?;
+        self.expire_spaces();
+        let operation = self.with_stand_ins(operation).await?;
+        self.dry_run_unchecked(&operation).await
+    }
+
+    /// Tries an operation that contains no secret.
+    pub(crate) async fn dry_run_unchecked(&self, operation: &[u8]) -> Result<DryRun, ClientError> {
+        let request = &DryRunRequest::new(self.public(), operation);
+        let (members, shared) = (self.members()?, &self.shared);
+        let (known, limit) = (shared.known_height(), shared.options.limit);
+        let ask = |api: Api| async move {
+            match since(known, || api.dry_run(request, limit), |it| it.height).await {
+                Err(AskError::Problem(it)) if !it.passes() && !is_denial(&it) => Ok(Err(it)),
+                answer => answer.map(Ok),
+            }
+        };
+        let agreed = members.agreed(shared.rules.faults(), ask, is_same_verdict);
+        let verdicts = agreed.await.map_err(|error| self.failed(error))?;
+        let answers: Result<Vec<_>, _> = verdicts.into_iter().collect();
+        let answers = answers.map_err(|problem| self.failed(AskError::Problem(problem)))?;
+        let common = answers.into_iter().reduce(|mut common, other| {
+            common.height = common.height.min(other.height);
+            if common.failed != other.failed {
+                common.failed = None;
+            }
+            common
+        });
+        common.ok_or_else(|| self.failed(AskError::Silent))
+    }
+}
+
+/// The failed key is not part of the verdict, because members of earlier releases omit it.
+fn is_same_verdict(a: &Result<DryRun, Problem>, b: &Result<DryRun, Problem>) -> bool {
+    match (a, b) {
+        (Ok(a), Ok(b)) => a.result == b.result,
+        (Err(a), Err(b)) => a.code == b.code,
+        (Ok(_), Err(_)) | (Err(_), Ok(_)) => false,
+    }
+}

@@ -1,0 +1,359 @@
+//! Writes, reads and erases forgettable values (see `docs/use/forgetting.md`).
+//!
+//! The ledger stores only a salted digest of such a value, which the code calls its *stand-in*. A
+//! write first commits the digest, and then uploads the value to the members. A read downloads the
+//! value and checks it against the digest.
+//!
+//! Invariants:
+//! - A write succeeds only after f + 1 members have stored the value. If the client knows fewer
+//!   members, all of them must store it. The exception is a value that the ledger no longer needs,
+//!   for example because it was erased meanwhile.
+//! - A read never returns bytes that do not match the digest.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use consortium_api::{ForgettableValue, Submitted, Wait};
+use consortium_application::kv;
+use consortium_application::records::{
+    LIMIT_MAX, Operation, Query, Version, digest_in, stand_in, with_size_class,
+};
+use consortium_committee::Height;
+use consortium_util::Backoff;
+use hyper::Method;
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
+
+use super::salting::Salted;
+use crate::connect::gather::{Next, Patience, Plan, Response, gather};
+use crate::error::{invalid, malformed, timed_out};
+use crate::{Api, AskError, Client, ClientError, Keystore, Members};
+
+/// The maximum number of values that one client uploads at once. Further uploads wait.
+pub(crate) const UPLOADS_MAX: usize = 8;
+/// The pauses between the attempts to upload a value to one member.
+const UPLOAD_BACKOFF: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_secs(1));
+/// How long the remaining uploads may continue once enough members have the value. Members that
+/// miss it fetch it from the others later.
+const GRACE: Duration = Duration::from_millis(200);
+
+/// The result of reading a key in a forgettable space, which is a prefix with erasable values.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Forgettable {
+    /// The value, which matches the salted digest on the ledger.
+    Value(Bytes),
+    /// The ledger still has the salted digest, but the value was erased at its owner's request.
+    Forgotten,
+    /// The key does not exist.
+    Absent,
+}
+
+impl Members {
+    /// Downloads the forgettable value of `key`. `stored` is the salted digest that the ledger
+    /// has in its place, as a query or an event shows it. Returns `None` if the value was erased.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`Members::ask`], and with [`AskError::Malformed`] if `stored` is not a salted
+    /// digest or the members return bytes that do not match it.
+    pub async fn forgettable(&self, key: &[u8], stored: &[u8]) -> Result<Option<Bytes>, AskError> {
+        let salted = self.forgettable_with_salt(key, stored).await?;
+        Ok(salted.map(|(_, value)| value))
+    }
+
+    /// Like [`Members::forgettable`], but also returns the salt, with which others can check it.
+    #[doc(hidden)]
+    pub async fn forgettable_with_salt(
+        &self,
+        key: &[u8],
+        stored: &[u8],
+    ) -> Result<Option<([u8; 32], Bytes)>, AskError> {
+        let digest = digest_in(stored).ok_or_else(|| {
+            malformed(
+                "the value is not a salted digest, which the ledger should hold in place of a \
+                 forgettable (erasable) value",
+            )
+        })?;
+        let path = &format!("{}&digest={digest}", path(key));
+        let asked = self.ask(|api, limit| async move {
+            let given: ForgettableValue = api.get(path, limit).await?;
+            let salt = hex::decode(&given.salt).ok();
+            let salt: Option<[u8; 32]> = salt.and_then(|salt| salt.try_into().ok());
+            let both = salt.zip(given.encoding.read(&given.value));
+            let both = both.filter(|(salt, value)| stand_in(key, salt, value) == stored);
+            both.ok_or_else(|| {
+                malformed("the value does not match its salted digest on the ledger")
+            })
+        });
+        match asked.await {
+            Ok((salt, value)) => Ok(Some((salt, value.into()))),
+            Err(error) if error.has_code("forgotten") => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+}
+
+impl Client {
+    /// Writes `value` under `key` in a forgettable space, so that it can be erased later. It first
+    /// commits a salted digest of the value, and then uploads the value itself.
+    ///
+    /// If the result code is 0, f + 1 members have stored the value durably. If the client knows
+    /// fewer members, all of them have stored it.
+    ///
+    /// If the process stops between the two steps, the ledger has a digest without a value. Call
+    /// this method again to repair that. In a write-once space the second write is rejected, but
+    /// the value is still uploaded.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`Client::submit`], and also with:
+    /// - [`ClientError::Refused`], before anything is signed, if the key is not in a forgettable
+    ///   space.
+    /// - [`ClientError::TimedOut`] if too few members stored the value.
+    pub async fn put_forgettable(
+        &self,
+        key: &[u8],
+        value: &[u8],
+    ) -> Result<Submitted, ClientError> {
+        self.put_salted(None, key, value).await
+    }
+
+    /// Like [`Client::put_forgettable`], but with an idempotency key as in
+    /// [`Client::submit_named`]. A repeated call executes nothing new, and uploads the same value
+    /// again.
+    ///
+    /// # Errors
+    ///
+    /// Fails like either of those methods.
+    pub async fn put_forgettable_named(
+        &self,
+        keystore: &Keystore,
+        id: &str,
+        key: &[u8],
+        value: &[u8],
+    ) -> Result<Submitted, ClientError> {
+        self.put_salted(Some((keystore, id)), key, value).await
+    }
+
+    /// Reads `key` in a forgettable space. The salted digest on the ledger is verified as in
+    /// [`Client::get`], and the downloaded value is checked against that digest.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`Client::get`], and with [`ClientError::Refused`] if no member has the value or
+    /// the key is not in a forgettable space.
+    pub async fn get_forgettable(&self, key: &[u8]) -> Result<Forgettable, ClientError> {
+        let page = self.query(Query::Get(Bytes::copy_from_slice(key), None));
+        let entry = page.await?.answer.entries.pop();
+        let version = entry.and_then(|entry| entry.version);
+        let stored = match version.map(|it| (it.value, it.is_forgotten)) {
+            Some((Some(_), true)) => return Ok(Forgettable::Forgotten),
+            Some((Some(stored), false)) if digest_in(&stored).is_some() => stored,
+            Some((Some(_), false)) => return Err(invalid(NO_SPACE)),
+            Some((None, _)) | None => return Ok(Forgettable::Absent),
+        };
+        let value = self.members()?.forgettable(key, &stored).await;
+        let value = value.map_err(|error| self.failed(error))?;
+        Ok(value.map_or(Forgettable::Forgotten, Forgettable::Value))
+    }
+
+    /// Tells the members to erase all past and current values of `key`, and waits until that
+    /// transaction is durable. The result code is 0 only if this client owns the space.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`Client::submit`].
+    pub async fn forget(&self, key: &[u8]) -> Result<Submitted, ClientError> {
+        let operation = Operation::Forget(Bytes::copy_from_slice(key)).to_bytes();
+        let operation = operation.map_err(invalid)?;
+        self.write(operation).await
+    }
+
+    async fn put_salted(
+        &self,
+        named: Option<(&Keystore, &str)>,
+        key: &[u8],
+        value: &[u8],
+    ) -> Result<Submitted, ClientError> {
+        let put = |value| kv::Operation::Put { key, value }.to_bytes();
+        let plain = put(value).map_err(invalid)?;
+        let client = self.for_plain_values(&plain).await?;
+        self.expire_spaces();
+        // The empty value counts as plain even if `value` has the form of a salted digest.
+        let spaces = self.inspect(&put(&[]).map_err(invalid)?.into()).await?;
+        let space = spaces.first().ok_or_else(|| invalid(NO_SPACE))?;
+        let salted = self.salt(space, named.map(|(_, id)| id), key, value)?;
+        let stored = salted.stand_in.clone();
+        let operation = put(&stored).map_err(invalid)?;
+        let sized = with_size_class(&operation, value.len()).filter(|_| space.has_size_classes);
+        client
+            .submit_with(named, operation.into(), sized, &[salted])
+            .await
+    }
+
+    /// Submits `operation`, waits until it is durable, and then uploads its erasable values.
+    /// `sized` is the same operation with a size class, which is tried first.
+    pub(crate) async fn submit_with(
+        &self,
+        named: Option<(&Keystore, &str)>,
+        operation: Bytes,
+        sized: Option<Vec<u8>>,
+        values: &[Salted],
+    ) -> Result<Submitted, ClientError> {
+        let mut forms = sized.map(Bytes::from).into_iter().chain([operation]);
+        let mut submitted = Err(ClientError::Conflict);
+        // An earlier attempt with this id can be from before format 4, or from an older client.
+        while matches!(submitted, Err(ClientError::Conflict))
+            && let Some(operation) = forms.next()
+        {
+            submitted = self.submit_as(named, operation, Wait::Durable).await;
+        }
+        let submitted = submitted?;
+        let is_done = submitted.result.as_ref().is_none_or(|it| it.code == 0);
+        for salted in values {
+            // A write to a write-once key is rejected if an earlier attempt already committed the
+            // digest. That attempt may have stopped before its upload, so upload the value anyway.
+            if is_done || salted.is_once && self.is_wanted(salted, submitted.height).await? {
+                self.upload(salted, submitted.height, false).await?;
+            }
+        }
+        Ok(submitted)
+    }
+
+    /// Uploads an erasable value whose salted digest was committed at `height`. Stops when enough
+    /// members have the value or the ledger no longer needs it. The value of a proposal is in no
+    /// version yet.
+    pub(crate) async fn upload(
+        &self,
+        salted: &Salted,
+        height: Height,
+        is_proposed: bool,
+    ) -> Result<(), ClientError> {
+        let (shared, limit) = (&self.shared, self.shared.options.limit);
+        let _permit = shared.uploads.acquire().await;
+        let link = shared.link();
+        let apis = link.transport.doors();
+        let needed = apis.len().min(shared.rules.faults() + 1);
+        let is_enough = watch::Sender::new(false);
+        let upload = |member: usize, _| {
+            upload_until_stored(&apis[member], salted, limit, is_enough.subscribe())
+        };
+        let (mut holders, mut last) = (0, AskError::Silent);
+        let rule = |response: Response<()>| {
+            match response.result {
+                Ok(()) => holders += 1,
+                Err(error) => last = error,
+            }
+            if holders < needed {
+                return Next::AskAll(Patience::Full);
+            }
+            is_enough.send_replace(true);
+            Next::AskAll(Patience::For(GRACE))
+        };
+        // Each upload ends by itself after `limit`, and then reports why it failed.
+        let gathered = gather(Plan::all(0..apis.len(), limit + GRACE), upload, rule);
+        // During the upload, a later write may push this version out of the key's history, or the
+        // owner may erase the value. Members would then reject the upload forever, so stop trying.
+        let unwanted = async {
+            let mut backoff = Backoff::new(GRACE, Duration::MAX);
+            loop {
+                sleep(backoff.next_delay()).await;
+                if !is_proposed && self.is_wanted(salted, height).await == Ok(false) {
+                    return;
+                }
+            }
+        };
+        tokio::select! {
+            _pending = gathered => {}
+            () = unwanted => return Ok(()),
+        }
+        if holders >= needed {
+            return Ok(());
+        }
+        let last = format!(
+            "the value's salted digest is in block {height}, but only {holders} of the required \
+             {needed} members stored the value ({last}); write the value again"
+        );
+        Err(timed_out(limit, last))
+    }
+
+    /// Returns whether the value still has to be uploaded. That is the case if its salted digest is
+    /// in the key's history and the owner has not erased the value. Also returns true if we could
+    /// read only part of the history.
+    async fn is_wanted(&self, salted: &Salted, height: Height) -> Result<bool, ClientError> {
+        let (versions, is_whole) = self.versions(&salted.key, height).await?;
+        let mut versions = versions.iter();
+        let found = versions.find(|it| it.value.as_ref() == Some(&salted.stand_in));
+        Ok(found.map_or(!is_whole, |version| !version.is_forgotten))
+    }
+
+    /// Returns the newest versions of `key`, and whether that list is complete. It is complete if
+    /// it holds the key's whole history and was read at the height `known` or later.
+    pub(crate) async fn versions(
+        &self,
+        key: &Bytes,
+        known: Height,
+    ) -> Result<(Vec<Version>, bool), ClientError> {
+        let (key, from, limit) = (key.clone(), None, LIMIT_MAX);
+        let (members, query) = (self.members()?, Query::History { key, from, limit });
+        let page = members.query_since(known, query, &self.shared.rules).await;
+        let page = page.map_err(|error| self.failed(error))?;
+        let is_whole = page.answer.next.is_none() && page.height >= known;
+        let entries = page.answer.entries.into_iter();
+        Ok((entries.filter_map(|it| it.version).collect(), is_whole))
+    }
+
+    pub(crate) fn members(&self) -> Result<Members, ClientError> {
+        let apis = self.shared.link().transport.doors().to_vec();
+        let reason =
+            "this transport does not support forgettable values (values that can be erased \
+             later)"
+                .into();
+        if apis.is_empty() {
+            Err(ClientError::Unreachable { reason })
+        } else {
+            Ok(Members::new(apis, self.shared.options.limit))
+        }
+    }
+
+    pub(crate) fn failed(&self, error: AskError) -> ClientError {
+        error.into_client_error(self.shared.options.limit)
+    }
+}
+
+const NO_SPACE: &str = "the key is not in a forgettable space";
+
+/// Retries the upload to one member until it succeeds, the member denies access, `limit` has
+/// passed, or enough other members have the value.
+async fn upload_until_stored(
+    api: &Api,
+    salted: &Salted,
+    limit: Duration,
+    mut is_enough: watch::Receiver<bool>,
+) -> Result<(), AskError> {
+    let body = Bytes::from([&salted.salt[..], &salted.value].concat());
+    let path = path(&salted.key);
+    let (mut backoff, mut last) = (UPLOAD_BACKOFF, AskError::Silent);
+    let uploads = async {
+        while let Err(error) = api.upload(Method::PUT, &path, body.clone(), limit).await {
+            last = error;
+            if last.is_access_denied() {
+                return false;
+            }
+            if timeout(backoff.next_delay(), is_enough.changed())
+                .await
+                .is_ok()
+            {
+                return false;
+            }
+        }
+        true
+    };
+    let is_stored = timeout(limit, uploads).await == Ok(true);
+    is_stored.then_some(()).ok_or(last)
+}
+
+fn path(key: &[u8]) -> String {
+    format!("/v1/forgettable?key={}&encoding=hex", hex::encode(key))
+}

@@ -1,0 +1,283 @@
+//! The check that every operation passes before it is signed.
+//!
+//! A signed operation stays in its block even if the ledger rejects it, so only the client can keep
+//! a secret out of the chain. `checks` has the rules, and `spaces` finds the spaces that they need.
+//! This module decides when the check runs, and how old its knowledge of the spaces may be.
+//!
+//! Invariants:
+//! - After [`Client::expire_spaces`], operations are checked only against spaces that were read
+//!   later. Concurrent operations share those requests.
+//! - Queued operations are checked by the session's task, so that they keep their order.
+//! - Only spawned tasks wait for the lock, so a future that is not polled blocks no other write.
+
+mod agreements;
+mod checks;
+mod near_miss;
+mod source;
+mod spaces;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeSet;
+use std::io::Write;
+use std::sync::atomic::AtomicU8;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::FutureExt;
+use tokio::time::Instant;
+
+pub use self::checks::new_forgettable_space;
+use self::checks::{Checker, Creations, is_known_to_pass};
+pub use self::near_miss::NEAR_MISS_CODE;
+use self::source::Ledger;
+use self::spaces::Spaces;
+#[cfg(feature = "confidential")]
+pub(crate) use self::spaces::{PAGE_SPACES, resume};
+use super::session::Job;
+use crate::confidential::is_possible;
+use crate::error::invalid;
+use crate::{Client, ClientError, ForgettableSpace, Members, Shared, lock, printable};
+
+/// How long the spaces are cached, which saves [`Client::submit`] a request for each operation.
+const SPACES_AGE: Duration = Duration::from_secs(1);
+/// The number of remembered warnings at which a client may start to repeat them.
+const WARNINGS_MAX: usize = 1024;
+
+type WarningHandler = Arc<dyn Fn(&str) + Send + Sync>;
+
+/// The exceptions that apply to one clone of a client.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Policy {
+    allows_near_misses: bool,
+    skips_lookups: bool,
+}
+
+/// The conditions under which one operation is checked.
+#[derive(Clone, Copy)]
+pub(crate) struct Check {
+    allows_near_misses: bool,
+    /// Whether a keyring will still encrypt the keys and values under `_private/`.
+    will_be_sealed: bool,
+    asked_at: Instant,
+    expired_at: Option<Instant>,
+}
+
+/// The state of the check, which a client's clones share.
+#[derive(Default)]
+pub(crate) struct Guard {
+    state: tokio::sync::Mutex<State>,
+    expired_at: Mutex<Option<Instant>>,
+    on_warning: Mutex<Option<WarningHandler>>,
+    warned: Mutex<BTreeSet<String>>,
+    /// A format that the ledger is known to have reached, or 0. A ledger's format never falls.
+    known_format: AtomicU8,
+}
+
+#[derive(Default)]
+struct State {
+    spaces: Option<Spaces<Ledger>>,
+    creations: Creations,
+}
+
+impl Client {
+    /// Returns a clone that also signs keys which nearly match a confidential or forgettable space,
+    /// such as `People/17` for `people/`. Their values are public and cannot be erased. Other
+    /// clients fail with [`ClientError::Refused`] and the code `near_miss`.
+    #[must_use]
+    pub fn allowing_near_misses(&self) -> Self {
+        let mut client = self.clone();
+        client.policy.allows_near_misses = true;
+        client
+    }
+
+    /// Passes the warnings of this client and its clones to `handler`, instead of printing them to
+    /// standard error. A warning says that an operation may not do what it seems to do.
+    pub fn on_warning(&self, handler: impl Fn(&str) + Send + Sync + 'static) {
+        *lock(&self.shared.guard.on_warning) = Some(Arc::new(handler));
+    }
+
+    /// Returns a clone that signs without looking up any space. It is for operations that have
+    /// passed [`Client::inspect`], and for those whose keys the program has generated.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn without_lookups(&self) -> Self {
+        let mut client = self.clone();
+        client.policy.skips_lookups = true;
+        client
+    }
+
+    /// Makes the next check read the spaces again.
+    #[doc(hidden)]
+    pub fn expire_spaces(&self) {
+        let mut expired_at = lock(&self.shared.guard.expired_at);
+        *expired_at = Some(Instant::now());
+    }
+
+    /// Checks an operation whose values have yet to be sealed and salted. Returns the forgettable
+    /// spaces for which it has plain values, sorted by prefix.
+    #[doc(hidden)]
+    pub async fn inspect(&self, operation: &Bytes) -> Result<Vec<ForgettableSpace>, ClientError> {
+        self.inspect_as(operation, true).await
+    }
+
+    /// Like [`Client::inspect`], for an operation that will not be sealed any more.
+    pub(crate) async fn inspect_sealed(
+        &self,
+        operation: &Bytes,
+    ) -> Result<Vec<ForgettableSpace>, ClientError> {
+        self.inspect_as(operation, self.policy.skips_lookups).await
+    }
+
+    async fn inspect_as(
+        &self,
+        operation: &Bytes,
+        will_be_sealed: bool,
+    ) -> Result<Vec<ForgettableSpace>, ClientError> {
+        let check = self.conditions(will_be_sealed);
+        if self.shared.passes_at_once(operation, &check) {
+            return Ok(Vec::new());
+        }
+        let (shared, operation) = (Arc::clone(&self.shared), operation.clone());
+        let mut checked = Box::pin(async move {
+            shared.refresh_height().await?;
+            shared.inspect(&operation, check).await
+        });
+        match (&mut checked).now_or_never() {
+            Some(result) => result,
+            None => (tokio::spawn(checked).await).unwrap_or(Err(ClientError::Closed)),
+        }
+    }
+
+    /// Checks an operation that is about to be signed outside the queue.
+    pub(crate) async fn check(&self, operation: &Bytes) -> Result<(), ClientError> {
+        self.refuse_unsealed(operation).await?;
+        if self.policy.skips_lookups {
+            return Ok(());
+        }
+        refuse_plain_values(&self.inspect_sealed(operation).await?)
+    }
+
+    /// Begins to check an operation for the queue, and returns what [`screen`] needs to finish.
+    pub(crate) async fn begin_check(&self, operation: &[u8]) -> Result<Option<Check>, ClientError> {
+        self.refuse_unsealed(operation).await?;
+        Ok((!self.policy.skips_lookups).then(|| self.conditions(false)))
+    }
+
+    /// Returns the error for `key` if it nearly matches a space.
+    #[cfg(feature = "confidential")]
+    pub(crate) async fn near_miss(&self, key: &[u8]) -> Option<ClientError> {
+        let read = consortium_application::kv::Operation::Get { key }.to_bytes();
+        let error = self.inspect_as(&read.ok()?.into(), false).await.err();
+        error.filter(
+            |it| matches!(it, ClientError::Refused { problem } if problem.code == NEAR_MISS_CODE),
+        )
+    }
+
+    fn conditions(&self, will_be_sealed: bool) -> Check {
+        Check {
+            allows_near_misses: self.policy.allows_near_misses,
+            will_be_sealed,
+            asked_at: Instant::now(),
+            expired_at: *lock(&self.shared.guard.expired_at),
+        }
+    }
+}
+
+/// Returns the jobs that may be signed, and sends the others their errors.
+pub(crate) async fn screen(shared: &Shared, jobs: Vec<Job>) -> Vec<Job> {
+    if jobs.iter().all(|job| job.check.is_none()) {
+        return jobs;
+    }
+    let refreshed = shared.refresh_height().await;
+    let mut passed = Vec::with_capacity(jobs.len());
+    for job in jobs {
+        let check = job
+            .check
+            .filter(|it| !shared.passes_at_once(&job.operation, it));
+        let inspected = match (&refreshed, check) {
+            (Err(error), _) => Err(error.clone()),
+            (Ok(()), Some(check)) => Box::pin(shared.inspect(&job.operation, check)).await,
+            (Ok(()), None) => Ok(Vec::new()),
+        };
+        match inspected.and_then(|spaces| refuse_plain_values(&spaces)) {
+            Ok(()) => passed.push(job),
+            // The caller may have stopped waiting.
+            Err(error) => drop(job.reply.send(Err(error))),
+        }
+    }
+    passed
+}
+
+impl Shared {
+    /// Reports a warning, unless this client has already reported the same one.
+    pub(crate) fn warn(&self, warning: &str) {
+        let mut warned = lock(&self.guard.warned);
+        if warned.len() >= WARNINGS_MAX {
+            warned.clear();
+        }
+        if !warned.insert(warning.to_owned()) {
+            return;
+        }
+        drop(warned);
+        let handler = lock(&self.guard.on_warning).clone();
+        match handler {
+            Some(handler) => handler(warning),
+            None => drop(writeln!(std::io::stderr(), "warning: {warning}")),
+        }
+    }
+
+    /// Returns whether `operation` passes without [`Shared::inspect`], which may have to wait.
+    fn passes_at_once(&self, operation: &[u8], check: &Check) -> bool {
+        if let Ok(mut state) = self.guard.state.try_lock()
+            && let State {
+                spaces: Some(spaces),
+                creations,
+            } = &mut *state
+        {
+            return spaces.source.serves(check)
+                && !creations.concerns(operation)
+                && is_known_to_pass(operation, check, spaces);
+        }
+        // A custom transport has no HTTP addresses, so it cannot look up spaces.
+        self.link().transport.doors().is_empty() || !is_possible(self.rules.genesis())
+    }
+
+    async fn inspect(
+        &self,
+        operation: &[u8],
+        check: Check,
+    ) -> Result<Vec<ForgettableSpace>, ClientError> {
+        let mut state = self.guard.state.lock().await;
+        let State { spaces, creations } = &mut *state;
+        let new = |members| Spaces::new(Ledger::new(members, &self.rules, self.known_height()));
+        let apis = || self.link().transport.doors().to_vec();
+        let spaces = spaces.get_or_insert_with(|| new(Members::new(apis(), self.options.limit)));
+        if !spaces.source.serves(&check) || creations.concerns(operation) {
+            *spaces = new(spaces.source.members.clone());
+        }
+        let checker = Checker {
+            shared: self,
+            check,
+            spaces,
+            creations,
+        };
+        let checked = checker.operation(operation).await;
+        checked.map_err(|error| error.into_client_error(self.options.limit))
+    }
+}
+
+fn refuse_plain_values(spaces: &[ForgettableSpace]) -> Result<(), ClientError> {
+    spaces.first().map_or(Ok(()), |space| {
+        Err(invalid(format!(
+            "the transaction has a plain value for the forgettable space {}, so nothing was sent; \
+             write the value with put_forgettable",
+            quoted(&space.prefix)
+        )))
+    })
+}
+
+fn quoted(key: &[u8]) -> String {
+    format!("'{}'", printable(&String::from_utf8_lossy(key)))
+}

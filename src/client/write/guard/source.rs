@@ -1,0 +1,357 @@
+//! The requests that the check sends to the members.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+use consortium_api::{Encoding, Problem};
+use consortium_application::records::{Answer, LIMIT_MAX, Mode, Next, Query, Range};
+use consortium_blocks::Feature;
+use consortium_committee::Height;
+use consortium_confidential::Names;
+use serde::Deserialize;
+use serde_json::Value;
+use tokio::time::{Instant, sleep};
+
+use super::spaces::{Listed, PAGE_SPACES, Source, Space, Spaces};
+use super::{Check, SPACES_AGE};
+use crate::confidential::{is_possible, is_private};
+use crate::error::malformed;
+use crate::read::withheld::since;
+use crate::{Api, AskError, ForgettableSpace, Members, Rules};
+
+/// A request fails after this many broken connections. After a member restarts, the first attempts
+/// may reuse dead connections to the old process.
+const BREAKS_MAX: usize = 8;
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
+
+/// The members, with their answers since `began_at`.
+pub(super) struct Ledger {
+    pub(super) members: Members,
+    rules: Rules,
+    /// The greatest height that the client had seen at `began_at`.
+    known: Height,
+    began_at: Instant,
+    expires_at: Instant,
+    /// A failed request and its time. The operations that were waiting for it fail too, instead of
+    /// timing out one after another.
+    failure: Option<(Instant, AskError)>,
+    names: BTreeMap<Bytes, Option<Names>>,
+    lists: BTreeMap<(String, Option<String>), bool>,
+    /// Whether the ledger has reached each format that a check has asked about.
+    formats: BTreeMap<u8, bool>,
+}
+
+impl Ledger {
+    pub(super) fn new(members: Members, rules: &Rules, known: Height) -> Self {
+        let began_at = Instant::now();
+        Self {
+            members,
+            rules: rules.clone(),
+            known,
+            began_at,
+            expires_at: began_at + SPACES_AGE,
+            failure: None,
+            names: BTreeMap::new(),
+            lists: BTreeMap::new(),
+            formats: BTreeMap::new(),
+        }
+    }
+
+    /// Returns whether the answers are recent enough for `check`.
+    pub(super) fn serves(&self, check: &Check) -> bool {
+        let failed_at = self.failure.as_ref().map(|(at, _)| *at);
+        check.expired_at < Some(self.began_at)
+            && check.asked_at < failed_at.unwrap_or(self.expires_at)
+    }
+
+    /// Returns the first page of the proved answer to `query`.
+    pub(super) async fn query(&mut self, query: Query) -> Result<Answer, AskError> {
+        let (members, rules, known) = (self.members.clone(), self.rules.clone(), self.known);
+        let page = self.retry(|| members.query_since(known, query.clone(), &rules));
+        Ok(Box::pin(page).await?.answer)
+    }
+
+    /// Returns whether `space` shows or hides its names, or `None` if it is not confidential.
+    pub(super) async fn names(&mut self, space: &Space) -> Result<Option<Names>, AskError> {
+        if !is_private(&space.prefix) {
+            return Ok(None);
+        }
+        if let Some(names) = self.names.get(&space.prefix) {
+            return Ok(*names);
+        }
+        let query = Query::Confidential {
+            key: space.prefix.clone(),
+            reader: None,
+            from: 0,
+            limit: 1,
+        };
+        let names = match self.query(query).await {
+            // Members of an earlier release have no confidential spaces.
+            Err(error) if error.has_code("unknown_path") && self.has_older_data() => None,
+            answer => answer?.confidential.map(|it| it.names),
+        };
+        self.names.insert(space.prefix.clone(), names);
+        Ok(names)
+    }
+
+    /// Returns whether the ledger can have keys from before `_private/` was reserved.
+    pub(super) fn has_older_data(&self) -> bool {
+        let genesis = self.rules.genesis();
+        genesis.is_none_or(|it| it.version < 3 || it.successor_of.is_some())
+    }
+
+    /// Returns whether the genesis file or f + 1 members say that the ledger has `feature`.
+    pub(super) async fn has(&mut self, feature: Feature) -> Result<bool, AskError> {
+        if self
+            .rules
+            .genesis()
+            .is_some_and(|genesis| genesis.rules().has(feature))
+        {
+            return Ok(true);
+        }
+        let format = feature.first_format();
+        if let Some(is_reached) = self.formats.get(&format) {
+            return Ok(*is_reached);
+        }
+
+        let (members, faults) = (self.members.clone(), self.rules.faults());
+        let limit = members.limit;
+        let question = |api: Api| async move {
+            match api.upgrade(limit).await {
+                // Members of earlier releases lack the route, or require the scope `monitor`.
+                Err(error) if error.has_code("unknown_path") || error.is_access_denied() => {
+                    Ok(false)
+                }
+                status => Ok(status?.rules.has(feature)),
+            }
+        };
+        let agreed = self.retry(|| members.agreed(faults, question, bool::eq));
+        let is_reached = Box::pin(agreed).await?.contains(&true);
+        self.formats.insert(format, is_reached);
+        Ok(is_reached)
+    }
+
+    pub(super) async fn has_entries(&mut self, prefix: &[u8]) -> Result<bool, AskError> {
+        self.lists(path("list", prefix, 1), "entries", None).await
+    }
+
+    pub(super) async fn has_spaces(&mut self, prefix: &[u8]) -> Result<bool, AskError> {
+        self.lists(path("spaces", prefix, 1), "spaces", None).await
+    }
+
+    pub(super) async fn is_member(&mut self, name: &[u8]) -> Result<bool, AskError> {
+        let name = String::from_utf8_lossy(name).into_owned();
+        self.lists("/v1/signers".into(), "signers", Some(name))
+            .await
+    }
+
+    /// Returns whether f + 1 members list an item, or one called `name`, in `field` of their
+    /// responses. A list that the token may not read counts as empty.
+    async fn lists(
+        &mut self,
+        path: String,
+        field: &str,
+        name: Option<String>,
+    ) -> Result<bool, AskError> {
+        let request = (path, name);
+        if let Some(is_listed) = self.lists.get(&request) {
+            return Ok(*is_listed);
+        }
+        let (members, faults) = (self.members.clone(), self.rules.faults());
+        let ((path, name), known, limit) = (&request, self.known, members.limit);
+        let question = |api: Api| async move {
+            let height = |page: &Value| Height(page["height"].as_u64().unwrap_or(0));
+            let page = since(known, || api.get(path, limit), height).await?;
+            let mut items = page[field].as_array().into_iter().flatten();
+            Ok(items.any(|item| name.as_ref().is_none_or(|name| item["name"] == *name)))
+        };
+        let agreed = self.retry(|| members.agreed(faults, question, bool::eq));
+        let is_listed = match Box::pin(agreed).await {
+            Err(error) if error.is_access_denied() => false,
+            answers => answers?.contains(&true),
+        };
+        self.lists.insert(request, is_listed);
+        Ok(is_listed)
+    }
+
+    /// Repeats `request` while members restart, because the write that needs it would survive that.
+    async fn retry<T, F>(&mut self, request: impl Fn() -> F) -> Result<T, AskError>
+    where
+        F: Future<Output = Result<T, AskError>>,
+    {
+        if let Some((_, error)) = &self.failure {
+            return Err(error.clone());
+        }
+        let (start, mut breaks) = (Instant::now(), 0);
+        loop {
+            let error = match request().await {
+                Ok(answer) => {
+                    // On a slow network, the answers would otherwise expire before they are used.
+                    self.expires_at += start.elapsed();
+                    return Ok(answer);
+                }
+                Err(error) => error,
+            };
+            let may_recover = match &error {
+                AskError::Broken(_) => {
+                    breaks += 1;
+                    breaks < BREAKS_MAX
+                }
+                AskError::Problem(problem) if problem.passes() => true,
+                AskError::Problem(_) => return Err(error),
+                AskError::Silent | AskError::Malformed(_) => false,
+            };
+            if !may_recover || start.elapsed() + RETRY_PAUSE >= self.members.limit {
+                self.failure = Some((Instant::now(), error.clone()));
+                return Err(error);
+            }
+            sleep(RETRY_PAUSE).await;
+        }
+    }
+}
+
+impl Source for Ledger {
+    async fn proved(&mut self, from: Bytes) -> Result<Listed, AskError> {
+        let may_be_empty = self.known == Height(0) && self.failure.is_none();
+        if may_be_empty && self.members.is_empty_ledger(&self.rules).await {
+            return Ok(Listed::default());
+        }
+        let range = Range {
+            prefix: Bytes::new(),
+            from,
+            limit: PAGE_SPACES,
+        };
+        let has_none = |problem: &Problem| ["invalid", "unknown_path"].contains(&&*problem.code);
+        let answer = match self.query(Query::Spaces(range)).await {
+            // Without a genesis file, only the members can say that the application has no spaces.
+            Err(AskError::Problem(it)) if self.rules.genesis().is_none() && has_none(&it) => {
+                return Ok(Listed::default());
+            }
+            answer => answer?,
+        };
+        let spaces = answer.spaces.into_iter().map(|space| Space {
+            prefix: space.prefix,
+            is_forgettable: space.rules.is_forgettable,
+            is_once: space.rules.mode == Mode::Once,
+        });
+        let next = match answer.next {
+            Some(Next::Key(next)) => Some(next),
+            Some(_) | None => None,
+        };
+        let spaces = spaces.collect();
+        Ok(Listed { spaces, next })
+    }
+
+    async fn agreed(&mut self, prefix: Bytes, from: Bytes) -> Result<Listed, AskError> {
+        let (members, faults, known) = (self.members.clone(), self.rules.faults(), self.known);
+        let question = |api| listed_by(api, &prefix, &from, known, members.limit);
+        let agreed = self.retry(|| members.agreed(faults, question, Listed::eq));
+        Ok(agreed.await?.into_iter().next().unwrap_or_default())
+    }
+}
+
+impl Members {
+    /// Returns the forgettable spaces that overlap `prefix`, in a state at height `known` or later.
+    #[doc(hidden)]
+    pub async fn forgettable_spaces(
+        &self,
+        prefix: Bytes,
+        known: Height,
+        rules: &Rules,
+    ) -> Result<Vec<ForgettableSpace>, AskError> {
+        if !is_possible(rules.genesis()) {
+            return Ok(Vec::new());
+        }
+        let mut spaces = Spaces::new(Ledger::new(self.clone(), rules, known));
+        let all = spaces.overlapping(&prefix).await?.into_iter();
+        let forgettable = all.filter(|it| it.is_forgettable);
+        let convert = |it: Space| ForgettableSpace {
+            prefix: it.prefix,
+            is_once: it.is_once,
+            has_size_classes: false,
+        };
+        Ok(forgettable.map(convert).collect())
+    }
+
+    /// Returns whether the ledger is still empty, according to the members' status. No proof is
+    /// requested, because a member would have to create a block for it.
+    async fn is_empty_ledger(&self, rules: &Rules) -> bool {
+        let statuses = self.ask_all(|api, limit| async move { api.status(limit).await });
+        let heights: Vec<_> = statuses.await.into_iter().flatten().collect();
+        // Require f + 1 responses. Otherwise one lying member could claim that the ledger is empty.
+        // The caller would then assume that no key needs an erasable value, and would write the
+        // plain value into a block, where it stays forever.
+        let needed = self.apis.len().clamp(1, rules.faults() + 1);
+        if heights.len() < needed || heights.iter().any(|status| status.tip.height > Height(0)) {
+            return false;
+        }
+        if let Some(genesis) = rules.genesis() {
+            return genesis.successor_of.is_none();
+        }
+        let asked = self.ask(|api, limit| async move {
+            api.get::<serde_json::Value>("/v1/genesis", limit).await
+        });
+        let asked = asked.await;
+        asked.is_ok_and(|document| document["successor_of"].is_null())
+    }
+}
+
+#[derive(Deserialize)]
+struct SpacesPage {
+    height: Height,
+    spaces: Vec<ListedSpace>,
+    next: Option<String>,
+    #[serde(default)]
+    next_encoding: Encoding,
+}
+
+#[derive(Deserialize)]
+struct ListedSpace {
+    prefix: String,
+    encoding: Encoding,
+    mode: Mode,
+    forgettable: bool,
+}
+
+/// Returns a page of the forgettable spaces that one member lists. Other spaces are left out,
+/// because members list different ones for tokens of different scopes.
+async fn listed_by(
+    api: Api,
+    prefix: &[u8],
+    from: &Bytes,
+    known: Height,
+    limit: Duration,
+) -> Result<Listed, AskError> {
+    let bytes = |encoding: Encoding, text: &str| {
+        let read = encoding.read(text).map(Bytes::from);
+        read.ok_or_else(|| malformed("a space has an invalid prefix"))
+    };
+    let (path, mut start) = (path("spaces", prefix, LIMIT_MAX), from.clone());
+    let mut spaces = Vec::new();
+    loop {
+        let path = format!("{path}&from={}", hex::encode(&start));
+        let page = since(known, || api.get(&path, limit), |it: &SpacesPage| it.height).await?;
+        for space in page.spaces.iter().filter(|space| space.forgettable) {
+            let prefix = bytes(space.encoding, &space.prefix)?;
+            if spaces.len() == usize::from(PAGE_SPACES) {
+                let next = Some(prefix);
+                return Ok(Listed { spaces, next });
+            }
+            spaces.push(Space {
+                prefix,
+                is_forgettable: true,
+                is_once: space.mode == Mode::Once,
+            });
+        }
+        match &page.next {
+            Some(next) => start = bytes(page.next_encoding, next)?,
+            None => return Ok(Listed { spaces, next: None }),
+        }
+    }
+}
+
+fn path(route: &str, prefix: &[u8], limit: u16) -> String {
+    let prefix = hex::encode(prefix);
+    format!("/v1/{route}?encoding=hex&limit={limit}&prefix={prefix}")
+}

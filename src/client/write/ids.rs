@@ -1,0 +1,165 @@
+//! Makes a write with an idempotency id execute once, even if it is signed more than once.
+//!
+//! A transaction that is signed alone with a rounded expiry is *marked* as having an id, and from
+//! format 4 the ledger remembers it for 24 hours. Writes without an id must avoid that mark.
+//!
+//! Earlier formats remember a transaction until the latest expiry with which it was ordered.
+//! A retry from another machine is signed again, and may expire later than the first attempt. If a
+//! faulty member kept such a retry to itself, it could submit it after the ledger has forgotten the
+//! first attempt. Three rules prevent that:
+//!
+//! - The signed bytes are saved, so processes that share a keystore sign only once.
+//! - The expiry depends only on the height, and rises in large steps. Most retries therefore have
+//!   the same bytes anyway, and an earlier attempt that a member kept does not outlive a later one.
+//!   The Python and JavaScript clients must compute the same expiry.
+//! - If the attempt that executed expires before ours, ours must reach f + 1 members (see
+//!   `result_quorum`). One of them is correct and has it ordered, which extends the expiry.
+//!
+//! It would not be enough to look the id up and sign only if it is unknown, because a faulty member
+//! can hold back the first attempt until it has the second. `docs/use/write-a-client.md` states the
+//! guarantee and its limits.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use consortium_api::{Submitted, Wait};
+use consortium_blocks::{SignedGroup, Transaction};
+use consortium_committee::Height;
+use consortium_crypto::{Digest, Domain};
+use tokio::time::Instant;
+
+use super::route::denied_too_late;
+use crate::connect::denial::is_denial;
+use crate::{ClientError, ID_BYTES_MAX, Kept, Keystore, Shared, sequence_of};
+
+/// The number of blocks to which an expiry is rounded up. It makes members remember a transaction
+/// for a tenth longer on average.
+const EXPIRY_STEP_BLOCKS: u64 = 1_000;
+
+/// How many blocks the ledger keeps an id after its 24 hours, so that retries can expire.
+const GRACE_BLOCKS: u64 = 10_000;
+
+/// Returns the step of expiries on a ledger. It takes at most half of the margin of 10% that a
+/// transaction's lifetime leaves below the ledger's maximum. The ledger computes the same step.
+pub(crate) fn expiry_step_blocks(expiry_blocks_max: u64) -> u64 {
+    (expiry_blocks_max / 20).clamp(1, EXPIRY_STEP_BLOCKS)
+}
+
+impl Shared {
+    /// Returns the expiry for new transactions without an id, which is never a marked one.
+    pub(crate) fn expiry_without_id(&self) -> Height {
+        let expiry = self.known_height().plus(self.expiry_blocks());
+        let step = self.expiry_step_blocks;
+        expiry.plus(u64::from(step > 1 && expiry.0.is_multiple_of(step)))
+    }
+
+    /// Returns the expiry for a new transaction with an id. A lifetime below one step is a deadline
+    /// that rounding would more than double, so it stays unmarked.
+    fn expiry_with_id(&self) -> Height {
+        let (blocks, step) = (self.options.expiry_blocks, self.expiry_step_blocks);
+        let earliest = self.known_height().plus(blocks);
+        if step == 1 || blocks < step {
+            self.warn("with such a short expiry, an id protects a retry only until it expires");
+            return earliest;
+        }
+        if blocks + step > GRACE_BLOCKS {
+            self.warn(
+                "with an expiry above 9,000 blocks, a faulty member could hold back a retry until \
+                 the ledger has forgotten its id",
+            );
+        }
+        let rounded = earliest.0.checked_next_multiple_of(step);
+        rounded.map_or(earliest, Height)
+    }
+
+    /// Sends the transaction that is saved under `id`, after signing and saving it if necessary.
+    pub(crate) async fn send_with_id(
+        self: &Arc<Self>,
+        keystore: &Keystore,
+        id: &str,
+        operation: Bytes,
+        wait: Wait,
+        start: Instant,
+    ) -> Result<Submitted, ClientError> {
+        if id.is_empty() || id.len() > ID_BYTES_MAX {
+            return Err(ClientError::TooLong {
+                what: "an id",
+                bytes: id.len(),
+                most: ID_BYTES_MAX,
+            });
+        }
+        let (chain, client) = (self.rules.chain(), self.secret.public());
+        let digest = Digest::of(Domain::Operation, &operation);
+        let earlier = keystore.kept(chain, &client, id)?;
+        let is_repeated = earlier.is_some();
+        let kept = match earlier {
+            Some(kept) => kept,
+            None => {
+                let fresh = self.sign_with_id(id, operation).await?;
+                keystore.keep(chain, &client, fresh, self.known_height())?
+            }
+        };
+        if kept.operation != digest || kept.group.client != client {
+            return Err(ClientError::Conflict);
+        }
+        let mut submission = self.submission(kept.group, wait, start);
+        submission.id_expiry = Some(kept.expiry);
+        let mut results = self.send(&submission, [kept.sequence]).await;
+        match results.pop().ok_or(ClientError::Closed)? {
+            Err(ClientError::Refused { problem }) if is_repeated && is_denial(&problem) => {
+                Err(denied_too_late(start.elapsed(), &problem))
+            }
+            result => Ok(*result?),
+        }
+    }
+
+    async fn sign_with_id(
+        self: &Arc<Self>,
+        id: &str,
+        operation: Bytes,
+    ) -> Result<Kept, ClientError> {
+        // A cached height could be lower than the one that another machine's attempt has used.
+        self.ask_current_height().await?;
+        let transaction = Transaction {
+            sequence: sequence_of(&self.secret.public(), id),
+            expiry: self.expiry_with_id(),
+            operation,
+        };
+        let transactions = std::slice::from_ref(&transaction);
+        let group = SignedGroup::sign(self.rules.chain(), &self.secret, transactions);
+        Ok(Kept::new(id, &transaction, group))
+    }
+
+    /// Returns the operation of an earlier attempt with `id`, from the keystore or else from the
+    /// ledger. An operation whose bytes depend on the ledger's state must be built like it again.
+    #[cfg(feature = "confidential")]
+    pub(crate) async fn earlier_operation(
+        &self,
+        keystore: &Keystore,
+        id: &str,
+    ) -> Result<Option<Bytes>, ClientError> {
+        use crate::Shown;
+        use crate::error::malformed;
+
+        let client = self.secret.public();
+        if let Some(kept) = keystore.kept(self.rules.chain(), &client, id)? {
+            let mut transactions = kept.group.transactions(&self.bounds).into_iter().flatten();
+            return Ok(transactions.next().map(|it| it.operation));
+        }
+        let name = (client, sequence_of(&client, id));
+        let link = &self.link();
+        let prover = &link.prover.short();
+        let look_up = |member, limit| async move {
+            let proof = prover.transaction(member, name, limit).await?;
+            let shown = proof.map(|proof| prover.rules.check_proof(&proof));
+            if let Some(Ok(Shown::Transaction(proved))) = shown
+                && (proved.client, proved.transaction.sequence) == name
+            {
+                return Ok(proved.transaction.operation);
+            }
+            Err(malformed("it has no valid proof of the transaction"))
+        };
+        let found = link.hedge.first(self.options.limit, look_up).await;
+        Ok(found.ok().map(|(_, operation)| operation))
+    }
+}

@@ -1,0 +1,239 @@
+//! Asks the members for the current height, which a transaction's expiry is based on.
+//!
+//! A false height in either direction makes the ledger reject the transaction, and a member's
+//! status has no proof. The client therefore takes the median of 2f + 1 heights, which lies between
+//! the heights of two correct members. If it gets fewer heights and they differ, it asks for
+//! proofs, which cost the members more. The statuses also show which members are alive, so that the
+//! first submission does not go to one that hangs.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use consortium_api::Status;
+use consortium_committee::{Height, Sizes};
+use tokio::time::{Instant, sleep};
+
+use super::liveness::is_healthy;
+use crate::connect::denial::Denials;
+use crate::connect::gather::{Next, Patience, Plan, Response, gather};
+use crate::connect::link::Link;
+use crate::connect::member_api::RATE_LIMITED;
+use crate::error::timed_out;
+use crate::verify::views;
+use crate::{AskError, CertifiedValue, ClientError, Shared};
+
+/// How long a member may take to prove its height. It cannot do so while the ledger is stalled.
+const PROOF_LIMIT: Duration = Duration::from_secs(2);
+/// The pause before the members are asked again, if too few of them have responded.
+const RETRY_PAUSE: Duration = Duration::from_millis(200);
+/// The key that is read for the certified header in its proof. Any key would do.
+const ANY_KEY: &[u8] = &[0];
+
+/// The members' responses to one round of status requests.
+#[derive(Default)]
+struct Survey {
+    listed: usize,
+    faults: usize,
+    /// Each reported height with its member, in ascending order.
+    heights: Vec<(Height, usize)>,
+    /// The members that responded and can reach a quorum.
+    responsive: Vec<usize>,
+    last: Option<ClientError>,
+    denials: Denials,
+}
+
+impl Survey {
+    /// Returns the greatest height that f + 1 members have reached, so that it is not inflated.
+    fn reached(&self) -> Option<Height> {
+        let (height, _) = self.heights.iter().nth_back(self.faults)?;
+        Some(*height)
+    }
+
+    /// Returns a height that faulty members can neither have raised nor lowered.
+    fn confirmed(&self) -> Option<Height> {
+        let (not_lowered, _) = self.heights.get(self.faults)?;
+        self.reached().filter(|reached| reached >= not_lowered)
+    }
+
+    /// Returns whether at most f members that accept the client's credentials have not responded.
+    fn may_be_complete(&self) -> bool {
+        self.heights.len() + self.denials.count() + self.faults >= self.listed
+    }
+
+    /// Returns the error of a round in which no member reported a height.
+    fn into_error(self) -> ClientError {
+        if let Some(problem) = self.denials.of_all(self.listed) {
+            return ClientError::Refused { problem };
+        }
+        let reason = match self.last {
+            Some(ClientError::Unreachable { reason }) => reason,
+            Some(error) => return error,
+            None if self.listed == 0 => "no member is listed".into(),
+            None => AskError::Silent.to_string(),
+        };
+        let reason = self.denials.after(&reason);
+        ClientError::Unreachable { reason }
+    }
+}
+
+impl Shared {
+    /// Updates the known height from requests that are sent after this call has begun. Concurrent
+    /// calls share these requests.
+    pub(crate) async fn ask_current_height(self: &Arc<Self>) -> Result<(), ClientError> {
+        let (shared, start) = (Arc::clone(self), Instant::now());
+        // A separate task holds the lock, so that a caller that is not polled cannot block others.
+        let task = tokio::spawn(async move {
+            let mut surveyed_at = shared.surveyed_at.lock().await;
+            if surveyed_at.is_none_or(|at| at <= start) {
+                let now = Instant::now();
+                shared.ask_height(start).await?;
+                *surveyed_at = Some(now);
+            }
+            Ok(())
+        });
+        task.await.unwrap_or(Err(ClientError::Closed))
+    }
+
+    /// Updates the known height. The timeout counts from `start`.
+    pub(crate) async fn ask_height(&self, start: Instant) -> Result<(), ClientError> {
+        loop {
+            let link = self.link();
+            let survey = self.survey(&link, start).await;
+            link.stats.member_order().prefer_among(&survey.responsive);
+            if survey.heights.is_empty() {
+                return Err(survey.into_error());
+            }
+            if let Some(height) = self.choose_height(&link, &survey, start).await {
+                self.note_height(height);
+                return Ok(());
+            }
+            sleep(RETRY_PAUSE.min(self.time_left(start))).await;
+            if self.time_left(start) < RETRY_PAUSE {
+                let reason = format!(
+                    "only {} of {} members reported the ledger's height, so nothing was sent",
+                    survey.heights.len(),
+                    survey.listed
+                );
+                return Err(timed_out(self.options.limit, survey.denials.after(&reason)));
+            }
+        }
+    }
+
+    async fn choose_height(&self, link: &Link, survey: &Survey, start: Instant) -> Option<Height> {
+        let (lowest, _) = *survey.heights.first()?;
+        if survey.listed == 1 {
+            return Some(lowest);
+        }
+        if let Some(height) = survey.confirmed() {
+            return Some(height);
+        }
+        let proved = self.proved_height(link, survey, start).await;
+        // A client that lists too few members and gets no proof has to rely on their word.
+        let unconfirmed = survey.may_be_complete().then_some(lowest);
+        proved.max(survey.reached()).or(unconfirmed)
+    }
+
+    /// Returns the greatest height that is proved by a member that claims to be ahead.
+    async fn proved_height(&self, link: &Link, survey: &Survey, start: Instant) -> Option<Height> {
+        self.rules.genesis()?;
+        let mut ahead = survey.heights.clone();
+        ahead.retain(|(height, _)| Some(*height) > survey.reached());
+        let limit = self.time_left(start).min(PROOF_LIMIT);
+        let plan = Plan::all(ahead.into_iter().map(|(_, member)| member), limit);
+        let prover = link.prover.short();
+        let prove = |member, limit| prover.certified(member, ANY_KEY, limit);
+        let mut greatest = None;
+        let rule = |response: Response<CertifiedValue>| {
+            greatest = greatest.max(response.result.ok().map(|value| value.height));
+            Next::AskAll(Patience::Full)
+        };
+        gather(plan, prove, rule).await;
+        greatest
+    }
+
+    /// Asks all members for their status, until 2f + 1 have responded and the member that the
+    /// client tries first is known to be alive.
+    async fn survey(&self, link: &Link, start: Instant) -> Survey {
+        let listed = link.transport.members_count();
+        let ask = |member, _| async move {
+            let asked = Instant::now();
+            let status = self.status_within_rate(link, member, start).await;
+            link.stats.liveness().note(member, asked, &status);
+            let status = status?;
+            if self.rules.is_behind(status.order.view) {
+                // Catch up on the committee changes. If the member cannot prove them, carry on with
+                // the committee that we have already verified.
+                let _unproved = views::follow(&self.rules, &*link.transport, member).await;
+            }
+            Ok(status)
+        };
+        let mut survey = Survey {
+            listed,
+            ..Survey::default()
+        };
+        let plan = Plan::all(0..listed, self.time_left(start));
+        gather(plan, ask, |response| {
+            self.on_status(link, response, &mut survey)
+        })
+        .await;
+        survey
+    }
+
+    /// Asks `member` for its status. The request has a short timeout of its own, so it is repeated
+    /// here if a rate limit lasts longer than that but ends within the client's timeout.
+    async fn status_within_rate(
+        &self,
+        link: &Link,
+        member: usize,
+        start: Instant,
+    ) -> Result<Status, AskError> {
+        loop {
+            let status = link.transport.status(member).await;
+            if let Err(AskError::Problem(problem)) = &status
+                && problem.code == RATE_LIMITED
+                && let Some(pause) = problem.retry_after_ms.map(Duration::from_millis)
+                && pause < self.time_left(start)
+            {
+                sleep(pause).await;
+            } else {
+                return status;
+            }
+        }
+    }
+
+    fn on_status(&self, link: &Link, response: Response<Status>, survey: &mut Survey) -> Next {
+        match response.result {
+            Ok(status) if status.member.chain == *self.rules.chain() => {
+                survey.heights.push((status.tip.height, response.member));
+                survey.heights.sort_unstable();
+                if is_healthy(&status) {
+                    survey.responsive.push(response.member);
+                }
+            }
+            Ok(status) => {
+                survey.last = Some(ClientError::OtherChain {
+                    place: status.member.name,
+                    got: status.member.chain.to_string(),
+                    want: self.rules.chain().to_string(),
+                });
+            }
+            Err(error) if survey.denials.note(&error) => {}
+            Err(error) => {
+                let reason = error.to_string();
+                survey.last = Some(ClientError::Unreachable { reason });
+            }
+        }
+        // The response may have revealed a larger committee.
+        survey.faults = self.rules.faults().max(Sizes::of(survey.listed).f);
+        let first = link.stats.member_order().preferred();
+        if survey.heights.len() > 2 * survey.faults && survey.responsive.contains(&first) {
+            return Next::Done;
+        }
+        Next::AskAll(match survey.confirmed() {
+            Some(_) => Patience::For(link.stats.liveness().patience()),
+            None if survey.heights.is_empty() => Patience::Full,
+            None if survey.may_be_complete() => Patience::Brief,
+            None => Patience::Long,
+        })
+    }
+}

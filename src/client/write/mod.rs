@@ -1,0 +1,27 @@
+//! Checks, signs and submits operations, and waits until their outcome is known.
+//!
+//! An operation passes `guard`, joins a signed group in `session`, and is sent by `route` until
+//! `result_quorum` accepts its result. `ids` makes a retry safe.
+
+pub(crate) mod agreements;
+pub(crate) mod block_pace;
+pub(crate) mod dry_run;
+pub(crate) mod failed_key;
+pub(crate) mod forgettable;
+pub(crate) mod guard;
+pub(crate) mod ids;
+pub(crate) mod ledger_height;
+pub(crate) mod liveness;
+pub(crate) mod member_order;
+pub(crate) mod missing_proofs;
+pub(crate) mod plain;
+#[cfg(feature = "confidential")]
+pub(crate) mod repeatable;
+pub(crate) mod resend_timer;
+pub(crate) mod result_quorum;
+pub(crate) mod revocation;
+pub(crate) mod route;
+pub(crate) mod rule_warnings;
+pub(crate) mod salting;
+pub(crate) mod session;
+pub(crate) mod submit_response;
