@@ -26,18 +26,21 @@ pub mod machine {
     };
 }
 
-/// The list of members, and the overlays that connect them. See [`consortium_membership`].
+/// The list of members, and the overlays that connect them. See [`consortium_membership`] and
+/// [`consortium_overlays`].
 pub mod membership {
     pub use consortium_membership::{
-        Accusation, CHANGES_KEPT_MAX, CONTENT_BYTES_MAX, Change, ChangeKind, Consistency,
-        DATAGRAM_BYTES_MAX, ENVELOPE_BYTES_MAX, Edit, EditRule, FAULT_EVERY, KEPT_BYTES_MAX, List,
-        ListError, ListOutput, Listed, Liveness, MissedError, Notice, Offers, Overlay,
-        OverlayChoice, OverlayChoiceError, OverlayFault, OverlayFaultKind, OverlayInput,
-        OverlayOutput, OverlayParameter, OverlayPlugin, OverlayRegistration, OverlayRegistry,
-        OverlayRegistryError, OverlayReport, OverlaySetup, OverlayStats, PeerReport, Roster,
-        SharedList, SharedListError, SharedListSetup, Status, TAGS_BYTES_MAX, TAGS_MAX, Tags,
-        TagsError, UserEvent, UserEventError, basalt, brahms, directory, hyparview, overlays,
-        plumtree, register, sampling, swim,
+        Accusation, CHANGES_KEPT_MAX, Change, ChangeKind, Consistency, Edit, EditRule, List,
+        ListError, ListOutput, Listed, Liveness, MissedError, Roster, SharedList, SharedListError,
+        SharedListSetup, Status, register,
+    };
+    pub use consortium_overlays::{
+        CONTENT_BYTES_MAX, DATAGRAM_BYTES_MAX, ENVELOPE_BYTES_MAX, FAULT_EVERY, KEPT_BYTES_MAX,
+        Notice, Offers, Overlay, OverlayChoice, OverlayChoiceError, OverlayFault, OverlayFaultKind,
+        OverlayInput, OverlayOutput, OverlayParameter, OverlayPlugin, OverlayRegistration,
+        OverlayRegistry, OverlayRegistryError, OverlayReport, OverlaySetup, OverlayStats,
+        PeerReport, TAGS_BYTES_MAX, TAGS_MAX, Tags, TagsError, UserEvent, UserEventError, basalt,
+        brahms, directory, hyparview, overlays, plumtree, sampling, swim,
     };
 }
 

@@ -10,7 +10,7 @@ use std::collections::{BTreeSet, VecDeque};
 use consortium_committee::MemberId;
 use consortium_crypto::PublicKey;
 use consortium_machine::Time;
-use consortium_membership::{
+use consortium_overlays::{
     DATAGRAM_BYTES_MAX, Notice, Overlay, OverlayChoice, OverlayInput, OverlayOutput, OverlaySetup,
     UserEvent,
 };

@@ -13,7 +13,7 @@ use consortium_bootstrap::{Contact, Hint, PEERS_MAX};
 use consortium_committee::MemberId;
 use consortium_crypto::PublicKey;
 use consortium_machine::{Input, Machine, Outbox, Span, Time, To};
-use consortium_membership::{Notice, Overlay, OverlayInput, OverlayOutput};
+use consortium_overlays::{Notice, Overlay, OverlayInput, OverlayOutput};
 
 use super::hosted_overlay::HostedOverlay;
 use super::{Message, Options, PlugError};

@@ -26,6 +26,7 @@ const DETERMINISTIC: &[&str] = &[
     "fsm",
     "consensus",
     "membership",
+    "overlays",
     "checkpoint",
     "bootstrap",
     "consortium",
@@ -159,7 +160,7 @@ const SIGNERS: &[(&str, &str)] = &[
         "certificates of transport connections",
     ),
     (
-        "src/membership/envelope.rs",
+        "src/overlays/envelope.rs",
         "messages of overlays, by the identity key",
     ),
 ];

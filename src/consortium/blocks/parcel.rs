@@ -12,7 +12,7 @@ use bytes::Bytes;
 use consortium_blocks::codec::{self, DecodeError};
 use consortium_committee::{Certificate, MemberId};
 use consortium_crypto::{Digest, Domain};
-use consortium_membership::CONTENT_BYTES_MAX;
+use consortium_overlays::CONTENT_BYTES_MAX;
 use serde::{Deserialize, Serialize};
 
 use crate::message::{Block, EXTENT_BLOCKS_MAX, Extent};

@@ -29,7 +29,8 @@ use consortium_crypto::internal::vouch;
 use consortium_crypto::{Digest, PublicKey};
 use consortium_fsm::{self as fsm, NormalState, Ordering};
 use consortium_machine::{Input, Machine, Outbox, Output, Span, Time, To};
-use consortium_membership::{OverlayInput, Roster};
+use consortium_membership::Roster;
+use consortium_overlays::OverlayInput;
 
 pub use self::state::{Options, Restored};
 use crate::blocks::chain::Chain;

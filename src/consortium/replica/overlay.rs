@@ -12,8 +12,9 @@ use consortium_committee::{Certificate, Height, MemberId};
 use consortium_crypto::Digest;
 use consortium_crypto::internal::vouch;
 use consortium_machine::{Outbox, Time, To};
+use consortium_membership::List;
 use consortium_membership::register::Register;
-use consortium_membership::{List, Notice, Overlay, OverlayInput, OverlayOutput, UserEvent};
+use consortium_overlays::{Notice, Overlay, OverlayInput, OverlayOutput, UserEvent};
 
 use super::{Consortium, Out};
 use crate::blocks::chain::named;

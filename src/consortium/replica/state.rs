@@ -53,7 +53,7 @@ pub struct Options {
     pub overlay: String,
     /// The seed for all of the replica's randomness.
     pub seed: [u8; 32],
-    /// See [`consortium_membership::OverlaySetup::first_counter`].
+    /// See [`consortium_overlays::OverlaySetup::first_counter`].
     pub first_counter: u64,
     /// The timing parameters that decide when a leader is suspected, such as the limits of the
     /// progress timeout.

@@ -4,8 +4,8 @@
 //! The reference figures come from basalt-sim, the simulator of the BASALT paper (Auvolat et al.,
 //! 2023).
 
-use consortium_membership::basalt;
-use consortium_membership::brahms::pushes_for;
+use consortium_overlays::basalt;
+use consortium_overlays::brahms::pushes_for;
 
 use super::brahms::{Attack, Pushes, large, with_tickets};
 use super::{Bench, Chart, Experiment, Target};

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use consortium_committee::MemberId;
 use consortium_machine::{Span, Time};
-use consortium_membership::{Overlay, OverlayChoice, OverlayInput, OverlayOutput, OverlayStats};
+use consortium_overlays::{Overlay, OverlayChoice, OverlayInput, OverlayOutput, OverlayStats};
 use rand::rngs::ChaCha12Rng;
 use rand::{RngExt as _, SeedableRng as _};
 

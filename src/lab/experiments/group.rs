@@ -7,8 +7,8 @@ use std::sync::Arc;
 use consortium_committee::MemberId;
 use consortium_crypto::internal::{simulated_key, simulated_verifier};
 use consortium_crypto::{Digest, Domain, PublicKey, SecretKey, Verifier};
-use consortium_membership::OverlaySetup;
-use consortium_membership::directory::{Directory, Place};
+use consortium_overlays::OverlaySetup;
+use consortium_overlays::directory::{Directory, Place};
 
 /// The signature scheme of a simulation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -18,7 +18,7 @@ pub mod swim;
 mod world;
 
 use consortium_machine::Span;
-use consortium_membership::Overlay;
+use consortium_overlays::Overlay;
 
 pub use self::chart::Chart;
 pub use self::figure::{Figure, Target};

@@ -16,8 +16,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use consortium_machine::simulation::{Due, Timeline};
 use consortium_machine::{Span, Time};
-use consortium_membership::directory::{Directory, Place};
-use consortium_membership::{DATAGRAM_BYTES_MAX, Notice, Overlay, OverlayInput, OverlayOutput};
+use consortium_overlays::directory::{Directory, Place};
+use consortium_overlays::{DATAGRAM_BYTES_MAX, Notice, Overlay, OverlayInput, OverlayOutput};
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt as _, SeedableRng as _};
 

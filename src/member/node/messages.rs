@@ -37,7 +37,7 @@ use consortium_crypto::{Digest, PublicKey, Verified};
 use consortium_host::save_barrier::GROUPS_MAX;
 use consortium_machine::{Input, Span};
 use consortium_membership::register::Register;
-use consortium_membership::{Notice, UserEvent};
+use consortium_overlays::{Notice, UserEvent};
 use consortium_replica::hosted::Job;
 use consortium_replica::ledger::Base;
 use consortium_replica::log_records::Name;

@@ -35,8 +35,8 @@ use consortium_crypto::internal::vouch;
 use consortium_crypto::{Digest, SecretKey, Verified};
 use consortium_fsm::{self as fsm, PaceOptions};
 use consortium_machine::{Input, Machine, Outbox, Output, Span, Time, To};
-use consortium_membership::OverlayInput;
 use consortium_membership::register::{Register, Stage};
+use consortium_overlays::OverlayInput;
 
 use crate::message::BeaconPart;
 use crate::serve::Archive as _;

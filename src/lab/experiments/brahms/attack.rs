@@ -7,11 +7,11 @@
 use std::sync::Arc;
 
 use consortium_committee::MemberId;
-use consortium_membership::brahms::limit::{Work, ticket};
-use consortium_membership::brahms::pushes_for;
-use consortium_membership::plumtree::{Mesh, Plumtree, Post};
-use consortium_membership::sampling::{Gossip, Ids};
-use consortium_membership::{
+use consortium_overlays::brahms::limit::{Work, ticket};
+use consortium_overlays::brahms::pushes_for;
+use consortium_overlays::plumtree::{Mesh, Plumtree, Post};
+use consortium_overlays::sampling::{Gossip, Ids};
+use consortium_overlays::{
     Overlay as _, OverlayInput, OverlayParameter, OverlayReport, OverlaySetup,
 };
 use rand::seq::{IndexedRandom as _, SliceRandom as _};

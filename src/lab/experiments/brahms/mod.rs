@@ -8,9 +8,9 @@ mod attack;
 
 use consortium_committee::MemberId;
 use consortium_crypto::Digest;
-use consortium_membership::brahms::sketch::Sketch;
-use consortium_membership::brahms::{make, pushes_for, size_for};
-use consortium_membership::sampling::Ranker;
+use consortium_overlays::brahms::sketch::Sketch;
+use consortium_overlays::brahms::{make, pushes_for, size_for};
+use consortium_overlays::sampling::Ranker;
 use rand::{RngExt as _, SeedableRng as _, rngs::Xoshiro256PlusPlus};
 
 pub(crate) use self::attack::{Attack, Pushes};

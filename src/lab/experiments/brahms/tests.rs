@@ -1,6 +1,6 @@
 //! Worlds of samplers: attacks, probing, sizes, and what is kept on disk.
 
-use consortium_membership::{Notice, Overlay as _, basalt};
+use consortium_overlays::{Notice, Overlay as _, basalt};
 
 use super::*;
 use crate::plumtree::{Make, Network, WIDE};

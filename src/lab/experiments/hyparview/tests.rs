@@ -1,6 +1,6 @@
 //! The mesh of `hyparview`: its shape, and what is known to go wrong in other implementations.
 
-use consortium_membership::{Notice, Overlay as _};
+use consortium_overlays::{Notice, Overlay as _};
 
 use super::*;
 use crate::seconds;

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use consortium_committee::MemberId;
 use consortium_machine::{Span, Time};
-use consortium_membership::plumtree::{Part, Plumtree};
-use consortium_membership::{Overlay as _, OverlayInput, OverlayOutput, OverlaySetup, hyparview};
+use consortium_overlays::plumtree::{Part, Plumtree};
+use consortium_overlays::{Overlay as _, OverlayInput, OverlayOutput, OverlaySetup, hyparview};
 use rand::seq::IndexedRandom as _;
 
 use crate::{Group, Links, Scheme, World, seconds};

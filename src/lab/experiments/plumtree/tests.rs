@@ -1,6 +1,6 @@
 //! Broadcasts over each of the three tree overlays, with links told as a node tells them.
 
-use consortium_membership::{
+use consortium_overlays::{
     CONTENT_BYTES_MAX, Notice, Overlay as _, OverlayInput, basalt, brahms, hyparview,
 };
 

@@ -10,8 +10,8 @@ use std::time::Instant;
 use bytes::Bytes;
 use consortium_committee::MemberId;
 use consortium_machine::Time;
-use consortium_membership::swim::Swim;
-use consortium_membership::{Overlay, OverlayInput, OverlayOutput};
+use consortium_overlays::swim::Swim;
+use consortium_overlays::{Overlay, OverlayInput, OverlayOutput};
 
 use super::{PERIOD, after, machine, tag, world};
 use crate::{Bench, Chart, Group, Links, Scheme, Target};

@@ -2,7 +2,7 @@
 //!
 //! The reference figures come from section 5 of the SWIM paper (Das, Gupta and Motivala, 2002),
 //! from Lifeguard (Dadgar, Phillips and Currey, 2018), and from the Go library
-//! `backbone81/membership`, which was measured on an i9-14900K. `src/membership/swim/README.md`
+//! `backbone81/membership`, which was measured on an i9-14900K. `src/overlays/swim/README.md`
 //! lists the results.
 
 mod cost;
@@ -13,8 +13,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use consortium_machine::{Span, Time};
-use consortium_membership::swim::Swim;
-use consortium_membership::{Notice, Overlay, OverlayOutput, Tags};
+use consortium_overlays::swim::Swim;
+use consortium_overlays::{Notice, Overlay, OverlayOutput, Tags};
 
 use super::{Experiment, Group, Links, World};
 

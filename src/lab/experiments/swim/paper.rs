@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::f64::consts::E;
 
 use consortium_machine::Time;
-use consortium_membership::{Overlay, OverlayInput, OverlayOutput};
+use consortium_overlays::{Overlay, OverlayInput, OverlayOutput};
 use rand::seq::SliceRandom as _;
 
 use super::{PAPER, PERIOD, Parameters, after, machine, periods, sends, tag, verdicts, world};

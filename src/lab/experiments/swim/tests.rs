@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use consortium_membership::{Liveness, OverlayInput};
+use consortium_membership::Liveness;
+use consortium_overlays::OverlayInput;
 
 use super::*;
 use crate::{self as lab, Options, Scheme, mean, metric};

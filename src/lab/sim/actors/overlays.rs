@@ -6,7 +6,7 @@
 
 use consortium_committee::MemberId;
 use consortium_machine::{Input, Machine, Outbox, Time};
-use consortium_membership::Notice;
+use consortium_overlays::Notice;
 use consortium_replica::newcomer_overlay::{Command, NewcomerOverlay};
 use consortium_replica::{Consortium, Heard};
 

@@ -1,6 +1,6 @@
 //! Worlds on other overlays than the default: who has no seat gets every block, and how.
 
-use consortium_membership::overlays;
+use consortium_overlays::overlays;
 
 use super::*;
 

@@ -12,9 +12,10 @@ use consortium_api::{
 };
 use consortium_committee::MemberId;
 use consortium_machine::Time;
-use consortium_membership::{Accusation, Liveness, PeerReport, UserEvent};
+use consortium_membership::{Accusation, Liveness};
 use consortium_net::keyring::KeyId;
 use consortium_net::{PeerRoute, Route};
+use consortium_overlays::{PeerReport, UserEvent};
 
 use crate::clock::Clock;
 use crate::handle::Parts;

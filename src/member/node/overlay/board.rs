@@ -10,9 +10,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use consortium_committee::MemberId;
 use consortium_crypto::Signature;
 use consortium_machine::{Span, Time};
-use consortium_membership::{
-    Accusation, Liveness, Offers, Overlay, OverlayReport, OverlayStats, PeerReport, UserEvent,
-};
+use consortium_membership::{Accusation, Liveness};
+use consortium_overlays::{Offers, Overlay, OverlayReport, OverlayStats, PeerReport, UserEvent};
 
 /// The maximum number of retained user events. The oldest are dropped first.
 const EVENTS_MAX: usize = 512;

@@ -10,7 +10,7 @@ use std::path::Path;
 
 use bytes::Bytes;
 use consortium_blocks::{json, saved_text};
-use consortium_membership::{KEPT_BYTES_MAX, Tags};
+use consortium_overlays::{KEPT_BYTES_MAX, Tags};
 use consortium_util::fs::replace_file;
 
 use crate::config::ConfigError;

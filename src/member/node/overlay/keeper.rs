@@ -9,9 +9,9 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use consortium_membership::{Notice, Tags};
 use consortium_net::keyring::Keyring;
 use consortium_net::{DatagramStats, Net};
+use consortium_overlays::{Notice, Tags};
 
 use super::board::{Board, OverlayState};
 use super::files;

@@ -9,8 +9,8 @@ pub(crate) mod keeper;
 use std::path::Path;
 
 use consortium_committee::MemberId;
-use consortium_membership::{Notice, Overlay};
 use consortium_net::OverlayOptions;
+use consortium_overlays::{Notice, Overlay};
 
 use self::keeper::Keeper;
 use super::config::{Config, Settings};

@@ -5,18 +5,18 @@ use consortium_crypto::internal::simulated_verifier;
 use proptest::prelude::*;
 
 use super::*;
-use crate::envelope::Seal;
-use crate::{Accusation, OverlaySetup};
+use crate::{Accusation, accusation_statement};
 
 fn accusation(chain: Digest, by: u16, accused: MemberId, incarnation: u64) -> Accusation {
-    let setup = OverlaySetup {
-        chain,
-        identity: secret(by),
-        verifier: simulated_verifier(land::WORLD),
-        seed: [0; 32],
-        first_counter: 0,
-    };
-    Seal::new("any", &setup).accuse(accused, incarnation)
+    let identity = secret(by);
+    let accuser = MemberId::of(&identity.public());
+    let statement = accusation_statement(&chain, &accuser, &accused, incarnation);
+    Accusation {
+        accuser,
+        accused,
+        incarnation,
+        signature: identity.sign(&statement),
+    }
 }
 
 /// Founder 3 is accused by these.

@@ -9,7 +9,7 @@ use std::sync::mpsc::{SyncSender, TrySendError};
 
 use bytes::Bytes;
 use consortium_machine::{Input, Output, Span, Time};
-use consortium_membership::Notice;
+use consortium_overlays::Notice;
 use consortium_replica::{Command, Consortium, Heard, Message};
 
 use super::Driver;

@@ -3,7 +3,7 @@
 //! It implements SWIM (Das, Gupta and Motivala, 2002) with the Lifeguard extensions (Dadgar,
 //! Phillips and Currey, 2018), and signs all gossip so that it tolerates Byzantine members.
 //! `probes` is the failure detector, `news` handles suspicion and gossip, and `relay` handles
-//! broadcasts. `src/membership/swim/README.md` describes the whole protocol.
+//! broadcasts. `src/overlays/swim/README.md` describes the whole protocol.
 //!
 //! Invariants:
 //! - Only a member's own signature can raise its incarnation.

@@ -4,7 +4,7 @@
 //! A member chooses a few neighbours from its `Sampler`. Other peers may attach to it as well,
 //! but they never displace the chosen ones, so an attacker cannot eclipse a member by connecting to
 //! it. A failed probe removes a peer from the sample and does not make it a suspect. See
-//! `src/membership/sampling/README.md`.
+//! `src/overlays/sampling/README.md`.
 
 mod probes;
 

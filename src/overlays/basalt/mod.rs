@@ -3,7 +3,7 @@
 //! Each slot of the view has its own secret ranking, and holds the lowest-ranked peer seen since
 //! the slot was last reset. Advertising an id more often therefore gains nothing. In each round a
 //! member pushes its view to one peer and pulls the view of another. Unlike in the paper, it also
-//! draws candidates from the certified list. See `src/membership/sampling/README.md`.
+//! draws candidates from the certified list. See `src/overlays/sampling/README.md`.
 
 use bytes::Bytes;
 use consortium_blocks::codec;

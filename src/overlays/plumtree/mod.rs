@@ -3,7 +3,7 @@
 //!
 //! `hyparview`, `brahms` and `basalt` are all this overlay with different meshes. Only listed
 //! members may broadcast, while observers receive and relay. Suspicion reflects only the state of
-//! the links, so no message can influence it. See `src/membership/plumtree/README.md`.
+//! the links, so no message can influence it. See `src/overlays/plumtree/README.md`.
 //!
 //! As with `full-gossip`, a broadcast may be delivered again after a restart, and payloads must be
 //! verifiable on their own. A broadcast that had to be pulled may be delivered after later ones.

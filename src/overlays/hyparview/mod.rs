@@ -5,7 +5,7 @@
 //! replaces neighbours that fail. Unlike in the paper, a member whose passive view is exhausted
 //! draws from the certified list. Also, an edge created by an urgent request is never evicted, and
 //! the view grows instead. This stops members that can reach only a few peers from evicting each
-//! other forever. See `src/membership/plumtree/README.md`.
+//! other forever. See `src/overlays/plumtree/README.md`.
 //!
 //! Invariants:
 //! - The views contain only known peers, without duplicates.

@@ -11,6 +11,7 @@ use consortium_committee::MemberId;
 use consortium_crypto::{
     Digest, PublicKey, SecretKey, SignBytes, Signature, Tag, Verifier, sha256,
 };
+use consortium_membership::{Accusation, accusation_statement};
 use serde::{Deserialize, Serialize};
 
 use super::{OverlaySetup, UserEvent};
@@ -55,45 +56,13 @@ pub(super) struct Envelope {
     pub(super) signature: Signature,
 }
 
-/// A member's signed statement that another member did not respond. The signature does not include
-/// an overlay's name, so the statement is valid whichever overlay produced it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Accusation {
-    /// The member that signed the statement.
-    pub accuser: MemberId,
-    /// The member that did not respond.
-    pub accused: MemberId,
-    /// The highest incarnation number (as in SWIM) that the accuser had seen from the accused
-    /// member. The accused refutes the accusation by signing a higher number.
-    pub incarnation: u64,
-    /// The signature by the accuser's identity key.
-    pub signature: Signature,
-}
+// In the signed bytes, one byte after the signer's id says what kind of statement it is. Envelopes
+// use 0 to 2, and accusations use 3.
 
-impl Accusation {
-    /// Returns whether `key` is the accuser's identity key and signed this accusation for `chain`.
-    pub fn holds(&self, chain: &Digest, key: &PublicKey, verifier: Verifier) -> bool {
-        let statement = accusing(chain, &self.accuser, &self.accused, self.incarnation);
-        MemberId::of(key) == self.accuser && verifier.is_valid(key, &statement, &self.signature)
-    }
-}
-
-/// The byte that marks a signed statement as an accusation. In the signed bytes it follows the
-/// signer's id. Envelopes put their [`Kind`] (0 to 2) at the same position, so an accusation cannot
-/// be mistaken for an envelope.
-const ACCUSES: u8 = 3;
 /// The byte that marks a signed statement as one made by [`Seal::sign_statement`].
 const SAYS: u8 = 4;
 /// The byte that marks a signed statement as an operator's request to send a user event.
 const ORDERS: u8 = 5;
-
-fn accusing(chain: &Digest, accuser: &MemberId, accused: &MemberId, at: u64) -> SignBytes {
-    SignBytes::new(Tag::Overlay, chain)
-        .digest(&accuser.0)
-        .u8(ACCUSES)
-        .digest(&accused.0)
-        .u64(at)
-}
 
 impl UserEvent {
     /// Signs a request that asks a member to broadcast this event. `identity` is that member's own
@@ -207,7 +176,7 @@ impl Seal {
 
     /// Signs an accusation that a member did not respond at the given incarnation number.
     pub(super) fn accuse(&self, accused: MemberId, incarnation: u64) -> Accusation {
-        let statement = accusing(&self.chain, &self.me, &accused, incarnation);
+        let statement = accusation_statement(&self.chain, &self.me, &accused, incarnation);
         Accusation {
             accuser: self.me,
             accused,
@@ -220,7 +189,7 @@ impl Seal {
     /// list.
     pub(super) fn has_accused(&self, accusation: &Accusation, key: &PublicKey) -> bool {
         let a = accusation;
-        let statement = accusing(&self.chain, &a.accuser, &a.accused, a.incarnation);
+        let statement = accusation_statement(&self.chain, &a.accuser, &a.accused, a.incarnation);
         self.verifier.is_valid(key, &statement, &a.signature)
     }
 }

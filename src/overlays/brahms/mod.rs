@@ -4,7 +4,7 @@
 //! In each round a member pushes its id to some peers and pulls the views of others. It builds its
 //! next view from the pushes, the pulls and its *sample*, which converges to a uniform choice among
 //! all ids that it has seen. `sampling` turns the sample into neighbours. See
-//! `src/membership/sampling/README.md`.
+//! `src/overlays/sampling/README.md`.
 //!
 //! Invariants:
 //! - A push counts once, and only with a valid ticket or proof of work.
