@@ -30,12 +30,13 @@ impl RegencyChange {
     /// the leader is too slow.
     pub(super) fn progress(&mut self, ordered: u64, oldest: Span, context: &mut Scene<'_>) -> bool {
         let slowest = context.core.slowest.take();
-        self.pace
-            .excuse(context.core.presence.short_until(context.now));
+        let short_until = context.core.presence.short_until(context.now);
+        self.pace.excuse(short_until);
         self.pace.progress(context.now, slowest);
         if self.watch != Watch::Off {
             self.arm(context);
         }
+
         let step = Step {
             ordered,
             lap: slowest.unwrap_or_default(),
@@ -47,10 +48,13 @@ impl RegencyChange {
         is_slow && !context.core.is_leading()
     }
 
+    /// Runs the progress timer while we expect something from the leader, and stops it otherwise,
+    /// so that an idle leader is not replaced.
     pub(super) fn on_work(&mut self, has_work: bool, context: &mut Scene<'_>) {
         if context.core.seat().is_none() {
             return; // Only committee members can ask for a new leader.
         }
+
         let is_asking = context.core.asked > context.core.regency;
         let is_open = context.core.has_open() || !context.core.is_synchronised;
         if has_work || is_open || is_asking {
@@ -63,6 +67,7 @@ impl RegencyChange {
         }
     }
 
+    /// Starts the progress timer, unless it is already running.
     pub(super) fn watch(&mut self, context: &mut Scene<'_>) {
         if self.watch == Watch::Off {
             self.pace.begin(context.now);
@@ -84,9 +89,9 @@ impl RegencyChange {
         self.watch = half;
         let after = self.half(context);
         self.due = context.now + after;
-        context
-            .out
-            .arm(Timer::Progress(context.core.regency), after);
+
+        let timer = Timer::Progress(context.core.regency);
+        context.out.arm(timer, after);
     }
 
     /// Returns the length of one phase of the progress timer. The timer has two equal phases, and
@@ -111,7 +116,9 @@ impl RegencyChange {
             // disconnected. Apply the reduction for the idle time up to now.
             self.pace.earn(context.now);
         }
+
         self.pace.doubt(context.now);
+
         let is_on = self.watch != Watch::Off && context.core.seat().is_some();
         if is_on && context.now + self.half(context) < self.due {
             self.arm_half(self.watch, context);
@@ -122,18 +129,15 @@ impl RegencyChange {
     /// half, it asks all committee members for their status, in case we only missed messages.
     /// Returns whether it was the first half.
     pub(super) fn pass_half(&mut self, context: &mut Scene<'_>) -> bool {
-        let is_first = self.watch == Watch::First;
-        if is_first {
-            self.questioned_at = context.now;
-            context.ask_all();
+        if self.watch != Watch::First {
+            self.arm_half(Watch::First, context);
+            return false;
         }
-        let next = if is_first {
-            Watch::Second
-        } else {
-            Watch::First
-        };
-        self.arm_half(next, context);
-        is_first
+
+        self.questioned_at = context.now;
+        context.ask_all();
+        self.arm_half(Watch::Second, context);
+        true
     }
 
     /// Asks for a leader change because of censorship or slowness, at most once in a leader term.
@@ -141,30 +145,37 @@ impl RegencyChange {
         if !self.start_complaint(context) {
             return Handled;
         }
+
         self.ask(context.core.regency.next(), context);
         self.count(context, Some(State::Stopping {}))
     }
 
     /// Records our first complaint in this term, and returns whether to ask for a new leader.
     pub(super) fn start_complaint(&mut self, context: &Scene<'_>) -> bool {
-        let regency = Some(context.core.regency);
-        let is_first = self.complained.replace(context.core.regency) != regency;
-        if is_first && context.core.seat().is_some() {
-            let duration = Span(self.pace.timeout().0.saturating_mul(COMPLAINT_TIMEOUTS));
-            self.complaint_until = context.now + duration;
+        let regency = context.core.regency;
+        let is_first = self.complained != Some(regency);
+        self.complained = Some(regency);
+        if !is_first || context.core.seat().is_none() {
+            return false;
         }
-        is_first && context.core.seat().is_some()
+
+        let duration = Span(self.pace.timeout().0.saturating_mul(COMPLAINT_TIMEOUTS));
+        self.complaint_until = context.now + duration;
+        true
     }
 
+    /// Asks for the leader term `regency`, unless we are already asking for a later one.
     pub(super) fn ask(&mut self, regency: Regency, context: &mut Scene<'_>) {
         if regency > context.core.asked {
             context.core.asked = regency;
             self.asked_at = context.now;
         }
+
         self.send_stop(context);
         context.arm_resend();
     }
 
+    /// Retracts our STOP by sending one that names the current leader term.
     pub(super) fn retract(&mut self, context: &mut Scene<'_>) -> Outcome<State> {
         context.core.asked = context.core.regency;
         self.send_stop(context);
@@ -177,10 +188,12 @@ impl RegencyChange {
         let Some(seat) = context.core.seat() else {
             return;
         };
+
         let regency = context.core.asked;
         if mutants::is(Mutant::StopOnce) && self.stops.has_asked(seat, regency) {
             return;
         }
+
         self.stops.record(seat, regency, context.now);
         context.send(Message::Stop(Stop {
             view: context.core.view.id(),
@@ -199,9 +212,14 @@ impl RegencyChange {
     /// leader term would be equivocation.
     pub(super) fn send_stop_data(&mut self, context: &mut Scene<'_>) {
         let leader = context.core.leader();
-        let own = context.core.seat().filter(|own| *own != leader);
-        let held = own.and_then(|own| self.collected.message(own, context.core.regency));
-        if let Some(message) = held {
+        let Some(own) = context.core.seat() else {
+            return;
+        };
+        if own == leader {
+            return; // The leader has already collected its own report.
+        }
+
+        if let Some(message) = self.collected.message(own, context.core.regency) {
             context.send_to(leader, message);
         }
     }
@@ -209,12 +227,13 @@ impl RegencyChange {
     /// Joins a leader change that f + 1 committee members want. At least one of them is correct, so
     /// faulty members cannot start a change alone.
     pub(super) fn join(&mut self, context: &mut Scene<'_>) {
-        let f1 = if mutants::is(Mutant::EagerJoin) {
+        let needed = if mutants::is(Mutant::EagerJoin) {
             1
         } else {
             context.core.view.sizes().f + 1
         };
-        let joined = self.stops.wanted_by(f1, None, context.now);
+
+        let joined = self.stops.wanted_by(needed, None, context.now);
         let is_new = joined > context.core.asked.max(context.core.regency);
         if is_new && context.core.seat().is_some() {
             self.ask(joined, context);
@@ -230,16 +249,19 @@ impl RegencyChange {
     ) -> Outcome<State> {
         let q = context.core.view.sizes().q;
         let wanted = self.stops.wanted_by(q, None, context.now);
+
         // Signing STOP-DATA commits us to the new leader term, so it must wait until we have
         // checked that our log was not rolled back.
         let may_promise = context.core.seat().is_some() && context.core.is_cleared();
         if wanted > context.core.regency && may_promise {
             return Transition(self.install(wanted, context));
         }
-        if otherwise.is_some() {
-            self.watch(context);
-        }
-        otherwise.map_or(Handled, Transition)
+
+        let Some(state) = otherwise else {
+            return Handled;
+        };
+        self.watch(context);
+        Transition(state)
     }
 
     /// Durably enters the leader term `regency`, and sends its leader our locks and decisions
@@ -249,17 +271,29 @@ impl RegencyChange {
             regency > context.core.regency,
             "the leader term must never decrease"
         );
+        assert!(
+            context.core.is_cleared(),
+            "we must not sign STOP-DATA before the rollback check has passed"
+        );
+
+        // Only the time during which a quorum was able to vote says how slow the network is.
         self.unwatch(context);
-        let is_asked = context.core.asked > context.core.regency;
-        let short_until = context.core.presence.short_until(context.now);
-        let since = self.asked_at.max(short_until);
-        let took = is_asked.then(|| context.now - since);
-        self.end(took.unwrap_or_default(), context);
+        let took = if context.core.asked > context.core.regency {
+            let short_until = context.core.presence.short_until(context.now);
+            context.now - self.asked_at.max(short_until)
+        } else {
+            Span(0)
+        };
+        self.end(took, context);
+
         let (claims, proofs) = context.core.claims(regency);
-        let base = context.core.base.as_ref();
         let opening = context.core.view.opening();
-        let opening = (opening.height, opening.digest);
-        let base = base.map_or(opening, |c| (c.ballot.height, c.ballot.digest));
+        let base = match &context.core.base {
+            Some(certificate) => (certificate.ballot.height, certificate.ballot.digest),
+            None => (opening.height, opening.digest),
+        };
+
+        // The report promises that we vote in no earlier term, so it is saved before it is sent.
         let timeout_us = self.pace.timeout().0;
         let voter = context.core.voter.as_mut();
         let (records, data) = voter
@@ -267,10 +301,12 @@ impl RegencyChange {
             .stop(regency, base, timeout_us, claims, proofs.clone())
             .expect("our leader-change report (STOP-DATA) must be well formed and for a new term");
         context.save(records);
+
         context.core.enter(regency, false);
         context.core.asked = context.core.asked.max(regency);
         self.collected.forget_below(regency);
         self.collected.keep(&data, &proofs, &context.core.view);
+
         context.out.emit(Event::Regency(regency, false));
         self.gather(context)
     }
@@ -279,8 +315,8 @@ impl RegencyChange {
     /// quorum of STOPs.
     fn end(&mut self, change: Span, context: &Scene<'_>) {
         let was_silent = context.core.leader_heard < self.questioned_at;
-        self.pace
-            .excuse(context.core.presence.short_until(context.now));
+        let short_until = context.core.presence.short_until(context.now);
+        self.pace.excuse(short_until);
         self.pace.ended(context.now, change, was_silent);
         self.guard.rest();
     }
@@ -291,6 +327,7 @@ impl RegencyChange {
         if let Some((data, proofs)) = voter.and_then(Voter::stop_data) {
             self.collected.keep(data, proofs, &context.core.view);
         }
+
         self.send_stop(context);
         self.gather(context)
     }
@@ -301,6 +338,7 @@ impl RegencyChange {
     pub(super) fn gather(&mut self, context: &mut Scene<'_>) -> State {
         self.arm(context);
         context.arm_resend();
+
         if context.core.seat() != Some(context.core.leader()) {
             self.send_stop_data(context);
             return State::Awaiting {};
@@ -308,9 +346,11 @@ impl RegencyChange {
         self.try_sync(context).unwrap_or(State::Collecting {})
     }
 
+    /// As the new leader, broadcasts SYNC and starts our term once n − f members have reported.
     pub(super) fn try_sync(&mut self, context: &mut Scene<'_>) -> Option<State> {
-        let (view, regency) = (&context.core.view, context.core.regency);
-        let sync = self.collected.sync(view, regency)?;
+        let sync = self
+            .collected
+            .sync(&context.core.view, context.core.regency)?;
         context.send(Message::Sync(sync.clone()));
         self.start(sync, context)
     }
@@ -323,6 +363,7 @@ impl RegencyChange {
             self.ignored += 1;
             return Handled;
         }
+
         // Ignore an invalid SYNC without blaming the leader. A member that forwarded the message
         // may have removed its certificates.
         self.start(sync, context).map_or(Handled, Transition)
@@ -333,31 +374,45 @@ impl RegencyChange {
     pub(super) fn start(&mut self, sync: Sync, context: &mut Scene<'_>) -> Option<State> {
         let settled = settle(&sync, &context.core.view).ok()?;
         let regency = sync.regency;
+
+        // A SYNC proves that n − f members have entered its term, so we follow them even if we have
+        // missed their STOPs.
         if let Some(voter) = &mut context.core.voter {
             let records = voter.install(regency);
             context.save(records);
         }
+
         self.unwatch(context); // The timer restarts as soon as there is work.
         if regency > context.core.regency {
             self.end(Span(0), context);
         }
+
+        // The order matters, because `enter` clears the bound heights and the counted WRITEs. If we
+        // voted in this term before a restart, those votes must be counted again.
         context.core.enter(regency, true);
         context.core.bind(settled.bound);
         context.core.sync = Some(sync);
         context.resume_votes();
         self.pace.adopt(context.now, settled.timeout_us);
+
         // If we had already sent STOP to ask for this leader's replacement, retract that request.
         let has_given_up = context.core.asked > regency;
         context.core.asked = regency;
         if has_given_up {
             self.send_stop(context);
         }
+
         context.arm_resend();
         context.out.emit(Event::Regency(regency, true));
-        let base = settled.base;
-        if let Some(base) = base.filter(|b| b.ballot.height > context.core.certified()) {
+
+        // The reports say nothing about the heights up to their base. If we lack those blocks, we
+        // must fetch them.
+        if let Some(base) = settled.base
+            && base.ballot.height > context.core.certified()
+        {
             context.out.emit(Event::Behind(base));
         }
+
         context.propose_bound();
         Some(State::Steady {})
     }

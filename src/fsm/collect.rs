@@ -60,8 +60,17 @@ impl Collected {
         if chosen.len() < count {
             return None;
         }
+
         let set: Vec<StopData> = chosen.iter().map(|(data, _)| data.clone()).collect();
-        let proofs: Vec<Certificate> = chosen.iter().flat_map(|(_, p)| p.clone()).collect();
+        assert!(
+            set.is_sorted_by_key(|data| data.seat),
+            "the reports in a SYNC must be in committee order"
+        );
+
+        let proofs: Vec<Certificate> = chosen
+            .iter()
+            .flat_map(|(_, proofs)| proofs.clone())
+            .collect();
         Some(Sync {
             view: view.id(),
             regency,
@@ -78,22 +87,28 @@ impl Core {
     pub(super) fn claims(&self, regency: Regency) -> (Vec<Claim>, Vec<Certificate>) {
         let base = self.certified();
         let mut held: BTreeMap<Height, (bool, Certificate)> = BTreeMap::new();
+
         for (height, promise) in self.voter.iter().flat_map(Voter::promises) {
             // Report locks even at heights after the view's last block. If we omitted a lock for
             // which we sent ACCEPT, others could use our report as proof that we are faulty.
-            if let Some(lock) = promise.lock.as_ref().filter(|_| height > base) {
+            if let Some(lock) = promise.lock.as_ref()
+                && height > base
+            {
                 held.insert(height, (false, lock.clone()));
             }
         }
+
         for (height, instance) in self.instances.range(base.next()..) {
             // Our report (STOP-DATA) may only contain decisions from leader terms before `regency`.
             // Omitting a newer decision is safe. A quorum had to enter the newer term to make that
             // decision, and the members of that quorum no longer vote in any earlier term.
-            let decision = instance.decision().filter(|c| c.ballot.regency < regency);
-            if let Some(decision) = decision {
+            if let Some(decision) = instance.decision()
+                && decision.ballot.regency < regency
+            {
                 held.insert(*height, (true, decision.clone()));
             }
         }
+
         let claims = held.iter().map(|(height, (is_decided, proof))| Claim {
             height: *height,
             is_decided: *is_decided,
@@ -103,12 +118,9 @@ impl Core {
             },
         });
         let claims = claims.collect();
-        let proofs = self.base.iter().cloned();
-        (
-            claims,
-            proofs
-                .chain(held.into_values().map(|(_, proof)| proof))
-                .collect(),
-        )
+
+        let claim_proofs = held.into_values().map(|(_, proof)| proof);
+        let proofs = self.base.iter().cloned().chain(claim_proofs).collect();
+        (claims, proofs)
     }
 }

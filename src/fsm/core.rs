@@ -3,10 +3,13 @@
 //! instances in progress.
 //!
 //! Invariants:
-//! - The leader term (regency) never decreases.
+//! - The leader term (regency) never decreases. Asserted in `enter`.
 //! - The *decided prefix*, the heights that are decided without a gap, only grows. The one
 //!   exception is the end of a view, which voids any decisions after the view's last block.
-//! - We vote only on the first W heights after the decided prefix, where W is the window size.
+//!   Asserted in `assert_invariants`.
+//! - A proposal or vote from a peer is counted only at the first W heights after the decided
+//!   prefix, where W is the window size. We therefore never vote further ahead. Enforced by
+//!   `is_open`.
 
 use std::collections::BTreeMap;
 
@@ -89,9 +92,11 @@ pub(super) struct Scene<'a> {
 impl Core {
     pub(super) fn new(view: View, options: Options, resumed: Resumed) -> Self {
         let regency = resumed.voter.as_ref().map_or(Regency(0), Voter::installed);
-        let certified = resumed.certificate.as_ref();
-        let opening = view.opening().height;
-        let certified = certified.map_or(opening, |base| base.ballot.height);
+        let certified = match &resumed.certificate {
+            Some(certificate) => certificate.ballot.height,
+            None => view.opening().height,
+        };
+
         let mut core = Self {
             presence: Presence::new(view.sizes().q),
             view,
@@ -101,6 +106,7 @@ impl Core {
             options,
             is_led: true,
             regency,
+            // The SYNC is not stored durably, so after a restart we must obtain it again.
             is_synchronised: regency == Regency(0),
             sync: None,
             asked: regency,
@@ -118,6 +124,7 @@ impl Core {
             slowest: None,
             moves: 0,
         };
+
         core.resume(resumed.payloads, &resumed.decisions);
         core
     }
@@ -131,6 +138,7 @@ impl Core {
         // here because we dropped the signer when we detected the rollback.
         let lapse = self.recall.lapse().map(VoterRecord::Lapsed);
         let mut records: Vec<Record> = promises.chain(lapse).map(Record::Voter).collect();
+
         for (height, instance) in &self.instances {
             let payloads = instance.payloads();
             records.extend(payloads.map(|payload| Record::Payload(*height, payload)));
@@ -142,24 +150,33 @@ impl Core {
     /// Restores the payloads and decisions for heights that are not yet both applied and certified.
     fn resume(&mut self, payloads: Vec<(Height, Payload)>, decisions: &[Certificate]) {
         let closed = self.certified().min(self.decided);
-        for (height, payload) in payloads.into_iter().filter(|(h, _)| *h > closed) {
+
+        for (height, payload) in payloads.into_iter().filter(|(height, _)| *height > closed) {
             // A height may have payloads from many leader terms. Never evict a locked or decided
             // one.
             let mut kept = self.kept(height);
             let decided = decisions.iter().map(|decision| &decision.ballot);
             let decided = decided.filter(|ballot| ballot.height == height);
             kept.extend(decided.map(|ballot| ballot.digest));
+
             let instance = self.instance(height);
             instance.add_payload(&payload, &kept);
             // A payload is stored only if it was validated or decided.
             instance.mark_valid(&payload.digest);
         }
-        for decision in decisions.iter().filter(|c| c.ballot.height > closed) {
+
+        // A decision counts only together with its payload, because the block cannot be applied
+        // without it.
+        for decision in decisions
+            .iter()
+            .filter(|decision| decision.ballot.height > closed)
+        {
             let instance = self.instance(decision.ballot.height);
             if instance.payload(&decision.ballot.digest).is_some() {
                 instance.decide(decision);
             }
         }
+
         while self.is_decided(self.decided.next()) {
             self.decided = self.decided.next();
         }
@@ -184,10 +201,9 @@ impl Core {
             self.is_synchronised || self.bound.is_empty(),
             "only the current term's SYNC may bind a height"
         );
-        if let Some(voter) = self
-            .voter
-            .as_ref()
-            .filter(|_| !mutants::is(Mutant::LockLowered))
+
+        if let Some(voter) = &self.voter
+            && !mutants::is(Mutant::LockLowered)
         {
             assert_eq!(voter.installed(), self.regency, "the term must be durable");
         }
@@ -250,6 +266,7 @@ impl Core {
             last > self.view.opening().height,
             "a view must contain at least one block"
         );
+
         self.last = Some(last);
         self.decided = last;
         drop(self.instances.split_off(&last.next()));
@@ -265,13 +282,15 @@ impl Core {
     /// undecided one upwards. It returns true if one of them is being voted on, is already decided,
     /// or must be proposed again after a leader change.
     pub(super) fn has_open(&self) -> bool {
-        let mut above = self
-            .instances
-            .range(self.decided.next()..)
-            .map(|(_, instance)| instance);
-        let is_bound = self.bound.range(self.decided.next()..).next().is_some();
+        let next = self.decided.next();
+        if self.bound.range(next..).next().is_some() {
+            return true;
+        }
+
         let join = self.view.sizes().f + 1;
-        is_bound || above.any(|instance| instance.is_open(join) || instance.decision().is_some())
+        self.instances
+            .range(next..)
+            .any(|(_, instance)| instance.is_open(join) || instance.decision().is_some())
     }
 
     /// Returns whether the committee member `seat` is in our leader term but has not voted at the
@@ -291,12 +310,19 @@ impl Core {
         if ballot.regency != self.regency || !self.presence.is_able(vote.seat) {
             return false;
         }
+
         let instance = self.instances.get(&ballot.height);
         if ballot.height <= self.decided {
+            // At a decided height, only a vote for another digest needs a closer look.
             let decision = instance.and_then(Instance::decision);
             return decision.is_none_or(|decision| decision.ballot.digest == ballot.digest);
         }
-        let lock = self.promise(ballot.height).and_then(|it| it.lock.as_ref());
+
+        // A WRITE that matches our lock adds nothing to the quorum that we have. But if its signer
+        // has voted here before, it could still be evidence of equivocation.
+        let lock = self
+            .promise(ballot.height)
+            .and_then(|promise| promise.lock.as_ref());
         let is_first = |instance: &Instance| instance.votes_of(vote.seat).next().is_none();
         lock.is_some_and(|lock| lock.ballot == *ballot) && instance.is_some_and(is_first)
     }
@@ -344,9 +370,10 @@ impl Core {
         let promise = self.promise(height);
         let locked = promise.and_then(|promise| Some(promise.lock.as_ref()?.ballot.digest));
         let instance = self.instances.get(&height);
-        let decided = instance.and_then(|i| Some(i.decision()?.ballot.digest));
-        let proposed = instance.and_then(|i| Some(i.proposed()?.digest));
+        let decided = instance.and_then(|instance| Some(instance.decision()?.ballot.digest));
+        let proposed = instance.and_then(|instance| Some(instance.proposed()?.digest));
         let bound = self.bound.get(&height).copied();
+
         [locked, decided, proposed, bound]
             .into_iter()
             .flatten()
@@ -356,7 +383,7 @@ impl Core {
     pub(super) fn is_decided(&self, height: Height) -> bool {
         self.instances
             .get(&height)
-            .is_some_and(|i| i.decision().is_some())
+            .is_some_and(|instance| instance.decision().is_some())
     }
 
     /// Returns whether we have proposed at `height` in the current leader term, even before a
@@ -373,9 +400,13 @@ impl Core {
         if !self.is_leading() {
             return None;
         }
+
+        // A proposal must carry a block certificate that is at most `ahead_max` heights below it.
+        // This keeps ordering from running far ahead of execution.
         let most = self
             .top()
             .min(self.certified().plus(self.options.ahead_max));
+
         let mut height = self.decided.next();
         while height <= most {
             let is_taken = self.has_proposed(height) || self.is_decided(height);
@@ -407,14 +438,17 @@ impl Core {
             regency >= self.regency,
             "the leader term must never decrease"
         );
+
         self.regency = regency;
         self.is_synchronised = is_synchronised;
         self.sync = None;
         self.slowest = None;
         self.bound.clear();
         self.moves += 1;
-        let instances = self.instances.values_mut();
-        instances.for_each(Instance::enter_regency);
+
+        for instance in self.instances.values_mut() {
+            instance.enter_regency();
+        }
     }
 
     pub(super) fn instance(&mut self, height: Height) -> &mut Instance {

@@ -3,8 +3,8 @@
 //! Invariants:
 //! - At most one WRITE vote and one ACCEPT vote are counted for each committee member. A vote from
 //!   a later leader term replaces an earlier vote. A conflicting vote in the same term is reported
-//!   as evidence of a fault.
-//! - A decision never changes.
+//!   as evidence of a fault. Enforced by `count`.
+//! - A decision never changes. Enforced by `decide`.
 
 use std::collections::BTreeMap;
 
@@ -71,6 +71,7 @@ impl Instance {
         if self.payload(&payload.digest).is_some() {
             return false;
         }
+
         if self.payloads.len() == PAYLOADS_MAX {
             let is_spare = |held: &Candidate| !kept.contains(&held.payload.digest);
             let Some(spare) = self.payloads.iter().position(is_spare) else {
@@ -78,6 +79,7 @@ impl Instance {
             };
             self.payloads.remove(spare);
         }
+
         self.payloads.push(Candidate {
             payload: payload.clone(),
             is_valid: false,
@@ -92,21 +94,26 @@ impl Instance {
     }
 
     fn candidate(&self, digest: &Digest) -> Option<&Candidate> {
-        let mut held = self.payloads.iter();
-        held.find(|held| held.payload.digest == *digest)
+        self.payloads
+            .iter()
+            .find(|held| held.payload.digest == *digest)
     }
 
     /// Returns the payloads that are valid or decided.
     pub(super) fn payloads(&self) -> impl Iterator<Item = Payload> + '_ {
         let decided = self.decision().map(|decision| decision.ballot.digest);
-        let wanted = self.payloads.iter();
-        let wanted = wanted.filter(move |one| one.is_valid || Some(one.payload.digest) == decided);
-        wanted.map(|one| one.payload.clone())
+        self.payloads
+            .iter()
+            .filter(move |held| held.is_valid || Some(held.payload.digest) == decided)
+            .map(|held| held.payload.clone())
     }
 
     /// Returns the total size of the held payloads.
     pub(super) fn bytes(&self) -> usize {
-        self.payloads.iter().map(|c| c.payload.bytes.len()).sum()
+        self.payloads
+            .iter()
+            .map(|held| held.payload.bytes.len())
+            .sum()
     }
 
     /// Records that the replica has validated the payload with `digest`.
@@ -167,8 +174,11 @@ impl Instance {
         } else {
             view.sizes().q
         };
-        let of_regency = self.writes.values();
-        let of_regency = of_regency
+
+        // WRITEs from different leader terms must never add up to a lock.
+        let of_regency = self
+            .writes
+            .values()
             .filter(|vote| vote.ballot.regency == regency || mutants::is(Mutant::LockLowered));
         certificate(view, need, of_regency)
     }
@@ -232,6 +242,8 @@ impl Instance {
     }
 }
 
+/// Stores `vote` as its signer's only vote in `votes`. Keeping one vote for each member bounds the
+/// memory that a faulty member can use by voting in many leader terms.
 fn count(votes: &mut BTreeMap<Seat, Verified<Vote>>, vote: Verified<Vote>) -> Counted {
     match votes.get(&vote.seat) {
         Some(held) if held.ballot == vote.ballot => Counted::Known,
@@ -246,6 +258,7 @@ fn count(votes: &mut BTreeMap<Seat, Verified<Vote>>, vote: Verified<Vote>) -> Co
     }
 }
 
+/// Returns a certificate if at least `need` of the votes agree on the leader term and the digest.
 fn certificate<'a>(
     view: &View,
     need: usize,
@@ -255,6 +268,7 @@ fn certificate<'a>(
     for vote in votes {
         tally.entry(vote.ballot).or_default().push(vote);
     }
+
     let (_, votes) = tally.into_iter().find(|(_, votes)| votes.len() >= need)?;
     Certificate::assemble(view, votes)
 }

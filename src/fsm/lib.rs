@@ -33,12 +33,14 @@
 //! A decided payload is locked by q members. Any n − f reports therefore include one from a correct
 //! member that locked it. This is why a decision survives every leader change.
 //!
-//! # Invariants
-//!
-//! - With at most f faulty members, no two different payloads are decided at one height.
+//! Invariants:
+//! - With at most f faulty members, no two different payloads are decided at one height. Tested by
+//!   `one_height_holds_in_two_regencies`.
 //! - A vote is durable before it is sent, and a WRITE is sent only after its payload is durable. A
-//!   decision therefore survives a simultaneous power loss at all members.
+//!   decision therefore survives a simultaneous power loss at all members. Enforced by
+//!   `save_before`. Tested by `one_height_holds_in_two_regencies`.
 //! - A member votes only within the window, which bounds its memory and the size of a STOP-DATA.
+//!   Enforced by `is_open`.
 //!
 //! [`Ordering`] combines three state machines: `normal` (roles and voting), `regency` (leader
 //! change) and `view` (collecting the keys of the next committee). Each file starts with its
@@ -418,7 +420,8 @@ impl Ordering {
     /// leader, which takes n − f. That is possible only if n is a multiple of three.
     pub fn depends_on_leader(&self) -> bool {
         let sizes = self.core.view.sizes();
-        (sizes.q..sizes.n - sizes.f).contains(&self.core.presence.able_count())
+        let too_few_to_change = sizes.q..sizes.n - sizes.f;
+        too_few_to_change.contains(&self.core.presence.able_count())
     }
 
     /// Returns whether the connection to the leader is down, or the committee is leaderless.
@@ -451,6 +454,7 @@ impl Ordering {
         self.normal.inner().ignored + self.regency.inner().ignored
     }
 
+    /// Passes an event to the `normal` machine, and enables or disables voting to match its state.
     fn normal(&mut self, now: Time, event: &normal::Event, out: &mut Outbox<Self>) {
         let mut scene = self.core.scene(now, out);
         #[cfg(test)]
@@ -458,46 +462,58 @@ impl Ordering {
         self.normal.handle_with_context(event, &mut scene);
         #[cfg(test)]
         tests::edges::saw(before, &|| format!("{event:?}"), self.state());
+
         let may_vote = self.normal_state().votes();
-        if may_vote != self.core.may_vote {
-            self.core.allow(may_vote, now);
-            let mut scene = self.core.scene(now, out);
-            if may_vote {
-                // Send our status, because peers do not count us as able to vote until they have
-                // seen it.
-                scene.send_status();
-            }
-            scene.advance_all();
+        if may_vote == self.core.may_vote {
+            return;
         }
+
+        self.core.allow(may_vote, now);
+        let mut scene = self.core.scene(now, out);
+        if may_vote {
+            // Send our status, because peers do not count us as able to vote until they have seen
+            // it.
+            scene.send_status();
+        }
+        // Proposals and votes that arrived while we could not vote were recorded, but not acted on.
+        scene.advance_all();
     }
 
+    /// Passes an event to the `regency` machine.
     fn change(&mut self, now: Time, event: &regency::Event, out: &mut Outbox<Self>) {
         if !self.core.is_led {
             return;
         }
+
         let mut scene = self.core.scene(now, out);
         let before = scene.core.regency;
         let was_synchronised = scene.core.is_synchronised;
+
         #[cfg(test)]
         let state = self.regency.state().name();
         self.regency.handle_with_context(event, &mut scene);
         #[cfg(test)]
         tests::edges::saw(state, &|| format!("{event:?}"), self.regency_state());
+
+        // A leader change can turn a follower into the leader, or the leader into a follower.
         if self.core.regency != before || self.core.is_synchronised != was_synchronised {
             self.normal(now, &normal::Event::Settle, out);
         }
     }
 
     fn on_message(&mut self, now: Time, from: Seat, heard: Heard, out: &mut Outbox<Self>) {
+        // Without a leader, another engine orders the blocks, and only the startup messages apply.
         if !self.core.is_led && !matches!(*heard, Message::Status(_) | Message::Recall(_)) {
             return;
         }
+
         let may_change = self.normal_state().handles_leader_changes();
         self.remember(from, &heard, out);
         self.core.presence.on_message(from, &heard, now);
         if from == self.core.leader() {
             self.core.leader_heard = now;
         }
+
         match &*heard {
             Message::Stop(stop) if may_change => {
                 self.change(now, &regency::Event::Stop(from, stop.regency), out);
@@ -549,9 +565,10 @@ impl Ordering {
                 }
             }
             Message::Sync(sync) => {
-                sync.set
-                    .iter()
-                    .for_each(|data| self.watch_claims(data, out));
+                for data in &sync.set {
+                    self.watch_claims(data, out);
+                }
+
                 // A correct committee member validates a SYNC before forwarding it.
                 if sync::settle(sync, &self.core.view).is_err() {
                     out.emit(Event::Fault(from, None));
@@ -562,6 +579,7 @@ impl Ordering {
         }
     }
 
+    /// Records a STOP-DATA, and reports its signer if it contradicts an earlier statement.
     fn watch_claims(&mut self, data: &StopData, out: &mut Outbox<Self>) {
         if let Some(evidence) = self.core.recall.note_stop_data(data) {
             out.emit(Event::Fault(data.seat, Some(Box::new(evidence))));
@@ -578,9 +596,12 @@ impl Ordering {
             }
             Verdict::Lapsed(lapse) => {
                 self.core.lapse(lapse, out);
+
+                // A member that no longer votes needs no timers.
                 self.core.resend_due = None;
                 out.cancel(Timer::Resend);
                 out.cancel(Timer::Progress(self.core.regency));
+
                 self.normal(now, &normal::Event::Change(Role::Wiped), out);
             }
         }
@@ -605,7 +626,9 @@ impl Ordering {
             }
             return;
         }
+
         self.generate(&view::Event::Connected(seat));
+
         // Messages may have been lost while the connection was down, including our startup queries.
         let state = self.normal_state();
         let is_starting = state == NormalState::Synchronising {};
@@ -613,6 +636,7 @@ impl Ordering {
             let message = Message::Status(self.core.status(true));
             out.send(To::One(seat), message);
         }
+
         if is_starting {
             self.core.scene(now, out).ask_recall_of(seat);
         }
@@ -624,10 +648,13 @@ impl Ordering {
                 self.normal(now, &normal::Event::Start, out);
                 self.normal(now, &normal::Event::Recovered, out);
                 self.normal(now, &normal::Event::Settle, out);
+
                 if let Some(lapse) = self.core.recall.lapse() {
                     // The rollback was detected before this restart.
                     out.emit(Event::Lapsed(lapse));
                 }
+
+                // If we restarted during a leader change, this resumes it.
                 self.change(now, &regency::Event::Resend, out);
             }
             Command::Propose(height, payload) => {
@@ -643,11 +670,12 @@ impl Ordering {
                 self.core.scene(now, out).on_certified(certificate, applied);
             }
             Command::Decided(height) => {
-                let core = &mut self.core;
-                (core.decided, core.moves) = (core.decided.max(height), core.moves + 1);
+                self.core.decided = self.core.decided.max(height);
+                self.core.moves += 1;
+
                 // Start the retransmission timer, because PERSIST votes for this height may get
                 // lost.
-                core.scene(now, out).arm_resend();
+                self.core.scene(now, out).arm_resend();
             }
             Command::Assembled(assembly) => {
                 self.generate(&view::Event::Assembled(assembly));
@@ -688,6 +716,7 @@ impl Machine for Ordering {
         if self.normal_state() == (NormalState::Failed {}) {
             return; // A failed member ignores all input.
         }
+
         let decided_before = self.core.decided;
         match input {
             Input::Message { from, message } => self.on_message(now, from, message, out),
@@ -703,9 +732,11 @@ impl Machine for Ordering {
             }
             Input::Command(command) => self.command(now, command, out),
         }
+
         // Any input can change whether there is outstanding work, so re-evaluate the progress
         // timer.
         self.change(now, &regency::Event::Work(self.work.is_due), out);
+
         self.core.assert_invariants(decided_before);
         assert_eq!(
             self.core.may_vote,

@@ -175,6 +175,7 @@ impl Message {
     /// here.
     pub fn checks(&self, view: &View, from: Seat) -> Result<Vec<Check>, MessageError> {
         match self {
+            // Any member may forward a PROPOSE, so its signer need not be the sender.
             Message::Propose(vote, _) => vote_checks(vote, view, &[Kind::Propose], "propose"),
             Message::Vote(vote) => {
                 is_from(vote.seat, from)?;
@@ -182,7 +183,8 @@ impl Message {
             }
             Message::Stop(stop) => {
                 is_of(stop.view, view)?;
-                is_from(stop.seat, from).map(|()| Vec::new())
+                is_from(stop.seat, from)?;
+                Ok(Vec::new())
             }
             Message::StopData(data, proofs) => {
                 is_from(data.seat, from)?;
@@ -199,7 +201,10 @@ impl Message {
                 Ok(certificate.checks(view)?)
             }
             Message::Fetch(..) | Message::Payload(..) => Ok(Vec::new()),
-            Message::Status(status) => is_of(status.view, view).map(|()| Vec::new()),
+            Message::Status(status) => {
+                is_of(status.view, view)?;
+                Ok(Vec::new())
+            }
             Message::Recall(Recall::Ask(_)) => Ok(Vec::new()),
             Message::Recall(Recall::Held(_, held)) => held.checks(view),
         }
@@ -211,6 +216,7 @@ impl Held {
         if self.votes.len() > HELD_VOTES_MAX {
             return Err(MessageError::Malformed { what: "held" });
         }
+
         let kinds = [Kind::Propose, Kind::Write, Kind::Accept, Kind::Persist];
         let mut checks = Vec::new();
         for vote in &self.votes {
@@ -233,6 +239,9 @@ impl Sync {
 
     fn checks(&self, view: &View) -> Result<Vec<Check>, MessageError> {
         is_of(self.view, view)?;
+
+        // Each member may report only once. Otherwise a faulty leader could fill the set with
+        // reports that omit a lock.
         let mut seats: Vec<Seat> = self.set.iter().map(|data| data.seat).collect();
         seats.dedup();
         let is_sorted = seats.is_sorted() && seats.len() == self.set.len();
@@ -240,6 +249,7 @@ impl Sync {
         if !is_sorted || !is_of_regency || self.set.len() != Self::set_len(view) {
             return Err(MessageError::Malformed { what: "sync" });
         }
+
         let mut checks = proof_checks(&self.proofs, view)?;
         for data in &self.set {
             checks.extend(stop_data_checks(data, view)?);
@@ -274,6 +284,7 @@ fn vote_checks(
     if !kinds.contains(&vote.ballot.kind) {
         return Err(MessageError::Malformed { what });
     }
+
     let check = vote.check(view).ok_or(MessageError::Malformed { what })?;
     if mutants::is(Mutant::UncheckedVote) {
         return Ok(Vec::new());
@@ -283,20 +294,25 @@ fn vote_checks(
 
 fn stop_data_checks(data: &StopData, view: &View) -> Result<Vec<Check>, MessageError> {
     is_of(data.view, view)?;
+
+    // The claims must be close to the base, and the base must not precede the start of the view.
     let top = data.claims.last().map_or(data.base, |claim| claim.height);
     let opening = view.opening();
     let is_near = top <= data.base.plus(CLAIMS_MAX as u64);
     let is_above = data.base > opening.height
         || (data.base == opening.height && data.base_digest == opening.digest);
-    let check = data.check(view).filter(|_| is_near && is_above);
-    let check = check.ok_or(MessageError::Malformed { what: "stop-data" })?;
-    Ok(vec![check])
+
+    match data.check(view) {
+        Some(check) if is_near && is_above => Ok(vec![check]),
+        Some(_) | None => Err(MessageError::Malformed { what: "stop-data" }),
+    }
 }
 
 fn proof_checks(proofs: &[Certificate], view: &View) -> Result<Vec<Check>, MessageError> {
     if proofs.len() > PROOFS_MAX {
         return Err(MessageError::Malformed { what: "proofs" });
     }
+
     let mut checks = Vec::new();
     for proof in proofs {
         checks.extend(proof.checks(view)?);

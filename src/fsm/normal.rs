@@ -6,9 +6,12 @@
 //! dispatches consensus messages to `voting` and `repair`.
 //!
 //! Invariants:
-//! - Only the states `follower`, `leader` and `checkpointing` send WRITE and ACCEPT.
-//! - `failed` is final.
-//! - An event that does not apply in the current state is ignored and counted.
+//! - Only the states `follower`, `leader` and `checkpointing` send WRITE and ACCEPT. Asserted in
+//!   `save_before`.
+//! - `failed` is final. Tested by
+//!   `every_pair_of_the_normal_machine_has_an_outcome_and_its_picture_is_true`.
+//! - An event that does not apply in the current state is ignored and counted. Enforced by
+//!   `running`.
 //!
 //! A test checks that this table lists exactly the transitions that change the state:
 //!
@@ -152,6 +155,7 @@ impl Normal {
                     context.core.heard.insert(*seat, *status);
                     return self.role(context);
                 }
+
                 // We cannot vote yet, but we record the message so that its sender need not
                 // retransmit it later.
                 self.on_message(*seat, heard.clone(), context);
@@ -171,6 +175,7 @@ impl Normal {
                     context.ask_all();
                     context.ask_recall();
                 }
+
                 context.arm_resend();
                 Handled
             }
@@ -295,6 +300,7 @@ impl Normal {
         if context.core.seat().is_none() {
             return; // Only committee members synchronise.
         }
+
         context.resume_votes();
         context.ask_all();
         context.ask_recall();
@@ -310,15 +316,14 @@ impl Normal {
                 None => Transition(State::observer()),
             };
         };
-        let heard = context
-            .core
-            .heard
-            .keys()
-            .filter(|seat| **seat != own)
-            .count();
-        if heard + 1 < context.core.view.sizes().q || !context.core.is_cleared() {
+
+        // We count ourselves towards the quorum.
+        let others = context.core.heard.keys().filter(|seat| **seat != own);
+        let has_quorum = others.count() + 1 >= context.core.view.sizes().q;
+        if !has_quorum || !context.core.is_cleared() {
             return Handled;
         }
+
         if context.core.is_leading() {
             Transition(State::leader())
         } else {
@@ -331,6 +336,7 @@ impl Normal {
         if let Message::Propose(vote, _) | Message::Vote(vote) = &*heard {
             context.note_regency(from, vote.ballot.regency);
         }
+
         match &*heard {
             Message::Propose(vote, payload) => {
                 context.on_propose(vouch(*vote), payload.clone());
@@ -352,6 +358,9 @@ impl Normal {
             Message::Stop(_) | Message::StopData(..) | Message::Sync(_) => self.ignored += 1,
             Message::Recall(_) => self.ignored += 1, // `Ordering` handles these in any state.
         }
+
+        // An idle member's resend timer has a long period. We are now waiting for messages that may
+        // get lost, so we switch to the short one.
         if context.core.is_unsettled() && self.moves_seen == 0 {
             self.moves_seen = context.core.moves;
             context.arm_resend();
@@ -362,10 +371,12 @@ impl Normal {
     /// peer if it is ahead of us.
     fn on_status(&mut self, from: Seat, status: &Status, context: &mut Scene<'_>) {
         context.core.heard.insert(from, *status);
+
         if status.is_question {
             let own = context.core.status(false);
             context.send_to(from, Message::Status(own));
         }
+
         if status.is_question || context.core.is_unheard_by(from, status) {
             // Rate-limit each committee member, because a small request can cause a large response.
             let every = Span(context.core.options.resend.0 / 4);
@@ -375,10 +386,11 @@ impl Normal {
                 context.answer(from, status);
             }
         }
-        let is_ahead = status.decided > context.core.decided && !context.core.has_open();
+
         // If a committee member is ahead of us, ask it for its status, but do not ask again until
         // there is new activity or the resend timer fires. Without this limit, each response would
         // again show that the member is ahead, and we would keep asking forever.
+        let is_ahead = status.decided > context.core.decided && !context.core.has_open();
         if is_ahead && self.asked_at != Some(context.core.moves) {
             self.asked_at = Some(context.core.moves);
             let question = context.core.status(true);
@@ -396,11 +408,15 @@ impl Normal {
         } else {
             0
         };
-        // Back off while nothing happens: query after 1, 2, 4 and 8 periods, and then every 16.
+
+        // A request for a payload that we must propose again may have been lost.
         context.propose_bound();
+
+        // Back off while nothing happens: query after 1, 2, 4 and 8 periods, and then every 16.
         if is_stuck && (self.silent.is_power_of_two() || self.silent.is_multiple_of(16)) {
             context.ask_all();
         }
+
         self.moves_seen = context.core.moves;
         if context.core.is_unsettled() {
             context.arm_resend();

@@ -65,6 +65,7 @@ impl Presence {
         } else {
             self.able.remove(&seat);
         }
+
         if self.has_quorum() && !had_quorum {
             self.since = now;
         }

@@ -117,8 +117,10 @@ impl ProgressTimeout {
     pub(super) fn earn(&mut self, now: Time) {
         let rested = now - self.set_at.max(self.doubted_until);
         let halvings = rested.0 / HALVING.0;
-        let rested = self.timeout.0 >> halvings.min(63);
-        self.set(now, rested.max(self.estimate(now)).min(self.timeout.0));
+        let decayed = self.timeout.0 >> halvings.min(63);
+
+        // Idle time never raises the timeout, even if the estimate is higher.
+        self.set(now, decayed.max(self.estimate(now)).min(self.timeout.0));
     }
 
     /// Keeps the timeout from decreasing for a while, because the leader has disconnected.
@@ -143,13 +145,16 @@ impl ProgressTimeout {
         let Some(slowest) = slowest else {
             return;
         };
+
         let lap = since.map_or(Span(0), |since| now - since);
         // Ignore the first measurement under a new leader, because it includes the time spent
         // recovering the old leader's work. Counting it would inflate the timeout and delay the
         // detection of the next crashed leader.
-        if std::mem::replace(&mut self.is_fruitful, true) {
+        if self.is_fruitful {
             self.learn(now, lap.max(slowest));
         }
+        self.is_fruitful = true;
+
         self.set(now, (self.timeout.0 / 2).max(self.estimate(now)));
     }
 
@@ -165,14 +170,19 @@ impl ProgressTimeout {
     /// a latency measurement, which raises later timeouts.
     pub(super) fn ended(&mut self, now: Time, change: Span, was_silent: bool) {
         let before = self.timeout.0;
-        let teaches = self.is_fruitful && !was_silent;
-        if let Some(since) = self.since.take().filter(|_| teaches) {
+        let since = self.since.take();
+        if let Some(since) = since
+            && self.is_fruitful
+            && !was_silent
+        {
             self.learn(now, now - since);
         }
+
         let travelled = change.0.saturating_mul(CHANGE_STEPS);
         let travelled = travelled.min(before.saturating_mul(GROWTH_MAX));
         let doubled = before.saturating_mul(2);
         self.set(now, doubled.max(self.estimate(now)).max(travelled));
+
         self.is_fruitful = false;
     }
 
@@ -199,9 +209,11 @@ impl ProgressTimeout {
             [slowest, next, ..] if slowest.0 / ACCIDENT > next.0 => next,
             [slowest, ..] => slowest,
         };
+
         let recent = self.laps.iter().filter(|(at, _)| now - *at < RECENT);
         let recent = slowest_first(recent.map(|(_, lap)| *lap));
         let recent = recent.get(recent.len() / 100).copied().unwrap_or_default();
+
         MARGIN.saturating_mul(last.max(recent).0)
     }
 
@@ -217,6 +229,7 @@ impl ProgressTimeout {
         } else {
             self.timeout
         };
+
         self.timeout = Span(us.clamp(least.0, most.0.max(least.0)));
         self.set_at = now;
     }

@@ -18,9 +18,11 @@
 //! and STOP-DATA are retransmitted until then. The actions are implemented in `change`.
 //!
 //! Invariants:
-//! - The installed regency never decreases.
-//! - A seat does not vote between installing a regency and processing its SYNC.
+//! - The installed regency never decreases. Asserted in `enter`.
+//! - A seat signs no new WRITE between installing a regency and processing its SYNC. It counts no
+//!   other seat's WRITE either. Enforced by `try_write`. Enforced by `on_write`.
 //! - STOP makes no promise. Only installing a regency ends a seat's voting in the previous one.
+//!   Tested by `a_member_that_has_sent_stop_keeps_voting`.
 //!
 //! A test checks that this table lists exactly the transitions that change the state:
 //!
@@ -178,9 +180,11 @@ impl RegencyChange {
             // is when f + 1 committee members are ahead of us: then the leader is working, and we
             // need to catch up.
             Event::Timeout(regency) if *regency == context.core.regency => {
-                if self.pass_half(context) || context.core.is_behind() {
+                let was_first_half = self.pass_half(context);
+                if was_first_half || context.core.is_behind() {
                     return Handled;
                 }
+
                 self.ask(context.core.regency.next(), context);
                 self.count(context, Some(State::stopping()))
             }
@@ -205,9 +209,12 @@ impl RegencyChange {
     fn stopping(&mut self, context: &mut Scene<'_>, event: &Event) -> Outcome<State> {
         match event {
             Event::Timeout(regency) if *regency == context.core.regency => {
-                if !self.pass_half(context) && context.core.is_behind() {
+                // If f + 1 members are ahead of us, the leader is working and we only lag.
+                let was_first_half = self.pass_half(context);
+                if !was_first_half && context.core.is_behind() {
                     return self.retract(context);
                 }
+
                 self.send_stop(context);
                 Handled
             }
@@ -227,8 +234,13 @@ impl RegencyChange {
             }
             Event::Work(has_work) => {
                 self.on_work(*has_work, context);
-                let f1 = context.core.view.sizes().f + 1;
-                let others = self.stops.wanted_by(f1, context.core.seat(), context.now);
+
+                // Keep our STOP while we have a reason of our own, or while f + 1 other members
+                // want the change. One of those is correct, and it may need us for a quorum.
+                let needed = context.core.view.sizes().f + 1;
+                let others = self
+                    .stops
+                    .wanted_by(needed, context.core.seat(), context.now);
                 let is_called_for = *has_work
                     || context.core.has_open()
                     || others > context.core.regency
@@ -265,10 +277,12 @@ impl RegencyChange {
         match event {
             // If no SYNC arrives in time, ask for the next leader.
             Event::Timeout(regency) if *regency == context.core.regency => {
-                if self.pass_half(context) {
+                let was_first_half = self.pass_half(context);
+                if was_first_half {
                     self.retransmit(context);
                     return Handled;
                 }
+
                 self.ask(context.core.regency.next(), context);
                 self.count(context, None)
             }
@@ -303,12 +317,20 @@ impl RegencyChange {
         match event {
             Event::Stop(seat, regency) => {
                 self.stops.record(*seat, *regency, context.now);
-                let joined = context.core.is_synchronised.then(State::stopping);
-                let before = context.core.asked;
+
+                let asked_before = context.core.asked;
                 self.join(context);
-                let has_joined = context.core.asked > before;
-                self.count(context, joined.filter(|_| has_joined))
+
+                // During a leader change, joining a later one does not end the wait for a SYNC.
+                let has_joined = context.core.asked > asked_before;
+                let otherwise = if has_joined && context.core.is_synchronised {
+                    Some(State::stopping())
+                } else {
+                    None
+                };
+                self.count(context, otherwise)
             }
+            // A report can arrive before we have seen the quorum of STOPs that makes us the leader.
             Event::StopData(data, proofs) => {
                 self.collected.keep(data, proofs, &context.core.view);
                 Handled

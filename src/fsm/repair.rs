@@ -34,25 +34,36 @@ impl Scene<'_> {
         let Some(voter) = &mut self.core.voter else {
             return;
         };
-        let promises: Vec<_> = voter.promises().map(|(h, p)| (h, p.clone())).collect();
+
+        let promises: Vec<_> = voter
+            .promises()
+            .map(|(height, promise)| (height, promise.clone()))
+            .collect();
         for (height, promise) in promises {
             if height <= self.core.decided {
                 continue;
             }
+
             let of_now = |lock: &Lock| lock.regency == regency;
             let proposed = promise.proposed.filter(of_now);
             let written = promise.written.filter(of_now);
             let lock = promise.lock.filter(|lock| lock.ballot.regency == regency);
             let instance = self.core.instances.entry(height).or_default();
+
             // Signing the same digest again yields the same vote and needs no new record.
-            if let Some(Ok((_, vote))) = proposed.map(|p| voter.propose(regency, height, p.digest))
+            if let Some(proposed) = proposed
+                && let Ok((_, vote)) = voter.propose(regency, height, proposed.digest)
             {
                 instance.propose(vote);
             }
-            if let Some(Ok((_, vote))) = written.map(|w| voter.write(regency, height, w.digest)) {
+            if let Some(written) = written
+                && let Ok((_, vote)) = voter.write(regency, height, written.digest)
+            {
                 instance.write(vote);
             }
-            if let Some(Ok((_, vote))) = lock.map(|lock| voter.accept(&vouch(lock))) {
+            if let Some(lock) = lock
+                && let Ok((_, vote)) = voter.accept(&vouch(lock))
+            {
                 instance.accept(vote);
             }
         }
@@ -69,17 +80,20 @@ impl Scene<'_> {
                 break;
             }
             bytes += instance.bytes();
+
+            // A decision makes the proposal and the votes of its height unnecessary.
             if let Some(certificate) = instance.decision() {
-                let payload = instance.payload(&certificate.ballot.digest);
-                let decision = payload.map(|p| Message::Decision(certificate.clone(), p));
-                messages.extend(decision);
-                continue;
+                if let Some(payload) = instance.payload(&certificate.ballot.digest) {
+                    messages.push(Message::Decision(certificate.clone(), payload));
+                }
+            } else {
+                messages.extend(self.open_votes(*height, instance));
             }
-            messages.extend(self.open_votes(*height, instance));
         }
-        messages
-            .into_iter()
-            .for_each(|message| self.send_to(seat, message));
+
+        for message in messages {
+            self.send_to(seat, message);
+        }
     }
 
     /// Returns the current proposal and our own votes for an open height.
@@ -88,13 +102,14 @@ impl Scene<'_> {
         if !self.core.is_open(height) {
             return messages;
         }
-        if let Some(vote) = instance
-            .proposal()
-            .filter(|v| v.ballot.regency == self.core.regency)
+
+        if let Some(vote) = instance.proposal()
+            && vote.ballot.regency == self.core.regency
+            && let Some(payload) = instance.payload(&vote.ballot.digest)
         {
-            let payload = instance.payload(&vote.ballot.digest);
-            messages.extend(payload.map(|payload| Message::Propose(*vote, payload)));
+            messages.push(Message::Propose(*vote, payload));
         }
+
         if let Some(seat) = self.core.seat() {
             messages.extend(instance.votes_of(seat).map(Message::Vote));
         }
@@ -110,10 +125,12 @@ impl Scene<'_> {
         let Some(payload) = instance.payload(digest) else {
             return;
         };
+
         let decision = instance
             .decision()
-            .filter(|c| c.ballot.digest == *digest)
+            .filter(|certificate| certificate.ballot.digest == *digest)
             .cloned();
+
         // If the PROPOSE is from an old leader term, send the payload without it. Otherwise the
         // receiver would drop the outdated PROPOSE together with the payload. The receiver may need
         // the payload, because it may be a new leader that must propose it again.
@@ -125,6 +142,7 @@ impl Scene<'_> {
             (None, Some(vote)) => Message::Propose(*vote, payload),
             (None, None) => Message::Payload(height, payload),
         };
+
         self.send_to(seat, message);
     }
 
@@ -134,11 +152,13 @@ impl Scene<'_> {
         let Some(sync) = &self.core.sync else {
             return;
         };
+
         let every = Span(self.core.options.resend.0 / 2);
         let last = self.core.sync_given.get(&seat);
         if last.is_some_and(|(regency, at)| *regency == sync.regency && self.now - *at < every) {
             return;
         }
+
         self.core.sync_given.insert(seat, (sync.regency, self.now));
         self.send_to(seat, Message::Sync(sync.clone()));
     }
@@ -150,18 +170,23 @@ impl Scene<'_> {
         if !self.core.is_open(height) {
             return;
         }
+
         let is_bound = self.core.bound.get(&height) == Some(&payload.digest);
         let instance = self.core.instances.get(&height);
         let is_proposed = instance
             .and_then(Instance::proposed)
             .is_some_and(|lock| lock.digest == payload.digest);
-        let accepted = instance.and_then(|i| i.accepted(&self.core.view));
-        let is_accepted = accepted.is_some_and(|c| c.ballot.digest == payload.digest);
+        let accepted = instance.and_then(|instance| instance.accepted(&self.core.view));
+        let is_accepted =
+            accepted.is_some_and(|certificate| certificate.ballot.digest == payload.digest);
         if !is_bound && !is_proposed && !is_accepted {
             return;
         }
+
         self.take_payload(height, payload.clone());
         self.try_decide(height);
+
+        // As the new leader, we fetched this payload in order to propose it again.
         if is_bound && self.core.is_leading() {
             self.propose(height, payload.clone());
         }
@@ -174,12 +199,15 @@ impl Scene<'_> {
         if !self.core.is_leading() {
             return;
         }
+
         let bound: Vec<(Height, Digest)> = self.core.bound.clone().into_iter().collect();
         for (height, digest) in bound {
             let instance = self.core.instances.get(&height);
-            if !self.core.is_open(height) || instance.is_some_and(|i| i.decision().is_some()) {
+            let is_decided = instance.is_some_and(|instance| instance.decision().is_some());
+            if !self.core.is_open(height) || is_decided {
                 continue;
             }
+
             match instance.and_then(|instance| instance.payload(&digest)) {
                 Some(payload) if !self.core.has_proposed(height) => self.propose(height, payload),
                 Some(_) => {}
@@ -191,12 +219,9 @@ impl Scene<'_> {
     /// Asks a committee member for its status if it votes in a later leader term than ours. We may
     /// have missed the message that started that term (SYNC).
     pub(super) fn note_regency(&mut self, from: Seat, regency: Regency) {
-        let heard = self
-            .core
-            .later_terms
-            .get(&from)
-            .copied()
-            .unwrap_or_default();
+        // Each member is asked only once for each term.
+        let heard = self.core.later_terms.get(&from);
+        let heard = heard.copied().unwrap_or_default();
         if regency > self.core.regency.max(heard) {
             self.core.later_terms.insert(from, regency);
             let question = self.core.status(true);
@@ -209,7 +234,9 @@ impl Scene<'_> {
     pub(super) fn advance_all(&mut self) {
         let above = self.core.instances.range(self.core.decided.next()..);
         let heights: Vec<Height> = above.map(|(height, _)| *height).collect();
-        heights.into_iter().for_each(|height| self.advance(height));
+        for height in heights {
+            self.advance(height);
+        }
         self.propose_bound();
     }
 

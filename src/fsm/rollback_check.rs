@@ -11,8 +11,9 @@
 //!
 //! Invariants:
 //! - We sign no new vote or STOP-DATA until a quorum, including us, has responded. A newly created
-//!   key is exempt.
-//! - After a rollback is detected, we do not vote again in this view, even after a restart.
+//!   key is exempt. Asserted in `save_before`. Asserted in `install`.
+//! - After a rollback is detected, we do not vote again in this view, even after a restart. Tested
+//!   by `a_log_that_was_rolled_back_signs_nothing_any_more`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -102,15 +103,24 @@ impl Recall {
     /// member's earlier STOP-DATA or ACCEPT.
     pub(super) fn note_stop_data(&mut self, data: &StopData) -> Option<Evidence> {
         let held = self.stop_data.get(&data.seat);
-        let twice = held.filter(|held| held.regency == data.regency && *held != data);
-        let twice = twice.map(|held| Evidence::Claims(held.clone(), data.clone()));
         let accept = self.newest.get(&(data.seat, Kind::Accept));
-        let forgotten = accept.filter(|vote| forgets(vote, data));
-        let forgotten = forgotten.map(|vote| Evidence::Amnesia(*vote, data.clone()));
+        let evidence = if let Some(held) = held
+            && held.regency == data.regency
+            && held != data
+        {
+            Some(Evidence::Claims(held.clone(), data.clone()))
+        } else if let Some(accept) = accept
+            && forgets(accept, data)
+        {
+            Some(Evidence::Amnesia(*accept, data.clone()))
+        } else {
+            None
+        };
+
         if held.is_none_or(|held| held.regency < data.regency) {
             self.stop_data.insert(data.seat, data.clone());
         }
-        twice.or(forgotten)
+        evidence
     }
 }
 
@@ -125,24 +135,31 @@ impl Core {
     /// come from running consensus instances, from certificates and from that member's latest
     /// votes.
     fn held_of(&self, seat: Seat) -> Held {
-        let mut votes: BTreeMap<(Height, Kind, Digest), Vote> = BTreeMap::new();
         let locks = self.voter.iter().flat_map(Voter::promises);
         let locks = locks.filter_map(|(_, promise)| promise.lock.as_ref());
         let decisions = self.instances.values().filter_map(Instance::decision);
         let certificates = self.base.iter().chain(locks).chain(decisions);
         let certified = certificates.filter_map(|certificate| certificate.vote_of(seat));
+
         let proposals = self.instances.values().filter_map(Instance::proposal);
         let proposals = proposals.filter(|vote| vote.seat == seat).copied();
-        let open = self.instances.values().flat_map(|one| one.votes_of(seat));
+        let open = self
+            .instances
+            .values()
+            .flat_map(|instance| instance.votes_of(seat));
         let newest = self
             .recall
             .newest
             .range((seat, Kind::Propose)..=(seat, Kind::Persist));
         let newest = newest.map(|(_, vote)| *vote);
+
+        // The map removes duplicates and sorts the votes by height.
+        let mut votes: BTreeMap<(Height, Kind, Digest), Vote> = BTreeMap::new();
         for vote in certified.chain(proposals).chain(open).chain(newest) {
             let ballot = vote.ballot;
             votes.insert((ballot.height, ballot.kind, ballot.digest), vote);
         }
+
         Held {
             votes: votes.into_values().rev().take(HELD_VOTES_MAX).collect(),
             stop_data: self.recall.stop_data.get(&seat).cloned(),
@@ -154,23 +171,30 @@ impl Core {
     fn unknown_of(&self, held: &Held) -> Option<Promised> {
         let voter = self.voter.as_ref()?;
         let own = voter.seat();
+
         // A late response may include votes that we cast after the rollback check passed. In that
         // case, compare the response with our current voting state. Against the state from startup,
         // those votes would look like evidence of a rollback.
-        let now = self
-            .is_cleared()
-            .then(|| Memory::of(voter, self.certified()));
-        let memory = now.as_ref().or(self.recall.memory.as_ref())?;
+        let current;
+        let memory = if self.is_cleared() {
+            current = Memory::of(voter, self.certified());
+            &current
+        } else {
+            self.recall.memory.as_ref()?
+        };
+
+        // Only our own signature proves anything about our log.
         let mut votes = held.votes.iter().filter(|vote| vote.seat == own);
-        let vote = votes.find(|vote| !memory.knows(vote));
-        let stop_data = held.stop_data.iter().filter(|data| data.seat == own);
-        let mut stop_data = stop_data.filter(|data| !memory.knows_stop_data(data));
-        let vote = vote.map(|vote| Promised::Vote(vote.ballot));
-        vote.or_else(|| {
-            stop_data
-                .next()
-                .map(|data| Promised::StopData(data.regency))
-        })
+        if let Some(vote) = votes.find(|vote| !memory.knows(vote)) {
+            return Some(Promised::Vote(vote.ballot));
+        }
+        if let Some(data) = &held.stop_data
+            && data.seat == own
+            && !memory.knows_stop_data(data)
+        {
+            return Some(Promised::StopData(data.regency));
+        }
+        None
     }
 
     /// Processes a peer's response to our rollback check. The response lists statements that we
@@ -180,11 +204,13 @@ impl Core {
         if !is_ours || self.recall.lapse.is_some() {
             return Verdict::Same;
         }
+
         if let Some(promise) = self.unknown_of(held) {
             let lapse = Lapse { holder, promise };
             self.recall.lapse = Some(lapse);
             return Verdict::Lapsed(lapse);
         }
+
         let was_cleared = self.is_cleared();
         self.recall.answered.insert(holder);
         if self.is_cleared() && !was_cleared {
@@ -199,6 +225,7 @@ impl Core {
     pub(super) fn lapse(&mut self, lapse: Lapse, out: &mut Outbox<super::Ordering>) {
         let record = VoterRecord::Lapsed(lapse);
         out.save(super::Record::Voter(record));
+
         self.voter = None;
         self.recall.memory = None;
         out.emit(super::Event::Lapsed(lapse));
@@ -217,12 +244,18 @@ impl Scene<'_> {
     /// Sends our rollback check request to the member `seat`, unless it has responded or the check
     /// has passed.
     pub(super) fn ask_recall_of(&mut self, seat: Seat) {
-        let Some(own) = self.core.seat().filter(|_| !self.core.is_cleared()) else {
+        let Some(own) = self.core.seat() else {
             return;
         };
+        if self.core.is_cleared() {
+            return;
+        }
+
+        // The number 0 means that no request has been sent yet.
         if self.core.recall.number == 0 {
             self.core.recall.number = self.now.0.max(1);
         }
+
         if seat != own && !self.core.recall.answered.contains(&seat) {
             self.send_to(seat, Message::Recall(Said::Ask(self.core.recall.number)));
         }
@@ -236,6 +269,7 @@ impl Scene<'_> {
         if last.is_some_and(|last| self.now - *last < every) {
             return;
         }
+
         self.core.recall.told.insert(seat, self.now);
         let held = self.core.held_of(seat);
         self.send_to(seat, Message::Recall(Said::Held(number, held)));

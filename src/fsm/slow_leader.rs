@@ -71,16 +71,19 @@ impl SlowLeaderGuard {
             self.rest(); // The leader is keeping up with the load.
             return false;
         }
+
         let Some(since) = self.since else {
             self.since = Some(now);
             return false;
         };
+
         self.ordered += step.ordered;
         let passed = now - since;
         let doubled = TIMEOUTS.saturating_mul(1 << self.complaints.min(32));
         if passed.0 < step.timeout.0.saturating_mul(doubled) {
             return false;
         }
+
         let rate = self.ordered.saturating_mul(1_000_000_000) / passed.0.max(1);
         self.rest();
         self.since = Some(now);
@@ -94,10 +97,13 @@ impl SlowLeaderGuard {
     }
 
     fn judge(&mut self, regency: Regency, rate: u64) -> bool {
+        // Old terms are forgotten, so that a committee that has become slower as a whole stops
+        // complaining.
         let oldest = Regency(regency.0.saturating_sub(self.turns));
         self.best = self.best.split_off(&oldest);
         let own = self.best.entry(regency).or_default();
         *own = rate.max(*own);
+
         let best = self.best.values().copied().max().unwrap_or_default();
         let is_slow = rate.saturating_mul(100) < best.saturating_mul(SHARE_PERCENT);
         self.complaints += u32::from(is_slow);

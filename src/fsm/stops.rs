@@ -37,18 +37,21 @@ impl Stops {
     /// Returns whether the latest STOP from the member `seat` asked for the given leader term.
     pub(super) fn has_asked(&self, seat: Seat, regency: Regency) -> bool {
         let stop = self.latest.get(&seat);
-        stop.is_some_and(|(said, _)| *said == regency)
+        stop.is_some_and(|(asked, _)| *asked == regency)
     }
 
     /// Returns the highest leader term that at least `count` committee members are asking for. A
     /// member asks for a term if it has an unexpired STOP for that term or a later one. The member
     /// `apart` is not counted.
     pub(super) fn wanted_by(&self, count: usize, apart: Option<Seat>, now: Time) -> Regency {
-        let said = self
+        let mut asked: Vec<Regency> = self
             .latest
             .iter()
-            .filter(|(seat, (_, at))| Some(**seat) != apart && now - *at <= self.life);
-        let mut asked: Vec<Regency> = said.map(|(_, (regency, _))| *regency).collect();
+            .filter(|(seat, (_, at))| Some(**seat) != apart && now - *at <= self.life)
+            .map(|(_, (regency, _))| *regency)
+            .collect();
+
+        // In descending order, the first `count` members all ask for at least the term of the last.
         asked.sort_unstable_by(|a, b| b.cmp(a));
         asked.get(count - 1).copied().unwrap_or_default()
     }

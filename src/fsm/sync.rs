@@ -58,15 +58,15 @@ pub(super) fn settle(sync: &Sync, view: &View) -> Result<Settled, SyncError> {
     let floor = base
         .as_ref()
         .map_or(opening, |certificate| certificate.ballot.height);
-    let mut by_height: BTreeMap<Height, Vec<&Claim>> = BTreeMap::new();
-    for claim in sync.set.iter().flat_map(|data| &data.claims) {
-        by_height.entry(claim.height).or_default().push(claim);
-    }
+
+    let by_height = claims_by_height(&sync.set);
     let floor = if mutants::is(Mutant::DecisionProvesBelow) {
         decided_below(&by_height).max(floor)
     } else {
         floor
     };
+
+    // A height up to the base is already certified, so nothing is proposed there again.
     let mut bound = BTreeMap::new();
     for (height, claims) in by_height {
         let digest = bind(&claims, &sync.proofs)?;
@@ -74,9 +74,11 @@ pub(super) fn settle(sync: &Sync, view: &View) -> Result<Settled, SyncError> {
             bound.insert(height, digest);
         }
     }
+
     let mut timeouts: Vec<u64> = sync.set.iter().map(|data| data.timeout_us).collect();
     timeouts.sort_unstable_by(|a, b| b.cmp(a));
     let timeout_us = timeouts.get(view.sizes().f).copied().unwrap_or(0);
+
     Ok(Settled {
         base,
         bound,
@@ -90,17 +92,28 @@ pub(super) fn needed(set: &[StopData], proofs: &[Certificate], view: &View) -> V
     let mut needed = Vec::new();
     let base = base_of(set.iter(), proofs, view.opening().height);
     needed.extend(base.ok().flatten());
+
+    for claims in claims_by_height(set).values() {
+        for claim in claims.iter().filter(|claim| must_be_proved(claim, claims)) {
+            // Many members report the same decision or lock, and one certificate proves it for all.
+            if let Some(proof) = proofs.iter().find(|proof| proves(proof, claim))
+                && !needed.contains(proof)
+            {
+                needed.push(proof.clone());
+            }
+        }
+    }
+
+    needed
+}
+
+/// Groups the locks and decisions in the reports by height.
+fn claims_by_height(set: &[StopData]) -> BTreeMap<Height, Vec<&Claim>> {
     let mut by_height: BTreeMap<Height, Vec<&Claim>> = BTreeMap::new();
     for claim in set.iter().flat_map(|data| &data.claims) {
         by_height.entry(claim.height).or_default().push(claim);
     }
-    for claims in by_height.values() {
-        for claim in claims.iter().filter(|claim| must_be_proved(claim, claims)) {
-            let proof = proofs.iter().find(|proof| proves(proof, claim));
-            needed.extend(proof.filter(|proof| !needed.contains(proof)).cloned());
-        }
-    }
-    needed
+    by_height
 }
 
 /// Returns whether the certificates in `proofs` prove everything in a member's report (`data`): the
@@ -132,6 +145,8 @@ fn decided_below(by_height: &BTreeMap<Height, Vec<&Claim>>) -> Height {
     highest.map_or(Height(0), |(height, _)| height.minus(1))
 }
 
+/// Returns the certificate of the highest block that a report names as its base, or `None` if that
+/// is the block that started the view.
 fn base_of<'a>(
     set: impl Iterator<Item = &'a StopData>,
     proofs: &[Certificate],
@@ -140,10 +155,12 @@ fn base_of<'a>(
     let Some(highest) = set.max_by_key(|data| data.base) else {
         return Ok(None);
     };
+
     // Every voter already has the certificate of the block that started the view.
     if highest.base == opening {
         return Ok(None);
     }
+
     let is_base = |proof: &&Certificate| {
         let ballot = proof.ballot;
         ballot.kind == Kind::Persist
@@ -162,24 +179,29 @@ fn bind(claims: &[&Claim], proofs: &[Certificate]) -> Result<Digest, SyncError> 
         if !is_believed(claim) && !is_proved_by(claim, proofs) {
             return Err(SyncError::Claim(claim.height));
         }
+
         // A decision takes precedence over any lock. All locks from one leader term have the same
         // digest, because two WRITE quorums share a correct committee member.
         if bound.is_none_or(|held| !held.is_decided && claim.is_decided) {
             bound = Some(claim);
         }
     }
+
     let bound = bound.expect("at least one member must have reported a lock or decision here");
     Ok(bound.lock.digest)
 }
 
+/// Returns whether `claim` needs a certificate, given all `claims` for its height. A lock from an
+/// earlier term than the latest needs none, because it cannot affect the outcome.
 fn must_be_proved(claim: &Claim, claims: &[&Claim]) -> bool {
-    let locks = claims.iter().filter(|c| !c.is_decided);
-    let regencies = locks.map(|c| c.lock.regency);
+    let locks = claims.iter().filter(|other| !other.is_decided);
+    let regencies = locks.map(|other| other.lock.regency);
     let highest = if mutants::is(Mutant::LowestLock) {
         regencies.min()
     } else {
         regencies.max()
     };
+
     claim.is_decided || Some(claim.lock.regency) == highest
 }
 
@@ -189,6 +211,7 @@ fn proves(proof: &Certificate, claim: &Claim) -> bool {
     } else {
         Kind::Write
     };
+
     let ballot = proof.ballot;
     ballot.kind == kind
         && ballot.height == claim.height

@@ -10,8 +10,10 @@
 //!
 //! Invariants:
 //! - Only keys for the latest assemble block count, at most one for each member, and no key twice.
-//! - The deadline is a block height, so it does not depend on clocks.
-//! - `over` is final.
+//!   Enforced by `take`.
+//! - The deadline is a block height, so it does not depend on clocks. Enforced by `Assembly`.
+//! - `over` is final. Tested by
+//!   `every_pair_of_the_view_machine_has_an_outcome_and_its_picture_is_true`.
 //!
 //! A test checks that this table lists exactly the transitions that change the state:
 //!
@@ -117,14 +119,20 @@ impl ViewGeneration {
 
     /// Returns the number of fresh keys received and the size of the next committee.
     pub(super) fn keys(&self) -> (usize, usize) {
-        let named = self.assembly.as_ref().map_or(0, |a| a.committee.len());
+        let named = self
+            .assembly
+            .as_ref()
+            .map_or(0, |assembly| assembly.committee.len());
         (self.keys.len(), named)
     }
 
     /// Returns the members of the next committee with their keys. A member that has not sent a new
     /// key keeps the key that the chain already records for it.
     pub(super) fn seats(&self) -> Vec<NextSeat> {
-        let committee = self.assembly.iter().flat_map(|a| &a.committee);
+        let committee = self
+            .assembly
+            .iter()
+            .flat_map(|assembly| &assembly.committee);
         let seat = |member: &MemberId| NextSeat {
             member: *member,
             fresh: self.keys.get(member).copied(),
@@ -137,6 +145,8 @@ impl ViewGeneration {
             !assembly.committee.is_empty(),
             "the next committee must not be empty"
         );
+
+        // A key is signed for one assemble block, so the keys for an earlier one are of no use.
         self.keys.clear();
         self.assembly = Some(assembly.clone());
         State::assembling()
@@ -147,21 +157,22 @@ impl ViewGeneration {
     /// same one.
     fn take(&mut self, key: &NextKey) {
         let member = key.member();
-        let is_asked = self.assembly.as_ref().is_some_and(|a| {
-            let is_called = a.call == key.call || mutants::is(Mutant::AnyCall);
-            is_called && a.committee.contains(&member)
+        let is_asked = self.assembly.as_ref().is_some_and(|assembly| {
+            let is_called = assembly.call == key.call || mutants::is(Mutant::AnyCall);
+            is_called && assembly.committee.contains(&member)
         });
         let is_taken = self.keys.values().any(|proof| proof.key == key.proof.key);
         if is_asked && !is_taken {
             self.keys.entry(member).or_insert(key.proof);
         }
+
         let (have, need) = self.keys();
         assert!(have <= need, "only the next committee's keys may count");
     }
 
     fn has_all(&self) -> bool {
-        let (here, named) = self.keys();
-        here == named
+        let (have, need) = self.keys();
+        have == need
     }
 
     /// Returns whether we have enough keys for a valid reconfiguration. At least n − f members of
@@ -171,8 +182,12 @@ impl ViewGeneration {
     fn has_enough(&self) -> bool {
         let seats = self.seats();
         let next = Sizes::of(seats.len());
+
+        // Keys that are carried over are not erased. Together with the keys of the faulty members,
+        // they must remain too few to sign as a quorum of this view.
         let carriers = seats.iter().filter(|seat| seat.fresh.is_none());
         let carried = carriers.filter(|seat| self.seated.contains(&seat.member));
+
         let lacks = usize::from(mutants::is(Mutant::FewFreshKeys));
         let is_fresh = self.keys.len() + lacks >= next.n - next.f;
         is_fresh && carried.count() <= next.f.min(self.sizes.f) + lacks
@@ -220,7 +235,7 @@ impl ViewGeneration {
                 }
             }
             Event::Applied(height) => {
-                let patience = self.assembly.as_ref().map(|a| a.patience);
+                let patience = self.assembly.as_ref().map(|assembly| assembly.patience);
                 let is_over = patience.is_some_and(|patience| *height >= patience);
                 if is_over && self.has_enough() {
                     Transition(State::ready())

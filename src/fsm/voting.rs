@@ -5,11 +5,14 @@
 //!
 //! Invariants:
 //! - We send WRITE only for a validated payload from the current leader. If the last leader change
-//!   requires a certain payload at that height, it must be that one.
+//!   requires a certain payload at that height, it must be that one. Enforced by `try_write`.
 //! - The payload is durable before our WRITE is sent. Otherwise a power loss could leave a lock on
-//!   a payload that no member has, and block the height permanently.
-//! - We send ACCEPT only after the WRITE certificate is durable as our lock.
-//! - We count votes only for heights within a bounded window ahead of the decided blocks.
+//!   a payload that no member has, and block the height permanently. Tested by
+//!   `one_height_holds_in_two_regencies`.
+//! - We send ACCEPT only after the WRITE certificate is durable as our lock. Asserted in
+//!   `try_accept`.
+//! - We count a peer's vote only for a height within a bounded window ahead of the decided blocks.
+//!   Asserted in `instance`.
 
 use consortium_committee::{Certificate, Height, Kind, Vote, Voter, VoterRecord};
 use consortium_crypto::{Digest, Verified};
@@ -27,6 +30,7 @@ impl Scene<'_> {
             self.core.is_open(height),
             "votes count only within the window"
         );
+
         let instance = self.core.instance(height);
         instance.open(self.now);
         instance
@@ -36,27 +40,36 @@ impl Scene<'_> {
     /// validated, because we built it ourselves or recovered it in a leader change.
     pub(super) fn propose(&mut self, height: Height, payload: Payload) {
         let regency = self.core.regency;
-        let may = self.core.may_vote && self.core.is_leading() && self.core.is_open(height);
-        if !may || !self.core.allows(height, &payload.digest) {
+        let may_propose = self.core.may_vote && self.core.is_leading() && self.core.is_open(height);
+        if !may_propose || !self.core.allows(height, &payload.digest) {
             return; // The window or the leader changed while the payload was being built.
         }
+
+        // The voter refuses if we have proposed another payload here, even before a restart.
         let Some(voter) = &mut self.core.voter else {
             return;
         };
         let Ok((records, vote)) = voter.propose(regency, height, payload.digest) else {
             return;
         };
+
         let kept = self.core.kept(height);
         let instance = self.instance(height);
         instance.add_payload(&payload, &kept);
         instance.mark_valid(&payload.digest);
         instance.propose(vote.clone());
+        assert!(
+            instance.is_valid(&payload.digest),
+            "a height must have room for our own proposal"
+        );
+
         // Save the payload before the PROPOSE record, because `try_write` assumes that the payload
         // is saved whenever that record exists. A single disk sync makes both records durable.
         if !mutants::is(Mutant::LateBytes) {
             self.out.save(Record::Payload(height, payload.clone()));
         }
         self.save(records);
+
         self.send(Message::Propose(*vote, payload));
         self.try_write(height);
     }
@@ -68,21 +81,26 @@ impl Scene<'_> {
         if !is_current || !self.core.is_open(ballot.height) || ballot.digest != payload.digest {
             return; // Drop the proposal. If it merely arrived too early, it will be resent.
         }
+
         if vote.seat != self.core.leader() {
             return self.fault(vote.seat, None);
         }
+
+        // The first proposal of a term stands. A second one proves that the leader equivocates.
         let instance = self.instance(ballot.height);
         match instance.propose(vote.clone()) {
             Counted::Conflict(votes) => return self.fault(vote.seat, Some(votes)),
             Counted::Known if instance.payload(&payload.digest).is_some() => return,
             Counted::Known | Counted::New => {}
         }
+
         // We may have refused this payload for its timestamp in an earlier term. Other members can
         // have locked it all the same, and the height would then be stuck without our vote.
         let is_held = instance.payload(&payload.digest).is_some();
         if is_held && !instance.is_valid(&payload.digest) && instance.decision().is_none() {
             self.out.emit(Event::Check(ballot.height, payload.clone()));
         }
+
         self.take_payload(ballot.height, payload);
     }
 
@@ -114,22 +132,32 @@ impl Scene<'_> {
 
     /// Sends WRITE for the leader's proposal once it is validated, at most once in a leader term.
     fn try_write(&mut self, height: Height) {
-        let (regency, is_open) = (self.core.regency, self.core.is_open(height));
+        let regency = self.core.regency;
         let Some(instance) = self.core.instances.get(&height) else {
             return;
         };
         let Some(lock) = instance.proposed().filter(|lock| lock.regency == regency) else {
             return;
         };
+
+        // Until we have processed the SYNC of this term, we do not know which payloads may have
+        // been decided under an earlier leader.
+        if !self.core.may_vote || !self.core.is_synchronised || !self.core.is_open(height) {
+            return;
+        }
+
         // If the last leader change requires a certain payload at this height, vote only for that
         // payload.
-        let is_allowed = self.core.allows(height, &lock.digest);
-        let may = self.core.may_vote && is_open && is_allowed && self.core.is_synchronised;
-        if !may || !instance.is_valid(&lock.digest) || instance.decision().is_some() {
+        if !self.core.allows(height, &lock.digest) {
+            return;
+        }
+
+        if !instance.is_valid(&lock.digest) || instance.decision().is_some() {
             return;
         }
         let payload = instance.payload(&lock.digest);
         let payload = payload.expect("a payload must be held before we send WRITE for it");
+
         let Some(voter) = &mut self.core.voter else {
             return;
         };
@@ -138,10 +166,12 @@ impl Scene<'_> {
         if written.is_some_and(|written| written.regency >= regency) {
             return;
         }
+
         let is_own = promise.is_some_and(|promise| promise.proposed == Some(lock));
         let Ok((records, vote)) = voter.write(regency, height, lock.digest) else {
             return;
         };
+
         // The payload must be durable before the WRITE vote is sent. If we are the leader, we
         // already saved the payload when we proposed it.
         if !is_own && !mutants::is(Mutant::LateBytes) {
@@ -149,6 +179,8 @@ impl Scene<'_> {
         }
         self.save_before(&vote, records);
         self.send(Message::Vote(*vote));
+
+        // A broadcast does not come back to its sender, so we count our own vote here.
         self.on_write(vote);
     }
 
@@ -160,6 +192,7 @@ impl Scene<'_> {
         if !counts || !self.core.is_open(ballot.height) {
             return;
         }
+
         match self.instance(ballot.height).write(vote.clone()) {
             Counted::New => {
                 self.core.moves += 1;
@@ -175,6 +208,7 @@ impl Scene<'_> {
         if !self.core.may_vote {
             return;
         }
+
         let regency = self.core.regency;
         let Some(instance) = self.core.instances.get(&height) else {
             return;
@@ -185,10 +219,15 @@ impl Scene<'_> {
         let Some(voter) = &mut self.core.voter else {
             return;
         };
+
+        // If we already hold this lock, we have signed the ACCEPT, and `repair` retransmits it.
         let locked = |voter: &Voter| Some(voter.promise(height)?.lock.as_ref()?.ballot);
         if locked(voter) == Some(writes.ballot) {
             return;
         }
+
+        // The lock is what carries a decision through a leader change. Our ACCEPT may help to
+        // decide the height, so we must be able to report the lock from now on.
         let Ok((records, vote)) = voter.accept(&writes) else {
             return;
         };
@@ -197,6 +236,7 @@ impl Scene<'_> {
             Some(writes.ballot),
             "ACCEPT requires the lock"
         );
+
         self.save_before(&vote, records);
         self.send(Message::Vote(*vote));
         self.on_accept(vote);
@@ -208,6 +248,7 @@ impl Scene<'_> {
         if !self.core.is_open(height) {
             return;
         }
+
         match self.instance(height).accept(vote.clone()) {
             Counted::New => {
                 self.core.moves += 1;
@@ -232,7 +273,9 @@ impl Scene<'_> {
     /// validate the payload, because the correct committee members in the WRITE quorum did.
     pub(super) fn decide(&mut self, certificate: Certificate) {
         assert_eq!(certificate.ballot.kind, Kind::Accept, "only ACCEPTs decide");
-        let (height, digest) = (certificate.ballot.height, certificate.ballot.digest);
+
+        let height = certificate.ballot.height;
+        let digest = certificate.ballot.digest;
         let instance = self.core.instance(height);
         let Some(payload) = instance.payload(&digest) else {
             if instance.decision().is_none() && !mutants::is(Mutant::NoFetch) {
@@ -240,21 +283,30 @@ impl Scene<'_> {
             }
             return;
         };
+
         match instance.decide(&certificate) {
             Decided::Known => return,
             Decided::Split => return self.out.emit(Event::Split(height)),
             Decided::New => {}
         }
+
+        // Only the time during which a quorum was able to vote says how fast the leader is.
         let opened = instance.opened();
         let short_until = self.core.presence.short_until(self.now);
         let took = opened.map(|opened| self.now - opened.max(short_until));
         self.core.slowest = self.core.slowest.max(took);
         self.core.moves += 1;
-        let written = self.core.promise(height).and_then(|p| p.written);
+
+        // If we sent WRITE for this payload, it is already in the log.
+        let written = self
+            .core
+            .promise(height)
+            .and_then(|promise| promise.written);
         if written.is_none_or(|lock| lock.digest != digest) {
             self.out.save(Record::Payload(height, payload.clone()));
         }
         self.out.save(Record::Decision(certificate.clone()));
+
         self.out.emit(Event::Decided(height, payload, certificate));
         self.grow();
     }
@@ -262,22 +314,27 @@ impl Scene<'_> {
     /// Handles a decision that a peer sent because we were lagging.
     pub(super) fn on_decision(&mut self, certificate: Certificate, payload: &Payload) {
         let ballot = certificate.ballot;
-        if ballot.kind == Kind::Accept && self.core.is_open(ballot.height) {
-            let kept = self.core.kept(ballot.height);
-            self.core
-                .instance(ballot.height)
-                .add_payload(payload, &kept);
-            self.decide(certificate);
+        if ballot.kind != Kind::Accept || !self.core.is_open(ballot.height) {
+            return;
         }
+
+        let kept = self.core.kept(ballot.height);
+        self.core
+            .instance(ballot.height)
+            .add_payload(payload, &kept);
+        self.decide(certificate);
     }
 
     /// Advances the height up to which all blocks are decided, stopping before the first undecided
     /// height.
     pub(super) fn grow(&mut self) {
-        let (before, top) = (self.core.decided, self.core.top());
+        let before = self.core.decided;
+        let top = self.core.top();
+
         while self.core.is_decided(self.core.decided.next()) {
             self.core.decided = self.core.decided.next();
         }
+
         if self.core.decided > before {
             self.out.emit(Event::Ordered(self.core.decided));
             self.wake_above(top);
@@ -290,9 +347,14 @@ impl Scene<'_> {
         if self.core.top() <= top {
             return;
         }
-        let woken = top.next()..=self.core.top();
-        let heights: Vec<Height> = self.core.instances.range(woken).map(|(h, _)| *h).collect();
-        heights.into_iter().for_each(|height| self.advance(height));
+
+        // Advancing one height can decide it and move the window again, so the heights are
+        // collected first.
+        let woken = self.core.instances.range(top.next()..=self.core.top());
+        let heights: Vec<Height> = woken.map(|(height, _)| *height).collect();
+        for height in heights {
+            self.advance(height);
+        }
         self.propose_bound();
     }
 
@@ -302,14 +364,20 @@ impl Scene<'_> {
         if self.core.base.is_some() && certificate.ballot.height <= self.core.certified() {
             return;
         }
-        let (closed, top) = (certificate.ballot.height.min(applied), self.core.top());
+
+        let closed = certificate.ballot.height.min(applied);
+        let top = self.core.top();
         self.core.base = Some(certificate);
         self.core.moves += 1;
+
+        // From now on, our report to a new leader has this certificate in place of these locks.
         self.core.instances = self.core.instances.split_off(&closed.next());
         self.core.bound = self.core.bound.split_off(&closed.next());
         if let Some(voter) = &mut self.core.voter {
             voter.forget_below(closed.next());
         }
+
+        // The replica may have applied blocks that it fetched, whose decisions we never saw.
         self.core.decided = self.core.decided.max(applied);
         self.grow();
         self.wake_above(top);
@@ -319,6 +387,11 @@ impl Scene<'_> {
     /// vote back until these records are durable.
     fn save_before(&mut self, vote: &Vote, records: Vec<VoterRecord>) {
         assert!(self.core.may_vote, "we must not vote in this state");
+        assert!(
+            self.core.is_cleared(),
+            "we must not vote before the rollback check has passed"
+        );
+
         if mutants::is(Mutant::EagerVote) {
             self.send(Message::Vote(*vote));
         }

@@ -213,6 +213,24 @@ fn a_seat_that_asks_again_and_again_is_given_the_sync_once_in_a_while() {
     }
 }
 
+#[test]
+fn a_member_that_has_sent_stop_keeps_voting() {
+    let Alone { mut world, own } = Alone::in_state("stopping", false);
+    let leader = world.view.leader(Regency(0));
+    let payload = payload(Height(1), 1);
+    let digest = payload.digest;
+
+    let mut proposer = Voter::new(&world.view, secret(leader.index())).expect("a seat");
+    let signed = proposer.propose(Regency(0), Height(1), digest);
+    let (_, vote) = signed.expect("the first proposal");
+    world.receive(own, leader, Message::Propose(*vote, payload));
+
+    let node = &world.nodes[own];
+    let promise = node.core.promise(Height(1)).expect("a vote");
+    assert_eq!(promise.written.map(|write| write.digest), Some(digest));
+    assert_eq!(node.regency_state(), "stopping");
+}
+
 fn regency_events(world: &World) -> Vec<regency::Event> {
     let view = &world.view;
     let mut events = vec![
