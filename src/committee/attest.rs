@@ -103,12 +103,16 @@ impl AnchorVote {
 
 fn check(
     view: &View,
-    said: ViewId,
+    signed_in: ViewId,
     seat: Seat,
     statement: SignBytes,
     signature: Signature,
 ) -> Option<Check> {
-    let key = view.key(seat).filter(|_| said == view.id())?;
+    if signed_in != view.id() {
+        return None;
+    }
+
+    let key = view.key(seat)?;
     Some(Check {
         key,
         statement,

@@ -108,6 +108,7 @@ impl Vote {
         if self.ballot.view != view.id() || !self.ballot.is_canonical() {
             return None;
         }
+
         let key = view.key(self.seat)?;
         let statement = self.ballot.sign_bytes(view.chain());
         Some(Check {

@@ -23,10 +23,12 @@ pub struct SeatSet(Vec<u8>);
 impl SeatSet {
     /// Adds `seat` and returns whether it was absent.
     pub fn insert(&mut self, seat: Seat) -> bool {
-        let (byte, bit) = (seat.index() / 8, 1u8 << (seat.index() % 8));
+        let byte = seat.index() / 8;
+        let bit = 1u8 << (seat.index() % 8);
         if self.0.len() <= byte {
             self.0.resize(byte + 1, 0);
         }
+
         let is_new = self.0[byte] & bit == 0;
         self.0[byte] |= bit;
         is_new
@@ -79,6 +81,7 @@ impl<'de> Deserialize<'de> for SeatSet {
         } else {
             Vec::deserialize(deserializer)?
         };
+
         let set = Self(bytes);
         if !set.is_canonical() {
             return Err(serde::de::Error::custom(
@@ -158,8 +161,11 @@ impl Certificate {
         votes: impl IntoIterator<Item = &'a Verified<Vote>>,
     ) -> Option<Verified<Certificate>> {
         let mut votes: Vec<&Vote> = votes.into_iter().map(|vote| &**vote).collect();
+
+        // Sorting gives the signatures the order of the bitmap, and a member must count only once.
         votes.sort_by_key(|vote| vote.seat);
         votes.dedup_by_key(|vote| vote.seat);
+
         let ballot = votes.first()?.ballot;
         if ballot.view != view.id() {
             return None;
@@ -168,13 +174,22 @@ impl Certificate {
             votes.iter().all(|vote| vote.ballot == ballot),
             "all votes of a certificate must be for the same ballot"
         );
+
+        // More than q signatures prove nothing more, and every receiver would have to verify them.
         votes.truncate(view.sizes().q);
         let is_blind = mutants::is(Mutant::BlindAccept) && ballot.kind == Kind::Write;
         if votes.len() < view.sizes().q && !is_blind {
             return None;
         }
-        let signers = votes.iter().map(|vote| vote.seat).collect();
-        let signatures = votes.iter().map(|vote| vote.signature).collect();
+
+        let signers: SeatSet = votes.iter().map(|vote| vote.seat).collect();
+        let signatures: Vec<Signature> = votes.iter().map(|vote| vote.signature).collect();
+        assert_eq!(
+            signers.count(),
+            signatures.len(),
+            "each signer must have exactly one signature"
+        );
+
         Some(vouch(Self {
             ballot,
             signers,
@@ -191,7 +206,9 @@ impl Certificate {
                 want: view.id(),
             });
         }
-        let (signers, signatures) = (self.signers.count(), self.signatures.len());
+
+        let signers = self.signers.count();
+        let signatures = self.signatures.len();
         let is_canonical = self.signers.is_canonical() && self.ballot.is_canonical();
         if signers != signatures || !is_canonical {
             return Err(CertificateError::Malformed {
@@ -199,6 +216,7 @@ impl Certificate {
                 signatures,
             });
         }
+
         let need = view.sizes().q;
         if signers < need {
             return Err(CertificateError::NoQuorum {
@@ -206,6 +224,7 @@ impl Certificate {
                 need,
             });
         }
+
         let statement = self.ballot.sign_bytes(view.chain());
         let mut checks = Vec::with_capacity(signers);
         for (seat, signature) in self.signers.iter().zip(&self.signatures) {
@@ -245,8 +264,9 @@ impl Certificate {
     /// Returns a digest of the certificate's vote, signers and signatures. A proposal that carries
     /// a certificate includes this digest, so that the certificate cannot be swapped.
     pub fn digest(&self) -> Digest {
-        let count = |n: usize| u32::try_from(n).expect("a length must fit in a u32");
+        let count = |len: usize| u32::try_from(len).expect("a length must fit in a u32");
         let bitmap = self.signers.as_bytes();
+
         let mut hasher = Hasher::new(Domain::Certificate);
         hasher.update(&[SIGN_VERSION, self.ballot.kind.code()]);
         hasher.update(&self.ballot.view.0.to_le_bytes());
@@ -259,6 +279,7 @@ impl Certificate {
         for signature in &self.signatures {
             hasher.update(&signature.0);
         }
+
         hasher.finish()
     }
 }

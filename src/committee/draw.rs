@@ -5,9 +5,10 @@
 //! does not have a seat yet. The `risk` module determines how many seats are needed.
 //!
 //! Invariants:
-//! - No member gets two seats.
+//! - No member gets two seats. Tested by `a_seat_goes_to_the_first_free_member_of_its_ring`.
 //! - The result depends only on the seed, the member IDs, their weights and the number of seats,
-//!   and not on the order of the input.
+//!   and not on the order of the input. Tested by
+//!   `a_committee_is_the_same_for_every_order_of_the_list`.
 
 use consortium_crypto::Digest;
 
@@ -85,17 +86,31 @@ impl Candidates {
                 members: list.len(),
             });
         }
+
+        // Sorting makes the result independent of the input order, and puts repeated members next
+        // to each other.
         let mut sorted = list.to_vec();
         sorted.sort_unstable();
-        if let Some(twice) = sorted.windows(2).find(|w| w[0].member == w[1].member) {
-            let member = twice[0].member;
+        if let Some(pair) = sorted
+            .windows(2)
+            .find(|pair| pair[0].member == pair[1].member)
+        {
+            let member = pair[0].member;
             return Err(DrawError::Repeated { member });
         }
-        if let Some(&Candidate { member, weight }) = sorted.iter().find(|c| c.weight > WEIGHT_MAX) {
+
+        let too_heavy = sorted
+            .iter()
+            .find(|candidate| candidate.weight > WEIGHT_MAX);
+        if let Some(&Candidate { member, weight }) = too_heavy {
             return Err(DrawError::Weight { member, weight });
         }
+
         sorted.retain(|candidate| candidate.weight > 0);
-        let positions = sorted.iter().map(|c| c.weight as usize).sum();
+        let positions = sorted
+            .iter()
+            .map(|candidate| candidate.weight as usize)
+            .sum();
         match positions {
             0 => Err(DrawError::Nobody),
             1..=POSITIONS_MAX => Ok(Self(sorted)),
@@ -139,12 +154,14 @@ impl Candidates {
         if seats == 0 || seats > SEATS_MAX {
             return Err(DrawError::Seats { seats });
         }
+
         let mut free = self.0.clone();
         let mut committee = Vec::with_capacity(seats);
         for ring in (0..).take(seats.min(free.len())) {
             let index = earliest(seed, ring, &free);
             committee.push(free.swap_remove(index).member);
         }
+
         assert_eq!(
             free.len() + committee.len(),
             self.0.len(),
@@ -160,13 +177,13 @@ fn earliest(seed: &Digest, ring: u32, free: &[Candidate]) -> usize {
         let own = positions(seed, ring, &candidate.member);
         own.take(candidate.weight as usize).min()
     };
-    let first = free
+
+    // Two positions are equal only if the hash collides. In that case, the member ID breaks the
+    // tie.
+    let (index, _) = free
         .iter()
         .enumerate()
-        // Two positions are equal only if the hash collides. In that case, the member ID breaks the
-        // tie.
-        .min_by_key(|(_, candidate)| (place(candidate), candidate.member));
-    first
-        .expect("an unselected candidate must remain for each committee position")
-        .0
+        .min_by_key(|(_, candidate)| (place(candidate), candidate.member))
+        .expect("an unselected candidate must remain for each committee position");
+    index
 }

@@ -28,7 +28,8 @@ impl fmt::Display for Promised {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Promised::Vote(ballot) => {
-                let (name, regency) = (ballot.kind.name(), ballot.regency);
+                let name = ballot.kind.name();
+                let regency = ballot.regency;
                 write!(f, "a {name} of ours at height {}", ballot.height)?;
                 match ballot.kind {
                     Kind::Persist => Ok(()),
@@ -69,7 +70,10 @@ impl Memory {
         Self {
             floor: voter.floor().max(certified.next()),
             installed: voter.installed(),
-            heights: voter.promises().map(|(h, p)| (h, p.clone())).collect(),
+            heights: voter
+                .promises()
+                .map(|(height, promise)| (height, promise.clone()))
+                .collect(),
             sealed: voter.seals().collect(),
             stopped: voter.stop_data().map(|(data, _)| data.clone()),
         }
@@ -81,21 +85,25 @@ impl Memory {
         if ballot.height < self.floor {
             return true;
         }
+
         let promise = self.heights.get(&ballot.height);
         let newest = match ballot.kind {
             Kind::Propose => promise.and_then(|promise| promise.proposed),
             Kind::Write => promise.and_then(|promise| promise.written),
             Kind::Accept => promise
                 .and_then(|promise| promise.lock.as_ref())
-                .map(|c| Lock {
-                    regency: c.ballot.regency,
-                    digest: c.ballot.digest,
+                .map(|certificate| Lock {
+                    regency: certificate.ballot.regency,
+                    digest: certificate.ballot.digest,
                 }),
             Kind::Persist => self.sealed.get(&ballot.height).map(|digest| Lock {
                 regency: Regency(0),
                 digest: *digest,
             }),
         };
+
+        // Only the latest vote of each kind is retained, so a vote from an earlier leader term
+        // cannot be compared and must be given the benefit of the doubt.
         let named = Lock {
             regency: ballot.regency,
             digest: ballot.digest,

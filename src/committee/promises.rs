@@ -4,8 +4,9 @@
 //! loaded.
 //!
 //! Invariants:
-//! - The current leader term (regency) never decreases.
+//! - The current leader term (regency) never decreases. Enforced by `apply`.
 //! - The floor never decreases. It is the height below which votes and locks have been discarded.
+//!   Enforced by `forget_below`.
 
 use std::collections::BTreeMap;
 
@@ -41,6 +42,8 @@ impl Promises {
     /// Replays a record from the log after a restart.
     pub fn resume(&mut self, record: &VoterRecord) {
         let before = self.installed;
+
+        // Mutation testing drops certain records here. In production, every record is applied.
         let is_lost = match record {
             VoterRecord::Locked(_) => mutants::is(Mutant::LockLost),
             VoterRecord::Written(..) => mutants::is(Mutant::WriteTwice),
@@ -50,6 +53,7 @@ impl Promises {
             VoterRecord::Proposed(..) | VoterRecord::Persisted(..) => false,
             VoterRecord::Forgotten(_) | VoterRecord::Lapsed(_) => false,
         };
+
         if !is_lost {
             self.apply(record);
         }
@@ -60,6 +64,8 @@ impl Promises {
 
     /// Applies a new or replayed record.
     pub(super) fn apply(&mut self, record: &VoterRecord) {
+        // A vote also enters its leader term, so the term is restored even without an `Installed`
+        // record.
         match record {
             VoterRecord::Installed(regency) => self.installed = self.installed.max(*regency),
             VoterRecord::Proposed(height, lock) => {
@@ -72,10 +78,8 @@ impl Promises {
             }
             VoterRecord::Locked(certificate) => {
                 self.installed = self.installed.max(certificate.ballot.regency);
-                self.heights
-                    .entry(certificate.ballot.height)
-                    .or_default()
-                    .lock = Some(certificate.clone());
+                let promise = self.heights.entry(certificate.ballot.height).or_default();
+                promise.lock = Some(certificate.clone());
             }
             VoterRecord::Persisted(height, digest) => {
                 self.sealed.insert(*height, *digest);
@@ -93,9 +97,8 @@ impl Promises {
     /// certificate that covers those heights. The voter never signs at those heights again.
     pub fn forget_below(&mut self, height: Height) {
         self.floor = self.floor.max(height);
-        let height = self.floor;
-        self.heights = self.heights.split_off(&height);
-        self.sealed = self.sealed.split_off(&height);
+        self.heights = self.heights.split_off(&self.floor);
+        self.sealed = self.sealed.split_off(&self.floor);
     }
 
     /// Returns records that reproduce the current state, so that older log files can be pruned.
@@ -104,24 +107,28 @@ impl Promises {
             VoterRecord::Forgotten(self.floor),
             VoterRecord::Installed(self.installed),
         ];
+
         for (height, promise) in &self.heights {
-            records.extend(
-                promise
-                    .proposed
-                    .map(|lock| VoterRecord::Proposed(*height, lock)),
-            );
-            records.extend(
-                promise
-                    .written
-                    .map(|lock| VoterRecord::Written(*height, lock)),
-            );
-            records.extend(promise.lock.clone().map(VoterRecord::Locked));
+            if let Some(lock) = promise.proposed {
+                records.push(VoterRecord::Proposed(*height, lock));
+            }
+            if let Some(lock) = promise.written {
+                records.push(VoterRecord::Written(*height, lock));
+            }
+            if let Some(certificate) = &promise.lock {
+                records.push(VoterRecord::Locked(certificate.clone()));
+            }
         }
-        let sealed = self.sealed.iter();
-        records.extend(sealed.map(|(height, digest)| VoterRecord::Persisted(*height, *digest)));
-        let stopped = self.stopped.clone();
-        records.extend(stopped.map(|(data, proofs)| VoterRecord::Stopped(data, proofs)));
-        records.extend(self.lapse.map(VoterRecord::Lapsed));
+        for (height, digest) in &self.sealed {
+            records.push(VoterRecord::Persisted(*height, *digest));
+        }
+
+        if let Some((data, proofs)) = &self.stopped {
+            records.push(VoterRecord::Stopped(data.clone(), proofs.clone()));
+        }
+        if let Some(lapse) = self.lapse {
+            records.push(VoterRecord::Lapsed(lapse));
+        }
         records
     }
 }

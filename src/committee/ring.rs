@@ -37,7 +37,7 @@ pub fn ring_order(seed: &Digest, ring: u32, members: &[MemberId]) -> Vec<usize> 
     let mut order: Vec<(Digest, usize)> = members
         .iter()
         .enumerate()
-        .map(|(i, m)| (position(seed, ring, m), i))
+        .map(|(index, member)| (position(seed, ring, member), index))
         .collect();
     order.sort_unstable();
     order.into_iter().map(|(_, index)| index).collect()

@@ -90,10 +90,13 @@ impl Risk {
     /// the membership grows.
     pub fn seats(&self, candidates: &Candidates, everyone_below: u32) -> Result<usize, RiskError> {
         self.check()?;
-        let (members, one_in) = (candidates.count(), self.one_in);
+
+        let members = candidates.count();
+        let one_in = self.one_in;
         if members < everyone_below as usize {
             return Ok(members);
         }
+
         let odds = Odds::new(candidates.weights(), self.faulty_ppm());
         match self.least(odds.take(SEATS_MAX)) {
             Some(sample) => Ok(sample.seats),
@@ -178,6 +181,7 @@ impl Odds {
         weights.sort_unstable();
         let positions: u64 = weights.iter().sum();
         assert!(positions < 1 << 28, "the total weight must be below 2^28");
+
         let faulty = (positions * faulty_ppm.min(PPM)).div_ceil(PPM);
         Self {
             faulty,
@@ -192,12 +196,17 @@ impl Odds {
     /// drawn. `seats` members have been drawn so far.
     fn draw_after(&mut self, seats: usize) {
         self.chances.push(0);
+
+        // The loop runs downwards, because step k adds to element k + 1, which must not be scaled
+        // again in this draw.
         for k in (0..=seats).rev() {
             let faulty = self.faulty_left(k);
             if faulty == 0 {
                 continue; // No faulty member is left, so the count stays at k.
             }
-            let (chance, correct) = (self.chances[k], self.correct_left(seats - k));
+
+            let chance = self.chances[k];
+            let correct = self.correct_left(seats - k);
             self.chances[k] = (chance * correct).div_ceil(faulty + correct);
             self.chances[k + 1] += (chance * faulty).div_ceil(faulty + correct);
         }
@@ -224,12 +233,16 @@ impl Iterator for Odds {
     type Item = Sample;
 
     fn next(&mut self) -> Option<Sample> {
-        let (seats, members) = (self.chances.len() - 1, self.lightest.len() - 1);
+        let seats = self.chances.len() - 1;
+        let members = self.lightest.len() - 1;
         if seats == members {
             return None;
         }
+
         self.draw_after(seats);
         let seats = seats + 1;
+
+        // The committee fails if more than f of its members are faulty.
         let worse: u128 = self.chances[Sizes::of(seats).f + 1..].iter().sum();
         Some(Sample {
             seats,

@@ -21,10 +21,12 @@ impl Sizes {
     /// Returns the sizes for a committee of `n` seats. `n` must be at least 1.
     pub fn of(n: usize) -> Self {
         assert!(n > 0, "a committee must have at least one member");
+
         let f = (n - 1) / 3;
         let q = (n + f + 1).div_ceil(2);
         assert!(2 * q > n + f, "two quorums must share more than f members");
         assert!(q <= n - f, "the correct members alone must form a quorum");
+
         let q = q - usize::from(mutants::is(Mutant::SmallQuorum) && q > 1);
         Self { n, f, q }
     }

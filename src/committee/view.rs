@@ -2,8 +2,9 @@
 //! on the committee is called a seat.
 //!
 //! Invariants:
-//! - No two seats have the same member or the same key.
+//! - No two seats have the same member or the same key. Enforced by `View`.
 //! - At most f seats have no key. Such a *dead* seat counts towards n, but cannot vote or lead.
+//!   Enforced by `View`.
 
 use consortium_crypto::{Check, Digest, PublicKey, SecretKey, SignBytes, Signature, Tag};
 use serde::{Deserialize, Serialize};
@@ -157,27 +158,40 @@ impl View {
         if seats.is_empty() || seats.len() > SEATS_MAX {
             return Err(ViewError::Size { seats: seats.len() });
         }
-        for (i, seat) in seats.iter().enumerate() {
+
+        // A repeated member or key would let one signer count twice towards a quorum.
+        for (index, seat) in seats.iter().enumerate() {
             let repeats = |earlier: &SeatKey| {
                 earlier.member == seat.member || (seat.key.is_some() && earlier.key == seat.key)
             };
-            if seats[..i].iter().any(repeats) {
-                return Err(ViewError::Repeated { seat: seat_at(i) });
+            if seats[..index].iter().any(repeats) {
+                return Err(ViewError::Repeated {
+                    seat: seat_at(index),
+                });
             }
         }
-        let (dead, most) = (
-            seats.iter().filter(|s| s.key.is_none()).count(),
-            Sizes::of(seats.len()).f,
-        );
-        if dead > most {
-            return Err(ViewError::TooManyDead { dead, most });
+
+        // A member without a key is as silent as a crashed one, so it counts towards f.
+        let sizes = Sizes::of(seats.len());
+        let dead = seats.iter().filter(|seat| seat.key.is_none()).count();
+        if dead > sizes.f {
+            return Err(ViewError::TooManyDead {
+                dead,
+                most: sizes.f,
+            });
         }
+
         let members: Vec<MemberId> = seats.iter().map(|seat| seat.member).collect();
-        let order = ring_order(seed, 0, &members).into_iter();
-        let leaders = order
-            .filter(|i| seats[*i].key.is_some())
+        let leaders: Vec<Seat> = ring_order(seed, 0, &members)
+            .into_iter()
+            .filter(|index| seats[*index].key.is_some())
             .map(seat_at)
             .collect();
+        assert!(
+            leaders.len() >= sizes.q,
+            "the members that have a key must form a quorum"
+        );
+
         Ok(Self {
             id,
             chain,
@@ -243,9 +257,11 @@ impl View {
             !self.leaders.is_empty(),
             "at least n - f committee members must have a key and be able to lead"
         );
+
         let turn = regency.0 % self.leaders.len() as u64;
-        self.leaders
-            [usize::try_from(turn).expect("the leader's index must be below the committee size")]
+        let turn =
+            usize::try_from(turn).expect("the leader's index must be below the committee size");
+        self.leaders[turn]
     }
 }
 

@@ -7,13 +7,18 @@
 //!
 //! Invariants:
 //! - At most one digest is signed for each of PROPOSE, WRITE and ACCEPT per view, regency (leader
-//!   term) and height. At most one digest is signed for PERSIST per view and height.
-//! - ACCEPT is signed only for the digest of a WRITE certificate, which becomes the lock.
-//! - A lock is replaced only by a lock from a higher regency.
+//!   term) and height. At most one digest is signed for PERSIST per view and height. Enforced by
+//!   `Voter`.
+//! - ACCEPT is signed only for the digest of a WRITE certificate, which becomes the lock. Asserted
+//!   in `sign`.
+//! - A lock is replaced only by a lock from a higher regency. Enforced by `accept`.
 //! - The current regency never decreases. No PROPOSE, WRITE, ACCEPT or STOP-DATA (the report to a
-//!   new leader) is signed for an earlier regency.
-//! - No vote is signed at a height whose recorded votes and locks have been discarded.
-//! - No vote or STOP-DATA is signed after the log has been found to be rolled back.
+//!   new leader) is signed for an earlier regency. Asserted in `sign`.
+//! - No vote is signed at a height whose recorded votes and locks have been discarded. Asserted in
+//!   `sign`.
+//! - No vote or STOP-DATA is signed after the log has been found to be rolled back. Enforced by
+//!   `check_floor`. Tested by
+//!   `a_voter_whose_log_was_rolled_back_signs_nothing_and_its_record_says_so_for_good`.
 
 use bytes::Bytes;
 use consortium_crypto::internal::vouch;
@@ -87,6 +92,7 @@ impl StopData {
             .digest(&self.base_digest)
             .u64(self.timeout_us)
             .u32(count);
+
         self.claims.iter().fold(head, |bytes, claim| {
             bytes
                 .u64(claim.height.0)
@@ -105,15 +111,16 @@ impl StopData {
     /// heights must be strictly ascending and above `base`, and they must come from earlier leader
     /// terms.
     pub fn is_canonical(&self) -> bool {
-        let floor = [self.base];
+        // Each height is compared with the one before it, and the first with `base`.
         let heights = self.claims.iter().map(|claim| claim.height);
-        let before = floor.into_iter().chain(heights.clone());
+        let previous = std::iter::once(self.base).chain(heights.clone());
+        let is_earlier = |claim: &Claim| claim.lock.regency < self.regency;
+
         self.claims.len() <= CLAIMS_MAX
-            && heights.zip(before).all(|(height, before)| height > before)
-            && self
-                .claims
-                .iter()
-                .all(|claim| claim.lock.regency < self.regency)
+            && heights
+                .zip(previous)
+                .all(|(height, previous)| height > previous)
+            && self.claims.iter().all(is_earlier)
     }
 
     /// Returns the signature to verify, or `None` if the claims are malformed, the view differs or
@@ -122,6 +129,7 @@ impl StopData {
         if self.view != view.id() || !self.is_canonical() {
             return None;
         }
+
         let key = view.key(self.seat)?;
         let statement = self.sign_bytes(view.chain());
         Some(Check {
@@ -219,6 +227,7 @@ impl Voter {
             .seats()
             .iter()
             .position(|seat| seat.key == Some(public))?;
+
         Some(Self {
             chain: *view.chain(),
             view: view.id(),
@@ -328,11 +337,7 @@ impl Voter {
         height: Height,
         digest: Digest,
     ) -> Result<Signed, Refused> {
-        let earlier = self
-            .kept
-            .heights
-            .get(&height)
-            .and_then(|promise| promise.proposed);
+        let earlier = self.promise(height).and_then(|promise| promise.proposed);
         self.vote_once(Kind::Propose, regency, height, digest, earlier)
     }
 
@@ -344,14 +349,11 @@ impl Voter {
         height: Height,
         digest: Digest,
     ) -> Result<Signed, Refused> {
-        let earlier = self
-            .kept
-            .heights
-            .get(&height)
-            .and_then(|promise| promise.written);
+        let earlier = self.promise(height).and_then(|promise| promise.written);
         self.vote_once(Kind::Write, regency, height, digest, earlier)
     }
 
+    /// Signs a PROPOSE or WRITE. `earlier` is our latest vote of that kind at this height.
     fn vote_once(
         &mut self,
         kind: Kind,
@@ -362,9 +364,12 @@ impl Voter {
     ) -> Result<Signed, Refused> {
         self.check_floor(height)?;
         let mut records = self.install_records(regency)?;
+
         let lock = Lock { regency, digest };
         match earlier {
+            // Repeating a vote promises nothing new, so it needs no record.
             Some(earlier) if earlier == lock => {}
+            // A second digest in the same leader term would be equivocation.
             Some(earlier) if earlier.regency >= regency => {
                 return Err(Refused::Contradiction { height });
             }
@@ -373,6 +378,7 @@ impl Voter {
                 Kind::Write | Kind::Accept | Kind::Persist => VoterRecord::Written(height, lock),
             }),
         }
+
         Ok(self.sign(records, kind, regency, height, digest))
     }
 
@@ -383,15 +389,19 @@ impl Voter {
             return Err(Refused::NoWriteCertificate);
         }
         self.check_floor(ballot.height)?;
+
+        // Once we have entered a later leader term, we may have reported our locks to its leader.
+        // That report would not mention a lock taken now, so an older certificate is refused.
         let mut records = if mutants::is(Mutant::LockLowered) {
             Vec::new()
         } else {
             self.install_records(ballot.regency)?
         };
+
+        // A leader change preserves a decision by following the lock from the latest term, so a
+        // lock must never be replaced by an older one.
         let held = self
-            .kept
-            .heights
-            .get(&ballot.height)
+            .promise(ballot.height)
             .and_then(|promise| promise.lock.as_ref());
         match held {
             Some(lock) if lock.ballot == ballot => {}
@@ -404,6 +414,7 @@ impl Voter {
             }
             Some(_) | None => records.push(VoterRecord::Locked((**writes).clone())),
         }
+
         Ok(self.sign(
             records,
             Kind::Accept,
@@ -422,11 +433,13 @@ impl Voter {
     /// needs no vote.
     pub fn persist(&mut self, height: Height, header: Digest) -> Result<Signed, Refused> {
         self.check_floor(height)?;
+
         let records = match self.kept.sealed.get(&height) {
             Some(earlier) if *earlier == header => Vec::new(),
             Some(_) => return Err(Refused::Contradiction { height }),
             None => vec![VoterRecord::Persisted(height, header)],
         };
+
         Ok(self.sign(records, Kind::Persist, Regency(0), height, header))
     }
 
@@ -452,25 +465,28 @@ impl Voter {
         if self.kept.lapse.is_some() {
             return Err(Refused::Lapsed);
         }
-        if let Some((data, _)) = self
-            .kept
-            .stopped
-            .as_ref()
-            .filter(|(d, _)| d.regency == regency)
+
+        // Two different reports for one leader term would be equivocation, so we repeat the first
+        // even if our locks or decisions have changed since then.
+        if let Some((data, _)) = &self.kept.stopped
+            && data.regency == regency
         {
             return Ok((Vec::new(), data.clone()));
         }
+
         if regency < self.kept.installed {
             return Err(Refused::OldRegency {
                 regency,
                 installed: self.kept.installed,
             });
         }
+
+        let (base, base_digest) = base;
         let mut data = StopData {
             view: self.view,
             regency,
-            base: base.0,
-            base_digest: base.1,
+            base,
+            base_digest,
             timeout_us,
             claims,
             seat: self.seat,
@@ -479,7 +495,10 @@ impl Voter {
         if !data.is_canonical() {
             return Err(Refused::BadClaims);
         }
+
         data.signature = self.secret.sign(&data.sign_bytes(&self.chain));
+
+        // This record also enters the new leader term, so no later vote can contradict the report.
         let record = VoterRecord::Stopped(data.clone(), proofs);
         self.kept.apply(&record);
         Ok((vec![record], data))
@@ -487,15 +506,17 @@ impl Voter {
 
     /// Signs a CHECKPOINT vote, or returns `None` if the log was rolled back.
     pub fn vouch_snapshot(&self, taken: Taken) -> Option<Verified<CheckpointVote>> {
+        if self.kept.lapse.is_some() {
+            return None;
+        }
+
         let statement = taken.statement(&self.chain, self.view);
-        self.kept.lapse.is_none().then(|| {
-            vouch(CheckpointVote {
-                view: self.view,
-                taken,
-                seat: self.seat,
-                signature: self.secret.sign(&statement),
-            })
-        })
+        Some(vouch(CheckpointVote {
+            view: self.view,
+            taken,
+            seat: self.seat,
+            signature: self.secret.sign(&statement),
+        }))
     }
 
     /// Signs a report of our latest block for a bootstrapping member. The height and digest must be
@@ -511,21 +532,27 @@ impl Voter {
             seat: self.seat,
             signature: Signature([0; 64]),
         };
+
         vote.signature = self.secret.sign(&vote.statement(&self.chain));
         vote
     }
 
+    /// Checks that we still know everything that we have signed at `height`. If we do not, any new
+    /// vote could contradict a forgotten one.
     fn check_floor(&self, height: Height) -> Result<(), Refused> {
         if self.kept.lapse.is_some() {
             return Err(Refused::Lapsed);
         }
+
         let floor = self.kept.floor;
         if height < floor {
             return Err(Refused::Forgotten { height, floor });
         }
+
         Ok(())
     }
 
+    /// Returns the record that enters the leader term `regency`, unless we are already in it.
     fn install_records(&self, regency: Regency) -> Result<Vec<VoterRecord>, Refused> {
         if regency < self.kept.installed {
             return Err(Refused::OldRegency {
@@ -533,13 +560,25 @@ impl Voter {
                 installed: self.kept.installed,
             });
         }
-        let is_new = regency > self.kept.installed;
-        Ok(is_new
-            .then_some(VoterRecord::Installed(regency))
-            .into_iter()
-            .collect())
+
+        if regency == self.kept.installed {
+            return Ok(Vec::new());
+        }
+        Ok(vec![VoterRecord::Installed(regency)])
     }
 
+    /// Returns the digest of our latest recorded vote of the given kind at `height`.
+    fn recorded_digest(&self, kind: Kind, height: Height) -> Option<Digest> {
+        match kind {
+            Kind::Propose => Some(self.promise(height)?.proposed?.digest),
+            Kind::Write => Some(self.promise(height)?.written?.digest),
+            Kind::Accept => Some(self.promise(height)?.lock.as_ref()?.ballot.digest),
+            Kind::Persist => self.persisted(height),
+        }
+    }
+
+    /// Applies `records` and signs the vote that they describe. Every vote is signed here, so the
+    /// safety rules that the callers have checked are asserted once more.
     fn sign(
         &mut self,
         records: Vec<VoterRecord>,
@@ -554,6 +593,25 @@ impl Voter {
             self.kept.installed >= before,
             "the leader term must never decrease"
         );
+
+        assert!(self.kept.lapse.is_none(), "a rolled-back log must not vote");
+        assert!(
+            height >= self.kept.floor,
+            "a forgotten height must not get a vote"
+        );
+        assert_eq!(
+            self.recorded_digest(kind, height),
+            Some(digest),
+            "a vote must be recorded before it is signed"
+        );
+        // PERSIST does not belong to a leader term.
+        if kind != Kind::Persist && !mutants::is(Mutant::LockLowered) {
+            assert_eq!(
+                regency, self.kept.installed,
+                "a vote must be for the current leader term"
+            );
+        }
+
         let ballot = Ballot {
             kind,
             view: self.view,
@@ -562,13 +620,11 @@ impl Voter {
             digest,
         };
         let signature = self.secret.sign(&ballot.sign_bytes(&self.chain));
-        (
-            records,
-            vouch(Vote {
-                ballot,
-                seat: self.seat,
-                signature,
-            }),
-        )
+        let vote = Vote {
+            ballot,
+            seat: self.seat,
+            signature,
+        };
+        (records, vouch(vote))
     }
 }
