@@ -173,22 +173,24 @@ impl Reconfiguration {
     pub(super) fn check(&self) -> Result<(), BodyError> {
         check_seats(self.seats.iter().map(|seat| &seat.member))?;
         check_key_material("threshold", &self.threshold)?;
+
+        if self.members.is_empty() || self.members.len() > MEMBERS_MAX {
+            return Err(BodyError::Bounds { field: "members" });
+        }
         let fits = |member: &Listed| {
             (1..=NAME_BYTES_MAX).contains(&member.name.len())
                 && member.address.len() <= ADDRESS_BYTES_MAX
         };
-        if self.members.is_empty() || self.members.len() > MEMBERS_MAX {
-            return Err(BodyError::Bounds { field: "members" });
-        }
         if !self.members.iter().all(fits) {
             return Err(BodyError::Bounds { field: "member" });
         }
         check_distinct("member", self.members.iter().map(|member| member.identity))?;
-        let keys = self.seats.iter().filter_map(|seat| seat.fresh.as_ref());
-        let identities = self.members.iter().map(|member| member.identity);
+
         // Look for duplicates in one combined list of identity keys and consensus keys. This
         // ensures that no identity key is used for voting and that no two committee members share a
         // key.
+        let keys = self.seats.iter().filter_map(|seat| seat.fresh.as_ref());
+        let identities = self.members.iter().map(|member| member.identity);
         check_distinct("key", identities.chain(keys.map(|proof| proof.key)))
     }
 }
@@ -224,6 +226,7 @@ impl Checkpoint {
         if votes == 0 || votes != self.signers.count() || !self.signers.is_canonical() {
             return Err(BodyError::Bounds { field: "votes" });
         }
+
         check_key_material("compact", &self.compact)
     }
 }
@@ -249,8 +252,9 @@ fn check_distinct<T: Ord>(
 }
 
 fn check_key_material(field: &'static str, bytes: &Option<Bytes>) -> Result<(), BodyError> {
-    let length = bytes.as_ref().map_or(1, Bytes::len);
-    if !(1..=THRESHOLD_BYTES_MAX).contains(&length) {
+    if let Some(bytes) = bytes
+        && !(1..=THRESHOLD_BYTES_MAX).contains(&bytes.len())
+    {
         return Err(BodyError::Bounds { field });
     }
     Ok(())
@@ -335,9 +339,9 @@ impl Body {
             Body::Checkpoint(checkpoint) => writer.u8(4).checkpoint(checkpoint),
             Body::Transactions(batches) => {
                 writer.u8(5).count(batches.len());
-                batches.iter().for_each(|batch| {
+                for batch in batches {
                     writer.digest(&batch.digest());
-                });
+                }
                 &mut writer
             }
         };
@@ -396,36 +400,39 @@ impl Writer {
 
     fn assemble(&mut self, assemble: &Assemble) -> &mut Self {
         let beacon = assemble.beacon.as_ref();
-        let (height, digest) = beacon.map_or((Height(0), Digest::ZERO), |beacon| {
-            (beacon.freeze.height, beacon.freeze.digest)
-        });
+        let freeze = beacon.map_or(Link::default(), |beacon| beacon.freeze);
         self.u64(assemble.next.0)
             .u8(beacon.is_some().into())
-            .u64(height.0)
-            .digest(&digest)
+            .u64(freeze.height.0)
+            .digest(&freeze.digest)
             .digest(&assemble.seed);
+
         if let Some(beacon) = beacon {
             self.bytes(&beacon.signature);
         }
+
         self.count(assemble.committee.len());
-        assemble.committee.iter().for_each(|member| {
+        for member in &assemble.committee {
             self.digest(&member.0);
-        });
+        }
         self
     }
 
     fn reconfiguration(&mut self, body: &Reconfiguration) -> &mut Self {
+        let (assemble_height, assemble_digest) = &body.assemble;
         self.u64(body.next.0)
-            .u64(body.assemble.0.0)
-            .digest(&body.assemble.1);
+            .u64(assemble_height.0)
+            .digest(assemble_digest);
+
         self.count(body.members.len());
         for member in &body.members {
             self.digest(&member.identity.0)
-                .bytes(member.name.as_bytes());
-            self.bytes(member.address.as_bytes())
+                .bytes(member.name.as_bytes())
+                .bytes(member.address.as_bytes())
                 .u64(member.weight.into())
                 .key(&member.admitted);
         }
+
         self.count(body.seats.len());
         for seat in &body.seats {
             self.digest(&seat.member.0).u8(seat.fresh.is_some().into());
@@ -433,6 +440,7 @@ impl Writer {
                 self.key(proof);
             }
         }
+
         self.optional(body.threshold.as_deref())
     }
 
@@ -440,14 +448,15 @@ impl Writer {
         self.u64(body.height.0)
             .digest(&body.header)
             .digest(&body.manifest)
-            .digest(&body.state);
-        self.u64(body.bytes)
-            .u64(body.segments.into())
-            .bytes(body.signers.as_bytes())
-            .count(body.votes.len());
-        body.votes.iter().for_each(|vote| {
+            .digest(&body.state)
+            .u64(body.bytes)
+            .u64(body.segments.into());
+
+        self.bytes(body.signers.as_bytes()).count(body.votes.len());
+        for vote in &body.votes {
             self.0.update(&vote.0);
-        });
+        }
+
         self.optional(body.compact.as_deref())
     }
 }

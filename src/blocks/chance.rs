@@ -34,7 +34,8 @@ impl Chance {
 
 impl fmt::Display for Chance {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (bits, members) = (self.error_bits, self.members);
+        let bits = self.error_bits;
+        let members = self.members;
         write!(
             f,
             "error probability at most 2^-{bits} among {members} members, if the engine's \

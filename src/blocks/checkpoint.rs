@@ -53,12 +53,17 @@ impl Checkpoint {
         votes.sort_by_key(|vote| vote.seat);
         votes.dedup_by_key(|vote| vote.seat);
         votes.truncate(view.sizes().q);
+
         let taken = votes.first()?.taken;
         assert!(
             votes.iter().all(|vote| vote.taken == taken),
             "all votes of a checkpoint must be for the same snapshot"
         );
-        (votes.len() == view.sizes().q).then(|| Self {
+        if votes.len() < view.sizes().q {
+            return None;
+        }
+
+        Some(Self {
             height: taken.height,
             header: taken.header,
             manifest: taken.manifest,
@@ -90,17 +95,24 @@ impl Checkpoint {
     /// Fails unless a quorum of the committee signed, with exactly one vote per signer. Also fails
     /// if the reserved field `compact` is set.
     pub fn checks(&self, view: &View) -> Result<Vec<Check>, CheckpointError> {
-        let (signers, votes) = (self.signers.count(), self.votes.len());
+        let signers = self.signers.count();
+        let votes = self.votes.len();
         if signers != votes {
             return Err(CheckpointError::Malformed { signers, votes });
         }
+
         if self.compact.is_some() {
             return Err(CheckpointError::Compact);
         }
-        let (have, need) = (signers, view.sizes().q);
-        if have < need {
-            return Err(CheckpointError::NoQuorum { have, need });
+
+        let need = view.sizes().q;
+        if signers < need {
+            return Err(CheckpointError::NoQuorum {
+                have: signers,
+                need,
+            });
         }
+
         let taken = self.taken();
         let votes = self.signers.iter().zip(&self.votes);
         let check = |(seat, signature): (Seat, &Signature)| {

@@ -55,6 +55,7 @@ impl CheckpointRules {
         if !(1 << 10..=SEGMENT_BYTES_MAX as u32).contains(&self.segment_bytes) {
             return Err(("checkpoints.segment_bytes", "between 1 KiB and 1 MiB"));
         }
+
         Ok(())
     }
 }

@@ -62,10 +62,12 @@ pub fn decode<'a, T: Serialize + Deserialize<'a>>(
     bytes: &'a [u8],
     most: usize,
 ) -> Result<T, DecodeError> {
-    let (got, most) = (bytes.len(), most.min(ENCODED_BYTES_MAX));
+    let got = bytes.len();
+    let most = most.min(ENCODED_BYTES_MAX);
     if got > most {
         return Err(DecodeError::TooLong { got, most });
     }
+
     // bincode allocates whatever a length prefix claims, up to its limit. Choose a limit close to
     // the input size, so that a tiny message cannot cause a large allocation.
     let decoded = match got {
@@ -77,6 +79,7 @@ pub fn decode<'a, T: Serialize + Deserialize<'a>>(
     let (value, used) = decoded.map_err(|error| DecodeError::Malformed {
         reason: error.to_string(),
     })?;
+
     if used != bytes.len() || !encodes_to(&value, bytes) {
         return Err(DecodeError::NotCanonical);
     }

@@ -136,12 +136,13 @@ impl Evidence {
         if !is_guilty {
             return Err(EvidenceError::Innocent);
         }
+
         let checks = self.checks(law.view).ok_or(EvidenceError::OtherView)?;
-        if law.verifier.all_valid(&checks) {
-            Ok((self.accused(), self.kind()))
-        } else {
-            Err(EvidenceError::BadSignature)
+        if !law.verifier.all_valid(&checks) {
+            return Err(EvidenceError::BadSignature);
         }
+
+        Ok((self.accused(), self.kind()))
     }
 
     fn checks(&self, view: &View) -> Option<Vec<Check>> {
@@ -230,6 +231,7 @@ fn is_equivocation(a: &Vote, b: &Vote) -> bool {
             ballot.height,
         )
     };
+
     place(a) == place(b) && a.ballot.digest != b.ballot.digest
 }
 
@@ -237,6 +239,7 @@ fn is_equivocation(a: &Vote, b: &Vote) -> bool {
 /// member's earlier commit vote (ACCEPT), which proves that it held the lock.
 pub fn forgets(vote: &Vote, data: &StopData) -> bool {
     let ballot = vote.ballot;
+
     // A member's report to a new leader (STOP-DATA) must list its locks only above `base`, the
     // height of its latest block certificate. A report that omits this lock is still valid if it
     // lists a decision or a later lock for the same height.
@@ -245,6 +248,7 @@ pub fn forgets(vote: &Vote, data: &StopData) -> bool {
         && ballot.view == data.view
         && ballot.regency < data.regency
         && ballot.height > data.base;
+
     let mut claims = data
         .claims
         .iter()
@@ -254,11 +258,12 @@ pub fn forgets(vote: &Vote, data: &StopData) -> bool {
 }
 
 fn contradicts_certificate(vote: &Vote, certificate: &Certificate) -> bool {
-    let (ours, theirs) = (vote.ballot, certificate.ballot);
-    ours.kind == Kind::Persist
-        && theirs.kind == Kind::Persist
-        && ours.height == theirs.height
-        && ours.digest != theirs.digest
+    let signed = vote.ballot;
+    let certified = certificate.ballot;
+    signed.kind == Kind::Persist
+        && certified.kind == Kind::Persist
+        && signed.height == certified.height
+        && signed.digest != certified.digest
 }
 
 fn is_for_invalid_proposal(
@@ -271,6 +276,9 @@ fn is_for_invalid_proposal(
     if ballot.kind != Kind::Propose || proposal.digest() != ballot.digest {
         return Ok(false);
     }
-    let checks = proposal.checks(law.view, ballot.height, law.bounds, law.ahead_max);
-    Ok(checks.map_or(true, |checks| !law.verifier.all_valid(&checks)))
+
+    match proposal.checks(law.view, ballot.height, law.bounds, law.ahead_max) {
+        Ok(checks) => Ok(!law.verifier.all_valid(&checks)),
+        Err(_) => Ok(true),
+    }
 }

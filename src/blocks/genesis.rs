@@ -390,65 +390,67 @@ impl Genesis {
     }
 
     fn sign_bytes(&self) -> SignBytes {
-        let p = &self.parameters;
-        let count = |n: usize| u32::try_from(n).unwrap_or(u32::MAX);
+        let parameters = &self.parameters;
+        let views = &parameters.views;
+        let count = |len: usize| u32::try_from(len).unwrap_or(u32::MAX);
+
         let mut bytes = SignBytes::new(Tag::Genesis, &Digest::ZERO)
             .u8(self.version)
             .bytes(self.name.as_bytes())
             .u64(self.founded_us)
-            .bytes(p.application.as_bytes())
-            .bytes(p.committee_engine.as_bytes())
-            .bytes(p.group_engine.as_bytes())
-            .u32(p.transaction_bytes_max)
-            .u32(p.batch_bytes_max)
-            .u32(p.seal_every)
-            .u32(p.window)
-            .u32(p.ahead_max)
-            .u32(p.expiry_blocks_max)
-            .u32(p.remembered_max)
-            .u32(p.views.rotation_blocks)
-            .u32(p.views.assemble_blocks)
-            .u32(p.views.risk.byzantine_ppm)
-            .u32(p.views.risk.crashed_ppm)
-            .u64(p.views.risk.one_in.get());
-        bytes = match &p.clients {
-            Clients::Open => bytes.u8(0),
-            Clients::Listed(keys) => keys
-                .iter()
-                .fold(bytes.u8(1).u32(count(keys.len())), |b, key| {
-                    b.digest(&key.0)
-                }),
-        };
-        bytes =
-            self.founders
-                .iter()
-                .fold(bytes.u32(count(self.founders.len())), |bytes, founder| {
-                    let bytes = bytes
-                        .bytes(founder.name.as_bytes())
-                        .digest(&founder.identity.0)
-                        .bytes(founder.address.as_bytes())
-                        .u8(founder.consensus.is_some().into());
-                    match &founder.consensus {
-                        None => bytes,
-                        Some(proof) => bytes
-                            .digest(&proof.key.0)
-                            .bytes(&proof.possession.0)
-                            .bytes(&proof.certified.0),
-                    }
-                });
+            .bytes(parameters.application.as_bytes())
+            .bytes(parameters.committee_engine.as_bytes())
+            .bytes(parameters.group_engine.as_bytes())
+            .u32(parameters.transaction_bytes_max)
+            .u32(parameters.batch_bytes_max)
+            .u32(parameters.seal_every)
+            .u32(parameters.window)
+            .u32(parameters.ahead_max)
+            .u32(parameters.expiry_blocks_max)
+            .u32(parameters.remembered_max)
+            .u32(views.rotation_blocks)
+            .u32(views.assemble_blocks)
+            .u32(views.risk.byzantine_ppm)
+            .u32(views.risk.crashed_ppm)
+            .u64(views.risk.one_in.get());
+
+        match &parameters.clients {
+            Clients::Open => bytes = bytes.u8(0),
+            Clients::Listed(keys) => {
+                bytes = bytes.u8(1).u32(count(keys.len()));
+                for key in keys {
+                    bytes = bytes.digest(&key.0);
+                }
+            }
+        }
+
+        bytes = bytes.u32(count(self.founders.len()));
+        for founder in &self.founders {
+            bytes = bytes
+                .bytes(founder.name.as_bytes())
+                .digest(&founder.identity.0)
+                .bytes(founder.address.as_bytes())
+                .u8(founder.consensus.is_some().into());
+            if let Some(proof) = &founder.consensus {
+                bytes = bytes
+                    .digest(&proof.key.0)
+                    .bytes(&proof.possession.0)
+                    .bytes(&proof.certified.0);
+            }
+        }
+
         // Optional sections follow, each prefixed by its number. A section is omitted if it has its
         // default value, so older documents keep their chain ID.
         if let Some(predecessor) = &self.successor_of {
             bytes = predecessor.write(bytes);
         }
-        if p.views.everyone_below != EVERYONE_BELOW {
-            bytes = bytes.u8(2).u32(p.views.everyone_below);
+        if views.everyone_below != EVERYONE_BELOW {
+            bytes = bytes.u8(2).u32(views.everyone_below);
         }
-        if p.checkpoints.is_default() {
-            bytes
-        } else {
-            p.checkpoints.write(bytes)
+        if !parameters.checkpoints.is_default() {
+            bytes = parameters.checkpoints.write(bytes);
         }
+        bytes
     }
 
     /// Validates the version, names, parameters, founders and key proofs.
@@ -456,6 +458,7 @@ impl Genesis {
         if !(1..=GENESIS_VERSION).contains(&self.version) {
             return Err(GenesisError::Version { got: self.version });
         }
+
         let names = self.founders.iter().map(|founder| &founder.name);
         for text in names.chain([&self.name]) {
             if !is_name(text) {
@@ -464,6 +467,7 @@ impl Genesis {
                 });
             }
         }
+
         self.parameters.check()?;
         self.check_format()?;
         if self.founded_us > FOUNDED_US_MAX {
@@ -473,6 +477,9 @@ impl Genesis {
                 why,
             });
         }
+
+        // The number of founders is checked first, because each one costs two signature
+        // verifications.
         if self.founders.len() > SEATS_MAX {
             return Err(ViewError::Size {
                 seats: self.founders.len(),
@@ -480,7 +487,8 @@ impl Genesis {
             .into());
         }
         self.check_founders()?;
-        self.view().map(|_| ()).map_err(GenesisError::View)
+        self.view()?;
+        Ok(())
     }
 
     /// Checks that no two founders share an address. Call this when creating a document.
@@ -493,54 +501,64 @@ impl Genesis {
     /// Returns [`GenesisError::AddressTwice`] for the first repeated address.
     pub fn check_addresses(&self) -> Result<(), GenesisError> {
         let mut taken = BTreeSet::new();
-        let mut reached = self.founders.iter().filter(|f| !f.address.is_empty());
-        match reached.find(|founder| !taken.insert(&founder.address)) {
-            Some(Founder { name, address, .. }) => Err(GenesisError::AddressTwice {
-                name: name.clone(),
-                address: address.clone(),
-            }),
-            None => Ok(()),
+        for Founder { name, address, .. } in &self.founders {
+            if !address.is_empty() && !taken.insert(address) {
+                return Err(GenesisError::AddressTwice {
+                    name: name.clone(),
+                    address: address.clone(),
+                });
+            }
         }
+        Ok(())
     }
 
     /// Rejects the parameters that the document's format does not support.
     fn check_format(&self) -> Result<(), GenesisError> {
-        let (field, why) = if self.version >= 3 {
+        if self.version >= 3 {
             return Ok(());
-        } else if self.parameters.clients == Clients::members() {
-            (
-                "clients",
-                "open or listed, because `members` needs format 3",
-            )
-        } else if self.rules().revision() > 0 {
-            (
-                "application",
-                "a name without a revision, which needs format 3",
-            )
-        } else {
-            return Ok(());
-        };
-        Err(GenesisError::Parameter { field, why })
+        }
+
+        if self.parameters.clients == Clients::members() {
+            return Err(GenesisError::Parameter {
+                field: "clients",
+                why: "open or listed, because `members` needs format 3",
+            });
+        }
+        if self.rules().revision() > 0 {
+            return Err(GenesisError::Parameter {
+                field: "application",
+                why: "a name without a revision, which needs format 3",
+            });
+        }
+        Ok(())
     }
 
     fn check_founders(&self) -> Result<(), GenesisError> {
-        let identities: BTreeSet<PublicKey> = self.founders.iter().map(|f| f.identity).collect();
+        let identities: BTreeSet<PublicKey> = self
+            .founders
+            .iter()
+            .map(|founder| founder.identity)
+            .collect();
+
         for founder in &self.founders {
             let name = founder.name.clone();
             if !is_address(&founder.address) {
                 return Err(GenesisError::Address { name });
             }
+
             let Some(proof) = &founder.consensus else {
                 continue;
             };
             if identities.contains(&proof.key) {
                 return Err(GenesisError::IdentityVotes { name });
             }
+
+            // The chain ID is derived from these proofs, so they are signed with zero in its place.
             let checks = proof.checks(&Digest::ZERO, ViewId(0), &Digest::ZERO, &founder.identity);
-            if !checks
-                .iter()
-                .all(|c| Verifier::ed25519().is_valid(&c.key, &c.statement, &c.signature))
-            {
+            let are_valid = checks.iter().all(|check| {
+                Verifier::ed25519().is_valid(&check.key, &check.statement, &check.signature)
+            });
+            if !are_valid {
                 return Err(GenesisError::BadProof { name });
             }
         }
@@ -641,13 +659,12 @@ impl Parameters {
                 "at most 65536 keys, without duplicates",
             ),
         ];
-        match rules.into_iter().find(|(_, is_good, _)| !is_good) {
-            Some((field, _, why)) => Err(GenesisError::Parameter { field, why }),
-            None => {
-                let wrong = |(field, why)| GenesisError::Parameter { field, why };
-                self.checkpoints.check().map_err(wrong)?;
-                Ok(self.views.check()?)
-            }
+        if let Some((field, _, why)) = rules.into_iter().find(|(_, is_good, _)| !is_good) {
+            return Err(GenesisError::Parameter { field, why });
         }
+
+        let wrong = |(field, why)| GenesisError::Parameter { field, why };
+        self.checkpoints.check().map_err(wrong)?;
+        Ok(self.views.check()?)
     }
 }

@@ -128,26 +128,34 @@ impl Header {
         if self.chain != parent.chain || self.version != FORMAT_VERSION {
             return Err(LinkError::OtherChain);
         }
+
         let height = self.height;
         if self.previous != *parent_digest {
-            let (got, want) = (self.previous, *parent_digest);
-            return Err(LinkError::Parent { height, got, want });
+            return Err(LinkError::Parent {
+                height,
+                got: self.previous,
+                want: *parent_digest,
+            });
         }
+
         let before = Link {
             height: parent.height,
             digest: *parent_digest,
         };
-        let same_log = self.receipts == parent.receipts;
+
         // A header links to the latest checkpoint block and to the latest reconfiguration block
         // below it. Each of these links must therefore either equal the parent's link or point to
         // the parent itself.
         let moves = |link: &Link, held: &Link| *link == *held || *link == before;
+
         // The view number increases if and only if the parent is a reconfiguration block.
         let is_next_view = self.view == parent.view.next()
             && before.height > Height(0)
             && self.reconfiguration == before;
         let is_same_view = self.view == parent.view
             && (before.height == Height(0) || self.reconfiguration == parent.reconfiguration);
+
+        let same_log = self.receipts == parent.receipts;
         let steps = [
             ("view", is_same_view || is_next_view),
             (

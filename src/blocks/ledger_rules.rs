@@ -78,11 +78,15 @@ impl Parameters {
     }
 
     fn split_application(&self) -> (&str, u32) {
-        let split = self.application.split_once('@').and_then(|(name, digits)| {
-            let revision: u32 = digits.parse().ok()?;
-            (revision > 0 && revision.to_string() == digits).then_some((name, revision))
-        });
-        split.unwrap_or((&self.application, 0))
+        // Only the canonical form is a revision, so that `kv@01` and `kv@0` remain plain names.
+        if let Some((name, digits)) = self.application.split_once('@')
+            && let Ok(revision) = digits.parse::<u32>()
+            && revision > 0
+            && revision.to_string() == digits
+        {
+            return (name, revision);
+        }
+        (&self.application, 0)
     }
 
     /// Sets the revision of the application with which the ledger is founded.

@@ -8,8 +8,11 @@
 //! Invariants:
 //! - A proof verifies against genesis only if it contains exactly the reconfiguration blocks up to
 //!   the view of its header. A *short proof* lacks them, and needs a verifier that knows that view.
-//! - The JSON has one canonical form, and any other form is rejected.
-//! - Verification returns only facts to which the certified header commits.
+//!   Tested by `a_proof_of_a_later_view_holds_with_its_steps_and_with_no_others`.
+//! - The JSON has one canonical form, and any other form is rejected. Enforced by
+//!   `from_json_with_chance`.
+//! - Verification returns only facts to which the certified header commits. Tested by
+//!   `each_part_of_a_proof_is_bound`.
 //!
 //! `node` creates proofs, and `application` verifies paths in the authenticated map. The format is
 //! in `docs/reference/formats.md`.
@@ -207,12 +210,14 @@ impl Proof {
             );
             return Err(ProofError::Json { reason });
         }
+
         let proof: Self = serde_json::from_str(text).map_err(|error| ProofError::Json {
             reason: error.to_string(),
         })?;
         let chance = serde_json::from_str(text)
             .ok()
             .map(|Named { chance }| chance);
+
         if proof.to_json_with(chance) != text {
             return Err(ProofError::NotCanonical);
         }
@@ -289,17 +294,25 @@ impl TransactionProof {
         verifier: &Verifier,
     ) -> Result<Verified<Proved>, ProofError> {
         let header = verify_header(&self.header, &self.certificate, view, verifier)?;
+
         let receipt = Receipt::from_bytes(&self.receipt)?;
         let log = &self.header.receipts;
-        let (leaf, index) = (receipt.leaf(), receipt.sequence);
-        if !verify_inclusion(&log.root, log.size, index, &leaf, &self.path) {
+        if !verify_inclusion(
+            &log.root,
+            log.size,
+            receipt.sequence,
+            &receipt.leaf(),
+            &self.path,
+        ) {
             return Err(ProofError::NotInLog);
         }
+
         let transaction = self.named_transaction(&receipt, genesis)?;
         let check = self.group.check(&self.header.chain);
         if !verifier.is_valid(&check.key, &check.statement, &check.signature) {
             return Err(GroupError::BadSignature.into());
         }
+
         Ok(vouch(Proved {
             height: Height(receipt.height),
             certified: self.header.height,
@@ -327,6 +340,7 @@ impl TransactionProof {
         if let Some((field, _)) = names.iter().find(|(_, is_same)| !is_same) {
             return Err(ProofError::Mismatch { field });
         }
+
         let transactions = self.group.transactions(&genesis.parameters.bounds())?;
         let index = usize::try_from(receipt.index).unwrap_or(usize::MAX);
         let field = "transaction";
@@ -383,13 +397,11 @@ fn walk(
     genesis: &Genesis,
     verifier: &Verifier,
 ) -> Result<View, ProofError> {
+    // A header of the wrong chain or view is rejected before any signature is verified.
     let mut chain = ViewChain::of(genesis)?;
-    match_header(
-        header,
-        certificate,
-        chain.chain(),
-        ViewId(steps.len() as u64),
-    )?;
+    let shown = ViewId(steps.len() as u64);
+    match_header(header, certificate, chain.chain(), shown)?;
+
     for stretch in steps.chunks(STEPS_MAX) {
         chain.walk(stretch, verifier)?;
     }
@@ -411,7 +423,9 @@ fn match_header(
         let view = header.view;
         return Err(ProofError::OtherView { view, shown });
     }
-    let (ballot, digest) = (&certificate.ballot, header.digest());
+
+    let ballot = &certificate.ballot;
+    let digest = header.digest();
     let names_header = ballot.height == header.height && ballot.digest == digest;
     if ballot.kind != Kind::Persist || !names_header {
         return Err(ProofError::OtherHeader);

@@ -158,9 +158,12 @@ impl Proposal {
             return Err(ProposalError::OtherChain);
         }
         if self.height != height || height == Height(0) {
-            let (got, want) = (self.height, height);
-            return Err(ProposalError::OtherHeight { got, want });
+            return Err(ProposalError::OtherHeight {
+                got: self.height,
+                want: height,
+            });
         }
+
         self.check_carried(view, ahead_max)?;
         match &self.body {
             Body::Transactions(batches) => check_batches(batches),
@@ -184,16 +187,20 @@ impl Proposal {
     ) -> Result<Vec<Check>, ProposalError> {
         self.check(view, height, ahead_max)?;
         let mut checks = Self::control_checks(&self.body, view, height)?;
+
         // If the included certificate is from the previous view, it certifies the block that
         // started this view. Every voter has already verified that block, so the signatures are not
         // checked again.
-        let carried = self.carried.as_ref();
-        if let Some(certificate) = carried.filter(|held| held.ballot.view == view.id()) {
+        if let Some(certificate) = &self.carried
+            && certificate.ballot.view == view.id()
+        {
             checks.extend(certificate.checks(view)?);
         }
+
         for batch in self.body.batches() {
             if let BatchRef::Inline(bytes) = batch {
-                checks.extend(CheckedBatch::decode(bytes.clone(), view.chain(), bounds)?.1);
+                let (_, batch_checks) = CheckedBatch::decode(bytes.clone(), view.chain(), bounds)?;
+                checks.extend(batch_checks);
             }
         }
         Ok(checks)
@@ -218,6 +225,8 @@ impl Proposal {
         })
     }
 
+    /// Checks that the proposal includes a block certificate that is at most `ahead_max` heights
+    /// below it. The certificate's signatures are not verified.
     fn check_carried(&self, view: &View, ahead_max: u32) -> Result<(), ProposalError> {
         let is_good = match &self.carried {
             None => self.view == ViewId(0),
@@ -234,9 +243,13 @@ impl Proposal {
         if !is_good {
             return Err(ProposalError::Carried);
         }
-        let (carried, most) = (self.carried_height(), ahead_max);
-        if self.height > carried.plus(most.into()) {
-            return Err(ProposalError::TooFarAhead { carried, most });
+
+        let carried = self.carried_height();
+        if self.height > carried.plus(ahead_max.into()) {
+            return Err(ProposalError::TooFarAhead {
+                carried,
+                most: ahead_max,
+            });
         }
         Ok(())
     }
@@ -264,6 +277,7 @@ fn check_batches(batches: &[BatchRef]) -> Result<(), ProposalError> {
     if got > BLOCK_BATCHES_MAX {
         return Err(ProposalError::TooManyBatches { got });
     }
+
     let inline = batches.iter().filter_map(|batch| match batch {
         BatchRef::Named(_) => None,
         BatchRef::Inline(bytes) => Some(bytes.len()),
@@ -272,14 +286,13 @@ fn check_batches(batches: &[BatchRef]) -> Result<(), ProposalError> {
     if bytes > INLINE_BYTES_MAX || inline.clone().any(|length| length == 0) {
         return Err(ProposalError::Inline { bytes });
     }
+
     // The size check above limits the hashing below to `INLINE_BYTES_MAX` bytes.
     let mut seen = BTreeSet::new();
-    match batches
-        .iter()
-        .map(BatchRef::digest)
-        .find(|d| !seen.insert(*d))
-    {
-        Some(digest) => Err(ProposalError::Repeated { digest }),
-        None => Ok(()),
+    for digest in batches.iter().map(BatchRef::digest) {
+        if !seen.insert(digest) {
+            return Err(ProposalError::Repeated { digest });
+        }
     }
+    Ok(())
 }

@@ -86,6 +86,7 @@ impl Shares {
             Some(share) => shares.insert(account.to_owned(), share),
             None => shares.remove(account),
         };
+
         self.0.retain(|_, shares| !shares.is_empty());
     }
 
@@ -125,22 +126,25 @@ impl<'a> Division<'a> {
 
     /// Returns how much `account` may always use. A former member has no share.
     pub fn share(&self, account: &str) -> u64 {
+        let Some(default) = self.default_share(account) else {
+            return 0;
+        };
+
         let voted = self.voted.and_then(|voted| voted.get(account));
-        match (self.default_share(account), voted) {
-            (Some(_), Some(share)) => *share,
-            (share, _) => share.unwrap_or(0),
-        }
+        voted.copied().unwrap_or(default)
     }
 
     /// Returns the size of the common room, which is the limit less all shares.
     pub fn common(&self) -> u64 {
         let members = self.members.len() as u64;
         let mut shares = u128::from(members * self.member_share() + self.unnamed_share());
+
         for (account, voted) in self.voted.into_iter().flatten() {
             if let Some(default) = self.default_share(account) {
                 shares = shares - u128::from(default) + u128::from(*voted);
             }
         }
+
         u64::try_from(shares).map_or(0, |shares| self.limit.saturating_sub(shares))
     }
 

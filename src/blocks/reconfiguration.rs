@@ -130,8 +130,9 @@ impl Reconfiguration {
     /// Returns whether `member` is on the next committee and keeps its existing key instead of a
     /// fresh one.
     pub fn carries(&self, member: &MemberId) -> bool {
-        let is_it = |seat: &NextSeat| seat.member == *member && seat.fresh.is_none();
-        self.seats.iter().any(is_it)
+        self.seats
+            .iter()
+            .any(|seat| seat.member == *member && seat.fresh.is_none())
     }
 
     /// Returns the view that this reconfiguration starts. `opening` identifies the reconfiguration
@@ -150,6 +151,7 @@ impl Reconfiguration {
             let key = Some(fresh.unwrap_or(certified.admitted).key);
             seats.push(SeatKey { member, key });
         }
+
         // The block's digest is a suitable seed because it is not known until the block is built.
         let view = View::new(self.next, *chain, seats, &opening.digest)?;
         Ok(view.opened_by(opening))
@@ -163,11 +165,15 @@ impl Reconfiguration {
     /// Fails if the block does not start the next view, or violates the rules for the committee and
     /// its fresh keys.
     pub fn checks(&self, ending: &View) -> Result<Vec<Check>, ReconfigurationError> {
-        let (got, want) = (self.next, ending.id().next());
+        let got = self.next;
+        let want = ending.id().next();
         if got != want {
             return Err(ReconfigurationError::OtherView { got, want });
         }
+
+        // The view is built only to check that its committee is valid, so any opening will do.
         self.view(ending.chain(), Opening::default())?;
+
         let sizes = Sizes::of(self.seats.len());
         let have = self
             .seats
@@ -178,16 +184,23 @@ impl Reconfiguration {
         if have < need {
             return Err(ReconfigurationError::TooFewFresh { have, need });
         }
+
+        // A member that was not on the outgoing committee has no key that could sign for it.
         let carriers = self.seats.iter().filter(|seat| seat.fresh.is_none());
         let carried = carriers.filter(|seat| ending.seat_of(&seat.member).is_some());
-        let (carried, most) = (carried.count(), sizes.f.min(ending.sizes().f));
+        let carried = carried.count();
+        let most = sizes.f.min(ending.sizes().f);
         if carried > most {
             return Err(ReconfigurationError::TooManyCarried { carried, most });
         }
-        let (call, listed) = (self.call(), self.listed());
+
+        let call = self.call();
+        let listed = self.listed();
         let mut checks = Vec::new();
         for NextSeat { member, fresh } in &self.seats {
-            if let (Some(proof), Some(listed)) = (*fresh, listed.get(member)) {
+            if let Some(proof) = *fresh
+                && let Some(listed) = listed.get(member)
+            {
                 let identity = listed.identity;
                 let key = NextKey {
                     call,

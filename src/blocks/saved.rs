@@ -41,12 +41,12 @@ impl From<EncodingError> for io::Error {
 /// Fails if the file is neither UTF-8 nor UTF-16.
 pub fn saved_text(bytes: &[u8]) -> Result<String, EncodingError> {
     let text = decoded(bytes)?;
+
     // Classic Mac OS and some spreadsheets end lines with a carriage return alone.
-    Ok(if text.contains('\r') && !text.contains('\n') {
-        text.replace('\r', "\n")
-    } else {
-        text
-    })
+    if text.contains('\r') && !text.contains('\n') {
+        return Ok(text.replace('\r', "\n"));
+    }
+    Ok(text)
 }
 
 fn decoded(bytes: &[u8]) -> Result<String, EncodingError> {
@@ -65,6 +65,7 @@ fn utf_16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String, EncodingErro
     let (pairs, []) = bytes.as_chunks::<2>() else {
         return Err(EncodingError::BrokenUtf16);
     };
+
     let units = pairs.iter().map(|pair| unit(*pair));
     let text: Result<String, _> = char::decode_utf16(units).collect();
     text.map_err(|_| EncodingError::BrokenUtf16)

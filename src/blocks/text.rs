@@ -15,17 +15,17 @@ pub fn serialize<S: Serializer>(bytes: &Bytes, serializer: S) -> Result<S::Ok, S
 
 /// Deserializes the output of [`serialize`].
 pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Bytes, D::Error> {
-    if deserializer.is_human_readable() {
-        let text = String::deserialize(deserializer)?;
-        // The hex library skips a `0x` prefix, but we must reject it. We therefore size the buffer
-        // from the whole text. Prefixed text then yields one byte too few for the buffer, and
-        // decoding fails.
-        let mut bytes = vec![0; text.len() / 2];
-        const_hex::decode_to_slice(&text, &mut bytes).map_err(serde::de::Error::custom)?;
-        Ok(Bytes::from(bytes))
-    } else {
-        Bytes::deserialize(deserializer)
+    if !deserializer.is_human_readable() {
+        return Bytes::deserialize(deserializer);
     }
+
+    // The hex library skips a `0x` prefix, but we must reject it. We therefore size the buffer from
+    // the whole text. Prefixed text then yields one byte too few for the buffer, and decoding
+    // fails.
+    let text = String::deserialize(deserializer)?;
+    let mut bytes = vec![0; text.len() / 2];
+    const_hex::decode_to_slice(&text, &mut bytes).map_err(serde::de::Error::custom)?;
+    Ok(Bytes::from(bytes))
 }
 
 #[cfg(test)]

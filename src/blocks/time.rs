@@ -54,6 +54,7 @@ pub fn read(text: &str) -> Option<u64> {
     if let Ok(time) = DateTime::parse_from_rfc3339(text) {
         return time.timestamp_micros().try_into().ok();
     }
+
     let text = text.to_ascii_uppercase();
     let mut fields = Fields::default();
     for word in text.split_whitespace() {
@@ -77,6 +78,7 @@ impl<'a> Fields<'a> {
     /// Adds an upper-case word. Returns `None` if it repeats a field or is an invalid offset.
     fn add(&mut self, word: &'a str) -> Option<()> {
         let is_numeric = |text: &str| text.starts_with(|c: char| c.is_ascii_digit());
+
         if let Some((_, hours)) = ZONES.iter().find(|(name, _)| *name == word) {
             set(&mut self.offset_minutes, hours * 60)
         } else if word.starts_with(['+', '-']) {
@@ -90,6 +92,7 @@ impl<'a> Fields<'a> {
             let joined = word.split_once('T').filter(|(_, rest)| is_numeric(rest));
             let (date, word) = joined.unwrap_or(("", word));
             self.add_date(date);
+
             let end = word.find(|c: char| !c.is_ascii_digit() && !":.,".contains(c));
             let (clock, suffix) = word.split_at(end.unwrap_or(word.len()));
             set(&mut self.clock, clock)?;
@@ -112,6 +115,7 @@ impl<'a> Fields<'a> {
         if self.weekday.is_some_and(|named| named != date.weekday()) {
             return None;
         }
+
         let local_us = date.and_time(self.time()?).and_utc().timestamp_micros();
         let offset_us = self.offset_minutes.unwrap_or(0) * 60_000_000;
         (local_us - offset_us).try_into().ok()
@@ -119,16 +123,24 @@ impl<'a> Fields<'a> {
 
     fn day(&self) -> Option<NaiveDate> {
         let date = |year: &str, month: &str, day: &str| {
-            let year = number(year).filter(|_| year.len() == 4)?;
+            if year.len() != 4 {
+                return None;
+            }
+
+            let year = number(year)?;
             let named = || Some(month.parse::<Month>().ok()?.number_from_month());
             NaiveDate::from_ymd_opt(year as i32, number(month).or_else(named)?, number(day)?)
         };
+
         let [first, second, third] = self.date[..] else {
             return None;
         };
         if let Some(year_first) = date(first, second, third) {
             return Some(year_first);
         }
+
+        // With the year last, the date is accepted only if both readings agree or one is
+        // impossible.
         match (date(third, first, second), date(third, second, first)) {
             (Some(month_first), Some(day_first)) if month_first != day_first => None,
             (month_first, day_first) => month_first.or(day_first),
@@ -142,6 +154,7 @@ impl<'a> Fields<'a> {
             Some(true) => (clock + " PM", ["%I:%M:%S%.f %p", "%I:%M %p"]),
             Some(false) => (clock + " AM", ["%I:%M:%S%.f %p", "%I:%M %p"]),
         };
+
         let mut formats = formats.into_iter();
         formats.find_map(|format| NaiveTime::parse_from_str(&clock, format).ok())
     }
@@ -153,8 +166,11 @@ fn set<T>(field: &mut Option<T>, value: T) -> Option<()> {
 }
 
 fn number(text: &str) -> Option<u32> {
-    let is_digits = text.bytes().all(|byte| byte.is_ascii_digit());
-    text.parse().ok().filter(|_| is_digits)
+    // `parse` alone would accept a leading plus sign.
+    if !text.bytes().all(|byte| byte.is_ascii_digit()) {
+        return None;
+    }
+    text.parse().ok()
 }
 
 /// Parses `+01`, `-0800` or `+05:30`.
@@ -165,8 +181,13 @@ fn offset_minutes(word: &str) -> Option<i64> {
         "" => "00",
         given => given.strip_prefix(':').unwrap_or(given),
     };
+
     let hours = number(hours).filter(|hours| *hours < 24)?;
-    let minutes = number(minutes).filter(|count| minutes.len() == 2 && *count < 60)?;
+    if minutes.len() != 2 {
+        return None;
+    }
+    let minutes = number(minutes).filter(|minutes| *minutes < 60)?;
+
     let offset = i64::from(hours * 60 + minutes);
     Some(if sign == "-" { -offset } else { offset })
 }

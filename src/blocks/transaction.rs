@@ -103,8 +103,11 @@ impl SignedGroup {
     /// Encodes `transactions` and signs them for the ledger `chain`.
     pub fn sign(chain: &Digest, secret: &SecretKey, transactions: &[Transaction]) -> Self {
         // The count, and each transaction's sequence number, expiry, length and operation.
-        let sizes = transactions.iter().map(|it| 24 + it.operation.len());
+        let sizes = transactions
+            .iter()
+            .map(|transaction| 24 + transaction.operation.len());
         let bytes = Bytes::from(codec::encode_sized(&transactions, 8 + sizes.sum::<usize>()));
+
         let client = secret.public();
         let statement = statement(chain, &client, &Digest::of(Domain::Group, &bytes));
         Self {
@@ -152,12 +155,16 @@ impl SignedGroup {
     pub fn transactions(&self, bounds: &Bounds) -> Result<Vec<Transaction>, GroupError> {
         let transactions: Vec<TransactionIn> =
             codec::decode(&self.bytes, bounds.group_bytes_max())?;
-        let transactions = transactions.iter().map(|one| one.within(&self.bytes));
+        let transactions = transactions
+            .iter()
+            .map(|borrowed| borrowed.within(&self.bytes));
         let transactions: Vec<Transaction> = transactions.collect();
+
         let count = transactions.len();
         if count == 0 || count > GROUP_TRANSACTIONS_MAX {
             return Err(GroupError::Count { count });
         }
+
         let most = bounds.transaction_bytes_max;
         for (index, transaction) in transactions.iter().enumerate() {
             let bytes = transaction.operation.len();
@@ -167,11 +174,10 @@ impl SignedGroup {
             if bytes > most {
                 return Err(GroupError::TooLong { index, bytes, most });
             }
+
             let sequence = transaction.sequence;
-            if transactions[..index]
-                .iter()
-                .any(|earlier| earlier.sequence == sequence)
-            {
+            let earlier = &transactions[..index];
+            if earlier.iter().any(|other| other.sequence == sequence) {
                 return Err(GroupError::Repeated { sequence });
             }
         }
@@ -278,6 +284,7 @@ impl CheckedBatch {
         if count == 0 {
             return Err(GroupError::Count { count });
         }
+
         let mut checks = Vec::with_capacity(count);
         let mut groups = Vec::with_capacity(count);
         for signed in &batch.groups {
@@ -285,15 +292,14 @@ impl CheckedBatch {
             groups.push(group);
             checks.push(check);
         }
+
         let digest = Digest::of(Domain::Batch, &bytes);
-        Ok((
-            Self {
-                digest,
-                bytes,
-                groups,
-            },
-            checks,
-        ))
+        let checked = Self {
+            digest,
+            bytes,
+            groups,
+        };
+        Ok((checked, checks))
     }
 
     /// Decodes a batch and verifies all of its signatures.

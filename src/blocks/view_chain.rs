@@ -7,8 +7,9 @@
 //!
 //! Invariants:
 //! - A view is accepted only if a quorum of the previous, already accepted view certified the block
-//!   that starts it. The exception is the view from which a chain is resumed.
-//! - A failed walk leaves the chain unchanged.
+//!   that starts it. The exception is the view from which a chain is resumed. Tested by
+//!   `every_kind_of_tampering_is_refused_and_the_view_named`.
+//! - A failed walk leaves the chain unchanged. Enforced by `walk`.
 //!
 //! The encoding is in `docs/reference/formats.md`.
 
@@ -219,13 +220,15 @@ impl ViewChain {
     /// step is damaged or belongs to another ledger.
     #[doc(hidden)]
     pub fn resume(genesis: &Genesis, step: &Step) -> Option<Self> {
-        let (header, body) = (&step.header, &step.body);
+        let header = &step.header;
+        let body = &step.body;
         let is_intact = header.chain == genesis.chain()
             && header.body == body.root()
             && header.digest() == step.certificate.ballot.digest;
         if !is_intact {
             return None;
         }
+
         Some(Self {
             seated: vec![step.seated().ok()?],
             members_count: body.members.len(),
@@ -280,16 +283,25 @@ impl ViewChain {
     /// Reports the first invalid block. No view is appended in that case.
     pub fn walk(&mut self, steps: &[Step], verifier: &Verifier) -> Result<(), ViewChainError> {
         let known = self.seated.len();
-        let walked = self.follow(steps, verifier);
-        match walked {
-            Ok(signatures) => {
-                self.signatures += signatures;
-                let listed = steps.last().map(|step| step.body.members.len());
-                self.members_count = listed.unwrap_or(self.members_count);
+        let signatures = match self.follow(steps, verifier) {
+            Ok(signatures) => signatures,
+            Err(error) => {
+                // `follow` appends views before their signatures are verified.
+                self.seated.truncate(known);
+                return Err(error);
             }
-            Err(_) => self.seated.truncate(known),
+        };
+        assert_eq!(
+            self.seated.len(),
+            known + steps.len(),
+            "each step must start exactly one view"
+        );
+
+        self.signatures += signatures;
+        if let Some(step) = steps.last() {
+            self.members_count = step.body.members.len();
         }
-        walked.map(|_| ())
+        Ok(())
     }
 
     /// Appends the views tentatively while verifying their signatures in batches. Returns the
@@ -297,9 +309,12 @@ impl ViewChain {
     fn follow(&mut self, steps: &[Step], verifier: &Verifier) -> Result<u64, ViewChainError> {
         let first = self.newest().view.id().next();
         if steps.len() > STEPS_MAX {
-            let (view, why) = (first, StepError::TooMany);
-            return Err(ViewChainError { view, why });
+            return Err(ViewChainError {
+                view: first,
+                why: StepError::TooMany,
+            });
         }
+
         let mut group = Group::default();
         for step in steps {
             let view = self.newest().view.id().next();
@@ -311,12 +326,14 @@ impl ViewChain {
                 group.verify_signatures(verifier)?;
             }
             let (seated, checks) = looked.map_err(wrong)?;
+
             group.add(view, checks);
             if group.checks.len() >= GROUP {
                 group.verify_signatures(verifier)?;
             }
             self.seated.push(seated);
         }
+
         group.verify_signatures(verifier)?;
         Ok(group.count)
     }
@@ -332,9 +349,11 @@ impl ViewChain {
         let got = step.header.view;
         let view = got.next();
         let wrong = |why| ViewChainError { view, why };
+
         let ending = self.get(got).ok_or(StepError::OtherView { got });
         let ending = &ending.map_err(wrong)?.view;
         let (_, checks) = self.check_structure(ending, step).map_err(wrong)?;
+
         let mut group = Group::default();
         group.add(view, checks);
         group.verify_signatures(verifier)
@@ -352,16 +371,21 @@ impl ViewChain {
             body,
             certificate,
         } = step;
+
         if header.version != FORMAT_VERSION || header.chain != *ending.chain() {
             return Err(StepError::OtherChain);
         }
         if header.view != ending.id() {
             return Err(StepError::OtherView { got: header.view });
         }
+
+        // The link makes the views one chain: the block must follow the very block that started its
+        // own view.
         let opened = self.opened_by(ending);
         if header.reconfiguration != opened || header.height <= ending.opening().height {
             return Err(StepError::OtherOpening);
         }
+
         if header.body != body.root() {
             return Err(StepError::OtherBody);
         }
@@ -370,6 +394,7 @@ impl ViewChain {
         if ballot.kind != Kind::Persist || !names_header {
             return Err(StepError::OtherHeader);
         }
+
         let votes = certificate.checks(ending)?;
         body.check()?;
         let keys = body.checks(ending)?;
@@ -418,14 +443,14 @@ impl Group {
     /// Verifies and clears the collected signatures. The error names the first step with an invalid
     /// signature.
     fn verify_signatures(&mut self, verifier: &Verifier) -> Result<(), ViewChainError> {
-        let (parts, checks) = (
-            std::mem::take(&mut self.parts),
-            std::mem::take(&mut self.checks),
-        );
+        let parts = std::mem::take(&mut self.parts);
+        let checks = std::mem::take(&mut self.checks);
         self.count += checks.len() as u64;
         if verifier.all_valid(&checks) {
             return Ok(());
         }
+
+        // A failed batch does not say which signature is invalid, so each block is verified again.
         let mut rest = &checks[..];
         for (view, votes_count, keys_count) in parts {
             let (votes, others) = rest.split_at(votes_count);

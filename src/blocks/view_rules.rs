@@ -78,14 +78,17 @@ impl ViewRules {
         if got != 0 && !(ROTATION_BLOCKS_MIN..=VIEW_BLOCKS_MAX).contains(&got) {
             return Err(ViewRulesError::Rotation { got });
         }
+
         let got = self.assemble_blocks;
         if !(1..=VIEW_BLOCKS_MAX).contains(&got) {
             return Err(ViewRulesError::Assemble { got });
         }
+
         let got = self.everyone_below;
         if got == 0 || got as usize > SEATS_MAX {
             return Err(ViewRulesError::Everyone { got });
         }
+
         Ok(self.risk.check()?)
     }
 }

@@ -45,7 +45,11 @@ impl WriteLimit {
     /// Returns whether the client may take part in a change of `keys`, which may also be prefixes.
     /// A read-only client never may, even if there are no keys.
     pub fn permits(&self, keys: impl IntoIterator<Item = impl AsRef<[u8]>>) -> bool {
-        let covers = |key: &[u8]| self.0.iter().any(|it| key.starts_with(it.as_bytes()));
+        let covers = |key: &[u8]| {
+            self.0
+                .iter()
+                .any(|prefix| key.starts_with(prefix.as_bytes()))
+        };
         !self.is_read_only() && keys.into_iter().all(|key| covers(key.as_ref()))
     }
 }
@@ -57,12 +61,17 @@ impl TryFrom<Vec<String>> for WriteLimit {
     fn try_from(mut prefixes: Vec<String>) -> Result<Self, WriteLimitError> {
         prefixes.sort_unstable();
         prefixes.dedup();
+
         let is_barred = |c: char| c == ',' || c.is_ascii_control();
-        let is_prefix = |it: &String| !it.is_empty() && !it.contains(is_barred);
+        let is_prefix = |prefix: &String| !prefix.is_empty() && !prefix.contains(is_barred);
         let is_valid = prefixes.len() <= PREFIXES_MAX
             && prefixes.iter().map(String::len).sum::<usize>() <= PREFIX_BYTES_MAX
             && prefixes.iter().all(is_prefix);
-        is_valid.then_some(Self(prefixes)).ok_or(WriteLimitError)
+        if !is_valid {
+            return Err(WriteLimitError);
+        }
+
+        Ok(Self(prefixes))
     }
 }
 

@@ -89,36 +89,50 @@ impl GroupProof {
         if self.headers.len() > GROUP_HEADERS_MAX {
             return Err(GroupProofError::Headers);
         }
+
+        // The certificate covers the last header directly, and the others through their links.
         let digests: Vec<Digest> = self.headers.iter().map(Header::digest).collect();
         let mut links = self.headers.iter().skip(1).zip(&digests);
         let are_linked = links.all(|(header, before)| header.previous == *before);
         if !are_linked || digests.last() != Some(certified) {
             return Err(GroupProofError::Headers);
         }
-        let (mut leaves, mut blocks) = (Vec::new(), Vec::new());
-        for one in told {
-            let (height, index) = (one.height, one.index);
-            let wrong = GroupProofError::Place { height, index };
-            let at = height.0.checked_sub(first.height.0).ok_or(wrong)?;
+
+        let mut leaves = Vec::new();
+        let mut blocks = Vec::new();
+        for report in told {
+            let wrong = GroupProofError::Place {
+                height: report.height,
+                index: report.index,
+            };
+
+            let at = report.height.0.checked_sub(first.height.0).ok_or(wrong)?;
             let at = usize::try_from(at).map_err(|_| wrong)?;
             let before = at.checked_sub(1).and_then(|at| self.headers.get(at));
-            let (Some(before), Some(block)) = (before, self.headers.get(at)) else {
+            let before = before.ok_or(wrong)?;
+            let block = self.headers.get(at).ok_or(wrong)?;
+
+            // A block's receipts start where its parent's log ends, so the index in the block
+            // determines the position in the log.
+            let sequence = before.receipts.size.checked_add(report.index.into());
+            let sequence = sequence.ok_or(wrong)?;
+            if sequence >= block.receipts.size {
                 return Err(wrong);
-            };
-            let sequence = before.receipts.size.checked_add(index.into());
-            let sequence = sequence.filter(|sequence| *sequence < block.receipts.size);
+            }
+
             let receipt = Receipt {
-                sequence: sequence.ok_or(wrong)?,
-                height: height.0,
+                sequence,
+                height: report.height.0,
                 client: *client,
-                client_sequence: one.sequence,
+                client_sequence: report.sequence,
                 group: *group,
-                index: one.place,
-                outcome: one.outcome,
+                index: report.place,
+                outcome: report.outcome,
             };
             leaves.push((receipt.sequence, receipt.leaf()));
             blocks.push(digests[at]);
         }
+
         leaves.sort_unstable_by_key(|(place, _)| *place);
         let log = &last.receipts;
         if verify_several(&log.root, log.size, &leaves, &self.path) {

@@ -7,8 +7,10 @@
 //! 9162 §2.1).
 //!
 //! Invariants:
-//! - A leaf never moves or changes after it is appended.
-//! - Only the roots of complete subtrees are stored, so a stored node never changes.
+//! - A leaf never moves or changes after it is appended. Tested by
+//!   `every_tree_up_to_seventy_leaves_agrees_with_the_definition`.
+//! - Only the roots of complete subtrees are stored, so a stored node never changes. Enforced by
+//!   `append_with`.
 
 mod group;
 mod several;
@@ -87,6 +89,7 @@ impl Receipt {
         if bytes[0] != RECEIPT_VERSION {
             return Err(ReceiptError::Version { got: bytes[0] });
         }
+
         Ok(Self {
             sequence: u64::from_le_bytes(field(bytes, 1)),
             height: u64::from_le_bytes(field(bytes, 9)),

@@ -20,11 +20,13 @@ impl<N: Nodes> ReceiptTree<N> {
     /// Fails like [`ReceiptTree::inclusion_proof`], and also if `places` is empty.
     pub fn inclusion_of(&self, places: &[u64], size: u64) -> Result<Vec<Digest>, ReceiptError> {
         assert!(places.is_sorted(), "places ascend");
+
         self.bound(size)?;
         let asked = places.last().copied().unwrap_or(size);
         if asked >= size {
             return Err(ReceiptError::Range { asked, size });
         }
+
         let mut path = Vec::new();
         self.walk(0, size, places, &mut path)?;
         Ok(path)
@@ -57,6 +59,7 @@ pub fn verify_several(root: &Digest, size: u64, leaves: &[(u64, Digest)], path: 
     if !ascend || leaves.last().is_none_or(|(place, _)| *place >= size) {
         return false;
     }
+
     let mut rest = path.iter();
     subtree_hash(0, size, leaves, &mut rest) == Some(*root) && rest.next().is_none()
 }
@@ -76,7 +79,8 @@ fn subtree_hash(
             let middle = from + split(to - from);
             let (left, right) = leaves.split_at(leaves.partition_point(|leaf| leaf.0 < middle));
             let left = subtree_hash(from, middle, left, path)?;
-            Some(node_hash(&left, &subtree_hash(middle, to, right, path)?))
+            let right = subtree_hash(middle, to, right, path)?;
+            Some(node_hash(&left, &right))
         }
     }
 }

@@ -59,17 +59,23 @@ impl Frontier {
     /// Appends a leaf. Calls the closure `completed` for the leaf and for the root of every subtree
     /// that the leaf completes, passing the node's level, index and hash.
     fn append_with(&mut self, leaf: Digest, mut completed: impl FnMut(u8, u64, Digest)) {
-        let (mut level, mut index, mut node) = (0, self.size, leaf);
+        let mut level = 0;
+        let mut index = self.size;
+        let mut node = leaf;
         completed(level, index, node);
+
+        // A node with an odd index is a right child, so it completes its parent.
         while index & 1 == 1 {
             let left = self.nodes.pop();
             let left = left.expect(
                 "the Merkle tree's right edge must have a node for each 1 bit in the leaf count",
             );
             node = node_hash(&left, &node);
-            (level, index) = (level + 1, index >> 1);
+            level += 1;
+            index >>= 1;
             completed(level, index, node);
         }
+
         self.nodes.push(node);
         self.size = self
             .size
@@ -136,7 +142,7 @@ impl Nodes for MemoryNodes {
     fn put(&mut self, level: u8, index: u64, node: Digest) {
         let before = self.0.insert((level, index), node);
         assert!(
-            before.is_none_or(|b| b == node),
+            before.is_none_or(|before| before == node),
             "the stored hash of a complete subtree must never change"
         );
     }
@@ -188,11 +194,16 @@ impl<N: Nodes> ReceiptTree<N> {
     pub fn fill(&mut self, parent: (u8, u64), children: [Digest; 2]) -> Result<(), ReceiptError> {
         let (level, index) = parent;
         let [left, right] = children;
-        let node = self.nodes.get(level, index).filter(|_| level > 0);
-        let node = node.ok_or(ReceiptError::Missing { level, index })?;
+
+        // A leaf has no children.
+        let node = match self.nodes.get(level, index) {
+            Some(node) if level > 0 => node,
+            Some(_) | None => return Err(ReceiptError::Missing { level, index }),
+        };
         if node_hash(&left, &right) != node {
             return Err(ReceiptError::Children { level, index });
         }
+
         self.nodes.put(level - 1, index * 2, left);
         self.nodes.put(level - 1, index * 2 + 1, right);
         Ok(())
@@ -213,16 +224,20 @@ impl<N: Nodes> ReceiptTree<N> {
     pub fn adopt(&mut self, mut completed: &[Digest]) {
         while !completed.is_empty() {
             let index = self.frontier.size;
+
             // Appending a leaf completes as many subtrees as its index has trailing 1 bits. For
             // example, leaf 3 (binary 11) completes a subtree of two leaves and one of four.
             let joined = index.trailing_ones() as usize;
             let (nodes, rest) = completed.split_at(joined + 1);
+
             for (level, node) in (0u8..).zip(nodes) {
                 self.nodes.put(level, index >> level, *node);
             }
+
             let edge = &mut self.frontier.nodes;
             edge.truncate(edge.len() - joined);
             edge.push(nodes[joined]);
+
             self.frontier.size = index + 1;
             completed = rest;
         }
@@ -253,7 +268,9 @@ impl<N: Nodes> ReceiptTree<N> {
         if index >= size {
             return Err(ReceiptError::Range { asked: index, size });
         }
-        let (mut from, mut to) = (0, size);
+
+        let mut from = 0;
+        let mut to = size;
         let mut path = Vec::new();
         while to - from > 1 {
             let middle = from + split(to - from);
@@ -265,6 +282,8 @@ impl<N: Nodes> ReceiptTree<N> {
                 from = middle;
             }
         }
+
+        // The path was collected from the root downwards, but a proof starts at the leaf.
         path.reverse();
         Ok(path)
     }
@@ -283,11 +302,14 @@ impl<N: Nodes> ReceiptTree<N> {
                 size: new,
             });
         }
+
         let mut path = Vec::new();
         if old == 0 {
             return Ok(path);
         }
-        let (mut from, mut to) = (0, new);
+
+        let mut from = 0;
+        let mut to = new;
         while to != old {
             let middle = from + split(to - from);
             if old <= middle {
@@ -298,6 +320,7 @@ impl<N: Nodes> ReceiptTree<N> {
                 from = middle;
             }
         }
+
         // A subtree that starts at 0 is the old tree itself, whose root the verifier already has.
         if from > 0 {
             path.push(self.subtree(from, to)?);
@@ -323,8 +346,10 @@ impl<N: Nodes> ReceiptTree<N> {
         if !size.is_power_of_two() {
             let middle = from + split(size);
             let left = self.subtree(from, middle)?;
-            return Ok(node_hash(&left, &self.subtree(middle, to)?));
+            let right = self.subtree(middle, to)?;
+            return Ok(node_hash(&left, &right));
         }
+
         let level = size.trailing_zeros() as u8;
         let index = from >> level;
         assert_eq!(

@@ -16,7 +16,12 @@ pub fn verify_inclusion(
     if index >= size {
         return false;
     }
-    let (mut place, mut last, mut node) = (index, size - 1, *leaf);
+
+    // `place` and `last` are the RFC's fn and sn: the indexes of the current node and of the last
+    // node on its level.
+    let mut place = index;
+    let mut last = size - 1;
+    let mut node = *leaf;
     for step in path {
         if last == 0 {
             return false;
@@ -27,8 +32,10 @@ pub fn verify_inclusion(
         } else {
             node = node_hash(&node, step);
         }
-        (place, last) = (place >> 1, last >> 1);
+        place >>= 1;
+        last >>= 1;
     }
+
     last == 0 && node == *root
 }
 
@@ -41,6 +48,7 @@ pub fn verify_consistency(
 ) -> bool {
     let (old, old_root) = old_tree;
     let (new, new_root) = new_tree;
+
     if old > new {
         return false;
     }
@@ -50,14 +58,19 @@ pub fn verify_consistency(
     if old == 0 {
         return path.is_empty() && *old_root == empty_root();
     }
+
+    // If the old tree is complete, its root is the first node, and the proof omits it.
     let (first, rest) = match path {
         [] => return false,
         path if old.is_power_of_two() => (old_root, path),
         [first, rest @ ..] => (first, rest),
     };
+
     let shift = (old - 1).trailing_ones();
-    let (mut place, mut last) = ((old - 1) >> shift, (new - 1) >> shift);
-    let (mut old_node, mut new_node) = (*first, *first);
+    let mut place = (old - 1) >> shift;
+    let mut last = (new - 1) >> shift;
+    let mut old_node = *first;
+    let mut new_node = *first;
     for step in rest {
         if last == 0 {
             return false;
@@ -69,8 +82,10 @@ pub fn verify_consistency(
         } else {
             new_node = node_hash(&new_node, step);
         }
-        (place, last) = (place >> 1, last >> 1);
+        place >>= 1;
+        last >>= 1;
     }
+
     last == 0 && old_node == *old_root && new_node == *new_root
 }
 
