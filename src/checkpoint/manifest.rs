@@ -156,6 +156,7 @@ impl Manifest {
         if count == 0 || count > MANIFEST_LEAVES_MAX.into() {
             return Err(ManifestError::Count { count });
         }
+
         let mut before = Section::Ledger;
         for (index, leaf) in (0u32..).zip(&leaves) {
             let bytes = leaf.bytes;
@@ -167,6 +168,7 @@ impl Manifest {
             }
             before = leaf.section;
         }
+
         let hashes: Vec<Digest> = leaves.iter().map(Leaf::hash).collect();
         let nodes = hashes.chunks(PAGE_LEAVES as usize).map(tree).collect();
         Ok(Self { leaves, nodes })
@@ -236,13 +238,15 @@ impl Page {
     ///
     /// Fails if the page is malformed or does not lead to that root.
     pub fn check(&self, wanted: &Digest, segments: u32, bytes: u64) -> Result<(), ManifestError> {
-        let (page, count) = (self.page, self.leaves.len());
+        let page = self.page;
+        let count = self.leaves.len();
         let first = u64::from(page) * u64::from(PAGE_LEAVES);
         let rest = u64::from(segments).saturating_sub(first);
         if rest == 0 || count as u64 != rest.min(PAGE_LEAVES.into()) {
             let leaves = count;
             return Err(ManifestError::Page { page, leaves });
         }
+
         for (index, leaf) in self.leaves.iter().enumerate() {
             if !leaf.is_sized() {
                 let index = u32::try_from(first).unwrap_or(u32::MAX) + index as u32;
@@ -250,6 +254,7 @@ impl Page {
                 return Err(ManifestError::Size { index, bytes });
             }
         }
+
         let hashes: Vec<Digest> = self.leaves.iter().map(Leaf::hash).collect();
         let all = pages(segments) as usize;
         let led = lead(tree(&hashes), page as usize, all, &self.path);
@@ -298,7 +303,8 @@ fn tree(hashes: &[Digest]) -> Digest {
 /// Returns the Merkle path for the leaf at index `place`, lowest sibling first. `row` contains the
 /// hashes of all leaves of the tree.
 fn path(row: &[Digest], mut place: usize) -> Vec<Digest> {
-    let (mut row, mut path) = (row.to_vec(), Vec::new());
+    let mut row = row.to_vec();
+    let mut path = Vec::new();
     while row.len() > 1 {
         path.extend(row.get(place ^ 1));
         row = row.chunks(2).map(tree).collect();
@@ -312,6 +318,7 @@ fn path(row: &[Digest], mut place: usize) -> Vec<Digest> {
 fn lead(mut at: Digest, mut place: usize, mut count: usize, path: &[Digest]) -> Option<Digest> {
     let mut path = path.iter();
     while count > 1 {
+        // The last node of a row with an odd length has no sibling, and moves up unchanged.
         if place ^ 1 < count {
             let sibling = path.next()?;
             at = match place % 2 {
@@ -319,7 +326,9 @@ fn lead(mut at: Digest, mut place: usize, mut count: usize, path: &[Digest]) -> 
                 _ => node(sibling, &at),
             };
         }
-        (place, count) = (place / 2, count.div_ceil(2));
+        place /= 2;
+        count = count.div_ceil(2);
     }
+
     path.next().is_none().then_some(at)
 }

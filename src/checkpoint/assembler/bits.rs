@@ -23,9 +23,9 @@ impl Bits {
     /// Creates the set that contains all of `0..len`.
     pub fn all(len: u32) -> Self {
         let mut bits = Self::none(len);
-        (0..len).for_each(|at| {
+        for at in 0..len {
             bits.insert(at);
-        });
+        }
         bits
     }
 
@@ -35,19 +35,24 @@ impl Bits {
         if bytes.len() != len.div_ceil(8) as usize {
             return None;
         }
+
         let mut bits = Self::none(len);
         for (word, chunk) in bits.words.iter_mut().zip(bytes.chunks(8)) {
             let mut whole = [0; 8];
             whole[..chunk.len()].copy_from_slice(chunk);
             *word = u64::from_le_bytes(whole);
         }
+
         let spare = bits.words.len() as u32 * WORD - len;
-        let is_clean = bits
-            .words
-            .last()
-            .is_none_or(|last| spare == 0 || last >> (WORD - spare) == 0);
+        if let Some(last) = bits.words.last()
+            && spare > 0
+            && last >> (WORD - spare) != 0
+        {
+            return None;
+        }
+
         bits.count = bits.words.iter().map(|word| word.count_ones()).sum();
-        is_clean.then_some(bits)
+        Some(bits)
     }
 
     /// Encodes the set as a bitmap with the least significant bit first.
@@ -84,22 +89,24 @@ impl Bits {
 
     /// Adds an index and returns whether the set changed. An index outside the range is ignored.
     pub fn insert(&mut self, at: u32) -> bool {
-        let is_new = at < self.len && !self.contains(at);
-        if is_new {
-            self.words[(at / WORD) as usize] |= 1 << (at % WORD);
-            self.count += 1;
+        if at >= self.len || self.contains(at) {
+            return false;
         }
-        is_new
+
+        self.words[(at / WORD) as usize] |= 1 << (at % WORD);
+        self.count += 1;
+        true
     }
 
     /// Removes the index `at` and returns whether it was present.
     pub fn remove(&mut self, at: u32) -> bool {
-        let was = self.contains(at);
-        if was {
-            self.words[(at / WORD) as usize] &= !(1 << (at % WORD));
-            self.count -= 1;
+        if !self.contains(at) {
+            return false;
         }
-        was
+
+        self.words[(at / WORD) as usize] &= !(1 << (at % WORD));
+        self.count -= 1;
+        true
     }
 
     /// Iterates over the elements from `start` upwards, and then wraps around to those below it.
@@ -118,6 +125,7 @@ impl Bits {
                     at = (at / WORD + 1) * WORD; // Skip the rest of this word, which is empty.
                     continue;
                 }
+
                 at += word.trailing_zeros();
                 let found = at;
                 at += 1;

@@ -14,10 +14,10 @@
 //!
 //! Invariants:
 //! - A page is accepted only if it leads to the certified root, and a segment only if it matches
-//!   the manifest.
-//! - A segment that is already held is never requested.
-//! - A server that sends invalid data is banned.
-//! - The requests and bytes outstanding at each server are bounded.
+//!   the manifest. Enforced by `restore_page`. Enforced by `segment`.
+//! - A segment that is already held is never requested. Asserted in `choose`.
+//! - A server that sends invalid data is banned. Enforced by `convict`.
+//! - The requests and bytes outstanding at each server are bounded. Enforced by `room`.
 
 mod bits;
 mod contract;
@@ -99,6 +99,7 @@ impl Assembler {
             let count = taken.segments.into();
             return Err(ManifestError::Count { count });
         }
+
         Ok(Self {
             taken,
             held,
@@ -137,10 +138,14 @@ impl Assembler {
 
     /// Returns the progress counters.
     pub fn tally(&self) -> Tally {
-        let held = self.manifest.as_ref().map(|_| self.taken.segments);
+        let segments = if self.manifest.is_some() {
+            self.taken.segments
+        } else {
+            0
+        };
         Tally {
-            segments: held.unwrap_or_default(),
-            segments_held: held.unwrap_or_default() - self.missing.count(),
+            segments,
+            segments_held: segments - self.missing.count(),
             ..self.tally
         }
     }
@@ -158,10 +163,11 @@ impl Assembler {
         if self.missing.is_empty() {
             return Holding::All;
         }
+
         let mut held = Bits::all(manifest.segments());
-        self.missing.around(0).for_each(|at| {
+        for at in self.missing.around(0) {
             held.remove(at);
-        });
+        }
         Holding::Some(held.to_bytes().into())
     }
 
@@ -190,12 +196,16 @@ impl Assembler {
     /// Adds a connected server, unless it is banned or the limit has been reached.
     pub fn join(&mut self, who: MemberId) {
         let is_full = self.servers.len() >= SERVERS_MAX;
-        if !is_full && !self.banned.contains(&who) && !self.servers.contains_key(&who) {
-            let cursor = self.rng.random_range(0..self.taken.segments);
-            let server = self.away.remove(&who);
-            let server = server.unwrap_or_else(|| Server::new(cursor));
-            self.servers.insert(who, server);
+        if is_full || self.banned.contains(&who) || self.servers.contains_key(&who) {
+            return;
         }
+
+        // A server that reconnects gets its old state back, so that its late responses do not count
+        // as unsolicited.
+        let cursor = self.rng.random_range(0..self.taken.segments);
+        let server = self.away.remove(&who);
+        let server = server.unwrap_or_else(|| Server::new(cursor));
+        self.servers.insert(who, server);
     }
 
     /// Removes a disconnected server and makes its outstanding segments available to others.
@@ -203,9 +213,11 @@ impl Assembler {
         let Some(mut server) = self.servers.remove(who) else {
             return;
         };
+
         self.count(&server.holds, false);
         let open: Vec<u32> = server.all_open().collect();
         self.reopen(&open);
+
         server.close();
         self.away.insert(*who, server);
         if self.away.len() > SERVERS_MAX {
@@ -231,6 +243,7 @@ impl Assembler {
         if !self.servers.contains_key(&who) {
             return Err(Refused::Unknown);
         }
+
         let holds = match holding {
             Holding::Nothing => Holds::Nothing,
             Holding::All => Holds::All,
@@ -239,6 +252,7 @@ impl Assembler {
                 None => return Err(self.convict(who, Lie::Bitmap)),
             },
         };
+
         let server = self.servers.get_mut(&who).ok_or(Refused::Unknown)?;
         let before = std::mem::replace(&mut server.holds, holds.clone());
         self.count(&before, false);
@@ -252,18 +266,24 @@ impl Assembler {
         let Some(server) = self.servers.get_mut(who) else {
             return;
         };
+
         if page.is_some() && server.page.map(|(page, _)| page) == page {
             server.give_up_page();
         }
+
         let before = std::mem::replace(&mut server.holds, Holds::Unknown);
         let mut open = Vec::new();
         for segment in segments.iter().take(ASK_SEGMENTS_MAX).copied() {
             if server.is_asked(segment) {
-                let bytes = self.manifest.as_ref().map_or(0, |m| bytes_of(m, segment));
+                let bytes = self
+                    .manifest
+                    .as_ref()
+                    .map_or(0, |whole| bytes_of(whole, segment));
                 server.spare(now, segment, bytes);
                 open.push(segment);
             }
         }
+
         self.count(&before, false);
         self.reopen(&open);
     }
@@ -278,6 +298,7 @@ impl Assembler {
         if !server.was_asked_page(page.page) {
             return Err(self.stray(who, 0));
         }
+
         let Taken {
             manifest,
             segments,
@@ -303,14 +324,18 @@ impl Assembler {
             bytes,
             ..
         } = &self.taken;
+
         if self.manifest.is_some() {
             return Ok(true);
         }
+
         page.check(manifest, *segments, *bytes)?;
         self.pages.insert(page.page, page.clone());
+
         if self.pages.len() < pages(*segments) as usize {
             return Ok(false);
         }
+
         let pages = std::mem::take(&mut self.pages).into_values();
         let leaves = pages.flat_map(|page| page.leaves).collect();
         // Every page leads to the certified root, so an error here means that a quorum signed an
@@ -321,6 +346,7 @@ impl Assembler {
             self.taken.segments,
             "the verified manifest pages must list every segment"
         );
+
         self.begin(whole);
         Ok(true)
     }
@@ -335,6 +361,7 @@ impl Assembler {
                 self.tally.bytes_needed += u64::from(leaf.bytes);
             }
         }
+
         self.todo = self.missing.clone();
         self.manifest = Some(Arc::new(whole));
     }
@@ -354,10 +381,12 @@ impl Assembler {
     ) -> Result<Option<Segment>, Refused> {
         let got = bytes.len() as u64;
         self.tally.bytes_received += got;
+
         let leaf = self.manifest.as_ref().and_then(|whole| {
             let leaf = whole.leaves().get(index as usize);
             leaf.copied()
         });
+
         let Some(server) = self.servers.get_mut(&who) else {
             self.tally.bytes_wasted += got;
             return Err(Refused::Unknown);
@@ -369,11 +398,14 @@ impl Assembler {
         if !server.was_asked(index) {
             return Err(self.stray(who, got));
         }
-        let wrong = lie(index, &leaf, &bytes);
-        if let Some(lie) = wrong.filter(|_| !mutants::is(Mutant::AnySegment)) {
+
+        if let Some(lie) = lie(index, &leaf, &bytes)
+            && !mutants::is(Mutant::AnySegment)
+        {
             self.tally.bytes_wasted += got;
             return Err(self.convict(who, lie));
         }
+
         server.given = server.given.saturating_add(1);
         server.settle(now, index, got);
         if !self.missing.contains(index) {
@@ -381,10 +413,13 @@ impl Assembler {
             self.tally.duplicates += 1;
             return Ok(None);
         }
+
         server.gave += got;
         self.missing.remove(index);
         self.todo.remove(index);
         self.held.insert(leaf.digest);
+
+        // The same segment may be outstanding at a second server.
         for other in self.servers.values_mut() {
             other.spare(now, index, got);
         }
@@ -402,6 +437,7 @@ impl Assembler {
                 server.give_up_page();
             }
         }
+
         self.reopen(&open);
     }
 
@@ -429,6 +465,7 @@ impl Assembler {
             .collect();
         let open = (0..pages(self.taken.segments)).filter(|page| !self.pages.contains_key(page));
         let mut open = open.filter(|page| !asked.contains(page));
+
         let mut free: Vec<(u32, u32, MemberId)> = Vec::new();
         for (who, server) in &self.servers {
             if server.page.is_none() && server.is_useful() && !idle.contains(who) {
@@ -436,6 +473,7 @@ impl Assembler {
             }
         }
         free.sort_unstable();
+
         let mut wants = Vec::new();
         for (_, _, who) in free {
             let Some(page) = open.next() else { break };
@@ -456,6 +494,7 @@ impl Assembler {
         let mut wants = Vec::new();
         let useful = self.servers.values().filter(|server| server.is_useful());
         let cuts = CUTS * useful.count().max(1) as u64;
+
         loop {
             let free = self.servers.iter().filter(|(who, server)| {
                 server.is_useful() && server.room() > 0 && !idle.contains(*who)
@@ -467,6 +506,8 @@ impl Assembler {
             let Some(who) = least.map(|(who, _)| *who) else {
                 break;
             };
+
+            // The remaining size is estimated from the average size of a segment.
             let left =
                 u64::from(self.missing.count()) * self.taken.bytes / u64::from(self.taken.segments);
             let most = (left / cuts).min(ASK_BYTES_MAX);
@@ -500,7 +541,10 @@ impl Assembler {
         if is_second && server.open.is_empty() {
             chosen = self.slow(now, who).into_iter().filter(is_able).collect();
         }
+
         chosen.sort_by_key(|segment| self.rarity[*segment as usize]);
+
+        // A second request for an overdue segment may be wasted, so it asks for only one segment.
         let mut bytes = 0;
         let mut count = 0;
         for segment in chosen.iter().take(ASK_SEGMENTS_MAX) {
@@ -508,12 +552,19 @@ impl Assembler {
             if count > 0 && (next > most || is_second) {
                 break;
             }
-            (bytes, count) = (next, count + 1);
+            bytes = next;
+            count += 1;
         }
         chosen.truncate(count);
+
         for segment in &chosen {
+            assert!(
+                self.missing.contains(*segment),
+                "only a missing segment may be requested"
+            );
             self.todo.remove(*segment);
         }
+
         let server = self.servers.get_mut(who)?;
         server.cursor = *chosen.last()?;
         server.ask(now, &chosen, bytes);
@@ -529,6 +580,7 @@ impl Assembler {
         for segment in others.clone().flat_map(|(_, server)| server.all_open()) {
             *asked.entry(segment).or_default() += 1;
         }
+
         let old = others.flat_map(|(_, server)| server.overdue(now));
         old.filter(|segment| asked.get(segment) == Some(&1))
             .collect()
@@ -559,11 +611,13 @@ impl Assembler {
         }
     }
 
+    /// Counts an unsolicited response, and bans its sender if there have been too many.
     fn stray(&mut self, who: MemberId, bytes: u64) -> Refused {
         self.tally.bytes_wasted += bytes;
         let Some(server) = self.servers.get_mut(&who) else {
             return Refused::Unknown;
         };
+
         server.strays = server.strays.saturating_add(1);
         if server.strays > server.given.saturating_add(STRAYS_MAX) {
             self.convict(who, Lie::Flood)
@@ -585,12 +639,17 @@ fn bytes_of(whole: &Manifest, segment: u32) -> u64 {
 
 /// Returns how a segment differs from its manifest entry, if it does.
 fn lie(segment: u32, leaf: &Leaf, bytes: &[u8]) -> Option<Lie> {
-    let (got, want) = (u32::try_from(bytes.len()).unwrap_or(u32::MAX), leaf.bytes);
+    let got = u32::try_from(bytes.len()).unwrap_or(u32::MAX);
+    let want = leaf.bytes;
     if got < want {
         return Some(Lie::Truncated { segment, got, want });
     }
     if got > want {
         return Some(Lie::Oversized { segment, got, want });
     }
-    (!leaf.is_of(bytes)).then_some(Lie::Wrong { segment })
+
+    if !leaf.is_of(bytes) {
+        return Some(Lie::Wrong { segment });
+    }
+    None
 }

@@ -165,6 +165,7 @@ impl Server {
             self.open.len() < ASKS_MAX,
             "a server must have room for another outstanding request"
         );
+
         for segment in segments {
             self.late.remove(segment);
         }
@@ -186,6 +187,7 @@ impl Server {
                 open.left = open.left.saturating_sub(bytes);
             }
         }
+
         let mut done = Vec::new();
         self.open.retain(|open| {
             let is_done = open.segments.is_empty();
@@ -194,12 +196,14 @@ impl Server {
             }
             !is_done
         });
+
         for (took, total) in done {
             if took <= QUICK {
                 self.window = (self.window + total).min(WINDOW_BYTES_MAX);
             } else if took >= SLOW {
                 self.window = self.window / 4 * 3;
             }
+
             let patience = Span(took.0.saturating_mul(4));
             self.patience = patience.clamp(PATIENCE_MIN, PATIENCE_MAX);
         }
@@ -211,6 +215,7 @@ impl Server {
         if self.is_asked(segment) {
             self.remember(now, segment);
         }
+
         for open in &mut self.open {
             if open.segments.remove(&segment) {
                 open.left = open.left.saturating_sub(bytes);
@@ -230,10 +235,12 @@ impl Server {
             }
             !is_over
         });
+
         if !expired.is_empty() {
             self.window /= 2;
             self.patience = Span(self.patience.0 * 2).min(PATIENCE_MAX);
         }
+
         for segment in &expired {
             self.remember(now, *segment);
         }
@@ -246,16 +253,21 @@ impl Server {
         for segment in self.open.drain(..).flat_map(|open| open.segments) {
             self.late.insert(segment, Time::default()); // It may be requested again at once.
         }
+
         self.late_page = self.page.take().map(|(page, _)| page).or(self.late_page);
-        (self.holds, self.window, self.refused_pages) = (Holds::Unknown, WINDOW_START, 0);
+        self.holds = Holds::Unknown;
+        self.window = WINDOW_START;
+        self.refused_pages = 0;
     }
 
     fn remember(&mut self, now: Time, segment: u32) {
         self.late.insert(segment, now);
-        if self.late.len() > LATE_MAX {
-            let oldest = self.late.iter().min_by_key(|(_, at)| **at);
-            let oldest = oldest.map(|(segment, _)| *segment);
-            oldest.and_then(|oldest| self.late.remove(&oldest));
+        if self.late.len() <= LATE_MAX {
+            return;
+        }
+
+        if let Some((&oldest, _)) = self.late.iter().min_by_key(|(_, at)| **at) {
+            self.late.remove(&oldest);
         }
     }
 
@@ -288,8 +300,9 @@ impl Server {
     /// twice the recent response time.
     pub(super) fn overdue(&self, now: Time) -> impl Iterator<Item = u32> + '_ {
         let most = Span(self.patience.0 / 2).max(SECOND_AFTER);
-        let old = self.open.iter();
-        let old = old.filter(move |open| now - open.asked_at >= most);
-        old.flat_map(|open| open.segments.iter().copied())
+        self.open
+            .iter()
+            .filter(move |open| now - open.asked_at >= most)
+            .flat_map(|open| open.segments.iter().copied())
     }
 }
