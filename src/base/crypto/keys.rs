@@ -208,10 +208,8 @@ impl fmt::Debug for SecretKey {
 /// statements, but is not cryptographically secure.
 pub(super) fn simulated_signature(world: &Digest, key: &PublicKey, bytes: &[u8]) -> Signature {
     let mut state: [u64; 2] = [0x243f_6a88_85a3_08d3, bytes.len() as u64];
-    for chunk in [&world.0[..], key.as_bytes(), bytes]
-        .iter()
-        .flat_map(|part| part.chunks(8))
-    {
+    let parts = [&world.0[..], key.as_bytes(), bytes];
+    for chunk in parts.iter().flat_map(|part| part.chunks(8)) {
         let mut word = [0; 8];
         word[..chunk.len()].copy_from_slice(chunk);
         let mixed = (state[0] ^ u64::from_le_bytes(word)).wrapping_mul(0x9e37_79b9_7f4a_7c15);
@@ -220,6 +218,7 @@ pub(super) fn simulated_signature(world: &Digest, key: &PublicKey, bytes: &[u8])
             .wrapping_mul(0xbf58_476d_1ce4_e5b9)
             .rotate_left(31);
     }
+
     let mut signature = [0; 64];
     for (place, word) in signature.chunks_exact_mut(8).zip(state) {
         place.copy_from_slice(&word.to_le_bytes());

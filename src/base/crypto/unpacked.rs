@@ -40,6 +40,7 @@ impl UnpackedKeys {
     pub fn verdict(&self, check: &Check) -> Option<bool> {
         let unpack = || point(check.key.as_bytes()).map(|key| Multiples::of(-key));
         let minus_key = self.0.get(&check.key)?.get_or_init(unpack);
+
         let rest = minus_key.as_ref().and_then(|table| residual(table, check));
         Some(rest.is_some_and(|rest| rest.is_small_order()))
     }
@@ -49,13 +50,16 @@ impl UnpackedKeys {
 /// `None` if R is not a curve point or s is not reduced.
 fn residual(minus_key: &Multiples, check: &Check) -> Option<EdwardsPoint> {
     let signature = &check.signature.0;
-    let (r, s) = (signature.first_chunk()?, signature.last_chunk()?);
+    let r = signature.first_chunk()?;
+    let s = signature.last_chunk()?;
     let s = Option::from(Scalar::from_canonical_bytes(*s))?;
+
     let challenge = Sha512::new()
         .chain_update(r)
         .chain_update(check.key.as_bytes())
         .chain_update(check.statement.as_slice());
     let k = Scalar::from_bytes_mod_order_wide(&challenge.finalize().into());
+
     Some(minus_key.add_to(BASE.add_to(-point(r)?, &s), &k))
 }
 
@@ -96,6 +100,7 @@ impl Multiples {
             carry, 0,
             "a reduced scalar must fit in 253 bits and leave no carry"
         );
+
         terms.iter().fold(sum, |sum, (digit, term)| match digit {
             ..0 => sum - term,
             0 => sum,

@@ -80,6 +80,7 @@ impl Verifier {
         if let Some(world) = &self.world {
             return simulated_signature(world, key, statement.as_slice()) == *signature;
         }
+
         let Ok(key) = VerificationKey::try_from(*key.as_bytes()) else {
             return false;
         };
@@ -92,8 +93,9 @@ impl Verifier {
         if self.world.is_some() || checks.len() < 2 {
             return checks
                 .iter()
-                .all(|c| self.is_valid(&c.key, &c.statement, &c.signature));
+                .all(|check| self.is_valid(&check.key, &check.statement, &check.signature));
         }
+
         let mut verifier = batch::Verifier::new();
         // Derive the random coefficients from a hash of the whole batch (Fiat-Shamir). An attacker
         // cannot choose them, and verification stays deterministic.
@@ -104,10 +106,12 @@ impl Verifier {
             seed.update(&check.signature.0);
             seed.update(&length.to_le_bytes());
             seed.update(check.statement.as_slice());
+
             let signature = ed25519_zebra::Signature::from_bytes(&check.signature.0);
             let key = VerificationKeyBytes::from(*check.key.as_bytes());
             verifier.queue((key, signature, check.statement.as_slice()));
         }
+
         verifier
             .verify(ChaCha12Rng::from_seed(seed.finish().0))
             .is_ok()

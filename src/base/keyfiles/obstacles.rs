@@ -62,6 +62,7 @@ pub fn of_error(error: &Error) -> Option<Obstacle> {
     let Error::InvalidCertificate(error) = error else {
         return None;
     };
+
     if let CertificateError::UnsupportedSignatureAlgorithmContext { .. } = error {
         Some(Obstacle::Signature)
     } else if let CertificateError::UnsupportedSignatureAlgorithmForPublicKeyContext { .. } = error
@@ -69,8 +70,10 @@ pub fn of_error(error: &Error) -> Option<Obstacle> {
         Some(Obstacle::IssuerKey)
     } else if let CertificateError::InvalidPurposeContext { .. } = error {
         Some(Obstacle::Usage)
+    } else if cause(error) == Some(&webpki::Error::UnsupportedCertVersion) {
+        Some(Obstacle::Version)
     } else {
-        (cause(error)? == &webpki::Error::UnsupportedCertVersion).then_some(Obstacle::Version)
+        None
     }
 }
 
@@ -79,6 +82,7 @@ pub fn describe(error: &Error) -> String {
     if let Error::General(reason) = error {
         return reason.clone();
     }
+
     match of_error(error) {
         Some(obstacle) => format!("the server's certificate {obstacle}"),
         None if *error == Error::AlertReceived(rustls::AlertDescription::HandshakeFailure) => {
@@ -103,27 +107,36 @@ pub(crate) fn cause(error: &CertificateError) -> Option<&webpki::Error> {
 /// Returns the first obstacle.
 pub fn check_server(chain: &[CertificateDer<'static>]) -> Result<(), Obstacle> {
     check_algorithms(chain)?;
+
     let path = issuing_path(chain);
-    let (Some((der, own)), Some((top, _))) = (path.first(), path.last()) else {
-        return Err(Obstacle::Other("it cannot be parsed".into()));
-    };
+    let unparsable = || Obstacle::Other("it cannot be parsed".into());
+    let (der, own) = path.first().ok_or_else(unparsable)?;
+    let (top, _) = path.last().ok_or_else(unparsable)?;
+
     let fields = &own.tbs_certificate;
     let names = fields.get::<SubjectAltName>().ok().flatten();
-    let mut names = names.iter().flat_map(|(_, it)| &it.0);
-    if !names.any(|it| matches!(it, DnsName(_) | IpAddress(_))) {
+    let mut names = names.iter().flat_map(|(_, extension)| &extension.0);
+    if !names.any(|name| matches!(name, DnsName(_) | IpAddress(_))) {
         return Err(Obstacle::NoNames);
     }
+
     if let Ok(Some((_, usage))) = fields.get::<KeyUsage>()
         && !(usage.digital_signature() || usage.key_encipherment() || usage.key_agreement())
     {
         return Err(Obstacle::Usage);
     }
+
+    // rustls would report the dates of the server's own certificate, which are left to the caller.
     if !is_valid_now(own) {
         return Ok(());
     }
-    if !path.iter().all(|(_, it)| is_valid_now(it)) {
+    if !path
+        .iter()
+        .all(|(_, certificate)| is_valid_now(certificate))
+    {
         return Err(Obstacle::IssuerExpired);
     }
+
     let has_issuer = path.len() > 1 || is_self_signed(own);
     let anchors = Anchors::of(has_issuer.then(|| (*top).clone()));
     let Err(error) = anchors.verify(der, &chain[1..], UnixTime::now()) else {
@@ -132,6 +145,7 @@ pub fn check_server(chain: &[CertificateDer<'static>]) -> Result<(), Obstacle> {
     if error == CertificateError::UnknownIssuer.into() && !has_issuer {
         return Ok(());
     }
+
     if let Error::InvalidCertificate(error) = &error
         && cause(error) == Some(&webpki::Error::CaUsedAsEndEntity)
     {
@@ -163,8 +177,13 @@ fn check_signature(certificate: &Certificate) -> Result<(), Obstacle> {
     let length = certificate.signature.raw_bytes().len();
     let algorithm = certificate.signature_algorithm.to_der().unwrap_or_default();
     let paddings = [RSA_PSS_SHA256, RSA_PSS_SHA384, RSA_PSS_SHA512];
+
     let is_key_supported = match certificate.signature_algorithm.oid {
-        oid::ID_RSASSA_PSS if !paddings.iter().any(|it| algorithm.ends_with(it.as_ref())) => {
+        oid::ID_RSASSA_PSS
+            if !paddings
+                .iter()
+                .any(|padding| algorithm.ends_with(padding.as_ref())) =>
+        {
             return Err(Obstacle::Padding);
         }
         oid::ECDSA_WITH_SHA_256 | oid::ECDSA_WITH_SHA_384 => length <= P384_SIGNATURE_BYTES_MAX,
@@ -175,18 +194,24 @@ fn check_signature(certificate: &Certificate) -> Result<(), Obstacle> {
         ID_ED_25519 => true,
         _ => return Err(Obstacle::Signature),
     };
-    is_key_supported.then_some(()).ok_or(Obstacle::IssuerKey)
+
+    if !is_key_supported {
+        return Err(Obstacle::IssuerKey);
+    }
+    Ok(())
 }
 
 /// Checks that ring can sign with the kind of key that `certificate` has.
 pub(crate) fn check_key(certificate: &Certificate) -> Result<(), Obstacle> {
     let key = &certificate.tbs_certificate.subject_public_key_info;
     let parameters = key.algorithm.parameters.as_ref();
-    let curve = parameters.and_then(|it| it.decode_as::<ObjectIdentifier>().ok());
+    let curve = parameters.and_then(|parameters| parameters.decode_as::<ObjectIdentifier>().ok());
+
     let numbers = Vec::<UintRef<'_>>::from_der(key.subject_public_key.raw_bytes());
     let modulus_bytes = numbers
         .ok()
-        .and_then(|it| Some(it.first()?.as_bytes().len()));
+        .and_then(|numbers| Some(numbers.first()?.as_bytes().len()));
+
     match (key.algorithm.oid, curve) {
         (_, Some(oid::SECP_256_R_1 | oid::SECP_384_R_1)) | (ID_ED_25519, _) => Ok(()),
         (_, Some(oid::SECP_521_R_1)) => Err(Obstacle::P521),
@@ -201,11 +226,20 @@ fn issuing_path<'a>(
 ) -> Vec<(&'a CertificateDer<'static>, Certificate)> {
     let parse = |der: &'a CertificateDer<'static>| Some((der, Certificate::from_der(der).ok()?));
     let path = std::iter::successors(chain.first().and_then(parse), |(_, last)| {
+        if is_self_signed(last) {
+            return None;
+        }
+
+        // A chain may contain both an expired and a renewed certificate of the same issuer.
         let issuer = &last.tbs_certificate.issuer;
-        let all = chain.iter().filter_map(parse);
-        all.filter(|(_, it)| it.tbs_certificate.subject == *issuer && !is_self_signed(last))
-            .max_by_key(|(_, it)| is_valid_now(it))
+        chain
+            .iter()
+            .filter_map(parse)
+            .filter(|(_, candidate)| candidate.tbs_certificate.subject == *issuer)
+            .max_by_key(|(_, candidate)| is_valid_now(candidate))
     });
+
+    // Certificates that name each other as issuers would otherwise make the path endless.
     path.take(chain.len()).collect()
 }
 
@@ -216,5 +250,6 @@ fn is_self_signed(certificate: &Certificate) -> bool {
 fn is_valid_now(certificate: &Certificate) -> bool {
     let validity = certificate.tbs_certificate.validity;
     let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
-    (validity.not_before.to_unix_duration()..=validity.not_after.to_unix_duration()).contains(&now)
+    let period = validity.not_before.to_unix_duration()..=validity.not_after.to_unix_duration();
+    period.contains(&now)
 }

@@ -52,10 +52,13 @@ pub fn certificates(file: &[u8]) -> Result<Vec<CertificateDer<'static>>, PemErro
     if let [0x30, 0x82, _, _, 0x30, ..] = file {
         return Ok(vec![file.to_vec().into()]);
     }
+
     let found: Result<Vec<_>, _> =
         CertificateDer::pem_slice_iter(plain_text(file).as_bytes()).collect();
-    let found = found.ok().filter(|found| !found.is_empty());
-    found.ok_or_else(|| other_format(file).unwrap_or(PemError::NoCertificate))
+    match found {
+        Ok(found) if !found.is_empty() => Ok(found),
+        Ok(_) | Err(_) => Err(other_format(file).unwrap_or(PemError::NoCertificate)),
+    }
 }
 
 /// Combines `chain` with the private key of its first certificate, from a PEM or DER file.
@@ -72,15 +75,23 @@ pub fn certified_key(
     if let Ok(pair) = CertifiedKey::from_der(chain.clone(), secret.clone_key(), &provider) {
         return Ok(pair);
     }
+
     // rustls cannot compare a key with a certificate of version 1, but it can present one.
-    let own = chain.first().and_then(|it| Certificate::from_der(it).ok());
+    let own = chain
+        .first()
+        .and_then(|der| Certificate::from_der(der).ok());
     let own = own.ok_or(PemError::NoCertificate)?;
     obstacles::check_key(&own).map_err(PemError::Unsupported)?;
+
     let public = own.tbs_certificate.subject_public_key_info;
     let key = any_supported_type(&secret).ok();
     let key = key.or_else(|| with_public_part(&secret, &public.subject_public_key));
-    let key = key.filter(|key| key.public_key().map(|it| it.to_vec()) == public.to_der().ok());
-    Ok(CertifiedKey::new(chain, key.ok_or(PemError::Mismatch)?))
+    let key = key.ok_or(PemError::Mismatch)?;
+    if key.public_key().map(|der| der.to_vec()) != public.to_der().ok() {
+        return Err(PemError::Mismatch);
+    }
+
+    Ok(CertifiedKey::new(chain, key))
 }
 
 fn private_key(file: &[u8]) -> Result<PrivateKeyDer<'static>, PemError> {
@@ -97,10 +108,13 @@ fn with_public_part(key: &PrivateKeyDer<'_>, public: &BitString) -> Option<Arc<d
     if let PrivateKeyDer::Pkcs8(_) = key {
         fields = Vec::from_der(fields.get(2)?.value()).ok()?;
     }
+
     let tag: Tag = TagNumber::N1.context_specific(true);
     let public = public.to_der().ok()?;
-    let (version, secret) = (*fields.first()?, *fields.get(1)?);
+    let version = *fields.first()?;
+    let secret = *fields.get(1)?;
     let complete = vec![version, secret, AnyRef::new(tag, &public).ok()?];
+
     let complete = Zeroizing::new(complete.to_der().ok()?);
     any_supported_type(&PrivateSec1KeyDer::from(&complete[..]).into()).ok()
 }

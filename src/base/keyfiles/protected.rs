@@ -7,9 +7,11 @@
 //!
 //! Invariants:
 //! - The program's name never comes from a file, because root runs commands in directories that the
-//!   member's user can write to.
-//! - A secret is stored in encrypted form only after it has been decrypted again.
-//! - A process decrypts each secret once, so a running member does not depend on the KMS.
+//!   member's user can write to. Enforced by `command`.
+//! - A secret is stored in encrypted form only after it has been decrypted again. Enforced by
+//!   `protected_file`.
+//! - A process keeps each secret that it has decrypted, so a running member does not depend on the
+//!   KMS. Enforced by `decrypt`.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -70,7 +72,8 @@ pub fn read_text(file: impl Read) -> io::Result<Zeroizing<String>> {
 
 /// Returns the public key in a key file if that file is protected.
 pub fn public_key(file: &str) -> Option<PublicKey> {
-    field(file, "protected").and(field(file, "public")?.parse().ok())
+    field(file, "protected")?;
+    field(file, "public")?.parse().ok()
 }
 
 /// Decrypts a key file, or returns `None` if it is not protected.
@@ -82,16 +85,19 @@ pub fn decrypt(file: &str) -> io::Result<Option<SecretKey>> {
     let Some(digits) = field(file, "protected") else {
         return Ok(None);
     };
-    let (Ok(encrypted), Some(public)) = (hex::decode(digits), public_key(file)) else {
-        return Err(io::Error::other("the protected key file is damaged"));
-    };
+    let damaged = || io::Error::other("the protected key file is damaged");
+    let encrypted = hex::decode(digits).map_err(|_| damaged())?;
+    let public = public_key(file).ok_or_else(damaged)?;
+
+    // The lock is held while the program runs, so that two threads do not decrypt the same secret.
     let mut attempts = ATTEMPTS.lock().unwrap_or_else(PoisonError::into_inner);
-    attempts.retain(|_, it| it.seed.is_ok() || it.at.elapsed() < RETRY_PAUSE);
+    attempts.retain(|_, attempt| attempt.seed.is_ok() || attempt.at.elapsed() < RETRY_PAUSE);
     let attempt = attempts.entry([public.as_bytes(), &encrypted[..]].concat());
     let attempt = attempt.or_insert_with(|| Attempt {
         seed: decrypt_seed(&encrypted, &public),
         at: Instant::now(),
     });
+
     let seed = attempt.seed.clone().map_err(io::Error::other)?;
     Ok(Some(SecretKey::from_seed(*seed)))
 }
@@ -136,13 +142,17 @@ pub fn protected_file(head: &str, key: &SecretKey) -> io::Result<Zeroizing<Strin
     let encrypted = run("encrypt", digits.as_bytes()).map_err(io::Error::other)?;
     if encrypted
         .windows(digits.len())
-        .any(|it| it == digits.as_bytes())
+        .any(|window| window == digits.as_bytes())
     {
         let reason = format!("{COMMAND_VARIABLE} returned the key without encrypting it");
         return Err(io::Error::other(CommandError(reason)));
     }
-    let (public, encrypted) = (hex::encode(key.public().as_bytes()), hex::encode(encrypted));
+
+    let public = hex::encode(key.public().as_bytes());
+    let encrypted = hex::encode(encrypted);
     let file = format!("{head}\npublic {public}\nprotected {encrypted}\n");
+
+    // A file that cannot be decrypted would lose the key, so this is tried before it is stored.
     decrypt(&file)?;
     Ok(Zeroizing::new(file))
 }
@@ -162,9 +172,11 @@ fn filter(command: &mut Command, input: &[u8], limit: Duration) -> io::Result<Ze
         .spawn()?;
     let pipes = child.stdin.take().zip(child.stdout.take());
     let (mut stdin, stdout) = pipes.expect("both streams should be pipes");
+
     // The input fits into the pipe. If the program has already exited, its status says why.
     stdin.write_all(input).ok();
     drop(stdin);
+
     let (sender, receiver) = mpsc::sync_channel(1);
     std::thread::Builder::new().spawn(move || {
         let mut output = Zeroizing::new(Vec::with_capacity(OUTPUT_BYTES_MAX + 1));
@@ -173,6 +185,7 @@ fn filter(command: &mut Command, input: &[u8], limit: Duration) -> io::Result<Ze
             .read_to_end(&mut output);
         sender.send(read.map(|_| output)).ok();
     })?;
+
     let start = Instant::now();
     let mut output = match receiver.recv_timeout(limit) {
         Ok(Ok(output)) if output.len() > OUTPUT_BYTES_MAX => Err(io::Error::other(format!(
@@ -181,6 +194,7 @@ fn filter(command: &mut Command, input: &[u8], limit: Duration) -> io::Result<Ze
         Ok(output) => output,
         Err(_) => Err(io::ErrorKind::TimedOut.into()),
     };
+
     // A program can close its output and still hang.
     while output.is_ok() && child.try_wait()?.is_none() {
         if start.elapsed() > limit {
@@ -189,6 +203,7 @@ fn filter(command: &mut Command, input: &[u8], limit: Duration) -> io::Result<Ze
         #[expect(clippy::disallowed_methods, reason = "`Child::wait` has no timeout")]
         std::thread::sleep(EXIT_POLL);
     }
+
     child.kill().ok();
     let status = child.wait()?;
     if output.is_ok() && !status.success() {

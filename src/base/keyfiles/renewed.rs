@@ -19,7 +19,7 @@ pub type Stamp = Option<(u64, u64, i64, i64)>;
 /// A pipe, such as a shell's `<(…)`, never changes, because it can be read only once.
 pub fn stamp(path: &Path) -> Stamp {
     let found = path.metadata().ok();
-    let found = found.filter(|it| it.is_file() || it.is_dir())?;
+    let found = found.filter(|metadata| metadata.is_file() || metadata.is_dir())?;
     Some((found.ino(), found.len(), found.ctime(), found.ctime_nsec()))
 }
 
@@ -60,8 +60,10 @@ impl<T> Renewed<T> {
         if stamps != loaded.stamps
             && let Some(value) = (loaded.load)()
         {
-            (loaded.stamps, loaded.value) = (stamps, Arc::new(value));
+            loaded.stamps = stamps;
+            loaded.value = Arc::new(value);
         }
+
         Arc::clone(&loaded.value)
     }
 }

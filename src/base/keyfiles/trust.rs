@@ -29,6 +29,7 @@ const SYSTEM_DIRS: [&str; 2] = ["/etc/ssl/certs", "/etc/pki/ca-trust/extracted/p
 /// Returns the system's root certificates, or those in `SSL_CERT_FILE` if that is set.
 pub fn system_roots() -> Vec<CertificateDer<'static>> {
     let mut roots = rustls_native_certs::load_native_certs().certs;
+
     // The library skips certificates after a byte order mark or in UTF-16.
     let named = std::env::var_os(ROOTS_VARIABLE).and_then(|path| std::fs::read(path).ok());
     if let Some(file) = named.filter(|file| !file.is_ascii() || file.contains(&0)) {
@@ -48,8 +49,11 @@ impl Anchors {
     pub(crate) fn of(certificates: impl IntoIterator<Item = CertificateDer<'static>>) -> Self {
         let listed = Vec::from_iter(certificates);
         let mut authorities = RootCertStore::empty();
-        let issuers = listed.iter().filter(|it| !is_no_authority(it));
+        let issuers = listed
+            .iter()
+            .filter(|certificate| !is_no_authority(certificate));
         authorities.add_parsable_certificates(issuers.cloned());
+
         Self {
             authorities,
             listed,
@@ -70,9 +74,11 @@ impl Anchors {
         let verify = |roots: &RootCertStore, intermediates: &[CertificateDer<'_>]| {
             verify_server_cert_signed_by_trust_anchor(&parsed, roots, intermediates, now, all)
         };
+
         if !self.listed.iter().any(|listed| listed == leaf) {
             return verify(&self.authorities, intermediates);
         }
+
         // A listed certificate needs no issuer, and may be marked as an authority, as those from
         // `openssl req -x509` are. rustls reports both only after it has checked the dates.
         match verify(&RootCertStore::empty(), &[]) {
@@ -98,6 +104,7 @@ fn is_no_authority(certificate: &CertificateDer<'_>) -> bool {
     const CRITICAL: &[u8] = b"\x01\x01\xff";
     // DER omits a field that has its default value, but some tools write `FALSE` anyway.
     const NOT_A_CA: [&[u8]; 2] = [b"\x04\x02\x30\x00", b"\x04\x05\x30\x03\x01\x01\x00"];
+
     memchr::memmem::find_iter(certificate, BASIC_CONSTRAINTS)
         .map(|start| &certificate[start + BASIC_CONSTRAINTS.len()..])
         .map(|rest| rest.strip_prefix(CRITICAL).unwrap_or(rest))
@@ -145,12 +152,13 @@ impl Trust {
             let found = pem::certificates(&file).map_err(|error| error.to_string())?;
             if found
                 .iter()
-                .any(|it| webpki::anchor_from_trusted_cert(it).is_err())
+                .any(|certificate| webpki::anchor_from_trusted_cert(certificate).is_err())
             {
                 return Err("the file contains a damaged certificate".to_owned());
             }
             Ok(Anchors::of(found))
         });
+
         self.0.push(Arc::new(source?));
         Ok(())
     }
@@ -187,6 +195,7 @@ pub fn client_config(
         check: Box::new(check),
         algorithms: provider.signature_verification_algorithms,
     };
+
     let builder = ClientConfig::builder_with_provider(Arc::new(provider))
         .with_safe_default_protocol_versions()
         .expect("the ring crypto provider should support TLS 1.2 and 1.3")
@@ -196,6 +205,7 @@ pub fn client_config(
         Some(identity) => builder.with_client_cert_resolver(identity),
         None => builder.with_no_client_auth(),
     };
+
     // A resumed session would keep using certificates that have since been replaced.
     config.resumption = Resumption::disabled();
     config

@@ -106,12 +106,17 @@ fn to_hashes(vectors: [__m256i; LANES]) -> [Hash; LANES] {
 
 #[target_feature(enable = "avx2")]
 fn run(key: &ContextKey, tasks: &[Task<'_>]) -> [Hash; LANES] {
-    let [mut lengths, mut counters, mut flags, mut first, mut last] = [[0; LANES]; 5];
+    let mut lengths = [0; LANES];
+    let mut counters = [0; LANES];
+    let mut flags = [0; LANES];
+    let mut first = [0; LANES];
+    let mut last = [0; LANES];
     let mut padding = [[0; 2 * BLOCK_LEN]; LANES];
     // Each lane's whole blocks, and the rest of its input padded with zeros.
     let mut blocks: [(&[[u8; BLOCK_LEN]], &[u8; BLOCK_LEN]); LANES] =
         [(&[], &[0; BLOCK_LEN]); LANES];
     let mut longest = 1;
+
     for (lane, (task, padded)) in tasks.iter().zip(&mut padding).enumerate() {
         longest = longest.max(task.bytes.len());
         lengths[lane] = task.bytes.len() as u32;
@@ -119,6 +124,7 @@ fn run(key: &ContextKey, tasks: &[Task<'_>]) -> [Hash; LANES] {
         flags[lane] = task.flags.into();
         first[lane] = task.first_flags.into();
         last[lane] = task.last_flags.into();
+
         let (whole, rest) = task.bytes.as_chunks();
         let start = BLOCK_LEN - rest.len();
         // Copying a fixed length is much faster than copying exactly the rest.
@@ -130,17 +136,22 @@ fn run(key: &ContextKey, tasks: &[Task<'_>]) -> [Hash; LANES] {
         blocks[lane] = (whole, rest.expect("a block of zeros must follow the rest"));
     }
 
-    let [zero, full] = [_mm256_set1_epi32(0), _mm256_set1_epi32(BLOCK_LEN as i32)];
+    let zero = _mm256_set1_epi32(0);
+    let full = _mm256_set1_epi32(BLOCK_LEN as i32);
     let mut state = initial_state(key);
-    let (mut left, mut first) = (from_words(lengths), from_words(first));
+    let mut left = from_words(lengths);
+    let mut first = from_words(first);
     // Even an empty input has one block.
     let mut is_active = _mm256_set1_epi32(-1);
     for index in 0..longest.div_ceil(BLOCK_LEN) {
-        let [mut low, mut high] = [[zero; LANES]; 2];
+        let mut low = [zero; LANES];
+        let mut high = [zero; LANES];
         for (lane, (whole, rest)) in blocks.iter().enumerate() {
             let halves = whole.get(index).unwrap_or(rest).as_chunks().0;
-            (low[lane], high[lane]) = (from_bytes(halves[0]), from_bytes(halves[1]));
+            low[lane] = from_bytes(halves[0]);
+            high[lane] = from_bytes(halves[1]);
         }
+
         let has_more = _mm256_cmpgt_epi32(left, full);
         let last = _mm256_and_si256(from_words(last), _mm256_cmpgt_epi32(has_more, is_active));
         let parameters = [
@@ -149,12 +160,18 @@ fn run(key: &ContextKey, tasks: &[Task<'_>]) -> [Hash; LANES] {
             _mm256_min_epi32(left, full),
             _mm256_or_si256(_mm256_or_si256(from_words(flags), first), last),
         ];
+
+        // A lane whose input has ended keeps its state while the longer inputs continue.
         let next = compress::<16>(&state, &[transpose(low), transpose(high)], parameters);
         for (vector, next) in state.iter_mut().zip(next) {
             *vector = _mm256_blendv_epi8(*vector, next, is_active);
         }
-        (left, first, is_active) = (_mm256_sub_epi32(left, full), zero, has_more);
+
+        left = _mm256_sub_epi32(left, full);
+        first = zero;
+        is_active = has_more;
     }
+
     to_hashes(transpose(state))
 }
 
@@ -162,14 +179,19 @@ fn run(key: &ContextKey, tasks: &[Task<'_>]) -> [Hash; LANES] {
 fn run_nodes(key: &ContextKey, inputs: &[&[u8]], flags: [u8; 2]) -> [Hash; LANES] {
     let zero = _mm256_set1_epi32(0);
     let rest_bytes = inputs[0].len() - BLOCK_LEN;
-    let ([mut low, mut high], mut rests) = ([[zero; LANES]; 2], [0; LANES]);
+
+    let mut low = [zero; LANES];
+    let mut high = [zero; LANES];
+    let mut rests = [0; LANES];
     for lane in 0..LANES {
         let input = inputs.get(lane).unwrap_or(&inputs[0]);
         let halves = input.as_chunks().0;
-        (low[lane], high[lane]) = (from_bytes(halves[0]), from_bytes(halves[1]));
+        low[lane] = from_bytes(halves[0]);
+        high[lane] = from_bytes(halves[1]);
         let last = input.last_chunk().expect("a node must have a whole block");
         rests[lane] = u32::from_le_bytes(*last) >> (8 * (4 - rest_bytes));
     }
+
     let parameters = |bytes: usize, flags: u8| {
         let bytes = _mm256_set1_epi32(bytes as i32);
         [zero, zero, bytes, _mm256_set1_epi32(flags.into())]
@@ -178,6 +200,7 @@ fn run_nodes(key: &ContextKey, inputs: &[&[u8]], flags: [u8; 2]) -> [Hash; LANES
     let state = compress::<16>(&initial_state(key), &block, parameters(BLOCK_LEN, flags[0]));
     block[0][0] = from_words(rests);
     let state = compress::<1>(&state, &block, parameters(rest_bytes, flags[1]));
+
     to_hashes(transpose(state))
 }
 
@@ -209,16 +232,20 @@ fn compress<const WORDS: usize>(
         *vector = from_words([word; LANES]);
     }
     let mut d = parameters;
+
     // If the compiler can see these shuffles, it replaces them with twice as many instructions.
     let [by_16, by_8] = black_box(&const { [rotation(2), rotation(1)] });
     let rotate_16 = |words| _mm256_shuffle_epi8(words, from_bytes(*by_16));
     let rotate_8 = |words| _mm256_shuffle_epi8(words, from_bytes(*by_8));
+
     // One half of the function G on all four columns, or on all four diagonals if `$step` is 1.
     // These are macros so that all indexes are constants and the state stays in registers.
     macro_rules! half {
         ($round:expr, $step:expr, $word:expr, $rotate_d:ident, $rotate_b:ident) => {
             for i in 0..4 {
-                let (j, k, l) = ((i + $step) % 4, (i + 2 * $step) % 4, (i + 3 * $step) % 4);
+                let j = (i + $step) % 4;
+                let k = (i + 2 * $step) % 4;
+                let l = (i + 3 * $step) % 4;
                 let word = WORD_ORDER[$round][8 * $step + 2 * i + $word];
                 if word < WORDS {
                     a[i] = _mm256_add_epi32(a[i], block[word]);
@@ -239,16 +266,19 @@ fn compress<const WORDS: usize>(
         )*};
     }
     rounds!(0, 1, 2, 3, 4, 5, 6);
+
     let mut next = *state;
     for i in 0..4 {
-        (next[i], next[i + 4]) = (_mm256_xor_si256(a[i], c[i]), _mm256_xor_si256(b[i], d[i]));
+        next[i] = _mm256_xor_si256(a[i], c[i]);
+        next[i + 4] = _mm256_xor_si256(b[i], d[i]);
     }
     next
 }
 
 /// Returns the byte shuffle that rotates each word to the right by `bytes` bytes.
 const fn rotation(bytes: usize) -> [u8; 32] {
-    let (mut shuffle, mut index) = ([0; 32], 0);
+    let mut shuffle = [0; 32];
+    let mut index = 0;
     while index < 32 {
         shuffle[index] = (index % 16 / 4 * 4 + (index + bytes) % 4) as u8;
         index += 1;
@@ -259,14 +289,16 @@ const fn rotation(bytes: usize) -> [u8; 32] {
 #[target_feature(enable = "avx2")]
 #[inline]
 fn rotate_12(words: __m256i) -> __m256i {
-    let (low, high) = (_mm256_srli_epi32(words, 12), _mm256_slli_epi32(words, 20));
+    let low = _mm256_srli_epi32(words, 12);
+    let high = _mm256_slli_epi32(words, 20);
     _mm256_or_si256(low, high)
 }
 
 #[target_feature(enable = "avx2")]
 #[inline]
 fn rotate_7(words: __m256i) -> __m256i {
-    let (low, high) = (_mm256_srli_epi32(words, 7), _mm256_slli_epi32(words, 25));
+    let low = _mm256_srli_epi32(words, 7);
+    let high = _mm256_slli_epi32(words, 25);
     _mm256_or_si256(low, high)
 }
 
@@ -274,18 +306,23 @@ fn rotate_7(words: __m256i) -> __m256i {
 #[target_feature(enable = "avx2")]
 #[inline]
 fn transpose(rows: [__m256i; 8]) -> [__m256i; 8] {
-    let [mut pairs, mut fours, mut columns] = [rows; 3];
+    let mut pairs = rows;
     for i in [0, 2, 4, 6] {
         pairs[i] = _mm256_unpacklo_epi32(rows[i], rows[i + 1]);
         pairs[i + 1] = _mm256_unpackhi_epi32(rows[i], rows[i + 1]);
     }
+
+    let mut fours = rows;
     for (to, from) in [(0, 0), (2, 1), (4, 4), (6, 5)] {
         fours[to] = _mm256_unpacklo_epi64(pairs[from], pairs[from + 2]);
         fours[to + 1] = _mm256_unpackhi_epi64(pairs[from], pairs[from + 2]);
     }
+
+    let mut columns = rows;
     for i in 0..4 {
         columns[i] = _mm256_permute2x128_si256(fours[i], fours[i + 4], 0x20);
         columns[i + 4] = _mm256_permute2x128_si256(fours[i], fours[i + 4], 0x31);
     }
+
     columns
 }

@@ -33,6 +33,7 @@ pub fn hash_many(key: &ContextKey, inputs: &[&[u8]]) -> Vec<Hash> {
     {
         return schedule::hash_many(lanes, key, inputs);
     }
+
     inputs.iter().map(|input| hash_one(key, input)).collect()
 }
 

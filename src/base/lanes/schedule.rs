@@ -31,6 +31,7 @@ pub(crate) fn hash_many(lanes: Avx2, key: &ContextKey, inputs: &[&[u8]]) -> Vec<
     if NODE_BYTES.contains(&length) && inputs.iter().all(|input| input.len() == length) {
         return hash_nodes(lanes, key, inputs);
     }
+
     // The hashes of the inputs come first, and then the chaining values of the inputs in `trees`.
     let mut values = vec![[0; 32]; inputs.len()];
     let mut trees: Vec<(usize, Range<usize>)> = Vec::new();
@@ -49,12 +50,15 @@ pub(crate) fn hash_many(lanes: Avx2, key: &ContextKey, inputs: &[&[u8]]) -> Vec<
             trees.push((index, start..values.len()));
         }
     }
+
     // Lanes that run together take as long as the longest of them.
     tasks.sort_unstable_by_key(|task| task.bytes.len().div_ceil(BLOCK_LEN));
     run(lanes, key, &tasks, &mut values);
+
     while !trees.is_empty() {
         join_pairs(lanes, key, &mut trees, &mut values);
     }
+
     values.truncate(inputs.len());
     values
 }
@@ -106,9 +110,11 @@ fn join_pairs(
                 }),
             }
         }
+
         level.end = level.start + level.len().div_ceil(2);
         !is_root
     });
+
     run(lanes, key, &tasks, values);
 }
 

@@ -32,14 +32,17 @@ pub fn write_then_rename(
         options.mode(0o600);
     }
     options.write(true).create(true).truncate(true);
+
     let mut file = options.open(draft)?;
     if mode == FileMode::Inherit
         && let Ok(existing) = fs::metadata(path)
     {
         file.set_permissions(existing.permissions())?;
     }
+
     file.write_all(bytes)?;
     file.sync_all()?;
+
     fs::rename(draft, path)?;
     sync_parent(path)
 }

@@ -45,6 +45,7 @@ macro_rules! plugin_registry {
                 if name.is_empty() || !name.chars().all(is_allowed) {
                     return Err($error::Name { name });
                 }
+
                 if !std::ptr::eq(*self.plugins.entry(name).or_insert(plugin), plugin) {
                     return Err($error::Taken { name });
                 }
@@ -124,6 +125,7 @@ pub fn choice_parameters(choice: &str) -> Result<Vec<(&str, &str)>, String> {
     let Some((_, list)) = choice.split_once(':') else {
         return Ok(parameters);
     };
+
     for pair in list.split(',') {
         let is_new = |name| parameters.iter().all(|(other, _)| *other != name);
         match pair.split_once('=') {

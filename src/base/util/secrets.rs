@@ -8,6 +8,7 @@ pub fn without_secrets(address: &str) -> String {
     let Some((scheme, rest)) = address.split_once("://") else {
         return plain.to_owned();
     };
+
     let user = rest.split('/').next().unwrap_or(rest);
     if user.contains(':') && rest.contains('@') {
         format!("{scheme}://…")

@@ -112,6 +112,7 @@ impl Terms<'_> {
         if dealing.len() != self.dealing_bytes() {
             return None;
         }
+
         let (commitment, rest) = dealing.split_at(self.commitment_bytes());
         let (point, rest) = rest.split_at(POINT_BYTES);
         let (proof, values) = rest.split_at(SIGNATURE_BYTES);
@@ -142,7 +143,11 @@ impl Terms<'_> {
     /// secret share. `place` is the receiver's index. The dealing must already have passed
     /// [`Terms::is_dealing`]. Both functions take about the same time.
     pub fn convicts(&self, dealer: u16, dealing: &[u8], place: usize, opening: &[u8]) -> bool {
-        let parts = self.parts(dealing).filter(|_| place < self.receivers.len());
+        if place >= self.receivers.len() {
+            return false;
+        }
+
+        let parts = self.parts(dealing);
         parts.is_some_and(|parts| scheme::convicts(self, dealer, &parts, place, opening))
     }
 
@@ -194,9 +199,11 @@ impl<'a> Party<'a> {
         dealing: &[u8],
         place: usize,
     ) -> Option<Bytes> {
-        let parts = terms
-            .parts(dealing)
-            .filter(|_| place < terms.receivers.len())?;
+        if place >= terms.receivers.len() {
+            return None;
+        }
+
+        let parts = terms.parts(dealing)?;
         scheme::complaint(self, terms, dealer, &parts, place)
     }
 
@@ -211,7 +218,11 @@ impl<'a> Party<'a> {
     ) -> Option<Share> {
         let parts = |(dealer, dealing)| Some((dealer, terms.parts(dealing)?));
         let dealings: Option<Vec<_>> = dealings.into_iter().map(parts).collect();
-        let dealings = dealings.filter(|_| place < terms.receivers.len())?;
+        let dealings = dealings?;
+        if place >= terms.receivers.len() {
+            return None;
+        }
+
         scheme::share(self, terms, dealings.into_iter(), place)
     }
 }

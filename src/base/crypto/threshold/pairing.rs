@@ -5,11 +5,12 @@
 //! and field elements are 32 little-endian bytes.
 //!
 //! Invariants:
-//! - A point in a key, dealing or opening is accepted only if it is in the prime-order subgroup and
-//!   is not the identity.
+//! - A point in an encryption key, a dealing or an opening is accepted only if it is in the
+//!   prime-order subgroup and is not the identity. Enforced by `point`.
 //! - A dealing's proof covers all of its parts, so its ciphertexts cannot be reused in another
-//!   dealing, and an opening reveals only one value.
-//! - The types of `threshold_crypto` are not exposed outside this file.
+//!   dealing, and an opening reveals only one value. Tested by
+//!   `no_part_of_a_dealing_is_part_of_another`.
+//! - The types of `threshold_crypto` are not exposed outside this file. Enforced by `Share`.
 
 use bytes::Bytes;
 use serde_json::json;
@@ -76,12 +77,14 @@ impl Party<'_> {
             hasher.update(self.secret.seed());
             hasher.update(&(number as u64).to_le_bytes());
             hasher.update(&attempt.to_le_bytes());
+
             let mut bytes = hasher.finish().0;
             bytes[31] &= 0x7f;
             let element = element(&bytes);
             bytes.zeroize();
             element
         });
+
         // About nine in ten candidates are below the field's order.
         tries
             .find_map(|drawn| drawn)
@@ -108,6 +111,7 @@ fn point<A: CurveAffine>(bytes: &[u8]) -> Option<A> {
     if bytes.len() != A::Compressed::size() {
         return None;
     }
+
     encoded.as_mut().copy_from_slice(bytes);
     encoded
         .into_affine()
@@ -131,6 +135,9 @@ fn points(commitment: &[u8]) -> Option<Vec<G1Affine>> {
 /// Evaluates the committed polynomial in the exponent, at the point for committee index `seat`.
 fn evaluate(commitment: &[u8], seat: u16) -> Option<G1> {
     let points = points(commitment)?;
+
+    // This is Horner's method. The index is shifted by one, because the value at zero is the
+    // secret.
     let mut sum = G1::zero();
     for coefficient in points.iter().rev() {
         sum.mul_assign(u64::from(seat) + 1);
@@ -145,17 +152,15 @@ pub(super) fn sum(commitments: &[&[u8]]) -> Option<Bytes> {
         .iter()
         .map(G1Affine::into_projective)
         .collect();
+
     for other in rest {
         for (sum, point) in sums.iter_mut().zip(points(other)?) {
             sum.add_assign_mixed(&point);
         }
     }
-    Some(
-        sums.iter()
-            .flat_map(point_bytes)
-            .collect::<Vec<u8>>()
-            .into(),
-    )
+
+    let bytes: Vec<u8> = sums.iter().flat_map(point_bytes).collect();
+    Some(bytes.into())
 }
 
 /// Hashes a committee index and its encryption key to a curve point. The proof of possession is
@@ -173,14 +178,19 @@ pub(super) fn key(party: &Party<'_>, seat: u16) -> Option<Bytes> {
     let mut proof = possession(party.context, seat, &bytes);
     proof.mul_assign(secret);
     wipe_stack();
+
     bytes.extend(point_bytes(&proof));
     Some(bytes.into())
 }
 
 pub(super) fn is_key(context: &Digest, seat: u16, key: &[u8], proof: &[u8]) -> bool {
-    let (Some(at), Some(proof)) = (point::<G1Affine>(key), point::<G2Affine>(proof)) else {
+    let Some(at) = point::<G1Affine>(key) else {
         return false;
     };
+    let Some(proof) = point::<G2Affine>(proof) else {
+        return false;
+    };
+
     let held = possession(context, seat, key);
     is_paired(G1Affine::one(), proof.into_projective(), at, held)
 }
@@ -217,10 +227,13 @@ fn masked(value: &[u8], pad: &Digest) -> [u8; VALUE_BYTES] {
 
 pub(super) fn deal(party: &Party<'_>, terms: &Terms<'_>, dealer: u16) -> Option<Bytes> {
     let numbers = 0..=terms.degree;
-    let coefficients: Vec<Fr> = numbers.map(|n| party.element(Purpose::Deal, n)).collect();
+    let coefficients: Vec<Fr> = numbers
+        .map(|number| party.element(Purpose::Deal, number))
+        .collect();
     let in_group = |coefficient: &Fr| point_bytes(&G1Affine::one().mul(*coefficient));
     let commitment: Vec<u8> = coefficients.iter().flat_map(in_group).collect();
     let polynomial = Poly::from(coefficients); // `Poly` is zeroed on drop.
+
     let drawn = party.element(Purpose::Encrypt, 0);
     let mut values = Vec::new();
     for receiver in terms.receivers {
@@ -232,6 +245,7 @@ pub(super) fn deal(party: &Party<'_>, terms: &Terms<'_>, dealer: u16) -> Option<
         ));
         bytes.zeroize();
     }
+
     let at = point_bytes(&G1Affine::one().mul(drawn));
     let parts = Parts {
         commitment: &commitment,
@@ -242,18 +256,19 @@ pub(super) fn deal(party: &Party<'_>, terms: &Terms<'_>, dealer: u16) -> Option<
     let mut proof = dealing_point(terms.context, dealer, &parts);
     proof.mul_assign(drawn);
     wipe_stack();
-    Some(
-        [commitment, at, point_bytes(&proof), values]
-            .concat()
-            .into(),
-    )
+
+    let dealing = [commitment, at, point_bytes(&proof), values].concat();
+    Some(dealing.into())
 }
 
 pub(super) fn is_dealing(context: &Digest, dealer: u16, parts: &Parts<'_>) -> bool {
-    let at = point::<G1Affine>(parts.point);
-    let (Some(at), Some(proof)) = (at, point::<G2Affine>(parts.proof)) else {
+    let Some(at) = point::<G1Affine>(parts.point) else {
         return false;
     };
+    let Some(proof) = point::<G2Affine>(parts.proof) else {
+        return false;
+    };
+
     points(parts.commitment).is_some()
         && is_paired(
             G1Affine::one(),
@@ -279,10 +294,14 @@ fn is_wrong(
     place: usize,
     shared: &[u8],
 ) -> bool {
-    let (receiver, hidden) = (&terms.receivers[place], parts.value(place));
-    let mut bytes = masked(hidden, &pad(terms.context, dealer, receiver, shared));
+    let receiver = &terms.receivers[place];
+    let mut bytes = masked(
+        parts.value(place),
+        &pad(terms.context, dealer, receiver, shared),
+    );
     let in_group = element(&bytes).map(|value| G1Affine::one().mul(value));
     bytes.zeroize();
+
     in_group.is_none() || in_group != evaluate(parts.commitment, receiver.seat)
 }
 
@@ -306,11 +325,18 @@ pub(super) fn convicts(
     place: usize,
     opening: &[u8],
 ) -> bool {
-    let key = point::<G1Affine>(&terms.receivers[place].key);
-    let proof = point::<G2Affine>(parts.proof);
-    let (Some(key), Some(proof), Some(shown)) = (key, proof, point::<G1Affine>(opening)) else {
+    let Some(key) = point::<G1Affine>(&terms.receivers[place].key) else {
         return false;
     };
+    let Some(proof) = point::<G2Affine>(parts.proof) else {
+        return false;
+    };
+    let Some(shown) = point::<G1Affine>(opening) else {
+        return false;
+    };
+
+    // The pairing shows that the opening is the true Diffie-Hellman secret. Without it, a receiver
+    // could accuse an honest dealer by decrypting with any other point.
     let bound = dealing_point(terms.context, dealer, parts);
     is_paired(shown, bound, key, proof.into_projective())
         && is_wrong(terms, dealer, parts, place, opening)
@@ -331,6 +357,7 @@ pub(super) fn share<'d>(
         bytes.zeroize();
         shared.zeroize();
     }
+
     let share = tc::SecretKeyShare::from_mut(&mut sum.evaluate(0_u64));
     wipe_stack();
     Some(Share(share))
@@ -338,11 +365,14 @@ pub(super) fn share<'d>(
 
 /// Converts a public key to the library's type, which can only be built from bytes through serde.
 fn public_keys(public: &[u8]) -> Option<tc::PublicKeySet> {
+    if public.is_empty() {
+        return None;
+    }
+
     let coefficients: Vec<&[u8]> = public.chunks(POINT_BYTES).collect();
     let commitment: Result<Commitment, _> =
         serde_json::from_value(json!({ "coeff": coefficients }));
-    let commitment = commitment.ok().filter(|_| !public.is_empty())?;
-    Some(tc::PublicKeySet::from(commitment))
+    Some(tc::PublicKeySet::from(commitment.ok()?))
 }
 
 pub(super) fn combine(
@@ -352,7 +382,9 @@ pub(super) fn combine(
 ) -> Result<Bytes, Vec<u16>> {
     let keys = public_keys(public).ok_or_else(Vec::new)?;
     let need = keys.threshold() + 1;
-    let (mut good, mut bad) = (Vec::new(), Vec::new());
+
+    let mut good = Vec::new();
+    let mut bad = Vec::new();
     for (seat, bytes) in shares {
         let bytes = <[u8; SIGNATURE_BYTES]>::try_from(&bytes[..]).ok();
         match bytes.and_then(|bytes| tc::SignatureShare::from_bytes(bytes).ok()) {
@@ -360,26 +392,30 @@ pub(super) fn combine(
             None => bad.push(*seat),
         }
     }
+
+    if good.len() < need {
+        return Err(bad);
+    }
+
     // Usually all shares are valid, so verify the combined signature first and the individual
     // shares only if that fails.
-    let whole = good
-        .get(..need)
-        .and_then(|some| joined(&keys, some, message));
-    if good.len() < need || whole.is_some() {
-        return whole.ok_or(bad);
+    if let Some(signature) = joined(&keys, &good[..need], message) {
+        return Ok(signature);
     }
+
     good.retain(|(seat, share)| {
         let key = keys.public_key_share(u64::from(*seat));
-        let holds = key.verify(share, message);
-        if !holds {
+        let is_valid = key.verify(share, message);
+        if !is_valid {
             bad.push(*seat);
         }
-        holds
+        is_valid
     });
-    let whole = good
-        .get(..need)
-        .and_then(|some| joined(&keys, some, message));
-    whole.ok_or(bad)
+    if good.len() < need {
+        return Err(bad);
+    }
+
+    joined(&keys, &good[..need], message).ok_or(bad)
 }
 
 fn joined(
@@ -389,15 +425,18 @@ fn joined(
 ) -> Option<Bytes> {
     let by_seat = shares.iter().map(|(seat, share)| (u64::from(*seat), share));
     let whole = keys.combine_signatures(by_seat).ok()?;
-    let holds = keys.public_key().verify(&whole, message);
-    holds.then(|| Bytes::copy_from_slice(&whole.to_bytes()))
+    let is_valid = keys.public_key().verify(&whole, message);
+    is_valid.then(|| Bytes::copy_from_slice(&whole.to_bytes()))
 }
 
 pub(super) fn is_signed(public: &[u8], signature: &[u8], message: &[u8]) -> bool {
-    let first = public.get(..POINT_BYTES);
-    let first = first.and_then(|first| <[u8; POINT_BYTES]>::try_from(first).ok());
-    let key = first.and_then(|bytes| tc::PublicKey::from_bytes(bytes).ok());
+    // The first coefficient of the commitment is the committee's public key.
+    let key = public.first_chunk::<POINT_BYTES>();
+    let Some(key) = key.and_then(|bytes| tc::PublicKey::from_bytes(*bytes).ok()) else {
+        return false;
+    };
+
     let signature = <[u8; SIGNATURE_BYTES]>::try_from(signature).ok();
     let signature = signature.and_then(|bytes| tc::Signature::from_bytes(bytes).ok());
-    matches!((key, signature), (Some(key), Some(signature)) if key.verify(&signature, message))
+    signature.is_some_and(|signature| key.verify(&signature, message))
 }

@@ -44,6 +44,7 @@ impl<T> Queue<T> {
             self.events.len() - 1
         });
         self.events[index] = Some(event);
+
         self.serial += 1;
         let key = Reverse((at, self.serial, index));
         match at / SLICE {
@@ -64,10 +65,12 @@ impl<T> Queue<T> {
             self.slice = slice;
             self.soon.extend(keys);
         }
+
         let Reverse((at, _, index)) = *self.soon.peek()?;
         if at > until {
             return None;
         }
+
         self.soon.pop();
         self.free.push(index);
         let event = self.events[index].take();

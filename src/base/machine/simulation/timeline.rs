@@ -1,8 +1,9 @@
 //! The clock, timers and scheduled events of a set of simulated nodes.
 //!
 //! Invariants:
-//! - The clock never goes backwards.
-//! - A timer fires at most once, at the time for which it was last armed.
+//! - The clock never goes backwards. Enforced by `advance_to`.
+//! - A timer fires at most once, and not before the time for which it was last armed. Tested by
+//!   `a_timer_fires_once_when_it_was_last_armed_for_unless_it_is_cancelled`.
 
 use std::collections::BTreeMap;
 
@@ -61,8 +62,10 @@ impl<K: Clone + Ord, E> Timeline<K, E> {
     pub fn arm(&mut self, node: usize, timer: K, after: Span) {
         self.serial += 1;
         self.armed[node].insert(timer.clone(), self.serial);
-        let due = Due::Timer((timer, self.serial));
-        self.queue.push((self.now + after).0, (node, due));
+
+        let at = self.now + after;
+        self.queue
+            .push(at.0, (node, Due::Timer((timer, self.serial))));
     }
 
     /// Cancels a timer of `node` if it is pending.
@@ -90,6 +93,7 @@ impl<K: Clone + Ord, E> Timeline<K, E> {
         loop {
             let (at, (node, due)) = self.queue.pop_until(until.0)?;
             self.advance_to(Time(at));
+
             match due {
                 Due::Event(event) => return Some((node, Due::Event(event))),
                 Due::Timer((timer, serial)) if self.armed[node].get(&timer) == Some(&serial) => {
