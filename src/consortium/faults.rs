@@ -88,6 +88,7 @@ impl Faults {
     pub(crate) fn report(&mut self, fault: Fault, out: &mut Out) {
         let fault = bounded(fault);
         let action = self.count(&fault);
+
         if action == Action::Save {
             out.save(Record::Fault(fault.clone()));
         }
@@ -98,15 +99,12 @@ impl Faults {
 
     /// Records a fault for which there is no evidence.
     pub(crate) fn report_unproved(&mut self, who: MemberId, kind: FaultKind, out: &mut Out) {
-        let evidence = None;
-        self.report(
-            Fault {
-                who,
-                kind,
-                evidence,
-            },
-            out,
-        );
+        let fault = Fault {
+            who,
+            kind,
+            evidence: None,
+        };
+        self.report(fault, out);
     }
 
     /// Records the fault that `evidence` proves against a committee member of `view`.
@@ -123,23 +121,27 @@ impl Faults {
         evidence: Option<Box<Evidence>>,
         out: &mut Out,
     ) {
-        if let Some(who) = view.member(seat) {
-            let kind = { evidence.as_deref() }.map_or(FaultKind::BadMessage, Evidence::kind);
-            self.report(
-                Fault {
-                    who,
-                    kind,
-                    evidence,
-                },
-                out,
-            );
-        }
+        let Some(who) = view.member(seat) else {
+            return;
+        };
+
+        let kind = match &evidence {
+            Some(evidence) => evidence.kind(),
+            None => FaultKind::BadMessage,
+        };
+        let fault = Fault {
+            who,
+            kind,
+            evidence,
+        };
+        self.report(fault, out);
     }
 
     /// Counts `fault`, and decides whether to report and save it.
     fn count(&mut self, fault: &Fault) -> Action {
         let count = self.counts.entry(fault.kind).or_default();
         *count = count.saturating_add(1);
+
         let Some(evidence) = &fault.evidence else {
             return if self.reported.insert((fault.who, fault.kind)) {
                 Action::Report
@@ -147,17 +149,21 @@ impl Faults {
                 Action::Count
             };
         };
+
         let (height, _) = evidence.place();
         let name = (fault.who, fault.kind, height);
         if self.proved.contains(&name) {
             return Action::Count;
         }
+
         let length = evidence.to_bytes().len();
         if !self.has_room(fault, length) {
             return Action::Count;
         }
+
         let (count, bytes) = self.kept.entry(fault.who).or_default();
-        (*count, *bytes) = (*count + 1, *bytes + length);
+        *count += 1;
+        *bytes += length;
         self.bytes += length;
         self.proved.insert(name);
         self.durable.push(fault.clone());
@@ -166,7 +172,9 @@ impl Faults {
 
     /// Returns whether there is room for `fault`, whose evidence has `length` bytes.
     fn has_room(&self, fault: &Fault, length: usize) -> bool {
-        let (all, grown) = (self.durable.len(), self.bytes + length);
+        let all = self.durable.len();
+        let grown = self.bytes + length;
+
         let of_kind =
             (fault.who, fault.kind, Height(0))..=(fault.who, fault.kind, Height(u64::MAX));
         let is_first = self.proved.range(of_kind).next().is_none();
@@ -174,6 +182,7 @@ impl Faults {
             return all < FAULTS_MAX + FIRST_FAULTS_MAX
                 && grown <= EVIDENCE_ALL_BYTES_MAX + FIRST_BYTES_MAX;
         }
+
         let (count, bytes) = self.kept.get(&fault.who).copied().unwrap_or_default();
         all < FAULTS_MAX
             && grown <= EVIDENCE_ALL_BYTES_MAX
@@ -184,8 +193,11 @@ impl Faults {
 
 /// Removes the fault's evidence if it exceeds [`PROOF_BYTES_MAX`].
 fn bounded(mut fault: Fault) -> Fault {
-    let fits = |evidence: &mut Box<Evidence>| evidence.to_bytes().len() <= PROOF_BYTES_MAX;
-    fault.evidence = fault.evidence.take_if(|evidence| fits(evidence));
+    if let Some(evidence) = &fault.evidence
+        && evidence.to_bytes().len() > PROOF_BYTES_MAX
+    {
+        fault.evidence = None;
+    }
     fault
 }
 

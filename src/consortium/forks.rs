@@ -47,15 +47,16 @@ impl Witnessed {
     /// Returns a certificate for a different block at the same height.
     pub(crate) fn rival(&self, block: BlockId) -> Option<&Certificate> {
         let (height, digest) = block;
-        let from = self.above(height.minus(1));
-        let mut there = from.take_while(|held| held.ballot.height == height);
-        there.find(|held| held.ballot.digest != digest)
+        self.above(height.minus(1))
+            .take_while(|held| held.ballot.height == height)
+            .find(|held| held.ballot.digest != digest)
     }
 
     /// Stores `certificate`, and evicts those far below the height `certified`.
     pub(crate) fn keep(&mut self, certificate: &Certificate, certified: Height) {
         let all = &mut self.certificates;
         all.insert(block_of(certificate), certificate.clone());
+
         let lowest = certified.minus(RECENT_PLACES_MAX as u64);
         while all.len() > AHEAD_MAX || all.keys().next().is_some_and(|(at, _)| *at < lowest) {
             all.pop_first();
@@ -75,8 +76,11 @@ impl Witnessed {
     ) -> Option<[Certificate; 2]> {
         let rival = self.rival(block_of(certificate)).cloned();
         self.keep(certificate, certified);
-        let first = rival.filter(|_| self.fork.is_none())?;
-        self.fork = Some([first, certificate.clone()]);
+
+        if self.fork.is_some() {
+            return None;
+        }
+        self.fork = Some([rival?, certificate.clone()]);
         self.fork.clone()
     }
 }

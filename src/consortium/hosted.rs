@@ -5,9 +5,11 @@
 //! The engine is moved between the threads and never shared, so neither thread waits for the other.
 //!
 //! Invariants:
-//! - Inputs are handled in order, and at most one job is running.
+//! - Inputs are handled in order. Enforced by `handle`.
+//! - At most one job is running, and it has the only copy of the engine. Asserted in `finish`.
 //! - If the engine is replaced while its job runs, all outputs of that job are discarded, as if the
-//!   engine had crashed.
+//!   engine had crashed. Tested by
+//!   `what_a_replaced_engine_did_is_dropped_and_the_next_waits_for_its_return`.
 
 use std::collections::BTreeMap;
 
@@ -61,7 +63,9 @@ impl Hosted {
     /// Replaces or removes the engine, and discards its queued inputs.
     pub(crate) fn replace(&mut self, engine: Option<Box<dyn Engine>>) {
         self.engine = engine;
-        self.away = self.away.map(|_| Away::Replaced);
+        if self.away.is_some() {
+            self.away = Some(Away::Replaced);
+        }
         self.waiting.clear();
         self.bytes.clear();
     }
@@ -75,8 +79,9 @@ impl Hosted {
     /// queued for a job.
     pub(crate) fn handle(&mut self, now: Time, input: EngineInput) -> Vec<EngineOutput> {
         let mut outputs = Vec::new();
-        let here = self.engine.as_mut();
-        if let Some(engine) = here.filter(|engine| !self.has_thread || !engine.is_heavy()) {
+        if let Some(engine) = &mut self.engine
+            && (!self.has_thread || !engine.is_heavy())
+        {
             engine.handle(now, input, &mut outputs);
         } else if self.is_running() && self.reserve(&input) {
             self.waiting.push(input);
@@ -87,8 +92,11 @@ impl Hosted {
     /// Takes the engine and its queued inputs as a job, unless a job is running or nothing is
     /// queued.
     pub(crate) fn take_job(&mut self, now: Time) -> Option<Job> {
-        let is_due = self.away.is_none() && !self.waiting.is_empty();
-        let engine = self.engine.take_if(|_| is_due)?;
+        if self.away.is_some() || self.waiting.is_empty() {
+            return None;
+        }
+
+        let engine = self.engine.take()?;
         self.away = Some(Away::Present);
         self.bytes.clear();
         Some(Job {
@@ -110,13 +118,15 @@ impl Hosted {
             job.inputs.is_empty(),
             "an engine job must have handled all its inputs before it is returned"
         );
-        match self
-            .away
-            .take()
-            .expect("only an engine job that was started may be finished")
-        {
+
+        let away = self.away.take();
+        match away.expect("only an engine job that was started may be finished") {
             Away::Replaced => Vec::new(),
             Away::Present => {
+                assert!(
+                    self.engine.is_none(),
+                    "a running job must have the only engine"
+                );
                 self.engine = Some(job.engine);
                 job.outputs
             }
@@ -128,6 +138,7 @@ impl Hosted {
         let EngineInput::Message { from, bytes } = input else {
             return true;
         };
+
         let held = self.bytes.entry(*from).or_default();
         *held = held.saturating_add(bytes.len().max(MESSAGE_BYTES_MIN));
         *held <= WAITING_BYTES_MAX

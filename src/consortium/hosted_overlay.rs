@@ -50,6 +50,7 @@ impl HostedOverlay {
             first_counter: options.first_counter,
         };
         let made = OverlayChoice::parse(&options.overlay).and_then(|choice| choice.make(setup));
+
         Ok(Self {
             overlay: made.map_err(PlugError::new)?,
             listed: None,
@@ -82,7 +83,7 @@ impl HostedOverlay {
     fn is_candidate(&self, member: &MemberId) -> bool {
         self.candidates
             .as_ref()
-            .is_none_or(|it| it.contains(member))
+            .is_none_or(|candidates| candidates.contains(member))
     }
 
     /// Replaces the peers that the overlay may choose as neighbours, and tells it of the new ones
@@ -93,9 +94,10 @@ impl HostedOverlay {
         candidates: Option<BTreeSet<MemberId>>,
         connected: &BTreeSet<MemberId>,
     ) -> Vec<OverlayOutput> {
-        let hidden = connected.iter().filter(|it| !self.is_candidate(it));
+        let hidden = connected.iter().filter(|member| !self.is_candidate(member));
         let hidden: Vec<MemberId> = hidden.copied().collect();
         self.candidates = candidates;
+
         let reachable = |member| self.handle(now, OverlayInput::Reachable(member, true));
         hidden.into_iter().flat_map(reachable).collect()
     }
@@ -144,8 +146,10 @@ impl HostedOverlay {
         let mut listed: BTreeSet<MemberId> = members.iter().map(|(id, _)| *id).collect();
         let mut observers = self.observers.clone();
         observers.retain(|(id, _)| self.shares(id) && listed.insert(*id));
+
         let mut outputs = self.notice(now, Notice::Observers(observers));
         outputs.extend(self.handle(now, OverlayInput::Members(members)));
+
         // Tell the overlay again about connected peers that were just added to its membership list.
         // It ignored their connections while they were not on the list.
         let before = self.listed.take().unwrap_or_default();
@@ -154,18 +158,21 @@ impl HostedOverlay {
                 outputs.extend(self.handle(now, OverlayInput::Reachable(*member, true)));
             }
         }
+
         self.listed = Some(listed);
         outputs
     }
 
     /// Passes one input to the overlay and returns its outputs.
     pub(super) fn handle(&mut self, now: Time, input: OverlayInput) -> Vec<OverlayOutput> {
-        let mut outputs = Vec::new();
-        let is_hidden =
-            matches!(&input, OverlayInput::Reachable(it, true) if !self.is_candidate(it));
-        if !is_hidden {
-            self.overlay.handle(now, input, &mut outputs);
+        if let OverlayInput::Reachable(member, true) = &input
+            && !self.is_candidate(member)
+        {
+            return Vec::new();
         }
+
+        let mut outputs = Vec::new();
+        self.overlay.handle(now, input, &mut outputs);
         outputs
     }
 

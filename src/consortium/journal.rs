@@ -29,9 +29,12 @@ pub(crate) struct Journal {
 impl Journal {
     /// Creates the journal from the `restored` records that belong to this owner and view.
     pub(crate) fn new(owner: Owner, view: ViewId, restored: &[Bytes]) -> Self {
-        let entries = restored.iter().filter_map(Entry::from_bytes);
-        let entries = entries.filter(|entry| (entry.owner, entry.view) == (owner, view));
-        let entries: Vec<Entry> = entries.collect();
+        let entries: Vec<Entry> = restored
+            .iter()
+            .filter_map(Entry::from_bytes)
+            .filter(|entry| entry.owner == owner && entry.view == view)
+            .collect();
+
         Self {
             owner,
             view,
@@ -50,6 +53,7 @@ impl Journal {
             bytes: record.bytes,
         };
         self.next += 1;
+
         let saved = entry.to_record();
         self.entries.push(entry);
         saved
@@ -62,7 +66,10 @@ impl Journal {
 
     /// Returns the contents of the retained entries, in order.
     pub(crate) fn contents(&self) -> Vec<Bytes> {
-        self.entries.iter().map(|one| one.bytes.clone()).collect()
+        self.entries
+            .iter()
+            .map(|entry| entry.bytes.clone())
+            .collect()
     }
 
     /// Returns the retained entries as log records, so that they can be saved again.
@@ -98,6 +105,7 @@ impl Entry {
     pub fn from_bytes(bytes: &Bytes) -> Option<Self> {
         let mut rest = bytes.slice_ref(bytes.strip_prefix(MAGIC)?);
         let owners = [Owner::Group, Owner::Gate, Owner::Committee];
+
         Some(Self {
             owner: *owners.get(usize::from(rest.try_get_u8().ok()?))?,
             view: ViewId(rest.try_get_u64_le().ok()?),

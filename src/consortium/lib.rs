@@ -6,8 +6,9 @@
 //! messages, saves [`Record`]s and handles [`Event`]s, for example by running the application.
 //!
 //! Invariants:
-//! - Decided proposals are applied in height order.
-//! - Every header is a function of the decided prefix.
+//! - Decided proposals are applied in height order. Asserted in `begin`.
+//! - Every header is a function of the decided prefix. Tested by
+//!   `a_replayed_block_gives_the_same_header`.
 
 mod blocks;
 mod catchup;

@@ -4,10 +4,13 @@
 //! blocks itself. The result is a [`Restored`].
 //!
 //! Invariants:
-//! - A view becomes current only if the log contains the certificate of the block that opened it.
-//! - Only the current view's votes, locks, proposals and decisions are restored.
-//! - Consensus records are discarded as soon as a block certificate covers their height. The replay
-//!   therefore needs about as much memory as a running replica.
+//! - A view after the first becomes current only if the log contains the certificate of the block
+//!   that opened it. Enforced by `last_view`.
+//! - Only the current view's votes, locks, proposals and decisions are restored. Enforced by
+//!   `finish`.
+//! - Proposals, decisions and journal entries are discarded as soon as a block certificate covers
+//!   their height. The replay therefore needs about as much memory as a running replica. Enforced
+//!   by `certify`.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -116,27 +119,33 @@ impl LogReplay {
     fn certify(&mut self, certificate: &Certificate) {
         let ballot = &certificate.ballot;
         let newest = self.certificates.get(&ballot.view);
+
         // The log can contain an old certificate after newer ones. This happens because we rewrite
         // the view's opening certificate before old log files are deleted.
         let is_old = newest.is_some_and(|newest| ballot.height <= newest.ballot.height);
         if ballot.kind != Kind::Persist || is_old {
             return;
         }
+
         self.certificates.insert(ballot.view, certificate.clone());
         while self.certificates.len() > VIEWS_KEPT {
             self.certificates.pop_first();
         }
+
         let settled = self.certified();
         self.entries
             .retain(|(view, ..), (place, _)| *view >= ballot.view && *place > settled.0);
         self.payloads.retain(|(height, _)| *height > settled);
-        let decisions = &mut self.decisions;
-        decisions.retain(|decision| decision.ballot.height > settled);
+        self.decisions
+            .retain(|decision| decision.ballot.height > settled);
     }
 
     /// Returns the height of the newest certificate so far.
     pub fn certified(&self) -> Height {
-        let heights = self.certificates.values().map(|c| c.ballot.height);
+        let heights = self
+            .certificates
+            .values()
+            .map(|certificate| certificate.ballot.height);
         heights.max().unwrap_or_default()
     }
 
@@ -153,38 +162,43 @@ impl LogReplay {
         let id = current.view.id();
         let promises = self.promises.remove(&id).unwrap_or_default();
         let voter = (beside.secret)(&current.view).and_then(|key| Voter::new(&current.view, key));
+
         // Discard proposals and decisions for heights after the view's last block.
         let last = current.ending.as_ref().map(|(opening, _)| opening.height);
         let is_open = |height: Height| last.is_none_or(|last| height <= last);
         let is_ours = |payload: &fsm::Payload| {
             Proposal::from_bytes(&payload.bytes).is_ok_and(|proposal| proposal.view == id)
         };
+
+        self.payloads
+            .retain(|(height, payload)| is_open(*height) && is_ours(payload));
+        self.decisions
+            .retain(|decision| decision.ballot.view == id && is_open(decision.ballot.height));
+
         let certified = self.certified();
-        let heights = beside.recent.iter().rev().map(|(height, ..)| *height);
-        let open = heights
+        let headers = beside
+            .recent
+            .iter()
+            .rev()
+            .map(|(height, ..)| *height)
             .filter(|height| *height > certified)
-            .take(HEADERS_MAX);
-        let headers = open
+            .take(HEADERS_MAX)
             .filter_map(beside.block)
             .map(|block| block.header)
             .collect();
+
         self.journal
             .extend(self.entries.into_values().map(|(_, bytes)| bytes));
-        let payloads = self.payloads.into_iter();
-        let decisions = self.decisions.into_iter();
+
         Ok(Restored {
             opened: current.opened,
             listed: current.listed,
             headers,
-            ending: current.ending.clone(),
+            ending: current.ending,
             voter: voter.map(|voter| voter.resumed(promises)),
             certificate: self.certificates.remove(&id),
-            payloads: payloads
-                .filter(|(height, payload)| is_open(*height) && is_ours(payload))
-                .collect(),
-            decisions: decisions
-                .filter(|one| one.ballot.view == id && is_open(one.ballot.height))
-                .collect(),
+            payloads: self.payloads,
+            decisions: self.decisions,
             view: current.view,
             ledger: beside.ledger,
             recent: beside.recent,
@@ -199,11 +213,13 @@ impl LogReplay {
     /// The newest such block whose certificate is in the log defines the current view.
     fn last_view(&self, beside: &Beside<'_>) -> Result<LastView, Height> {
         let parts = beside.ledger.parts();
-        let (newest, link) = (parts.views.present, parts.reconfiguration);
+        let newest = parts.views.present;
+        let link = parts.reconfiguration;
         let certificate = |view: ViewId, height: Height| {
             let held = self.certificates.get(&view);
             held.filter(|held| held.ballot.height == height).cloned()
         };
+
         let Some(before) = newest.0.checked_sub(1).map(ViewId) else {
             return Ok(LastView {
                 view: beside.founders.clone(),
@@ -212,6 +228,7 @@ impl LogReplay {
                 ending: None,
             });
         };
+
         if let Some(opened) = certificate(before, link.height) {
             let (view, body) = opened_at(beside, link)?;
             return Ok(LastView {
@@ -221,6 +238,7 @@ impl LogReplay {
                 ending: None,
             });
         }
+
         // The view's last block is applied but not certified, so we are still in the old view.
         let (_, body) = opened_at(beside, link)?;
         let block = (beside.block)(link.height).ok_or(link.height)?;
@@ -232,6 +250,7 @@ impl LogReplay {
                 (view, identities(&body))
             }
         };
+
         let opening = Opening {
             height: link.height,
             digest: link.digest,
@@ -261,6 +280,7 @@ fn opened_at(beside: &Beside<'_>, link: Link) -> Result<(View, Reconfiguration),
     let Body::Reconfiguration(body) = block.body else {
         return Err(link.height);
     };
+
     let opening = Opening {
         height: link.height,
         digest: link.digest,

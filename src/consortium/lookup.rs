@@ -88,8 +88,8 @@ impl<P: Copy + Eq> Finder<P> {
     /// position.
     pub(crate) fn find<K: Eq + Hash>(&self, key: K, key_at: impl Fn(P) -> K) -> Option<P> {
         let hash = self.key.hash_one(&key);
-        let is_it = |place: &P| key_at(*place) == key;
-        self.tables.get(table(hash))?.find(hash, is_it).copied()
+        let is_match = |place: &P| key_at(*place) == key;
+        self.tables.get(table(hash))?.find(hash, is_match).copied()
     }
 
     /// Adds the position of an item, whose key must not be in the index yet.
@@ -97,6 +97,7 @@ impl<P: Copy + Eq> Finder<P> {
         if self.tables.is_empty() {
             self.tables.resize_with(TABLES, HashTable::new);
         }
+
         let hash_at = |place: &P| self.key.hash_one(key_at(*place));
         let hash = hash_at(&place);
         self.tables[table(hash)].insert_unique(hash, place, hash_at);
@@ -205,6 +206,7 @@ impl Hasher for Sip {
             let bytes = rest.iter().rev();
             self.word(bytes.fold(0, |word, byte| word << 8 | u64::from(*byte)));
         }
+
         self.length = self.length.wrapping_add(bytes.len() as u64);
     }
 
@@ -214,9 +216,12 @@ impl Hasher for Sip {
             state: self.state,
             length: self.length,
         };
+
         last.word(self.length);
         last.state[2] ^= 0xff;
-        (0..3).for_each(|_| last.round());
+        for _ in 0..3 {
+            last.round();
+        }
         last.state.into_iter().fold(0, |hash, part| hash ^ part)
     }
 }

@@ -34,11 +34,14 @@ pub struct MemoryUse {
 impl MemoryUse {
     /// Returns the upper bounds for these parameters. The bounds hold no matter what peers send.
     pub fn most(parameters: &Parameters) -> Self {
-        let (window, ahead) = (parameters.window as usize, parameters.ahead_max as usize);
+        let window = parameters.window as usize;
+        let ahead = parameters.ahead_max as usize;
+
         // Consensus can decide up to `ahead` heights past the last certificate, and can have one
         // more `window` of undecided heights in progress. Add two further windows for blocks that
         // are certified but not applied yet.
         let heights = ahead + 3 * window;
+
         Self {
             heights,
             seals: ahead + window,
@@ -59,6 +62,7 @@ impl MemoryUse {
             ("snapshots", self.snapshots, most.snapshots),
             ("anchors", self.anchors, most.anchors),
         ];
+
         let over = parts.into_iter().find(|(_, have, most)| have > most);
         over.map(|(part, ..)| part)
     }

@@ -66,6 +66,7 @@ impl Extent {
         if self.blocks.is_empty() || self.blocks.len() > EXTENT_BLOCKS_MAX {
             return malformed;
         }
+
         let mut parent: Option<(&Header, Digest)> = None;
         for Block { header, body } in &self.blocks {
             let is_linked =
@@ -75,6 +76,7 @@ impl Extent {
             }
             parent = Some((header, header.digest()));
         }
+
         let ballot = self.certificate.ballot;
         let is_covered = parent.is_some_and(|(header, digest)| {
             ballot.kind == Kind::Persist
@@ -82,11 +84,11 @@ impl Extent {
                 && ballot.digest == digest
                 && ballot.regency.0 == 0
         });
-        if is_covered {
-            Ok(self.certificate.checks(view)?)
-        } else {
-            malformed
+        if !is_covered {
+            return malformed;
         }
+
+        Ok(self.certificate.checks(view)?)
     }
 }
 
@@ -361,14 +363,15 @@ impl FrameChecker {
     /// Verifies the signatures of several frames as one batch, which is faster. If the batch fails,
     /// the frames are verified separately, so that only the invalid ones are rejected.
     pub fn judge(&self, opened: Vec<Opened>) -> Vec<Result<Heard, HearError>> {
-        let checks = opened.iter().flat_map(|one| one.checks.iter().cloned());
+        let checks = opened.iter().flat_map(|frame| frame.checks.iter().cloned());
         let checks: Vec<Check> = checks.collect();
-        let all = self.verifier.all_valid(&checks);
-        let judged = opened.into_iter().map(|one| {
-            if !all {
-                self.all_valid(&one.checks)?;
+        let are_all_valid = self.verifier.all_valid(&checks);
+
+        let judged = opened.into_iter().map(|frame| {
+            if !are_all_valid {
+                self.all_valid(&frame.checks)?;
             }
-            Ok(one.heard)
+            Ok(frame.heard)
         });
         judged.collect()
     }
@@ -399,8 +402,10 @@ impl FrameChecker {
         let Message::Order(fsm::Message::Propose(vote, payload)) = message else {
             return None;
         };
+
         let evidence = Evidence::Proposal(vote, payload.bytes);
         let (seat, kind) = evidence.check(&self.law()).ok()?;
+
         Some(Fault {
             who: self.view.member(seat)?,
             kind,
@@ -443,6 +448,7 @@ impl FrameChecker {
                 if !is_sender || vote.ballot.regency.0 != 0 {
                     return Err(HearError::NoSeat);
                 }
+
                 let check = vote.check(&self.view).ok_or(HearError::BadSignature)?;
                 Ok(Opened {
                     heard: Heard::Persist(vouch(vote)),
@@ -466,8 +472,11 @@ impl FrameChecker {
             Message::Certificate(Certificate { ballot, .. })
                 if ballot.view < self.view.id() && ballot.height == self.view.opening().height =>
             {
-                let (got, want) = (ballot.view, self.view.id());
-                Err(CertificateError::OtherView { got, want }.into())
+                let error = CertificateError::OtherView {
+                    got: ballot.view,
+                    want: self.view.id(),
+                };
+                Err(error.into())
             }
             Message::Certificate(certificate) => {
                 let checks = self.certificate_checks(&certificate)?;
@@ -480,6 +489,7 @@ impl FrameChecker {
                 if key.member() != *from {
                     return Err(HearError::Malformed { what: "key" });
                 }
+
                 let checks = key.checks(self.view.chain()).to_vec();
                 let heard = Heard::Key(vouch(*key));
                 Ok(Opened { heard, checks })
@@ -510,8 +520,10 @@ impl FrameChecker {
 
     fn seat_snapshot(&self, seat: Option<Seat>, vote: CheckpointVote) -> Result<Opened, HearError> {
         self.is_ours(vote.view)?;
-        let is_sender = Some(vote.seat) == seat;
-        is_sender.then_some(()).ok_or(HearError::NoSeat)?;
+        if Some(vote.seat) != seat {
+            return Err(HearError::NoSeat);
+        }
+
         let check = vote.check(&self.view).ok_or(HearError::BadSignature)?;
         Ok(Opened {
             heard: Heard::Snapshot(vouch(vote)),
@@ -520,14 +532,19 @@ impl FrameChecker {
     }
 
     fn order(&self, seat: Option<Seat>, order: fsm::Message) -> Result<Opened, HearError> {
-        order.view().map_or(Ok(()), |view| self.is_ours(view))?;
+        if let Some(view) = order.view() {
+            self.is_ours(view)?;
+        }
+
         if let fsm::Message::Payload(_, payload) = &order
             && let Ok(proposal) = Proposal::from_bytes(&payload.bytes)
         {
             self.is_ours(proposal.view)?; // It may have been requested before a view change.
         }
+
         let seat = seat.ok_or(HearError::NoSeat)?;
         let mut checks = order.checks(&self.view, seat)?;
+
         let brought = match &order {
             fsm::Message::Propose(vote, payload) => Some((vote.ballot.height, payload)),
             fsm::Message::Decision(proof, payload) => Some((proof.ballot.height, payload)),
@@ -539,6 +556,7 @@ impl FrameChecker {
         if let Some((height, payload)) = brought {
             checks.extend(self.payload_checks(height, payload)?);
         }
+
         let heard = Heard::Order(vouch(order));
         Ok(Opened { heard, checks })
     }
@@ -560,6 +578,7 @@ impl FrameChecker {
                 what: "certificate",
             });
         }
+
         Ok(certificate.checks(&self.view)?)
     }
 

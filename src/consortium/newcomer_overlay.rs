@@ -57,7 +57,11 @@ impl NewcomerOverlay {
     /// to ask.
     pub fn new(options: &Options) -> Result<Option<Self>, PlugError> {
         let hosted = HostedOverlay::make(options)?;
-        Ok((!hosted.get().offers().is_plain()).then(|| Self {
+        if hosted.get().offers().is_plain() {
+            return Ok(None);
+        }
+
+        Ok(Some(Self {
             hosted,
             members: Vec::new(),
             connected: BTreeSet::new(),
@@ -82,6 +86,7 @@ impl NewcomerOverlay {
                 let identity = |contact: &Contact| (contact.member(), contact.identity);
                 let members: BTreeSet<_> = contacts.iter().map(identity).collect();
                 self.members = members.into_iter().collect();
+
                 out.arm(Timer::Sample, SAMPLE_EVERY);
                 return self.list(now);
             }
@@ -96,10 +101,10 @@ impl NewcomerOverlay {
             }
             Command::Link(member, is_up) => {
                 if is_up {
-                    self.connected.insert(member)
+                    self.connected.insert(member);
                 } else {
-                    self.connected.remove(&member)
-                };
+                    self.connected.remove(&member);
+                }
                 return self.forward(now, OverlayInput::Reachable(member, is_up));
             }
         }
@@ -142,6 +147,7 @@ impl Machine for NewcomerOverlay {
                 return out.emit(Hint::Sample(self.hosted.get_mut().sample(PEERS_MAX)));
             }
         };
+
         for output in wanted {
             match output {
                 OverlayOutput::Send { to, bytes } => out.send(To::One(to), Message::Overlay(bytes)),

@@ -85,7 +85,8 @@ impl WallClock {
     }
 
     fn allows(&self, time: Time) -> bool {
-        self.trusted.is_none_or(|it| time - it <= JUMP_MAX)
+        self.trusted
+            .is_none_or(|trusted| time - trusted <= JUMP_MAX)
     }
 
     pub(crate) fn untimely(&self) -> Option<Untimely> {
@@ -95,8 +96,11 @@ impl WallClock {
     /// Returns the timestamp for a proposal that is made at `now`. Without a leader, the others may
     /// need our part of a block although our clock is implausible. It then has the trusted time.
     pub(crate) fn timestamp(&self, now: Time) -> u64 {
-        let instead = self.trusted.filter(|_| !self.is_plausible(now));
-        instead.unwrap_or(self.at(now)).0.min(TIMESTAMP_US_MAX)
+        let time = match self.trusted {
+            Some(trusted) if !self.is_plausible(now) => trusted,
+            Some(_) | None => self.at(now),
+        };
+        time.0.min(TIMESTAMP_US_MAX)
     }
 
     /// Returns whether the timestamp of `proposal` is acceptable.
@@ -107,29 +111,42 @@ impl WallClock {
             newest_block,
             is_only_leader,
         } = proposal;
+
         let ahead = time - self.at(now);
-        let is_timely = ahead <= SKEW_MAX;
-        let leader = view.member(view.leader(regency)).filter(|_| !is_timely);
-        self.untimely = leader.map(|leader| Untimely { leader, ahead });
+        if ahead > SKEW_MAX {
+            let leader = view.member(view.leader(regency));
+            self.untimely = leader.map(|leader| Untimely { leader, ahead });
+            return false;
+        }
+        self.untimely = None;
+
+        if !self.allows(time) {
+            return false;
+        }
+
         let is_past = Time(self.timestamp(now)) - time.max(newest_block) > SKEW_MAX;
-        is_timely
-            && self.allows(time)
-            && (!is_past || is_only_leader || self.accepts_past(now, view, regency))
+        !is_past || is_only_leader || self.accepts_past(now, view, regency)
     }
 
     fn accepts_past(&mut self, now: Time, view: &View, regency: Regency) -> bool {
         if self.lenient_until.is_some_and(|until| now < until) {
             return true;
         }
+
+        // A refusal from long ago shows only that the ledger was idle, so the count starts again.
         let seats = view.sizes().n as u64;
         let is_recent = |(_, at): &(Regency, Time)| now - *at <= Span(seats * TERM_MAX.0);
         self.refusing_since = self.refusing_since.filter(is_recent);
+
         let (since, _) = *self.refusing_since.get_or_insert((regency, now));
         let has_everyone_led = regency.0.saturating_sub(since.0) >= seats;
-        if has_everyone_led {
-            (self.refusing_since, self.lenient_until) = (None, Some(now + LENIENCE));
+        if !has_everyone_led {
+            return false;
         }
-        has_everyone_led
+
+        self.refusing_since = None;
+        self.lenient_until = Some(now + LENIENCE);
+        true
     }
 
     /// Notes that a block was applied, which shows that the ledger continues despite our refusals.

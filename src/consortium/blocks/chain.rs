@@ -20,18 +20,18 @@ use crate::replica::Out;
 
 /// A block that waits to be applied.
 #[derive(Clone, Debug)]
-pub(crate) enum Source {
+pub(crate) enum PendingBlock {
     /// This member saw the proposal being decided.
     Decided(Box<Proposal>),
     /// The block was fetched with a certificate, and executing it must reproduce its header.
     Certified(Box<Block>),
 }
 
-impl Source {
+impl PendingBlock {
     pub(crate) fn body(&self) -> &Body {
         match self {
-            Source::Decided(proposal) => &proposal.body,
-            Source::Certified(block) => &block.body,
+            PendingBlock::Decided(proposal) => &proposal.body,
+            PendingBlock::Certified(block) => &block.body,
         }
     }
 }
@@ -58,7 +58,7 @@ pub(crate) struct Chain {
     ledger: Ledger,
     /// The decided or fetched blocks above the tip. Their number is bounded by the consensus window
     /// and by the limits on fetching blocks.
-    pending: BTreeMap<Height, Source>,
+    pending: BTreeMap<Height, PendingBlock>,
     under_way: Option<Executing>,
     /// The applied blocks from the newest certified height onwards.
     recent: BTreeMap<Height, Recent>,
@@ -73,8 +73,9 @@ impl Chain {
     pub(crate) fn new(ledger: Ledger, recent: Vec<(Height, Digest, bool)>) -> Self {
         let recent = recent
             .into_iter()
-            .map(|(height, digest, is_sealed)| (height, Recent { digest, is_sealed }));
-        let recent = recent.collect();
+            .map(|(height, digest, is_sealed)| (height, Recent { digest, is_sealed }))
+            .collect();
+
         Self {
             ledger,
             pending: BTreeMap::new(),
@@ -87,11 +88,14 @@ impl Chain {
 
     /// Returns the height up to which all blocks are applied or pending.
     pub(crate) fn reach(&self) -> Height {
-        let applied = self.ledger.height();
-        let above = self.pending.range(applied.next()..);
-        let here = (1..).zip(above);
-        let here = here.take_while(|(place, (height, _))| **height == applied.plus(*place));
-        applied.plus(here.count() as u64)
+        let mut reach = self.ledger.height();
+        for (height, _) in self.pending.range(reach.next()..) {
+            if *height != reach.next() {
+                break;
+            }
+            reach = *height;
+        }
+        reach
     }
 
     /// Returns whether the block at `height` is executing.
@@ -102,7 +106,7 @@ impl Chain {
     /// Returns whether the next block was fetched, which indicates that we are catching up.
     pub(crate) fn follows(&self) -> bool {
         let next = self.pending.get(&self.ledger.height().next());
-        next.is_some_and(|source| matches!(source, Source::Certified(_)))
+        matches!(next, Some(PendingBlock::Certified(_)))
     }
 
     /// Returns whether any block is executing or waiting to be applied.
@@ -119,7 +123,7 @@ impl Chain {
         self.ledger.height()
     }
 
-    pub(crate) fn pending(&self) -> &BTreeMap<Height, Source> {
+    pub(crate) fn pending(&self) -> &BTreeMap<Height, PendingBlock> {
         &self.pending
     }
 
@@ -165,9 +169,11 @@ impl Chain {
     pub(crate) fn needs_successor(&self, decided: Height, certified: Height) -> bool {
         let tip = self.height();
         let is_last = tip == decided && !self.has_pending();
+
         let sealed = self.recent.get(&tip).map(|block| block.is_sealed);
         let lacks_seal = tip > certified && sealed == Some(false);
         let is_unnamed = tip > Height(0) && tip == self.ledger.parts().checkpoint.height;
+
         is_last && (lacks_seal || is_unnamed)
     }
 
@@ -176,22 +182,27 @@ impl Chain {
         if height <= self.height() {
             return;
         }
+
         // This cannot fail, because the payload was decoded on arrival or encoded by us.
-        if let Ok(proposal) = Proposal::from_bytes(&payload.bytes) {
-            // Ignore a proposal from a view that has already ended, because decisions above a
-            // view's last block are void.
-            if proposal.view == self.ledger.views().present {
-                let source = Source::Decided(Box::new(proposal));
-                self.pending.entry(height).or_insert(source);
-            }
+        let Ok(proposal) = Proposal::from_bytes(&payload.bytes) else {
+            return;
+        };
+
+        // Ignore a proposal from a view that has already ended, because decisions above a view's
+        // last block are void.
+        if proposal.view != self.ledger.views().present {
+            return;
         }
+
+        let decided = PendingBlock::Decided(Box::new(proposal));
+        self.pending.entry(height).or_insert(decided);
     }
 
     /// Queues a proposal that a leaderless committee has agreed on.
     pub(crate) fn queue_agreed(&mut self, proposal: Proposal) {
         let height = proposal.height;
-        let source = Source::Decided(Box::new(proposal));
-        self.pending.insert(height, source);
+        let decided = PendingBlock::Decided(Box::new(proposal));
+        self.pending.insert(height, decided);
     }
 
     /// Queues the fetched `blocks` that are neither applied nor executing.
@@ -203,8 +214,8 @@ impl Chain {
         for block in blocks {
             let height = block.header.height;
             if height > self.height() && !self.is_under_way(height) {
-                let source = Source::Certified(Box::new(block));
-                self.pending.insert(height, source);
+                let fetched = PendingBlock::Certified(Box::new(block));
+                self.pending.insert(height, fetched);
             }
         }
     }
@@ -223,14 +234,16 @@ impl Chain {
     /// Asks the application to execute the next block, if there is one. All of that block's batches
     /// must be in the pool.
     pub(crate) fn begin_next(&mut self, pool: &Pool, view: &View, out: &mut Out) {
-        let Some(source) = self.pending.get(&self.height().next()).cloned() else {
+        let Some(next) = self.pending.get(&self.height().next()).cloned() else {
             return;
         };
+
         let bounds = self.ledger.parameters().bounds();
-        let groups = groups(source.body(), pool, view.chain(), &bounds);
+        let groups = groups(next.body(), pool, view.chain(), &bounds);
         let names = names(&groups);
-        let (decided, expected) = match source {
-            Source::Decided(proposal) => {
+
+        let (decided, expected) = match next {
+            PendingBlock::Decided(proposal) => {
                 let decided = Decided {
                     height: proposal.height,
                     view: proposal.view,
@@ -241,17 +254,18 @@ impl Chain {
                 };
                 (decided, None)
             }
-            Source::Certified(block) => {
+            PendingBlock::Certified(block) => {
                 let digest = block.header.digest();
                 (Decided::replay(*block, groups), Some(digest))
             }
         };
+
         let execute = self.ledger.begin(decided);
-        let is_sealed = execute.is_sealed;
         self.under_way = Some(Executing {
-            is_sealed,
+            is_sealed: execute.is_sealed,
             expected,
         });
+
         out.emit(Event::Ordered(execute.height, names));
         out.emit(Event::Execute(execute));
     }
@@ -270,14 +284,19 @@ impl Chain {
             is_sealed,
             expected,
         } = executing.ok_or(None)?;
-        let (height, digest) = (applied.block.header.height, applied.digest);
+
+        let height = applied.block.header.height;
+        let digest = applied.digest;
         if expected.is_some_and(|certified| certified != digest) {
             return Err(expected);
         }
+
         self.recent.insert(height, Recent { digest, is_sealed });
+
         // Count a control block, such as a reconfiguration, as one transaction. It contains no
         // transactions, so without this, ordering it would not count as progress by the leader.
         self.ordered += applied.answers.len() as u64 + u64::from(applied.block.body.is_control());
+
         Ok(applied)
     }
 }
@@ -287,8 +306,8 @@ fn groups(body: &Body, pool: &Pool, chain: &Digest, bounds: &Bounds) -> Vec<Grou
     let mut groups = Vec::new();
     for batch in body.batches() {
         let digest = pool.digest_of(batch);
-        let here = pool.get(&digest).or(pool.inline_batch(&digest));
-        match (here, batch) {
+        let stored = pool.get(&digest).or(pool.inline_batch(&digest));
+        match (stored, batch) {
             (Some(batch), _) => groups.extend(batch.groups.iter().cloned()),
             (None, BatchRef::Named(_)) => {
                 unreachable!("a block's batches must be in the pool before it executes")
@@ -306,18 +325,24 @@ fn groups(body: &Body, pool: &Pool, chain: &Digest, bounds: &Bounds) -> Vec<Grou
 
 /// Returns the batches that `body` refers to by digest, as opposed to inline.
 pub(crate) fn named(body: &Body) -> Vec<Digest> {
-    let named = body.batches().filter_map(|batch| match batch {
-        BatchRef::Named(digest) => Some(*digest),
-        BatchRef::Inline(_) => None,
-    });
-    named.collect()
+    body.batches()
+        .filter_map(|batch| match batch {
+            BatchRef::Named(digest) => Some(*digest),
+            BatchRef::Inline(_) => None,
+        })
+        .collect()
 }
 
+/// Returns the client and sequence number of each transaction in `groups`, in order.
 fn names(groups: &[Group]) -> Vec<(PublicKey, u64)> {
     let count = groups.iter().map(|group| group.transactions.len()).sum();
     let mut names = Vec::with_capacity(count);
+
     for group in groups {
-        let sequences = group.transactions.iter().map(|one| one.sequence);
+        let sequences = group
+            .transactions
+            .iter()
+            .map(|transaction| transaction.sequence);
         names.extend(sequences.map(|sequence| (group.client, sequence)));
     }
     names

@@ -28,12 +28,14 @@ impl LapTimes {
     /// Records a lap that ended at `now`.
     pub(super) fn note(&mut self, took: Span, now: Time) {
         self.last = took;
+
         let (mut fastest, mut at) = self.fastest.unwrap_or((took, now));
         let steps = (now - at).0 / FORGOTTEN_US;
         for _ in 0..steps.min(STEPS_MAX) {
             fastest.0 = fastest.0.saturating_add(fastest.0 / 100 + 1);
         }
         at = at + Span(steps * FORGOTTEN_US);
+
         self.fastest = Some((fastest.min(took), at));
     }
 

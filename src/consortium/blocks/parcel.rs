@@ -70,6 +70,7 @@ impl Gathered {
         if !self.blocks.last().is_some_and(follows) || self.blocks.len() == EXTENT_BLOCKS_MAX {
             *self = Self::default();
         }
+
         self.blocks.push((block, batches));
     }
 
@@ -77,8 +78,11 @@ impl Gathered {
     /// blocks that wait to be broadcast.
     pub(super) fn certify(&mut self, certificate: &Certificate) -> bool {
         let height = certificate.ballot.height;
-        let mut heights = self.blocks.iter().map(|(block, _)| block.header.height);
-        let is_here = heights.any(|other| other == height);
+        let is_here = self
+            .blocks
+            .iter()
+            .any(|(block, _)| block.header.height == height);
+
         if !is_here {
             self.blocks
                 .retain(|(block, _)| block.header.height > height);
@@ -92,9 +96,11 @@ impl Gathered {
         let Some(certificate) = self.certificate.take() else {
             return Vec::new();
         };
+
         let is_covered = |(block, _): &(Block, _)| block.header.height <= certificate.ballot.height;
         let count = self.blocks.partition_point(is_covered);
         let (blocks, batches): (_, Vec<_>) = self.blocks.drain(..count).unzip();
+
         let extent = Extent {
             blocks,
             certificate,
@@ -107,14 +113,18 @@ impl Gathered {
 /// blocks do not fit in one broadcast, only their certificate is sent.
 fn cut(batches: Vec<Bytes>, extent: Extent) -> Vec<Bytes> {
     let extent_bytes = codec::encode(&extent).len();
-    let (mut made, mut open, mut load) = (Vec::new(), Parcel::default(), 0);
+
+    let mut broadcasts = Vec::new();
+    let mut open = Parcel::default();
+    let mut load = 0;
     let mut make_room = |open: &mut Parcel, bytes: usize| {
         if load + bytes > LOAD_BYTES_MAX && load > 0 {
-            made.push(std::mem::take(open).to_bytes());
+            broadcasts.push(std::mem::take(open).to_bytes());
             load = 0;
         }
         load += bytes;
     };
+
     for batch in batches {
         let bytes = LENGTH_BYTES + batch.len();
         if bytes <= LOAD_BYTES_MAX {
@@ -122,14 +132,15 @@ fn cut(batches: Vec<Bytes>, extent: Extent) -> Vec<Bytes> {
             open.batches.push(batch);
         }
     }
+
     make_room(&mut open, extent_bytes);
-    made.push(if extent_bytes <= LOAD_BYTES_MAX {
+    if extent_bytes <= LOAD_BYTES_MAX {
         open.extent = Some(extent);
-        open.to_bytes()
+        broadcasts.push(open.to_bytes());
     } else {
-        codec::encode(&extent.certificate).into()
-    });
-    made
+        broadcasts.push(codec::encode(&extent.certificate).into());
+    }
+    broadcasts
 }
 
 /// Batches that arrived by broadcast and that no block has needed yet. They are not verified.
@@ -148,11 +159,13 @@ impl PushedBatches {
         for batch in batches {
             let digest = Digest::of(Domain::Batch, &batch);
             self.take(&digest);
+
             self.arrivals += 1;
             self.bytes += PUSHED_CHARGE_BYTES + batch.len();
             self.by_arrival.insert(self.arrivals, digest);
             self.batches.insert(digest, (self.arrivals, from, batch));
         }
+
         while self.bytes > PUSHED_BYTES_MAX
             && let Some((_, oldest)) = self.by_arrival.pop_first()
         {

@@ -6,8 +6,8 @@
 //! module runs engines that must first reach agreement with the other members.
 //!
 //! Invariants:
-//! - No block is final before the engine has output its certificate.
-//! - A block that the engine has output stays final.
+//! - No block is final before the engine has output its certificate. Enforced by `drive_finality`.
+//! - A block that the engine has output stays final. Enforced by `on_certificate`.
 
 use bytes::Bytes;
 use consortium_blocks::codec;
@@ -65,9 +65,13 @@ impl DirectEngine {
         certificate: Option<&Certificate>,
         mut journal: Vec<Bytes>,
     ) -> Result<Self, PlugError> {
+        // Entries of per-view journals belong to other components.
         journal.retain(|bytes| Entry::from_bytes(bytes).is_none());
+
         let genesis = &options.genesis;
-        let (chain, genesis_digest) = (genesis.chain(), genesis.header().digest());
+        let chain = genesis.chain();
+        let genesis_digest = genesis.header().digest();
+
         let mut participants: Vec<Participant> = genesis
             .founders
             .iter()
@@ -77,6 +81,7 @@ impl DirectEngine {
             })
             .collect();
         participants.sort_by_key(|participant| participant.id);
+
         let emitted = match certificate {
             Some(held) => Mark {
                 place: held.ballot.height.0,
@@ -97,11 +102,13 @@ impl DirectEngine {
             emitted,
             journal,
         };
+
         // The log does not record when these journal records expire, so keep them forever. That is
         // cheap, because an engine without an agreement protocol writes at most one record per
         // view.
         let kept = setup.journal.iter().map(|bytes| (u64::MAX, bytes.clone()));
         let journal = kept.collect();
+
         let choice = EngineChoice::parse(&genesis.parameters.group_engine);
         let engine = choice
             .and_then(|choice| choice.make(setup))
@@ -111,6 +118,7 @@ impl DirectEngine {
                 "the group engine cannot run with the members of this view",
             ));
         }
+
         let finality = engine.finality();
         Ok(Self {
             engine,

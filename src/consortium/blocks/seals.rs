@@ -46,12 +46,14 @@ impl Seals {
     pub(crate) fn keep(&mut self, certificate: Verified<Certificate>) -> bool {
         let height = certificate.ballot.height;
         let is_newest = self.ahead().is_none_or(|newest| height > newest);
+
         if self.ahead.len() >= AHEAD_MAX {
             if !is_newest {
                 return false;
             }
             self.ahead.pop_last();
         }
+
         self.ahead.entry(height).or_insert(certificate);
         is_newest
     }
@@ -59,7 +61,10 @@ impl Seals {
     /// Removes and returns the lowest certificate, if it is at or below `height`.
     pub(crate) fn reached(&mut self, height: Height) -> Option<Verified<Certificate>> {
         let first = self.ahead.first_entry()?;
-        (*first.key() <= height).then(|| first.remove())
+        if *first.key() > height {
+            return None;
+        }
+        Some(first.remove())
     }
 
     /// Stores a PERSIST vote. Returns evidence if its signer has already voted for a different
@@ -76,6 +81,7 @@ impl Seals {
         for vote in self.votes.get(&height)?.values() {
             tally.entry(vote.ballot.digest).or_default().push(vote);
         }
+
         let need = view.sizes().q;
         let votes = tally.into_values().find(|votes| votes.len() >= need)?;
         Certificate::assemble(view, votes)
@@ -87,10 +93,14 @@ impl Seals {
         let height = certificate.ballot.height;
         let open = self.votes.split_off(&height.next());
         let closed = std::mem::replace(&mut self.votes, open);
-        let votes = closed.get(&height).into_iter().flat_map(BTreeMap::values);
-        let others = votes.filter(|vote| vote.ballot.digest != certificate.ballot.digest);
-        let evidence = others.map(|vote| Evidence::Header(**vote, certificate.clone()));
-        evidence.collect()
+
+        closed
+            .get(&height)
+            .into_iter()
+            .flat_map(BTreeMap::values)
+            .filter(|vote| vote.ballot.digest != certificate.ballot.digest)
+            .map(|vote| Evidence::Header(**vote, certificate.clone()))
+            .collect()
     }
 
     /// Returns the votes of the committee member `seat` above `height`.

@@ -66,11 +66,13 @@ impl Spreading {
     ) -> Vec<Bytes> {
         let has_blocks = self.gathered.certify(certificate);
         self.is_due = !has_blocks && (self.is_due || is_leading);
+
         // Broadcast the last block of a view at once, because one message cannot contain blocks
         // from two views, and observers need this block to enter the next view.
         if has_blocks && (!self.is_armed || ends_view) {
             return self.gathered.take();
         }
+
         if self.is_due {
             self.arm(out);
         }
@@ -89,7 +91,8 @@ impl Spreading {
     }
 
     pub(crate) fn arm(&mut self, out: &mut Out) {
-        if !std::mem::replace(&mut self.is_armed, true) {
+        if !self.is_armed {
+            self.is_armed = true;
             out.arm(Timer::Tell, SPREAD_EVERY);
         }
     }

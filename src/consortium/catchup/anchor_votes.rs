@@ -6,8 +6,9 @@
 //! old, so even an idle ledger can provide an anchor.
 //!
 //! Invariants:
-//! - A newcomer gets at most one signature per [`ANCHOR_EVERY`].
-//! - A halted member signs no anchor.
+//! - A newcomer gets at most one signature per [`ANCHOR_EVERY`]. Tested by
+//!   `an_idle_chain_offers_an_anchor_and_one_with_blocks_its_newest`.
+//! - A halted member signs no anchor. Enforced by `on_newcomer`.
 
 use std::collections::BTreeMap;
 
@@ -39,13 +40,15 @@ impl AnchorVotes {
         self.given.len()
     }
 
-    fn is_due(&mut self, now: Time, who: MemberId) -> bool {
+    /// Returns whether `who` may get a signature now, and if so counts it against the rate limit.
+    fn admit(&mut self, now: Time, who: MemberId) -> bool {
         self.given.retain(|_, at| now - *at < ANCHOR_EVERY);
-        let is_due = self.given.len() < ANCHORED_MAX && !self.given.contains_key(&who);
-        if is_due {
-            self.given.insert(who, now);
+        if self.given.len() >= ANCHORED_MAX || self.given.contains_key(&who) {
+            return false;
         }
-        is_due
+
+        self.given.insert(who, now);
+        true
     }
 
     /// Signs our newest certified block for the joining member `from`, unless we cannot vote or the
@@ -59,7 +62,12 @@ impl AnchorVotes {
         ordering: &Ordering,
         genesis: &Genesis,
     ) -> Option<Standing> {
-        let voter = ordering.voter().filter(|_| self.is_due(now, from))?;
+        let voter = ordering.voter()?;
+        if !self.admit(now, from) {
+            return None;
+        }
+
+        // Until the view has certified a block of its own, the anchor is the block that opened it.
         let opening = view.opening();
         let newest = ordering.certificate().cloned();
         let certificate = newest.filter(|held| held.ballot.height > opening.height);
@@ -71,6 +79,7 @@ impl AnchorVotes {
             }
             (None, ViewId(_)) => (opening.height, opening.digest),
         };
+
         let vote = voter.vouch_anchor(nonce, block);
         Some(Standing { vote, certificate })
     }

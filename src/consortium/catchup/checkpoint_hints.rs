@@ -32,6 +32,7 @@ impl CheckpointHints {
         if self.is_reported || self.known.is_empty() || self.probes >= 2 * order.len() {
             return None;
         }
+
         let turn = (self.probes..).take(order.len());
         let mut others = turn.map(|place| order[place % order.len()]);
         self.probes += 1;
@@ -45,6 +46,7 @@ impl CheckpointHints {
         if mutants::is(Mutant::PassedHint) {
             return;
         }
+
         let before = self.known.len();
         self.known.retain(|_, shorter| *shorter > height);
         if self.known.len() < before {
@@ -58,10 +60,17 @@ impl CheckpointHints {
     /// number of hints first exceeds the fault threshold f (`faulty`).
     pub(crate) fn on_hint(&mut self, from: MemberId, height: Height, faulty: usize) -> bool {
         self.known.insert(from, height);
-        let planted = mutants::is(Mutant::LoneHint);
-        let faulty = if planted { 0 } else { faulty };
-        let is_new = !self.is_reported && self.known.len() > faulty;
-        self.is_reported |= is_new;
-        is_new
+
+        let faulty = if mutants::is(Mutant::LoneHint) {
+            0
+        } else {
+            faulty
+        };
+        if self.is_reported || self.known.len() <= faulty {
+            return false;
+        }
+
+        self.is_reported = true;
+        true
     }
 }

@@ -184,6 +184,7 @@ impl CatchUp {
     /// Handles one input, given the replica's current state `here`.
     pub(crate) fn handle(&mut self, input: Input, here: &Surroundings) -> Vec<Output> {
         let mut out = Vec::new();
+
         match input {
             Input::Start => {
                 if self.is_observer {
@@ -245,6 +246,7 @@ impl CatchUp {
                 if self.batches.arrive(&digest, bytes) {
                     self.progress();
                 }
+
                 let complete = self.batches.complete(&digest);
                 out.extend(complete.into_iter().map(Output::Complete));
             }
@@ -261,6 +263,7 @@ impl CatchUp {
             }
             Input::Shorter(..) => {} // We have already passed that checkpoint.
         }
+
         out
     }
 

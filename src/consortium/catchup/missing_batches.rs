@@ -38,9 +38,10 @@ pub(super) struct MissingBatches {
 impl MissingBatches {
     /// Records which batches a proposal lacks, and forgets the evicted proposals (`replaced`).
     pub(super) fn wait(&mut self, proposal: Proposed, missing: &[Digest], replaced: &[Proposed]) {
-        replaced.iter().for_each(|gone| {
-            self.waiting.remove(gone);
-        });
+        for evicted in replaced {
+            self.waiting.remove(evicted);
+        }
+
         let missing = missing.iter().copied().collect();
         self.waiting.insert(proposal, missing);
     }
@@ -55,7 +56,9 @@ impl MissingBatches {
     pub(super) fn arrive(&mut self, digest: &Digest, bytes: usize) -> bool {
         self.lacking.remove(digest);
         let is_answer = self.fetching.remove(digest);
-        self.fetched += if is_answer { bytes } else { 0 };
+        if is_answer {
+            self.fetched += bytes;
+        }
         is_answer
     }
 
@@ -67,9 +70,10 @@ impl MissingBatches {
                 complete.push(*proposal);
             }
         }
-        complete.iter().for_each(|proposal| {
+
+        for proposal in &complete {
             self.waiting.remove(proposal);
-        });
+        }
         complete
     }
 
@@ -117,22 +121,27 @@ impl MissingBatches {
         if mutants::is(Mutant::NoFetch) {
             return Vec::new();
         }
+
         let waiting: BTreeSet<Digest> = self.waiting.values().flatten().copied().collect();
         let after = (Bound::Excluded(self.asked_last), Bound::Unbounded);
-        let turn = waiting
+        let in_turn = waiting
             .range(after)
-            .chain(waiting.range(..=self.asked_last));
-        let turn = turn.filter(|digest| !self.lacking.contains(digest));
-        let missing = self.lacking.iter().chain(turn).copied();
+            .chain(waiting.range(..=self.asked_last))
+            .filter(|digest| !self.lacking.contains(digest));
+        let missing = self.lacking.iter().chain(in_turn).copied();
         let missing: Vec<Digest> = missing.take(DIGESTS_MAX).collect();
-        let last = missing.last().filter(|last| waiting.contains(last));
-        self.asked_last = last.copied().unwrap_or(self.asked_last);
+
+        if let Some(last) = missing.last()
+            && waiting.contains(last)
+        {
+            self.asked_last = *last;
+        }
         missing
     }
 
     /// Records that the batches with these digests are being requested.
     pub(super) fn ask(&mut self, asked: &[Digest]) {
-        let lacking = asked.iter().filter(|one| self.lacking.contains(one));
+        let lacking = asked.iter().filter(|digest| self.lacking.contains(digest));
         self.fetching = lacking.copied().collect();
         self.fetched = 0;
     }

@@ -37,10 +37,12 @@ impl Peers {
     pub(crate) fn new(me: MemberId, seats: &[MemberId]) -> Self {
         let others = seats.iter().copied().filter(|member| *member != me);
         let mut order: Vec<MemberId> = others.collect();
+
         // Members start with different peers, so that no single peer serves all of them.
         let start = order.iter().filter(|peer| **peer < me).count();
         let count = order.len().max(1);
         order.rotate_left(start % count);
+
         Self {
             seated: seats.iter().copied().collect(),
             connected: BTreeSet::new(),
@@ -64,10 +66,10 @@ impl Peers {
     /// Records whether the overlay suspects a member.
     pub(super) fn suspect(&mut self, member: MemberId, is_suspected: bool) {
         if is_suspected {
-            self.suspected.insert(member)
+            self.suspected.insert(member);
         } else {
-            self.suspected.remove(&member)
-        };
+            self.suspected.remove(&member);
+        }
     }
 
     /// Returns the connected members that the overlay suspects.
@@ -117,13 +119,14 @@ impl Peers {
 
     /// Returns the peer whose turn it is, after skipping any that are disconnected or suspected.
     pub(super) fn current(&mut self) -> Option<MemberId> {
-        let is_any = self.reachable().next().is_some();
+        let is_any_connected = self.reachable().next().is_some();
         let has_choice = self.reachable().any(|peer| !self.suspected.contains(peer));
+
         loop {
             let peer = *self.order.get(self.turn)?;
-            let narrows = has_choice && self.round + 1 < DOUBT_ROUNDS;
-            let is_passed = narrows && self.suspected.contains(&peer);
-            if !is_any || self.connected.contains(&peer) && !is_passed {
+            let skips_suspects = has_choice && self.round + 1 < DOUBT_ROUNDS;
+            let is_skipped = skips_suspects && self.suspected.contains(&peer);
+            if !is_any_connected || (self.connected.contains(&peer) && !is_skipped) {
                 return Some(peer);
             }
             self.pass_turn();

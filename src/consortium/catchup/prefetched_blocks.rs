@@ -5,8 +5,9 @@
 //!
 //! Invariants:
 //! - A block is kept only if it has a certificate from a verified committee. A batch is kept only
-//!   if such a block refers to it.
-//! - The buffer holds at most [`PREFETCHED_BYTES_MAX`]. The replica fetches the rest itself.
+//!   if such a block refers to it. Enforced by `hear`.
+//! - The buffer holds at most [`PREFETCHED_BYTES_MAX`]. The replica fetches the rest itself. Tested
+//!   by `a_full_queue_asks_for_nothing_and_is_freed_block_by_block`.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Bound::{Excluded, Unbounded};
@@ -137,24 +138,28 @@ impl PrefetchedBlocks {
         if self.turn.as_ref().is_some_and(waits) {
             return None;
         }
+
+        // A request that is still outstanding has gone unanswered. If every peer is now silent, all
+        // of them get another chance.
         self.silent.extend(self.turn.take().map(|turn| turn.who));
         self.silent.retain(|who| peers.contains(who));
         if self.silent.len() == peers.len() {
             self.silent.clear();
         }
+
         let after = self.last.map_or(Unbounded, Excluded);
         let mut turns = peers.range((after, Unbounded)).chain(peers);
         let who = *turns.find(|who| !self.silent.contains(who))?;
         self.last = Some(who);
-        let awaited: Vec<Digest> = { self.lacking.iter().take(ASK_BATCHES_MAX) }
-            .copied()
-            .collect();
+
+        let awaited: Vec<Digest> = self.lacking.iter().take(ASK_BATCHES_MAX).copied().collect();
         self.turn = Some(Turn {
             who,
             at: now,
             awaited: awaited.iter().copied().collect(),
             given: 0,
         });
+
         let ask = if awaited.is_empty() {
             Ask::Blocks(self.next)
         } else {
@@ -173,6 +178,7 @@ impl PrefetchedBlocks {
         if !is_turn && !self.silent.contains(&from) {
             return Ok(());
         }
+
         let is_answered = if let Message::Extent(extent) = message {
             let first = extent.blocks.first().map(|block| block.header.height);
             let is_next = first == Some(self.next) && self.lacking.is_empty();
@@ -185,6 +191,7 @@ impl PrefetchedBlocks {
         } else {
             false
         };
+
         if is_answered {
             self.silent.remove(&from);
             self.turn = None;
@@ -195,12 +202,14 @@ impl PrefetchedBlocks {
     /// Counts a batch towards the outstanding request, and returns whether the response is
     /// complete.
     fn is_answered(&mut self, now: Time, digest: &Digest, bytes: usize) -> bool {
-        self.turn.as_mut().is_some_and(|turn| {
-            turn.at = now;
-            turn.given += bytes;
-            turn.awaited.remove(digest);
-            turn.awaited.is_empty() || turn.given >= BATCHES_BYTES_MAX
-        })
+        let Some(turn) = &mut self.turn else {
+            return false;
+        };
+
+        turn.at = now;
+        turn.given += bytes;
+        turn.awaited.remove(digest);
+        turn.awaited.is_empty() || turn.given >= BATCHES_BYTES_MAX
     }
 
     /// Verifies a range of blocks against its certificate. Returns `Ok(false)` if we do not know
@@ -213,6 +222,7 @@ impl PrefetchedBlocks {
         if !self.verifier.all_valid(&extent.checks(&seated.view)?) {
             return Err(HearError::BadSignature);
         }
+
         if let Some(Block { header, body }) = extent.blocks.last()
             && let Body::Reconfiguration(body) = body
             && self.views.get(header.view.next()).is_none()
@@ -228,34 +238,49 @@ impl PrefetchedBlocks {
         Ok(true)
     }
 
+    /// Buffers a verified range of blocks, and returns whether there was room for it.
     fn add(&mut self, from: MemberId, extent: &Extent, frame: Bytes) -> bool {
-        if !self.has_room(frame.len()) {
+        if !self.reserve(frame.len()) {
             return false;
         }
-        let (first, last) = (self.next, extent.certificate.ballot.height);
+
+        let first = self.next;
+        let last = extent.certificate.ballot.height;
         self.next = last.next();
         let bodies = extent.blocks.iter().map(|block| &block.body);
         self.lacking = bodies.flat_map(named).collect();
+
         let frame = Some((from, frame));
         self.stretches.push_back(Stretch { first, last, frame });
         true
     }
 
+    /// Buffers a batch of the newest range of blocks, and returns whether there was room for it.
     fn add_batch(&mut self, digest: Digest, sent: Sent) -> bool {
-        let has_room = self.has_room(sent.1.len());
-        if let Some(stretch) = self.stretches.back().filter(|_| has_room) {
-            self.lacking.remove(&digest);
-            let (last, frame) = (stretch.last, Some(sent));
-            self.batches.insert(digest, Named { last, frame });
+        if !self.reserve(sent.1.len()) {
+            return false;
         }
-        has_room
+
+        if let Some(stretch) = self.stretches.back() {
+            self.lacking.remove(&digest);
+            let batch = Named {
+                last: stretch.last,
+                frame: Some(sent),
+            };
+            self.batches.insert(digest, batch);
+        }
+        true
     }
 
     /// Reserves `bytes`, or marks the buffer as full and returns false.
-    fn has_room(&mut self, bytes: usize) -> bool {
-        self.is_full |= self.bytes + bytes > self.bytes_max;
-        self.bytes += if self.is_full { 0 } else { bytes };
-        !self.is_full
+    fn reserve(&mut self, bytes: usize) -> bool {
+        if self.is_full || self.bytes + bytes > self.bytes_max {
+            self.is_full = true;
+            return false;
+        }
+
+        self.bytes += bytes;
+        true
     }
 
     /// Serves one of the replica's requests from the buffer. Returns the frames with their senders,
@@ -264,17 +289,25 @@ impl PrefetchedBlocks {
     pub fn answer(&mut self, asked: Message) -> (Vec<Sent>, Option<Message>) {
         if let Message::Request(from) = asked {
             let place = self.stretches.partition_point(|held| held.last < from);
-            let held = self.stretches.get_mut(place);
-            let held = held.filter(|held| held.first <= from);
-            let extent = held.and_then(|held| held.frame.take());
-            self.bytes -= extent.as_ref().map_or(0, |(_, frame)| frame.len());
-            let rest = extent.is_none().then_some(asked);
-            return (extent.into_iter().collect(), rest);
+            let extent = match self.stretches.get_mut(place) {
+                Some(held) if held.first <= from => held.frame.take(),
+                Some(_) | None => None,
+            };
+            let Some((sender, frame)) = extent else {
+                return (Vec::new(), Some(asked));
+            };
+
+            self.bytes -= frame.len();
+            return (vec![(sender, frame)], None);
         }
+
         let Message::Fetch(digests) = asked else {
             return (Vec::new(), Some(asked));
         };
-        let (mut found, mut given, mut rest) = (Vec::new(), 0, Vec::new());
+
+        let mut found = Vec::new();
+        let mut given = 0;
+        let mut rest = Vec::new();
         for digest in digests {
             match self.batches.get_mut(&digest) {
                 Some(_) if given >= BATCHES_BYTES_MAX => {}
@@ -288,6 +321,7 @@ impl PrefetchedBlocks {
                 None => rest.push(digest),
             }
         }
+
         self.bytes -= given;
         (found, (!rest.is_empty()).then_some(Message::Fetch(rest)))
     }
@@ -295,7 +329,9 @@ impl PrefetchedBlocks {
     /// Frees the blocks and batches up to `height`, which the replica has applied.
     pub fn applied(&mut self, height: Height) {
         let mut freed = 0;
-        let mut free = |frame: &Option<Sent>| freed += frame.as_ref().map_or(0, |one| one.1.len());
+        let mut free =
+            |frame: &Option<Sent>| freed += frame.as_ref().map_or(0, |(_, bytes)| bytes.len());
+
         while let Some(past) = self.stretches.pop_front_if(|held| held.last <= height) {
             free(&past.frame);
         }
@@ -306,6 +342,7 @@ impl PrefetchedBlocks {
             }
             !is_past
         });
+
         self.bytes -= freed;
     }
 }

@@ -41,8 +41,11 @@ impl PrunedPeers {
     /// Records that the peer `from` has pruned all blocks below `first`. `is_turn` is true if the
     /// report is a response to our current request.
     pub(crate) fn on_report(&mut self, from: MemberId, first: Height, is_turn: bool) {
-        let is_again = self.pruned.insert(from, first).is_some();
-        self.turns += usize::from(is_turn && is_again); // We have completed a round of peers.
+        let is_repeated = self.pruned.insert(from, first).is_some();
+        if is_turn && is_repeated {
+            // We have completed a round of peers.
+            self.turns += 1;
+        }
     }
 
     /// Returns whether `peer` has reported pruning.
@@ -53,15 +56,22 @@ impl PrunedPeers {
     /// Records the end of a peer's turn to respond. At that moment we are `distance` blocks behind
     /// the newest certificate.
     pub(crate) fn end_turn(&mut self, faulty: usize, distance: u64) {
-        self.turns += usize::from(!self.pruned.is_empty());
+        if !self.pruned.is_empty() {
+            self.turns += 1;
+        }
+
+        if self.pruned.len() <= faulty {
+            self.pace = None;
+            return;
+        }
+
         let (turns, before) = self.pace.unwrap_or((0, distance));
         let enough = (before / 2).clamp(1, PACE_BLOCKS);
-        let pace = if before.saturating_sub(distance) >= enough {
-            (0, distance)
+        self.pace = if before.saturating_sub(distance) >= enough {
+            Some((0, distance))
         } else {
-            (turns + 1, before)
+            Some((turns + 1, before))
         };
-        self.pace = (self.pruned.len() > faulty).then_some(pace);
     }
 
     /// Records that a peer has supplied something that we needed.
@@ -84,10 +94,12 @@ impl PrunedPeers {
     pub(crate) fn should_report(&mut self, peers: &Peers, faulty: usize, distance: u64) -> bool {
         let reachable = peers.reachable();
         let (pruned, others): (Vec<_>, Vec<_>) = reachable.partition(|peer| self.has_pruned(peer));
-        let seats = pruned.iter().filter(|peer| peers.has_seat(peer));
+
         // Only reports from committee members can prove that we are behind, because any number of
         // the other members may be faulty.
+        let seats = pruned.iter().filter(|peer| peers.has_seat(peer));
         let is_behind = distance > 0 || seats.count() > faulty;
+
         let count = peers.order().len();
         let is_late = self.turns > 2 * count;
         let is_slow = self
@@ -95,8 +107,11 @@ impl PrunedPeers {
             .is_some_and(|(turns, _)| turns > PACE_TURNS * count);
         let is_stranded =
             is_behind && pruned.len() > faulty && (others.is_empty() || is_late || is_slow);
-        let is_news = is_stranded && !self.is_reported;
-        self.is_reported |= is_news;
-        is_news
+        if !is_stranded || self.is_reported {
+            return false;
+        }
+
+        self.is_reported = true;
+        true
     }
 }

@@ -44,7 +44,9 @@ impl CatchUp {
         if here.has_halted {
             return;
         }
+
         self.report_pruned(here, out);
+
         let doubted = self.doubted();
         let peer = self.peers.next();
         let is_fresh = std::mem::take(&mut self.is_fresh);
@@ -54,9 +56,11 @@ impl CatchUp {
             let missing = self.batches.next();
             self.ask_for(peer, missing, out);
         }
+
         if let Some(peer) = self.checkpoint_hints.probe(&self.peers).or(doubted) {
             out.push(Output::AskBlocks(peer, here.applied.next()));
         }
+
         self.ask_blocks_again(here, out);
         if self.is_observer && !self.is_turn {
             self.poll(here, out);
@@ -74,9 +78,11 @@ impl CatchUp {
         if !self.batches.is_unanswered() {
             return None;
         }
+
         self.barren += 1;
         let round = self.barren / self.peers.reachable().count().max(1);
-        self.peers.current().filter(|_| round % 8 == 1)
+        let peer = self.peers.current();
+        if round % 8 == 1 { peer } else { None }
     }
 
     /// Requests the batches that pending blocks are missing. If the blocks arrived by broadcast,
@@ -84,11 +90,12 @@ impl CatchUp {
     pub(super) fn on_lacking(&mut self, here: &Surroundings, out: &mut Vec<Output>) {
         let lacks = self.batches.hold_up_blocks();
         self.is_pulling &= lacks;
+
         let is_near = self.is_fed && here.distance() <= PUSHED_BLOCKS_MAX;
         if lacks && is_near && !self.is_pulling {
-            self.begin_turn(out)
+            self.begin_turn(out);
         } else {
-            self.ask_batches(here, out)
+            self.ask_batches(here, out);
         }
     }
 
@@ -106,9 +113,16 @@ impl CatchUp {
         } else {
             return;
         };
-        let leader = here.leader.filter(|_| !self.batches.hold_up_blocks());
-        let leader = leader.filter(|leader| self.peers.connected().contains(leader));
-        if let Some(peer) = leader.or_else(|| self.peers.current()) {
+
+        let peer = match here.leader {
+            Some(leader)
+                if !self.batches.hold_up_blocks() && self.peers.connected().contains(&leader) =>
+            {
+                Some(leader)
+            }
+            Some(_) | None => self.peers.current(),
+        };
+        if let Some(peer) = peer {
             self.ask_for(peer, missing, out);
         }
     }
@@ -117,9 +131,11 @@ impl CatchUp {
         if missing.is_empty() {
             return;
         }
+
         self.batches.ask(&missing);
         self.is_pulling = true;
         self.is_fresh = self.is_turn;
+
         out.push(Output::AskBatches(peer, missing));
         self.begin_turn(out);
     }
@@ -140,19 +156,25 @@ impl CatchUp {
         if from > here.newest || here.has_halted {
             return; // We have all known blocks, or have halted.
         }
-        let peer = self.peers.current();
-        if let Some(peer) = peer.filter(|_| here.has_room) {
+
+        if let Some(peer) = self.peers.current()
+            && here.has_room
+        {
             self.awaits_blocks = true;
             out.push(Output::AskBlocks(peer, from));
         }
-        self.begin_turn(out); // If there was no room, the timer retries.
+
+        // If there was no room, the timer retries.
+        self.begin_turn(out);
     }
 
     /// Asks for new blocks, unless they are already arriving by broadcast. An observer must poll,
     /// because a certificate that it missed is not sent again.
     pub(super) fn poll(&mut self, here: &Surroundings, out: &mut Vec<Output>) {
         let is_fed = std::mem::take(&mut self.is_fed);
-        if let Some(peer) = self.peers.current().filter(|_| !is_fed) {
+        if let Some(peer) = self.peers.current()
+            && !is_fed
+        {
             out.push(Output::AskBlocks(peer, here.reach.next()));
         }
         out.push(Output::Arm(POLL));
@@ -169,14 +191,19 @@ impl CatchUp {
         if !self.peers.is_asked(&from) {
             return;
         }
+
         let is_its_turn = self.peers.current() == Some(from) && self.awaits_blocks;
         self.pruned_peers.on_report(from, first, is_its_turn);
+
         if is_its_turn {
             self.awaits_blocks = false;
+            // If all peers have reported pruning, the timer retries, in case one of them has the
+            // blocks after all.
             if self.next_giver().is_some() {
                 self.ask_blocks(here, out);
-            } // Otherwise the timer retries, in case a peer has the blocks after all.
+            }
         }
+
         self.report_pruned(here, out);
     }
 
@@ -202,11 +229,14 @@ impl CatchUp {
     }
 
     fn report_pruned(&mut self, here: &Surroundings, out: &mut Vec<Output>) {
+        if here.executes {
+            return;
+        }
+
         let distance = here.distance();
-        if !here.executes
-            && self
-                .pruned_peers
-                .should_report(&self.peers, self.faulty, distance)
+        if self
+            .pruned_peers
+            .should_report(&self.peers, self.faulty, distance)
         {
             out.push(Output::TooFar);
         }

@@ -43,9 +43,13 @@ pub fn shorter<E>(
     if from > taken.height {
         return Ok(None);
     }
-    let (Some(first), Some(last)) = (file(from)?, file(taken.height)?) else {
+
+    let first = file(from)?;
+    let last = file(taken.height)?;
+    let Some((first, last)) = first.zip(last) else {
         return Ok(None);
     };
+
     let files = last.saturating_sub(first);
     let is_long = files >= LONG_FILES && files.saturating_mul(file_bytes) / 2 > taken.bytes;
     Ok(is_long.then_some(taken.height))
@@ -92,14 +96,18 @@ pub fn answer(archive: &dyn Archive, wanted: &Wanted) -> Vec<Message> {
         Wanted::Batches(digests) => {
             let asked = digests.iter().take(DIGESTS_MAX);
             let held = asked.filter_map(|digest| archive.batch(digest));
-            let mut bytes = 0;
+
             // If some batches do not fit in this response, the member will request them again.
-            let fit = held.take_while(|batch| {
-                let is_room = bytes < BATCHES_BYTES_MAX;
+            let mut response = Vec::new();
+            let mut bytes = 0;
+            for batch in held {
+                if bytes >= BATCHES_BYTES_MAX {
+                    break;
+                }
                 bytes += batch.len();
-                is_room
-            });
-            fit.map(Message::Batch).collect()
+                response.push(Message::Batch(batch));
+            }
+            response
         }
         Wanted::Final(height) => match archive.block(*height) {
             Some(Block { header, .. }) => {
@@ -128,21 +136,25 @@ pub fn above(ask: &Ask) -> Option<Wanted> {
 /// Builds the longest range of blocks that fits in one response, so that a member that is far
 /// behind needs few round trips.
 fn extent(archive: &dyn Archive, from: Height) -> Option<Extent> {
-    let (mut blocks, mut bytes) = (Vec::new(), 0);
+    let mut blocks = Vec::new();
+    let mut bytes = 0;
     let mut last: Option<Certificate> = None;
+
     loop {
         let next = last.as_ref().map_or(from, |held| held.ballot.height.next());
-        let stretch = stretch(archive, from, next, &mut bytes);
-        let Some((more, certificate)) = stretch else {
+        let Some((more, certificate)) = stretch(archive, from, next, &mut bytes) else {
             break;
         };
+
         let view = certificate.ballot.view;
         if last.as_ref().is_some_and(|held| held.ballot.view != view) {
             break; // The receiver must verify the end of a view before anything in the next.
         }
+
         blocks.extend(more);
         last = Some(certificate);
     }
+
     last.map(|certificate| Extent {
         blocks,
         certificate,
@@ -159,6 +171,7 @@ fn end(archive: &dyn Archive, view: ViewId, newest: Height) -> Option<Certificat
             let certificate = archive.certificate_at_or_after(at)?;
             return (certificate.ballot.height == at).then_some(certificate);
         }
+
         let before = block.header.reconfiguration.height;
         if block.header.view < view || before >= at {
             return None;
@@ -182,9 +195,11 @@ fn stretch(
         last >= next,
         "the certificate must be at or above the requested height"
     );
+
     if last.0 - from.0 >= EXTENT_BLOCKS_MAX as u64 {
         return None;
     }
+
     let mut blocks = Vec::new();
     for height in next.0..=last.0 {
         let block = archive.block(Height(height))?;

@@ -5,8 +5,9 @@
 //! member whose snapshot differs from the certified one halts.
 //!
 //! Invariants:
-//! - We vote for a snapshot only once it is durable, and never after we have halted.
-//! - We keep only the newest vote of each committee member.
+//! - We vote for a snapshot only once it is durable, and never after we have halted. Enforced by
+//!   `vote`.
+//! - We keep only the newest vote of each committee member. Enforced by `on_vote`.
 
 pub mod snapshot;
 
@@ -65,15 +66,22 @@ impl Checkpoints {
 
     /// Votes for our snapshot if it can still become a checkpoint, and schedules a retransmission.
     pub(crate) fn vote(&mut self, chain: &Chain, voter: Option<&Voter>, out: &mut Out) {
-        let Some((own, open)) = self.own.zip(chain.ledger().open_snapshot()) else {
+        let Some(own) = self.own else {
             return;
         };
-        if (own.height, own.header) != (open.height, open.digest) || chain.has_halted() {
+        let Some(open) = chain.ledger().open_snapshot() else {
+            return;
+        };
+        let is_open = own.height == open.height && own.header == open.digest;
+        if !is_open || chain.has_halted() {
             return;
         }
-        if !std::mem::replace(&mut self.is_armed, true) {
+
+        if !self.is_armed {
+            self.is_armed = true;
             out.arm(Timer::Snapshot, VOTE_EVERY);
         }
+
         if let Some(vote) = voter.and_then(|voter| voter.vouch_snapshot(own)) {
             out.send(To::Committee, Message::Snapshot(*vote));
             self.on_vote(vote);
@@ -99,12 +107,14 @@ impl Checkpoints {
     /// that can currently become a checkpoint.
     pub(crate) fn due(&self, ledger: &Ledger, view: &View) -> Option<Body> {
         let open = ledger.open_snapshot()?;
+
         let mut tally: BTreeMap<Taken, Vec<&Verified<CheckpointVote>>> = BTreeMap::new();
         for vote in self.votes.values() {
-            if (vote.taken.height, vote.taken.header) == (open.height, open.digest) {
+            if vote.taken.height == open.height && vote.taken.header == open.digest {
                 tally.entry(vote.taken).or_default().push(vote);
             }
         }
+
         let need = view.sizes().q;
         let votes = tally.into_values().find(|votes| votes.len() >= need)?;
         Checkpoint::assemble(view, votes).map(Body::Checkpoint)
@@ -117,6 +127,7 @@ impl Checkpoints {
         while self.settled.len() > SETTLED_MAX {
             self.settled.pop_first();
         }
+
         self.votes.retain(|_, vote| vote.taken.height > height);
         self.own.filter(|own| own.height == height)
     }

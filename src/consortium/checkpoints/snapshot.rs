@@ -12,9 +12,10 @@
 //! The encodings are in `src/consortium/FORMATS.md`.
 //!
 //! Invariants:
-//! - Members that have applied the same blocks produce the same segments.
+//! - Members that have applied the same blocks produce the same segments. Tested by
+//!   `a_snapshot_of_fixed_inputs_is_frozen_and_reads_back`.
 //! - The state digest is computed field by field, so it does not depend on the serialisation
-//!   library.
+//!   library. Enforced by `State`.
 
 use std::sync::Arc;
 
@@ -108,19 +109,24 @@ where
                 Segment::New(bytes) => (Leaf::of(section, &bytes), Some(bytes)),
                 Segment::Stored(leaf) => (leaf, None),
             };
+
             if !(1..=SEGMENT_BYTES_MAX).contains(&(leaf.bytes as usize)) {
-                let (index, bytes) = (leaves.len() as u32, leaf.bytes);
+                let index = leaves.len() as u32;
+                let bytes = leaf.bytes;
                 return Err(CutError::Manifest(ManifestError::Size { index, bytes }));
             }
             if leaves.len() >= MANIFEST_LEAVES_MAX as usize {
                 let count = leaves.len() as u64 + 1;
                 return Err(CutError::Manifest(ManifestError::Count { count }));
             }
+
             leaves.push(leaf);
-            bytes
-                .map_or(Ok(()), |bytes| sink(&leaf, bytes))
-                .map_err(CutError::Sink)
+            match bytes {
+                Some(bytes) => sink(&leaf, bytes).map_err(CutError::Sink),
+                None => Ok(()),
+            }
         };
+
         let Base {
             parts,
             register,
@@ -131,21 +137,27 @@ where
             let end = encoded.len().min(start + segment_bytes);
             put(Section::Ledger, encoded.slice(start..end).into())?;
         }
+
+        // The boundaries of the following segments depend on chunk numbers and receipt indexes, and
+        // not on sizes, so that an unchanged range gives the same segment in the next snapshot.
         let span = (segment_bytes / CHUNK_BYTES_MAX).max(1) as u64;
-        for chunks in ids.chunk_by(|one, next| one.number() / span == next.number() / span) {
+        for chunks in ids.chunk_by(|chunk, next| chunk.number() / span == next.number() / span) {
             let mut segment = IDS_HEAD.to_vec();
-            chunks.iter().for_each(|it| segment.extend(it.to_bytes()));
+            for chunk in chunks {
+                segment.extend(chunk.to_bytes());
+            }
             put(Section::Memory, Segment::New(segment.into()))?;
         }
+
         let mut state = State::of(&parts, &register, &ids);
         let run = (segment_bytes / ENTRY_BYTES).max(1) as u64;
         let mut held: Vec<(Name, Executed)> = Vec::new();
         for (name, executed) in self.memory {
             let place = executed.sequence / run;
-            if held
+            let starts_segment = held
                 .last()
-                .is_some_and(|(_, last)| last.sequence / run != place)
-            {
+                .is_some_and(|(_, last)| last.sequence / run != place);
+            if starts_segment {
                 put(Section::Memory, Segment::New(codec::encode(&held).into()))?;
                 held.clear();
             }
@@ -155,9 +167,11 @@ where
         if !held.is_empty() {
             put(Section::Memory, Segment::New(codec::encode(&held).into()))?;
         }
+
         for piece in self.pieces {
             put(Section::Application, piece.into())?;
         }
+
         let manifest = Manifest::new(leaves)?;
         let tip = &parts.tip;
         let taken = Taken {
@@ -175,6 +189,7 @@ where
 fn write_head(parts: &Parts, register: &Register) -> Bytes {
     let rows = register.to_rows();
     let mut bytes = vec![VERSION];
+
     for part in [codec::encode(parts)].iter().chain(&rows) {
         let length = u32::try_from(part.len()).expect("an encoding must be shorter than 4 GiB");
         bytes.extend_from_slice(&length.to_le_bytes());
@@ -291,6 +306,7 @@ impl Reader {
     pub fn take(&mut self, section: Section, segment: &[u8]) -> Result<(), ReadError> {
         let index = self.index;
         self.index += 1;
+
         match section {
             Section::Ledger => self.head.extend_from_slice(segment),
             Section::Application => {}
@@ -310,13 +326,16 @@ impl Reader {
                         index,
                         what: error.to_string(),
                     })?;
-                let last = self.last;
-                let mut places = run.iter().map(|(_, executed)| executed.sequence);
-                let is_sorted = run.is_sorted_by(|a, b| a.1.sequence < b.1.sequence);
-                if !is_sorted || places.next() <= last && last.is_some() {
+
+                let first = run.first().map(|(_, executed)| executed.sequence);
+                let continues = self.last.is_none() || first > self.last;
+                let is_sorted =
+                    run.is_sorted_by(|(_, earlier), (_, later)| earlier.sequence < later.sequence);
+                if !is_sorted || !continues {
                     let what = "entries out of order".into();
                     return Err(ReadError::Segment { index, what });
                 }
+
                 for (name, executed) in &run {
                     self.memory.put(name, executed);
                     self.last = Some(executed.sequence);
@@ -330,8 +349,10 @@ impl Reader {
     /// anything that a later format may change.
     pub fn peek_rules(&self) -> Option<(LedgerRules, Height)> {
         let mut reader = consortium_util::Reader::new(self.head.strip_prefix(&[VERSION])?);
-        let [_parts, _core, clients] = [(); 3].map(|()| reader.prefixed().ok());
-        Register::peek_rules(clients?)
+        let _parts = reader.prefixed();
+        let _core = reader.prefixed();
+        let clients = reader.prefixed().ok()?;
+        Register::peek_rules(clients)
     }
 
     /// Returns the decoded state for the ledger with the ID `chain`.
@@ -342,10 +363,12 @@ impl Reader {
     /// malformed.
     pub fn finish(self, chain: &Digest) -> Result<Content, ReadError> {
         let wrong = |what: String| ReadError::Segment { index: 0, what };
+
         let head = read_head(&self.head);
         let [parts, rows @ ..] = head.ok_or_else(|| {
             wrong("the snapshot's ledger section is malformed or has an unknown version".into())
         })?;
+
         let parts = codec::decode(parts, ENCODED_BYTES_MAX);
         Ok(Content {
             parts: parts.map_err(|error| wrong(error.to_string()))?,
@@ -365,9 +388,12 @@ impl Content {
     /// Returns [`ReadError::Other`] if the state digest or the header differs.
     pub fn check(&self, taken: &Taken, application: &Digest) -> Result<(), ReadError> {
         let mut state = State::of(&self.parts, &self.register, &self.ids);
-        let memory = self.memory.iter();
-        memory.for_each(|(name, executed)| state.entry(&name, &executed));
-        let (got, want) = (state.finish(application), taken.state);
+        for (name, executed) in self.memory.iter() {
+            state.entry(&name, &executed);
+        }
+
+        let got = state.finish(application);
+        let want = taken.state;
         if got == want && self.parts.tip.digest() == taken.header {
             Ok(())
         } else {

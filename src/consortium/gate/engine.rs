@@ -2,10 +2,11 @@
 //! group engine), all members agree that a block is final.
 //!
 //! Invariants:
-//! - Only members that take part in the protocol run an engine, and messages from other members
-//!   never reach it.
-//! - An engine starts from a certificate that has been saved.
+//! - Only members that take part in the protocol run an engine. Enforced by `make_engine`.
+//! - Only those members' messages reach the engine. Enforced by `on_gate_frame`.
+//! - An engine starts from a certificate that has been saved. Enforced by `certify_up_to`.
 //! - If the engine outputs anything other than a valid certificate of the view, the member halts.
+//!   Enforced by `on_emission`.
 
 use std::sync::Arc;
 
@@ -34,7 +35,8 @@ pub fn participants(listed: impl IntoIterator<Item = PublicKey>) -> Vec<Particip
         key: Some(identity),
     });
     let mut all: Vec<Participant> = all.collect();
-    all.sort_by_key(|one| one.id);
+
+    all.sort_by_key(|participant| participant.id);
     all.dedup();
     all
 }
@@ -44,14 +46,20 @@ impl Gate {
     /// replica needs a [`Gate`] to drive it. Only an engine instance can answer this question, so
     /// we create a temporary one.
     pub(super) fn is_wanted(&self, options: &Options, view: &View) -> bool {
-        let keys = self.participants.iter().filter_map(|one| one.key);
+        let keys = self
+            .participants
+            .iter()
+            .filter_map(|participant| participant.key);
         let setup = EngineSetup {
             participants: participants(keys.chain([options.identity.public()])),
             journal: Vec::new(),
             ..self.setup(options, view)
         };
-        let choice = EngineChoice::parse(&options.genesis.parameters.group_engine);
-        choice.is_ok_and(|choice| (choice.plugin.make)(setup).is_ok_and(|made| made.agrees()))
+
+        let Ok(choice) = EngineChoice::parse(&options.genesis.parameters.group_engine) else {
+            return false;
+        };
+        (choice.plugin.make)(setup).is_ok_and(|engine| engine.agrees())
     }
 
     /// Replaces the engine with a new one that starts at the last certified block. Leaves no engine
@@ -64,8 +72,10 @@ impl Gate {
         self.engine.replace(None);
         self.newest.emitted = self.newest.certified;
         self.ticks.outrun = 0;
+
         let choice = EngineChoice::parse(&options.genesis.parameters.group_engine)?;
         self.finality = choice.finality(self.participants.len())?;
+
         if self.takes_part(&options.me) {
             let mut engine = choice.make(self.setup(options, view))?;
             engine.judge_by(judge(options.frame_checker(view)));
@@ -81,8 +91,10 @@ impl Gate {
     /// Returns our most recently submitted certificate as an input for the engine, unless the
     /// engine has already output a block at that height.
     pub(crate) fn submission(&self, context: &Context<'_>) -> Option<Item> {
-        let item = context.witnessed.get(self.newest.submitted).map(item_of);
-        item.filter(|_| self.newest.submitted.0 > self.newest.emitted.0)
+        if self.newest.submitted.0 <= self.newest.emitted.0 {
+            return None;
+        }
+        context.witnessed.get(self.newest.submitted).map(item_of)
     }
 
     pub(crate) fn save(&mut self, record: JournalRecord, out: &mut Out) {
@@ -110,6 +122,7 @@ impl Gate {
         let mut seed = Hasher::new(Domain::Ring);
         seed.update(&options.seed).update(digest.as_bytes());
         seed.update(&options.first_counter.to_le_bytes());
+
         EngineSetup {
             chain: engine_chain(view.chain(), view.id()),
             participants: self.participants.clone(),
@@ -127,9 +140,9 @@ impl Gate {
 /// a valid certificate of this view, and the certificate matches the item's height and digest.
 fn judge(checker: FrameChecker) -> ItemJudge {
     Arc::new(move |item: &Item| {
-        codec::decode(&item.payload, PAYLOAD_BYTES_MAX).is_ok_and(|shown: Certificate| {
-            block_of(&shown) == (Height(item.place), item.digest)
-                && checker.certificate(shown).is_ok()
-        })
+        let Ok(shown) = codec::decode::<Certificate>(&item.payload, PAYLOAD_BYTES_MAX) else {
+            return false;
+        };
+        block_of(&shown) == (Height(item.place), item.digest) && checker.certificate(shown).is_ok()
     })
 }

@@ -90,14 +90,18 @@ impl Gate {
         out: &mut Out,
     ) {
         let block = block_of(certificate);
+
         // While we lag, announce a block only if our own engine has output it, and do not echo the
         // announcements of others. They do not need our echoes, and each echo would add a record to
         // our log.
-        if block.0 <= self.newest.agreed.0 || context.is_lagging && block != self.newest.emitted {
+        let is_needless_echo = context.is_lagging && block != self.newest.emitted;
+        if block.0 <= self.newest.agreed.0 || is_needless_echo {
             return;
         }
+
         self.newest.agreed = block;
         self.mark_dirty();
+
         if self.takes_part(&self.me) {
             self.note(&Note::Agreed(certificate.clone()), out);
             self.tally.on_agreed(self.me, block);
@@ -110,8 +114,10 @@ impl Gate {
     /// descends from the last agreed block.
     pub(crate) fn next_emitted(&self, context: &Context<'_>) -> Option<Certificate> {
         let emitted = self.newest.emitted;
-        let is_ready = emitted != self.newest.agreed && self.is_same_branch(emitted).is_some();
-        context.witnessed.get(emitted).filter(|_| is_ready).cloned()
+        if emitted == self.newest.agreed || self.is_same_branch(emitted).is_none() {
+            return None;
+        }
+        context.witnessed.get(emitted).cloned()
     }
 
     /// Returns the newest certificate that has become agreed through members' announcements.
@@ -131,6 +137,7 @@ impl Gate {
         if self.is_final(block) || self.tally.extends(self.newest.settled, block) == Some(true) {
             return true;
         }
+
         // Normally f + 1 members must confirm that a block is final. For an old view, fewer may
         // still be reachable. After a timeout, we therefore accept a single confirmation in the two
         // cases below.
@@ -141,10 +148,12 @@ impl Gate {
         {
             return false;
         }
+
         // If a quorum of all participants signed the certificate, no conflicting one can exist.
         if certificate.signers.count() >= self.sizes().q {
             return true;
         }
+
         // If we do not take part in the finality protocol, we trust the committee's certificate,
         // just as a bootstrapping member would. The exception is when f + 1 participants deny that
         // the block is final.
@@ -160,6 +169,7 @@ impl Gate {
             self.ticks.doubtful = 0;
         }
         self.newest.settled = self.newest.settled.max(block);
+
         if self.finals.len() >= AHEAD_MAX {
             self.finals.pop_last(); // We will get that certificate again when we fetch its block.
         }
@@ -179,6 +189,7 @@ impl Gate {
         self.newest.agreed = self.newest.agreed.max(block);
         self.tally.on_agreed(self.me, block);
         self.ticks.still = 0;
+
         self.journal.settle(block.0);
         self.notes.settle(block.0);
         self.tally.settle(block.0);
@@ -196,6 +207,7 @@ impl Gate {
         if self.may_pass(&extent.certificate, 0, context) {
             return Some(extent);
         }
+
         let height = extent.certificate.ballot.height;
         let has_room = self.fetched.len() < FETCHED_MAX && !self.fetched.contains_key(&from);
         if has_room && height > context.certified {
@@ -222,6 +234,7 @@ impl Gate {
         if self.may_pass(certificate, held.ticks, context) {
             return Some(held.extent);
         }
+
         if certificate.ballot.height > context.certified && held.ticks < FETCHED_TICKS {
             self.fetched.insert(from, held);
         }
@@ -232,7 +245,10 @@ impl Gate {
     /// range times out because the participants have pruned its last block, asks the driver to
     /// fetch a checkpoint.
     pub(crate) fn age_extents(&mut self, out: &mut Out) {
-        self.fetched.values_mut().for_each(|held| held.ticks += 1);
+        for held in self.fetched.values_mut() {
+            held.ticks += 1;
+        }
+
         let mut expired = self
             .fetched
             .values()

@@ -98,9 +98,11 @@ impl Gate {
         let is_waiting = is_waiting(context);
         self.mark_dirty();
         self.ticks.is_armed = false;
+
         self.ticks.still += u64::from(is_waiting);
         self.ticks.outrun += u64::from(self.is_outrun());
         self.ticks.doubtful += u64::from(has_unconfirmed);
+
         // Our engine has output a block that is still not final. The other members may have
         // restarted their engines and lost their progress on it. They can agree on that block again
         // only if our engine restarts too.
@@ -118,16 +120,19 @@ impl Gate {
         out: &mut Out,
     ) {
         let still = self.ticks.still;
+
         // Skip the first tick, which may come just after a block has become final.
         if still <= 1 || !(still.is_power_of_two() || still.is_multiple_of(PAUSE_TICKS_MAX)) {
             return;
         }
+
         let own = BTreeSet::from([self.newest.agreed, self.newest.submitted]);
         let open = own.into_iter().filter(|block| block.0 > context.certified);
         let open = open.filter_map(|block| context.witnessed.get(block));
         for certificate in open.chain(context.witnessed.fork().into_iter().flatten()) {
             self.send_to_participants(&self.offer(certificate, context), out);
         }
+
         let newest = context.witnessed.above(context.certified).next_back();
         let fetched = self.fetched.values().map(|held| &held.extent.certificate);
         let doubted = fetched.chain(newest).chain(unconfirmed);
@@ -146,8 +151,10 @@ impl Gate {
     }
 
     pub(super) fn send_to_participants(&self, message: &Message, out: &mut Out) {
-        for other in self.participants.iter().filter(|one| one.id != self.me) {
-            out.send(To::One(other.id), message.clone());
+        for participant in &self.participants {
+            if participant.id != self.me {
+                out.send(To::One(participant.id), message.clone());
+            }
         }
     }
 

@@ -10,8 +10,10 @@
 //! later sees the flag and takes all the steps that have become possible.
 //!
 //! Invariants:
-//! - The engine gets the guarantees that the `consensus` module documents.
-//! - All submitted certificates lie on one chain, and each is saved before it is submitted.
+//! - The engine gets the guarantees that the `consensus` module documents. Tested by
+//!   `a_power_cut_of_all_at_any_moment_of_an_agreement_loses_nothing`.
+//! - All submitted certificates lie on one chain. Enforced by `may_submit`.
+//! - A certificate is saved before it is submitted. Enforced by `submit_newest`.
 
 mod engine;
 mod finality;
@@ -80,8 +82,9 @@ impl Gate {
     /// Restores the gate from the recovered state. Returns `None` if the ledger's finality engine
     /// runs no agreement protocol and so needs no gate, and fails if the engine cannot be created.
     pub(crate) fn restore(options: &Options, disk: &Restored) -> Result<Option<Self>, PlugError> {
+        let founders = &options.genesis.founders;
         let participants = match disk.view.id() {
-            ViewId(0) => participants(options.genesis.founders.iter().map(|one| one.identity)),
+            ViewId(0) => participants(founders.iter().map(|founder| founder.identity)),
             ViewId(_) => participants(disk.listed.iter().copied()),
         };
         let opening = match disk.view.id() {
@@ -89,6 +92,7 @@ impl Gate {
             ViewId(_) => (disk.view.opening().height, disk.view.opening().digest),
         };
         let base = disk.certificate.as_ref().map_or(opening, block_of);
+
         let mut gate = Self::new(
             options.me,
             disk.view.id(),
@@ -99,9 +103,12 @@ impl Gate {
         if !gate.is_wanted(options, &disk.view) {
             return Ok(None);
         }
-        disk.headers.iter().for_each(|header| gate.executed(header));
-        let made = gate.make_engine(options, &disk.view);
-        made.map_err(PlugError::new)?;
+
+        for header in &disk.headers {
+            gate.executed(header);
+        }
+        gate.make_engine(options, &disk.view)
+            .map_err(PlugError::new)?;
         Ok(Some(gate))
     }
 
@@ -170,6 +177,7 @@ impl Gate {
                 Note::Fork(both) => certificates.extend(both),
             }
         }
+
         self.tally.on_agreed(self.me, self.newest.agreed);
         certificates
     }
@@ -180,6 +188,7 @@ impl Gate {
         let base = (view.opening().height, view.opening().digest);
         let next = Self::new(self.me, view.id(), participants(listed), base, &[]);
         let old = std::mem::replace(self, next);
+
         self.engine = old.engine;
         self.finality = old.finality;
         self.ticks = old.ticks;
@@ -191,6 +200,7 @@ impl Gate {
         if !self.engine.is_running() || context.is_lagging {
             return None;
         }
+
         let above = self.newest.submitted.max(self.newest.certified);
         context.newest_above(above, |held| self.may_submit(block_of(held)))
     }
@@ -218,8 +228,9 @@ impl Gate {
     /// Writes the gate's own records and the engine's journal to the log again, so that old log
     /// files can be deleted.
     pub(crate) fn save_again(&self, out: &mut Out) {
-        let records = self.notes.records().chain(self.journal.records());
-        records.for_each(|record| out.save(record));
+        for record in self.notes.records().chain(self.journal.records()) {
+            out.save(record);
+        }
     }
 
     fn note(&mut self, note: &Note, out: &mut Out) {
@@ -227,6 +238,7 @@ impl Gate {
             Note::Submitted(held) | Note::Agreed(held) => held.ballot.height.0,
             Note::Fork(_) => u64::MAX,
         };
+
         let bytes = codec::encode(note).into();
         out.save(self.notes.append(JournalRecord { place, bytes }));
     }
@@ -237,8 +249,9 @@ impl Gate {
     }
 
     pub(crate) fn takes_part(&self, member: &MemberId) -> bool {
-        let found = self.participants.binary_search_by_key(member, |one| one.id);
-        found.is_ok()
+        self.participants
+            .binary_search_by_key(member, |participant| participant.id)
+            .is_ok()
     }
 
     /// Returns n, f and the quorum size for the participants.
@@ -249,13 +262,17 @@ impl Gate {
     /// Returns whether `block` descends from the newest agreed block, and also from the last block
     /// that we submitted to the engine.
     fn may_submit(&self, block: BlockId) -> bool {
-        let (submitted, agreed) = (self.newest.submitted, self.newest.agreed);
+        let submitted = self.newest.submitted;
+        let agreed = self.newest.agreed;
+
         // If the last block that we submitted is older than the newest agreed block, we may lack
         // the headers that link it to `block`. In that case, only require that `block` descends
         // from the agreed block.
-        let follows_own = self.tally.extends(block, submitted);
-        follows_own.unwrap_or(submitted.0 < agreed.0)
-            && self.tally.extends(block, agreed) == Some(true)
+        let follows_own = self
+            .tally
+            .extends(block, submitted)
+            .unwrap_or(submitted.0 < agreed.0);
+        follows_own && self.tally.extends(block, agreed) == Some(true)
     }
 }
 

@@ -41,6 +41,7 @@ impl Tally {
             let block = std::mem::replace(&mut top, parent(&header));
             self.headers.insert(block, header);
         }
+
         while self.headers.len() > HEADERS_MAX {
             self.headers.pop_first();
         }
@@ -53,15 +54,20 @@ impl Tally {
 
     /// Returns the stored headers from the block `top` downwards, until one is missing.
     pub(super) fn below(&self, top: BlockId) -> impl Iterator<Item = &Header> {
-        successors(self.headers.get(&top), |one| self.headers.get(&parent(one)))
+        successors(self.headers.get(&top), |header| {
+            self.headers.get(&parent(header))
+        })
     }
 
     /// Returns whether the block `top` equals or descends from `block`. Returns `None` if `top` has
     /// the lower height, or if headers are missing.
     pub(super) fn extends(&self, top: BlockId, block: BlockId) -> Option<bool> {
         let mut chain = [top].into_iter().chain(self.below(top).map(parent));
-        let there = chain.find(|(height, _)| *height <= block.0)?;
-        (there.0 == block.0).then_some(there == block)
+        let ancestor = chain.find(|(height, _)| *height <= block.0)?;
+        if ancestor.0 != block.0 {
+            return None;
+        }
+        Some(ancestor == block)
     }
 
     pub(super) fn on_agreed(&mut self, who: MemberId, block: BlockId) {
@@ -99,9 +105,9 @@ impl Tally {
     /// Returns the members that have reported `block` as final, or have announced it or a
     /// descendant as agreed.
     pub(super) fn supporters(&self, block: BlockId) -> BTreeSet<MemberId> {
-        let all = self.agreed.iter();
-        let behind = all.filter(|(_, top)| self.extends(**top, block) == Some(true));
-        behind
+        self.agreed
+            .iter()
+            .filter(|(_, top)| self.extends(**top, block) == Some(true))
             .map(|(who, _)| *who)
             .chain(self.vouchers(block))
             .collect()

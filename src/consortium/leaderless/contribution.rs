@@ -43,7 +43,10 @@ impl Contribution {
 
 /// Returns the median of the contributions' timestamps.
 pub(super) fn timestamp_us(all: &[Contribution]) -> u64 {
-    let mut times: Vec<u64> = all.iter().map(|one| one.timestamp_us).collect();
+    let mut times: Vec<u64> = all
+        .iter()
+        .map(|contribution| contribution.timestamp_us)
+        .collect();
     times.sort_unstable();
     times.get(times.len() / 2).copied().unwrap_or_default()
 }
@@ -56,18 +59,22 @@ pub(super) fn timestamp_us(all: &[Contribution]) -> u64 {
 /// and 7 is sorted by position 4.
 pub(super) fn batches(all: &[Contribution], faults: usize) -> Vec<BatchRef> {
     let mut ranks: BTreeMap<(Digest, u64), Vec<usize>> = BTreeMap::new();
-    for one in all {
+    for contribution in all {
         let mut seen = BTreeSet::new();
-        let named = one.batches.iter().take(BATCHES_MAX);
+        let named = contribution.batches.iter().take(BATCHES_MAX);
         for (rank, batch) in named.filter(|(digest, _)| seen.insert(*digest)).enumerate() {
             ranks.entry(*batch).or_default().push(rank);
         }
     }
+
+    // A batch that at most `faults` members have listed has no such position, and is left out.
     let held = ranks.into_iter().filter_map(|(batch, mut ranks)| {
         ranks.sort_unstable();
         Some((*ranks.get(faults)?, batch))
     });
-    let (mut taken, mut sum) = (Vec::new(), 0_u64);
+
+    let mut taken = Vec::new();
+    let mut sum = 0_u64;
     for (_, (digest, bytes)) in held.collect::<BTreeSet<_>>() {
         if sum >= BLOCK_BYTES || taken.len() == BLOCK_BATCHES_MAX {
             break;

@@ -7,9 +7,10 @@
 //! rolled-back log.
 //!
 //! Invariants:
-//! - No decision depends on a timer.
+//! - No decision depends on a timer. Enforced by `decide`.
 //! - A member contributes to a height only after the previous height is certified. A member that
-//!   falls behind can therefore always fetch the blocks that it missed.
+//!   falls behind can therefore always fetch the blocks that it missed. Enforced by
+//!   `order_without_leader`.
 
 mod contribution;
 
@@ -84,29 +85,38 @@ impl Leaderless {
         restored: &Restored,
     ) -> Result<Option<Self>, PlugError> {
         let name = choice(options)?.plugin.name;
-        let Some(&subsets) = ENGINES.iter().find(|one| one.name == name) else {
+        let Some(&subsets) = ENGINES.iter().find(|engine| engine.name == name) else {
             return Ok(None);
         };
-        let most = options.genesis.parameters.members_max();
-        if let Some(most) = most.filter(|most| options.genesis.founders.len() > *most) {
+
+        if let Some(most) = options.genesis.parameters.members_max()
+            && options.genesis.founders.len() > most
+        {
             return Err(PlugError::new(format!(
                 "a ledger without a leader can have at most {most} members"
             )));
         }
-        let (view, journal) = (&restored.view, &restored.journal);
-        let founders = options.genesis.founders.iter().map(|one| one.identity);
-        let restored = Self {
+
+        let view = &restored.view;
+        let founders = options
+            .genesis
+            .founders
+            .iter()
+            .map(|founder| founder.identity);
+        let leaderless = Self {
             subsets,
             seats: seats(view, founders.chain(restored.listed.iter().copied())),
             engine: Hosted::new(Owner::Committee),
-            journal: Journal::new(Owner::Committee, view.id(), journal),
+            journal: Journal::new(Owner::Committee, view.id(), &restored.journal),
             emitted: None,
             agreed: None,
             contributed: Height(0),
             begun: Height(0),
         };
-        restored.make(options, view, view.opening().height)?;
-        Ok(Some(restored))
+
+        // Create an engine only to check that this is possible. `follow` creates the one that runs.
+        leaderless.make(options, view, view.opening().height)?;
+        Ok(Some(leaderless))
     }
 
     /// Discards the engine and its journal at the start of a new view.
@@ -114,7 +124,9 @@ impl Leaderless {
         self.seats = seats(view, listed.iter().copied());
         self.engine.replace(None);
         self.journal = Journal::new(Owner::Committee, view.id(), &[]);
-        (self.emitted, self.agreed, self.begun) = (None, None, Height(0));
+        self.emitted = None;
+        self.agreed = None;
+        self.begun = Height(0);
     }
 
     pub(crate) fn engine(&mut self) -> &mut Hosted {
@@ -140,6 +152,7 @@ impl Leaderless {
         if self.emitted >= Some(certified) {
             return false;
         }
+
         self.emitted = Some(certified);
         self.contributed = certified;
         match self.make(options, view, certified) {
@@ -151,8 +164,9 @@ impl Leaderless {
 
     /// Notes the height that a member's message is about, unless it is far above the certified one.
     pub(crate) fn note_message(&mut self, bytes: &[u8], certified: Height) {
-        let height = (self.subsets.height_of)(bytes).map(Height);
-        if let Some(height) = height.filter(|height| *height <= certified.plus(2)) {
+        if let Some(height) = (self.subsets.height_of)(bytes).map(Height)
+            && height <= certified.plus(2)
+        {
             self.begun = self.begun.max(height);
         }
     }
@@ -163,7 +177,9 @@ impl Leaderless {
 
     /// Writes the journal to the log again, so that old log files can be deleted.
     pub(crate) fn save_again(&self, out: &mut Out) {
-        self.journal.records().for_each(|record| out.save(record));
+        for record in self.journal.records() {
+            out.save(record);
+        }
     }
 
     /// Keeps the engine's output until [`Self::decide`] can use it.
@@ -192,11 +208,17 @@ impl Leaderless {
             batches: pool.in_turn(if control.is_some() { 0 } else { BATCHES_MAX }),
             control,
         };
+
         if height > chain.reach() {
             // Mark the batches as proposed, so that the pool keeps them.
-            let digests: Vec<Digest> = contribution.batches.iter().map(|one| one.0).collect();
+            let digests: Vec<Digest> = contribution
+                .batches
+                .iter()
+                .map(|(digest, _)| *digest)
+                .collect();
             pool.mark_proposed(height, &digests);
         }
+
         self.contributed = height;
         let payload = Bytes::from(codec::encode(&contribution));
         Item {
@@ -225,10 +247,15 @@ impl Leaderless {
         if item.place < height.0 || chain.reach() >= height || has_ended {
             return; // We have already fetched the block, or the view has ended.
         }
+
         let all: Result<Vec<(MemberId, Bytes)>, _> =
             codec::decode(&item.payload, ENCODED_BYTES_MAX);
         let all = all.expect("the agreed contributions must decode within the size limit");
-        let all: Vec<_> = all.iter().map(|(_, one)| Contribution::read(one)).collect();
+        let all: Vec<_> = all
+            .iter()
+            .map(|(_, bytes)| Contribution::read(bytes))
+            .collect();
+
         // Members may have contributed different valid control blocks, such as reconfigurations.
         // The member whose block we try first rotates with the height.
         let in_turn = all
@@ -236,16 +263,19 @@ impl Leaderless {
             .cycle()
             .skip(height.0 as usize % all.len())
             .take(all.len());
-        let mut controls = in_turn.filter_map(|one| one.control.as_ref());
-        let control = controls
-            .find(|body| has_effect(body, chain.ledger(), view, verifier))
-            .cloned();
-        let batches = || Body::Transactions(contribution::batches(&all, view.sizes().f));
-        let body = control.unwrap_or_else(batches);
+        let control = in_turn
+            .filter_map(|contribution| contribution.control.as_ref())
+            .find(|body| has_effect(body, chain.ledger(), view, verifier));
+        let body = match control {
+            Some(control) => control.clone(),
+            None => Body::Transactions(contribution::batches(&all, view.sizes().f)),
+        };
+
         pool.mark_proposed(height, &named(&body));
         if body == Body::Transactions(Vec::new()) {
             resend_ready_batches(pool, out);
         }
+
         let proposal = Proposal {
             version: FORMAT_VERSION,
             chain: *view.chain(),
@@ -265,24 +295,27 @@ impl Leaderless {
         view: &View,
         above: Height,
     ) -> Result<Box<dyn Engine>, PlugError> {
-        let mut name = Hasher::new(Domain::Chain);
-        name.update(b"committee engine")
+        let mut hasher = Hasher::new(Domain::Chain);
+        hasher
+            .update(b"committee engine")
             .update(view.chain().as_bytes());
-        let chain = name.update(&view.id().0.to_le_bytes()).finish();
-        name.update(&options.seed).update(&above.0.to_le_bytes());
+        let chain = hasher.update(&view.id().0.to_le_bytes()).finish();
+        hasher.update(&options.seed).update(&above.0.to_le_bytes());
+
         let setup = EngineSetup {
             chain,
             participants: self.seats.clone(),
             me: view.seat_of(&options.me).map(|_| options.me),
             secret: Some(options.identity.clone()),
             verifier: options.verifier,
-            seed: name.finish().0,
+            seed: hasher.finish().0,
             emitted: Mark {
                 place: above.0,
                 digest: Digest::ZERO,
             },
             journal: self.journal.contents(),
         };
+
         let mut engine = (self.subsets.make)(setup).map_err(PlugError::new)?;
         engine
             .configure(&choice(options)?.parameters)

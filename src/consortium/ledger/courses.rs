@@ -43,6 +43,7 @@ pub(super) fn sort(
     let expired = expired.map(Arc::new);
     let register = expired.as_ref().unwrap_or(&ledger.register);
     let mut draft = Draft::new(register, height, &ledger.verifier);
+
     let mut operations = Vec::with_capacity(fresh.len());
     let mut signers = Vec::with_capacity(fresh.len());
     let mut places = Vec::new();
@@ -56,21 +57,17 @@ pub(super) fn sort(
             Course::Register => places.push((place, None)),
         }
     }
-    let (signers, drafted) = (
-        Signers::new(signers, Arc::clone(&ledger.voters))
-            .under(ledger.register.rules_in_effect())
-            .with_shares(Arc::clone(&ledger.shares))
-            .with_limits(Arc::clone(&ledger.limits))
-            .with_names(ledger.register.name_lookup()),
-        draft.finish(),
-    );
-    (
-        operations,
-        signers,
-        Own {
-            places,
-            expired,
-            drafted,
-        },
-    )
+
+    let signers = Signers::new(signers, Arc::clone(&ledger.voters))
+        .under(ledger.register.rules_in_effect())
+        .with_shares(Arc::clone(&ledger.shares))
+        .with_limits(Arc::clone(&ledger.limits))
+        .with_names(ledger.register.name_lookup());
+    let drafted = draft.finish();
+    let own = Own {
+        places,
+        expired,
+        drafted,
+    };
+    (operations, signers, own)
 }

@@ -20,6 +20,7 @@ impl Ledger {
         let mut hasher = Hasher::new(Domain::State);
         hash_base(&self.parts, &self.register, &mut hasher);
         hash_ids(&self.id_chunks(), &mut hasher);
+
         hasher.update(&(self.memory.len() as u64).to_le_bytes());
         let mut entry = Vec::new();
         for (name, executed) in self.all_executed() {
@@ -27,6 +28,7 @@ impl Ledger {
             write_entry(&name, &executed, &mut entry);
             hasher.update(&entry);
         }
+
         hasher.finish()
     }
 }
@@ -38,13 +40,16 @@ pub(crate) fn hash_base(parts: &Parts, register: &Register, hasher: &mut Hasher)
         hasher.update(&link.height.0.to_le_bytes());
         hasher.update(link.digest.as_bytes());
     }
+
     hasher.update(&parts.frontier.size().to_le_bytes());
     for node in parts.frontier.nodes() {
         hasher.update(node.as_bytes());
     }
+
     for mark in parts.marks.iter() {
         hasher.update(mark.digest.as_bytes());
     }
+
     parts.views.hash_into(hasher);
     parts.snapshots.hash_into(hasher);
     register.hash_into(hasher);
@@ -56,6 +61,7 @@ pub(crate) fn hash_ids(chunks: &[Arc<IdChunk>], hasher: &mut Hasher) {
         hasher.update(b"ids");
         hasher.update(&(chunks.len() as u64).to_le_bytes());
     }
+
     for chunk in chunks {
         hasher.update(&chunk.to_bytes());
     }

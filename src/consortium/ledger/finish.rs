@@ -56,6 +56,7 @@ impl Ledger {
         let Some(mut block) = self.under_way.take_if(is_wanted) else {
             return Err(FinishError::Height { got, want });
         };
+
         let have = execution.outcomes.len();
         let need = block.judgement.fresh.len() - block.own.places.len();
         if have != need {
@@ -68,6 +69,7 @@ impl Ledger {
             self.height().next(),
             "only `finish` may move the tip"
         );
+
         let before = Arc::clone(&self.register);
         if let Some(expired) = block.own.expired.take() {
             self.register = expired;
@@ -75,8 +77,12 @@ impl Ledger {
         if let Some(drafted) = block.own.drafted.take() {
             Arc::make_mut(&mut self.register).install(drafted);
         }
+
         let mut outcomes = self.merge(&block, execution.outcomes);
         let postponed = Postponed::take(&before, &mut block.judgement, &mut outcomes);
+
+        // The register is copied on write, so a different pointer means that this block may have
+        // changed it.
         if !Arc::ptr_eq(&before, &self.register) {
             Arc::make_mut(&mut self.register).skip_postponed(block.height, &postponed.indices);
             Arc::make_mut(&mut self.register).note_times(block.timestamp_us);
@@ -84,12 +90,14 @@ impl Ledger {
             self.voters = Arc::new(self.register.voters_names());
             self.shares = Arc::new(self.register.shares());
         }
-        self.memory
-            .forget_below(if mutants::is(Mutant::SequenceForgotten) {
-                Height(u64::MAX)
-            } else {
-                block.height
-            });
+
+        let lowest_expiry = if mutants::is(Mutant::SequenceForgotten) {
+            Height(u64::MAX)
+        } else {
+            block.height
+        };
+        self.memory.forget_below(lowest_expiry);
+
         // Each leaf adds two tree nodes on average, including itself.
         let mut nodes = Vec::with_capacity(2 * outcomes.len() + 64);
         let (receipts, executed) = self.record(&block, outcomes, &mut nodes);
@@ -98,14 +106,17 @@ impl Ledger {
         }
         self.charge_memory(&before, &block.judgement.reserved, block.height);
         let ids = self.record_ids(&block, &executed);
+
         let answers = self.answers(&block.judgement, executed);
         assert!(
             self.memory.len() <= remembered_most(&self.parameters, &self.register),
             "the table that detects duplicate transactions must stay within its size limit"
         );
+
         self.memory.move_out();
         self.apply_upgrades(block.height, std::mem::take(&mut block.upgrades));
         let (block, effect) = self.extend_chain(block, execution.state);
+
         Ok(Applied {
             block,
             effect,
@@ -126,6 +137,7 @@ impl Ledger {
         if block.own.places.is_empty() {
             return foreign;
         }
+
         let bounds = self.parameters.bounds();
         let mut foreign = foreign.into_iter();
         let mut own = block.own.places.iter().peekable();
@@ -134,9 +146,11 @@ impl Ledger {
                 let outcome = foreign.next();
                 return outcome.expect("each application operation must have an outcome");
             };
+
             if let Some(outcome) = settled {
                 return outcome.clone();
             }
+
             let place = register::Place {
                 height: block.height,
                 marks: &self.parts.marks,
@@ -144,10 +158,12 @@ impl Ledger {
                 ahead_max: self.parameters.ahead_max,
                 verifier: &self.verifier,
             };
+
             let register = Arc::make_mut(&mut self.register);
             let most = self.parameters.members_max().unwrap_or(usize::MAX);
-            let (time_us, signer) = (block.timestamp_us, &fresh.name.0);
-            let outcome = register.execute_at(time_us, most, &place, signer, &fresh.operation);
+            let signer = &fresh.name.0;
+            let outcome =
+                register.execute_at(block.timestamp_us, most, &place, signer, &fresh.operation);
             self.parts.snapshots.is_asked |= Register::asks_snapshot(&fresh.operation, &outcome);
             outcome
         };
@@ -177,13 +193,17 @@ impl Ledger {
                 *digests.entry(shared).or_insert_with(|| outcome.digest())
             } else {
                 // Most operations have the same result as the previous one.
-                let before = all.last().filter(|before| before.outcome == outcome);
-                before.map_or_else(|| outcome.digest(), |before| before.outcome_digest)
+                match all.last() {
+                    Some(before) if before.outcome == outcome => before.outcome_digest,
+                    Some(_) | None => outcome.digest(),
+                }
             };
+
             assert!(
                 fresh.expiry >= block.height || mutants::is(Mutant::ExpiryIgnored),
                 "an expired transaction must not execute"
             );
+
             let receipt = Receipt {
                 sequence: self.parts.frontier.size(),
                 height: block.height.0,
@@ -194,6 +214,7 @@ impl Ledger {
                 outcome: outcome_digest,
             };
             self.parts.frontier.append_into(receipt.leaf(), nodes);
+
             let executed = Executed {
                 sequence: receipt.sequence,
                 height: block.height,
@@ -203,11 +224,18 @@ impl Ledger {
                 outcome,
                 outcome_digest,
             };
+
             receipts.push(receipt);
             all.push(executed);
         }
+
+        // A transaction's index in its signed group starts again with each group.
+        let groups = block
+            .judgement
+            .fresh
+            .chunk_by(|fresh, next| fresh.index < next.index);
         let mut rest = all.iter();
-        for group in (block.judgement.fresh).chunk_by(|one, next| one.index < next.index) {
+        for group in groups {
             let names = group.iter().map(|fresh| &fresh.name);
             self.memory.remember_group(names.zip(&mut rest));
         }
@@ -222,6 +250,7 @@ impl Ledger {
             let before = self.executed(client, *sequence);
             before.expect("a repeated transaction must have a stored result")
         };
+
         let mut executed = executed.into_iter();
         let verdict = |(name, fate): &(Name, Fate)| match fate {
             Fate::Executes => {
@@ -235,6 +264,7 @@ impl Ledger {
             Fate::Busy => Verdict::Busy,
             Fate::NotListed => Verdict::NotListed,
         };
+
         let names = judgement.fates.iter().map(|(name, _)| *name);
         let verdicts = judgement.fates.iter().map(verdict);
         names
@@ -256,6 +286,7 @@ impl Ledger {
             parts.tip.receipts.size + block.judgement.fresh.len() as u64,
             "each executed transaction must add exactly one receipt"
         );
+
         let header = Header {
             version: FORMAT_VERSION,
             chain: parts.tip.chain,
@@ -267,12 +298,13 @@ impl Ledger {
                 size: parts.frontier.size(),
                 root: parts.frontier.root(),
             },
-            state: state.filter(|_| block.is_sealed),
+            state: if block.is_sealed { state } else { None },
             timestamp_us: block.timestamp_us,
             checkpoint: parts.checkpoint,
             reconfiguration: parts.reconfiguration,
         };
         self.tip_digest = header.digest();
+
         let link = Link {
             height: header.height,
             digest: self.tip_digest,
@@ -281,6 +313,7 @@ impl Ledger {
         parts
             .snapshots
             .apply(link, &block.body, block.bytes, &self.parameters.checkpoints);
+
         match &block.body {
             Body::Checkpoint(_) => parts.checkpoint = link,
             Body::Freeze(_) => Arc::make_mut(&mut self.register).freeze(link.height),
@@ -298,6 +331,7 @@ impl Ledger {
             }
             Body::Genesis(_) | Body::Transactions(_) => {}
         }
+
         parts.marks.push(link);
         parts.tip = header.clone();
         self.look_ahead();

@@ -15,8 +15,9 @@
 //!   harms only itself.
 //!
 //! Invariants:
-//! - An account that is within its share is not rejected because of other accounts.
-//! - The table never has more than [`remembered_ceiling`] entries.
+//! - Below [`ordinary_ceiling`], an account that is within its share is not rejected because of
+//!   other accounts. Tested by `one_account_gets_the_common_room_and_every_other_keeps_its_share`.
+//! - The table never has more than [`remembered_ceiling`] entries. Asserted in `finish`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -80,7 +81,8 @@ pub(super) struct MemoryRoom<'a> {
 impl<'a> MemoryRoom<'a> {
     /// Measures the room for the next block, which has `transactions` transactions.
     pub(super) fn new(ledger: &'a Ledger, transactions: usize) -> Self {
-        let (division, held) = (ledger.memory_division(), ledger.memory.len());
+        let division = ledger.memory_division();
+        let held = ledger.memory.len();
         let mut room = Self {
             ledger,
             held,
@@ -88,13 +90,17 @@ impl<'a> MemoryRoom<'a> {
             unused: BTreeMap::new(),
             reserved: BTreeMap::new(),
         };
+
         // Counting by account visits every named key, so it is skipped while there is ample room.
         if room.free < transactions as u64 {
             let accounts = ledger.remembered_by_number();
-            room.free = division.free(accounts.values().map(|it| (&*it.account, it.count)));
-            for (number, it) in accounts {
-                let used = it.count.saturating_add(it.departed);
-                let unused = division.share(&it.account).saturating_sub(used);
+            let counts = accounts
+                .values()
+                .map(|usage| (&*usage.account, usage.count));
+            room.free = division.free(counts);
+            for (number, usage) in accounts {
+                let used = usage.count.saturating_add(usage.departed);
+                let unused = division.share(&usage.account).saturating_sub(used);
                 room.unused.insert(number, unused);
             }
         }
@@ -104,8 +110,10 @@ impl<'a> MemoryRoom<'a> {
     /// Takes the room for a new transaction, and returns whether there was any.
     pub(super) fn take(&mut self, client: &PublicKey, operation: &[u8], expiry: Height) -> bool {
         let is_taken =
-            self.take_ordinary(client) || is_own(operation) && self.reserve(client, expiry);
-        self.held += usize::from(is_taken);
+            self.take_ordinary(client) || (is_own(operation) && self.reserve(client, expiry));
+        if is_taken {
+            self.held += 1;
+        }
         is_taken
     }
 
@@ -120,11 +128,21 @@ impl<'a> MemoryRoom<'a> {
         if self.held >= ordinary_ceiling(&self.ledger.parameters) {
             return false;
         }
-        let is_counted = !self.unused.is_empty();
-        let account = is_counted.then(|| self.ledger.memory_account(client));
-        let own = account.and_then(|account| self.unused.get_mut(&account));
-        let room = own.filter(|own| **own > 0).unwrap_or(&mut self.free);
-        room.checked_sub(1).map(|less| *room = less).is_some()
+
+        // An account uses its own share first, and then the common room.
+        if !self.unused.is_empty()
+            && let Some(own) = self.unused.get_mut(&self.ledger.memory_account(client))
+            && *own > 0
+        {
+            *own -= 1;
+            return true;
+        }
+        if self.free == 0 {
+            return false;
+        }
+
+        self.free -= 1;
+        true
     }
 
     /// Uses the reserve of the member whose identity key is `client`. Members without a vote have
@@ -138,11 +156,14 @@ impl<'a> MemoryRoom<'a> {
         let Some(member) = register.get(&MemberId::of(client)) else {
             return false;
         };
+
         let charged = register.charged(Charge::Reserve(member.number), self.ledger.height().next());
         let taken = self.reserved.entry(member.number).or_default();
         let has_room =
             charged + (taken.len() as u64) < RESERVE && self.held < remembered_ceiling(parameters);
-        taken.extend(has_room.then_some(expiry));
+        if has_room {
+            taken.push(expiry);
+        }
         has_room
     }
 }
@@ -157,16 +178,23 @@ impl Ledger {
         let of = |number: Option<u32>, account: &str| Remembered {
             account: account.to_owned(),
             count: 0,
-            departed: (self.register).charged(Charge::Departed(number), self.height().next()),
+            departed: self
+                .register
+                .charged(Charge::Departed(number), self.height().next()),
         };
-        let (mut accounts, mut unnamed) = (BTreeMap::new(), of(None, UNNAMED));
+
+        // Every transaction counts for the unnamed keys until it is assigned to another account.
+        let mut accounts = BTreeMap::new();
+        let mut unnamed = of(None, UNNAMED);
         unnamed.count = self.memory.len() as u64;
+
         for (key, number, name) in self.register.accounts() {
             let (count, _) = self.memory.of_client(key);
             let account = accounts.entry(Some(number));
             account.or_insert_with(|| of(Some(number), name)).count += count;
             unnamed.count -= count;
         }
+
         let former = self.register.former_keys(self.height().next());
         for key in former.filter(|key| self.register.account_of(key).is_none()) {
             let (count, _) = self.memory.of_client(key);
@@ -176,15 +204,21 @@ impl Ledger {
                 .count += count;
             unnamed.count -= count;
         }
+
         accounts.insert(None, unnamed);
         accounts
     }
 
     /// Returns the serial number of the account for which the transactions of `key` count.
     fn memory_account(&self, key: &PublicKey) -> Option<u32> {
-        let is_former = || (self.register).charged(Charge::Former(*key), self.height().next()) > 0;
-        let named = self.register.account_of(key);
-        named.or_else(|| is_former().then_some(FORMER_NUMBER))
+        if let Some(number) = self.register.account_of(key) {
+            return Some(number);
+        }
+
+        let charged = self
+            .register
+            .charged(Charge::Former(*key), self.height().next());
+        (charged > 0).then_some(FORMER_NUMBER)
     }
 
     fn memory_division(&self) -> Division<'_> {
@@ -212,15 +246,24 @@ impl Ledger {
             };
             *charges.entry((charge, until)).or_default() += count;
         };
-        for (member, expiries) in reserved.iter().filter(|(_, it)| !it.is_empty()) {
+
+        for (member, expiries) in reserved {
+            if expiries.is_empty() {
+                continue;
+            }
+
             // A later copy in the block can raise a transaction's expiry, so the charge lasts as
             // long as any transaction of the member's keys. A member that is changing its identity
             // has more than one key.
-            let keys = before.members().filter(|(_, it)| it.number == *member);
-            let last = keys.map(|(_, it)| self.memory.of_client(&it.identity).1);
+            let keys = before
+                .members()
+                .filter(|(_, listed)| listed.number == *member);
+            let last = keys.map(|(_, listed)| self.memory.of_client(&listed.identity).1);
             let until = expiries.iter().copied().chain(last).max().unwrap_or(height);
             add(Charge::Reserve(*member), expiries.len() as u64, until);
         }
+
+        // Charge for the remembered transactions of each key that has changed its account.
         if before.rules_in_effect().has(Feature::Quotas) && !Arc::ptr_eq(before, &self.register) {
             let after = &self.register;
             let named = before
@@ -232,20 +275,29 @@ impl Ledger {
                     && before.charged(Charge::Former(**key), height) == 0
             });
             let staying: BTreeSet<u32> = after.accounts().map(|(_, number, _)| number).collect();
+
             for (key, old) in named.chain(unnamed) {
-                if after.account_of(key) != old
-                    && let (count @ 1.., last) = self.memory.of_client(key)
+                let new = after.account_of(key);
+                if new == old {
+                    continue;
+                }
+                let (count, last) = self.memory.of_client(key);
+                if count == 0 {
+                    continue;
+                }
+
+                if old.is_none_or(|member| staying.contains(&member)) {
+                    add(Charge::Departed(old), count, last);
+                }
+                if let Some(member) = old
+                    && new.is_none()
                 {
-                    if old.is_none_or(|member| staying.contains(&member)) {
-                        add(Charge::Departed(old), count, last);
-                    }
-                    if let Some(member) = old.filter(|_| after.account_of(key).is_none()) {
-                        add(Charge::Former(*key), 1, last);
-                        add(Charge::Retired(member), 1, last);
-                    }
+                    add(Charge::Former(*key), 1, last);
+                    add(Charge::Retired(member), 1, last);
                 }
             }
         }
+
         for ((charge, until), count) in charges {
             Arc::make_mut(&mut self.register).charge(charge, count, until, height);
         }

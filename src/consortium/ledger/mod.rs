@@ -6,14 +6,17 @@
 //! results, and produces the header, the receipts and a verdict for each transaction.
 //!
 //! Invariants:
-//! - Blocks are applied in height order, without gaps.
-//! - The state changes only in [`Ledger::finish`].
+//! - Blocks are applied in height order, without gaps. Asserted in `begin`.
+//! - The state changes only in [`Ledger::finish`]. Tested by
+//!   `results_that_do_not_fit_change_nothing_and_the_block_stays_under_way`.
 //! - Once a transaction has executed, no transaction with the same client and sequence number
-//!   executes until the first one has expired. From format 4, a transaction with an id is
-//!   protected for a day (see `ids`).
+//!   executes until the first one has expired. From format 4, a transaction with an id is protected
+//!   for a day (see `ids`). Tested by `the_ledger_agrees_with_the_naive_one`.
 //! - Governance operations, such as votes, are executed by the ledger and never reach the
 //!   application. However, a successful vote can tell the application to execute an operation.
-//! - Members that have applied the same blocks have the same [`Ledger::digest`].
+//!   Tested by `own_operations_pass_the_application_by_and_their_outcomes_stand_in_their_places`.
+//! - Members that have applied the same blocks have the same [`Ledger::digest`]. Tested by
+//!   `a_replayed_block_gives_the_same_header`.
 
 mod courses;
 pub(crate) mod digest;
@@ -172,6 +175,7 @@ impl Ledger {
 
     fn new(genesis: &Genesis, parts: Parts, mut register: Register) -> Self {
         register.recall(&genesis.founders);
+
         let mut ledger = Self {
             parameters: genesis.parameters.clone(),
             supported: LedgerRules::new(GENESIS_VERSION, 0),
@@ -190,6 +194,7 @@ impl Ledger {
             made: None,
             inherited: Arc::default(),
         };
+
         ledger.look_ahead();
         ledger
     }
@@ -214,10 +219,12 @@ impl Ledger {
         register: Option<Register>,
         entries: impl Entries,
     ) -> Result<Self, RestoreError> {
-        let (got, want) = (parts.tip.chain, genesis.chain());
+        let got = parts.tip.chain;
+        let want = genesis.chain();
         if got != want {
             return Err(RestoreError::OtherChain { got, want });
         }
+
         let receipts = parts.tip.receipts;
         if parts.frontier.size() != receipts.size || parts.frontier.root() != receipts.root {
             return Err(RestoreError::Receipts {
@@ -225,11 +232,13 @@ impl Ledger {
                 want: receipts.size,
             });
         }
+
         let register = register.unwrap_or_else(|| Register::genesis(genesis));
         let got = *register.chain();
         if got != want {
             return Err(RestoreError::OtherRegister { got, want });
         }
+
         let tip = parts.tip.height;
         let belongs = |executed: &Executed| {
             executed.height <= tip && executed.expiry >= tip && executed.sequence < receipts.size
@@ -238,6 +247,7 @@ impl Ledger {
         let memory = entries.into_memory(most, belongs);
         let memory =
             memory.map_err(|(client, sequence)| RestoreError::Entry { client, sequence })?;
+
         Ok(Self {
             memory,
             ..Self::new(genesis, parts, register)
@@ -314,7 +324,7 @@ impl Ledger {
     /// governance operations, such as votes.
     pub fn may_submit(&self, client: &PublicKey, operation: &[u8]) -> bool {
         let register = &self.register;
-        register.is_client(client) || register::is_own(operation) && register.knows(client)
+        register.is_client(client) || (register::is_own(operation) && register.knows(client))
     }
 
     /// Checks whether the transactions in `group` could execute in the next block. This makes only
@@ -325,22 +335,25 @@ impl Ledger {
     /// Returns [`Denied::NotListed`] if the client may not submit the transactions, and
     /// [`Denied::Expired`] if an expiry height is out of range.
     pub fn admits(&self, group: &Group) -> Result<(), Denied> {
-        let may = |t: &Transaction| self.may_submit(&group.client, &t.operation);
-        if !group.transactions.iter().all(may) {
+        let is_permitted =
+            |transaction: &Transaction| self.may_submit(&group.client, &transaction.operation);
+        if !group.transactions.iter().all(is_permitted) {
             return Err(Denied::NotListed);
         }
+
         let height = self.height();
         let most = height.plus(self.parameters.expiry_blocks_max.into());
-        let out_of_range = |expiry: &Height| *expiry <= height || *expiry > most;
-        let expiries = group.transactions.iter().map(|t| t.expiry);
-        match { expiries }.find(out_of_range) {
-            Some(expiry) => Err(Denied::Expired {
-                expiry,
-                height,
-                most,
-            }),
-            None => Ok(()),
+        for transaction in &group.transactions {
+            let expiry = transaction.expiry;
+            if expiry <= height || expiry > most {
+                return Err(Denied::Expired {
+                    expiry,
+                    height,
+                    most,
+                });
+            }
         }
+        Ok(())
     }
 
     /// Begins the next block and returns the operations to execute. The state does not change until
@@ -366,6 +379,7 @@ impl Ledger {
             "a block must belong to the current view"
         );
         assert!(!self.is_paused(), "a block must execute under known rules");
+
         let Decided {
             height,
             view,
@@ -377,20 +391,25 @@ impl Ledger {
             groups.is_empty() || !body.is_control(),
             "a control block, such as a reconfiguration, must not contain transactions"
         );
+
         let body = self.effective(body);
         let bytes = groups.iter().map(self::snapshot_schedule::weigh).sum();
         self.memory.move_in(&groups);
         let judgement = judge(self, height, groups);
+
         let timestamp_us = timestamp(tip.timestamp_us, decided.proposed_us);
         let (operations, mut signers, mut own) =
             courses::sort(self, height, timestamp_us, &judgement.fresh);
+
         let upgrades = upgrade::find(self, &judgement.fresh, &mut own);
         let new_rules = upgrades.new_rules();
         if mutants::is(Mutant::EarlyRules)
-            && let Some(rules) = new_rules.filter(|it| self.supported.covers(*it))
+            && let Some(rules) = new_rules
+            && self.supported.covers(rules)
         {
             signers = signers.under(rules);
         }
+
         // Members that pause after a switch cannot sign a later header, so it needs its own seal.
         let is_asked = decided.is_sealed || new_rules.is_some();
         let execute = Execute {
@@ -400,6 +419,7 @@ impl Ledger {
             operations,
             signers,
         };
+
         self.under_way = Some(UnderWay {
             height,
             view,
@@ -464,7 +484,8 @@ pub fn remembered(executed: &Executed) -> Executed {
 
 /// A table of all 256 byte values. One-byte results point into it, so that they need no allocation.
 static BYTES: [u8; 256] = {
-    let (mut bytes, mut at) = ([0; 256], 0);
+    let mut bytes = [0; 256];
+    let mut at = 0;
     while at < 256 {
         bytes[at] = at as u8;
         at += 1;

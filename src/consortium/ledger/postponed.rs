@@ -35,16 +35,20 @@ impl Postponed {
         {
             return Self::default();
         }
-        let pairs = judgement.fresh.drain(..).zip(outcomes.drain(..));
-        let pairs = (0..).zip(pairs);
+
         // A vote has already closed its ballot, so it must be recorded whatever its outcome is.
-        let (postponed, executed): (Vec<_>, Vec<_>) = pairs
+        let pairs = judgement.fresh.drain(..).zip(outcomes.drain(..));
+        let numbered = (0..).zip(pairs);
+        let (postponed, executed): (Vec<_>, Vec<_>) = numbered
             .partition(|(_, (fresh, outcome))| outcome.is_postponed() && !is_own(&fresh.operation));
         (judgement.fresh, *outcomes) = executed.into_iter().map(|(_, pair)| pair).unzip();
+
         let postponed = postponed
             .into_iter()
             .map(|(index, (fresh, _))| (index, fresh.name));
         let (indices, names): (Vec<u32>, BTreeSet<Name>) = postponed.unzip();
+
+        // The block may contain a postponed transaction several times, and every copy is taken out.
         let all = judgement.fates.iter().map(|(name, _)| *name).enumerate();
         let copies = all.filter(|(_, name)| names.contains(name)).collect();
         judgement.fates.retain(|(name, _)| !names.contains(name));
@@ -56,6 +60,7 @@ impl Postponed {
         if self.copies.is_empty() {
             return others;
         }
+
         let mut all = Vec::with_capacity(others.len() + self.copies.len());
         let mut others = others.into_iter();
         for (position, (client, sequence)) in self.copies {

@@ -20,7 +20,8 @@ impl Ledger {
     /// for longer. In these cases the result is `None`. It is also `None` if all the transactions
     /// have simply expired, because [`Ledger::admits`] reports that in more detail.
     pub fn recall(&self, group: &Group) -> Option<Vec<Answer>> {
-        let (client, is_alone) = (group.client, group.transactions.len() == 1);
+        let client = group.client;
+        let is_alone = group.transactions.len() == 1;
         let recalled = group.transactions.iter().map(|transaction| {
             Some(Answer {
                 client,
@@ -29,9 +30,12 @@ impl Ledger {
             })
         });
         let answers = recalled.collect::<Option<Vec<Answer>>>()?;
+
         let is_expired = |answer: &Answer| answer.verdict == Verdict::Expired;
-        let is_plain = answers.iter().all(is_expired) && self.admits(group).is_err();
-        (!is_plain).then_some(answers)
+        if answers.iter().all(is_expired) && self.admits(group).is_err() {
+            return None;
+        }
+        Some(answers)
     }
 
     fn recall_one(
@@ -40,30 +44,38 @@ impl Ledger {
         transaction: &Transaction,
         is_alone: bool,
     ) -> Option<Verdict> {
-        let (height, expiry) = (self.height(), transaction.expiry);
+        let height = self.height();
+        let expiry = transaction.expiry;
         if !self.may_submit(client, &transaction.operation) {
             return None;
         }
+
         let name = (*client, transaction.sequence);
         let before = self.memory.get(&name);
-        let is_same = before.is_some_and(|e| e.operation == transaction.digest());
-        if let Some(entry) = before.filter(|e| is_same && expiry <= e.expiry) {
+        let is_same = before.is_some_and(|entry| entry.operation == transaction.digest());
+        if let Some(entry) = before
+            && is_same
+            && expiry <= entry.expiry
+        {
             return Some(Verdict::Repeated(self.memory.executed(entry)));
         }
+
         // While the whole result is remembered, a retry is ordered, so that it extends the expiry.
-        let can_extend = before.is_some_and(|e| e.expiry > height) && expiry > height;
+        let can_extend = before.is_some_and(|entry| entry.expiry > height) && expiry > height;
         if is_alone
             && !can_extend
             && let Some(verdict) = self.recall_id(&name, transaction)
         {
             return Some(verdict);
         }
+
         let most = height.plus(self.parameters.expiry_blocks_max.into());
         let is_inherited = self.inherited.get(&name).is_some_and(|last| *last > height);
         if expiry <= height || expiry > most || is_inherited {
             return Some(Verdict::Expired);
         }
-        let is_taken = before.is_some_and(|e| !is_same && e.expiry > height);
+
+        let is_taken = before.is_some_and(|entry| !is_same && entry.expiry > height);
         is_taken.then_some(Verdict::Conflict)
     }
 
@@ -72,6 +84,7 @@ impl Ledger {
     /// earlier execution.
     pub(crate) fn has_ended(&self, group: &Group) -> bool {
         let height = self.height();
+
         // A different operation with the same sequence number is a conflict only if the earlier
         // entry expires after the current height. Otherwise the entry is deleted before the next
         // block, and the new operation could execute.
@@ -79,6 +92,7 @@ impl Ledger {
             let is_taken = || before.expiry > height && before.operation != transaction.digest();
             transaction.expiry <= before.expiry || is_taken()
         };
+
         let is_over = |transaction: &Transaction| {
             let name = (group.client, transaction.sequence);
             let is_settled = match self.memory.get(&name) {
@@ -87,6 +101,7 @@ impl Ledger {
             };
             transaction.expiry <= height || is_settled
         };
+
         group.transactions.iter().all(is_over) && !mutants::is(Mutant::TakenAgain)
     }
 

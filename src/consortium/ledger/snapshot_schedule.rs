@@ -56,11 +56,11 @@ pub struct Base {
 /// Returns how many bytes a transaction group counts towards the next snapshot: its operations plus
 /// a fixed overhead for each.
 pub(super) fn weigh(group: &Group) -> u64 {
-    let bytes = group
+    group
         .transactions
         .iter()
-        .map(|t| t.operation.len() as u64 + 64);
-    bytes.sum()
+        .map(|transaction| transaction.operation.len() as u64 + 64)
+        .sum()
 }
 
 impl Snapshots {
@@ -71,10 +71,12 @@ impl Snapshots {
             self.open = None;
         }
         self.bytes = self.bytes.saturating_add(bytes);
+
         let age = link.height.0.saturating_sub(self.last.0);
         let is_old = rules.every_blocks > 0 && age >= rules.every_blocks.into();
         let is_large = rules.every_bytes > 0 && self.bytes >= rules.every_bytes;
-        if is_old || is_large || self.is_asked && age >= self.spacing() {
+        let is_requested = self.is_asked && age >= self.spacing();
+        if is_old || is_large || is_requested {
             *self = Self {
                 last: link.height,
                 bytes: 0,
@@ -112,6 +114,7 @@ impl Snapshots {
         let by_count = (count > 0).then(|| self.last.plus(count));
         let by_asking = self.is_asked.then(|| self.last.plus(self.spacing()));
         let height = [by_count, by_asking].into_iter().flatten().min();
+
         let left = rules.every_bytes.saturating_sub(self.bytes);
         (height, (rules.every_bytes > 0).then_some(left))
     }
@@ -136,7 +139,12 @@ impl Ledger {
     /// Returns the state to snapshot, if a snapshot is due at the current height.
     pub fn base(&self) -> Option<Base> {
         let open = self.parts.snapshots.open?;
-        (open.height == self.height()).then(|| Base {
+
+        if open.height != self.height() {
+            return None;
+        }
+
+        Some(Base {
             parts: self.parts.clone(),
             register: Arc::clone(&self.register),
             ids: self.id_chunks(),

@@ -5,9 +5,10 @@
 //! claims to concern an upgrade fails as invalid evidence, as in a program without upgrades.
 //!
 //! Invariants:
-//! - A switch is judged against the register at the start of its block.
-//! - The table of consents is local. No result, digest or snapshot depends on it.
-//! - No block executes under rules that this program does not support.
+//! - A switch is judged against the register at the start of its block. Enforced by `find`.
+//! - The table of consents is local. No result, digest or snapshot depends on it. Tested by
+//!   `consents_are_collected_outside_the_state`.
+//! - No block executes under rules that this program does not support. Asserted in `begin`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -71,7 +72,9 @@ impl Consents {
             consent.upgrade == Upgrade { from, to } && consent.is_current(id, register)
         };
         let counted = self.0.iter().filter(counts);
-        counted.map(|(id, it)| (*id, it.signature)).collect()
+        counted
+            .map(|(id, consent)| (*id, consent.signature))
+            .collect()
     }
 }
 
@@ -101,12 +104,20 @@ impl Found {
 /// Looks for consents and a switch among the ledger's own transactions, and gives a valid switch
 /// its outcome in `own`.
 pub(super) fn find(ledger: &Ledger, fresh: &[Fresh], own: &mut Own) -> Found {
-    let (register, verifier) = (&ledger.register, &ledger.verifier);
+    let register = &ledger.register;
+    let verifier = &ledger.verifier;
     let mut found = Found::default();
+
     // These two sets limit a block to two verifications for each member, plus one for each
     // distinct valid consent in it.
-    let (mut signers, mut verified) = (BTreeSet::new(), BTreeSet::new());
-    for (place, outcome) in own.places.iter_mut().filter(|(_, it)| it.is_none()) {
+    let mut signers = BTreeSet::new();
+    let mut verified = BTreeSet::new();
+
+    for (place, outcome) in &mut own.places {
+        if outcome.is_some() {
+            continue;
+        }
+
         let Fresh {
             name, operation, ..
         } = &fresh[*place];
@@ -118,10 +129,15 @@ pub(super) fn find(ledger: &Ledger, fresh: &[Fresh], own: &mut Own) -> Found {
             }
             continue;
         }
+
         let id = MemberId::of(&name.0);
-        let Some(member) = register.consenter(&id).filter(|_| signers.insert(id)) else {
+        let Some(member) = register.consenter(&id) else {
             continue;
         };
+        if !signers.insert(id) {
+            continue;
+        }
+
         match Payload::from_operation(operation) {
             Some(Payload::Consent(upgrade, signature))
                 if register.is_next(upgrade)
@@ -142,11 +158,17 @@ pub(super) fn find(ledger: &Ledger, fresh: &[Fresh], own: &mut Own) -> Found {
                 let is_valid = |(id, signature): (&MemberId, &Signature)| {
                     // Of the two possible steps, the new format tells which one this is.
                     let name = (*id, upgrade.to.format(), *signature);
-                    register.consenter(id).is_none()
-                        || verified.contains(&name)
-                        || register.is_consent(verifier, upgrade, id, signature)
-                            && verified.insert(name)
+                    if register.consenter(id).is_none() || verified.contains(&name) {
+                        return true;
+                    }
+
+                    let is_consent = register.is_consent(verifier, upgrade, id, signature);
+                    if is_consent {
+                        verified.insert(name);
+                    }
+                    is_consent
                 };
+
                 if signatures.iter().all(is_valid) || mutants::is(Mutant::ForgedConsent) {
                     let bytes = Done::Effective.to_bytes();
                     *outcome = Some(Outcome { code: 0, bytes });
@@ -197,9 +219,12 @@ impl Ledger {
     /// Returns whether a switch with these consents would take effect in the next block, provided
     /// that the signatures are valid.
     pub fn has_enough_consents(&self, signatures: &Signatures) -> bool {
-        let announced = self.parts.views.announced.as_ref();
-        let announced = announced.map_or(&[][..], |it| &it.committee);
-        self.register.has_enough_consents(signatures, announced)
+        let next_committee = match &self.parts.views.announced {
+            Some(announced) => &announced.committee[..],
+            None => &[],
+        };
+        self.register
+            .has_enough_consents(signatures, next_committee)
     }
 
     /// Applies what [`find`] found in the block at `height`, after all its transactions.
@@ -210,6 +235,7 @@ impl Ledger {
         } else if !found.consents.is_empty() || !found.rejoining.is_empty() {
             let consents = &mut Arc::make_mut(&mut self.consents).0;
             consents.extend(found.consents);
+
             // A member that rejoins may have lost the data directory that kept older programs out.
             // Wait until it consents again, which shows that the right program is still running.
             for id in &found.rejoining {

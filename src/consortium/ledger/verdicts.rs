@@ -90,6 +90,7 @@ impl Ledger {
         let height = self.height();
         let mut used: BTreeMap<Name, Height> = (*self.inherited).clone();
         used.retain(|_, last| *last > height);
+
         for (name, executed) in self.all_executed() {
             let last = used.entry(name).or_default();
             *last = executed.expiry.max(*last);
@@ -118,10 +119,12 @@ pub(super) fn judge(ledger: &Ledger, height: Height, groups: Vec<Group>) -> Judg
             ..Judgement::default()
         },
     };
+
     let transactions = groups.iter().flat_map(|group| &group.transactions);
     let mut operations = Vec::with_capacity(count);
     operations.extend(transactions.map(|transaction| &transaction.operation[..]));
     let mut digests = Digest::of_many(Domain::Operation, &operations).into_iter();
+
     for group in groups {
         let context = block.context(&group);
         let is_client = ledger.register.is_client(&group.client);
@@ -135,6 +138,7 @@ pub(super) fn judge(ledger: &Ledger, height: Height, groups: Vec<Group>) -> Judg
             block.judgement.fates.push((name, fate));
         }
     }
+
     block.judgement.reserved = block.room.map(|room| room.reserved).unwrap_or_default();
     block.judgement
 }
@@ -176,6 +180,7 @@ impl<'a> BlockJudge<'a> {
         let known = self.clients.get(&group.client).copied();
         let number = known.unwrap_or(self.clients.len());
         self.clients.insert(group.client, number);
+
         GroupContext {
             client: group.client,
             number,
@@ -197,6 +202,7 @@ impl<'a> BlockJudge<'a> {
         let name = (context.client, transaction.sequence);
         let short_name = (context.number, transaction.sequence);
         let expiry = transaction.expiry;
+
         let is_late = expiry < self.height && !mutants::is(Mutant::ExpiryIgnored);
         if is_late || expiry > self.most {
             return Fate::Expired;
@@ -205,6 +211,7 @@ impl<'a> BlockJudge<'a> {
         if used.is_some_and(|last| *last >= self.height) {
             return Fate::Expired;
         }
+
         if let Some(place) = self.places.get(&short_name) {
             let first = &mut self.judgement.fresh[*place];
             if first.digest != digest {
@@ -213,23 +220,31 @@ impl<'a> BlockJudge<'a> {
             first.expiry = first.expiry.max(expiry);
             return Fate::Repeats;
         }
+
         let remembered = context.memory.get(transaction.sequence);
-        if let Some(before) = remembered.filter(|entry| entry.expiry >= self.height) {
+        if let Some(before) = remembered
+            && before.expiry >= self.height
+        {
             if before.operation != digest {
                 return Fate::Conflict;
             }
+
             // This duplicate expires later than the original, so remember the transaction until the
             // later height. Otherwise the ledger would forget the first execution while the
             // duplicate is still valid, and could execute the transaction again.
             if expiry > before.expiry {
-                if self.room.as_mut().is_some_and(|room| !room.extend(&name.0)) {
+                if let Some(room) = &mut self.room
+                    && !room.extend(&name.0)
+                {
                     return Fate::Busy;
                 }
                 self.judgement.extended.push((name, expiry));
             }
             return Fate::Repeats;
         }
-        let (ledger, mut id_account) = (self.ledger, None);
+
+        let ledger = self.ledger;
+        let mut id_account = None;
         if context.is_alone {
             if let Some(record) = ledger.ids.agreed(&name) {
                 let Some(completed) = record.completed(digest) else {
@@ -238,18 +253,22 @@ impl<'a> BlockJudge<'a> {
                 self.judgement.completed.push(completed);
                 return Fate::Completed(self.judgement.completed.len() as u32 - 1);
             }
+
             // A key that cannot write needs no protection, and must not use up its member's room.
             let limit = || ledger.register.write_limit(&name.0);
             if is_marked(&transaction, &ledger.parameters)
                 && !limit().is_some_and(WriteLimit::is_read_only)
             {
-                let room = (self.id_room).get_or_insert_with(|| IdRoom::new(ledger, self.count));
+                let room = self
+                    .id_room
+                    .get_or_insert_with(|| IdRoom::new(ledger, self.count));
                 id_account = room.take(ledger, &name.0);
                 if id_account.is_none() && ledger.rules_in_effect().has(Feature::LastingIds) {
                     return Fate::Busy;
                 }
             }
         }
+
         let has_room = match &mut self.room {
             Some(room) => room.take(&name.0, &transaction.operation, expiry),
             None => self.held < self.ledger.parameters.remembered_max as usize,
@@ -257,6 +276,7 @@ impl<'a> BlockJudge<'a> {
         if !has_room {
             return Fate::Busy;
         }
+
         self.held += 1;
         self.places.insert(short_name, self.judgement.fresh.len());
         self.judgement.fresh.push(Fresh {

@@ -12,9 +12,11 @@
 //!
 //! Invariants:
 //! - A view ends with the first reconfiguration block that has the same membership list and
-//!   committee as the latest assemble block.
+//!   committee as the latest assemble block. Tested by
+//!   `the_first_answer_to_the_newest_assemble_block_ends_the_view`.
 //! - A header contains the digest of a control block's body only if that block took effect. A
-//!   certified reconfiguration header therefore proves that its view has ended.
+//!   certified reconfiguration header therefore proves that its view has ended. Enforced by
+//!   `effective`.
 
 use std::sync::Arc;
 
@@ -43,6 +45,7 @@ fn kept(register: &Register, footing: &Footing) -> Option<Vec<MemberId>> {
     if kept.len() >= sizes.n - sizes.f {
         return Some(kept);
     }
+
     let all = footing.members.keys().copied();
     (footing.members.len() <= SEATS_MAX).then(|| all.collect())
 }
@@ -124,7 +127,8 @@ impl Views {
         match &self.announced {
             Some(announced) => height > announced.at.height.plus(register.answer_blocks()),
             None => {
-                let (age, lasts) = (height.0 - self.opening.height.0, rules.rotation_blocks);
+                let age = height.0 - self.opening.height.0;
+                let lasts = rules.rotation_blocks;
                 (lasts > 0 && age >= lasts.into()) || register.is_changed()
             }
         }
@@ -144,20 +148,27 @@ impl Views {
         if self.frozen.is_none() && !self.is_due(height, register) {
             return None;
         }
+
         let footing = register.footing();
         let is_everyone = footing.is_everyone().ok()?;
         if !is_everyone && self.frozen.is_none() && register.threshold().is_some() {
-            let (next, list) = (self.present.next(), register.digest());
+            let next = self.present.next();
+            let list = register.digest();
             return Some(Due::Body(Body::Freeze(Freeze { next, list })));
         }
+
         let seed = self.seed();
         let committee = if is_everyone {
             footing.committee(&seed).ok()?
         } else {
             kept(register, &footing)?
         };
-        let is_named = !committee.is_empty();
-        is_named.then(|| Due::Body(Body::Assemble(self.assemble(None, seed, committee))))
+        if committee.is_empty() {
+            return None;
+        }
+
+        let assemble = self.assemble(None, seed, committee);
+        Some(Due::Body(Body::Assemble(assemble)))
     }
 
     fn assemble(&self, beacon: Option<Beacon>, seed: Digest, committee: Vec<MemberId>) -> Assemble {
@@ -173,11 +184,13 @@ impl Views {
     /// committee from it. Returns `None` if the signature is invalid. This is expensive, because it
     /// computes a pairing.
     fn drawn(&self, signature: &Bytes, register: &Register) -> Option<Assemble> {
-        let (freeze, key) = (self.frozen?, register.threshold()?);
+        let freeze = self.frozen?;
+        let key = register.threshold()?;
         let statement = Beacon::statement(register.chain(), self.present, &freeze);
         if !threshold::is_signed(key.public(), signature, statement.as_slice()) {
             return None;
         }
+
         let signature = signature.clone();
         let beacon = Beacon { freeze, signature };
         let seed = beacon.seed();
@@ -244,6 +257,7 @@ impl Views {
                     "an earlier block must have named the next committee"
                 );
                 assert_eq!(body.next, self.present.next(), "no view may be skipped");
+
                 *self = Self {
                     present: body.next,
                     ..Self::genesis(link)
@@ -277,7 +291,8 @@ impl Ledger {
     /// therefore get a reconfiguration decided that names any committee it likes. If we applied
     /// that body, the block's certificate would look like proof that the view had ended.
     pub(crate) fn effective(&self, body: Body) -> Body {
-        let (views, register) = (&self.parts.views, &self.register);
+        let views = &self.parts.views;
+        let register = &self.register;
         let has_effect = match (&body, &self.due) {
             (Body::Freeze(_), due) => *due == Some(Due::Body(body.clone())),
             (Body::Assemble(assemble), Some(Due::Draw(_))) => {
@@ -290,6 +305,7 @@ impl Ledger {
             (Body::Checkpoint(body), _) => self.parts.snapshots.takes(body),
             (Body::Genesis(_) | Body::Transactions(_), _) => true,
         };
+
         if has_effect {
             body
         } else {
@@ -302,6 +318,7 @@ impl Ledger {
     pub(super) fn look_ahead(&mut self) {
         let next = self.height().next();
         self.due = self.parts.views.due(next, &self.register);
+
         let generation = self.register.generation();
         match generation.filter(|generation| generation.stage(next) == Stage::Over) {
             // The key cannot change once its generation is over.
@@ -323,11 +340,12 @@ impl Ledger {
     /// Returns the reconfiguration that ends the view and installs the committee `seats`, if the
     /// view may end now.
     pub fn reconfiguration(&self, seats: Vec<NextSeat>) -> Option<Reconfiguration> {
-        let (views, made) = (&self.parts.views, self.made.as_deref());
+        let views = &self.parts.views;
         if !self.may_reconfigure() || !views.is_named(&seats) {
             return None;
         }
-        views.reconfiguration(seats, &self.register, made)
+
+        views.reconfiguration(seats, &self.register, self.made.as_deref())
     }
 
     /// Returns whether the reconfiguration `body` ends the view. The body must refer to the block
@@ -337,12 +355,14 @@ impl Ledger {
         let Some(mut answer) = self.reconfiguration(body.seats.clone()) else {
             return false;
         };
+
         if mutants::is(Mutant::AnyList) {
             answer.members = body.members.clone();
         }
         if mutants::is(Mutant::AnyAssemble) {
             answer.assemble = body.assemble;
         }
+
         answer == *body
     }
 

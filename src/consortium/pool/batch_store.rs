@@ -2,8 +2,9 @@
 //! the pool each *origin* uses. A batch's origin is the member that sent it.
 //!
 //! Invariants:
-//! - All indexes contain the same batches.
+//! - All indexes contain the same batches. Asserted in `assert_invariants`.
 //! - An origin's recorded usage equals the total size and transaction count of its batches.
+//!   Asserted in `assert_invariants`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -146,9 +147,15 @@ impl BatchStore {
         let expiry = batch.groups.iter().map(expiry).max().unwrap_or_default();
         let arrival = self.arrivals;
         self.arrivals += 1;
+
         let weight = Weight::of_batch(&batch);
         self.total.add(weight);
         self.used.entry(origin).or_default().add(weight);
+        self.ours += usize::from(care.is_ours());
+        if care == Care::Adopted {
+            self.adopted.add(weight);
+        }
+
         self.by_arrival.insert(arrival, digest);
         self.by_expiry.entry(expiry).or_default().insert(digest);
         let entry = Entry {
@@ -161,20 +168,18 @@ impl BatchStore {
             resent: None,
             expiry,
         };
-        self.ours += usize::from(care.is_ours());
-        if care == Care::Adopted {
-            self.adopted.add(weight);
-        }
         let before = self.entries.insert(digest, entry);
         assert!(before.is_none(), "a batch must not be stored twice");
+
         self.assert_invariants();
     }
 
     /// Takes responsibility for getting another member's batch committed. The batch still counts
     /// against its sender's quota.
     pub(super) fn adopt(&mut self, digest: &Digest) {
-        let entry = self.entries.get_mut(digest);
-        if let Some(entry) = entry.filter(|entry| !entry.is_ours()) {
+        if let Some(entry) = self.entries.get_mut(digest)
+            && !entry.is_ours()
+        {
             entry.care = Care::Adopted;
             self.ours += 1;
             self.adopted.add(Weight::of_batch(&entry.batch));
@@ -203,6 +208,7 @@ impl BatchStore {
     /// Removes a batch from all indexes.
     pub(super) fn remove(&mut self, digest: &Digest) -> Option<Entry> {
         let entry = self.entries.remove(digest)?;
+
         let weight = Weight::of_batch(&entry.batch);
         self.total.subtract(weight);
         self.ours -= usize::from(entry.is_ours());
@@ -210,6 +216,7 @@ impl BatchStore {
             self.adopted.subtract(weight);
         }
         self.give_back(&entry.origin, weight);
+
         self.by_arrival.remove(&entry.arrival);
         let digests = self.by_expiry.get_mut(&entry.expiry);
         let digests = digests.expect("each stored batch must be in the expiry index");
@@ -217,6 +224,7 @@ impl BatchStore {
         if digests.is_empty() {
             self.by_expiry.remove(&entry.expiry);
         }
+
         self.assert_invariants();
         Some(entry)
     }
@@ -229,6 +237,11 @@ impl BatchStore {
             "every batch must have one arrival"
         );
         assert!(self.ours <= self.len(), "our batches must be stored");
+        assert!(
+            self.used.len() <= self.len(),
+            "only a batch's origin uses a quota"
+        );
+
         if self.entries.is_empty() {
             assert!(self.by_expiry.is_empty(), "only stored batches can expire");
             assert!(self.used.is_empty(), "only stored batches use a quota");

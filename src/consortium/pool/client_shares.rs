@@ -12,9 +12,12 @@
 //! capacity, so both classes together need less than 3/8.
 //!
 //! Invariants:
-//! - The admitted transactions never exceed the capacity, apart from those in reserved lanes.
-//! - A client within its fair share is never rejected because of other clients.
-//! - Each submission is counted once, from its admission until it is released.
+//! - A submission is admitted only if the total then stays within the capacity. Reserved lanes and
+//!   batches that are restored from the log are exempt. Asserted in `admit`.
+//! - A client within its fair share is never rejected because of other clients. Tested by
+//!   `nobody_within_its_fair_share_is_refused_for_what_others_have`.
+//! - Each submission is counted once, from its admission until it is released. Enforced by
+//!   `account`.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, VecDeque};
@@ -37,7 +40,10 @@ const EXPRESS_GROUPS_MAX: usize = 8;
 
 /// Returns the last height at which any of these transactions can execute.
 pub(super) fn expiry(group: &Group) -> Height {
-    let expiries = group.transactions.iter().map(|t| t.expiry);
+    let expiries = group
+        .transactions
+        .iter()
+        .map(|transaction| transaction.expiry);
     expiries.max().unwrap_or_default()
 }
 
@@ -183,10 +189,8 @@ impl Admitted {
     /// Estimates how much of our own clients' work must commit before the transactions in `group`
     /// have all committed. The result includes the work for `group` itself.
     pub(super) fn before(&self, signed: &SignedGroup, group: &Group) -> u64 {
-        let (class, cost) = (
-            self.class(&group.client),
-            cost(Weight::of_group(signed, group)),
-        );
+        let class = self.class(&group.client);
+        let cost = cost(Weight::of_group(signed, group));
         self.sent() + self.queue.before(class, &group.client, cost)
     }
 
@@ -197,9 +201,11 @@ impl Admitted {
         let with = used.unwrap_or_default().plus(weight);
         let clients = tally.clients.len() + usize::from(used.is_none());
         let total = self.known.total.plus(self.new.total).plus(weight);
+
         if with.fits(&self.bound.share(1, FAIR_SHARE * clients)) {
             return total.fits(&self.bound);
         }
+
         // Exempt a client's first transaction group from the per-client limit, however large the
         // group is.
         let is_little = used.is_none() || with.fits(&self.bound.share(1, CLIENT_SHARE));
@@ -222,11 +228,14 @@ impl Admitted {
         read_bytes: usize,
         is_light: bool,
     ) -> Option<Queued> {
-        let (class, mut weight) = (self.class(&queued.group.client), queued.weight());
+        let class = self.class(&queued.group.client);
+        let mut weight = queued.weight();
+
         // The bytes that the transactions are expected to read count against the pool's capacity.
         // Cap that amount, so that an empty pool has room for any submission.
         let charge_max = self.bound.share(1, NEW_SHARE).bytes;
         weight.read_bytes = read_bytes.min(charge_max.saturating_sub(weight.bytes));
+
         // Check the queue's size as well as the admitted total, because the queue can hold more.
         // Transactions that were committed through another member no longer count as admitted, but
         // stay in the queue until they reach its front.
@@ -234,6 +243,7 @@ impl Admitted {
         if !has_place || !self.has_room(class, &queued.group.client, weight) {
             return Some(queued);
         }
+
         let is_express = is_light
             && class == Class::Known
             && !self.is_served(&queued.group.client)
@@ -246,6 +256,12 @@ impl Admitted {
             is_express,
         };
         self.enqueue(queued, account);
+
+        let total = self.known.total.plus(self.new.total);
+        assert!(
+            total.fits(&self.bound),
+            "admission must stay within the capacity"
+        );
         None
     }
 
@@ -258,8 +274,10 @@ impl Admitted {
         lane: Lane,
         members: usize,
     ) -> bool {
-        let (client, mut weight) = (&queued.group.client, queued.weight());
+        let client = &queued.group.client;
+        let mut weight = queued.weight();
         weight.read_bytes = read_bytes.min(self.bound.bytes);
+
         // A client that already has admitted transactions is being served, and its new ones must
         // not overtake them. Only governance operations are exempt.
         let is_served = self.is_served(client);
@@ -267,24 +285,28 @@ impl Admitted {
         let has_room = used.plus(weight).fits(&Lane::size(self.bound, members))
             && (!is_served || matches!(lane, Lane::Governance(_)))
             && self.queue.count(Class::Reserved) < self.bound.transactions;
-        if has_room {
-            self.lanes.insert(lane, used.plus(weight));
-            let account = Account {
-                class: Class::Reserved,
-                lane: Some(lane),
-                weight,
-                waits: true,
-                is_express: false,
-            };
-            self.enqueue(queued, account);
+        if !has_room {
+            return false;
         }
-        has_room
+
+        self.lanes.insert(lane, used.plus(weight));
+        let account = Account {
+            class: Class::Reserved,
+            lane: Some(lane),
+            weight,
+            waits: true,
+            is_express: false,
+        };
+        self.enqueue(queued, account);
+        true
     }
 
     /// Returns whether `client` has any admitted transactions.
     fn is_served(&self, client: &PublicKey) -> bool {
         let tallies = [&self.known, &self.new, &self.reserved];
-        tallies.iter().any(|it| it.clients.contains_key(client))
+        tallies
+            .iter()
+            .any(|tally| tally.clients.contains_key(client))
     }
 
     fn enqueue(&mut self, queued: Queued, account: Account) {
@@ -297,33 +319,41 @@ impl Admitted {
     }
 
     fn account(&mut self, name: GroupName, held: Account) {
-        if self.groups.insert(name, held).is_none() {
-            self.express_count += usize::from(held.is_express);
-            let tally = self.tally_mut(held.class);
-            tally.clients.entry(name.0).or_default().add(held.weight);
-            tally.total.add(held.weight);
+        if self.groups.insert(name, held).is_some() {
+            return;
         }
+
+        self.express_count += usize::from(held.is_express);
+        let tally = self.tally_mut(held.class);
+        tally.clients.entry(name.0).or_default().add(held.weight);
+        tally.total.add(held.weight);
     }
 
     /// Counts the transactions of a batch as admitted, after the batch was restored from the log.
     pub(super) fn restore(&mut self, batch: &CheckedBatch) {
         for group in &batch.groups {
-            let operations = group.transactions.iter().map(|t| t.operation.len() + 24);
+            if self.contains(group) {
+                continue;
+            }
+
+            // Only the decoded group is available here, so compute the size of its encoding.
+            let operations = group
+                .transactions
+                .iter()
+                .map(|transaction| transaction.operation.len() + 24);
             let weight = Weight {
                 bytes: 8 + operations.sum::<usize>() + GROUP_EXTRA_BYTES,
                 transactions: group.transactions.len(),
                 read_bytes: 0,
             };
-            if !self.contains(group) {
-                let held = Account {
-                    class: self.class(&group.client),
-                    lane: None,
-                    weight,
-                    waits: false,
-                    is_express: false,
-                };
-                self.account(name(group), held);
-            }
+            let held = Account {
+                class: self.class(&group.client),
+                lane: None,
+                weight,
+                waits: false,
+                is_express: false,
+            };
+            self.account(name(group), held);
         }
     }
 
@@ -336,6 +366,7 @@ impl Admitted {
                 self.known_clients.note(client);
             }
         }
+
         self.release(groups);
     }
 
@@ -353,13 +384,17 @@ impl Admitted {
             else {
                 continue;
             };
+
             self.express_count -= usize::from(is_express);
-            if let Some(Entry::Occupied(mut used)) = lane.map(|lane| self.lanes.entry(lane)) {
+            if let Some(lane) = lane
+                && let Entry::Occupied(mut used) = self.lanes.entry(lane)
+            {
                 used.get_mut().subtract(weight);
                 if *used.get() == Weight::default() {
                     used.remove();
                 }
             }
+
             let tally = self.tally_mut(class);
             tally.total.subtract(weight);
             let used = tally.clients.get_mut(&group.client);
@@ -385,25 +420,29 @@ impl Admitted {
         let costly = |group: &Group| accounts.costly_account_of(&group.client);
         loop {
             let first = if is_express {
-                self.express.front()
+                self.express.front()?
             } else {
-                self.queue.first()
-            }?;
+                self.queue.first()?
+            };
+
             let with = open.weight().plus(first.weight());
             let is_alike = open.first().and_then(costly) == costly(&first.group);
             let fits = with.bytes <= self.batch_bytes && cost(with) <= cost_max && is_alike;
             if !open.is_empty() && !fits {
                 return None;
             }
+
             let queued = if is_express {
-                self.express.pop_front()
+                self.express.pop_front()?
             } else {
-                self.queue.pop()
-            }?;
+                self.queue.pop()?
+            };
+
             // Skip transactions that were committed through another member while they were in our
             // queue.
-            let held = self.groups.get_mut(&name(&queued.group));
-            if let Some(held) = held.filter(|held| held.waits) {
+            if let Some(held) = self.groups.get_mut(&name(&queued.group))
+                && held.waits
+            {
                 held.waits = false;
                 return Some(queued);
             }

@@ -10,9 +10,12 @@
 //! into one block. This is a local policy, which changes only the order of transactions.
 //!
 //! Invariants:
-//! - An account rests only while another one is active and is not resting itself.
-//! - A rest ends before any member would suspect the leader (see `replica::blocks`).
+//! - An account rests only while another one is active and is not resting itself. Enforced by
+//!   `choose_resting`.
+//! - A rest ends before any member would suspect the leader (see `replica::blocks`). Enforced by
+//!   `choose_resting`.
 //! - We never put a costly account's transactions into a batch with those of another account.
+//!   Enforced by `next`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -58,15 +61,24 @@ impl CostlyAccounts {
 
     /// Returns the account of `key` if that account is costly.
     pub(super) fn costly_account_of(&self, key: &PublicKey) -> Option<Account> {
-        let account = (!self.costly.is_empty()).then(|| self.account_of(key))?;
+        if self.costly.is_empty() {
+            return None;
+        }
+
+        let account = self.account_of(key);
         self.costly.contains_key(&account).then_some(account)
     }
 
     /// Records a batch that enters the pool.
     pub(super) fn add(&mut self, batch: &CheckedBatch, now: Time) {
         let mut accounts = BTreeSet::new();
-        accounts.extend(batch.groups.iter().map(|it| self.account_of(&it.client)));
-        self.active.extend(accounts.iter().map(|it| (*it, now)));
+        for group in &batch.groups {
+            accounts.insert(self.account_of(&group.client));
+        }
+
+        for account in &accounts {
+            self.active.insert(*account, now);
+        }
         self.batches.insert(batch.digest, accounts);
     }
 
@@ -97,8 +109,10 @@ impl Pool {
         batches: &[Digest],
         work: &[(PublicKey, Span)],
     ) {
-        let (all, now) = (&mut self.accounts, during.end);
+        let all = &mut self.accounts;
+        let now = during.end;
         all.costly.retain(|_, until| now - *until < MEMORY);
+
         // Machines differ in speed, so the estimates only divide the time that the block took.
         let took_us = u128::from((now - during.start).min(REST_MAX).0);
         let total_us: u128 = work.iter().map(|(_, time)| u128::from(time.0)).sum();
@@ -107,12 +121,14 @@ impl Pool {
             let until = all.costly.entry(all.account_of(key)).or_insert(now);
             *until = (now.max(*until) + rest).min(now + REST_MAX);
         }
-        let served = batches.iter().filter_map(|it| all.batches.get(it));
-        all.active.extend(served.flatten().map(|it| (*it, now)));
+
+        let served = batches.iter().filter_map(|digest| all.batches.get(digest));
+        all.active
+            .extend(served.flatten().map(|account| (*account, now)));
         if !all.costly.is_empty() {
             // Accounts that have waited for a slow block are active too.
             let waiting = all.batches.values().flatten();
-            all.active.extend(waiting.map(|it| (*it, now)));
+            all.active.extend(waiting.map(|account| (*account, now)));
         }
         all.active.retain(|_, at| now - *at < MEMORY);
     }
@@ -130,20 +146,35 @@ impl Pool {
     ) -> Option<Span> {
         let all = &mut self.accounts;
         all.resting.clear();
-        if !may_rest || all.costly.is_empty() || is_backlog_old && all.costly.len() > 1 {
+        let must_clear_backlog = is_backlog_old && all.costly.len() > 1;
+        if !may_rest || all.costly.is_empty() || must_clear_backlog {
             return None;
         }
-        let open = self.open_proposals.digests();
-        let open = open.filter_map(|digest| all.batches.get(digest)).flatten();
+
+        // A costly account is left out during its rest, and while a block with its batches is open.
         let resting = all.costly.iter().filter(|(_, until)| now < **until);
         let rest = resting.clone().map(|(_, until)| *until - now).min();
         all.resting.extend(resting.map(|(account, _)| *account));
-        let executing = open.filter(|account| all.costly.contains_key(account));
+        let executing = self
+            .open_proposals
+            .digests()
+            .filter_map(|digest| all.batches.get(digest))
+            .flatten()
+            .filter(|account| all.costly.contains_key(account));
         all.resting.extend(executing);
-        let mut others = all.active.iter();
-        if !others.any(|(account, at)| now - *at < MEMORY && !all.resting.contains(account)) {
+
+        // A rest is of no use unless another account can take the turn.
+        let is_other_active = all
+            .active
+            .iter()
+            .any(|(account, at)| now - *at < MEMORY && !all.resting.contains(account));
+        if !is_other_active {
             all.resting.clear();
         }
-        (!all.resting.is_empty()).then(|| rest.unwrap_or(REST_MAX))
+
+        if all.resting.is_empty() {
+            return None;
+        }
+        Some(rest.unwrap_or(REST_MAX))
     }
 }

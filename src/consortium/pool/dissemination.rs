@@ -60,15 +60,17 @@ impl Dissemination {
     /// Starts the batch delay, if transactions are queued and flow control allows another batch.
     /// `is_embedded` says that the batch will reach the committee inside a proposal.
     pub(crate) fn arm_flush(&mut self, pool: &Pool, is_embedded: bool, out: &mut Out) {
-        if !self.is_flush_armed && pool.has_unsent() && pool.may_send() {
-            self.is_flush_armed = true;
-            let delay = match (is_embedded, pool.has_own()) {
-                (true, true) => GATHER_EMBEDDED,
-                (true, false) => Span(0),
-                (false, _) => pool.gathers_for(),
-            };
-            out.arm(Timer::Flush, delay);
+        if self.is_flush_armed || !pool.has_unsent() || !pool.may_send() {
+            return;
         }
+
+        let delay = match (is_embedded, pool.has_own()) {
+            (true, true) => GATHER_EMBEDDED,
+            (true, false) => Span(0),
+            (false, _) => pool.gathers_for(),
+        };
+        self.is_flush_armed = true;
+        out.arm(Timer::Flush, delay);
     }
 
     pub(crate) fn on_flush_timer(&mut self) {
@@ -80,7 +82,8 @@ impl Dissemination {
     /// allow us to send more.
     pub(crate) fn flushes_after_block(&mut self, pool: &Pool, out: &mut Out) -> bool {
         let is_due = (!self.is_flush_armed || !pool.has_own()) && pool.has_unsent();
-        if is_due && std::mem::take(&mut self.is_flush_armed) {
+        if is_due && self.is_flush_armed {
+            self.is_flush_armed = false;
             out.cancel(Timer::Flush);
         }
         is_due
@@ -112,16 +115,19 @@ impl Dissemination {
     /// Tells the committee about recently received batches that are still in the pool.
     pub(crate) fn broadcast_acks(&mut self, now: Time, pool: &Pool, out: &mut Out) {
         self.send_to_all(pool, out);
+
         let unannounced = std::mem::take(&mut self.unannounced);
         let held: Vec<Digest> = unannounced
             .into_iter()
-            .filter(|d| pool.get(d).is_some())
+            .filter(|digest| pool.get(digest).is_some())
             .collect();
         for digests in held.chunks(DIGESTS_MAX) {
             out.send(To::Committee, Message::Held(digests.to_vec()));
         }
-        held.iter()
-            .for_each(|digest| self.spread_lone(now, digest, pool, out));
+
+        for digest in &held {
+            self.spread_lone(now, digest, pool, out);
+        }
     }
 
     /// Sends an adopted batch to the committee if too few members hold it. We *adopt* another
@@ -135,9 +141,9 @@ impl Dissemination {
             Some(false) => {}
             None => self.schedule_ack(*digest, out),
             Some(true) => {
-                let batch = pool.get(digest).map(|batch| batch.bytes.clone());
-                let batches = batch.into_iter().map(Message::Batch);
-                batches.for_each(|batch| out.send(To::Committee, batch));
+                if let Some(batch) = pool.get(digest) {
+                    out.send(To::Committee, Message::Batch(batch.bytes.clone()));
+                }
             }
         }
     }
@@ -158,6 +164,7 @@ impl Dissemination {
         out: &mut Out,
     ) {
         let rounds = self.spread_again.take().unwrap_or_default();
+
         // Rotate through the batches. If we always sent the oldest ones and those could not be
         // ordered, the others would never be sent.
         let turn = own.iter().cycle().skip(self.spread_turn % own.len().max(1));
@@ -166,6 +173,7 @@ impl Dissemination {
             out.send(To::Committee, Message::Held(vec![batch.digest]));
         }
         self.spread_turn = self.spread_turn.wrapping_add(SPREAD_MAX);
+
         if pool.has_own() {
             let rounds = (rounds + 1).min(SPREAD_ROUNDS_MAX);
             self.spread_again = Some(rounds);
@@ -185,7 +193,10 @@ impl Dissemination {
 impl Pool {
     /// Acknowledges every batch in the pool to `member`, except for settled batches.
     pub(crate) fn acknowledge_all(&self, member: MemberId, out: &mut Out) {
-        let held: Vec<_> = self.held().filter(|it| !self.is_settled(it)).collect();
+        let held: Vec<_> = self
+            .held()
+            .filter(|digest| !self.is_settled(digest))
+            .collect();
         for digests in held.chunks(DIGESTS_MAX) {
             out.send(To::One(member), Message::Held(digests.to_vec()));
         }
@@ -207,6 +218,7 @@ impl Pool {
                 None => elsewhere.push(digest),
             }
         }
+
         if !elsewhere.is_empty() {
             out.emit(Event::Serve(from, Wanted::Batches(elsewhere)));
         }

@@ -123,12 +123,13 @@ impl Pool {
         now: Time,
     ) -> bool {
         let digest = batch.digest;
-        let is_needed = self.open_proposals.contains(&digest) && self.get(&digest).is_none();
-        if is_needed {
-            self.doubtful.insert(digest);
-            self.insert(origin, Care::Settled, batch.clone(), now);
+        if !self.open_proposals.contains(&digest) || self.get(&digest).is_some() {
+            return false;
         }
-        is_needed
+
+        self.doubtful.insert(digest);
+        self.insert(origin, Care::Settled, batch.clone(), now);
+        true
     }
 
     /// Returns whether we hold the batch only because a proposal has named it.
@@ -162,11 +163,15 @@ impl Pool {
     /// create another. Only batches that we may take responsibility for are considered. A batch
     /// that is already proposed is preferred, and otherwise the earliest is returned.
     pub(super) fn elsewhere(&self, group: &Group) -> Option<Digest> {
-        let places = self.group_index.of(group).iter();
         // Skip batches that are already committed. Such a batch is still in the pool only because a
         // new proposal refers to it, and it is removed together with that proposal.
-        let places = places.filter(|digest| !self.committed.contains(digest));
-        let mut places = places.filter(|digest| self.may_adopt(digest)).copied();
+        let mut places = self
+            .group_index
+            .of(group)
+            .iter()
+            .filter(|digest| !self.committed.contains(digest) && self.may_adopt(digest))
+            .copied();
+
         let first = places.next()?;
         let is_proposed = |digest: &Digest| self.open_proposals.contains(digest);
         let proposed = std::iter::once(first).chain(places).find(is_proposed);
@@ -174,13 +179,15 @@ impl Pool {
     }
 
     fn may_adopt(&self, digest: &Digest) -> bool {
-        self.batch_store.get(digest).is_none_or(|entry| {
-            let with = self
-                .batch_store
-                .adopted()
-                .plus(Weight::of_batch(&entry.batch));
-            entry.is_ours() || with.fits(&self.options.own().share(1, ADOPTED_SHARE))
-        })
+        let Some(entry) = self.batch_store.get(digest) else {
+            return true;
+        };
+
+        let with = self
+            .batch_store
+            .adopted()
+            .plus(Weight::of_batch(&entry.batch));
+        entry.is_ours() || with.fits(&self.options.own().share(1, ADOPTED_SHARE))
     }
 
     /// Takes responsibility for getting another member's batch committed. Returns `None` if it is
@@ -197,6 +204,7 @@ impl Pool {
             self.move_to_shorter_queue(digest, self.options.me);
             self.place(digest);
         }
+
         Some(Adopted {
             digest: *digest,
             is_saved,
@@ -207,15 +215,20 @@ impl Pool {
     /// We should if the batch is not proposed yet and fewer than a quorum hold it. Returns `None`
     /// if it is too early to tell, because acknowledgements may still arrive.
     pub fn is_lone(&self, digest: &Digest, now: Time) -> Option<bool> {
-        let entry = self.batch_store.get(digest);
-        let Some(entry) = entry.filter(|entry| entry.care == Care::Adopted) else {
-            return Some(false);
+        let entry = match self.batch_store.get(digest) {
+            Some(entry) if entry.care == Care::Adopted => entry,
+            Some(_) | None => return Some(false),
         };
+
         let is_held = entry.holders.count() >= self.holding.quorum;
         if is_held || self.open_proposals.contains(digest) {
             return Some(false);
         }
-        (now - entry.since >= ECHOED).then_some(true)
+
+        if now - entry.since < ECHOED {
+            return None;
+        }
+        Some(true)
     }
 
     /// Moves a batch to a shorter queue, so that it is proposed sooner. The leader has one queue of
@@ -226,11 +239,14 @@ impl Pool {
         let Some(entry) = self.batch_store.get(digest) else {
             return;
         };
-        let (origin, arrival) = (entry.origin, entry.arrival);
+
+        let origin = entry.origin;
+        let arrival = entry.arrival;
         let with = self
             .batch_store
             .used(&by)
             .plus(Weight::of_batch(&entry.batch));
+
         if cost(with) < cost(self.batch_store.used(&origin)) && with.fits(&self.options.share()) {
             self.ready_batches.remove(&origin, arrival);
             self.batch_store.hand_over(digest, by);
@@ -248,7 +264,9 @@ impl Pool {
         adopted: &mut Vec<Adopted>,
     ) -> Option<Verified<CheckedBatch>> {
         let mut open = OpenBatch::default();
-        let (most, is_express) = (self.batch_cost_max(), self.own.has_express());
+        let most = self.batch_cost_max();
+        let is_express = self.own.has_express();
+
         while let Some(queued) = self.own.next(&open, most, is_express, &self.accounts) {
             let found = self.elsewhere(&queued.group);
             if found.is_some() || ledger.has_ended(&queued.group) {
@@ -264,6 +282,7 @@ impl Pool {
         if open.is_empty() {
             return None;
         }
+
         let taken = |digest: &Digest| self.committed.contains(digest);
         // Members accept a repeated batch when we retransmit it (see `wants`). Below format 3, some
         // of them may run a release that never does.
@@ -289,14 +308,10 @@ impl Pool {
         let Some(entry) = self.batch_store.get(digest) else {
             return false;
         };
-        let is_other = |other: &&Digest| *other != digest && self.open_proposals.contains(other);
-        let mut groups = entry.batch.groups.iter();
-        groups.all(|group| {
-            self.group_index
-                .of(group)
-                .iter()
-                .any(|other| is_other(&other))
-        }) && !mutants::is(Mutant::TakenAgain)
+
+        let is_other = |other: &Digest| other != digest && self.open_proposals.contains(other);
+        let is_proposed = |group: &Group| self.group_index.of(group).iter().any(is_other);
+        entry.batch.groups.iter().all(is_proposed) && !mutants::is(Mutant::TakenAgain)
     }
 
     /// Like [`Pool::commit`], for the tip of `ledger` if some of its transactions were `Busy`.
@@ -316,6 +331,7 @@ impl Pool {
             may_postpone && batch.is_some_and(|batch| !ledger.has_settled(batch))
         };
         let unfinished: Vec<&Digest> = digests.iter().filter(can_execute).collect();
+
         let copy_of = |digest: &&Digest| {
             let entry = self.batch_store.get_mut(digest)?;
             let (from, holders) = entry.resent.take()?;
@@ -326,12 +342,14 @@ impl Pool {
             })
         };
         let mut resent: Vec<Resent> = unfinished.iter().filter_map(copy_of).collect();
+
         self.commit(ledger.height(), digests);
         for digest in unfinished {
             if !self.open_proposals.contains(digest) {
                 self.committed.remove(digest);
             }
         }
+
         resent.retain(|copy| !self.open_proposals.contains(&copy.batch.digest));
         resent
     }
@@ -344,6 +362,7 @@ impl Pool {
         let Some(batch) = entry.or(self.inline_batches.get(digest)) else {
             return;
         };
+
         for group in &batch.groups {
             let others = self.group_index.of(group).iter();
             self.doubtful
@@ -369,6 +388,7 @@ impl Pool {
                 self.drop_superfluous(&digest, ledger, now);
             }
         }
+
         while let Some((arrival, _)) = self.left_out.first_key_value() {
             let oldest = self.batch_store.at(*arrival);
             if !oldest.is_some_and(|oldest| self.drop_superfluous(&oldest, ledger, now)) {
@@ -386,6 +406,7 @@ impl Pool {
         if !is_over || self.superfluous.contains(digest) {
             return false;
         }
+
         self.superfluous
             .insert(*digest, Dropped::at(now), COMMITTED_MAX);
         self.expected_wait.lost(digest);
@@ -405,6 +426,7 @@ impl Pool {
         if !is_settled && !self.committed.contains(digest) {
             return true;
         }
+
         let is_wanted = self.accepts_redundant(digest, now);
         if is_wanted && !is_settled && !self.open_proposals.contains(digest) {
             self.committed.remove(digest);
@@ -433,10 +455,16 @@ impl Pool {
     /// or if `by` was already counted.
     pub fn miss(&mut self, digest: &Digest, by: Seat, now: Time) -> usize {
         let is_known = self.batch_store.get(digest).is_some() || self.committed.contains(digest);
-        let dropped = self.superfluous.get_mut(digest).filter(|_| !is_known);
-        let Some(dropped) = dropped.filter(|dropped| now - dropped.since >= ECHO_ENDS) else {
+        if is_known {
+            return 0;
+        }
+        let Some(dropped) = self.superfluous.get_mut(digest) else {
             return 0;
         };
+        if now - dropped.since < ECHO_ENDS {
+            return 0;
+        }
+
         if dropped.missed_by.insert(by) {
             dropped.missed_by.count()
         } else {

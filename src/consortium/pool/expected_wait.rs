@@ -26,6 +26,7 @@ const RATE_FIRST: u64 = 4 << 20;
 const STRETCH: Span = Span::from_ms(50);
 /// The cap on each term of the prediction. Longer waits need not be distinguished.
 const WAIT_MAX: Span = Span::from_ms(60_000);
+
 /// A measurement interval, from one applied block to a later one.
 #[derive(Clone, Copy, Debug)]
 struct Stretch {
@@ -74,21 +75,25 @@ impl ExpectedWait {
     /// Records an applied block. `cost` is its estimated work, and `left` is the work that remains.
     pub(super) fn applied(&mut self, now: Time, cost: u64, left: u64) {
         self.done = self.done.saturating_add(cost);
+
         let Some(stretch) = &mut self.stretch else {
             // We do not know when the work for this block began, so start measuring after it.
             self.stretch = Some(Stretch::begin(now, left));
             return;
         };
+
         stretch.cost = stretch.cost.saturating_add(cost);
         stretch.is_loaded &= left > 0 && left >= cost;
-        let (sample, span) = (*stretch, now - stretch.since);
-        if span >= STRETCH {
-            self.stretch = Some(Stretch::begin(now, left));
-            self.measured(
-                sample.cost.saturating_mul(1_000_000) / span.0,
-                sample.is_loaded,
-            );
+
+        let span = now - stretch.since;
+        if span < STRETCH {
+            return;
         }
+
+        let rate = stretch.cost.saturating_mul(1_000_000) / span.0;
+        let is_loaded = stretch.is_loaded;
+        self.stretch = Some(Stretch::begin(now, left));
+        self.measured(rate, is_loaded);
     }
 
     /// Updates the throughput estimate. A higher sample replaces the estimate. A lower sample
@@ -111,17 +116,19 @@ impl ExpectedWait {
     /// Updates the base latency if `batch`, which was just applied, is the one being measured. The
     /// estimate falls quickly (by half the gap) and rises slowly (by an eighth).
     pub(super) fn arrived(&mut self, now: Time, batch: &Digest) {
-        if let Some(probe) = self.probe.take_if(|probe| probe.batch == *batch) {
-            let sojourn = now - probe.since;
-            let busy = self.drain(self.done.saturating_sub(probe.done));
-            let rest = sojourn.0.saturating_sub(busy.0);
-            let rest = rest.min(WAIT_MAX.0);
-            self.base = match self.base {
-                Span(0) => Span(rest),
-                Span(base) if rest < base => Span(base.midpoint(rest)),
-                Span(base) => Span((base * 7 + rest) / 8),
-            };
-        }
+        let Some(probe) = self.probe.take_if(|probe| probe.batch == *batch) else {
+            return;
+        };
+
+        let sojourn = now - probe.since;
+        let busy = self.drain(self.done.saturating_sub(probe.done));
+        let rest = sojourn.0.saturating_sub(busy.0).min(WAIT_MAX.0);
+
+        self.base = match self.base {
+            Span(0) => Span(rest),
+            Span(base) if rest < base => Span(base.midpoint(rest)),
+            Span(base) => Span((base * 7 + rest) / 8),
+        };
     }
 
     /// Cancels the measurement of a batch that left the pool without being committed.
@@ -131,7 +138,8 @@ impl ExpectedWait {
 
     /// Discards the running measurements, for example because they include a leader change.
     pub(super) fn interrupt(&mut self) {
-        (self.stretch, self.probe) = (None, None);
+        self.stretch = None;
+        self.probe = None;
     }
 
     fn drain(&self, queue: u64) -> Span {

@@ -86,27 +86,33 @@ impl Flow {
         if self.clients.len() - self.busy > self.waiting.len() + RESTING_MAX {
             self.clients.retain(|_, turn| turn.groups > 0);
         }
+
         let turn = self.clients.entry(queued.group.client).or_default();
         self.busy += usize::from(turn.groups == 0);
         let start = turn.end.max(self.now);
         turn.end = start.saturating_add(cost);
         turn.groups += 1;
         turn.cost += cost;
+
         self.cost += cost;
         self.waiting.insert((start, arrival), queued);
     }
 
     fn pop(&mut self) -> Option<Queued> {
         let ((start, _), queued) = self.waiting.pop_first()?;
-        let (client, cost) = (queued.group.client, cost(queued.weight()));
+        let client = queued.group.client;
+        let cost = cost(queued.weight());
+
         self.now = start;
         self.served = self.served.saturating_add(cost);
         self.cost -= cost;
+
         let turn = self.clients.get_mut(&client);
         let turn = turn.expect("a client with queued transactions must have an entry in the queue");
         turn.groups -= 1;
         turn.cost -= cost;
         self.busy -= usize::from(turn.groups == 0);
+
         if self.waiting.is_empty() {
             self.clients.clear();
         }
@@ -117,10 +123,11 @@ impl Flow {
     /// result includes `cost`, the work for that submission. Because the queue is fair, each other
     /// active client adds at most as much work as `client` has queued, including this submission.
     fn before(&self, client: &PublicKey, cost: u64) -> u64 {
-        let own = self.clients.get(client).filter(|turn| turn.groups > 0);
-        let others = self.busy - usize::from(own.is_some());
-        let own = own.map_or(0, |turn| turn.cost) + cost;
-        let others = own.saturating_mul(others as u64);
+        let turn = self.clients.get(client).filter(|turn| turn.groups > 0);
+        let other_clients = self.busy - usize::from(turn.is_some());
+
+        let own = turn.map_or(0, |turn| turn.cost) + cost;
+        let others = own.saturating_mul(other_clients as u64);
         own.saturating_add(others).min(self.cost + cost)
     }
 }
@@ -144,11 +151,13 @@ impl Queue {
         let served = self.flows.iter().map(|flow| flow.served);
         let latest = served.max().unwrap_or_default();
         let current = self.turn().map_or(latest, |turn| self.flow(turn).served);
+
         let flow = &mut self.flows[class as usize];
         if flow.waiting.is_empty() {
             // A class of clients earns no credit for the time in which its queue was empty.
             flow.served = flow.served.max(current);
         }
+
         self.weight.add(queued.weight());
         flow.push(self.arrivals, queued);
         self.arrivals += 1;

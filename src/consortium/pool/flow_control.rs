@@ -117,10 +117,12 @@ impl FlowControl {
         let Some(probe) = self.probe.take_if(|probe| probe.batch == *batch) else {
             return;
         };
+
         let took = now - probe.since;
         if probe.is_lone || self.lone == Span(0) || took < self.lone {
             self.lone = took;
         }
+
         let target = self.target();
         if took.0 > target {
             self.limit = (self.limit / 4 * 3).max(LEAST);

@@ -41,6 +41,7 @@ impl GroupIndex {
             let Some(batches) = self.0.get_mut(&name) else {
                 continue;
             };
+
             batches.retain(|other| other != batch);
             if batches.is_empty() {
                 self.0.remove(&name);

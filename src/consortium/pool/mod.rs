@@ -8,8 +8,11 @@
 //!
 //! Invariants:
 //! - An admitted group leaves the pool only when it is committed or can no longer execute, so a
-//!   leader change loses nothing.
-//! - Every collection is bounded, as the table shows.
+//!   leader change loses nothing. [`Pool::flush`] describes one exception below format 3. Tested by
+//!   `nothing_admitted_is_lost_before_its_commit`.
+//! - The admitted transactions are bounded, as the table shows. Enforced by `admit`.
+//! - Each origin's batches are bounded too. Enforced by `add`.
+//! - The remembered digests and early acknowledgements are bounded. Enforced by `RecentDigests`.
 //!
 //! | Resource | Limit | When it is full |
 //! |---|---|---|
@@ -243,6 +246,7 @@ impl Pool {
             applied: Height(0),
             refused: 0,
         };
+
         pool.install(view);
         pool
     }
@@ -255,11 +259,13 @@ impl Pool {
             early: BTreeMap::new(),
         };
         self.overtaken = OvertakenBatches::default();
+
         if self.holding.seat.is_none() {
             // Reset flow control. Outside the committee we see only fetched blocks, which give us
             // no latency measurements. The old limit would therefore never be adjusted.
             self.flow_control = FlowControl::new();
         }
+
         let own: SeatSet = self.holding.seat.into_iter().collect();
         let digests: Vec<Digest> = self.held().collect();
         for digest in &digests {
@@ -311,6 +317,7 @@ impl Pool {
         if let Some(digest) = self.elsewhere(&group.1) {
             return Ok(self.adopt(&digest, now));
         }
+
         let own = self.own.before(&group.0, &group.1);
         let others = self.batch_store.before(&self.options.me, own);
         let wait = self.expected_wait.wait(own + others);
@@ -318,6 +325,7 @@ impl Pool {
         // flight. The flow control limit grows only while transactions are queued, so without this
         // surplus we would never discover that the ledger can handle more.
         let is_idle = self.own.total() == Weight::default() || own <= 2 * self.flow_control.limit();
+
         let (signed, group) = group.into_inner();
         let queued = Queued { signed, group };
         let (rejected, late_ms) = if wait > patience && !is_idle {
@@ -329,11 +337,16 @@ impl Pool {
         let Some(queued) = rejected else {
             return Ok(None);
         };
+
         let register = ledger.register();
-        let (lane, members) = (Lane::of(&queued.group, register), register.members().len());
-        if lane.is_some_and(|lane| self.own.admit_reserved(queued, read_bytes, lane, members)) {
+        let lane = Lane::of(&queued.group, register);
+        let members = register.members().len();
+        if let Some(lane) = lane
+            && self.own.admit_reserved(queued, read_bytes, lane, members)
+        {
             return Ok(None);
         }
+
         Err(Denied::Busy {
             retry_after_ms: late_ms.clamp(RETRY_AFTER_MS, RETRY_AFTER_MS_MAX),
         })
@@ -353,7 +366,7 @@ impl Pool {
     /// Returns whether a full batch or a light signer's group can be sent, in which case
     /// [`Pool::flush`] should be called at once.
     pub fn is_full(&self) -> bool {
-        self.own.has_express() || self.own.is_full(self.batch_cost_max()) && self.may_send()
+        self.own.has_express() || (self.own.is_full(self.batch_cost_max()) && self.may_send())
     }
 
     /// Returns the maximum cost of our next batch. The leader cannot split a batch, so batches are
@@ -378,7 +391,9 @@ impl Pool {
         ledger: &Ledger,
         now: Time,
     ) -> (Vec<Verified<CheckedBatch>>, Vec<Adopted>) {
-        let (mut batches, mut adopted) = (Vec::new(), Vec::new());
+        let mut batches = Vec::new();
+        let mut adopted = Vec::new();
+
         while self.own.has_express() {
             // Flow control does not measure these batches, because they skip the queues.
             if let Some(batch) = self.close(ledger, now, &mut adopted) {
@@ -386,17 +401,20 @@ impl Pool {
                 batches.push(batch);
             }
         }
+
         while self.own.waits() && self.may_send() {
             let sent = self.own.sent();
             let Some(batch) = self.close(ledger, now, &mut adopted) else {
                 continue;
             };
+
             self.expected_wait.sent(batch.digest, now);
             self.flow_control
                 .sent(batch.digest, now, sent, self.own.waits());
             self.take_own(batch.clone(), now);
             batches.push(batch);
         }
+
         (batches, adopted)
     }
 
@@ -435,6 +453,7 @@ impl Pool {
             self.move_to_shorter_queue(&digest, origin);
             return Taken::Known;
         }
+
         if !self.open_proposals.contains(&digest) {
             if self.committed.contains(&digest) {
                 return Taken::Late;
@@ -448,6 +467,7 @@ impl Pool {
                 return Taken::OverQuota;
             }
         }
+
         self.insert(origin, Care::Others, batch, now);
         Taken::New
     }
@@ -459,12 +479,14 @@ impl Pool {
         self.signers.add(&batch, since);
         self.accounts.add(&batch, since);
         self.is_contested = self.signers.is_contested(since);
+
         let mut holders: SeatSet = self.holding.seat.into_iter().collect();
         for (seat, early) in &mut self.holding.early {
             if early.remove(&digest) {
                 holders.insert(*seat);
             }
         }
+
         self.batch_store.insert(origin, care, batch, since, holders);
         self.place(&digest);
     }
@@ -488,23 +510,28 @@ impl Pool {
     /// Updates every queue and index for a batch. Call this when the batch has been acknowledged,
     /// has moved to another member's quota, or has entered or left a proposal.
     fn place(&mut self, digest: &Digest) {
-        let entry = self.batch_store.get(digest);
-        let Some(entry) = entry.filter(|entry| entry.care != Care::Settled) else {
-            return;
+        let entry = match self.batch_store.get(digest) {
+            Some(entry) if entry.care != Care::Settled => entry,
+            Some(_) | None => return,
         };
+
         let Entry {
             origin, arrival, ..
         } = *entry;
         let is_ready = entry.holders.count() >= self.holding.quorum;
-        let (is_ours, since) = (entry.is_ours(), entry.since);
+        let is_ours = entry.is_ours();
+        let since = entry.since;
         let bytes = entry.batch.bytes.len();
         let cost = cost(Weight::of_batch(&entry.batch));
         let is_proposed = self.open_proposals.contains(digest);
+
         if is_ready {
-            let (queue, origins) = (self.batch_store.used(&origin), self.batch_store.origins());
+            let queue = self.batch_store.used(&origin);
+            let origins = self.batch_store.origins();
             let allowance = self.options.allowance(queue, origins);
             self.overtaken.watch(*digest, self.known(), allowance);
         }
+
         self.work.remove(&arrival);
         self.left_out.remove(&arrival);
         if is_ready || is_ours {
@@ -516,6 +543,7 @@ impl Pool {
         } else {
             self.unheld.insert(arrival, since, cost);
         }
+
         self.ready_batches.remove(&origin, arrival);
         let may_inline = bytes <= INLINE_BYTES_MAX;
         if !is_proposed && (is_ready || may_inline) {
@@ -541,7 +569,10 @@ impl Pool {
         let is_idle = |digest: &Digest| self.is_skipped(digest);
         let ready = &self.ready_batches;
         let picked = ready.pick(bytes_target, count_max, INLINE_BYTES_MAX, is_idle);
-        picked.iter().map(|it| self.reference(it)).collect()
+        picked
+            .iter()
+            .map(|waiting| self.reference(waiting))
+            .collect()
     }
 
     /// Returns whether the next proposal leaves out this batch, although it is queued.
@@ -554,6 +585,7 @@ impl Pool {
         if !waiting.is_inline {
             return BatchRef::Named(waiting.digest);
         }
+
         let batch = self.get(&waiting.digest);
         let batch = batch.expect("a batch that is queued for a proposal must be in the pool");
         BatchRef::Inline(batch.bytes.clone())
@@ -564,15 +596,22 @@ impl Pool {
     pub fn mark_proposed(&mut self, height: Height, digests: &[Digest]) {
         let before = self.open_proposals.remove(height);
         self.open_proposals.insert(height, digests);
-        before.iter().chain(digests).for_each(|d| self.settle(d));
+        for digest in before.iter().chain(digests) {
+            self.settle(digest);
+        }
     }
 
     /// Forgets the open proposals above `height`, so that their batches can be proposed again.
     pub fn unpropose_above(&mut self, height: Height) {
         let named = self.open_proposals.remove_all(height.next()..);
-        named.iter().for_each(|digest| self.settle(digest));
+        for digest in &named {
+            self.settle(digest);
+        }
+
         if mutants::is(Mutant::WorkDropped) {
-            named.iter().for_each(|digest| self.remove(digest));
+            for digest in &named {
+                self.remove(digest);
+            }
         }
     }
 
@@ -593,7 +632,11 @@ impl Pool {
             self.note_executed(digest);
             self.settle(digest);
         }
-        named.iter().for_each(|digest| self.settle(digest));
+
+        for digest in &named {
+            self.settle(digest);
+        }
+
         self.applied = self.applied.max(height);
         self.assert_invariants();
     }
@@ -630,10 +673,12 @@ impl Pool {
         let left = cost(self.batch_store.total()).saturating_sub(self.unheld.stale(now));
         let left = left + self.own.waiting();
         self.expected_wait.applied(now, cost(weight), left);
+
         for digest in block.batches {
             self.expected_wait.arrived(now, digest);
             self.flow_control.arrived(now, digest, self.own.waits());
         }
+
         self.overtaken.passed(&Passing {
             height: self.applied,
             is_full: self.options.is_full(block.bytes, block.batches.len()),
@@ -662,6 +707,7 @@ impl Pool {
     pub fn expire(&mut self, height: Height) -> Vec<Digest> {
         let mut over = self.batch_store.expired(height);
         over.retain(|digest| !self.open_proposals.contains(digest));
+
         for digest in &over {
             self.expected_wait.lost(digest);
             self.flow_control.lost(digest);
@@ -675,6 +721,7 @@ impl Pool {
         if !self.open_proposals.contains(digest) {
             self.remove_inline_batch(digest);
         }
+
         // A committed batch is kept only while another proposal names it.
         if self.committed.contains(digest) && !self.open_proposals.contains(digest) {
             self.remove(digest);
@@ -687,14 +734,17 @@ impl Pool {
         let Some(entry) = self.batch_store.remove(digest) else {
             return;
         };
+
         self.ready_batches.remove(&entry.origin, entry.arrival);
         self.work.remove(&entry.arrival);
         self.left_out.remove(&entry.arrival);
         self.unheld.remove(entry.arrival);
         self.overtaken.forget(digest);
+
         self.group_index.remove(&entry.batch.groups, digest);
         self.signers.remove(&entry.batch);
         self.accounts.remove(digest);
+
         if entry.is_ours() {
             self.own.release(&entry.batch.groups);
         }

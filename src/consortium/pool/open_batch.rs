@@ -69,6 +69,7 @@ impl OpenBatch {
                 self.weight().bytes,
                 "the encoded batch must have the predicted size"
             );
+
             let digest = Digest::of(Domain::Batch, &bytes);
             if taken(&digest) {
                 self.signed = batch.groups;
@@ -79,6 +80,7 @@ impl OpenBatch {
                     return Err(self.groups);
                 }
             }
+
             return Ok(vouch(CheckedBatch {
                 digest,
                 bytes,
@@ -95,12 +97,16 @@ impl OpenBatch {
         let Some((signed, group)) = smallest else {
             return false;
         };
-        let (signed, group) = (signed.clone(), group.clone());
-        let queued = Queued { signed, group };
-        let fits = self.weight().bytes + queued.weight().bytes <= most;
-        if fits {
-            self.push(queued);
+
+        let queued = Queued {
+            signed: signed.clone(),
+            group: group.clone(),
+        };
+        if self.weight().bytes + queued.weight().bytes > most {
+            return false;
         }
-        fits
+
+        self.push(queued);
+        true
     }
 }

@@ -35,6 +35,7 @@ impl OpenProposals {
         for digest in digests {
             *self.counts.entry(*digest).or_default() += 1;
         }
+
         let before = self.by_height.insert(height, digests.to_vec());
         assert!(
             before.is_none(),

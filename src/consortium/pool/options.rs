@@ -18,6 +18,7 @@ const FULL_BLOCK_BYTES: u64 = BLOCK_BYTES_TARGET as u64 / 2;
 /// starts when a quorum holds the batch. The actual limit adds two consensus windows, and the
 /// blocks needed to order the backlog of the batch's sender.
 pub const TURN_BLOCKS_LEAST: u64 = 8;
+
 /// The parameters of a [`Pool`](super::Pool).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Options {
@@ -68,6 +69,7 @@ impl Options {
             let count = origins * queue.transactions as u64;
             (by_bytes, count.div_ceil(BLOCK_BATCHES_MAX as u64))
         };
+
         let (by_bytes, by_count) = drain(queue);
         let (most_bytes, most_count) = drain(self.share());
         Allowance {

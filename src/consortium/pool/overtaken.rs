@@ -10,11 +10,13 @@
 //! other batches that we have never seen.
 //!
 //! Invariants:
-//! - Only blocks count against a leader, never time alone.
+//! - Only blocks count against a leader, never time alone. Enforced by `passed`.
 //! - Blocks from an earlier leader term, blocks proposed before the batch was ready, and fetched
-//!   blocks do not count.
+//!   blocks do not count. Tested by
+//!   `blocks_of_an_earlier_regency_and_fetched_ones_count_for_nothing`.
 //! - A complaint comes at least one progress timeout after the first reminder, because many small
-//!   blocks can be decided while a large batch is in transit.
+//!   blocks can be decided while a large batch is in transit. Tested by
+//!   `blocks_that_outrun_a_reminder_blame_nobody`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -90,23 +92,27 @@ pub(super) struct OvertakenBatches {
 impl Watch {
     /// Starts counting again above the height `since`.
     fn restart(&mut self, since: Height) {
-        (self.since, self.reminders) = (since, 0);
+        self.since = since;
+        self.reminders = 0;
         self.due = since.plus(self.allowance.blocks);
     }
 
     /// Returns how many more blocks must leave out the batch before we complain about the leader.
     /// `full` is the number of applied blocks so far that had no room for another batch.
     fn wants(&self, full: u64, block: &Passing) -> u64 {
-        let (before, since, from) = self.reminded;
-        let full = full - before;
-        let passed = block.height.0.saturating_sub(from.0);
-        let spare = self
-            .allowance
-            .blocks
-            .saturating_sub(passed.saturating_sub(full));
-        let spare = spare.min(self.allowance.full.saturating_sub(full));
-        let is_soon = block.now - since < block.patience;
-        spare.max(u64::from(is_soon))
+        let (full_before, reminded_at, reminded_height) = self.reminded;
+        let blocks_since = block.height.0.saturating_sub(reminded_height.0);
+        let full_since = full - full_before;
+        let with_room_since = blocks_since.saturating_sub(full_since);
+
+        // We complain as soon as either allowance is used up.
+        let with_room_left = self.allowance.blocks.saturating_sub(with_room_since);
+        let full_left = self.allowance.full.saturating_sub(full_since);
+        let left = with_room_left.min(full_left);
+
+        // The reminder may still be on its way to the leader, so wait for at least one more block.
+        let is_soon = block.now - reminded_at < block.patience;
+        if is_soon { left.max(1) } else { left }
     }
 }
 
@@ -122,6 +128,7 @@ impl OvertakenBatches {
         if self.watches.contains_key(&batch) {
             return;
         }
+
         let mut watch = Watch {
             since: known,
             allowance,
@@ -130,6 +137,7 @@ impl OvertakenBatches {
             due: known,
         };
         watch.restart(known);
+
         self.due.insert((watch.due, batch));
         self.watches.insert(batch, watch);
     }
@@ -146,14 +154,17 @@ impl OvertakenBatches {
     pub(super) fn passed(&mut self, block: &Passing) -> Overtaken {
         let height = block.height;
         self.full += u64::from(block.is_full);
+
         let mut overtaken = Overtaken::default();
         while let Some((due, batch)) = self.due.first().copied() {
             if due >= height || overtaken.remind.len() >= REMIND_MAX {
                 break;
             }
+
             self.due.remove(&(due, batch));
             let watch = self.watches.get_mut(&batch);
             let watch = watch.expect("an overdue batch must have an entry in `watches`");
+
             if watch.since < self.excused {
                 watch.restart(self.excused);
             } else if watch.reminders < REMINDERS {
@@ -170,6 +181,7 @@ impl OvertakenBatches {
                 overtaken.is_complaint = true;
                 watch.restart(height);
             }
+
             self.due.insert((watch.due, batch));
         }
         overtaken

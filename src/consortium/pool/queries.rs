@@ -72,20 +72,16 @@ impl Pool {
     /// member in round-robin order.
     pub(crate) fn in_turn(&self, count: usize) -> Vec<(Digest, u64)> {
         let mut turns = BTreeMap::new();
-        let entries = self.held().filter_map(|one| self.batch_store.get(&one));
-        let lined = entries.map(|entry| {
+        let mut lined_up = BTreeMap::new();
+        let store = &self.batch_store;
+        for entry in self.held().filter_map(|digest| store.get(&digest)) {
             let turn: &mut usize = turns.entry(entry.origin).or_default();
             *turn += 1;
-            (
-                (*turn, entry.arrival),
-                (entry.batch.digest, entry.batch.bytes.len() as u64),
-            )
-        });
-        lined
-            .collect::<BTreeMap<_, _>>()
-            .into_values()
-            .take(count)
-            .collect()
+            let batch = (entry.batch.digest, entry.batch.bytes.len() as u64);
+            lined_up.insert((*turn, entry.arrival), batch);
+        }
+
+        lined_up.into_values().take(count).collect()
     }
 
     /// Returns the batches that this member created or adopted, oldest first.

@@ -46,10 +46,17 @@ struct Cursor<'a> {
 
 impl Cursor<'_> {
     fn head(&mut self, may_inline: bool) -> Option<(u64, Waiting)> {
-        let ready = self.ready.peek().map(|(arrival, w)| (**arrival, **w));
-        let small = self.small.peek().map(|(arrival, w)| (**arrival, **w));
-        let small = small.filter(|_| may_inline);
-        [ready, small].into_iter().flatten().min_by_key(|(a, _)| *a)
+        let copied = |(arrival, waiting): &(&u64, &Waiting)| (**arrival, **waiting);
+        let ready = self.ready.peek().map(copied);
+        if !may_inline {
+            return ready;
+        }
+
+        let small = self.small.peek().map(copied);
+        [ready, small]
+            .into_iter()
+            .flatten()
+            .min_by_key(|(arrival, _)| *arrival)
     }
 
     fn pass(&mut self, waiting: &Waiting) {
@@ -78,9 +85,11 @@ impl ReadyBatches {
         let Some(line) = self.lines.get_mut(origin) else {
             return;
         };
+
         let gone = [line.ready.remove(&arrival), line.small.remove(&arrival)];
         let gone = gone.iter().flatten().map(|waiting| waiting.bytes);
         self.bytes -= gone.sum::<usize>();
+
         if line.ready.is_empty() && line.small.is_empty() {
             self.lines.remove(origin);
         }
@@ -94,6 +103,7 @@ impl ReadyBatches {
         } else {
             line.ready.insert(arrival, waiting)
         };
+
         self.bytes += waiting.bytes;
         self.bytes -= before.map_or(0, |before| before.bytes);
     }
@@ -120,7 +130,10 @@ impl ReadyBatches {
     ) -> Vec<Waiting> {
         let mut cursors: Vec<Cursor> = self.lines.values().map(Line::cursor).collect();
         let mut picked: Vec<Waiting> = Vec::new();
-        let (mut bytes, mut inline_bytes, mut may_inline) = (0, 0, true);
+        let mut bytes = 0;
+        let mut inline_bytes = 0;
+        let mut may_inline = true;
+
         while picked.len() < count_max {
             let heads = cursors.iter_mut().filter_map(|cursor| {
                 let (arrival, waiting) = cursor.head(may_inline)?;
@@ -130,6 +143,7 @@ impl ReadyBatches {
             let Some((_, _, waiting, cursor)) = next else {
                 break;
             };
+
             if idle(&waiting.digest) {
                 cursor.pass(&waiting);
                 continue;
@@ -141,10 +155,13 @@ impl ReadyBatches {
             if !picked.is_empty() && bytes + waiting.bytes > bytes_target {
                 break;
             }
+
             cursor.pass(&waiting);
             cursor.taken += waiting.bytes;
             bytes += waiting.bytes;
-            inline_bytes += if waiting.is_inline { waiting.bytes } else { 0 };
+            if waiting.is_inline {
+                inline_bytes += waiting.bytes;
+            }
             picked.push(waiting);
         }
         picked

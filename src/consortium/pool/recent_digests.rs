@@ -35,8 +35,10 @@ impl<V> RecentDigests<V> {
         if self.contains(&digest) {
             return;
         }
+
         self.values.insert(digest, value);
         self.order.push_back(digest);
+
         while self.order.len() > most {
             if let Some(oldest) = self.order.pop_front() {
                 self.values.remove(&oldest);

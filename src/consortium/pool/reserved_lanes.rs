@@ -34,12 +34,15 @@ pub(super) enum Lane {
 impl Lane {
     /// Returns the lane that `group` may use, if any.
     pub(super) fn of(group: &Group, register: &Register) -> Option<Self> {
-        let is_governance = group.transactions.iter().all(|it| is_own(&it.operation));
-        let member = is_governance.then(|| register.get(&MemberId::of(&group.client)));
-        match member.flatten() {
-            Some(member) => Some(Self::Governance(member.number)),
-            None => register.account_of(&group.client).map(Self::Named),
+        let is_governance = group
+            .transactions
+            .iter()
+            .all(|transaction| is_own(&transaction.operation));
+        if is_governance && let Some(member) = register.get(&MemberId::of(&group.client)) {
+            return Some(Self::Governance(member.number));
         }
+
+        register.account_of(&group.client).map(Self::Named)
     }
 
     /// Returns the size of each lane, in a pool with this admission `capacity`.

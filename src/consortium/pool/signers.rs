@@ -9,8 +9,9 @@
 //!
 //! Invariants:
 //! - A batch is not light if one of its signers has an ordinary batch in the pool, so that a signer
-//!   never overtakes itself.
-//! - The pool's limits bound the loads, and [`HEAVY_MAX`] bounds the remembered signers.
+//!   never overtakes itself. Tested by `a_light_batch_overtakes_a_flood_but_not_its_own_signer`.
+//! - The pool's limits bound the loads, and [`HEAVY_MAX`] bounds each of the two generations of
+//!   remembered signers. Enforced by `add`.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -60,7 +61,10 @@ pub(super) struct Signers {
 }
 
 fn cost_of(group: &Group) -> u64 {
-    let operations = group.transactions.iter().map(|it| it.operation.len());
+    let operations = group
+        .transactions
+        .iter()
+        .map(|transaction| transaction.operation.len());
     cost(Weight {
         bytes: operations.sum(),
         transactions: group.transactions.len(),
@@ -71,6 +75,7 @@ fn cost_of(group: &Group) -> u64 {
 impl Signers {
     /// Counts a batch that enters the pool.
     pub(super) fn add(&mut self, batch: &CheckedBatch, now: Time) {
+        // Start a new generation of heavy signers if the current one is old or full.
         if now >= self.heavy_since + MEMORY || self.heavy[0].len() >= HEAVY_MAX {
             self.heavy[1] = std::mem::take(&mut self.heavy[0]);
             if now >= self.heavy_since + MEMORY + MEMORY {
@@ -78,6 +83,7 @@ impl Signers {
             }
             self.heavy_since = now;
         }
+
         for group in &batch.groups {
             let load = self.loads.entry(group.client).or_default();
             load.cost += cost_of(group);
@@ -88,12 +94,18 @@ impl Signers {
                 self.flooded_until = now + MEMORY;
             }
         }
-        let mut groups = batch.groups.iter();
-        if batch.bytes.len() <= INLINE_BYTES_MAX && groups.all(|it| self.is_light(&it.client, 0)) {
+
+        let is_light = batch.bytes.len() <= INLINE_BYTES_MAX
+            && batch
+                .groups
+                .iter()
+                .all(|group| self.is_light(&group.client, 0));
+        if is_light {
             self.light.insert(batch.digest);
             self.light_until = now + LIGHT_EXPECTED;
             return;
         }
+
         for group in &batch.groups {
             self.loads.entry(group.client).or_default().ordinary += 1;
         }
@@ -106,6 +118,7 @@ impl Signers {
             let Entry::Occupied(mut load) = self.loads.entry(group.client) else {
                 unreachable!("a stored batch must be counted in its signers' loads");
             };
+
             load.get_mut().cost -= cost_of(group);
             load.get_mut().ordinary -= usize::from(!is_light);
             if load.get().cost == 0 {
@@ -140,6 +153,7 @@ impl Pool {
         if now >= self.signers.flooded_until || light.len() > LIGHT_BATCHES_MAX {
             return None;
         }
+
         let waiting = light.iter().filter(|digest| {
             let is_proposed = self.open_proposals.contains(digest);
             !is_proposed && !self.is_skipped(digest) && !self.is_settled(digest)
@@ -153,10 +167,12 @@ impl Pool {
     /// `other_bytes` is 0, at least one of the others is selected, however large it is.
     pub(crate) fn pick_light_first(&self, other_bytes: usize) -> Vec<BatchRef> {
         let pick = |is_light: bool, bytes: usize, count: usize, inline_bytes: usize| {
-            self.ready_batches.pick(bytes, count, inline_bytes, |it| {
-                self.signers.light.contains(it) != is_light || self.is_skipped(it)
-            })
+            self.ready_batches
+                .pick(bytes, count, inline_bytes, |digest| {
+                    self.signers.light.contains(digest) != is_light || self.is_skipped(digest)
+                })
         };
+
         let mut picked = pick(true, INLINE_BYTES_MAX, LIGHT_BATCHES_MAX, INLINE_BYTES_MAX);
         if other_bytes > 0 {
             let light_bytes: usize = picked.iter().map(|waiting| waiting.bytes).sum();
@@ -167,12 +183,18 @@ impl Pool {
                 INLINE_BYTES_MAX - light_bytes,
             ));
         }
-        picked.iter().map(|it| self.reference(it)).collect()
+
+        picked
+            .iter()
+            .map(|waiting| self.reference(waiting))
+            .collect()
     }
 
     /// Returns the total size of the given batches that have priority.
     pub(crate) fn light_bytes_among(&self, digests: &[Digest], now: Time) -> usize {
-        let light = digests.iter().filter(|it| self.has_priority(it, now));
+        let light = digests
+            .iter()
+            .filter(|digest| self.has_priority(digest, now));
         let batches = light.filter_map(|digest| self.get(digest));
         batches.map(|batch| batch.bytes.len()).sum()
     }

@@ -42,6 +42,7 @@ impl Unheld {
                 self.fresh.insert(arrival, (since, cost));
                 break;
             }
+
             self.stale.insert(arrival, cost);
             self.stale_cost += cost;
         }

@@ -55,6 +55,7 @@ impl Weight {
             self.transactions >= other.transactions,
             "the pool's usage must not become negative"
         );
+
         self.bytes -= other.bytes;
         self.transactions -= other.transactions;
         self.read_bytes -= other.read_bytes;

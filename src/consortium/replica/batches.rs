@@ -25,8 +25,10 @@ impl Consortium {
     /// Returns `None` if this member is still starting or has halted, because its state cannot be
     /// relied on.
     pub fn recall(&self, group: &Group) -> Option<Vec<Answer>> {
-        let may_tell = self.may_admit() && !mutants::is(Mutant::TakenAgain);
-        self.chain.ledger().recall(group).filter(|_| may_tell)
+        if !self.may_admit() || mutants::is(Mutant::TakenAgain) {
+            return None;
+        }
+        self.chain.ledger().recall(group)
     }
 
     /// Returns the index key of a record that this replica has just asked to save. Unlike
@@ -90,6 +92,7 @@ impl Consortium {
             let state = self.state_name();
             return Err(Denied::NotReady { state });
         }
+
         // Reject transactions that would wait longer than this. Such a backlog could make the
         // progress timer expire, and we would then ask to replace a correct leader.
         let patience = Span(self.ordering.timeout().0 / 2);
@@ -98,14 +101,14 @@ impl Consortium {
         if let Some(adopted) = pool.admit_reading(submission, read_bytes, ledger, now, patience)? {
             self.on_adopted(now, adopted, out);
         }
+
         if self.pool.is_full() {
             self.flush(now, out);
         } else {
             let bytes = self.pool.overview().bytes;
-            let is_embedded = self.ordering.is_leading() && bytes <= INLINE_BYTES_MAX
-                || self
-                    .embedding_leader(bytes - self.pool.bytes(), false)
-                    .is_some();
+            let unsent_bytes = bytes - self.pool.bytes();
+            let is_embedded = (self.ordering.is_leading() && bytes <= INLINE_BYTES_MAX)
+                || self.embedding_leader(unsent_bytes, false).is_some();
             self.dissemination.arm_flush(&self.pool, is_embedded, out);
         }
         Ok(())
@@ -118,10 +121,12 @@ impl Consortium {
         let Some(bytes) = self.pool.get(&digest).map(|batch| batch.bytes.clone()) else {
             return;
         };
+
         if !adopted.is_saved {
             out.save(Record::Batch(bytes));
             self.acknowledge(digest, out);
         }
+
         self.dissemination
             .spread_lone(now, &digest, &self.pool, out);
         self.dissemination.arm_spread(&self.pool, out);
@@ -134,24 +139,29 @@ impl Consortium {
         if self.is_lagging() {
             return;
         }
+
         let leads = self.ordering.is_leading();
         let (batches, adopted) = self.pool.flush(self.chain.ledger(), now);
         for batch in batches {
             out.save(Record::Batch(batch.bytes.clone()));
+
             let has_priority = self.pool.has_priority(&batch.digest, now);
             if let Some(leader) = self.embedding_leader(batch.bytes.len(), has_priority) {
                 self.dissemination.send_to_leader(leader, &batch, out);
                 continue;
             }
+
             // A leader can embed a small batch in its proposal instead of sending the batch.
             if !leads || batch.bytes.len() > INLINE_BYTES_MAX {
                 out.send(To::Committee, Message::Batch(batch.bytes.clone()));
             }
+
             self.acknowledge(batch.digest, out);
             self.dissemination.schedule_ack(batch.digest, out);
         }
-        for one in adopted {
-            self.on_adopted(now, one, out);
+
+        for batch in adopted {
+            self.on_adopted(now, batch, out);
         }
         self.dissemination.arm_spread(&self.pool, out);
     }
@@ -161,11 +171,17 @@ impl Consortium {
     /// The pool must also be nearly empty, unless the batch `has_priority` over the others.
     fn embedding_leader(&self, bytes: usize, has_priority: bool) -> Option<MemberId> {
         let follows = self.ordering.normal_state() == NormalState::Follower {};
-        let is_led = follows && self.ordering.is_synchronised();
+        if !follows || !self.ordering.is_synchronised() || self.ordering.has_lost_leader() {
+            return None;
+        }
+
         let share = INLINE_BYTES_MAX / self.view.sizes().n;
         let is_small = bytes <= share && (has_priority || self.pool.bytes() <= INLINE_BYTES_MAX);
-        let is_enough = is_led && is_small && !self.ordering.has_lost_leader();
-        self.leader().filter(|_| is_enough)
+        if !is_small {
+            return None;
+        }
+
+        self.leader()
     }
 
     pub(super) fn on_batch(
@@ -175,17 +191,21 @@ impl Consortium {
         batch: Verified<CheckedBatch>,
         out: &mut Out,
     ) {
-        let (digest, bytes) = (batch.digest, batch.bytes.clone());
+        let digest = batch.digest;
+        let bytes = batch.bytes.clone();
+
         self.pool.drop_settled(&digest);
         let is_new = self.pool.get(&digest).is_none();
         let is_settled = is_new && self.chain.ledger().has_settled(&batch);
         if is_new && !self.pool.wants(&digest, is_settled, now) {
             return;
         }
+
         if is_settled && self.leaderless.is_none() && self.pool.add_settled(from, &batch, now) {
             out.save(Record::Batch(bytes));
             return self.on_arrived(now, &digest, out);
         }
+
         match self.pool.add(from, batch, now) {
             Taken::New => {
                 out.save(Record::Batch(bytes));
@@ -213,15 +233,20 @@ impl Consortium {
         for digest in digests {
             self.pool.hold(digest, seat);
         }
+
         if !self.ordering.is_leading() && self.leaderless.is_none() {
             return;
         }
+
         // A single member may simply be lagging, so wait for f + 1.
         let enough = self.view.sizes().f + 1;
-        let pool = &mut self.pool;
-        let missed = digests.iter().copied();
-        let missed = missed.filter(|digest| pool.miss(digest, seat, now) == enough);
-        let missed: Vec<Digest> = missed.collect();
+        let mut missed = Vec::new();
+        for digest in digests {
+            if self.pool.miss(digest, seat, now) == enough {
+                missed.push(*digest);
+            }
+        }
+
         if !missed.is_empty() {
             out.send(To::One(from), Message::Fetch(missed));
         }
@@ -233,7 +258,9 @@ impl Consortium {
         if self.ordering.has_lost_leader() {
             return out.send(To::Committee, Message::Held(vec![digest]));
         }
-        if let Some(leader) = self.leader().filter(|leader| *leader != self.options.me) {
+        if let Some(leader) = self.leader()
+            && leader != self.options.me
+        {
             out.send(To::One(leader), Message::Held(vec![digest]));
         }
     }
@@ -259,7 +286,9 @@ impl Consortium {
     pub(super) fn to_spread(&self) -> impl Iterator<Item = &Verified<CheckedBatch>> {
         let leads = self.ordering.is_leading();
         let is_lagging = self.is_lagging() || self.peers_ahead.have_left(&self.view);
-        let own = self.pool.own().filter(move |_| !is_lagging);
-        own.filter(move |batch| !leads || batch.bytes.len() > INLINE_BYTES_MAX)
+        self.pool.own().filter(move |batch| {
+            let is_embedded = leads && batch.bytes.len() <= INLINE_BYTES_MAX;
+            !is_lagging && !is_embedded
+        })
     }
 }

@@ -5,8 +5,10 @@
 //! saves the block and updates its own components.
 //!
 //! Invariants:
-//! - A block is saved before it is reported as applied, and before we sign its header.
-//! - If our header differs from the certified one, the member halts.
+//! - A block is saved before it is reported as applied, and before we sign its header. Enforced by
+//!   `on_executed`.
+//! - If our header differs from the certified one, the member halts. Tested by
+//!   `a_seat_that_executed_the_loser_halts_and_calls_nothing_final`.
 
 use consortium_blocks::{BatchRef, Body, FORMAT_VERSION, PROPOSAL_BYTES_MAX, Proposal};
 use consortium_committee::Height;
@@ -43,16 +45,22 @@ impl Consortium {
             if self.handover.is_ending() && !must_close {
                 return; // A block after the view's last block would be discarded.
             }
+
             let control = self.control_due();
             if self.is_early(control.as_ref(), height) && !must_close {
                 return;
             }
+
             let is_alone = height == self.ordering.decided().next();
             let may_wait = control.is_none() && !must_close;
             let rest = self.choose_resting(now, may_wait);
             let backlog = Backlog {
                 bytes: self.pool.ready_bytes(),
-                light_bytes: self.pool.light_bytes(now).filter(|_| may_wait),
+                light_bytes: if may_wait {
+                    self.pool.light_bytes(now)
+                } else {
+                    None
+                },
                 oldest: self.pool.oldest_wait(now).unwrap_or_default(),
                 is_pipelined: !is_alone,
             };
@@ -61,6 +69,7 @@ impl Consortium {
             } else {
                 Plan::Full
             };
+
             let batches = match plan {
                 Plan::AwaitDecision => return,
                 Plan::Wait(wait) => return out.arm(Timer::Propose, wait),
@@ -68,30 +77,40 @@ impl Consortium {
                 Plan::Full if control.is_some() => Vec::new(),
                 Plan::Full => self.pool.pick(BLOCK_BYTES_TARGET, usize::MAX),
             };
+
             let bytes = batches.iter().map(|batch| self.pool.bytes_of(batch)).sum();
             let is_worth_it = if batches.is_empty() {
                 control.is_some()
-                    || is_alone && (self.needs_successor() || self.handover.may_pass())
+                    || (is_alone && (self.needs_successor() || self.handover.may_pass()))
             } else {
                 is_alone || bytes >= PIPELINE_BYTES
             };
             if !is_worth_it && !must_close {
-                if let Some(rest) = rest.filter(|_| backlog.bytes > 0) {
+                // If the waiting batches belong to resting accounts, try again when a rest ends.
+                if let Some(rest) = rest
+                    && backlog.bytes > 0
+                {
                     out.arm(Timer::Propose, rest);
                 }
                 return;
             }
+
             let digests = self.digests_of(batches.iter());
             self.pool.mark_proposed(height, &digests);
-            let light_bytes = backlog.light_bytes;
-            let light_bytes = light_bytes.map_or(0, |_| self.pool.light_bytes_among(&digests, now));
+            let light_bytes = match backlog.light_bytes {
+                Some(_) => self.pool.light_bytes_among(&digests, now),
+                None => 0,
+            };
             self.choose_resting(now, may_wait);
+
             // Normally a later block's certificate also covers this block. Ask the committee to
             // sign this block's header if no later block will come soon, or if a light signer would
             // have to wait for it.
             let is_sealed = !self.pool.has_choice() || plan != Plan::Full || light_bytes > 0;
             let body = control.unwrap_or(Body::Transactions(batches));
-            let (is_control, ends) = (body.is_control(), matches!(body, Body::Reconfiguration(_)));
+            let is_control = body.is_control();
+            let ends_view = matches!(body, Body::Reconfiguration(_));
+
             let proposal = Proposal {
                 version: FORMAT_VERSION,
                 chain: *self.view.chain(),
@@ -110,10 +129,12 @@ impl Consortium {
                 payload.bytes.len() <= PROPOSAL_BYTES_MAX,
                 "a proposal with its inline batches must fit the size limit"
             );
+
             self.command_fsm(now, fsm::Command::Propose(height, payload), out);
             if matches!(self.ordering.next_height(), Some((next, _)) if next == height) {
                 return; // Consensus declined the proposal, so retry after the next input.
             }
+
             self.pacing.proposed(Proposed {
                 height,
                 at: now,
@@ -122,7 +143,7 @@ impl Consortium {
                 bytes,
                 is_sealed,
             });
-            self.handover.on_proposed(height, is_control, ends);
+            self.handover.on_proposed(height, is_control, ends_view);
         }
     }
 
@@ -136,6 +157,7 @@ impl Consortium {
         let idle_since = if is_busy { now } else { self.applied_at };
         let idle_max = Span(self.ordering.timeout().0 / OVERDUE_SHARE);
         let idle_left = (idle_since + idle_max) - now;
+
         let oldest = self.pool.oldest_wait(now).unwrap_or_default();
         let may_rest = may_wait && idle_left > Span(0) && !self.pacing.has_passed_over(now, oldest);
         let rest = self.pool.choose_resting(now, may_rest, oldest >= idle_max);
@@ -172,9 +194,11 @@ impl Consortium {
         let Ok(proposal) = Proposal::from_bytes(&payload.bytes) else {
             return;
         };
+
         if let Some(certificate) = proposal.carried.clone() {
             self.on_certificate(now, vouch(certificate), out);
         }
+
         // Skip the clock check if the proposal may already have been decided in an earlier term.
         let is_bound = self.ordering.is_bound_to(height, &payload.digest);
         let fresh = FreshProposal {
@@ -187,12 +211,14 @@ impl Consortium {
             let verdict = fsm::Command::Checked(height, payload.digest, false);
             return self.command_fsm(now, verdict, out);
         }
+
         let digests = named(&proposal.body);
         let all = self.digests_of(proposal.body.batches());
         self.pool.mark_proposed(height, &all);
         let bounds = self.options.genesis.parameters.bounds();
         self.pool
             .add_inline_batches(&proposal.body, self.view.chain(), &bounds);
+
         let missing = self.pool.missing(&digests);
         if missing.is_empty() {
             let verdict = fsm::Command::Checked(height, payload.digest, true);
@@ -220,16 +246,24 @@ impl Consortium {
         else {
             return;
         };
-        let (height, ordered_before) = (execution.height, self.chain.ordered());
+
+        let height = execution.height;
+        let ordered_before = self.chain.ordered();
         let applied = match self.chain.finish(execution) {
             Ok(applied) => applied,
             Err(certified) => return self.halt_at(now, height, certified, out),
         };
-        let (digest, body) = (applied.digest, &applied.block.body);
+
+        let digest = applied.digest;
+        let body = &applied.block.body;
         let batches = self.digests_of(body.batches());
         let transactions = applied.answers.len();
-        let has_busy = applied.answers.iter().any(|it| it.verdict == Verdict::Busy);
+        let has_busy = applied
+            .answers
+            .iter()
+            .any(|answer| answer.verdict == Verdict::Busy);
         let bytes = body.batches().map(|batch| self.pool.bytes_of(batch)).sum();
+
         if let Some(gate) = &mut self.gate {
             gate.executed(&applied.block.header);
         }
@@ -238,12 +272,17 @@ impl Consortium {
         if is_sealed && mutants::is(Mutant::EagerPersist) {
             self.seal(now, height, digest, out);
         }
+
         if expected.is_none() && self.pushes() {
             self.spreading.gather(&applied.block, &self.pool);
         }
+
+        // The driver performs the outputs in order, and a save is a barrier. The block is therefore
+        // durable before the event below and our PERSIST vote leave this member.
         let register = applied.register.clone();
         out.save(Record::Block(applied.block.clone()));
         out.emit(Event::Applied(Box::new(applied)));
+
         self.report_switch(height, out);
         if let Some(base) = self.chain.ledger().base() {
             out.emit(Event::Snapshot(Box::new(base)));
@@ -252,9 +291,11 @@ impl Consortium {
             self.pool.use_names(&register);
             self.follow_register(now, height, &register, out);
         }
+
         self.applied_at = now;
         let extra_work = std::mem::take(&mut self.extra_work);
         self.pool.charge(self.began_at..now, &batches, &extra_work);
+
         let resent = if has_busy {
             self.pool.commit_busy(self.chain.ledger(), &batches)
         } else {
@@ -263,6 +304,7 @@ impl Consortium {
         };
         self.pool.expire(height);
         self.pool.tidy(self.chain.ledger(), now);
+
         let block = Committed {
             batches: &batches,
             bytes,
@@ -274,6 +316,7 @@ impl Consortium {
             // that the current leader is censoring.
             Some(_) => self.pool.excuse(),
         }
+
         self.catch_up(now, Input::Applied, out);
         for copy in resent {
             let digest = copy.batch.digest;
@@ -282,12 +325,14 @@ impl Consortium {
                 self.pool.hold(&digest, seat);
             }
         }
+
         if is_sealed {
             self.seal(now, height, digest, out);
         } else {
             self.pacing.completed(height, self.pool.ready_bytes(), now);
         }
         self.certify_reached(now, out);
+
         if self.chain.ordered() > ordered_before {
             self.dissemination.progressed(out);
         }
@@ -302,6 +347,7 @@ impl Consortium {
     fn check_censorship(&mut self, now: Time, block: &Committed<'_>, out: &mut Out) {
         let patience = self.ordering.timeout();
         let overtaken = self.pool.measure(now, patience, block);
+
         if self.ordering.has_lost_leader() {
             // The leader cannot receive retransmitted batches, so do not blame it for omitting
             // them.
@@ -310,6 +356,7 @@ impl Consortium {
         if self.ordering.is_leading() || self.seat().is_none() {
             return;
         }
+
         for digest in &overtaken.remind {
             if let Some(batch) = self.pool.get(digest) {
                 out.send(To::Committee, Message::Batch(batch.bytes.clone()));
@@ -318,6 +365,7 @@ impl Consortium {
         if !overtaken.remind.is_empty() {
             out.send(To::Committee, Message::Held(overtaken.remind));
         }
+
         if self.omits_control(now) || overtaken.is_complaint {
             let (regency, _) = self.ordering.regency();
             self.command_fsm(now, fsm::Command::Complain(regency), out);
@@ -357,6 +405,7 @@ impl Consortium {
         if !self.chain.halt() {
             return;
         }
+
         self.command_fsm(now, fsm::Command::Change(fsm::Role::Failed), out);
         self.count_losses();
         self.announce_vacancy(To::Members, out);

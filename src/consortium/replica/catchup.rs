@@ -34,7 +34,8 @@ impl Consortium {
     }
 
     fn surroundings(&self) -> Surroundings {
-        let (chain, ordering) = (&self.chain, &self.ordering);
+        let chain = &self.chain;
+        let ordering = &self.ordering;
         let applied = chain.height();
         let window = u64::from(self.options.genesis.parameters.window);
         let deciding = if ordering.normal_state().votes() {
@@ -42,6 +43,7 @@ impl Consortium {
         } else {
             ordering.decided()
         };
+
         Surroundings {
             applied,
             reach: chain.reach(),
@@ -59,6 +61,7 @@ impl Consortium {
         if self.is_paused() {
             return;
         }
+
         for output in wanted {
             match output {
                 Output::AskBlocks(peer, from) => out.send(To::One(peer), Message::Request(from)),
@@ -90,6 +93,7 @@ impl Consortium {
         for (height, payload) in self.ordering.decisions() {
             self.chain.queue_decided(height, &payload);
         }
+
         self.catch_up(now, Input::Start, out);
         self.apply(now, out);
     }
@@ -99,13 +103,16 @@ impl Consortium {
     pub(super) fn on_connected(&mut self, now: Time, member: MemberId, out: &mut Out) {
         let input = Input::Connected(member);
         let wanted = self.catchup.handle(input, &self.surroundings());
+
         self.handover.elsewhere().forget(&member);
         self.vacancies.on_connected(&member);
         self.count_losses();
         self.announce_vacancy(To::One(member), out);
+
         if let Some(certificate) = self.certificate().cloned() {
             out.send(To::One(member), Message::Certificate(certificate));
         }
+
         if let Some(seat) = self.view.seat_of(&member) {
             self.command_fsm(now, fsm::Command::Connected(seat, true), out);
             self.send_batches(To::One(member), out);
@@ -115,6 +122,7 @@ impl Consortium {
             // send nothing that would remind us of them.
             self.on_elsewhere(now, member, view, out);
         }
+
         self.on_catchup_outputs(now, wanted, out);
     }
 
@@ -123,14 +131,17 @@ impl Consortium {
     pub(super) fn on_disconnected(&mut self, now: Time, member: &MemberId, out: &mut Out) {
         let input = Input::Disconnected(*member);
         let wanted = self.catchup.handle(input, &self.surroundings());
+
         self.vacancies.on_disconnected(member);
         self.count_losses();
+
         if let Some(seat) = self.view.seat_of(member) {
             self.command_fsm(now, fsm::Command::Connected(seat, false), out);
         }
         if self.leader() == Some(*member) {
             self.dissemination.send_to_all(&self.pool, out);
         }
+
         self.on_catchup_outputs(now, wanted, out);
     }
 
@@ -148,6 +159,7 @@ impl Consortium {
         let waiting = self.catchup.waiting().map(|(proposal, _)| *proposal);
         let replaced = waiting
             .filter(|(at, payload)| *at == height && !self.ordering.has_payload(height, payload));
+
         let input = Input::Proposal {
             proposal: (height, digest),
             missing,
@@ -169,15 +181,21 @@ impl Consortium {
     /// batches.
     pub(super) fn prefetch(&mut self, now: Time, out: &mut Out) -> bool {
         self.take_pushed_batches(now, PREFETCH_BLOCKS, out);
+
         let next = self.chain.height().next();
-        let (mut is_ready, mut bytes, mut lacking) = (true, 0, BTreeSet::new());
-        for (height, source) in self.chain.pending().iter().take(PREFETCH_BLOCKS) {
+        let mut is_ready = true;
+        let mut bytes = 0;
+        let mut lacking = BTreeSet::new();
+
+        for (height, block) in self.chain.pending().iter().take(PREFETCH_BLOCKS) {
             if bytes > PREFETCH_BYTES {
                 break;
             }
-            let named_here = named(source.body());
+
+            let named_here = named(block.body());
             let here = named_here.iter().filter_map(|digest| self.pool.get(digest));
             bytes += here.map(|batch| batch.bytes.len()).sum::<usize>();
+
             let missing = self.pool.missing(&named_here);
             if !missing.is_empty() {
                 self.pool.mark_proposed(*height, &named_here);
@@ -185,6 +203,7 @@ impl Consortium {
                 lacking.extend(missing);
             }
         }
+
         self.catch_up(now, Input::Lacking(lacking), out);
         is_ready
     }
@@ -193,9 +212,10 @@ impl Consortium {
     /// [`PREFETCH_BLOCKS`] ahead.
     fn first_lacking(&self) -> Height {
         let is_here = |height: &Height| {
-            let source = self.chain.pending().get(height);
-            source.is_some_and(|source| self.pool.missing(&named(source.body())).is_empty())
+            let block = self.chain.pending().get(height);
+            block.is_some_and(|block| self.pool.missing(&named(block.body())).is_empty())
         };
+
         let next = self.chain.height().next();
         let ahead = (0..PREFETCH_BLOCKS as u64).map(|blocks| next.plus(blocks));
         let here = ahead.take_while(is_here).count();
@@ -207,6 +227,7 @@ impl Consortium {
         if let Some(gate) = &mut self.gate {
             gate.on_pruned(from, first);
         }
+
         let lacking = self.first_lacking();
         let input = Input::Pruned {
             from,
@@ -222,17 +243,21 @@ impl Consortium {
             blocks,
             certificate,
         } = extent.into_inner();
-        let (tip, reach) = (self.chain.height(), self.chain.reach());
+
+        let tip = self.chain.height();
+        let reach = self.chain.reach();
         let starts = blocks.first().map(|block| block.header.height);
         let is_next = starts.is_some_and(|height| height <= reach.next());
         let brings_news = certificate.ballot.height > tip;
-        if !is_next || !brings_news || self.is_paused() || self.chain.pending().len() > PENDING_MAX
-        {
+        let is_full = self.chain.pending().len() > PENDING_MAX;
+        if !is_next || !brings_news || is_full || self.is_paused() {
             return;
         }
+
         let are_first = self.chain.pending().is_empty();
         self.chain.queue_fetched(blocks);
         self.catch_up(now, Input::Blocks { are_first }, out);
+
         self.on_certificate(now, vouch(certificate), out);
         self.apply(now, out);
         self.catch_up(now, Input::More, out);
@@ -248,6 +273,7 @@ impl Consortium {
             }
             self.catch_up(now, Input::Ahead(from), out);
         }
+
         let elsewhere = self.handover.elsewhere();
         elsewhere.respond(now, from, view, ours, &self.chain, out);
     }
@@ -263,13 +289,15 @@ impl Consortium {
     ) {
         match message {
             bootstrap::Message::Ask(Ask::Anchor(view, nonce)) if view == self.view.id() => {
-                let (view, genesis) = (&self.view, &self.options.genesis);
-                if !self.chain.has_halted()
-                    && !self.is_paused()
-                    && let Some(standing) =
-                        self.anchors
-                            .vote(now, from, nonce, view, &self.ordering, genesis)
-                {
+                if self.chain.has_halted() || self.is_paused() {
+                    return;
+                }
+
+                let genesis = &self.options.genesis;
+                let vote = self
+                    .anchors
+                    .vote(now, from, nonce, &self.view, &self.ordering, genesis);
+                if let Some(standing) = vote {
                     out.emit(Event::Anchored(from, Box::new(standing)));
                 }
             }

@@ -5,8 +5,10 @@
 //! the block final.
 //!
 //! Invariants:
-//! - Our signature on a header (a PERSIST vote) is sent only after its block is saved.
-//! - A certificate is accepted only if it matches our own header.
+//! - Our signature on a header (a PERSIST vote) is sent only after its block is saved. Enforced by
+//!   `on_executed`.
+//! - A certificate makes a block final only if it matches our own header. Enforced by
+//!   `on_certificate`, and on a ledger with a finality gate by `certify_finals`.
 
 use consortium_blocks::codec;
 use consortium_blocks::evidence::Evidence;
@@ -33,15 +35,18 @@ impl Consortium {
         let Some(voter) = self.ordering.voter_mut() else {
             return;
         };
+
         match voter.persist(height, digest) {
             Ok((records, vote)) => {
                 if mutants::is(Mutant::EagerPersist) {
                     out.send(To::Committee, Message::Persist(*vote));
                 }
+
                 let view = self.view.id();
                 for record in records {
                     out.save(Record::Voter(view, record));
                 }
+
                 out.send(To::Committee, Message::Persist(*vote));
                 self.on_persist(now, vote, out);
             }
@@ -67,6 +72,7 @@ impl Consortium {
     /// is reported as faulty.
     pub(super) fn on_persist(&mut self, now: Time, vote: Verified<Vote>, out: &mut Out) {
         self.ordering.note(&vote);
+
         let height = vote.ballot.height;
         let parameters = &self.options.genesis.parameters;
         let reach = u64::from(parameters.ahead_max) + u64::from(parameters.window);
@@ -74,6 +80,7 @@ impl Consortium {
         if !is_near {
             return;
         }
+
         if let Some(evidence) = self.seals.add_vote(vote) {
             self.faults.convict(&self.view, evidence, out);
         } else if let Some(certificate) = self.seals.assemble(&self.view, height) {
@@ -90,9 +97,12 @@ impl Consortium {
         if !is_own || self.vacancies.losses().lost.contains(from) {
             return false;
         }
+
         match ballot.kind {
             Kind::Write | Kind::Accept => self.ordering.is_surplus(vote),
-            Kind::Persist => self.certificate().is_some_and(|it| it.ballot == *ballot),
+            Kind::Persist => self
+                .certificate()
+                .is_some_and(|held| held.ballot == *ballot),
             Kind::Propose => false,
         }
     }
@@ -105,22 +115,26 @@ impl Consortium {
         out: &mut Out,
     ) {
         self.witness(now, &certificate, out);
+
         let ballot = certificate.ballot;
         if ballot.height <= self.certified() {
             return;
         }
+
         if ballot.height > self.chain.height() {
             if self.seals.keep(certificate) {
                 self.catch_up(now, Input::Certificate, out);
             }
             return;
         }
+
         if self.gate.is_some() || self.witnessed.fork().is_some() {
             // The committee has certified two different blocks at one height. If the ledger runs a
             // finality protocol (see `gate`), that protocol decides which blocks are final.
             // Otherwise no further block becomes final.
             return;
         }
+
         match self.chain.digest_at(ballot.height) {
             Some(ours) if ours == ballot.digest => self.submit_for_finality(now, &certificate, out),
             Some(_) => self.halt_at(now, ballot.height, Some(ballot.digest), out),
@@ -141,16 +155,19 @@ impl Consortium {
     pub(super) fn certify(&mut self, now: Time, certificate: Certificate, out: &mut Out) {
         let height = certificate.ballot.height;
         self.pacing.completed(height, self.pool.ready_bytes(), now);
+
         // We can announce the certificate before we have saved it, because a crash of this member
         // would not invalidate it. Anyone can verify the certificate, and a quorum has already
         // stored the block.
         self.spread(now, &certificate, out);
         out.emit(Event::Certified(certificate.clone()));
         out.save(Record::Certificate(certificate.clone()));
+
         self.chain.on_certified(height);
         for evidence in self.seals.close(&certificate) {
             self.faults.convict(&self.view, evidence, out);
         }
+
         let command = fsm::Command::Certified(certificate.clone(), self.chain.height());
         self.command_fsm(now, command, out);
         self.open_next(&certificate, out);
@@ -164,7 +181,9 @@ impl Consortium {
             if let Some(certificate) = self.certificate().cloned() {
                 out.send(To::One(from), Message::Certificate(certificate));
             }
-        } else if let Some(seat) = self.seat().filter(|_| status.is_question) {
+        } else if status.is_question
+            && let Some(seat) = self.seat()
+        {
             for vote in self.seals.votes_above(seat, status.certified) {
                 out.send(To::One(from), Message::Persist(vote));
             }
@@ -178,6 +197,7 @@ impl Consortium {
         if self.witnessed.get(block).is_some() || certificate.ballot.view != self.view.id() {
             return;
         }
+
         let fork = self.witnessed.witness(certificate, self.certified());
         if let Some(gate) = &mut self.gate {
             gate.mark_dirty();
@@ -210,6 +230,7 @@ impl Consortium {
         if let Some(held) = self.witnessed.get(block_of(&shown)) {
             return Some(held.clone());
         }
+
         let checked = self.frame_checker().certificate(shown).ok()?;
         self.witness(now, &checked, out);
         Some(checked.into_inner())
@@ -222,6 +243,7 @@ impl Consortium {
             self.witness_payload(now, &conflict.emitted_payload, out);
             self.witness_payload(now, &conflict.other_payload, out);
         }
+
         if self.witnessed.fork().is_none() {
             self.halt_at(now, self.chain.height(), None, out);
         }
@@ -229,7 +251,10 @@ impl Consortium {
 
     fn on_fork(&mut self, now: Time, fork: [Certificate; 2], out: &mut Out) {
         let [first, second] = &fork;
-        let (height, mut culprits) = (first.ballot.height, Vec::new());
+        let height = first.ballot.height;
+
+        // Every member that signed both certificates has voted twice at this height.
+        let mut culprits = Vec::new();
         for seat in first.signers.iter() {
             if let Some((one, other)) = first.vote_of(seat).zip(second.vote_of(seat)) {
                 culprits.extend(self.view.member(seat));
@@ -237,14 +262,18 @@ impl Consortium {
                 self.faults.accuse(&self.view, seat, evidence, out);
             }
         }
+
         out.emit(Event::Changed(Change::Forked { height, culprits }));
+
         if let Some(gate) = &mut self.gate {
             return gate.keep_fork(fork, out);
         }
+
         if height <= self.certified() {
             // This makes the finality engine record the fork.
             self.submit_for_finality(now, second, out);
         }
+
         for certificate in fork {
             out.send(To::Members, Message::Certificate(certificate));
         }

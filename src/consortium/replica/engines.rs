@@ -41,6 +41,7 @@ impl Consortium {
         let Some(engine) = &mut self.direct_engine else {
             return self.drive_gate_engine(now, input, out);
         };
+
         for output in engine.handle(now, input) {
             match output {
                 EngineOutput::Save(record) => {
@@ -70,6 +71,7 @@ impl Consortium {
             EngineFaultKind::Equivocation => FaultKind::Equivocation,
             EngineFaultKind::BadMessage => FaultKind::BadMessage,
         };
+
         if let Some(who) = fault.who {
             self.faults.report_unproved(who, kind, out);
         }
@@ -85,12 +87,14 @@ impl Consortium {
         if !self.ordering.normal_state().votes() || self.handover.is_between() {
             return leaderless.stop();
         }
+
         if leaderless.follow(certified, &self.options, &self.view, out) {
             self.drive_committee(now, EngineInput::Start, out);
         }
         if self.is_contribution_due(now) {
             self.contribute(now, certified.next(), out);
         }
+
         self.decide(out);
         self.apply(now, out);
     }
@@ -105,11 +109,13 @@ impl Consortium {
                     || self.handover.may_pass()
                     || self.control_due().is_some())
         };
+
         matches!(&self.leaderless, Some(leaderless) if leaderless.is_due(certified, has_work))
     }
 
     fn contribute(&mut self, now: Time, height: Height, out: &mut Out) {
-        let (control, time_us) = (self.control_due(), self.wall.timestamp(now));
+        let control = self.control_due();
+        let time_us = self.wall.timestamp(now);
         if let Some(leaderless) = &mut self.leaderless {
             let item = leaderless.contribute(height, time_us, control, &self.chain, &mut self.pool);
             self.handover.on_proposed(height, false, false);
@@ -118,11 +124,18 @@ impl Consortium {
     }
 
     fn decide(&mut self, out: &mut Out) {
-        if let Some(leaderless) = &mut self.leaderless {
-            let (chain, pool) = (&mut self.chain, &mut self.pool);
-            let (has_ended, verifier) = (self.handover.has_last(), &self.options.verifier);
-            leaderless.decide(chain, pool, &self.view, has_ended, verifier, out);
-        }
+        let Some(leaderless) = &mut self.leaderless else {
+            return;
+        };
+
+        leaderless.decide(
+            &mut self.chain,
+            &mut self.pool,
+            &self.view,
+            self.handover.has_last(),
+            &self.options.verifier,
+            out,
+        );
     }
 
     /// Passes one input to the engine and executes its outputs.
@@ -181,6 +194,7 @@ impl Consortium {
         if self.is_paused() {
             return;
         }
+
         if job.owner() == Owner::Committee {
             let outputs = self.leaderless().engine().finish(job);
             self.on_committee_outputs(now, outputs, out);
@@ -188,6 +202,7 @@ impl Consortium {
             let outputs = self.gate_mut().engine().finish(job);
             self.on_gate_outputs(now, outputs, out);
         }
+
         self.settle(now, before, out);
     }
 

@@ -45,6 +45,7 @@ impl Consortium {
     /// of the new view's participants.
     pub(super) fn enter_gate(&mut self, now: Time, listed: Vec<PublicKey>, out: &mut Out) {
         let Some(gate) = &mut self.gate else { return };
+
         let early = gate.enter(&self.view, listed);
         self.renew_engine(now, out);
         for (from, frame) in early {
@@ -59,10 +60,12 @@ impl Consortium {
             if self.has_left_gate() {
                 return;
             }
+
             self.count_announcements(now, out);
             self.release_extents(now, out);
             self.certify_finals(now, out);
             self.submit_newest(now, out);
+
             let resend = self.options.resend;
             let (gate, context) = self.gate();
             gate.arm(resend, &context, out);
@@ -81,7 +84,7 @@ impl Consortium {
     /// Returns whether we have stopped taking part in the finality protocol. A member that halted
     /// because of a fork continues, to help the others choose a branch.
     fn has_left_gate(&self) -> bool {
-        self.is_paused() || self.chain.has_halted() && self.witnessed.fork().is_none()
+        self.is_paused() || (self.chain.has_halted() && self.witnessed.fork().is_none())
     }
 
     /// Handles a frame of the finality protocol from another member.
@@ -93,13 +96,14 @@ impl Consortium {
         out: &mut Out,
     ) {
         let Some((view, say)) = Say::from_bytes(frame) else {
-            return self
-                .faults
+            self.faults
                 .report_unproved(from, FaultKind::BadMessage, out);
+            return;
         };
         if self.is_paused() && !matches!(say, Say::Ask(_)) {
             return;
         }
+
         let takes_part = self.gate_mut().takes_part(&from);
         match say {
             Say::Final(block) => self.gate_mut().on_final(from, block),
@@ -132,9 +136,11 @@ impl Consortium {
         if height <= self.certified() {
             out.emit(Event::Serve(from, Wanted::Final(height)));
         }
+
         if view != self.view.id() {
             return self.on_elsewhere(now, from, view, out);
         }
+
         if let Some(certificate) = self.ordering.certificate() {
             out.send(To::One(from), Message::Certificate(certificate.clone()));
         }
@@ -147,11 +153,13 @@ impl Consortium {
         if self.gate.is_none() {
             return;
         }
+
         let (gate, context) = self.gate();
         let unconfirmed = gate.unconfirmed(&context);
         if gate.tick(unconfirmed.is_some(), &context) {
             self.renew_engine(now, out);
         }
+
         let (gate, context) = self.gate();
         gate.retransmit(unconfirmed.as_ref(), &context, out);
         gate.age_extents(out);
@@ -166,6 +174,7 @@ impl Consortium {
                 self.agree(now, &certificate, out);
             }
         }
+
         let (gate, context) = self.gate();
         if let Some(certificate) = gate.next_final(&context) {
             self.finalise(now, certificate, out);
@@ -179,6 +188,7 @@ impl Consortium {
         if gate.conflicts((height, digest)) {
             return self.halt_at(now, height, Some(digest), out);
         }
+
         gate.agree(certificate, &context, out);
     }
 
@@ -199,6 +209,7 @@ impl Consortium {
         self.gate_mut()
             .on_final(from, block_of(&extent.certificate));
         self.witness(now, &extent.certificate, out);
+
         let (gate, context) = self.gate();
         if let Some(extent) = gate.hold(from, extent, &context, out) {
             self.release(now, extent, out);
@@ -216,11 +227,13 @@ impl Consortium {
 
     fn release(&mut self, now: Time, extent: Verified<Extent>, out: &mut Out) {
         let certificate = extent.certificate.clone();
+
         // Add the headers first, so that a conflict with the agreed chain is detected before
         // anything executes.
         let headers = extent.blocks.iter().rev().map(|block| block.header.clone());
         self.gate_mut().link(block_of(&certificate), headers);
         self.agree(now, &certificate, out);
+
         if !self.chain.has_halted() {
             self.on_extent(now, extent, out);
             self.finalise(now, certificate, out);
@@ -240,6 +253,8 @@ impl Consortium {
                 None => {} // The height is below the snapshot from which we started.
             }
         }
+
+        // After a fork, we take part only until one of the two blocks is final.
         let fork = self.witnessed.fork();
         if fork.is_some_and(|[first, _]| first.ballot.height <= self.certified()) {
             self.stop(now, out);
@@ -255,10 +270,12 @@ impl Consortium {
             let (height, digest) = block_of(held);
             height < block.0 && self.chain.digest_at(height) == Some(digest)
         };
+
         let covered = self.witnessed.above(self.certified()).filter(is_covered);
         for certificate in covered.cloned().chain([last]).collect::<Vec<_>>() {
             self.certify(now, certificate, out);
         }
+
         self.gate_mut().on_certified(block);
     }
 
@@ -268,6 +285,7 @@ impl Consortium {
         let Some(certificate) = gate.next_submission(&context) else {
             return;
         };
+
         // Members outside the committee do not see the votes, so committee members send them the
         // certificate.
         if offers {
@@ -276,6 +294,7 @@ impl Consortium {
                 out.send(To::One(*member), offer.clone());
             }
         }
+
         self.gate_mut().submit(certificate, out);
         self.submit_to_engine(now, out);
     }
@@ -284,6 +303,7 @@ impl Consortium {
     /// participants' reports to learn which blocks are final.
     fn renew_engine(&mut self, now: Time, out: &mut Out) {
         let Some(gate) = &mut self.gate else { return };
+
         match gate.make_engine(&self.options, &self.view) {
             Ok(()) => self.start_engine(now, out),
             Err(error) => out.emit(Event::Changed(Change::EngineRefused(error.to_string()))),
@@ -309,6 +329,7 @@ impl Consortium {
         if self.has_left_gate() || self.ordering.normal_state() == (NormalState::Wiped {}) {
             return self.gate_mut().engine().replace(None);
         }
+
         let outputs = self.gate_mut().engine().handle(now, input);
         self.on_gate_outputs(now, outputs, out);
     }

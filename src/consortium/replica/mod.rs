@@ -122,6 +122,7 @@ impl Consortium {
         if heard.view().is_some_and(|view| view != self.view.id()) {
             return;
         }
+
         match heard {
             Heard::Order(message) => self.on_order(now, from, message, out),
             Heard::Persist(vote) => {
@@ -183,6 +184,7 @@ impl Consortium {
         let Some(seat) = self.view.seat_of(&from) else {
             return;
         };
+
         if let fsm::Message::Status(status) = &*message {
             self.on_status(from, status, out);
             // Tell the member again if we cannot vote, in case it missed our announcement.
@@ -191,8 +193,12 @@ impl Consortium {
         if matches!(&*message, fsm::Message::Vote(_)) {
             self.on_alive(&from);
         }
-        let from = seat;
-        self.drive_fsm(now, Input::Message { from, message }, out);
+
+        let input = Input::Message {
+            from: seat,
+            message,
+        };
+        self.drive_fsm(now, input, out);
     }
 
     /// Passes one input to the consensus state machines and executes their outputs.
@@ -201,6 +207,7 @@ impl Consortium {
         if is_paused && !matches!(input, Input::Command(fsm::Command::Certified(..))) {
             return;
         }
+
         let mut inner = Outbox::new();
         self.ordering.handle(now, input, &mut inner);
         for output in inner.drain() {
@@ -268,21 +275,27 @@ impl Consortium {
     /// we were the previous leader, some of our small batches are now sent for the first time,
     /// because we had planned to embed them in our own proposals.
     fn on_regency(&mut self, regency: Regency, is_synchronised: bool, out: &mut Out) {
-        let leader = self.view.member(self.view.leader(regency));
-        let Some(leader) = leader else { return };
+        let Some(leader) = self.view.member(self.view.leader(regency)) else {
+            return;
+        };
+
         out.emit(Event::Changed(Change::Regency(regency.0, leader)));
+
         // A running pacing timer is harmless.
         self.pacing = Pacing::new(self.options.genesis.parameters.window);
         self.handover.unpropose_control();
+
         let closed = self.ordering.decided().max(self.chain.reach());
         self.pool.unpropose_above(closed);
         for (height, digests) in self.still_open().split_off(&closed.next()) {
             self.pool.mark_proposed(height, &digests);
         }
         self.pool.excuse();
+
         if !is_synchronised || leader == self.options.me {
             return;
         }
+
         self.send_batches(To::Committee, out);
         self.pool.acknowledge_all(leader, out);
     }
@@ -301,11 +314,13 @@ impl Consortium {
             fsm::Record::Payload(height, payload) => Some((height, payload)),
             fsm::Record::Voter(_) | fsm::Record::Decision(_) => None,
         });
+
         let is_open = |(height, _): &(Height, fsm::Payload)| {
             self.ordering.is_bound(*height) || self.ordering.has_proposed(*height)
         };
         let payloads: Vec<_> = payloads.filter(is_open).collect();
         let mut open = held_by(&payloads);
+
         for ((height, _), missing) in self.catchup.waiting() {
             open.entry(*height).or_default().extend(missing);
         }
@@ -319,6 +334,7 @@ impl Consortium {
                 if self.is_paused() {
                     return self.report_pause(out);
                 }
+
                 self.begin_view(now, out);
                 self.count_losses();
                 self.resume(now, out);
@@ -384,6 +400,7 @@ impl Consortium {
         if self.is_paused() {
             return;
         }
+
         self.pass_gate(now, out);
         self.apply(now, out);
         self.lead(now, out);
@@ -391,17 +408,21 @@ impl Consortium {
         if !self.decisions.is_empty() {
             self.apply(now, out); // A committee of one has just decided its own proposal.
         }
+
         // Save the decisions last, so that execution need not wait for the disk sync. This is safe
         // because a quorum already has a durable lock on each decided proposal. Our record is
         // needed only to help members that missed the decision.
         for certificate in self.decisions.drain(..) {
             out.save(Record::Decision(certificate));
         }
-        let is_open = self.chain.has_pending() || self.ordering.has_open();
+
         // A batch that has waited only briefly does not count as a backlog that the leader has
         // caused.
         let patience = Span(self.ordering.timeout().0 / 2);
         let oldest = self.pool.oldest_wait(now);
+
+        // Tell consensus whether we expect progress, which decides whether its timer runs.
+        let is_open = self.chain.has_pending() || self.ordering.has_open();
         let is_due =
             self.pool.has_work() || is_open || self.needs_successor() || self.is_control_due();
         let work = fsm::Work {
@@ -413,6 +434,7 @@ impl Consortium {
             self.reported_work = work;
             self.command_fsm(now, fsm::Command::Work(work), out);
         }
+
         let state = self.ordering.normal_state();
         if state != before {
             // Check whether we have just started voting. Any earlier non-voting state counts, and
@@ -423,6 +445,7 @@ impl Consortium {
             }
             out.emit(Event::Changed(Change::State(state.name())));
         }
+
         if self.gate.as_ref().is_some_and(Gate::is_dirty) {
             self.settle(now, state, out); // Our own vote has just completed a certificate.
         }
@@ -442,12 +465,14 @@ impl Machine for Consortium {
         if self.is_paused() && !self.is_wanted_while_paused(&input) {
             return;
         }
+
         let before = self.ordering.normal_state();
         match input {
             Input::Message { from, message } => self.on_message(now, from, message, out),
             Input::Timer(timer) => self.on_timer(now, timer, out),
             Input::Command(command) => self.command(now, command, out),
         }
+
         self.settle(now, before, out);
     }
 }

@@ -37,6 +37,7 @@ impl Consortium {
             self.overlay.set_observers(observers);
             return self.resend_member_list(now, out);
         }
+
         let outputs = self.overlay.notice(now, notice);
         self.on_overlay_outputs(now, outputs, out);
     }
@@ -107,6 +108,7 @@ impl Consortium {
         let list = List::of(register, height).expect("member ids must be digests of distinct keys");
         let followed = self.roster.replace(list);
         followed.expect("the membership list's height must increase with each update");
+
         self.count_losses();
         self.send_member_list(now, out);
     }
@@ -119,7 +121,8 @@ impl Consortium {
 
     /// Passes the current membership list and the configured observers to the overlay.
     pub(super) fn send_member_list(&mut self, now: Time, out: &mut Out) {
-        let (members, connected) = (self.roster.list().identities(), self.catchup.connected());
+        let members = self.roster.list().identities();
+        let connected = self.catchup.connected();
         let outputs = self.overlay.list(now, members, connected);
         self.on_overlay_outputs(now, outputs, out);
     }
@@ -183,15 +186,18 @@ impl Consortium {
         let mut is_any_pushed_to = false;
         for member in self.catchup.observers() {
             if self.is_pushed_to(member) {
-                is_any_pushed_to = true
+                is_any_pushed_to = true;
             } else {
-                out.send(To::One(*member), Message::Certificate(certificate.clone()))
+                out.send(To::One(*member), Message::Certificate(certificate.clone()));
             }
         }
+
         if is_any_pushed_to && self.seat().is_some() {
             self.spreading.schedule_reminder(certificate, out);
         }
-        let (is_leading, ends_view) = (self.ordering.is_leading(), self.handover.has_last());
+
+        let is_leading = self.ordering.is_leading();
+        let ends_view = self.handover.has_last();
         let parcels = self
             .spreading
             .on_certified(certificate, is_leading, ends_view, out);
@@ -202,8 +208,10 @@ impl Consortium {
     pub(super) fn spread_newest(&mut self, now: Time, out: &mut Out) {
         let parcels = self.spreading.on_timer();
         self.push(now, parcels, out);
-        let is_due = self.spreading.take_due();
-        if let Some(certificate) = self.certificate().filter(|_| is_due) {
+
+        if self.spreading.take_due()
+            && let Some(certificate) = self.certificate()
+        {
             let bytes = Bytes::from(codec::encode(certificate));
             self.drive_overlay(now, OverlayInput::Broadcast(bytes), out);
         }
@@ -222,13 +230,17 @@ impl Consortium {
         let Some(certificate) = self.spreading.take_reminder() else {
             return;
         };
+
         let observers = self.catchup.observers();
         for member in observers.filter(|member| self.is_pushed_to(member)) {
             out.send(To::One(*member), Message::Certificate(certificate.clone()));
         }
-        let is_newer = |newest: &&Certificate| newest.ballot.height > certificate.ballot.height;
-        let newest = self.certificate().filter(is_newer).cloned();
-        if let Some(newest) = newest.filter(|_| self.seat().is_some()) {
+
+        if self.seat().is_some()
+            && let Some(newest) = self.certificate()
+            && newest.ballot.height > certificate.ballot.height
+        {
+            let newest = newest.clone();
             self.spreading.schedule_reminder(&newest, out);
         }
     }
@@ -243,6 +255,7 @@ impl Consortium {
                 Err(why) => Err(why.into()),
             },
         };
+
         match taken {
             Ok(()) => {}
             Err(HearError::OtherView { got }) => self.on_elsewhere(now, who, got, out),
@@ -263,9 +276,11 @@ impl Consortium {
         if follows && self.view.seat_of(&who).is_some() {
             self.spreading.pushed().keep(who, parcel.batches);
         }
+
         let Some(extent) = parcel.extent else {
             return Ok(());
         };
+
         let ballot = extent.certificate.ballot;
         if follows && ballot.view == self.view.id() && ballot.height > self.chain.reach() {
             return self.take_extent(now, who, extent, out);
@@ -281,6 +296,7 @@ impl Consortium {
         out: &mut Out,
     ) -> Result<(), HearError> {
         let message = Message::Extent(extent);
+
         if let Heard::Extent(extent) = self.frame_checker().hear_message(&who, message)? {
             let certificate = vouch(extent.certificate.clone());
             self.catch_up(now, Input::Pushed, out);
@@ -300,10 +316,12 @@ impl Consortium {
     ) -> Result<(), HearError> {
         let is_old = certificate.ballot.height <= self.certified()
             && self.witnessed.rival(block_of(&certificate)).is_none();
-        if !is_old {
-            let certificate = self.frame_checker().certificate(certificate)?;
-            self.on_certificate(now, certificate, out);
+        if is_old {
+            return Ok(());
         }
+
+        let certificate = self.frame_checker().certificate(certificate)?;
+        self.on_certificate(now, certificate, out);
         Ok(())
     }
 
@@ -313,11 +331,16 @@ impl Consortium {
         if self.spreading.pushed().is_empty() {
             return;
         }
+
         let next = self.chain.pending().iter().take(blocks_max);
-        let next = next.map(|(height, source)| (*height, named(source.body())));
+        let next = next.map(|(height, block)| (*height, named(block.body())));
         for (height, digests) in next.collect::<Vec<(Height, Vec<Digest>)>>() {
             let pushed = self.spreading.pushed();
-            let here: Vec<_> = digests.iter().filter_map(|one| pushed.take(one)).collect();
+            let here: Vec<_> = digests
+                .iter()
+                .filter_map(|digest| pushed.take(digest))
+                .collect();
+
             if !here.is_empty() {
                 self.pool.mark_proposed(height, &digests);
             }
@@ -335,6 +358,7 @@ impl Consortium {
         let Ok((batch, _)) = CheckedBatch::decode(bytes.clone(), self.view.chain(), &bounds) else {
             return;
         };
+
         let digest = batch.digest;
         if self.pool.add(from, vouch(batch), now) == Taken::New {
             out.save(Record::Batch(bytes));

@@ -5,9 +5,11 @@
 //! nothing on disk and announces no vacant seat, so a newer program continues as after a crash.
 //!
 //! Invariants, while the replica is paused:
-//! - It sends no message of the ordering protocol, so it never asks for a leader change.
-//! - It executes and fetches no block, and signs no header above the switch.
-//! - The votes and locks that it saved for later heights stay in its log.
+//! - It sends no message of the ordering protocol, so it never asks for a leader change. Tested by
+//!   `an_outdated_member_certifies_the_switch_pauses_and_continues_from_its_disk`.
+//! - It executes no block, and so signs no header above the switch. Asserted in `begin`.
+//! - It fetches no block. Enforced by `on_catchup_outputs`.
+//! - The votes and locks that it saved for later heights stay in its log. Enforced by `save_again`.
 
 use consortium_committee::Height;
 use consortium_machine::Input;
@@ -34,14 +36,14 @@ impl Consortium {
 
     /// Reports that the block at `height` has changed the rules, if it has.
     pub(super) fn report_switch(&self, height: Height, out: &mut Out) {
-        let (ledger, next) = (self.ledger(), height.next());
-        if ledger.register().rules_since() == next {
-            out.emit(Event::Changed(Change::Upgraded(
-                ledger.rules_in_effect(),
-                next,
-            )));
-            self.report_pause(out);
+        let next = height.next();
+        if self.ledger().register().rules_since() != next {
+            return;
         }
+
+        let rules = self.ledger().rules_in_effect();
+        out.emit(Event::Changed(Change::Upgraded(rules, next)));
+        self.report_pause(out);
     }
 
     pub(super) fn report_pause(&self, out: &mut Out) {

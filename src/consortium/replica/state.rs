@@ -144,12 +144,16 @@ impl Consortium {
         let newest = restored.certificate.as_ref().or(restored.opened.as_ref());
         check_committee_engine(&options.genesis.parameters.committee_engine)?;
         let overlay = HostedOverlay::make(&options)?;
-        let make_direct = || DirectEngine::new(&options, newest, restored.journal);
-        let direct_engine = gate.is_none().then(make_direct).transpose()?;
+        let direct_engine = match gate {
+            Some(_) => None,
+            None => Some(DirectEngine::new(&options, newest, restored.journal)?),
+        };
+
         let mut witnessed = Witnessed::default();
         if let Some(certificate) = &restored.certificate {
             witnessed.keep(certificate, certificate.ballot.height);
         }
+
         let parameters = &options.genesis.parameters;
         let ordering = options.ordering();
         let has_key = restored.voter.is_some();
@@ -161,6 +165,7 @@ impl Consortium {
             decisions: restored.decisions,
             is_fresh: false,
         };
+
         let pool_options = pool::Options {
             me: options.me,
             members_count: options.genesis.founders.len(),
@@ -172,6 +177,7 @@ impl Consortium {
         let mut pool = Pool::new(pool_options, &view);
         pool.use_names(ledger.register());
         pool.remember(restored.committed);
+
         // Keep every batch that an unapplied proposal refers to, even if executing the batch would
         // have no effect. The proposal may still be decided, and if we are the only committee
         // member, no peer could send us the batch again.
@@ -188,6 +194,7 @@ impl Consortium {
                 pool.add_settled(options.me, &batch, now);
             }
         }
+
         Ok(Self {
             ordering: Ordering::new(view.clone(), ordering, resumed).led(leaderless.is_none()),
             chain: Chain::new(ledger, restored.recent),
@@ -224,6 +231,7 @@ impl Consortium {
     /// to be deleted.
     pub(super) fn resave(&mut self, number: u64, out: &mut Out) {
         self.save_again(out);
+
         // Rewrite the oldest batches first, because they are in the oldest log files, which are
         // next to be deleted. A file cannot be deleted while it holds the only saved copy of a
         // batch that is still in the pool.
@@ -236,16 +244,18 @@ impl Consortium {
             }
             out.save(Record::Batch(batch.bytes.clone()));
         }
+
         out.emit(Event::Resaved(number, held));
     }
 
     /// Writes every record that a restart needs to the log again, except for blocks and batches.
     pub(super) fn save_again(&self, out: &mut Out) {
         let view = self.view.id();
-        for certificate in [self.handover.opened(), self.ordering.certificate()] {
-            let certificate = certificate.into_iter().cloned();
-            certificate.for_each(|held| out.save(Record::Certificate(held)));
+        let certificates = [self.handover.opened(), self.ordering.certificate()];
+        for certificate in certificates.into_iter().flatten() {
+            out.save(Record::Certificate(certificate.clone()));
         }
+
         for record in self.ordering.holdings() {
             out.save(match record {
                 fsm::Record::Voter(record) => Record::Voter(view, record),
@@ -253,8 +263,11 @@ impl Consortium {
                 fsm::Record::Decision(certificate) => Record::Decision(certificate),
             });
         }
-        let faults = self.faults.durable().iter();
-        faults.for_each(|fault| out.save(Record::Fault(fault.clone())));
+
+        for fault in self.faults.durable() {
+            out.save(Record::Fault(fault.clone()));
+        }
+
         if let Some(engine) = &self.direct_engine {
             engine.save_again(out);
         }
@@ -342,13 +355,23 @@ impl Consortium {
             Some(_) if self.ordering.is_leading() => "leader",
             Some(_) => "follower",
         };
+
         let direct = self.direct_engine.as_ref();
         let direct = direct.map_or(Finality::Certificate, DirectEngine::finality);
         let (finality, participants) = match &self.gate {
             Some(gate) => (gate.finality(), gate.sizes().n),
             None => (direct, self.options.genesis.founders.len()),
         };
-        let announced = self.ledger().views().announced.as_ref();
+
+        let leader = match self.leaderless {
+            Some(_) => None,
+            None => self.leader(),
+        };
+        let announced = match &self.ledger().views().announced {
+            Some(announced) => announced.committee.clone(),
+            None => Vec::new(),
+        };
+
         Overview {
             finality,
             participants,
@@ -359,7 +382,7 @@ impl Consortium {
             certified: self.certified(),
             view: self.view.id().0,
             regency: self.ordering.regency().0,
-            leader: self.leader().filter(|_| self.leaderless.is_none()),
+            leader,
             view_state: self.ordering.view_state().0,
             connected: self.ordering.view_state().1,
             keys: self.ordering.next_keys(),
@@ -368,7 +391,7 @@ impl Consortium {
             pool: self.pool.overview(),
             snapshots: self.chain.ledger().snapshots(),
             consents: Arc::clone(self.ledger().consents()),
-            announced: announced.map_or_else(Vec::new, |it| it.committee.clone()),
+            announced,
         }
     }
 

@@ -27,6 +27,7 @@ impl Consortium {
         if !self.may_propose_control() {
             return None;
         }
+
         match self.chain.ledger().due() {
             Some(Due::Body(body)) => return Some(body.clone()),
             Some(Due::Draw(freeze)) => {
@@ -34,12 +35,14 @@ impl Consortium {
             }
             None => {}
         }
-        let checkpoint = self.checkpoints.due(self.ledger(), &self.view);
-        checkpoint.or_else(|| {
-            let seats = self.ordering.next_seats()?;
-            let body = self.chain.ledger().reconfiguration(seats)?;
-            Some(Body::Reconfiguration(body))
-        })
+
+        if let Some(checkpoint) = self.checkpoints.due(self.ledger(), &self.view) {
+            return Some(checkpoint);
+        }
+
+        let seats = self.ordering.next_seats()?;
+        let body = self.chain.ledger().reconfiguration(seats)?;
+        Some(Body::Reconfiguration(body))
     }
 
     fn may_propose_control(&self) -> bool {
@@ -62,6 +65,7 @@ impl Consortium {
         if !self.may_propose_control() {
             return false;
         }
+
         let ledger = self.chain.ledger();
         match ledger.due() {
             Some(Due::Body(_)) => true,
@@ -91,6 +95,7 @@ impl Consortium {
         let assembly = self.ordering.assembly();
         let is_over = assembly.is_none_or(|assembly| height >= assembly.patience);
         let is_due = self.is_control_owed() && (self.chain.ledger().due().is_some() || is_over);
+
         let window = self.options.genesis.parameters.window.into();
         let timeout = self.ordering.timeout();
         self.handover.count_omission(now, is_due, window, timeout)
@@ -114,6 +119,7 @@ impl Consortium {
         if self.leaderless.is_some() {
             self.command_fsm(now, fsm::Command::Decided(height), out);
         }
+
         match (applied.effect, &applied.block.body) {
             (Some(Effect::Assembled), _) => self.request_keys(now, out),
             (Some(Effect::Frozen), _) => {
@@ -141,15 +147,21 @@ impl Consortium {
         let Some(Due::Draw(freeze)) = self.chain.ledger().due() else {
             return;
         };
+
         self.handover.begin_draw(*freeze);
         self.give_share(out);
         self.handover.arm_keys(out);
     }
 
     pub(super) fn give_share(&mut self, out: &mut Out) {
+        if self.chain.has_halted() {
+            return;
+        }
+
         let certified = self.certified();
-        let voter = self.ordering.voter().filter(|_| !self.chain.has_halted());
-        if let Some((draw, voter)) = self.handover.draw().zip(voter) {
+        if let Some(draw) = self.handover.draw()
+            && let Some(voter) = self.ordering.voter()
+        {
             draw.give_share(certified, self.chain.ledger(), &self.view, voter, out);
         }
     }
@@ -164,7 +176,10 @@ impl Consortium {
 
     /// Sends our new key to the committee, now that it is durable.
     pub(super) fn on_own_key(&mut self, now: Time, key: NextKey, out: &mut Out) {
-        let is_asked = self.ordering.assembly().is_some_and(|a| a.call == key.call);
+        let is_asked = self
+            .ordering
+            .assembly()
+            .is_some_and(|assembly| assembly.call == key.call);
         if is_asked && !self.handover.is_ending() {
             self.handover.send_own_key(key, out);
             self.on_key(now, &vouch(key), out);
@@ -182,12 +197,14 @@ impl Consortium {
 
     /// Ends the view if the newly saved certificate is for the view's reconfiguration block.
     pub(super) fn open_next(&mut self, certificate: &Certificate, out: &mut Out) {
-        if let Some(view) = self.handover.end_view(certificate, self.view.chain()) {
-            if !mutants::is(Mutant::EndIgnored) {
-                self.ordering.retire();
-            }
-            out.emit(Event::View(view));
+        let Some(view) = self.handover.end_view(certificate, self.view.chain()) else {
+            return;
+        };
+
+        if !mutants::is(Mutant::EndIgnored) {
+            self.ordering.retire();
         }
+        out.emit(Event::View(view));
     }
 
     /// Enters the next view, after the driver has erased the old key if required.
@@ -202,46 +219,60 @@ impl Consortium {
         let Some((view, listed)) = self.handover.enter(id) else {
             return;
         };
+
         let (regency, _) = self.ordering.regency();
         out.cancel(Timer::Order(fsm::Timer::Progress(regency)));
         out.cancel(Timer::Order(fsm::Timer::Resend));
+
         // A halted member does not use its key, and tells the others that it cannot vote.
-        let secret = secret.filter(|_| !self.chain.has_halted());
+        let voter = if self.chain.has_halted() {
+            drop(secret);
+            None
+        } else {
+            secret.and_then(|secret| Voter::new(&view, *secret))
+        };
         let resumed = Resumed {
-            voter: secret.and_then(|secret| Voter::new(&view, *secret)),
+            voter,
             certificate: None,
             applied: self.chain.height(),
             payloads: Vec::new(),
             decisions: Vec::new(),
             is_fresh,
         };
+
         self.view = view;
         self.ordering = Ordering::new(self.view.clone(), self.options.ordering(), resumed)
             .led(self.leaderless.is_none());
         if let Some(leaderless) = &mut self.leaderless {
             leaderless.enter(&self.view, &listed);
         }
+
         self.seals = Seals::default();
         self.witnessed = Witnessed::default();
+
         let connected = self.catchup.connected().clone();
         self.peers_ahead.retain(&connected);
         let next = CatchUp::in_view(self.options.me, &self.view, self.ordering.has_voter());
         for member in std::mem::replace(&mut self.catchup, next).suspects() {
             self.catchup.suspect(*member, true);
         }
+
         self.pool.install(&self.view);
         self.vacancies = Vacancies::default();
         self.count_losses();
         self.checkpoints.enter();
         self.reported_work = fsm::Work::default();
+
         out.emit(Event::Changed(Change::View(id)));
         self.command_fsm(now, fsm::Command::Start, out);
         if self.chain.has_halted() {
             self.command_fsm(now, fsm::Command::Change(fsm::Role::Failed), out);
         }
+
         for member in connected {
             self.on_connected(now, member, out);
         }
+
         self.enter_gate(now, listed, out);
         self.resume(now, out);
         self.dissemination.arm_spread(&self.pool, out);
@@ -280,10 +311,12 @@ impl Consortium {
     pub(super) fn count_losses(&mut self) {
         // A member that could not vote in the old view still cannot until the next one begins.
         let stays_vacant = self.handover.is_between() && self.vacancies.losses().is_vacant;
-        let (me, is_vacant) = (self.options.me, self.is_vacant() || stays_vacant);
-        let (register, connected) = (self.chain.ledger().register(), self.catchup.connected());
+        let is_vacant = self.is_vacant() || stays_vacant;
+
+        let register = self.chain.ledger().register();
+        let connected = self.catchup.connected();
         self.vacancies
-            .recount(me, is_vacant, &self.view, register, connected);
+            .recount(self.options.me, is_vacant, &self.view, register, connected);
     }
 
     /// Handles our snapshot becoming durable. Votes for the snapshot, or compares it with the
@@ -299,8 +332,11 @@ impl Consortium {
     /// Halts if our snapshot differs from the certified one.
     fn compare_snapshots(&mut self, now: Time, ours: Taken, certified: Taken, out: &mut Out) {
         if ours != certified {
-            let (ours, certified) = (Box::new(ours), Box::new(certified));
-            self.halt(now, Change::Diverged { ours, certified }, out);
+            let why = Change::Diverged {
+                ours: Box::new(ours),
+                certified: Box::new(certified),
+            };
+            self.halt(now, why, out);
         }
     }
 }

@@ -7,9 +7,9 @@
 //!
 //! Invariants:
 //! - We send our share only after the freeze block's certificate is saved, so a beacon can only
-//!   exist for a list that is final.
+//!   exist for a list that is final. Enforced by `give_share`.
 //! - We keep at most one share per committee member, and ignore a member after it has sent an
-//!   invalid share.
+//!   invalid share. Enforced by `on_beacon`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -55,7 +55,10 @@ impl Draw {
     /// Returns the block body that announces the drawn committee, if the beacon is complete.
     /// `freeze` is the block that fixed the membership list for the draw.
     pub(crate) fn drawn(&self, freeze: &Link) -> Option<&Assemble> {
-        self.drawn.as_ref().filter(|_| self.freeze == *freeze)
+        if self.freeze != *freeze {
+            return None;
+        }
+        self.drawn.as_ref()
     }
 
     /// Creates and sends our share of the beacon signature, once the block that froze the
@@ -68,15 +71,19 @@ impl Draw {
         voter: &Voter,
         out: &mut Out,
     ) {
-        let is_due = !self.is_share_attempted && certified >= self.freeze.height;
-        let Some(key) = ledger.register().threshold().filter(|_| is_due) else {
+        if self.is_share_attempted || certified < self.freeze.height {
+            return;
+        }
+        let Some(key) = ledger.register().threshold() else {
             return;
         };
+
         self.is_share_attempted = true;
         let statement = Beacon::statement(ledger.register().chain(), view.id(), &self.freeze);
         let Some(signed) = key.share(voter, &statement) else {
             return; // We hold no share of the threshold key.
         };
+
         self.own = Some(signed.clone());
         self.shares.insert(voter.seat().0, signed);
         self.send_share(out);
@@ -112,6 +119,7 @@ impl Draw {
         if self.freeze.digest != *freeze || self.drawn.is_some() || self.liars.contains(&seat.0) {
             return;
         }
+
         match part {
             BeaconPart::Share(share) => {
                 self.shares.entry(seat.0).or_insert(share);
@@ -135,6 +143,7 @@ impl Draw {
         if self.drawn.is_some() || self.shares.len() < key.need() {
             return;
         }
+
         let statement = Beacon::statement(view.chain(), view.id(), &self.freeze);
         let shares: Vec<(u16, Bytes)> = self.shares.clone().into_iter().collect();
         match threshold::combine(key.public(), &shares, statement.as_slice()) {

@@ -58,6 +58,7 @@ impl Elsewhere {
             Some(last) if view <= last.view => (last.view, Span(2 * last.pause.0).min(PAUSE_MOST)),
             Some(_) | None => (view, PAUSE_LEAST),
         };
+
         let at = now;
         self.answered.insert(member, Answered { view, at, pause });
         true
@@ -67,9 +68,12 @@ impl Elsewhere {
     /// if so records the request.
     fn asks(&mut self, now: Time, member: MemberId, view: ViewId) -> bool {
         self.asked.retain(|at| now - *at < PAUSE_LEAST);
-        let asks = self.asked.len() < ASKED_MAX && self.answers(now, member, view);
-        self.asked.extend(asks.then_some(now));
-        asks
+        if self.asked.len() >= ASKED_MAX || !self.answers(now, member, view) {
+            return false;
+        }
+
+        self.asked.push(now);
+        true
     }
 
     /// Handles a message from a member in another view. Normally we request blocks from a member

@@ -96,27 +96,31 @@ impl Vacancies {
         register: &Register,
         connected: &BTreeSet<MemberId>,
     ) {
-        let (mut lost, mut reachable) = (Vec::new(), 0);
+        let mut lost = Vec::new();
+        let mut reachable = 0;
         for seat in view.seats() {
             let member = seat.member;
+
             // If the member's key on the ledger differs from its key in this view, the member has
             // rejoined and lost the old key. Keys also change with every view, so we compare them
             // only if the ledger is in the same view as we are.
-            let rejoined = register.view() == view.id()
+            let has_rejoined = register.view() == view.id()
                 && register
                     .get(&member)
                     .is_some_and(|listed| listed.consensus() != seat.key);
-            let said = if member == me {
+            let has_declared = if member == me {
                 is_vacant
             } else {
                 self.declared.contains_key(&member)
             };
-            if seat.key.is_none() || rejoined || said {
+
+            if seat.key.is_none() || has_rejoined || has_declared {
                 lost.push(member);
             } else if member == me || connected.contains(&member) {
                 reachable += 1;
             }
         }
+
         self.losses = LostSeats {
             lost,
             reachable,

@@ -10,9 +10,12 @@
 //! running. Members complain about a leader that keeps omitting a required control block.
 //!
 //! Invariants:
-//! - We do not vote in a view before the certificate that opened it is durable.
-//! - The old view ends at the reconfiguration block. It does not vote on, apply or certify higher
-//!   blocks. If batches were already proposed at higher heights, they return to the pool.
+//! - We do not vote in a view before the certificate that opened it is durable. Enforced by
+//!   `end_view`.
+//! - The old view ends at the reconfiguration block, and applies or certifies no higher block.
+//!   Asserted in `begin`.
+//! - Once that block is applied, consensus stops at its height, and batches that were already
+//!   proposed at higher heights return to the pool. Enforced by `on_effect`.
 
 mod committee_draw;
 mod elsewhere;
@@ -200,6 +203,7 @@ impl Handover {
         // Allow for one retransmission, because the keys or votes that the leader needs may reach
         // it later than they reached us.
         let patience = timeout.max(KEYS_EVERY);
+
         // Count omitted control blocks over the leader's whole term. Otherwise a leader could reset
         // the count by repeatedly selecting a new committee without ever installing it.
         let passed = &mut self.passed;
@@ -207,6 +211,7 @@ impl Handover {
         if passed.run <= window {
             return false;
         }
+
         passed.owed += 1;
         let since = *passed.since.get_or_insert(now);
         passed.owed > OWED_MAX && now - since > patience
@@ -214,9 +219,12 @@ impl Handover {
 
     /// Records the progress of the view change in an applied block.
     pub(crate) fn on_applied(&mut self, applied: &Applied) {
-        let (height, digest) = (applied.block.header.height, applied.digest);
+        let height = applied.block.header.height;
+        let digest = applied.digest;
+
         self.waits = 0;
         self.proposed.take_if(|proposed| proposed.height <= height);
+
         match (applied.effect, &applied.block.body) {
             (Some(Effect::Assembled), _) => self.draw = None,
             (Some(Effect::Reconfigured), Body::Reconfiguration(body)) => {
@@ -241,6 +249,7 @@ impl Handover {
             next,
             assemble: at.digest,
         };
+
         self.own = None;
         if !options.makes_keys {
             return None; // The driver cannot create keys, so none would ever arrive.
@@ -248,6 +257,7 @@ impl Handover {
         if committee.contains(&options.me) {
             out.emit(Event::MakeKey(call));
         }
+
         Some(Assembly {
             call,
             committee,
@@ -272,21 +282,26 @@ impl Handover {
     /// random beacon, and allows the leader to propose an empty block.
     pub(crate) fn on_timer(&mut self, is_assembling: bool, out: &mut Out) {
         self.is_armed = false;
+
         let is_awaited = is_assembling || self.draw.is_some();
         if !is_awaited || self.is_ending() {
             return;
         }
+
         self.lets_pass = true;
-        let waits = self.waits.saturating_add(1);
-        self.waits = waits;
+        self.waits = self.waits.saturating_add(1);
+
         // Every committee member sends its beacon share to all other committee members. To limit
         // this traffic, retransmit less and less often while no blocks are applied.
-        if waits.is_power_of_two() || waits.is_multiple_of(16) {
-            self.draw.iter().for_each(|draw| draw.send_share(out));
+        if self.waits.is_power_of_two() || self.waits.is_multiple_of(16) {
+            if let Some(draw) = &self.draw {
+                draw.send_share(out);
+            }
             if let Some(key) = self.own {
                 out.send(To::Committee, Message::Key(Box::new(key)));
             }
         }
+
         self.arm_keys(out);
     }
 
@@ -301,9 +316,11 @@ impl Handover {
         if certificate.ballot.height != opening.height {
             return None;
         }
+
         // This cannot fail, because the body was validated when it was voted on.
         let view = body.view(chain, *opening);
         let view = view.expect("a certified reconfiguration must define a valid view");
+
         self.opened = Some(certificate.clone());
         self.next = Some(Box::new(view));
         self.next.clone()
@@ -315,6 +332,7 @@ impl Handover {
         let view = self.next.take_if(|view| view.id() == id)?;
         let last = self.last.take();
         let (_, body) = last.expect("the old view's last block must be applied before the next");
+
         *self = Self::new(self.opened.take(), None);
         Some((*view, identities(&body)))
     }

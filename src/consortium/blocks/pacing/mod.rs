@@ -123,6 +123,7 @@ impl Pacing {
     pub(crate) fn new(window: u32) -> Self {
         // Members allow for two windows, so one is left as a margin.
         let passes = TURN_BLOCKS_LEAST as usize + window as usize;
+
         Self {
             recent: VecDeque::new(),
             passes_max: passes.min(RECENT_MAX),
@@ -143,9 +144,10 @@ impl Pacing {
     /// Records that all blocks up to `height` have completed, and that `waiting_bytes` are still to
     /// be proposed.
     pub(crate) fn completed(&mut self, height: Height, waiting_bytes: usize, now: Time) {
-        let Some(block) = self.open().rfind(|it| it.height <= height).copied() else {
+        let Some(block) = self.open().rfind(|block| block.height <= height).copied() else {
             return;
         };
+
         let completed = Completed {
             height,
             at: now,
@@ -153,6 +155,7 @@ impl Pacing {
         };
         let before = std::mem::replace(&mut self.completed, completed);
         self.laps.note(now - block.at, now);
+
         // If a block also waited for an earlier one, its size does not explain its latency.
         let was_alone = before.height.next() == block.height && before.at <= block.at;
         if block.is_sealed && was_alone && block.bytes > block.light_bytes.max(CROWD_BYTES) {
@@ -162,8 +165,10 @@ impl Pacing {
 
     /// Learns from the latency of the last block, whose size was `bytes`.
     fn adjust_budget(&mut self, bytes: usize) {
-        let (base_us, added_us) = (self.laps.fastest().0, self.laps.queued().0.max(1));
+        let base_us = self.laps.fastest().0;
+        let added_us = self.laps.queued().0.max(1);
         let sample = (bytes as u64 * base_us / added_us).min(BLOCK_BYTES_TARGET as u64) as usize;
+
         let budget = match self.budget_bytes {
             // If a small block is slow, the cause is probably a stalled disk and not its size.
             None if added_us < base_us || bytes < BUDGET_BYTES_MIN => return,
@@ -175,20 +180,27 @@ impl Pacing {
                 (3 * old + sample.clamp(old / 2, old + old / 2)) / 4
             }
         };
+
         self.budget_bytes = Some(budget.max(BUDGET_BYTES_MIN));
     }
 
     /// Returns our proposals that have not completed, oldest first.
     fn open(&self) -> impl DoubleEndedIterator<Item = &Proposed> {
         let completed = self.completed.height;
-        self.recent.iter().filter(move |it| it.height > completed)
+        self.recent
+            .iter()
+            .filter(move |block| block.height > completed)
     }
 
     /// Returns whether so many proposals have passed over a batch of this `age` that the next one
     /// must contain it.
     pub(crate) fn has_passed_over(&self, now: Time, age: Span) -> bool {
         let is_full = self.recent.len() == self.passes_max;
-        is_full && self.recent.front().is_some_and(|it| now - it.at < age)
+        is_full
+            && self
+                .recent
+                .front()
+                .is_some_and(|oldest| now - oldest.at < age)
     }
 
     /// Decides about the next block of transactions. `timeout` is the progress timeout.
@@ -197,37 +209,48 @@ impl Pacing {
         if let Some(plan) = self.plan_beside_flood(now, backlog, patience) {
             return plan;
         }
+
         if backlog.bytes == 0 || backlog.bytes >= BLOCK_BYTES_GOAL {
             return Plan::Full;
         }
         if backlog.is_pipelined && backlog.bytes < PIPELINE_BYTES {
             return Plan::AwaitDecision;
         }
-        let waiting = self.wait_for_clients(backlog.bytes);
-        match waiting.map(|(since, wait)| (since + wait.min(patience)) - now) {
-            None | Some(Span(0)) => Plan::Full,
-            Some(rest) => Plan::Wait(rest),
+
+        let Some((since, wait)) = self.wait_for_clients(backlog.bytes) else {
+            return Plan::Full;
+        };
+        match (since + wait.min(patience)) - now {
+            Span(0) => Plan::Full,
+            rest => Plan::Wait(rest),
         }
     }
 
     /// Returns from when and for how long the leader should collect more than `ready` bytes.
     fn wait_for_clients(&self, ready: usize) -> Option<(Time, Span)> {
-        let (last, lap) = (self.recent.back()?, self.laps.last());
+        let last = self.recent.back()?;
+        let lap = self.laps.last();
         let is_queued = self.laps.queued().0 > lap.0 / 3;
         let is_crowded = lap < QUICK && lap > Span(0) && last.bytes > CROWD_BYTES;
         if !is_queued && !is_crowded {
             return None;
         }
+
         if self.open().next().is_some() {
             return Some((last.at, PAUSE_MAX));
         }
+
         // Small clients submit again one by one, which takes about as long as their last block did.
         // Proposing sooner would split them into two sets that each pay for a block. Some will not
         // return, so do not wait for all of them.
         let has_small_clients =
             last.batches >= SMALL_CLIENTS_BATCHES && last.bytes <= PIPELINE_BYTES;
         let expected = (last.bytes + self.completed.waiting_bytes) / 8 * 7;
-        (is_crowded && has_small_clients && ready < expected).then_some((self.completed.at, lap))
+        if is_crowded && has_small_clients && ready < expected {
+            Some((self.completed.at, lap))
+        } else {
+            None
+        }
     }
 
     /// Decides about the next block if a light signer competes with a flood. A batch is overdue
@@ -236,37 +259,44 @@ impl Pacing {
         let light_bytes = backlog.light_bytes?;
         let latest = || self.recent.iter().rev().take(FOLLOWING_BLOCKS);
         let since_light = latest().position(|block| block.light_bytes > 0);
-        let doublings = (light_bytes > 0).then_some(0).or(since_light)?;
+        let doublings = if light_bytes > 0 { 0 } else { since_light? };
+
         // An occasional large transaction must not switch off the pacing of many small clients.
-        let ordered: usize = latest().map(|it| it.bytes - it.light_bytes).sum();
+        let ordered: usize = latest().map(|block| block.bytes - block.light_bytes).sum();
         if ordered + backlog.bytes < light_bytes + BUDGET_BYTES_MIN {
             return None;
         }
+
         if backlog.oldest >= patience || self.has_passed_over(now, backlog.oldest) {
             return None;
         }
+
         // A long or old backlog needs larger blocks, or its batches would become overdue.
         let is_old = backlog.oldest.0 >= patience.0 / 2;
         let budget = self.budget_bytes.unwrap_or(BLOCK_BYTES_TARGET);
         let budget = budget.max(2 * backlog.bytes / self.passes_max);
         let budget = budget << (doublings + usize::from(is_old));
+
         if let Some(last) = self.open().next_back() {
             let open_bytes: usize = self.open().map(|block| block.bytes).sum();
             let rest = (last.at + patience) - now;
             let must_wait = open_bytes + backlog.bytes > budget && rest > Span(0);
             return must_wait.then_some(Plan::Wait(rest));
         }
+
         if light_bytes > 0 {
             // The first light block gets no other batches, so that it measures the base latency.
-            let other_bytes = since_light.map_or(0, |_| budget);
+            let other_bytes = if since_light.is_some() { budget } else { 0 };
             return Some(Plan::Small { other_bytes });
         }
+
         // A client often sends its next transaction as soon as it has a result. As in anticipatory
         // disk scheduling (Iyer and Druschel, 2001), wait briefly for it after a light block.
         let rest = (self.completed.at + self.laps.fastest().min(RETURN_MAX)) - now;
         if doublings == 0 && rest > Span(0) {
             return Some(Plan::Wait(rest));
         }
+
         Some(Plan::Small {
             other_bytes: budget,
         })

@@ -103,7 +103,10 @@ impl IdChunk {
     /// meaning there.
     pub(super) fn inherited(&self) -> Self {
         let height = [0; 6];
-        let records = self.records.iter().map(|it| IdRecord { height, ..*it });
+        let records = self
+            .records
+            .iter()
+            .map(|record| IdRecord { height, ..*record });
         Self {
             accounts: [(INHERITED_ACCOUNT, self.records.len() as u32)].into(),
             records: records.collect(),
@@ -120,14 +123,17 @@ impl IdChunk {
     pub fn to_bytes(&self) -> Vec<u8> {
         let size = 28 + 8 * self.accounts.len() + RECORD_BYTES * self.records.len();
         let mut bytes = Vec::with_capacity(size);
+
         for number in [self.number, self.last_us, self.due.unwrap_or_default().0] {
             bytes.extend_from_slice(&number.to_le_bytes());
         }
+
         bytes.extend_from_slice(&(self.accounts.len() as u32).to_le_bytes());
         for (account, count) in &self.accounts {
             bytes.extend_from_slice(&account.to_le_bytes());
             bytes.extend_from_slice(&count.to_le_bytes());
         }
+
         for record in &self.records {
             bytes.extend_from_slice(&record.name);
             bytes.extend_from_slice(&record.operation);
@@ -140,7 +146,8 @@ impl IdChunk {
     /// Decodes one chunk, or returns `None` if `bytes` is not a canonical encoding.
     pub fn from_bytes(bytes: &[u8]) -> Option<Self> {
         let mut reader = Reader::new(bytes);
-        Self::read(&mut reader).filter(|_| reader.is_empty())
+        let chunk = Self::read(&mut reader)?;
+        reader.is_empty().then_some(chunk)
     }
 
     /// Like [`IdChunk::from_bytes`], but other bytes may follow.
@@ -148,16 +155,20 @@ impl IdChunk {
         let mut chunk = Self::new(reader.u64().ok()?);
         chunk.last_us = reader.u64().ok()?;
         chunk.due = Some(Height(reader.u64().ok()?)).filter(|due| due.0 > 0);
+
         let mut total = 0;
         for _ in 0..reader.u32().ok()? {
-            let (account, count) = (reader.u32().ok()?, reader.u32().ok()?);
+            let account = reader.u32().ok()?;
+            let count = reader.u32().ok()?;
             let is_sorted = chunk.accounts.keys().next_back() < Some(&account);
             if !is_sorted || !(1..=CHUNK_RECORDS - total).contains(&(count as usize)) {
                 return None;
             }
+
             total += count as usize;
             chunk.accounts.insert(account, count);
         }
+
         chunk.records.reserve_exact(total);
         for _ in 0..total {
             chunk.records.push(IdRecord {
@@ -167,6 +178,7 @@ impl IdChunk {
                 code: reader.array().ok()?,
             });
         }
+
         (total > 0).then_some(chunk)
     }
 }

@@ -12,9 +12,12 @@
 //!
 //! Invariants:
 //! - From format 4, a marked transaction of a key that may write is recorded or does not execute.
+//!   Tested by `a_flood_of_ids_takes_neither_a_share_nor_the_writes_without_an_id`.
 //! - An id stays for [`LIFETIME_US`] of block time, and then until every retry that was signed in
-//!   that time has expired.
-//! - No header, digest or snapshot depends on the local table.
+//!   that time has expired. Tested by
+//!   `a_retry_that_was_signed_in_time_expires_before_its_id_is_forgotten`.
+//! - No header, digest or snapshot depends on the local table. Tested by
+//!   `before_format_4_a_member_recognises_a_late_retry_but_computes_the_same`.
 
 mod chunk;
 mod room;
@@ -140,6 +143,7 @@ impl Ledger {
     ) -> Result<Self, RestoreError> {
         let table = IdTable::restore(scope, chunks);
         let table = table.map_err(|chunk| RestoreError::Ids { chunk })?;
+
         match scope {
             IdScope::Agreed => self.ids.agreed = table,
             IdScope::Local => self.ids.local = Some(table),
@@ -167,7 +171,11 @@ impl Ledger {
     /// Returns the verdict for a transaction that was signed alone, if a table has its name.
     /// Earlier formats let another operation reuse a name, so the local table reports no conflict.
     pub(super) fn recall_id(&self, name: &Name, transaction: &Transaction) -> Option<Verdict> {
-        let verdict = |it: IdRecord| it.completed(transaction.digest()).map(Verdict::Completed);
+        let verdict = |record: IdRecord| {
+            record
+                .completed(transaction.digest())
+                .map(Verdict::Completed)
+        };
         match self.ids.agreed(name) {
             Some(record) => Some(verdict(record).unwrap_or(Verdict::Conflict)),
             None => verdict(self.ids.local(name)?),
@@ -177,15 +185,19 @@ impl Ledger {
     /// Ages both tables, and records the ids of `block`, whose results are `executed`.
     pub(super) fn record_ids(&mut self, block: &UnderWay, executed: &[Executed]) -> Vec<IdChange> {
         let grace_blocks = GRACE_BLOCKS.min(self.parameters.expiry_blocks_max.into());
-        let (Ids { agreed, local }, mut changes) = (&mut self.ids, Vec::new());
+        let Ids { agreed, local } = &mut self.ids;
+        let mut changes = Vec::new();
+
         for table in local.iter_mut().chain([&mut *agreed]) {
             table.mark_due(block.timestamp_us, block.height, &mut changes);
             table.drop_due_before(block.height.minus(grace_blocks), &mut changes);
         }
+
         let records = block.judgement.fresh.iter().zip(executed);
         let records = records.filter_map(|(fresh, executed)| {
             Some((fresh.id_account?, IdRecord::new(&fresh.name, executed)))
         });
+
         if self.register.rules_in_effect().has(Feature::LastingIds) {
             agreed.append(records, block.timestamp_us, &mut changes);
         } else if let Some(local) = local {

@@ -30,14 +30,16 @@ pub fn ids_limit(parameters: &Parameters) -> u64 {
 /// Returns the shares of ids that follow from the `voted` shares. They are listed under
 /// [`Resource::Transactions`].
 pub fn id_shares(parameters: &Parameters, voted: &Shares) -> Shares {
-    let (limit, mut shares) = (u128::from(ids_limit(parameters)), Shares::default());
-    for (resource, account, share) in voted.iter().filter(|it| it.0 == Resource::Transactions) {
+    let limit = u128::from(ids_limit(parameters));
+    let mut shares = Shares::default();
+    for (resource, account, share) in voted.iter() {
+        if resource != Resource::Transactions {
+            continue;
+        }
+
         let scaled = u128::from(share) * limit / u128::from(parameters.remembered_max.max(1));
-        shares.set(
-            resource,
-            account,
-            Some(scaled.try_into().unwrap_or(u64::MAX)),
-        );
+        let scaled = scaled.try_into().unwrap_or(u64::MAX);
+        shares.set(resource, account, Some(scaled));
     }
     shares
 }
@@ -63,9 +65,11 @@ impl IdRoom {
             Some(local) if !ledger.rules_in_effect().has(Feature::LastingIds) => local,
             _ => &ledger.ids.agreed,
         };
+
         let limit = ids_limit(&ledger.parameters);
         let shares = id_shares(&ledger.parameters, &ledger.shares);
         let division = Division::new(limit, &ledger.voters).voted(&shares, Resource::Transactions);
+
         let mut room = Self {
             left: (2 * limit).saturating_sub(table.len()),
             free: division
@@ -74,25 +78,38 @@ impl IdRoom {
             held_back: Resource::StoredBytes.held_back(UNNAMED, division.common()),
             unused: BTreeMap::new(),
         };
+
         // Naming the accounts visits every named key, so it is skipped while there is ample room.
         if room.free < room.held_back + transactions as u64 {
             let used = ledger.ids_in(table);
             room.free = division.free(used.values().copied());
             let unused = |(name, used): (&str, u64)| division.share(name).saturating_sub(used);
-            room.unused = used.into_iter().map(|(at, it)| (at, unused(it))).collect();
+            room.unused = used
+                .into_iter()
+                .map(|(account, usage)| (account, unused(usage)))
+                .collect();
         }
         room
     }
 
     /// Takes the room for an id of `client`, and returns the account that pays, if it had room.
     pub(in crate::ledger) fn take(&mut self, ledger: &Ledger, client: &PublicKey) -> Option<u32> {
-        let account = (ledger.register.account_of(client)).unwrap_or(UNNAMED_ACCOUNT);
+        let account = ledger
+            .register
+            .account_of(client)
+            .unwrap_or(UNNAMED_ACCOUNT);
         let own = self.unused.get_mut(&account).filter(|own| **own > 0);
         if own.is_none() && account == UNNAMED_ACCOUNT && self.free <= self.held_back {
             return None;
         }
+
+        // Nothing is taken unless both the account and the whole table have room.
         let room = own.unwrap_or(&mut self.free);
-        (*room, self.left) = (room.checked_sub(1)?, self.left.checked_sub(1)?);
+        if *room == 0 || self.left == 0 {
+            return None;
+        }
+        *room -= 1;
+        self.left -= 1;
         Some(account)
     }
 }
@@ -114,8 +131,10 @@ impl Ledger {
         let named = self.register.accounts();
         let named = named.map(|(_, number, name)| (number, (name, 0)));
         let mut used: BTreeMap<_, _> = named.chain([(UNNAMED_ACCOUNT, (UNNAMED, 0))]).collect();
+
         for (account, count) in table.accounts() {
-            used.entry(*account).or_insert((FORMER, 0)).1 = *count;
+            let (_, ids) = used.entry(*account).or_insert((FORMER, 0));
+            *ids = *count;
         }
         used
     }

@@ -4,8 +4,10 @@
 //! not change, so snapshots and the database share them with the ledger and write them only once.
 //!
 //! Invariants:
-//! - The chunks have consecutive numbers, and those that are due come first.
-//! - No chunk is empty, and no two records have the same name.
+//! - The chunks have consecutive numbers. Asserted in `drop_due_before`.
+//! - The chunks that are due come first. Asserted in `mark_due`.
+//! - No chunk is empty. Asserted in `change`.
+//! - No two records have the same name. Enforced by `append`, and for stored chunks by `restore`.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -73,6 +75,7 @@ impl IdTable {
             if !table.chunks.back().is_none_or(continues) {
                 return Err(chunk.number);
             }
+
             table.chunks.push_back(Arc::clone(&chunk));
             for (offset, record) in chunk.records.iter().enumerate() {
                 if table.find(record.name).is_some() {
@@ -80,8 +83,11 @@ impl IdTable {
                 }
                 table.add_to_index(position(&chunk, offset));
             }
-            for (account, count) in chunk.accounts.iter().filter(|_| chunk.due.is_none()) {
-                *table.accounts.entry(*account).or_default() += u64::from(*count);
+
+            if chunk.due.is_none() {
+                for (account, count) in &chunk.accounts {
+                    *table.accounts.entry(*account).or_default() += u64::from(*count);
+                }
             }
         }
         Ok(table)
@@ -101,7 +107,9 @@ impl IdTable {
 
     pub(super) fn get(&self, name: &Name) -> Option<IdRecord> {
         // A ledger without ids need not hash anything.
-        self.chunks.front()?;
+        if self.chunks.is_empty() {
+            return None;
+        }
         self.find(fingerprint(name))
     }
 
@@ -130,11 +138,14 @@ impl IdTable {
             if self.find(record.name).is_some() {
                 continue;
             }
+
             let last = self.chunks.back();
-            if last.is_none_or(|it| it.due.is_some() || it.records.len() == CHUNK_RECORDS) {
-                let number = last.map_or(0, |it| it.number + 1);
+            if last.is_none_or(|chunk| chunk.due.is_some() || chunk.records.len() == CHUNK_RECORDS)
+            {
+                let number = last.map_or(0, |chunk| chunk.number + 1);
                 self.chunks.push_back(Arc::new(IdChunk::new(number)));
             }
+
             let last = self.chunks.len() - 1;
             first_changed.get_or_insert(last);
             let chunk = Arc::make_mut(&mut self.chunks[last]);
@@ -144,10 +155,12 @@ impl IdTable {
                 chunk.records.shrink_to_fit();
             }
             chunk.last_us = now_us;
+
             *chunk.accounts.entry(account).or_default() += 1;
             *self.accounts.entry(account).or_default() += 1;
             self.add_to_index(at);
         }
+
         if let Some(first) = first_changed {
             changes.extend((first..self.chunks.len()).map(|index| self.change(index)));
         }
@@ -160,7 +173,9 @@ impl IdTable {
             if now_us.saturating_sub(self.chunks[index].last_us) < LIFETIME_US {
                 break;
             }
+
             let chunk = Arc::make_mut(&mut self.chunks[index]);
+            assert!(chunk.due.is_none(), "due chunks must come first");
             chunk.due = Some(height);
             for (account, count) in &chunk.accounts {
                 *self.accounts.entry(*account).or_default() -= u64::from(*count);
@@ -177,6 +192,11 @@ impl IdTable {
             let Some(chunk) = self.chunks.pop_front_if(is_over) else {
                 return;
             };
+            if let Some(next) = self.chunks.front() {
+                let step = next.number.wrapping_sub(chunk.number);
+                assert_eq!(step, 1, "chunks must have consecutive numbers");
+            }
+
             for (offset, record) in chunk.records.iter().enumerate() {
                 self.index.remove(position(&chunk, offset), record.name);
             }
@@ -186,6 +206,7 @@ impl IdTable {
                 number: chunk.number,
                 chunk: None,
             });
+
             if self.chunks.is_empty() {
                 // This frees the index, which does not shrink by itself.
                 *self = Self::new(self.scope);
@@ -195,6 +216,8 @@ impl IdTable {
 
     fn change(&self, index: usize) -> IdChange {
         let chunk = &self.chunks[index];
+        assert!(!chunk.records.is_empty(), "a chunk must not be empty");
+
         IdChange {
             scope: self.scope,
             number: chunk.number,

@@ -53,10 +53,10 @@ impl ByName {
     /// Returns the position of the transaction with `key`. `key_at` returns the key at a position.
     pub(super) fn find(&self, key: Key, key_at: impl Fn(At) -> Key) -> Option<At> {
         let (table, hash) = self.split(key);
-        let is_it = |slot: &Slot| slot.hash == hash && key_at(slot.at()) == key;
+        let is_match = |slot: &Slot| slot.hash == hash && key_at(slot.at()) == key;
         self.tables
             .get(table)?
-            .find(widen(hash), is_it)
+            .find(widen(hash), is_match)
             .map(Slot::at)
     }
 
@@ -65,13 +65,15 @@ impl ByName {
         if self.tables.is_empty() {
             self.tables.resize_with(TABLES, HashTable::new);
         }
+
         let key = key_at(at);
         let (table, hash) = self.split(key);
-        let is_it = |slot: &Slot| slot.hash == hash && key_at(slot.at()) == key;
-        let entry = self.tables[table].entry(widen(hash), is_it, |slot| widen(slot.hash));
+        let is_match = |slot: &Slot| slot.hash == hash && key_at(slot.at()) == key;
+        let entry = self.tables[table].entry(widen(hash), is_match, |slot| widen(slot.hash));
         let Entry::Vacant(vacant) = entry else {
             panic!("a transaction that is recorded as executed must not execute again");
         };
+
         let At { run, offset } = at;
         vacant.insert(Slot { run, offset, hash });
     }
@@ -80,10 +82,10 @@ impl ByName {
     pub(super) fn remove(&mut self, key: Key, at: At) {
         let (table, hash) = self.split(key);
         let found = self.tables[table].find_entry(widen(hash), |slot| slot.at() == at);
-        let found = found.ok();
-        found
-            .expect("a transaction must be in the index when it is removed")
-            .remove();
+        let Ok(entry) = found else {
+            panic!("a transaction must be in the index when it is removed");
+        };
+        entry.remove();
     }
 
     /// Returns the table for `key`, and the bits of its hash that are stored.

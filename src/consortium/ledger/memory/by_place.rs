@@ -23,20 +23,21 @@ pub struct ByPlace {
 impl ByPlace {
     /// Inserts a transaction, replacing any with the same receipt index.
     pub fn put(&mut self, name: &Name, executed: &Executed) {
-        let (interned, receipt_index) = (&mut self.interned, executed.sequence);
+        let interned = &mut self.interned;
+        let receipt_index = executed.sequence;
         let list = self
             .lists
             .entry(receipt_index / RUN_ITEMS_MAX as u64)
             .or_default();
+
         let after = list.partition_point(|run| run.receipt_index <= receipt_index);
         let Some(at) = after.checked_sub(1) else {
             return list.insert(0, interned.start(name, executed));
         };
+
         let run = &mut list[at];
-        let (offset, count) = (
-            (receipt_index - run.receipt_index) as usize,
-            run.items().len(),
-        );
+        let offset = (receipt_index - run.receipt_index) as usize;
+        let count = run.items().len();
         if offset >= count {
             if interned.append(run, name, executed, 0).is_none() {
                 run.close();
@@ -44,6 +45,8 @@ impl ByPlace {
             }
             return;
         }
+
+        // The transaction replaces one in this run, so split the run into single transactions.
         if count > 1 {
             let offsets = (0..=u8::MAX).take(count);
             let singles: Vec<Run> = offsets.map(|offset| run.take(offset)).collect();

@@ -5,8 +5,9 @@
 //! a member, and only the counts have to include the entries that are outside.
 //!
 //! Invariants:
-//! - An entry is either in [`Memory`] or in the external table, never in both.
-//! - Between blocks, all entries are in the external table.
+//! - An entry is either in [`Memory`] or in the external table, never in both. Tested by
+//!   `repeats_conflicts_and_shares_are_decided_as_in_memory`.
+//! - Between blocks, all entries are in the external table. Asserted in `move_in`.
 
 use std::fmt::Debug;
 use std::sync::Arc;
@@ -67,6 +68,8 @@ impl Memory {
     /// Fetches the entries of `groups` from the external table, if there is one.
     pub(in crate::ledger) fn move_in(&mut self, groups: &[Group]) {
         let Some(table) = &self.external else { return };
+        assert_eq!(self.len, 0, "all entries must be external between blocks");
+
         for entry in table.take(groups) {
             let executed = Executed {
                 sequence: 0,
@@ -89,6 +92,7 @@ impl Memory {
         let Some(table) = self.external.take() else {
             return;
         };
+
         let entries = self.positions().map(|at| {
             let run = &self.runs[at.run];
             ExternalEntry {
@@ -98,6 +102,7 @@ impl Memory {
             }
         });
         table.put(&Vec::from_iter(entries));
+
         *self = Self {
             external: Some(table),
             ..Self::default()

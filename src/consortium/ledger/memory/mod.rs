@@ -8,11 +8,12 @@
 //!
 //! Invariants:
 //! - The count for each height equals the number of transactions that currently expire there.
-//! - When a transaction's expiry is extended, it moves to a run of its own and leaves a *gap* in
-//!   its old run. This happens at most once, and the old run expires first, so there are never more
-//!   gaps than transactions.
-//! - No result depends on the order in which transactions were inserted, or on how they are
-//!   divided into runs.
+//!   Asserted in `forget_below`.
+//! - If a transaction shares a run and its expiry is extended, it moves to a run of its own and
+//!   leaves a *gap* in the old one. This happens at most once, and the old run expires first, so
+//!   there are never more gaps than transactions. Asserted in `take`.
+//! - No result depends on the order in which transactions were inserted, or on how they are divided
+//!   into runs. Tested by `the_memory_agrees_with_a_plain_map`.
 
 mod by_name;
 mod by_place;
@@ -132,7 +133,10 @@ impl Memory {
     /// Returns the number of entries whose expiry is at or above `height`.
     pub(super) fn len_from(&self, height: Height) -> usize {
         let ended = self.by_expiry.range(..height);
-        let external = self.external.as_ref().map_or(0, |it| it.len_from(height));
+        let external = self
+            .external
+            .as_ref()
+            .map_or(0, |table| table.len_from(height));
         self.len - ended.map(|(_, list)| list.count).sum::<usize>() + external
     }
 
@@ -152,10 +156,12 @@ impl Memory {
     /// Returns the number of a client's entries, and the highest of their expiry heights.
     pub(super) fn of_client(&self, client: &PublicKey) -> (u64, Height) {
         let (count, last) = self.interned.of_client(client);
-        self.external.as_ref().map_or((count, last), |table| {
-            let (others, their_last) = table.of_client(client);
-            (count + others, last.max(their_last))
-        })
+        let Some(table) = &self.external else {
+            return (count, last);
+        };
+
+        let (external_count, external_last) = table.of_client(client);
+        (count + external_count, last.max(external_last))
     }
 
     /// Unpacks an entry.
@@ -195,17 +201,21 @@ impl Memory {
     /// `following` is the number of transactions that are expected to continue its run.
     fn remember(&mut self, name: &Name, executed: &Executed, following: usize) {
         self.lent.clear();
-        let appended = self.open.and_then(|run| {
-            let offset = (self.interned).append(&mut self.runs[run], name, executed, following)?;
-            Some(At { run, offset })
-        });
-        let at = appended.unwrap_or_else(|| {
+
+        let at = if let Some(run) = self.open
+            && let Some(offset) =
+                self.interned
+                    .append(&mut self.runs[run], name, executed, following)
+        {
+            At { run, offset }
+        } else {
             self.close();
             let run = self.interned.start(name, executed);
             let at = self.insert_run(run);
             self.open = Some(at.run);
             at
-        });
+        };
+
         self.by_name.insert(at, |at| key_at(&self.runs, at));
         let list = self.by_expiry.get_mut(&executed.expiry);
         list.expect(EXPIRY_MUST_EXIST).count += 1;
@@ -234,8 +244,10 @@ impl Memory {
         if expiry <= entry.expiry {
             return;
         }
+
         self.lent.clear();
         self.close();
+
         let mut at = entry.at;
         if self.runs[at.run].items().len() == 1 {
             self.runs[at.run].expiry = expiry;
@@ -248,6 +260,7 @@ impl Memory {
             self.by_name.insert(at, |at| key_at(&self.runs, at));
         }
         self.interned.note_expiry(&self.runs[at.run]);
+
         self.by_expiry.entry(expiry).or_default().count += 1;
         let list = self
             .by_expiry
@@ -266,17 +279,20 @@ impl Memory {
         if let Some(table) = &self.external {
             table.forget_below(height);
         }
+
         while let Some(ended) = self.by_expiry.first_entry()
             && *ended.key() < height
         {
             let (expiry, list) = ended.remove_entry();
-            let (len_before, mut next) = (self.len, list.first);
+            let len_before = self.len;
+            let mut next = list.first;
             while let Some(number) = next {
                 let run = &mut self.runs[number];
                 next = run.next;
                 if run.expiry == expiry {
                     self.forget(number);
                 } else {
+                    // The run's expiry was extended, so it now moves to the list for that height.
                     let later = self
                         .by_expiry
                         .get_mut(&run.expiry)
@@ -284,6 +300,7 @@ impl Memory {
                     run.next = later.first.replace(number);
                 }
             }
+
             assert_eq!(
                 len_before - self.len,
                 list.count,
@@ -299,6 +316,7 @@ impl Memory {
             self.by_name.remove(key, At { run, offset });
             self.len -= 1;
         }
+
         self.interned.release(&removed);
     }
 

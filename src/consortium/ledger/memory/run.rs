@@ -80,8 +80,10 @@ impl Run {
         };
         let item = &mut items[usize::from(offset)];
         assert!(!item.has_moved, "a transaction must leave a run only once");
+
         let items = Items::One(*item);
         item.has_moved = true;
+
         Self {
             receipt_index: self.receipt_index + u64::from(offset),
             index: self.index + u32::from(offset),
@@ -148,11 +150,13 @@ impl InternedValues {
         let offset = u8::try_from(run.items().len()).ok()?;
         let continues = run.receipt_index.checked_add(offset.into()) == Some(executed.sequence)
             && run.index.checked_add(offset.into()) == Some(executed.index)
-            && (run.height, run.expiry) == (executed.height, executed.expiry)
+            && run.height == executed.height
+            && run.expiry == executed.expiry
             && *self.clients.get(run.client) == name.0;
         if !continues {
             return None;
         }
+
         self.clients.hold_again(run.client);
         let item = self.item(name.1, executed);
         match &mut run.items {
@@ -179,17 +183,20 @@ impl InternedValues {
         let Outcome { code, bytes } = &executed.outcome;
         let bytes = &bytes[..bytes.len().min(OUTCOME_BYTES_MAX)];
         let fields = (*code, executed.outcome_digest, bytes);
+
         if let Some(last) = self.last_outcome
             && unpack(self.outcomes.get(last)) == fields
         {
             self.outcomes.hold_again(last);
             return last;
         }
+
         let mut room = [0; HEAD + OUTCOME_BYTES_MAX];
         let packed = &mut room[..HEAD + bytes.len()];
         packed[..2].copy_from_slice(&code.to_le_bytes());
         packed[2..HEAD].copy_from_slice(executed.outcome_digest.as_bytes());
         packed[HEAD..].copy_from_slice(bytes);
+
         *self.last_outcome.insert(self.outcomes.hold(&*packed))
     }
 
@@ -199,6 +206,7 @@ impl InternedValues {
         if self.last_expiries.len() <= index {
             self.last_expiries.resize(index + 1, Height(0));
         }
+
         let last = &mut self.last_expiries[index];
         if self.clients.count(run.client) == 1 || *last < run.expiry {
             *last = run.expiry;
@@ -207,12 +215,11 @@ impl InternedValues {
 
     /// Returns the number of a client's transactions, and the highest of their expiry heights.
     pub(super) fn of_client(&self, client: &PublicKey) -> (u64, Height) {
-        self.clients.find(client).map_or((0, Height(0)), |number| {
-            (
-                self.clients.count(number).into(),
-                self.last_expiries[number.index()],
-            )
-        })
+        let Some(number) = self.clients.find(client) else {
+            return (0, Height(0));
+        };
+        let count = self.clients.count(number);
+        (count.into(), self.last_expiries[number.index()])
     }
 
     /// Releases the references of a run's transactions to their client and their outcomes.
@@ -235,6 +242,7 @@ impl InternedValues {
         let item = &run.items()[usize::from(offset)];
         let (code, outcome_digest, bytes) = unpack(self.outcomes.get(item.outcome));
         let bytes = result_bytes(bytes);
+
         Executed {
             sequence: run.receipt_index + u64::from(offset),
             height: run.height,

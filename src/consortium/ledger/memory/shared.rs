@@ -52,6 +52,7 @@ impl<T> Shared<T> {
             self.hold_again(number);
             return number;
         }
+
         let number = self.things.put((thing.to_owned(), NonZeroU32::MIN));
         self.numbers.insert(number, |at| self.things[at].0.borrow());
         number

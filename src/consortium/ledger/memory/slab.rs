@@ -101,9 +101,12 @@ impl<T> Slab<T> {
             self.pages.push(Page::default());
             self.open.insert(at);
         }
+
         let page = &mut self.pages[at];
-        let behind = || Number::new(at, page.places.len());
-        let number = page.free.unwrap_or_else(behind);
+        let number = match page.free {
+            Some(free) => free,
+            None => Number::new(at, page.places.len()),
+        };
         match page.places.get_mut(number.split().1) {
             Some(place) => {
                 let Place::Free(next) = mem::replace(place, Place::Held(thing)) else {
@@ -118,6 +121,7 @@ impl<T> Slab<T> {
                 page.places.push(Place::Held(thing));
             }
         }
+
         page.held += 1;
         if page.held == PAGE {
             self.open.remove(&at);
@@ -132,10 +136,12 @@ impl<T> Slab<T> {
         if page.held == PAGE {
             self.open.insert(at);
         }
+
         let free = Place::Free(page.free.replace(number));
         let Place::Held(thing) = mem::replace(&mut page.places[place], free) else {
             unreachable!("a slab handle must refer to an occupied slot");
         };
+
         page.held -= 1;
         if page.held == 0 {
             *page = Page::default();
