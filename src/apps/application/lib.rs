@@ -331,6 +331,7 @@ pub trait Application: Send + Sync {
         let bytes = bytes.ok_or_else(|| CheckError {
             reason: "an operation must be a string of hex digits".to_owned(),
         })?;
+
         self.check_under(newest_rules(self), &bytes)?;
         Ok(bytes)
     }

@@ -59,6 +59,7 @@ impl Bound {
                 max,
             });
         }
+
         Ok(())
     }
 
@@ -75,6 +76,7 @@ impl Bound {
         self.check(bytes.len())?;
         let length =
             u32::try_from(bytes.len()).expect("a field's length limit must be below 4 GiB");
+
         out.extend_from_slice(&length.to_le_bytes());
         out.extend_from_slice(bytes);
         Ok(())

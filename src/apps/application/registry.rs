@@ -64,5 +64,9 @@ pub fn offers(name: &str, service: Service) -> bool {
 pub fn code_name(code: u16) -> Option<&'static str> {
     let is_built_in = |plugin: &Plugin| BUILT_IN.iter().any(|ours| std::ptr::eq(plugin, *ours));
     // Code 0 means success in every application.
-    records::code_name(code).filter(|_| code == 0 || submitted().all(is_built_in))
+    if code != 0 && !submitted().all(is_built_in) {
+        return None;
+    }
+
+    records::code_name(code)
 }

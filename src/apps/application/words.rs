@@ -14,10 +14,14 @@ const SUBJECTS: [&str; 4] = ["prefix", "key", "account", "id"];
 /// Returns the JSON form of `operation`. Unlike [`ordered_json`], it also decodes the newest
 /// operations of `records`, which events show in hex.
 pub fn readable_json(application: &dyn Application, operation: &[u8]) -> Value {
-    let readable = records::Operation::from_bytes(operation).map(|it| it.to_json());
-    let is_same = |it: &Value| application.operation_from_json(it).as_deref() == Ok(operation);
-    let readable = readable.ok().filter(is_same);
-    readable.unwrap_or_else(|| ordered_json(application, operation))
+    if let Ok(decoded) = records::Operation::from_bytes(operation) {
+        let json = decoded.to_json();
+        if application.operation_from_json(&json).as_deref() == Ok(operation) {
+            return json;
+        }
+    }
+
+    ordered_json(application, operation)
 }
 
 /// Returns whether the application called `name` has the operations of `kv`.
@@ -32,8 +36,13 @@ pub fn describe(name: &str, json: &Value, chars_max: usize) -> String {
         chars_max,
         is_hex: false,
     };
-    let described = words.operation(json).filter(|_| is_built_in(name));
-    described.unwrap_or_else(|| format!("execute {}", words.abbreviate(json.to_string())))
+
+    if is_built_in(name)
+        && let Some(described) = words.operation(json)
+    {
+        return described;
+    }
+    format!("execute {}", words.abbreviate(json.to_string()))
 }
 
 #[derive(Clone, Copy)]
@@ -46,9 +55,13 @@ struct Words {
 impl Words {
     fn operation(self, json: &Value) -> Option<String> {
         let (name, fields) = only_field(json)?;
-        let is_hex = self.is_hex || fields.get("encoding").is_some_and(|it| it == "hex");
+        let is_hex = self.is_hex
+            || fields
+                .get("encoding")
+                .is_some_and(|encoding| encoding == "hex");
         let words = Self { is_hex, ..self };
         let field = |name: &str| Some(words.bytes(fields.get(name)?.as_str()?));
+
         Some(match name {
             "put" => format!("set {} to {}", field("key")?, field("value")?),
             "del" => format!("delete {}", field("key")?),
@@ -71,8 +84,11 @@ impl Words {
                 .into_iter()
                 .flatten()
         };
-        let changes: Option<Vec<_>> = items("do").map(|it| self.operation(it)).collect();
-        let conditions: Option<Vec<_>> = items("if").map(|it| self.condition(it)).collect();
+        let changes: Option<Vec<_>> = items("do").map(|change| self.operation(change)).collect();
+        let conditions: Option<Vec<_>> = items("if")
+            .map(|condition| self.condition(condition))
+            .collect();
+
         let changes = changes?.join(", ");
         let changes = if changes.is_empty() {
             "change nothing"
@@ -89,6 +105,7 @@ impl Words {
         let (name, fields) = only_field(json)?;
         let field = |name: &str| Some(self.bytes(fields.get(name)?.as_str()?));
         let key = field("key")?;
+
         match name {
             "absent" => Some(format!("{key} does not exist")),
             "value" => Some(format!("{key} is {}", field("value")?)),
@@ -102,19 +119,21 @@ impl Words {
         let mut text = name.replace('_', " ");
         let mut details = Vec::new();
         for (field, value) in fields.iter().filter(|(field, _)| *field != "encoding") {
-            match value
-                .as_str()
-                .filter(|_| SUBJECTS.contains(&field.as_str()))
+            if SUBJECTS.contains(&field.as_str())
+                && let Some(subject) = value.as_str()
             {
-                Some(subject) => text = format!("{text} {}", self.bytes(subject)),
-                None => {
-                    let nested = (field == "transact").then(|| json!({ "transact": value }));
-                    let inner = nested.and_then(|nested| self.operation(&nested));
-                    let value = inner.unwrap_or_else(|| self.abbreviate(value.to_string()));
-                    details.push(format!("{}: {value}", field.replace('_', " ")));
-                }
+                text = format!("{text} {}", self.bytes(subject));
+                continue;
             }
+
+            let inner = match field.as_str() {
+                "transact" => self.operation(&json!({ "transact": value })),
+                _ => None,
+            };
+            let value = inner.unwrap_or_else(|| self.abbreviate(value.to_string()));
+            details.push(format!("{}: {value}", field.replace('_', " ")));
         }
+
         if details.is_empty() {
             text
         } else {
@@ -124,13 +143,16 @@ impl Words {
 
     /// Formats a key or a value.
     fn bytes(self, text: &str) -> String {
-        let decoded = self
-            .is_hex
-            .then(|| String::from_utf8(hex::decode(text).ok()?).ok());
+        if !self.is_hex {
+            return self.abbreviate(Value::from(text).to_string());
+        }
+
+        let decoded = hex::decode(text)
+            .ok()
+            .and_then(|bytes| String::from_utf8(bytes).ok());
         self.abbreviate(match decoded {
-            None => Value::from(text).to_string(),
-            Some(Some(text)) => Value::from(text).to_string(),
-            Some(None) => format!("hex:{text}"),
+            Some(decoded) => Value::from(decoded).to_string(),
+            None => format!("hex:{text}"),
         })
     }
 
@@ -138,6 +160,7 @@ impl Words {
         let Some((end, _)) = text.char_indices().nth(self.chars_max) else {
             return text;
         };
+
         // Close the quotation, so that the rest of the sentence does not look like a part of it.
         let start = text[..end].trim_end_matches('\\');
         let quote = if text.starts_with('"') { "\"" } else { "" };
@@ -147,7 +170,12 @@ impl Words {
 
 /// Returns the name and the fields of an object of the form `{"name": {fields}}`.
 fn only_field(json: &Value) -> Option<(&str, &Map<String, Value>)> {
-    let (name, fields) = json.as_object().filter(|it| it.len() == 1)?.iter().next()?;
+    let object = json.as_object()?;
+    if object.len() != 1 {
+        return None;
+    }
+
+    let (name, fields) = object.iter().next()?;
     Some((name, fields.as_object()?))
 }
 

@@ -45,10 +45,11 @@ fn print(costs: &Costs, puts: u64) {
 
 fn main() -> Result<(), Box<dyn Error>> {
     let arguments = Vec::from_iter(std::env::args().skip(1));
-    let settings = arguments.iter().map(|it| it.split_once('='));
+    let settings = arguments.iter().map(|argument| argument.split_once('='));
     let settings: Option<BTreeMap<&str, &str>> = settings.collect();
     let settings = settings.ok_or("each argument must have the form NAME=VALUE")?;
-    let number = |name, default: u64| settings.get(name).map_or(Ok(default), |it| it.parse());
+    let number = |name, default: u64| settings.get(name).map_or(Ok(default), |text| text.parse());
+
     let workload = Workload {
         keys: number("keys", 200_000)?,
         puts: number("puts", 200_000)?,
@@ -66,19 +67,24 @@ fn main() -> Result<(), Box<dyn Error>> {
         cache_bytes: Some((number("cache", 0)? as usize) << 20).filter(|bytes| *bytes > 0),
         blocks_per_save: number("save", 20)?,
     };
+
     let mut application: Box<dyn Application> = match settings.get("application") {
         Some(&"kv") => Box::new(kv::Kv::new()),
         Some(_) | None => Box::new(Records::new()),
     };
+
     print(&workload.run(&mut *application), workload.puts);
     let root = application.state_digest();
     println!("root {root:?}");
+
     if number("load", 0)? > 0 {
-        let (start, height) = (Instant::now(), application.height());
+        let start = Instant::now();
+        let height = application.height();
         let mut entries = application.entries().map(Ok);
         application.load(&mut entries, height)?;
         assert_eq!(application.state_digest(), root);
         println!("{:.2?} to load the entries", start.elapsed());
     }
+
     Ok(())
 }

@@ -148,13 +148,16 @@ impl<'a> State<'a> {
     /// Returns an outcome with the code [`UNFIT`] if the key or value has an invalid length, or
     /// [`FULL`] if the state is full. Propagate it with `?`.
     pub fn put(&mut self, key: impl AsRef<[u8]>, value: impl Into<Bytes>) -> Result<(), Outcome> {
-        let (key, value) = (key.as_ref(), value.into());
+        let key = key.as_ref();
+        let value = value.into();
         let fits = KEY.check(key.len()).and_then(|()| VALUE.check(value.len()));
         fits.map_err(|error| refused(UNFIT, error.to_string()))?;
+
         let bytes = self.bytes - self.counted_bytes(key) + entry_bytes(key, &value);
         if bytes > self.kv.state_bytes_max {
             return Err(refused(FULL, "the ledger's state is full".to_owned()));
         }
+
         self.bytes = bytes;
         self.changes
             .insert(Bytes::copy_from_slice(key), Some(value));
@@ -210,6 +213,7 @@ fn read<H: Handler>(
     } else {
         handler.check(&operation)?;
     }
+
     Ok(operation)
 }
 
@@ -227,6 +231,7 @@ fn apply<H: Handler>(
         // enters a block.
         return refused(UNFIT, "it is no operation".to_owned());
     };
+
     let mut state = State::new(kv, timestamp_us, rules, signer);
     match handler.apply(operation, &mut state) {
         Ok(bytes) => {
@@ -264,7 +269,9 @@ impl<H: Handler> Application for Handled<H> {
     }
 
     fn execute_signed(&mut self, block: &Block<'_>, signers: &Signers) -> Executed {
-        let (handler, rules, mut index) = (&self.handler, signers.rules(), 0);
+        let handler = &self.handler;
+        let rules = signers.rules();
+        let mut index = 0;
         self.kv.execute_by(block, |kv, operation| {
             let signer = signers.of(index);
             index += 1;

@@ -91,6 +91,7 @@ pub(super) fn operation(bytes: &[u8]) -> Value {
     let Ok(operation) = Operation::from_bytes(bytes) else {
         return hex::encode(bytes).into();
     };
+
     let form = match operation {
         Operation::Put { key, value } => {
             let encoding = Encoding::of(&[key, value]);
@@ -127,6 +128,7 @@ pub(super) fn operation(bytes: &[u8]) -> Value {
             bytes: hex::encode(bytes),
         },
     };
+
     serde_json::to_value(form).expect("an operation must serialise to JSON")
 }
 
@@ -166,6 +168,7 @@ pub(super) fn parse(value: &Value) -> Result<Vec<u8>, CheckError> {
         }
         .to_bytes(),
     };
+
     encoded.map_err(check_error)
 }
 
@@ -177,6 +180,7 @@ pub(super) fn outcome(operation: &[u8], outcome: &Outcome) -> Value {
     let Ok(code) = Code::try_from(outcome.code) else {
         return json!({ "code": outcome.code, "bytes": hex::encode(bytes) });
     };
+
     let mut shown = json!({ "code": outcome.code, "status": code.name() });
     match (code, Operation::from_bytes(operation)) {
         (Code::Done, Ok(Operation::Put { .. })) => shown["existed"] = (bytes == [1]).into(),
@@ -189,5 +193,6 @@ pub(super) fn outcome(operation: &[u8], outcome: &Outcome) -> Value {
         (Code::Mismatch, _) => shown["present"] = hex::encode(bytes).into(),
         _ => {}
     }
+
     shown
 }

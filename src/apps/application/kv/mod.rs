@@ -128,6 +128,7 @@ impl Kv {
                     let digest = present.map(|value| value_digest(&value).0.to_vec());
                     return outcome(Code::Mismatch, digest.unwrap_or_default().into());
                 }
+
                 match self.set(key, new) {
                     Some(_) => outcome(Code::Done, Bytes::new()),
                     None => outcome(Code::Full, Bytes::new()),
@@ -146,6 +147,7 @@ impl Kv {
             block.height > self.view.height,
             "blocks must be executed once each, in order of height"
         );
+
         let operations = block.operations.iter();
         let results = operations.map(|operation| apply(self, operation)).collect();
         self.apply_edits();
@@ -154,6 +156,7 @@ impl Kv {
             state_bytes(&self.view.map),
             "the map's size must match the size that was tracked during execution"
         );
+
         self.view.height = block.height;
         let state_root = block.sealed.then(|| self.seal());
         Executed {
@@ -205,6 +208,7 @@ impl Kv {
         if bytes > self.state_bytes_max {
             return None;
         }
+
         // The key and the value share one allocation.
         let mut value = Bytes::from([key, value].concat());
         self.edit(value.split_to(key.len()), Some(value), bytes);
@@ -231,11 +235,13 @@ impl Kv {
     /// Retains the current state for proofs, and returns its root.
     fn seal(&mut self) -> Digest {
         let root = self.view.map.root();
+
         let sealed = &mut self.view.sealed;
         sealed.insert(self.view.height, (root, self.view.map.clone()));
         while sealed.len() > ROOTS_MAX {
             sealed.pop_first();
         }
+
         root
     }
 
@@ -284,6 +290,7 @@ impl Application for Kv {
                 kv.view.map.prefetch(keys);
                 left = group.len();
             }
+
             left -= 1;
             kv.apply(operation)
         })
@@ -374,6 +381,7 @@ impl Application for Kv {
         if let Some((sealed, _)) = self.view.sealed.get(&height) {
             return sealed == root;
         }
+
         let is_here = height == self.view.height && self.view.map.root() == *root;
         if is_here {
             self.seal();
@@ -414,6 +422,7 @@ impl Application for Kv {
             let (key, value) = entry?;
             builder.add(key, value)?;
         }
+
         self.replace(builder.finish()?, height);
         Ok(())
     }
@@ -450,12 +459,14 @@ impl StateBuilder {
     fn add(&mut self, key: Bytes, value: Bytes) -> Result<(), RestoreError> {
         KEY.check(key.len())?;
         VALUE.check(value.len())?;
+
         self.bytes += entry_bytes(&key, &value);
         self.edits.push((key, Some(value)));
         let waiting = self.bytes - state_bytes(&self.map);
         if self.edits.len() == BUFFERED_ENTRIES_MAX || waiting > BUFFERED_BYTES_MAX {
             self.apply()?;
         }
+
         let max = self.state_bytes_max;
         if self.bytes > max {
             return Err(RestoreError::Size { max });
@@ -472,16 +483,18 @@ impl StateBuilder {
         let before = self.map.clone();
         let edits = Edit::all(&self.edits);
         self.map.apply(&edits);
+
         if self.map.len() != before.len() + self.edits.len() as u64 {
             let mut seen = BTreeSet::new();
-            let place = edits.iter().position(|edit| {
+            let duplicate = edits.iter().position(|edit| {
                 before.value_bytes_at(&edit.path).is_some() || !seen.insert(edit.path)
             });
-            let place =
-                place.expect("fewer keys were added than given, so one must be a duplicate") as u64;
-            let index = before.len() + place;
+            let duplicate =
+                duplicate.expect("fewer keys were added than given, so one must be a duplicate");
+            let index = before.len() + duplicate as u64;
             return Err(RestoreError::Order { index });
         }
+
         self.edits.clear();
         Ok(())
     }

@@ -134,6 +134,7 @@ impl<'a> Operation<'a> {
                 RAW.write(bytes, &mut out)?;
             }
         }
+
         Ok(out)
     }
 
@@ -169,6 +170,7 @@ impl<'a> Operation<'a> {
             },
             value => return Err(unknown("operation", value)),
         };
+
         check_end(cursor.rest())?;
         Ok(operation)
     }
@@ -212,6 +214,7 @@ impl Code {
 
 impl TryFrom<u16> for Code {
     type Error = u16;
+
     fn try_from(code: u16) -> Result<Self, u16> {
         let all = [
             Self::Done,

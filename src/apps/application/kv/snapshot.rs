@@ -36,6 +36,7 @@ pub(super) fn write(
     head.push(SNAPSHOT_VERSION);
     head.extend_from_slice(&height.to_le_bytes());
     head.extend_from_slice(&map.len().to_le_bytes());
+
     let pieces = map.pieces(ENTRY_OVERHEAD, piece_bytes);
     let body = pieces.map(|entries| {
         let mut piece = Vec::new();
@@ -48,6 +49,7 @@ pub(super) fn write(
         }
         Bytes::from(piece)
     });
+
     std::iter::once(Bytes::from(head)).chain(body)
 }
 
@@ -56,14 +58,18 @@ pub(super) fn read(chunks: Chunks<'_>, state_bytes_max: u64) -> Result<(Map, u64
         chunks,
         buffer: BytesMut::new(),
     };
+
     stream.fill(HEAD_BYTES)?;
     let mut head = cursor_over(&stream.buffer);
     let version = head.u8()?;
     if version != SNAPSHOT_VERSION {
         return Err(unknown("snapshot version", version).into());
     }
-    let (height, count) = (head.u64()?, head.u64()?);
+
+    let height = head.u64()?;
+    let count = head.u64()?;
     stream.buffer.advance(HEAD_BYTES);
+
     let mut builder = StateBuilder::new(state_bytes_max);
     let mut last = None;
     for index in 0..count {
@@ -75,6 +81,7 @@ pub(super) fn read(chunks: Chunks<'_>, state_bytes_max: u64) -> Result<(Map, u64
         last = path;
         builder.add(key, value)?;
     }
+
     stream.fill(1)?;
     check_end(&stream.buffer)?;
     Ok((builder.finish()?, height))
@@ -103,9 +110,11 @@ impl Stream<'_> {
     fn entry(&mut self) -> Result<(Bytes, Bytes), RestoreError> {
         self.fill(ENTRY_BYTES_MAX)?;
         let mut cursor = cursor_over(&self.buffer);
+
         // Copy the bytes, so that an entry does not keep a whole chunk in memory.
         let key = Bytes::copy_from_slice(KEY.read(&mut cursor)?);
         let value = Bytes::copy_from_slice(VALUE.read(&mut cursor)?);
+
         let left = cursor.rest().len();
         self.buffer.advance(self.buffer.len() - left);
         Ok((key, value))

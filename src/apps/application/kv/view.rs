@@ -49,18 +49,22 @@ impl Reader for View {
     }
 
     fn read_bytes(&self, operation: &[u8]) -> usize {
-        let operation = Operation::from_bytes(operation).ok();
-        let key = operation.and_then(|operation| operation.read_key());
-        key.and_then(|key| self.map.value_bytes_at(&key_path(key)))
-            .unwrap_or(0)
+        if let Ok(operation) = Operation::from_bytes(operation)
+            && let Some(key) = operation.read_key()
+        {
+            return self.map.value_bytes_at(&key_path(key)).unwrap_or(0);
+        }
+        0
     }
 
     fn prove(&self, key: &[u8], root: &Digest) -> Result<Vec<u8>, QueryError> {
         KEY.check(key.len()).map_err(malformed)?;
+
         let mut newest_first = self.sealed.values().rev();
         let (_, map) = newest_first
             .find(|(sealed, _)| sealed == root)
             .ok_or(QueryError::Root { root: *root })?;
+
         let proof = map.prove(key);
         Ok(proof
             .to_bytes()

@@ -59,6 +59,7 @@ pub(super) fn fork(entries: &[Entry<'_>]) -> Option<(u8, usize)> {
     let [first, .., last] = entries else {
         return None;
     };
+
     let bit = first_difference(&first.path(), &last.path());
     let bit = bit.expect("different entries must have different paths");
     let low_count = entries.partition_point(|entry| side(&entry.path(), bit) == 0);
@@ -70,6 +71,7 @@ pub(super) fn hash_of(entries: &[Entry<'_>]) -> Digest {
     let Some((bit, low_count)) = fork(entries) else {
         return leaf_hash(&entries[0].path(), &Digest(*entries[0].digest));
     };
+
     let (low, high) = entries.split_at(low_count);
     branch_hash(bit, [&hash_of(low), &hash_of(high)])
 }
@@ -83,14 +85,18 @@ impl Bucket {
             buffer.extend_from_slice(entry.path);
             buffer.extend_from_slice(entry.digest);
         }
-        for entry in entries.iter().filter(|_| has_values) {
-            for length in [entry.key.len(), entry.value.len()] {
-                let length = u32::try_from(length).expect("a key or value must be under 4 GiB");
-                buffer.extend_from_slice(&length.to_le_bytes());
+
+        if has_values {
+            for entry in entries {
+                for length in [entry.key.len(), entry.value.len()] {
+                    let length = u32::try_from(length).expect("a key or value must be under 4 GiB");
+                    buffer.extend_from_slice(&length.to_le_bytes());
+                }
+                buffer.extend_from_slice(entry.key);
+                buffer.extend_from_slice(entry.value);
             }
-            buffer.extend_from_slice(entry.key);
-            buffer.extend_from_slice(entry.value);
         }
+
         Self(buffer[..].into())
     }
 
@@ -118,12 +124,16 @@ impl Bucket {
     pub(super) fn entries(&self) -> impl Iterator<Item = Entry<'_>> {
         let (digests, mut rest) = self.0[1..].split_at(self.len() * 64);
         let pairs = digests.as_chunks::<32>().0.as_chunks::<2>().0;
+
         pairs.iter().map(move |[path, digest]| {
-            let (mut key, mut value) = (&[][..], &[][..]);
+            let mut key: &[u8] = &[];
+            let mut value: &[u8] = &[];
+            // In a map of digests, nothing follows the digests.
             if let Some((&[a, b, c, d, e, f, g, h], after)) = rest.split_first_chunk() {
                 (key, rest) = after.split_at(u32::from_le_bytes([a, b, c, d]) as usize);
                 (value, rest) = rest.split_at(u32::from_le_bytes([e, f, g, h]) as usize);
             }
+
             Entry {
                 path,
                 digest,

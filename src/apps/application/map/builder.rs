@@ -35,6 +35,7 @@ impl Builder {
     pub(crate) fn push(&mut self, path: Digest, digest: Digest) {
         let is_ascending = self.ascending.is_some_and(|last| last <= prefix(&path));
         self.ascending = is_ascending.then(|| prefix(&path));
+
         let bin = &mut self.bins[usize::from(path.0[0])];
         bin.push((path, digest));
         if is_ascending && bin.len() == INSERTED_AT_ONCE {
@@ -51,6 +52,7 @@ impl Builder {
                 insert(&mut self.map, entries);
             }
         }
+
         self.map.size.bytes = bytes;
         self.map
     }

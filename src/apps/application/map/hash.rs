@@ -70,12 +70,16 @@ pub(super) fn key_paths<'a>(keys: impl Iterator<Item = &'a [u8]>) -> Vec<Digest>
 }
 
 fn hash_each<'a>(kind: u8, inputs: impl Iterator<Item = &'a [u8]>) -> Vec<Digest> {
-    let (mut digests, mut tagged, mut ends) = (Vec::new(), Vec::new(), vec![0]);
+    let mut digests = Vec::new();
+    let mut tagged = Vec::new();
+    let mut ends = vec![0];
+
     let mut inputs = inputs.peekable();
     while let Some(input) = inputs.next() {
         tagged.push(kind);
         tagged.extend_from_slice(input);
         ends.push(tagged.len());
+
         if tagged.len() >= TAGGED_BYTES_MAX || inputs.peek().is_none() {
             let each = ends.windows(2).map(|ends| &tagged[ends[0]..ends[1]]);
             digests.extend(Digest::of_many(Domain::Map, &Vec::from_iter(each)));
@@ -83,6 +87,7 @@ fn hash_each<'a>(kind: u8, inputs: impl Iterator<Item = &'a [u8]>) -> Vec<Digest
             ends.truncate(1);
         }
     }
+
     digests
 }
 
@@ -102,6 +107,7 @@ pub(super) fn first_difference(one: &Digest, other: &Digest) -> Option<u8> {
     if prefix(one) != prefix(other) {
         return Some((prefix(one) ^ prefix(other)).leading_zeros() as u8);
     }
+
     let byte = one.0.iter().zip(&other.0).position(|(a, b)| a != b)?;
     let bit = (one.0[byte] ^ other.0[byte]).leading_zeros();
     Some(u8::try_from(byte as u32 * 8 + bit).expect("a bit index in a digest must be below 256"))

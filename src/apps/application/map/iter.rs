@@ -64,6 +64,7 @@ impl Walk {
             {
                 return Some(read(bucket, entry));
             }
+
             if let Subtree::Node(id) = self.todo.pop()? {
                 self.open(id);
             }
@@ -73,7 +74,9 @@ impl Walk {
     /// Returns whether the remaining entries exceed `most` bytes, with `overhead` added to each.
     fn exceeds(mut self, overhead: u64, most: u64) -> bool {
         let mut bytes: u64 = 0;
-        while let Some(subtree) = self.todo.pop().filter(|_| bytes <= most) {
+        while bytes <= most
+            && let Some(subtree) = self.todo.pop()
+        {
             match subtree {
                 Subtree::Node(id) => self.open(id),
                 Subtree::Entries(bucket, indexes) => {
@@ -83,6 +86,7 @@ impl Walk {
                 }
             }
         }
+
         bytes > most
     }
 }
@@ -107,6 +111,7 @@ impl Pieces {
 
 impl Iterator for Pieces {
     type Item = Entries;
+
     fn next(&mut self) -> Option<Entries> {
         loop {
             let subtree = self.walk.todo.pop()?;
@@ -116,6 +121,7 @@ impl Iterator for Pieces {
             if !piece.clone().exceeds(self.overhead, self.most) {
                 return Some(Entries(piece));
             }
+
             match subtree {
                 Subtree::Node(id) => self.walk.open(id),
                 Subtree::Entries(bucket, indexes) => {
@@ -123,6 +129,7 @@ impl Iterator for Pieces {
                     let Some((_, low_count)) = fork(&entries[indexes.clone()]) else {
                         return Some(Entries(piece));
                     };
+
                     let middle = indexes.start + low_count;
                     for side in [middle..indexes.end, indexes.start..middle] {
                         self.walk.todo.push(Subtree::Entries(bucket.clone(), side));
@@ -151,6 +158,7 @@ impl Entries {
 
 impl Iterator for Entries {
     type Item = (Bytes, Bytes);
+
     fn next(&mut self) -> Option<(Bytes, Bytes)> {
         self.0
             .next(|bucket, entry| (Bytes::copy_from_slice(entry.key), bucket.value(&entry)))

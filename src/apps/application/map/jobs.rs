@@ -53,14 +53,17 @@ impl Hashes {
     /// Adds the jobs for the bucket that consists of `entries`, and returns the top one.
     pub(super) fn of_entries(&mut self, entries: &[Entry<'_>]) -> u32 {
         // The branches whose high side is incomplete, each with its bit and its low side.
-        let (mut open, mut open_count) = ([(0, 0); ENTRIES_MAX], 0);
+        let mut open = [(0, 0); ENTRIES_MAX];
+        let mut open_count = 0;
         let mut top = 0;
+
         for (index, entry) in entries.iter().enumerate() {
             let (leaf, input) = self.add(0);
             input[0] = LEAF;
             input[1..33].copy_from_slice(entry.path);
             input[33..LEAF_BYTES].copy_from_slice(entry.digest);
             top = leaf;
+
             // A branch is complete if the next entry differs in an earlier bit, or there is none.
             let next = entries.get(index + 1);
             let next_bit = next.and_then(|next| first_difference(&entry.path(), &next.path()));
@@ -70,9 +73,11 @@ impl Hashes {
                 top = self.of_branch(bit, [low, top].map(Hash::Pending));
                 open_count -= 1;
             }
+
             open[open_count] = (next_bit.unwrap_or_default(), top);
             open_count += 1;
         }
+
         top
     }
 
@@ -84,6 +89,7 @@ impl Hashes {
                 level = level.max(self.feed_next(job, side));
             }
         }
+
         let (index, input) = self.add(level);
         input[..2].copy_from_slice(&[BRANCH, bit]);
         for (place, hash) in input[2..].as_chunks_mut().0.iter_mut().zip(sides) {
@@ -91,6 +97,7 @@ impl Hashes {
                 *place = *hash;
             }
         }
+
         index
     }
 
@@ -113,7 +120,8 @@ impl Hashes {
     fn feed_next(&mut self, job: u32, side: u8) -> u16 {
         let parent = self.jobs.len() as u32;
         let job = &mut self.jobs[job as usize];
-        (job.parent, job.side) = (parent, side);
+        job.parent = parent;
+        job.side = side;
         job.level + 1
     }
 
@@ -125,6 +133,7 @@ impl Hashes {
             let level_room = || Vec::with_capacity(self.jobs.capacity() / 16);
             self.levels.resize_with(usize::from(level) + 1, level_room);
         }
+
         self.levels[usize::from(level)].push(index as u32);
         self.jobs.push(Job {
             input: [0; BRANCH_BYTES],
@@ -143,6 +152,7 @@ impl Hashes {
             let input = |index: &u32| &self.jobs[*index as usize].input[..length];
             let inputs = indexes.iter().map(input);
             let hashes = Digest::of_many(Domain::Map, &SmallVec::<[_; 256]>::from_iter(inputs));
+
             for (index, hash) in indexes.iter().zip(hashes) {
                 let Job { parent, side, .. } = self.jobs[*index as usize];
                 match self.jobs.get_mut(parent as usize) {
@@ -151,6 +161,7 @@ impl Hashes {
                 }
             }
         }
+
         top
     }
 }

@@ -12,7 +12,8 @@
 //!
 //! Invariants:
 //! - The trie's shape depends only on the set of keys, so the root depends only on the contents.
-//! - Bit indexes strictly increase from the root down.
+//!   Tested by `the_root_is_a_function_of_the_contents`.
+//! - Bit indexes strictly increase from the root down. Tested by `it_does_what_a_plain_map_does`.
 
 mod bucket;
 mod builder;
@@ -82,6 +83,7 @@ impl<'a> Edit<'a> {
         let paths = key_paths(changes.iter().map(|(key, _)| key.as_ref()));
         let values = changes.iter().flat_map(|(_, value)| value);
         let mut digests = value_digests(values.map(V::as_ref)).into_iter();
+
         let edits = changes.iter().zip(paths).map(|((key, value), path)| Self {
             path,
             digest: value.as_ref().and_then(|_| digests.next()),
@@ -206,13 +208,21 @@ impl Map {
 
     /// Applies `edits`. If several have the same key, the last one wins.
     pub(crate) fn apply(&mut self, edits: &[Edit<'_>]) {
-        let mut sorted: Vec<(u32, &Edit<'_>)> =
-            edits.iter().map(|it| (prefix(&it.path), it)).collect();
-        sorted.sort_by(|one, other| {
-            (one.0.cmp(&other.0)).then_with(|| one.1.path.cmp(&other.1.path))
+        let mut sorted: Vec<(u32, &Edit<'_>)> = edits
+            .iter()
+            .map(|edit| (prefix(&edit.path), edit))
+            .collect();
+        // The sort must be stable, so that the last edit of a key stays last.
+        sorted.sort_by(|(one_prefix, one), (other_prefix, other)| {
+            one_prefix
+                .cmp(other_prefix)
+                .then_with(|| one.path.cmp(&other.path))
         });
-        let same_keys = sorted.chunk_by(|one, next| one.0 == next.0 && one.1.path == next.1.path);
+        let same_keys = sorted.chunk_by(|(one_prefix, one), (next_prefix, next)| {
+            one_prefix == next_prefix && one.path == next.path
+        });
         let last_edits = same_keys.filter_map(|edits| Some(edits.last()?.1));
+
         let mut scratch = Scratch::new(edits.len().min(EDITS_AT_ONCE));
         for edits in Vec::from_iter(last_edits).chunks(EDITS_AT_ONCE) {
             let root = update(
@@ -224,6 +234,7 @@ impl Map {
             );
             self.root = root.map(Arc::new);
         }
+
         self.value_cache = ValueCache::default();
     }
 
@@ -244,21 +255,26 @@ impl Map {
         let Some(root) = &self.root else {
             return MapProof::nothing(path);
         };
+
         let mut steps = Vec::new();
         let bucket = Bucket::clone(root.arena.read().descend(root.id, &path, |branch| {
             let other = branch.child_hash(1 - side(&path, branch.bit()));
             steps.push((branch.bit(), Digest(*other)));
         }));
+
+        // A bucket does not store its branches, so compute the remaining steps from its entries.
         let all = Vec::from_iter(bucket.entries());
         let mut entries = &all[..];
         while let Some((bit, low_count)) = fork(entries) {
-            let (mut taken, mut other) = entries.split_at(low_count);
-            if side(&path, bit) == 1 {
-                (taken, other) = (other, taken);
-            }
+            let (low, high) = entries.split_at(low_count);
+            let (taken, other) = match side(&path, bit) {
+                0 => (low, high),
+                _ => (high, low),
+            };
             steps.push((bit, hash_of(other)));
             entries = taken;
         }
+
         let found = &entries[0];
         if found.path() == path {
             return MapProof::present(value.unwrap_or_else(|| bucket.value(found)), steps);

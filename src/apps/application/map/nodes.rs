@@ -8,8 +8,10 @@
 //! only to store nodes that it has already hashed. Dropping a version does not take that lock.
 //!
 //! Invariants:
-//! - A node's count is the number of branches, [`Root`]s and queued releases that name it.
+//! - A node's count is the number of branches, [`Root`]s and queued releases that name it. Tested
+//!   by `an_old_snapshot_keeps_only_its_own_nodes_and_frees_them_when_it_is_dropped`.
 //! - No thread takes the lock twice, because a waiting writer would block the second attempt.
+//!   Tested by `another_thread_reads_and_drops_old_versions_while_the_map_changes`.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -85,6 +87,7 @@ impl<T> Slots<T> {
             self.items[index as usize] = item;
             return index;
         }
+
         let index = self.items.len();
         assert!(index < BUCKET as usize, "a map must have under 2^31 nodes");
         self.items.push(item);
@@ -110,6 +113,7 @@ impl Nodes {
         if id.0 & BUCKET == 0 {
             return Node::Branch(&self.branches.items[id.0 as usize]);
         }
+
         let bucket = self.buckets.items[(id.0 ^ BUCKET) as usize].as_ref();
         Node::Bucket(bucket.expect("a reachable bucket must not have been freed"))
     }
@@ -148,6 +152,7 @@ impl Nodes {
                 true
             });
         }
+
         for id in reached {
             if let Node::Bucket(bucket) = self.get(id) {
                 bucket.prefetch();
@@ -198,10 +203,13 @@ impl Nodes {
     /// Processes about `steps` releases. The limit spreads the work of dropping an old snapshot.
     /// Returns the freed buckets, so that the caller can drop them after it has unlocked.
     pub(super) fn collect(&mut self, mut steps: usize) -> Vec<Bucket> {
-        let (mut freed, mut buckets) = ([Id(0); RELEASES_AT_ONCE], Vec::new());
+        let mut freed = [Id(0); RELEASES_AT_ONCE];
+        let mut buckets = Vec::new();
+
         while steps > 0 && !self.releases.is_empty() {
             let count = steps.min(self.releases.len()).min(RELEASES_AT_ONCE);
             steps -= count;
+
             // Whether a node becomes free is unpredictable, so this loop must not branch on it.
             let mut freed_count = 0;
             for id in self.releases.drain(..count) {
@@ -210,6 +218,7 @@ impl Nodes {
                 freed[freed_count] = id;
                 freed_count += usize::from(*references == 0);
             }
+
             let freed = &freed[..freed_count];
             freed.iter().for_each(|id| self.prefetch_slot(*id));
             for id in freed {
@@ -225,6 +234,7 @@ impl Nodes {
                 }
             }
         }
+
         buckets.iter().for_each(Bucket::prefetch_counts);
         buckets
     }

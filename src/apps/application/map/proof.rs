@@ -90,6 +90,7 @@ impl MapProof {
     pub fn verify(&self, root: &Digest, key: &[u8]) -> Result<Option<&Bytes>, ProofError> {
         let asked = key_path(key);
         self.check_shape()?;
+
         let (leaf, value) = match &self.end {
             End::Nothing { path } | End::Other { path, .. } if *path != asked => {
                 return Err(ProofError::Key);
@@ -98,6 +99,7 @@ impl MapProof {
             End::Present { value } => (leaf_hash(&asked, &value_digest(value)), Some(value)),
             End::Other { leaf, value, .. } => (leaf_hash(leaf, value), None),
         };
+
         // At each branch, the key's digest decides whether the path goes left or right. The proof
         // has no say, so a prover cannot steer the path to another leaf.
         let folded = self.steps.iter().rev().fold(leaf, |node, (bit, sibling)| {
@@ -105,9 +107,11 @@ impl MapProof {
             let high = side(&asked, *bit);
             branch_hash(*bit, [pair[high], pair[1 - high]])
         });
+
         if folded != *root {
             return Err(ProofError::Root { got: folded });
         }
+
         Ok(value)
     }
 
@@ -135,12 +139,14 @@ impl MapProof {
                 }
             }
         }
+
         let count = u16::try_from(self.steps.len()).expect("a proof must have at most 256 steps");
         bytes.extend_from_slice(&count.to_le_bytes());
         for (bit, sibling) in &self.steps {
             bytes.push(*bit);
             bytes.extend_from_slice(sibling.as_bytes());
         }
+
         Ok(bytes)
     }
 
@@ -152,10 +158,11 @@ impl MapProof {
     /// inconsistent.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, ProofError> {
         let mut cursor = cursor_over(bytes);
-        match cursor.u8()? {
-            PROOF_VERSION => {}
-            value => return Err(unknown("proof version", value).into()),
+        let version = cursor.u8()?;
+        if version != PROOF_VERSION {
+            return Err(unknown("proof version", version).into());
         }
+
         let kind = cursor.u8()?;
         let end = match kind {
             0 => End::Nothing {
@@ -171,11 +178,13 @@ impl MapProof {
             },
             value => return Err(unknown("proof kind", value).into()),
         };
+
         let count = if kind == 0 { 0 } else { cursor.u16()? };
         let mut steps = Vec::new();
         for _ in 0..count {
             steps.push((cursor.u8()?, Digest(cursor.array()?)));
         }
+
         check_end(cursor.rest())?;
         let proof = Self { end, steps };
         proof.check_shape()?;
@@ -186,25 +195,22 @@ impl MapProof {
     /// different key. The digests of the two keys must agree in every bit that a branch on the path
     /// tests.
     fn check_shape(&self) -> Result<(), ProofError> {
-        if !self
-            .steps
-            .is_sorted_by(|(above, _), (below, _)| above < below)
-        {
+        let steps = &self.steps;
+        if !steps.is_sorted_by(|(above, _), (below, _)| above < below) {
             return Err(ProofError::Walk);
         }
+
         let End::Other { path, leaf, .. } = &self.end else {
             return Ok(());
         };
-        let differ = first_difference(path, leaf).ok_or(ProofError::Walk)?;
-        let on_walk = self
-            .steps
-            .iter()
-            .all(|(bit, _)| *bit < differ || side(path, *bit) == side(leaf, *bit));
-        if on_walk {
-            Ok(())
-        } else {
-            Err(ProofError::Walk)
+
+        let first_different_bit = first_difference(path, leaf).ok_or(ProofError::Walk)?;
+        let agrees_in = |bit: u8| bit < first_different_bit || side(path, bit) == side(leaf, bit);
+        if !steps.iter().all(|(bit, _)| agrees_in(*bit)) {
+            return Err(ProofError::Walk);
         }
+
+        Ok(())
     }
 }
 

@@ -5,8 +5,10 @@
 //! the nodes.
 //!
 //! Invariants:
-//! - A branch has two children, whose paths agree before its bit and differ in that bit.
+//! - A branch has two children, whose paths agree before its bit and differ in that bit. Tested by
+//!   `blocks_of_changes_do_what_they_do_to_a_plain_map`.
 //! - Recursion follows increasing bit indexes, so it is at most 256 levels deep for any keys.
+//!   Tested by `paths_that_share_every_possible_prefix_need_two_nodes_each`.
 
 use std::mem;
 use std::sync::Arc;
@@ -64,6 +66,7 @@ pub(super) fn update(
     if let Some(old) = old {
         nodes.prefetch(old.id, edits.iter().map(|edit| &edit.path));
     }
+
     let Scratch { created, hashes } = scratch;
     created.clear();
     hashes.clear();
@@ -77,6 +80,7 @@ pub(super) fn update(
         entries: Vec::new(),
         buffer: Vec::new(),
     };
+
     let top = update.merge(old.map(|old| Old(old.id, &old.hash.0)), edits)?;
     let hash = match top.hash {
         Hash::Known(hash) => Digest(*hash),
@@ -87,6 +91,7 @@ pub(super) fn update(
 
     let mut nodes = arena.write();
     let freed = nodes.collect(RELEASES_MIN + RELEASES_PER_NODE * created.len());
+
     let mut ids = Vec::with_capacity(created.len());
     for node in created.drain(..) {
         let id = match node {
@@ -118,6 +123,7 @@ pub(super) fn update(
         ids.push(id);
     }
     let id = top.resolve(&mut nodes, &ids);
+
     drop(nodes);
     drop(freed);
     Some(Root { arena, id, hash })
@@ -136,7 +142,8 @@ struct Subtree<'a> {
 
 impl<'a> From<Old<'a>> for Subtree<'a> {
     fn from(Old(id, hash): Old<'a>) -> Self {
-        let (link, hash) = (Link::Old(id), Hash::Known(hash));
+        let link = Link::Old(id);
+        let hash = Hash::Known(hash);
         Self { link, hash }
     }
 }
@@ -189,7 +196,7 @@ struct Update<'a, 's> {
 
 impl<'a> Update<'a, '_> {
     fn merge(&mut self, old: Option<Old<'a>>, edits: &[&'a Edit<'a>]) -> Option<Subtree<'a>> {
-        let (Some(first), Some(last)) = (edits.first(), edits.last()) else {
+        let Some(first) = edits.first() else {
             return old.map(Subtree::from);
         };
         let Some(old) = old else {
@@ -199,28 +206,32 @@ impl<'a> Update<'a, '_> {
             Node::Bucket(bucket) => return self.rewrite(&[bucket], Some(old), edits),
             Node::Branch(branch) => branch,
         };
+
         // The edits are sorted, so if any path diverges from the common prefix, the first or the
         // last one does so earliest.
         let diverging = |edit: &Edit<'_>| self.diverging_bit(old.0, branch, &edit.path);
+        let last = edits[edits.len() - 1];
         let earliest = diverging(first).min(diverging(last));
-        let (bit, sides) = match Some(earliest).filter(|bit| *bit < branch.bit()) {
-            Some(bit) if side(&self.any_path(old.0), bit) == 0 => (bit, [Some(old), None]),
-            Some(bit) => (bit, [None, Some(old)]),
-            None => {
-                if let Some(buckets) = self.joinable(branch, edits) {
-                    return self.rewrite(&buckets, None, edits);
-                }
-                let child = |side: usize| Some(Old(branch.children[side], branch.child_hash(side)));
-                (branch.bit(), [child(0), child(1)])
+        let (bit, sides) = if earliest < branch.bit() {
+            // An edit lies outside the old subtree, which becomes one side of a new branch.
+            match side(&self.any_path(old.0), earliest) {
+                0 => (earliest, [Some(old), None]),
+                _ => (earliest, [None, Some(old)]),
             }
+        } else {
+            if let Some(buckets) = self.joinable(branch, edits) {
+                return self.rewrite(&buckets, None, edits);
+            }
+            let child = |side: usize| Some(Old(branch.children[side], branch.child_hash(side)));
+            (branch.bit(), [child(0), child(1)])
         };
+
         let (low, high) = edits.split_at(edits.partition_point(|edit| side(&edit.path, bit) == 0));
-        match [
-            self.merge_side(sides[0], low),
-            self.merge_side(sides[1], high),
-        ] {
-            [Some(low), Some(high)] => Some(self.branch(bit, prefix(&first.path), [low, high])),
-            [only, None] | [None, only] => only,
+        let low = self.merge_side(sides[0], low);
+        let high = self.merge_side(sides[1], high);
+        match (low, high) {
+            (Some(low), Some(high)) => Some(self.branch(bit, prefix(&first.path), [low, high])),
+            (only, None) | (None, only) => only,
         }
     }
 
@@ -242,7 +253,9 @@ impl<'a> Update<'a, '_> {
     /// most of its path. The processor cannot predict which side a path takes, so this function
     /// uses the side only as an index.
     fn put_alone(&mut self, mut old: Old<'a>, edit: &'a Edit<'a>) -> Subtree<'a> {
-        let (prefix, start) = (prefix(&edit.path), self.passed.len());
+        let prefix = prefix(&edit.path);
+        let start = self.passed.len();
+
         while let Node::Branch(branch) = self.nodes.get(old.0)
             && u32::from(branch.bit()) <= ((branch.prefix ^ prefix) | 1).leading_zeros()
         {
@@ -251,11 +264,13 @@ impl<'a> Update<'a, '_> {
             self.passed.push((branch, side as u8));
             old = Old(branch.children[side], branch.child_hash(side));
         }
+
         let mut top = self.merge(Some(old), &[edit]);
         for index in (start..self.passed.len()).rev() {
-            let Some(Hash::Pending(child)) = top.map(|it| it.hash) else {
+            let Some(Hash::Pending(child)) = top.map(|subtree| subtree.hash) else {
                 unreachable!("setting a value must create the top node of its subtree");
             };
+
             let (branch, side) = self.passed[index];
             let job = self.hashes.of_changed_branch(&branch.input, side, child);
             let ancestor = Created::Ancestor {
@@ -266,6 +281,7 @@ impl<'a> Update<'a, '_> {
             };
             top = Some(self.create(ancestor, job));
         }
+
         self.passed.truncate(start);
         top.expect("setting a value must not leave its subtree empty")
     }
@@ -296,7 +312,12 @@ impl<'a> Update<'a, '_> {
         else {
             return None;
         };
-        let is_long = || low.entries().chain(high.entries()).any(|it| it.is_long());
+
+        let is_long = || {
+            low.entries()
+                .chain(high.entries())
+                .any(|entry| entry.is_long())
+        };
         (low.can_join(high) && !is_long()).then_some([low, high])
     }
 
@@ -312,28 +333,35 @@ impl<'a> Update<'a, '_> {
         entries.clear();
         let mut edits = edits.iter().peekable();
         let mut unchanged = None;
+
         for bucket in buckets {
             for entry in bucket.entries() {
                 let path = entry.path();
                 let is_before = |edit: &&&Edit<'_>| {
-                    (prefix(&edit.path).cmp(&prefix(&path)))
-                        .then_with(|| edit.path.cmp(&path))
-                        .is_lt()
+                    let by_prefix = prefix(&edit.path).cmp(&prefix(&path));
+                    by_prefix.then_with(|| edit.path.cmp(&path)).is_lt()
                 };
                 while let Some(edit) = edits.next_if(is_before) {
                     entries.extend(self.add(edit));
                 }
+
                 if let Some(edit) = edits.next_if(|edit| edit.path == path) {
                     self.size.count -= 1;
                     self.size.bytes -= self.entry_bytes(edit.key, entry.value);
                     entries.extend(self.add(edit));
                 } else {
-                    unchanged = old.filter(|_| bucket.len() == 1).zip(Some(entry.path));
+                    unchanged = match old {
+                        Some(old) if bucket.len() == 1 => Some((old, entry.path)),
+                        _ => None,
+                    };
                     entries.push(entry);
                 }
             }
         }
-        edits.for_each(|edit| entries.extend(self.add(edit)));
+        for edit in edits {
+            entries.extend(self.add(edit));
+        }
+
         let subtree = (!entries.is_empty()).then(|| self.build(&entries, unchanged));
         self.entries = entries;
         subtree
@@ -344,6 +372,7 @@ impl<'a> Update<'a, '_> {
         let digest = &edit.digest.as_ref()?.0;
         self.size.count += 1;
         self.size.bytes += self.entry_bytes(edit.key, edit.value);
+
         let (key, value) = if self.has_values {
             (edit.key, edit.value)
         } else {
@@ -358,7 +387,8 @@ impl<'a> Update<'a, '_> {
     }
 
     fn entry_bytes(&self, key: &[u8], value: &[u8]) -> u64 {
-        (key.len() + if self.has_values { value.len() } else { 32 }) as u64
+        let value_bytes = if self.has_values { value.len() } else { 32 };
+        (key.len() + value_bytes) as u64
     }
 
     /// Builds the subtree for `entries`. `unchanged` is an old bucket with one unchanged entry, and
@@ -368,16 +398,19 @@ impl<'a> Update<'a, '_> {
         entries: &[Entry<'a>],
         unchanged: Option<(Old<'a>, &[u8; 32])>,
     ) -> Subtree<'a> {
-        if let ([entry], Some((old, path))) = (entries, unchanged)
+        if let [entry] = entries
+            && let Some((old, path)) = unchanged
             && entry.path == path
         {
             return old.into();
         }
+
         if fits(entries) {
             let hash = self.hashes.of_entries(entries);
             let bucket = Bucket::new(entries, self.has_values, &mut self.buffer);
             return self.create(Created::Bucket(bucket), hash);
         }
+
         let (bit, low_count) = fork(entries).expect("a single entry must fit in a bucket");
         let (low, high) = entries.split_at(low_count);
         let sides = [self.build(low, unchanged), self.build(high, unchanged)];

@@ -34,6 +34,7 @@ impl ValueCache {
             .0
             .iter()
             .flat_map(|byte| [6, 4, 2, 0].map(|right| byte >> right & 3));
+
         let mut cache = self;
         for turn in turns {
             let entry = cache.0.get_or_init(|| {
@@ -48,6 +49,7 @@ impl ValueCache {
             }
             cache = &entry.below[usize::from(turn)];
         }
+
         unreachable!("two different digests must differ in some bit")
     }
 }

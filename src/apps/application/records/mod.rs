@@ -209,6 +209,7 @@ impl Records {
         while self.sealed.len() > ROOTS_MAX {
             self.sealed.pop_first();
         }
+
         root
     }
 
@@ -245,23 +246,24 @@ impl Application for Records {
 
     fn check_under(&self, rules: LedgerRules, operation: &[u8]) -> Result<(), CheckError> {
         if let Some(format) = Operation::missing_format(operation, rules) {
-            Err(check_error(format!(
+            return Err(check_error(format!(
                 "this operation requires a ledger of format {format}"
-            )))
-        } else if rules.has(Feature::MeteredWork)
-            && Transaction::count_keys(operation) > Some(KEYS_MAX)
-        {
-            Err(check_error(format!(
+            )));
+        }
+        if rules.has(Feature::MeteredWork) && Transaction::count_keys(operation) > Some(KEYS_MAX) {
+            return Err(check_error(format!(
                 "a transaction can have at most {KEYS_MAX} conditions and changes together, \
                  so split it into smaller ones"
-            )))
-        } else {
-            let plain = private::find(operation, private::is_plain_under(rules))?;
-            if plain.is_some() && rules.has(Feature::ConfidentialSpaces) {
-                return Err(check_error(private::PLAIN));
-            }
-            Ok(())
+            )));
         }
+
+        // This also decodes the operation, so it must run under every format.
+        let plain = private::find(operation, private::is_plain_under(rules))?;
+        if plain.is_some() && rules.has(Feature::ConfidentialSpaces) {
+            return Err(check_error(private::PLAIN));
+        }
+
+        Ok(())
     }
 
     fn execute(&mut self, block: &Block<'_>) -> Executed {
@@ -273,13 +275,17 @@ impl Application for Records {
             block.height > self.height,
             "blocks must be executed once each, in order of height"
         );
+
         let Self { draft, spaces, .. } = self;
         draft.begin_block(signers);
+
+        // Rows that exist before the first block were taken over from an earlier ledger.
         if self.height == 0 && draft.state.tree.bytes() > 0 {
             let time = Bytes::copy_from_slice(&block.timestamp_us.to_le_bytes());
             draft.set(rows::SUCCEEDED.into(), Some(time));
             closer::clear_confirmations(draft, spaces);
         }
+
         let rules = signers.rules();
         let count = block.operations.len();
         let work_max = EXPIRY_WORK_MAX.min(EXPIRY_WORK + EXPIRY_WORK_PER_OPERATION * count as u64);
@@ -296,6 +302,7 @@ impl Application for Records {
             spaces,
         );
         draft.find_old_markers(spaces, &mut self.removals);
+
         let mut budget = rules
             .has(Feature::Quotas)
             .then(|| Budget::new(self.limits, self.tallies(), signers));
@@ -305,6 +312,7 @@ impl Application for Records {
             removals,
             ..
         } = self;
+
         let mut returned = BTreeMap::new();
         draft.ahead = Lookahead::of_block(block.operations);
         let results = block.operations.iter().enumerate().map(|(index, bytes)| {
@@ -312,6 +320,7 @@ impl Application for Records {
             if let Some(next) = block.operations.get(index + 1) {
                 Region::of(*next).first(PREFETCHED_BYTES).prefetch();
             }
+
             let signer = signers.of(index);
             let step = Step {
                 draft,
@@ -329,6 +338,7 @@ impl Application for Records {
         });
         let results = results.collect();
         draft.ahead = Lookahead::default();
+
         let remover = Remover {
             draft,
             spaces,
@@ -340,6 +350,7 @@ impl Application for Records {
         self.work = remover.run() + budget.map_or(0, |budget| budget.work);
         let closer = Closer::new(&mut self.draft, &mut self.spaces, block, self.limits);
         self.work += closer.run(&self.removals, signers);
+
         self.draft.apply();
         self.height = block.height;
         Executed {
@@ -369,7 +380,8 @@ impl Application for Records {
     }
 
     fn state_digest(&self) -> Digest {
-        let (mut hasher, root) = (Hasher::new(Domain::State), self.draft.state.map.root());
+        let mut hasher = Hasher::new(Domain::State);
+        let root = self.draft.state.map.root();
         hasher.update(b"records\0").update(root.as_bytes()).finish()
     }
 
@@ -399,6 +411,7 @@ impl Application for Records {
         if !key.is_empty() {
             return Kv::new().verify(root, key, proof);
         }
+
         let (tree, ..) = proof::check(root, &Bytes::copy_from_slice(proof))?;
         Ok(Some(Bytes::copy_from_slice(&tree.0)))
     }
@@ -423,8 +436,11 @@ impl Application for Records {
         if Operation::has_later_tag(operation) && !Operation::has_agreement_tag(operation) {
             return Vec::new();
         }
-        let read = Operation::from_bytes(operation);
-        read.map_or_else(|_| Kv::new().keys(operation), |read| read.keys())
+
+        match Operation::from_bytes(operation) {
+            Ok(operation) => operation.keys(),
+            Err(_) => Kv::new().keys(operation),
+        }
     }
 
     fn key_access(&self, operation: &[u8]) -> Option<KeyAccess> {
@@ -470,6 +486,7 @@ impl Application for Records {
         if let Some((sealed, _)) = self.sealed.get(&height) {
             return sealed == root;
         }
+
         let is_here = height == self.height && self.draft.state.map.root() == *root;
         if is_here {
             self.seal();
@@ -517,9 +534,8 @@ impl Paged for Records {
     }
 
     fn image(&mut self) -> Option<Image> {
-        self.pages
-            .is_some()
-            .then(|| Image::take(&mut self.draft, false))
+        self.pages.as_ref()?;
+        Some(Image::take(&mut self.draft, false))
     }
 
     fn whole_image(&mut self) -> Image {
@@ -534,6 +550,7 @@ impl Paged for Records {
         let store = self.pages.as_deref();
         let store = store.ok_or_else(|| io::Error::other("the application has no page file"))?;
         let loaded = reopen(entries, store)?;
+
         self.replace(height, loaded);
         Ok(())
     }

@@ -29,14 +29,19 @@ impl Bounds {
             let number = u32::try_from(number).expect("a page must be under 4 GiB");
             number.to_le_bytes()
         };
-        let (second, last) = (lows.clone().nth(1), lows.clone().last());
-        let shared = second
-            .zip(last)
-            .map_or(0, |(low, high)| shared_bytes(low, high));
+
+        let second = lows.clone().nth(1);
+        let last = lows.clone().last();
+        let shared = match (second, last) {
+            (Some(second), Some(last)) => shared_bytes(second, last),
+            _ => 0,
+        };
+
         let mut end = HEADER_BYTES + lows.len() * SLOT_BYTES;
         let length = end + lows.clone().map(<[u8]>::len).sum::<usize>();
         let mut packed = Arc::<[u8]>::from_iter(std::iter::repeat_n(0, length));
         let bytes = Arc::get_mut(&mut packed).expect("new bounds must not be shared");
+
         bytes[..HEADER_BYTES].copy_from_slice([number(lows.len()), number(shared)].as_flattened());
         for (index, low) in lows.enumerate() {
             bytes[end..][..low.len()].copy_from_slice(low);
@@ -45,6 +50,7 @@ impl Bounds {
             slot[..8].copy_from_slice(&head(low.get(shared..).unwrap_or_default()).to_le_bytes());
             slot[8..].copy_from_slice(&number(end));
         }
+
         Self(packed)
     }
 
@@ -89,15 +95,18 @@ impl Bounds {
 
     /// Returns the index of the child whose range contains `key`.
     pub(super) fn child_of(&self, key: &[u8]) -> usize {
-        let (count, shared) = (self.len(), self.number(4));
+        let count = self.len();
+        let shared = self.number(4);
         if count < 2 {
             return 0;
         }
+
         match key[..shared.min(key.len())].cmp(&self.get(1)[..shared]) {
             Ordering::Less => return 0,
             Ordering::Greater => return count - 1,
             Ordering::Equal => {}
         }
+
         let wanted = head(&key[shared..]);
         let slots = &self.0[HEADER_BYTES..].as_chunks::<SLOT_BYTES>().0[1..count];
         let head_in = |&[head @ .., _, _, _, _]: &[u8; SLOT_BYTES]| u64::from_le_bytes(head);
@@ -111,7 +120,8 @@ impl Bounds {
 
 /// Returns the length of the common prefix of two keys.
 pub(super) fn shared_bytes(one: &[u8], other: &[u8]) -> usize {
-    one.iter().zip(other).take_while(|(a, b)| a == b).count()
+    let pairs = one.iter().zip(other);
+    pairs.take_while(|(one, other)| one == other).count()
 }
 
 /// Returns the first eight of `bytes`, padded with zeros. Greater bytes never have a smaller head.
@@ -120,6 +130,7 @@ fn head(bytes: &[u8]) -> u64 {
     if let Some(first) = bytes.first_chunk() {
         return u64::from_be_bytes(*first);
     }
+
     let shifted = bytes.iter().enumerate();
     shifted.fold(0, |head, (index, byte)| {
         head | u64::from(*byte) << (56 - 8 * index)

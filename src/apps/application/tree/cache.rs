@@ -85,7 +85,10 @@ impl Cache {
     /// Creates a leaf from runs of encoded rows. `NewLeaves` is faster for many leaves.
     pub(super) fn leaf_of(&mut self, runs: &[&[u8]]) -> Arc<Leaf> {
         let mut page = self.page(runs.iter().map(|run| run.len()).sum());
-        runs.iter().for_each(|run| page.append(run));
+        for run in runs {
+            page.append(run);
+        }
+
         let hash = page.hash();
         self.leaf(page, hash)
     }
@@ -96,6 +99,7 @@ impl Cache {
         if let Some(body) = leaf.get_in_memory(key) {
             return body;
         }
+
         let page = leaf.page();
         let length = page.bytes().len();
         assert_eq!(
@@ -103,7 +107,9 @@ impl Cache {
             leaf.page_bytes(),
             "a page must have its leaf's size"
         );
+
         let body = page.get(key);
+
         // If the store is full, nothing can be evicted, and reads must not fill the memory.
         let has_room = self.store.is_some() && self.excess_bytes(self.slots.held_bytes()) == 0;
         if leaf.long_key().is_none() && has_room {
@@ -123,12 +129,15 @@ impl Cache {
     fn admit(&mut self, leaf: &Arc<Leaf>, buffer: Bytes) {
         let (frame, held_bytes) = self.slots.occupy(leaf, buffer);
         leaf.keep(frame);
+
         let shorten = |bytes: usize| (bytes > 0).then(|| bytes.saturating_sub(memory_bytes(leaf)));
         let pause = &self.evictions.pause_bytes;
         // The update fails if there is no pause to shorten.
-        if pause
+        let is_paused = pause
             .fetch_update(Ordering::Relaxed, Ordering::Relaxed, shorten)
-            .is_err()
+            .is_ok();
+
+        if !is_paused
             && let Some(store) = &self.store
             && self.excess_bytes(held_bytes) > 0
         {
@@ -149,24 +158,29 @@ impl Cache {
         if leaves.is_empty() {
             return false;
         }
+
         leaves.retain(|leaf| !leaf.unload());
         if !leaves.is_empty() {
             store.offload(self.write_job(leaves, Arc::clone(store)));
         }
+
         self.evictions.pause_bytes.load(Ordering::Relaxed) == 0
     }
 
     /// Returns the job that stores `leaves` and removes their pages from memory.
     fn write_job(&self, leaves: Vec<Arc<Leaf>>, store: Arc<dyn Store>) -> Box<dyn FnOnce() + Send> {
         let bytes: usize = leaves.iter().map(|leaf| memory_bytes(leaf)).sum();
-        let (evictions, pause_bytes) = (Arc::clone(&self.evictions), self.bytes_max / RETRY_PARTS);
+        let evictions = Arc::clone(&self.evictions);
+        let pause_bytes = self.bytes_max / RETRY_PARTS;
         evictions.pending_bytes.fetch_add(bytes, Ordering::Relaxed);
+
         Box::new(move || {
             if let Err(error) = Leaf::store_all(leaves.iter().map(|leaf| &**leaf), &*store) {
                 tracing::warn!(%error, "cannot move records to disk, so they stay in memory");
                 let pause = &evictions.pause_bytes;
                 pause.store(pause_bytes.max(1), Ordering::Relaxed);
             }
+
             for leaf in leaves {
                 leaf.unload();
             }

@@ -8,9 +8,12 @@
 //! have their hashes when it is built, and each of them is fetched from memory only once.
 //!
 //! Invariants:
-//! - Untouched subtrees are shared with the old tree.
-//! - A leaf has at most [`LEAF_BYTES_MAX`] bytes of rows, or a single row.
+//! - Untouched subtrees are shared with the old tree, unless they are merged with a neighbour.
+//!   Tested by `reopening_reads_no_values_and_saving_writes_only_what_has_changed`.
+//! - A leaf has at most [`LEAF_BYTES_MAX`] bytes of rows, or a single row. Tested by
+//!   `batches_of_edits_do_what_they_do_to_a_plain_map`.
 //! - An inner page has at most [`CHILDREN_MAX`] children, and an inner root has at least two.
+//!   Enforced by `cut` and `apply`.
 
 use std::ops::Range;
 
@@ -49,9 +52,11 @@ pub(super) fn apply(
     if edits.is_empty() {
         return root.clone();
     }
+
     let mut levels = route(root, edits);
     let leaves = levels.pop().expect("a tree must have a level of leaves");
     let mut rewritten = rewrite_leaves(&leaves, edits, cache, fences);
+
     let mut editor = ParentEditor {
         cache,
         fences,
@@ -61,11 +66,15 @@ pub(super) fn apply(
     while let Some(visits) = levels.pop() {
         rewritten = editor.rewrite_level(&visits, rewritten);
     }
+
+    // If the root was split, the tree grows until one node covers all parts again.
     while rewritten.len() > 1 {
         let children = rewritten.iter().map(|new| new.placed(&[]));
         editor.cut(Position::default(), &Vec::from_iter(children));
         rewritten = editor.finish_level();
     }
+
+    // If the root is left with a single child, the tree shrinks.
     let mut root = rewritten.remove(0).node;
     while let [only] = root.below() {
         root = only.clone();
@@ -84,7 +93,10 @@ struct Origin {
 impl Origin {
     /// Returns the origin of a node of `level`, and records its boundary if that is new.
     fn new(position: Position, level: u8, low: Option<&[u8]>, fences: &mut Vec<Change>) -> Self {
-        fences.extend(low.map(|low| (fence(level, low), Some(Bytes::new()))));
+        if let Some(low) = low {
+            fences.push((fence(level, low), Some(Bytes::new())));
+        }
+
         let low = low.map(Box::from);
         Self { position, low }
     }
@@ -105,8 +117,8 @@ impl Rewritten {
 
     /// `replaced_low` is the lower bound of the node that this one replaces.
     fn placed<'a>(&'a self, replaced_low: &'a [u8]) -> Placed<'a> {
-        let (low, node) = (self.origin.low.as_deref(), self.node.clone());
-        let low = low.unwrap_or(replaced_low);
+        let low = self.origin.low.as_deref().unwrap_or(replaced_low);
+        let node = self.node.clone();
         Placed { low, node }
     }
 }
@@ -127,18 +139,23 @@ fn rewrite_leaves(
     let pages = announce(visits);
     // Some of the leaves will be split.
     let count = visits.len() + visits.len() / 2;
-    let (mut leaves, mut origins) = (NewLeaves::new(cache, count), Vec::with_capacity(count));
-    let (mut merge, mut rows) = (Merge::default(), Vec::new());
+    let mut leaves = NewLeaves::new(cache, count);
+    let mut origins = Vec::with_capacity(count);
+    let mut merge = Merge::default();
+    let mut rows = Vec::new();
+
     for (step, visit) in visits.iter().enumerate() {
         if let Some(next) = visits.get(step + 1) {
             next.node.prefetch();
             pages[step + 1].prefetch();
         }
+
         let leaf = visit
             .node
             .as_leaf()
             .expect("an edited page must be present");
         let edits = &edits[visit.edits.clone()];
+
         // Rows that fit in one leaf are copied straight into its page.
         let page = leaf.with_rows(|old| {
             let bytes = merge.plan(old, edits);
@@ -151,11 +168,13 @@ fn rewrite_leaves(
             page
         });
         leaves.cache.retire(leaf);
+
         origins.push(Origin::new(visit.position, 0, None, fences));
         if let Some(page) = page {
             leaves.add(page);
             continue;
         }
+
         let mut rest = &rows[..];
         while let (bytes, Some(separator)) = first_leaf(rest) {
             leaves.add_rows(&rest[..bytes]);
@@ -164,6 +183,7 @@ fn rewrite_leaves(
         }
         leaves.add_rows(rest);
     }
+
     Rewritten::all(origins, leaves.finish())
 }
 
@@ -182,21 +202,26 @@ impl ParentEditor<'_> {
         let count = visits.len() + visits.len() / 8;
         self.parents.reserve(count);
         self.origins.reserve(count);
+
         let parent = |child: &Rewritten| child.origin.position.parent;
         for changed in children.chunk_by(|one, next| parent(one) == parent(next)) {
             let step = parent(&changed[0]);
             if let Some(later) = visits.get(step + STEPS_AHEAD) {
                 later.node.prefetch();
             }
-            if let Some(Node::Inner(soon)) = visits.get(step + STEPS_AHEAD / 2).map(|it| it.node) {
+            if let Some(visit) = visits.get(step + STEPS_AHEAD / 2)
+                && let Node::Inner(soon) = visit.node
+            {
                 soon.bounds.prefetch();
                 soon.below.iter().for_each(Node::prefetch_summary);
             }
+
             let Node::Inner(inner) = visits[step].node else {
                 unreachable!("a parent must be an inner node")
             };
             self.rewrite(visits[step].position, inner, changed);
         }
+
         self.finish_level()
     }
 
@@ -222,9 +247,12 @@ impl ParentEditor<'_> {
                 return self.parents.add(Inner::unhashed(bounds, below));
             }
         }
-        let (mut children, mut changed) = (Children::new(), changed.iter().peekable());
+
+        let mut children = Children::new();
+        let mut changed = changed.iter().peekable();
         for (index, old) in inner.below.iter().enumerate() {
-            let (low, mut is_replaced) = (inner.bounds.get(index), false);
+            let low = inner.bounds.get(index);
+            let mut is_replaced = false;
             while let Some(new) = changed.next_if(|new| new.origin.position.index == index) {
                 self.push_or_join(&mut children, new.placed(low));
                 is_replaced = true;
@@ -234,6 +262,7 @@ impl ParentEditor<'_> {
                 self.push_or_join(&mut children, Placed { low, node });
             }
         }
+
         self.cut(position, &children);
     }
 
@@ -273,10 +302,13 @@ fn fit_one([left, right]: [&Node; 2]) -> bool {
         let width = usize::from(left.width) + usize::from(right.width);
         return width <= CHILDREN_JOINED && !left.is_pinned && !right.is_pinned;
     }
+
     if left.is_dropped() || right.is_dropped() {
         return false;
     }
-    let (one, other) = (left.bytes(), right.bytes());
+
+    let one = left.bytes();
+    let other = right.bytes();
     one + other <= LEAF_BYTES_JOINED || one == 0 || other == 0
 }
 
@@ -284,11 +316,14 @@ fn joined(both: [&Node; 2], cache: &mut Cache) -> Node {
     let [Node::Leaf(left), Node::Leaf(right)] = both else {
         return Node::parent_of(&both.map(Node::children).concat());
     };
+
     // A leaf that is joined with an empty one keeps its page, which then need not be read.
     if left.bytes == 0 || right.bytes == 0 {
         return both[usize::from(left.bytes == 0)].clone();
     }
-    let (one, other) = (left.page(), right.page());
+
+    let one = left.page();
+    let other = right.page();
     cache.retire(left);
     cache.retire(right);
     Node::Leaf(cache.leaf_of(&[one.row_bytes(), other.row_bytes()]))
@@ -297,16 +332,22 @@ fn joined(both: [&Node; 2], cache: &mut Cache) -> Node {
 /// Returns the size of the first leaf that the encoded `rows` are split into. If more leaves
 /// follow, also returns the shortest key that separates the next one from it.
 fn first_leaf(rows: &[u8]) -> (usize, Option<&[u8]>) {
-    if rows.len() > LEAF_BYTES_MAX {
-        let share = rows.len().div_ceil(rows.len().div_ceil(LEAF_BYTES_MAX));
-        let (mut bytes, mut last) = (0, &[][..]);
-        for row in rows_in(rows) {
-            if bytes > 0 && (bytes >= share || bytes + row_bytes(row) > LEAF_BYTES_MAX) {
-                return (bytes, Some(&row.0[..=shared_bytes(last, row.0)]));
-            }
-            (bytes, last) = (bytes + row_bytes(row), row.0);
-        }
+    if rows.len() <= LEAF_BYTES_MAX {
+        return (rows.len(), None);
     }
+
+    let share = rows.len().div_ceil(rows.len().div_ceil(LEAF_BYTES_MAX));
+    let mut bytes = 0;
+    let mut last_key: &[u8] = &[];
+    for row in rows_in(rows) {
+        let (key, _) = row;
+        if bytes > 0 && (bytes >= share || bytes + row_bytes(row) > LEAF_BYTES_MAX) {
+            return (bytes, Some(&key[..=shared_bytes(last_key, key)]));
+        }
+        bytes += row_bytes(row);
+        last_key = key;
+    }
+
     (rows.len(), None)
 }
 
@@ -321,7 +362,9 @@ impl Merge {
     /// Finds the places of `edits` in `old`, and returns the size of the resulting rows.
     fn plan(&mut self, old: &[u8], edits: &[Change]) -> usize {
         self.kept.clear();
-        let (mut rows, mut start, mut added) = (rows_in(old).peekable(), 0, 0);
+        let mut rows = rows_in(old).peekable();
+        let mut start = 0;
+        let mut added = 0;
         for (key, body) in edits {
             let mut end = start;
             while let Some(row) = rows.next_if(|row| row.0 < &key[..]) {
@@ -331,6 +374,7 @@ impl Merge {
             start = end + rows.next_if(|row| row.0 == &key[..]).map_or(0, row_bytes);
             added += body.as_ref().map_or(0, |body| row_bytes((key, body)));
         }
+
         self.kept.push(start..old.len());
         added + self.kept.iter().map(Range::len).sum::<usize>()
     }

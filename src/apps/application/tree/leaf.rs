@@ -1,8 +1,10 @@
 //! A leaf of the ordered tree, whose page can be in memory, on the member's disk, or in both.
 //!
 //! Invariants:
-//! - A leaf's contents never change, and it is written to the store at most once.
-//! - A page leaves memory only after it has been stored.
+//! - A leaf's contents never change. It is written to the store only once, unless two threads store
+//!   it at the same time, in which case the second copy is freed. Tested by
+//!   `a_leaf_is_read_once_for_a_change_and_is_never_written_twice`.
+//! - A page leaves memory only after it has been stored. Enforced by `unload`.
 
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -62,8 +64,11 @@ impl Leaf {
     /// Creates a leaf for `page`. The caller must pass the page itself to [`Leaf::keep`].
     pub(super) fn describing(page: &[u8], hash: Digest) -> Self {
         let rows = &page[1..];
-        let long_row = (rows.len() > LEAF_BYTES_MAX).then(|| rows_in(rows).next());
-        let long_key = long_row.flatten().map(|(key, _)| key.into());
+        let long_key = if rows.len() > LEAF_BYTES_MAX {
+            rows_in(rows).next().map(|(key, _)| key.into())
+        } else {
+            None
+        };
         Self::without_page(hash, rows.len(), long_key)
     }
 
@@ -117,6 +122,7 @@ impl Leaf {
         if leaves.is_empty() {
             return Ok(());
         }
+
         let pages = Vec::from_iter(leaves.iter().map(|leaf| leaf.page()));
         let pages = Vec::from_iter(pages.iter().map(|page| &page.bytes()[..]));
         for (leaf, handle) in leaves.iter().zip(store.put_all(&pages)?) {
@@ -125,6 +131,7 @@ impl Leaf {
                 leaf.unload();
             }
         }
+
         Ok(())
     }
 
@@ -145,7 +152,11 @@ impl Leaf {
     /// Returns the memory of the page, or `None` if it is only on disk. The region of an oversized
     /// page is empty, because it is too long to prefetch.
     pub(super) fn page_region(&self) -> Option<Region> {
-        let bytes = self.long.as_ref().map_or(self.page_bytes(), |_| 0);
+        let bytes = if self.long.is_some() {
+            0
+        } else {
+            self.page_bytes()
+        };
         let frame = self.frame();
         Some(Region::of(&frame.as_ref()?.buffer[..bytes]))
     }
@@ -203,6 +214,7 @@ impl Leaf {
         if let Some(frame) = &*self.frame() {
             return Page::trusted(frame.buffer.slice(..self.page_bytes()));
         }
+
         let bytes = self.read().unwrap_or_else(|error| {
             tracing::error!(%error, "cannot read stored records; check the disk");
             std::panic::resume_unwind(Box::new(error.to_string()))
@@ -216,6 +228,7 @@ impl Leaf {
         let Some(long) = &self.long else {
             return handle.read();
         };
+
         let mut in_use = long.in_use.lock().unwrap_or_else(PoisonError::into_inner);
         let bytes = match in_use.upgrade() {
             Some(bytes) => bytes,

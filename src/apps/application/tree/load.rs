@@ -46,6 +46,7 @@ impl<'a> Loader<'a> {
         if Self::is_fence(&key) {
             return self.fences.add(key[1], key.slice(2..), &body);
         }
+
         while let Some(next) = self.fences.take(0, Some(&key)) {
             self.close(next);
         }
@@ -57,6 +58,7 @@ impl<'a> Loader<'a> {
             self.close(next);
         }
         self.leaves.add_rows(&self.rows);
+
         let leaves = self.lows.into_iter().zip(self.leaves.finish());
         let leaves = leaves.map(|(low, node)| Child { low, node });
         root_of(leaves.collect(), self.fences)
@@ -85,10 +87,12 @@ impl Fences {
     pub(super) fn add(&mut self, level: u8, low: Bytes, mark: &[u8]) {
         if let Some(digest) = dropped_digest(mark) {
             let id = PageId { digest, level, low };
-            let (low, node) = (id.low.clone(), Node::Dropped(Arc::new(id)));
+            let low = id.low.clone();
+            let node = Node::Dropped(Arc::new(id));
             let dropped = self.dropped.entry(level).or_default();
             return dropped.push(Child { low, node });
         }
+
         if mark == [PINNED] {
             self.pinned.insert((level, low.clone()));
         }
@@ -111,6 +115,7 @@ impl Fences {
                 child.node = inner.with(inner.below.clone(), true);
             }
         }
+
         if let Some(dropped) = self.dropped.remove(&level) {
             nodes.extend(dropped);
             nodes.sort_by(|one, other| one.low.cmp(&other.low));
@@ -139,6 +144,7 @@ pub(super) fn root_of(mut nodes: Vec<Child>, mut fences: Fences) -> Tree {
         nodes = nodes.chunk_by(is_one).map(above).collect();
         fences.complete(&mut nodes);
     }
+
     let root = nodes.remove(0).node;
     Tree { root }
 }

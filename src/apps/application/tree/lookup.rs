@@ -76,7 +76,9 @@ impl Located {
 
     /// Returns whether the leaf is neither dropped nor oversized.
     pub(crate) fn is_ordinary(&self) -> bool {
-        self.leaf.as_ref().is_some_and(|it| it.long_key().is_none())
+        self.leaf
+            .as_ref()
+            .is_some_and(|leaf| leaf.long_key().is_none())
     }
 
     /// Returns whether the leaf is ordinary, and its page was only on disk.
@@ -146,6 +148,7 @@ impl Tree {
             if walks.is_empty() {
                 return;
             }
+
             for level in (1..=self.root.level()).rev() {
                 descend(&mut walks, level);
             }
@@ -180,6 +183,7 @@ fn descend(walks: &mut [(&Node, &[u8])], level: u8) {
             }
         }
     }
+
     for (node, key) in walks {
         if let Node::Inner(inner) = node {
             *node = &inner.below[inner.bounds.child_of(key)];

@@ -13,9 +13,12 @@
 //! tell the store which pages they will read, so that the reads overlap.
 //!
 //! Invariants:
-//! - The same batches of edits give the same pages on every member.
-//! - A clone takes constant time, and later edits do not affect it.
-//! - No choice of keys can make a page oversized or the tree unbalanced.
+//! - The same batches of edits give the same pages on every member. Tested by
+//!   `batches_of_edits_do_what_they_do_to_a_plain_map`.
+//! - A clone takes constant time, and later edits do not affect it. Tested by
+//!   `earlier_versions_keep_their_rows_while_other_threads_evict_save_and_drop`.
+//! - No choice of keys can make the tree unbalanced, and only a leaf with a single long row can be
+//!   oversized. Tested by `no_order_of_keys_makes_the_tree_deep`.
 
 mod bounds;
 mod cache;
@@ -158,7 +161,8 @@ impl Tree {
     }
 
     fn fences(&self) -> Vec<(Bytes, Bytes)> {
-        let (mut levels, mut nodes) = (Vec::new(), vec![self.root.clone()]);
+        let mut levels = Vec::new();
+        let mut nodes = vec![self.root.clone()];
         for level in (0..self.root.level()).rev() {
             let below: Vec<Child> = nodes.iter().flat_map(Node::children).collect();
             let later = below.iter().skip(1);
@@ -166,6 +170,7 @@ impl Tree {
             levels.push(lows.collect::<Vec<_>>());
             nodes = below.into_iter().map(|child| child.node).collect();
         }
+
         levels.into_iter().rev().flatten().collect()
     }
 }
@@ -179,6 +184,7 @@ fn scan(node: &Node, from: &[u8], each: &mut dyn FnMut(Bytes, Bytes) -> bool) ->
         let children = &inner.below[inner.bounds.child_of(from)..];
         return children.iter().all(|child| scan(child, from, each));
     }
+
     let page = node.whole_page();
     let mut rows = page.rows().skip_while(|(key, _)| *key < from);
     rows.all(|(key, body)| each(page.slice_ref(key), page.slice_ref(body)))
@@ -191,6 +197,7 @@ fn add_scan_bytes(node: &Node, prefix: &[u8], most: u64, bytes: &mut u64) -> boo
         *bytes += 1 + node.bytes();
         return *bytes <= most;
     };
+
     let first = inner.bounds.child_of(prefix);
     (first..inner.below.len()).all(|index| {
         let is_beyond = index > first && !inner.bounds.get(index).starts_with(prefix);

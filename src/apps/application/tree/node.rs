@@ -102,7 +102,8 @@ impl Inner {
     /// Returns a node with the same page. The children `below` must have the same digests.
     pub(super) fn with(&self, below: Below, is_pinned: bool) -> Node {
         let mut inner = Self::unhashed(self.bounds.clone(), below);
-        (inner.hash, inner.is_pinned) = (self.hash, is_pinned);
+        inner.hash = self.hash;
+        inner.is_pinned = is_pinned;
         Node::Inner(Arc::new(inner))
     }
 
@@ -134,7 +135,8 @@ impl Node {
     /// Creates an inner node from a page in a proof and its children.
     pub(super) fn proved(page: Page, below: Below) -> Self {
         let mut inner = Inner::unhashed(Bounds::new(std::iter::empty()), below);
-        (inner.hash, inner.proved) = (page.hash(), Some(Box::new(page)));
+        inner.hash = page.hash();
+        inner.proved = Some(Box::new(page));
         Self::Inner(Arc::new(inner))
     }
 
@@ -144,6 +146,7 @@ impl Node {
         if !self.is_last_reference() {
             return;
         }
+
         let mut nodes = vec![self];
         while !nodes.is_empty() {
             let mut below = Vec::with_capacity(2 * nodes.len() * usize::from(nodes[0].level() > 0));
@@ -155,6 +158,7 @@ impl Node {
                 if let Some(soon) = rest.as_slice().get(DROPS_AHEAD / 2) {
                     soon.below().iter().for_each(Node::prefetch_count);
                 }
+
                 if let Self::Inner(mut inner) = node
                     && let Some(inner) = Arc::get_mut(&mut inner)
                 {
@@ -289,6 +293,7 @@ impl Node {
         let Self::Inner(inner) = self else {
             return Vec::new();
         };
+
         let bounds = Bytes::copy_from_slice(inner.bounds.bytes());
         let child = |(index, node): (usize, &Node)| Child {
             low: bounds.slice(inner.bounds.range(index)),

@@ -35,7 +35,9 @@ impl Page {
     pub(super) fn of_rows(runs: &[&[u8]]) -> Self {
         let mut bytes = Vec::with_capacity(1 + runs.iter().map(|run| run.len()).sum::<usize>());
         bytes.push(LEAF);
-        runs.iter().for_each(|run| bytes.extend_from_slice(run));
+        for run in runs {
+            bytes.extend_from_slice(run);
+        }
         Self(bytes.into())
     }
 
@@ -54,10 +56,14 @@ impl Page {
     /// Wraps `bytes` as a page, after checking that they consist of a known kind and whole rows.
     pub(crate) fn from_bytes(bytes: Bytes) -> Result<Self, ReadError> {
         let mut cursor = cursor_over(&bytes);
-        let (field, value) = ("page", cursor.u8()?);
-        if !matches!(value, LEAF | INNER) {
-            return Err(ReadError::Unknown { field, value });
+        let kind = cursor.u8()?;
+        if !matches!(kind, LEAF | INNER) {
+            return Err(ReadError::Unknown {
+                field: "page",
+                value: kind,
+            });
         }
+
         while !cursor.is_empty() {
             read_row(&mut cursor)?;
         }
@@ -154,7 +160,9 @@ pub(super) fn body_in<'a>(rows: &'a [u8], key: &[u8]) -> Option<&'a [u8]> {
 /// Appends an inner page with these lower bounds and hashes of children.
 pub(super) fn write_inner<'a>(rows: impl Iterator<Item = (&'a [u8], Digest)>, out: &mut Vec<u8>) {
     out.push(INNER);
-    rows.for_each(|(low, hash)| write_row(low, &hash.0, out));
+    for (low, hash) in rows {
+        write_row(low, &hash.0, out);
+    }
 }
 
 /// Returns the rows in `bytes`, which must have been checked or written by this member.
@@ -191,6 +199,7 @@ pub(super) fn encode_row(key: &[u8], body: &[u8], mut append: impl FnMut(&[u8]))
         body.len() <= BODY.max,
         "a row's body must be within the size limit"
     );
+
     append(&length.to_le_bytes());
     append(key);
     append(&(body.len() as u32).to_le_bytes());

@@ -34,6 +34,7 @@ impl Piece {
         let Content::Rows(nodes) = &self.0 else {
             return None;
         };
+
         let mut hasher = Hasher::new(Domain::Map);
         for node in nodes {
             // Dropping rows changes only the size of a subtree, and not its digest.
@@ -49,7 +50,9 @@ impl Piece {
             Content::Bytes(bytes) => bytes,
             Content::Rows(nodes) => {
                 let mut bytes = Vec::with_capacity(bytes_of(&nodes) as usize);
-                leaves(nodes).for_each(|page| bytes.extend_from_slice(page.row_bytes()));
+                for page in leaves(nodes) {
+                    bytes.extend_from_slice(page.row_bytes());
+                }
                 bytes.into()
             }
         }
@@ -67,6 +70,7 @@ impl Tree {
             let mut groups = Vec::new();
             group(std::slice::from_ref(&tree.root), most as u64, &mut groups);
             groups.retain(|nodes| bytes_of(nodes) > 0);
+
             let fences = tree.fence_pieces(most).into_iter();
             let fences = fences.map(|piece| Piece::from(Bytes::from(piece)));
             fences.chain(groups.into_iter().map(|nodes| Piece(Content::Rows(nodes))))
@@ -101,6 +105,7 @@ fn group(siblings: &[Node], most: u64, groups: &mut Vec<Vec<Node>>) {
             room = None;
             continue;
         }
+
         room = room.and_then(|room: u64| room.checked_sub(node.bytes()));
         if room.is_none() {
             groups.push(Vec::new());

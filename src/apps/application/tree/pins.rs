@@ -6,9 +6,12 @@
 //!
 //! Invariants:
 //! - No edit reaches a pin, and no pin is merged with a neighbour, so its range never changes.
+//!   Asserted in `next_level`. Tested by
+//!   `pinned_pages_never_change_and_dropping_them_keeps_the_root`.
 //! - Only nodes at or below a pin are dropped, from left to right. The pages above a pin keep
-//!   changing, so no copy has them.
-//! - An inner node at or below a pin is dropped as soon as all its children are.
+//!   changing, so no copy has them. Enforced by `drop_leaves` and `collect_pins`.
+//! - An inner node at or below a pin is dropped as soon as all its children are. Tested by
+//!   `a_dropped_range_leaves_one_digest_and_frees_its_pages`.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -58,6 +61,7 @@ impl Tree {
         if self.root.level() == 0 {
             self.root = Node::parent_of(&[self.root_child()]);
         }
+
         let level = self.level_around(range);
         for key in [&range.start, &range.end] {
             let mut cutter = Cutter {
@@ -71,6 +75,7 @@ impl Tree {
                 both => Node::parent_of(both),
             };
         }
+
         let is_pin = |node: &Node| node.level() == level;
         self.root = replace(&self.root, &range.start, &is_pin, &mut |node| {
             mark(node, &range.start, true, fences)
@@ -126,7 +131,8 @@ impl Tree {
     }
 
     fn root_child(&self) -> Child {
-        let (low, node) = (Bytes::new(), self.root.clone());
+        let low = Bytes::new();
+        let node = self.root.clone();
         Child { low, node }
     }
 
@@ -161,20 +167,23 @@ impl Cutter<'_> {
             return vec![child];
         }
         assert!(!child.node.is_pinned(), "pins must not overlap");
+
         let parts = match &child.node {
             Node::Leaf(leaf) => self.cut_leaf(leaf, &child.low),
             Node::Inner(inner) => {
-                let (mut children, index) =
-                    (child.node.children(), inner.bounds.child_of(self.key));
+                let mut children = child.node.children();
+                let index = inner.bounds.child_of(self.key);
                 let parts = self.cut(children[index].clone());
                 children.splice(index..=index, parts);
+
                 let middle = if inner.level <= self.level {
-                    children.partition_point(|it| it.low < self.key)
+                    children.partition_point(|child| child.low < self.key)
                 } else if children.len() > CHILDREN_MAX {
                     children.len() / 2
                 } else {
                     children.len()
                 };
+
                 let halves = [&children[..middle], &children[middle..]].into_iter();
                 let parents = halves.filter_map(|half| {
                     let low = half.first()?.low.clone();
@@ -185,6 +194,7 @@ impl Cutter<'_> {
             }
             Node::Dropped(_) | Node::Missing => unreachable!("only a pin may lack pages"),
         };
+
         if let [_, right] = &parts[..] {
             let key = fence(right.node.level(), &right.low);
             self.fences.push((key, Some(Bytes::new())));
@@ -199,13 +209,15 @@ impl Cutter<'_> {
         if !left.is_empty() && !right.is_empty() {
             self.cache.retire(leaf);
         }
+
         let mut child = |low: &Bytes, rows: &[u8]| {
             let leaf = if !rows.is_empty() && rows.len() == page.row_bytes().len() {
                 Arc::clone(leaf)
             } else {
                 self.cache.leaf_of(&[rows])
             };
-            let (low, node) = (low.clone(), Node::Leaf(leaf));
+            let low = low.clone();
+            let node = Node::Leaf(leaf);
             Child { low, node }
         };
         vec![child(low, left), child(self.key, right)]
@@ -239,6 +251,7 @@ impl Dropper<'_> {
                 if !below.iter().all(Node::is_dropped) {
                     return inner.with(below, inner.is_pinned);
                 }
+
                 let lows = (0..below.len()).map(|index| inner.bounds.get(index));
                 self.fences
                     .extend(lows.map(|low| (fence(inner.level - 1, low), None)));
@@ -247,6 +260,7 @@ impl Dropper<'_> {
                 return node.clone();
             }
         }
+
         let dropped = Node::Dropped(Arc::new(PageId {
             digest: node.hash(),
             level: node.level(),
@@ -272,7 +286,9 @@ fn replace(
     let Node::Inner(inner) = node else {
         unreachable!("a pin must start at this key")
     };
-    let (mut below, index) = (inner.below.clone(), inner.bounds.child_of(key));
+
+    let mut below = inner.below.clone();
+    let index = inner.bounds.child_of(key);
     below[index] = replace(&inner.below[index], key, is_target, replacement);
     inner.with(below, false)
 }
@@ -281,6 +297,7 @@ fn mark(node: &Node, low: &[u8], is_pinned: bool, fences: &mut Vec<Change>) -> N
     let Node::Inner(inner) = node else {
         unreachable!("a pin that has not been dropped must be an inner node")
     };
+
     let marked = inner.with(inner.below.clone(), is_pinned);
     fences.push((fence(inner.level, low), Some(marked.mark())));
     marked
@@ -290,6 +307,7 @@ fn kept_from(node: &Node) -> Option<Bytes> {
     let Node::Inner(inner) = node else {
         return None;
     };
+
     let index = inner.below.iter().position(|child| !child.is_dropped())?;
     let low = || Bytes::copy_from_slice(inner.bounds.get(index));
     Some(kept_from(&inner.below[index]).unwrap_or_else(low))
@@ -310,6 +328,7 @@ fn collect_pins(
     let Node::Inner(inner) = node else {
         return true;
     };
+
     inner.below.iter().enumerate().all(|(index, child)| {
         let is_last = index + 1 == inner.below.len();
         let high = if is_last {

@@ -51,6 +51,7 @@ pub(super) fn announce(leaves: &[Visit<'_>]) -> Vec<Region> {
         if let Some(later) = leaves.get(step + STEPS_AHEAD) {
             later.node.prefetch();
         }
+
         let leaf = visit.node.as_leaf()?;
         let region = leaf.page_region();
         if region.is_none() {
@@ -58,6 +59,7 @@ pub(super) fn announce(leaves: &[Visit<'_>]) -> Vec<Region> {
         }
         region
     };
+
     let regions = leaves.iter().enumerate().map(region);
     regions.map(Option::unwrap_or_default).collect()
 }
@@ -68,24 +70,27 @@ fn next_level<'a>(visits: &[Visit<'a>], edits: &[Change]) -> Vec<Visit<'a>> {
         if let Some(later) = visits.get(step + STEPS_AHEAD) {
             later.node.prefetch();
         }
-        if let Some(Node::Inner(soon)) = visits.get(step + STEPS_AHEAD / 2).map(|it| it.node) {
+        if let Some(visit) = visits.get(step + STEPS_AHEAD / 2)
+            && let Node::Inner(soon) = visit.node
+        {
             soon.bounds.prefetch();
         }
+
         assert!(!visit.node.is_pinned(), "pinned rows must not change");
         let Node::Inner(inner) = visit.node else {
             unreachable!("all leaves must be on the lowest level")
         };
+
         let Range { mut start, end } = visit.edits;
         while start < end {
-            let (index, others) = (
-                inner.bounds.child_of(&edits[start].0),
-                &edits[start + 1..end],
-            );
+            let index = inner.bounds.child_of(&edits[start].0);
+            let others = &edits[start + 1..end];
             let mut count = others.len();
             if count > 0 && index + 1 < inner.below.len() {
                 let high = inner.bounds.get(index + 1);
                 count = others.partition_point(|(key, _)| &key[..] < high);
             }
+
             below.push(Visit {
                 node: &inner.below[index],
                 position: Position {
@@ -97,5 +102,6 @@ fn next_level<'a>(visits: &[Visit<'a>], edits: &[Change]) -> Vec<Visit<'a>> {
             start += 1 + count;
         }
     }
+
     below
 }

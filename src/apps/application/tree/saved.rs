@@ -55,14 +55,21 @@ impl UnstoredPages {
     ///
     /// Fails if the store does. The pages then remain.
     pub fn write(&mut self, bytes_max: usize, store: &dyn Store) -> io::Result<()> {
-        let (mut count, mut written) = (0, 0);
+        let mut count = 0;
+        let mut written = 0;
         for leaf in &self.leaves {
-            let more = leaf.handle().map_or(leaf.page_bytes(), |_| 0);
+            let more = if leaf.handle().is_some() {
+                0
+            } else {
+                leaf.page_bytes()
+            };
             if written > 0 && written + more > bytes_max {
                 break;
             }
-            (count, written) = (count + 1, written + more);
+            count += 1;
+            written += more;
         }
+
         Leaf::store_all(self.leaves.range(..count).map(|leaf| &**leaf), store)?;
         let done = self.leaves.drain(..count);
         self.bytes -= done.map(|leaf| leaf.page_bytes()).sum::<usize>();
@@ -74,8 +81,10 @@ impl Tree {
     /// Returns the pages that [`Tree::save`] would write, in key order.
     pub(crate) fn unstored(&self, saved: Option<&Self>) -> UnstoredPages {
         let changes = self.changes_since(saved).swap_remove(0);
-        let leaves = changes.iter().filter_map(|(_, it)| it.as_ref()?.as_leaf());
-        let leaves = VecDeque::from_iter(leaves.filter(|it| it.handle().is_none()).cloned());
+        let leaves = changes
+            .iter()
+            .filter_map(|(_, node)| node.as_ref()?.as_leaf());
+        let leaves = VecDeque::from_iter(leaves.filter(|leaf| leaf.handle().is_none()).cloned());
         let bytes = leaves.iter().map(|leaf| leaf.page_bytes()).sum();
         UnstoredPages { leaves, bytes }
     }
@@ -88,19 +97,24 @@ impl Tree {
         store: &dyn Store,
         put: PutEntry<'_>,
     ) -> io::Result<()> {
-        let (mut key, mut value) = (Vec::new(), Vec::new());
+        let mut key = Vec::new();
+        let mut value = Vec::new();
         for (level, changes) in (0..=u8::MAX).zip(self.changes_since(saved)) {
             for changes in changes.chunks(LEAVES_AT_ONCE) {
                 let leaves = changes
                     .iter()
                     .filter_map(|(_, node)| node.as_ref()?.as_leaf());
                 Leaf::store_all(leaves.map(|leaf| &**leaf), store)?;
+
                 for (low, node) in changes {
                     key.clear();
                     key.extend([NODE, level]);
                     key.extend_from_slice(low);
+
                     value.clear();
-                    node.iter().try_for_each(|it| describe(it, &mut value))?;
+                    if let Some(node) = node {
+                        describe(node, &mut value)?;
+                    }
                     put(&key, node.as_ref().map(|_| &value[..]));
                 }
             }
@@ -110,21 +124,27 @@ impl Tree {
 
     /// Returns the changed nodes of each level in key order, starting with the leaves.
     fn changes_since(&self, saved: Option<&Self>) -> Vec<Vec<Changed>> {
-        let top = saved.map_or(0, |it| it.root.level()).max(self.root.level());
-        let (mut old, mut new, mut levels) = (Vec::new(), Vec::new(), Vec::new());
+        let top = saved
+            .map_or(0, |tree| tree.root.level())
+            .max(self.root.level());
+        let mut old = Vec::new();
+        let mut new = Vec::new();
+        let mut levels = Vec::new();
         for level in (0..=top).rev() {
-            old.extend(saved.and_then(|it| it.root_on(level)));
+            old.extend(saved.and_then(|tree| tree.root_on(level)));
             new.extend(self.root_on(level));
             let changes;
             (changes, old, new) = compare(old, new);
             levels.push(changes);
         }
+
         levels.reverse();
         levels
     }
 
     fn root_on(&self, level: u8) -> Option<Child> {
-        let (low, node) = (Bytes::new(), self.root.clone());
+        let low = Bytes::new();
+        let node = self.root.clone();
         (node.level() == level).then_some(Child { low, node })
     }
 }
@@ -132,8 +152,12 @@ impl Tree {
 /// Compares the nodes of one level. Returns the changes, and the children of the old and the new
 /// nodes that are not shared.
 fn compare(old: Vec<Child>, new: Vec<Child>) -> (Vec<Changed>, Vec<Child>, Vec<Child>) {
-    let (mut old, mut new) = (old.into_iter().peekable(), new.into_iter().peekable());
-    let (mut changes, mut old_below, mut new_below) = (Vec::new(), Vec::new(), Vec::new());
+    let mut old = old.into_iter().peekable();
+    let mut new = new.into_iter().peekable();
+    let mut changes = Vec::new();
+    let mut old_below = Vec::new();
+    let mut new_below = Vec::new();
+
     loop {
         let order = match (old.peek(), new.peek()) {
             (Some(old), Some(new)) => old.low.cmp(&new.low),
@@ -143,19 +167,21 @@ fn compare(old: Vec<Child>, new: Vec<Child>) -> (Vec<Changed>, Vec<Child>, Vec<C
         };
         let before = old.next_if(|_| order.is_le());
         let after = new.next_if(|_| order.is_ge());
-        if let (Some(before), Some(after)) = (&before, &after)
+        if let Some(before) = &before
+            && let Some(after) = &after
             && before.node.is_same(&after.node)
         {
             continue;
         }
-        old_below.extend(before.iter().flat_map(|it| it.node.children()));
-        new_below.extend(after.iter().flat_map(|it| it.node.children()));
+
+        old_below.extend(before.iter().flat_map(|child| child.node.children()));
+        new_below.extend(after.iter().flat_map(|child| child.node.children()));
         match (before, after) {
             // The entry of an inner node does not depend on its children.
             (Some(before), Some(after))
                 if after.node.level() > 0 && before.node.mark() == after.node.mark() => {}
             (_, Some(after)) => changes.push((after.low, Some(after.node))),
-            (before, None) => changes.extend(before.map(|it| (it.low, None))),
+            (before, None) => changes.extend(before.map(|child| (child.low, None))),
         }
     }
 }
@@ -166,6 +192,7 @@ fn describe(node: &Node, out: &mut Vec<u8>) -> io::Result<()> {
         out.extend_from_slice(&node.mark());
         return Ok(());
     };
+
     let address = leaf.handle().and_then(|handle| handle.address());
     let bytes = u32::try_from(node.bytes()).expect("a leaf must be smaller than 4 GiB");
     out.extend_from_slice(node.hash().as_bytes());
@@ -198,9 +225,11 @@ impl Directory {
     ) -> Result<(), RestoreError> {
         let (&level, low) = key.split_first().ok_or(ReadError::Short)?;
         let low = Bytes::copy_from_slice(low);
+
         if level == 0 && dropped_digest(value).is_none() {
             let mut cursor = cursor_over(value);
-            let (hash, bytes) = (Digest(cursor.array()?), cursor.u32()? as usize);
+            let hash = Digest(cursor.array()?);
+            let bytes = cursor.u32()? as usize;
             let handle = store.claim(cursor.array()?).ok_or_else(not_durable)?;
             let long_key = (!cursor.is_empty()).then(|| cursor.rest().into());
             let node = Node::Leaf(Leaf::stored(hash, bytes, long_key, handle));

@@ -7,7 +7,8 @@
 //! A put replaces a page by one of about the same size, and the allocator is slow with blocks that
 //! have left the processor's cache. A frame therefore also returns its buffer for reuse.
 //!
-//! Invariant: no frame is dropped and no leaf is locked while the table is locked.
+//! Invariants:
+//! - No frame is dropped and no leaf is locked while the table is locked. Enforced by `Slots`.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
@@ -100,9 +101,13 @@ impl Slots {
             table.slots.push(Slot::default());
             table.slots.len() - 1
         });
-        let (leaf, is_recent) = (Arc::downgrade(leaf), true);
-        table.slots[index] = Slot { leaf, is_recent };
+
+        table.slots[index] = Slot {
+            leaf: Arc::downgrade(leaf),
+            is_recent: true,
+        };
         table.held_bytes += buffer.len() + LEAF_OVERHEAD_BYTES;
+
         let slot = Some((self.clone(), index));
         (Frame { buffer, slot }, table.held_bytes)
     }
@@ -111,6 +116,7 @@ impl Slots {
         let bytes = buffer.len();
         // A buffer that a reader still shares is freed by that reader.
         let reusable = class_of(bytes).and_then(|class| Some((class, buffer.try_into_mut().ok()?)));
+
         let mut table = self.lock();
         table.slots[index] = Slot::default();
         table.free.push(index);
@@ -124,13 +130,16 @@ impl Slots {
 
     /// Returns leaves that have been in memory for long, until their pages take `bytes_min` bytes.
     pub(super) fn oldest(&self, bytes_min: usize) -> Vec<Arc<Leaf>> {
-        let (mut leaves, mut bytes) = (Vec::new(), 0);
+        let mut leaves = Vec::new();
+        let mut bytes = 0;
+
         let Table { slots, hand, .. } = &mut *self.lock();
         // Two turns offer each page exactly once.
         for _ in 0..2 * slots.len() {
             if bytes >= bytes_min {
                 break;
             }
+
             *hand = (*hand + 1) % slots.len();
             let slot = &mut slots[*hand];
             // A chosen page keeps its slot until it is stored, so it counts as recent again.

@@ -99,6 +99,7 @@ impl NewParents {
         let inputs = starts.zip(&self.ends);
         let inputs = inputs.map(|(start, end)| &self.pages[*start..*end]);
         let hashes = Digest::of_many(Domain::Map, &Inputs::from_iter(inputs));
+
         let first = self.nodes.len() - hashes.len();
         for (node, hash) in self.nodes[first..].iter_mut().zip(hashes) {
             if let Node::Inner(inner) = node {
@@ -106,6 +107,7 @@ impl NewParents {
                 inner.hash = hash;
             }
         }
+
         self.pages.clear();
         self.ends.clear();
     }

@@ -125,7 +125,10 @@ impl<'a> Walk<'a> {
             if !is_wanted() {
                 return Ok(Some(low));
             }
-            let (page, digest, level) = (self.open(&node)?, node.hash(), node.level());
+
+            let page = self.open(&node)?;
+            let digest = node.hash();
+            let level = node.level();
             if !page.is_leaf() {
                 let rows = Vec::from_iter(page.rows().enumerate().skip(page.child_of(from)));
                 for (index, (low, _)) in rows.into_iter().rev() {
@@ -134,6 +137,7 @@ impl<'a> Walk<'a> {
             }
             each(PageId { digest, level, low }, page);
         }
+
         Ok(None)
     }
 
@@ -164,22 +168,28 @@ impl<'a> Walk<'a> {
         if self.has_answer.get() && self.bytes.get() > self.bytes_max {
             return Err(Missing);
         }
+
         let page = match node {
             Node::Dropped(id) => self.fetched(id)?,
             Node::Leaf(_) | Node::Inner(_) | Node::Missing => node.page()?,
         };
+
         self.bytes.update(|bytes| bytes + page.bytes().len());
         pages.insert(node.hash(), page.clone());
         Ok(page)
     }
 
     fn fetched(&self, id: &PageId) -> Result<Page, Missing> {
-        let page = (self.fetch)(id).and_then(|bytes| Page::from_bytes(bytes).ok());
-        let page = page.filter(|it| it.hash() == id.digest && it.is_leaf() == (id.level == 0));
-        page.ok_or_else(|| {
-            self.lacking.borrow_mut().get_or_insert_with(|| id.clone());
-            Missing
-        })
+        if let Some(bytes) = (self.fetch)(id)
+            && let Ok(page) = Page::from_bytes(bytes)
+            && page.hash() == id.digest
+            && page.is_leaf() == (id.level == 0)
+        {
+            return Ok(page);
+        }
+
+        self.lacking.borrow_mut().get_or_insert_with(|| id.clone());
+        Err(Missing)
     }
 }
 
@@ -200,16 +210,21 @@ fn child(node: &Node, page: &Page, index: usize) -> Result<Node, Missing> {
 /// once, except for empty leaves. Otherwise a few forged pages could refer to the same children
 /// repeatedly and form an exponentially large tree.
 fn link(hash: &[u8], pages: &mut BTreeMap<Digest, Page>, levels: u8) -> Node {
-    let hash = hash.try_into().map(Digest).ok().filter(|_| levels > 0);
+    if levels == 0 {
+        return Node::Missing;
+    }
+    let hash = hash.try_into().map(Digest).ok();
     let Some(page) = hash.and_then(|hash| pages.remove(&hash)) else {
         return Node::Missing;
     };
+
     if page.is_leaf() {
         if page.row_bytes().is_empty() {
             pages.insert(page.hash(), page.clone());
         }
         return Node::Leaf(Leaf::new(page));
     }
+
     let below = page.rows().map(|(_, hash)| link(hash, pages, levels - 1));
     let below = below.collect();
     Node::proved(page, below)
@@ -246,6 +261,7 @@ fn scan(
         }
         return Ok(true);
     }
+
     for index in page.child_of(from)..page.rows().count() {
         if !scan(&child(node, &page, index)?, from, open, each)? {
             return Ok(false);

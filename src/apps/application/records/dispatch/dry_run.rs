@@ -47,16 +47,20 @@ impl Derived {
         block: &Block<'_>,
         signers: &Signers,
     ) -> Option<Tried> {
-        let (bytes, signer) = (*block.operations.first()?, signers.of(0));
+        let bytes = *block.operations.first()?;
+        let signer = signers.of(0);
         let mut keys = named_keys(bytes)?;
+
         let mut draft = Draft::new(state.clone(), Cache::default(), Counters::default());
         draft.begin_block(signers);
         draft.counters.key_bytes = self.key_bytes.clone();
         draft.counters.stored_bytes = self.stored_bytes.clone();
+
         let used = [&self.key_bytes, &self.stored_bytes, &self.spaces.counts];
         let mut budget = Budget::new(self.limits, used, signers);
         budget.checks.reads = Some(Vec::new());
         let in_effect = signers.rules().has(Feature::Quotas).then_some(&mut budget);
+
         let mut failed_key = None;
         let step = Step {
             draft: &mut draft,
@@ -71,6 +75,7 @@ impl Derived {
             failed_key: &mut failed_key,
         };
         let outcome = step.run(bytes);
+
         if outcome.code != 0 && keys.len() == 1 {
             failed_key = keys.first().cloned();
         }
@@ -92,6 +97,7 @@ fn named_keys(operation: &[u8]) -> Option<Vec<Bytes>> {
         let changes = all.changes.into_iter().map(|(key, _)| key);
         return Some(conditions.chain(changes).collect());
     }
+
     match kv::Operation::from_bytes(operation).ok()? {
         Put { key, .. } | Delete { key } | CompareAndSet { key, .. } => {
             Some(vec![Bytes::copy_from_slice(key)])

@@ -21,12 +21,13 @@ impl Step<'_, '_> {
         } else if Operation::missing_format(bytes, self.signers.rules()).is_some() {
             None
         } else if Operation::has_records_tag(bytes) {
-            let read = Operation::from_bytes(bytes).ok();
-            read.map(|read| self.execute_records(read, bytes))
+            let operation = Operation::from_bytes(bytes).ok();
+            operation.map(|operation| self.execute_records(operation, bytes))
         } else {
-            let read = kv::Operation::from_bytes(bytes).ok();
-            read.map(|read| self.execute_kv(read))
+            let operation = kv::Operation::from_bytes(bytes).ok();
+            operation.map(|operation| self.execute_kv(operation))
         };
+
         match done {
             Some(Ok(bytes)) => outcome(kv::Code::Done, bytes),
             Some(Err(refusal)) => {
@@ -41,6 +42,7 @@ impl Step<'_, '_> {
         if !matches!(operation, Operation::Transact(_)) {
             self.meter.keys(1)?;
         }
+
         match operation {
             Operation::Transact(transaction) => return self.transact(transaction),
             Operation::CreateSpace(prefix, rules) => self.create_space(prefix, rules)?,
@@ -75,6 +77,7 @@ impl Step<'_, '_> {
             Operation::Reject(id) => self.reject(&id)?,
             Operation::Forget(key) => self.forget(&key)?,
         }
+
         Ok(Bytes::new())
     }
 }

@@ -41,7 +41,10 @@ impl View {
     }
 
     fn source(&self) -> Source {
-        let closings = self.derived.as_ref().map(|it| it.spaces.closings.clone());
+        let closings = self
+            .derived
+            .as_ref()
+            .map(|derived| derived.spaces.closings.clone());
         Source::new(self.state.clone(), closings)
     }
 }
@@ -57,10 +60,12 @@ impl Reader for View {
         if let Some(rows) = wanted::answer(&self.state.tree, request) {
             return Ok(rows);
         }
+
         if Query::has_records_tag(request) {
             let query = Query::from_bytes(request).map_err(malformed)?;
             return self.source().prove(&query, &|_| None).map_err(malformed);
         }
+
         let value = value(&self.state, requested_key(request)?)?;
         Ok(value.map_or(vec![0], |value| [&[1], &value[..]].concat()))
     }
@@ -68,6 +73,7 @@ impl Reader for View {
     fn prove(&self, key: &[u8], root: &Digest) -> Result<Vec<u8>, QueryError> {
         KEY.check(key.len()).map_err(malformed)?;
         let (_, state) = self.under(root).ok_or(QueryError::Root { root: *root })?;
+
         let proof = state.map.prove_with(key, value(state, key)?).to_bytes();
         Ok(proof.expect("a stored value must be within the size limit"))
     }
@@ -76,14 +82,18 @@ impl Reader for View {
         let of_key = |key: &[u8]| self.state.tree.long_row_bytes(&rows::row(ENTRY, key));
         if !Operation::has_records_tag(operation) {
             let operation = kv::Operation::from_bytes(operation).ok();
-            return operation.and_then(|it| it.read_key()).map_or(0, of_key);
+            return operation
+                .and_then(|operation| operation.read_key())
+                .map_or(0, of_key);
         }
+
         if !Transaction::has_conditions(operation) {
             return 0;
         }
         let Ok(Operation::Transact(transaction)) = Operation::from_bytes(operation) else {
             return 0;
         };
+
         let conditions = transaction.conditions.iter();
         conditions.map(|(key, _)| of_key(key)).sum()
     }
@@ -128,10 +138,13 @@ impl Reader for View {
         let Some(Derived { spaces, .. }) = &self.derived else {
             return 0;
         };
-        let blocked = spaces.confidential.iter().filter(|it| {
-            let (space, mut readers) = (spaces.at(&it.prefix), it.readers.iter());
-            space.is_some_and(|space| space.owner.accounts().any(|name| name == member))
-                && readers.any(|(key, it)| name_of(key).name() != Some(it.who.to_string()))
+        let blocked = spaces.confidential.iter().filter(|confidential| {
+            let space = spaces.at(&confidential.prefix);
+            let is_owned =
+                space.is_some_and(|space| space.owner.accounts().any(|name| name == member));
+            let mut readers = confidential.readers.iter();
+            is_owned
+                && readers.any(|(key, reader)| name_of(key).name() != Some(reader.who.to_string()))
         });
         blocked.count()
     }
@@ -146,5 +159,6 @@ fn value(state: &State, key: &[u8]) -> Result<Option<Bytes>, QueryError> {
         let prefix = closing.as_ref().map(|closing| &closing.prefix[..]);
         return Err(malformed(describe_missing(prefix)));
     }
+
     Ok(body.and_then(|body| Head::from_body(&body).ok()?.version.value))
 }

@@ -109,7 +109,8 @@ impl Proposal {
 
     pub(crate) fn read(cursor: &mut Cursor<'_>) -> Result<Self, FormError> {
         let proposal = Self::new(Who::read_all(cursor)?, cursor.u32()?, read_agreed(cursor)?);
-        proposal.check().map(|()| proposal)
+        proposal.check()?;
+        Ok(proposal)
     }
 }
 
@@ -149,7 +150,10 @@ impl Agreement {
 
     /// Returns the parties that have not accepted.
     pub fn missing(&self) -> impl Iterator<Item = &Who> {
-        let missing = self.parties.iter().filter(|it| it.acceptance.is_none());
+        let missing = self
+            .parties
+            .iter()
+            .filter(|party| party.acceptance.is_none());
         missing.map(|party| &party.who)
     }
 
@@ -167,36 +171,47 @@ impl Agreement {
     pub(crate) fn to_content(&self) -> Bytes {
         let write_stamp = |stamp: &Option<Stamp>, out: &mut Vec<u8>| {
             out.push(stamp.is_some().into());
-            stamp.iter().for_each(|stamp| stamp.write(out));
+            if let Some(stamp) = stamp {
+                stamp.write(out);
+            }
         };
+
         let mut out = Vec::new();
         self.proposer.write(&mut out);
         out.extend_from_slice(&self.deadline_us.to_le_bytes());
         out.push(self.state as u8);
         write_stamp(&self.closed_by, &mut out);
+
         out.push(self.parties.len() as u8);
         for party in &self.parties {
             let written = party.who.write(&mut out);
             written.expect("an accepted party's name must be within the size limit");
             write_stamp(&party.acceptance, &mut out);
         }
+
         let written = write_agreed(&self.transaction, &mut out);
         written.expect("an accepted transaction must be within the size limits");
         out.into()
     }
 
     pub(crate) fn read(row: &[u8], content: &[u8]) -> Result<Self, FormError> {
-        let (mut key, cursor) = (cursor_over(row), &mut cursor_over(content));
+        let mut key = cursor_over(row);
+        let cursor = &mut cursor_over(content);
         key.u8()?;
-        let (proposer, deadline_us, state) = (Stamp::read(cursor)?, cursor.u64()?, cursor.u8()?);
+
+        let proposer = Stamp::read(cursor)?;
+        let deadline_us = cursor.u64()?;
+        let state = cursor.u8()?;
         let known = AgreementState::ALL.get(usize::from(state));
-        let (closed_by, mut parties) = (read_some(cursor, Stamp::read)?, Vec::new());
+        let closed_by = read_some(cursor, Stamp::read)?;
+        let mut parties = Vec::new();
         for _ in 0..cursor.u8()? {
             parties.push(Party {
                 who: Who::read(cursor)?,
                 acceptance: read_some(cursor, Stamp::read)?,
             });
         }
+
         let agreement = Self {
             id: Digest(key.array()?),
             proposer,
@@ -206,6 +221,7 @@ impl Agreement {
             parties,
             transaction: read_agreed(cursor)?,
         };
+
         check_end(key.rest())?;
         check_end(cursor.rest())?;
         Ok(agreement)
@@ -237,8 +253,10 @@ pub(crate) fn write_agreed(transaction: &Transaction, out: &mut Vec<u8>) -> Resu
 pub(crate) fn read_agreed(cursor: &mut Cursor<'_>) -> Result<Transaction, FormError> {
     let operation = AGREED.read(cursor)?;
     check_agreed(operation)?;
+
     let mut inner = cursor_over(&operation[1..]);
     let transaction = Transaction::read(&mut inner)?;
     check_end(inner.rest())?;
-    check_changes(&transaction).map(|()| transaction)
+    check_changes(&transaction)?;
+    Ok(transaction)
 }

@@ -173,12 +173,15 @@ impl Closing {
         let faulty = voters.len().saturating_sub(1) / 3;
         let counted = || {
             let all = self.confirmations.iter();
-            all.filter(|it| voters.contains(it.member.as_str()))
+            all.filter(|confirmation| voters.contains(confirmation.member.as_str()))
         };
-        let agreed = BTreeSet::from_iter(counted().map(|it| it.member.as_str()));
+        let agreed =
+            BTreeSet::from_iter(counted().map(|confirmation| confirmation.member.as_str()));
         let missing = voters.iter().filter(|name| !agreed.contains(&***name));
+
         Consent {
-            copies: BTreeSet::from_iter(counted().flat_map(|it| &it.location)).len(),
+            copies: BTreeSet::from_iter(counted().flat_map(|confirmation| &confirmation.location))
+                .len(),
             copies_needed: faulty + 1,
             missing: missing.map(ToString::to_string).collect(),
             missing_max: faulty,
@@ -187,9 +190,14 @@ impl Closing {
 
     /// Converts the closing to JSON.
     pub fn to_json(&self) -> Value {
-        let confirmations = self.confirmations.iter().map(|it| {
-            json!({ "member": it.member, "time": time::write(it.time_us), "location": it.location })
+        let confirmations = self.confirmations.iter().map(|confirmation| {
+            json!({
+                "member": confirmation.member,
+                "time": time::write(confirmation.time_us),
+                "location": confirmation.location,
+            })
         });
+
         let encoding = Encoding::of(&[&self.prefix]);
         json!({
             "prefix": encoding.write(&self.prefix),
@@ -225,14 +233,17 @@ impl Closing {
         for number in [self.bytes, self.dropped_bytes, self.dropped_keys] {
             out.extend_from_slice(&number.to_le_bytes());
         }
+
         out.push(self.ready_us.is_some().into());
         out.extend(self.ready_us.into_iter().flat_map(u64::to_le_bytes));
+
         out.extend_from_slice(&(self.confirmations.len() as u16).to_le_bytes());
         for confirmation in &self.confirmations {
             write_name(&confirmation.member, &mut out);
             out.extend_from_slice(&confirmation.time_us.to_le_bytes());
             write_name(confirmation.location.as_deref().unwrap_or(""), &mut out);
         }
+
         out.extend_from_slice(&(self.ranges.len() as u16).to_le_bytes());
         for range in &self.ranges {
             out.extend_from_slice(&range.key_length.to_le_bytes());
@@ -267,13 +278,15 @@ impl Closing {
                 })
             })?,
             ranges: read_list(cursor, |cursor| {
-                let (key_length, level) = (cursor.u16()?, cursor.u8()?);
+                let key_length = cursor.u16()?;
+                let level = cursor.u8()?;
                 Ok(Pinned { key_length, level })
             })?,
             dropped_ranges: cursor.u16()?,
             has_due_rows: read_flag(cursor)?,
             cursor: Bytes::copy_from_slice(CURSOR.read(cursor)?),
         };
+
         check_end(cursor.rest())?;
         Ok(closing)
     }
@@ -295,13 +308,20 @@ fn check_location(location: &str) -> Result<(), FormError> {
 
 /// Reads text with a u8 length prefix, where an empty text means no location.
 pub(crate) fn read_location(cursor: &mut Cursor<'_>) -> Result<Option<String>, FormError> {
-    let location = Some(read_name(cursor)?).filter(|text| !text.is_empty());
-    location.map(check_location).transpose()?;
-    Ok(location.map(str::to_owned))
+    let location = read_name(cursor)?;
+    if location.is_empty() {
+        return Ok(None);
+    }
+
+    check_location(location)?;
+    Ok(Some(location.to_owned()))
 }
 
 pub(crate) fn write_location(location: Option<&str>, out: &mut Vec<u8>) -> Result<(), FormError> {
-    location.map(check_location).transpose()?;
+    if let Some(location) = location {
+        check_location(location)?;
+    }
+
     write_name(location.unwrap_or_default(), out);
     Ok(())
 }
@@ -367,7 +387,7 @@ impl Erasure {
         json!({
             "key": encoding.write(&self.key),
             "encoding": encoding,
-            "version": Some(self.version).filter(|version| *version < u64::MAX),
+            "version": (self.version < u64::MAX).then_some(self.version),
             "erased_by": self.stamp.to_json(),
         })
     }
@@ -383,8 +403,10 @@ impl Erasure {
     pub(crate) fn read(key: Bytes, body: &Bytes) -> Result<Self, FormError> {
         let content = Paid::read(&key, body)?.content;
         let cursor = &mut cursor_over(&content);
-        let (version, stamp) = (cursor.u64()?, Stamp::read(cursor)?);
+        let version = cursor.u64()?;
+        let stamp = Stamp::read(cursor)?;
         check_end(cursor.rest())?;
+
         Ok(Self {
             key,
             version,

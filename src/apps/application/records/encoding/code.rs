@@ -70,6 +70,7 @@ const CODES: [(Code, &str); 15] = [
 
 impl TryFrom<u16> for Code {
     type Error = u16;
+
     fn try_from(code: u16) -> Result<Self, u16> {
         let found = CODES.iter().find(|(known, _)| *known as u16 == code);
         found.map(|(known, _)| *known).ok_or(code)
@@ -78,9 +79,10 @@ impl TryFrom<u16> for Code {
 
 /// Returns the name of a result code of `records` or `kv`, in snake case.
 pub fn code_name(code: u16) -> Option<&'static str> {
-    let found = CODES.iter().find(|(known, _)| *known as u16 == code);
-    let of_kv = || kv::Code::try_from(code).ok().map(kv::Code::name);
-    found.map(|(_, name)| *name).or_else(of_kv)
+    match CODES.iter().find(|(known, _)| *known as u16 == code) {
+        Some((_, name)) => Some(name),
+        None => kv::Code::try_from(code).ok().map(kv::Code::name),
+    }
 }
 
 pub(crate) fn refused(code: Code, why: impl Into<Bytes>) -> Outcome {

@@ -20,11 +20,8 @@ pub const ENVELOPE_SALT: [u8; 32] = [0; 32];
 pub fn sealed_stand_in(stored_key: &[u8], envelope: &[u8]) -> Option<Bytes> {
     let epoch = Header::read(envelope).ok()?.epoch;
     let stored = stand_in(stored_key, &ENVELOPE_SALT, envelope);
-    Some(
-        [&stored[..], format!("@{epoch}").as_bytes()]
-            .concat()
-            .into(),
-    )
+    let suffix = format!("@{epoch}");
+    Some([&stored[..], suffix.as_bytes()].concat().into())
 }
 
 /// Returns the epoch in `value`, if it has the form of a [`sealed_stand_in`].
@@ -32,19 +29,29 @@ pub(crate) fn epoch_in(value: &[u8]) -> Option<u32> {
     let (stored, rest) = value.split_at_checked(STAND_IN_BYTES)?;
     let digits = str::from_utf8(rest.strip_prefix(b"@")?).ok()?;
     digest_in(stored)?;
-    let epoch = digits.parse().ok();
-    epoch.filter(|_| !digits.starts_with(['+', '0']))
+
+    // `parse` accepts a sign and leading zeros, which would give one epoch several forms.
+    if digits.starts_with(['+', '0']) {
+        return None;
+    }
+    digits.parse().ok()
 }
 
 /// Returns `value` without its epoch if it is a [`sealed_stand_in`], and otherwise as it is.
 pub fn without_epoch(value: &[u8]) -> &[u8] {
-    epoch_in(value).map_or(value, |_| &value[..STAND_IN_BYTES])
+    match epoch_in(value) {
+        Some(_) => &value[..STAND_IN_BYTES],
+        None => value,
+    }
 }
 
 /// Returns the epoch of an encrypted value in an operation, which is an envelope or a
 /// [`sealed_stand_in`]. Returns `None` for any other value.
 pub fn sealed_epoch(value: &[u8]) -> Option<u32> {
-    Header::read(value).map_or_else(|_| epoch_in(value), |header| Some(header.epoch))
+    match Header::read(value) {
+        Ok(header) => Some(header.epoch),
+        Err(_) => epoch_in(value),
+    }
 }
 
 /// Returns the common start of the [`PROPOSED`] rows for one value.
@@ -57,7 +64,8 @@ pub(crate) fn proposed_rows(agreement: &Agreement) -> impl Iterator<Item = (Byte
     let changes = agreement.transaction.changes.iter();
     let private = changes.filter(|(key, _)| key.starts_with(PRIVATE.as_bytes()));
     private.filter_map(|(key, value)| {
-        let prefix = proposed_prefix(key, &digest_in(without_epoch(value.as_deref()?))?);
+        let digest = digest_in(without_epoch(value.as_deref()?))?;
+        let prefix = proposed_prefix(key, &digest);
         Some(([&prefix[..], &agreement.id.0].concat().into(), key))
     })
 }

@@ -30,6 +30,9 @@ pub fn stand_in(key: &[u8], salt: &[u8; 32], value: &[u8]) -> Bytes {
 /// Returns the salted digest in `value`, if it has the form of a [`stand_in`].
 pub fn digest_in(value: &[u8]) -> Option<Digest> {
     let digits = str::from_utf8(value).ok()?.strip_prefix(MARK)?;
-    let is_lower = !digits.contains(|c: char| c.is_ascii_uppercase());
-    digits.parse().ok().filter(|_| is_lower)
+    if digits.contains(|digit: char| digit.is_ascii_uppercase()) {
+        return None;
+    }
+
+    digits.parse().ok()
 }

@@ -19,7 +19,11 @@ pub enum FormError {
 
 /// Fails with the message `rule` unless `holds` is true.
 pub(crate) fn require(holds: bool, rule: &'static str) -> Result<(), FormError> {
-    holds.then_some(()).ok_or(FormError::Rule(rule))
+    if holds {
+        Ok(())
+    } else {
+        Err(FormError::Rule(rule))
+    }
 }
 
 pub(crate) fn copy(cursor: &mut Cursor<'_>, bound: Bound) -> Result<Bytes, ReadError> {
@@ -38,7 +42,11 @@ pub(crate) fn read_some<'a, T, E: From<ReadError>>(
     cursor: &mut Cursor<'a>,
     read: impl FnOnce(&mut Cursor<'a>) -> Result<T, E>,
 ) -> Result<Option<T>, E> {
-    read_flag(cursor)?.then(|| read(cursor)).transpose()
+    if read_flag(cursor)? {
+        read(cursor).map(Some)
+    } else {
+        Ok(None)
+    }
 }
 
 /// Writes an optional value for [`read_some`].
@@ -48,7 +56,10 @@ pub(crate) fn write_some<T>(
     write: impl FnOnce(&T, &mut Vec<u8>) -> Result<(), ReadError>,
 ) -> Result<(), ReadError> {
     out.push(value.is_some().into());
-    value.map_or(Ok(()), |value| write(value, out))
+    match value {
+        Some(value) => write(value, out),
+        None => Ok(()),
+    }
 }
 
 /// Reads a name with a u8 length prefix.

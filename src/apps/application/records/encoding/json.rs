@@ -162,6 +162,7 @@ enum Form {
 
 pub(crate) fn operation(operation: &Operation) -> Value {
     let named = |key: &[u8]| (Encoding::of(&[key]).write(key), Encoding::of(&[key]));
+
     let form = match operation.clone() {
         Operation::Transact(transaction) => Form::Transact(TransactForm::of(&transaction)),
         Operation::ClearSpace(prefix) => {
@@ -255,11 +256,13 @@ pub(crate) fn operation(operation: &Operation) -> Value {
         },
         Operation::Reject(id) => Form::Reject { id },
     };
+
     serde_json::to_value(form).expect("an operation must serialise to JSON")
 }
 
 fn create_space(space: NewSpace, evict: bool) -> Form {
-    let (rules, encoding) = (space.rules, Encoding::of(&[&space.prefix]));
+    let rules = space.rules;
+    let encoding = Encoding::of(&[&space.prefix]);
     Form::CreateSpace {
         prefix: encoding.write(&space.prefix),
         writers: rules.writers,
@@ -278,6 +281,7 @@ fn create_space(space: NewSpace, evict: bool) -> Form {
 /// [`NAMES`].
 pub(crate) fn parse(value: &Value) -> Option<Result<Vec<u8>, CheckError>> {
     NAMES.iter().find(|name| value.get(name).is_some())?;
+
     let read = Form::deserialize(value).map_err(check_error).and_then(read);
     Some(read.and_then(|operation| operation.to_bytes().map_err(check_error)))
 }
@@ -305,6 +309,7 @@ fn read(form: Form) -> Result<Operation, CheckError> {
                 is_forgettable,
             };
             let prefix = bytes(encoding, prefix)?;
+
             match (rule_set, confidential, evict) {
                 (None, None, false) => Operation::CreateSpace(prefix, rules),
                 (None, None, true) => Operation::ClaimSpace(prefix, rules),
@@ -479,7 +484,8 @@ impl Answer {
             Query::Diff(..) => {
                 let differences = self.differences.iter().map(|difference| {
                     let side = |entry: &Option<Entry>| entry.as_ref().map(Entry::to_json);
-                    let (before, after) = (side(&difference.before), side(&difference.after));
+                    let before = side(&difference.before);
+                    let after = side(&difference.after);
                     let mut both = Map::new();
                     text(&mut both, "key", "key_encoding", &difference.key);
                     both.insert("before".into(), before.into());
@@ -489,12 +495,18 @@ impl Answer {
                 ("differences", differences.collect())
             }
         };
+
         page.insert(name.into(), items);
         match &self.next {
             Some(Next::Key(key)) => text(&mut page, "next", "next_encoding", key),
-            Some(Next::Version(number)) => drop(page.insert("next".into(), (*number).into())),
-            None => drop(page.insert("next".into(), Value::Null)),
+            Some(Next::Version(number)) => {
+                page.insert("next".into(), (*number).into());
+            }
+            None => {
+                page.insert("next".into(), Value::Null);
+            }
         }
+
         page
     }
 }
@@ -505,18 +517,23 @@ impl Entry {
         let mut entry = Map::new();
         text(&mut entry, "key", "key_encoding", &self.key);
         entry.insert("state".into(), self.state().into());
+
         let Some(version) = &self.version else {
             return entry.into();
         };
+
         match &version.value {
             Some(value) => text(&mut entry, "value", "encoding", value),
-            None => drop(entry.insert("value".into(), Value::Null)),
+            None => {
+                entry.insert("value".into(), Value::Null);
+            }
         }
         entry.insert("version".into(), version.number.into());
         entry.insert("height".into(), version.height.into());
         entry.insert("time".into(), time::write(version.time_us).into());
         entry.insert("client".into(), version.client.to_string().into());
         entry.insert("signer".into(), version.signer.clone().into());
+
         entry.into()
     }
 

@@ -72,6 +72,7 @@ impl RuleSetForm {
         let Some(set) = RuleSet::from_any_bytes(rule_set) else {
             return Self::Hex(hex::encode(rule_set));
         };
+
         let rules = set.rules().iter().map(|rule| RuleForm {
             message: rule.message().to_owned(),
             expression: rule.expression().to_owned(),
@@ -84,11 +85,13 @@ impl RuleSetForm {
             Self::Rules(rules) => rules,
             Self::Hex(text) => return Encoding::Hex.read(&text).map(Bytes::from),
         };
+
         let mut set = RuleSet::new(Revision::NEWEST);
         for (index, rule) in rules.iter().enumerate() {
             let added = set.add(&rule.message, &rule.expression);
             added.map_err(|why| check_error(format!("rule {} is invalid: {why}", index + 1)))?;
         }
+
         Ok(set.to_bytes().into())
     }
 }
@@ -109,6 +112,7 @@ impl ConfidentialForm {
     pub(crate) fn read(self) -> Result<NewConfidential, CheckError> {
         let mut all = [Names::Visible, Names::Hidden].into_iter();
         let names = all.find(|names| name_of(*names) == self.names);
+
         Ok(NewConfidential {
             origin: self.origin.0,
             names: names.ok_or_else(|| check_error("names must be visible or hidden"))?,
@@ -134,6 +138,7 @@ impl ReaderForm {
                 return Err(check_error(format!("two readers have the key {key}")));
             }
         }
+
         Ok(readers)
     }
 }
@@ -210,6 +215,7 @@ impl ConfidentialSpace {
         let readers = self.readers.iter().map(|(key, reader)| {
             json!({ "name": reader.who, "key": key, "first_epoch": reader.first_epoch })
         });
+
         let encoding = Encoding::of(&[&self.prefix]);
         json!({
             "prefix": encoding.write(&self.prefix),
@@ -244,6 +250,7 @@ impl Agreement {
             let acceptance = party.acceptance.as_ref().map(Stamp::to_json);
             json!({ "name": party.who, "accepted_by": acceptance })
         });
+
         json!({
             "id": self.id,
             "state": self.state.name(),

@@ -46,6 +46,7 @@ impl TransactForm {
             parts.extend([&key[..], value.as_deref().unwrap_or_default()]);
         }
         let encoding = Encoding::of(&parts);
+
         let conditions = transaction.conditions.iter().map(|(key, condition)| {
             let key = encoding.write(key);
             match *condition {
@@ -64,6 +65,7 @@ impl TransactForm {
                 None => ChangeForm::Del { key },
             }
         });
+
         Self {
             conditions: conditions.collect(),
             changes: changes.collect(),
@@ -74,6 +76,7 @@ impl TransactForm {
     pub(crate) fn read(self) -> Result<Transaction, CheckError> {
         let bytes = |text: String| self.encoding.read(&text).map(Bytes::from);
         let mut all = Transaction::default();
+
         for condition in self.conditions {
             let (key, condition) = match condition {
                 ConditionForm::Absent { key } => (key, Condition::Absent),
@@ -82,12 +85,14 @@ impl TransactForm {
             };
             all = all.only_if(bytes(key)?, condition);
         }
+
         for change in self.changes {
             all = match change {
                 ChangeForm::Put { key, value } => all.put(bytes(key)?, bytes(value)?),
                 ChangeForm::Del { key } => all.delete(bytes(key)?),
             };
         }
+
         Ok(all)
     }
 }

@@ -53,6 +53,7 @@ fn of_transaction(mut transaction: Transaction) -> KeyAccess {
         conditions,
         changes,
     } = transaction;
+
     KeyAccess {
         reads: conditions.into_iter().map(|(key, _)| key).collect(),
         writes: changes.into_iter().map(|(key, _)| key).collect(),
@@ -65,6 +66,7 @@ fn of_management(prefix: Bytes, rule_set: Option<Bytes>) -> KeyAccess {
     // Rules that do not compile are never stored, so they read nothing.
     let rules = rule_set.and_then(|bytes| RuleSet::from_any_bytes(&bytes));
     let reads = rules.unwrap_or_default().reads(&prefix);
+
     KeyAccess {
         reads: vec![prefix],
         writes: Vec::new(),

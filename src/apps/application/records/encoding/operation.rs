@@ -145,6 +145,7 @@ impl SpaceChange {
             out.push(bound.is_some().into());
             out.extend(bound.into_iter().flat_map(u32::to_le_bytes));
         }
+
         Ok(())
     }
 
@@ -290,10 +291,16 @@ impl Operation {
                 KEY.write(key, &mut out)?;
             }
             Self::CreateSpaceWith(space) => {
-                let signature = space.confidential.as_ref().and_then(|it| it.signature);
-                out.push(signature.map_or(CREATE_SPACE_WITH, |_| CREATE_SIGNED_SPACE));
+                let signature = space
+                    .confidential
+                    .as_ref()
+                    .and_then(|confidential| confidential.signature);
+                out.push(match signature {
+                    Some(_) => CREATE_SIGNED_SPACE,
+                    None => CREATE_SPACE_WITH,
+                });
                 space.write(&mut out)?;
-                out.extend(signature.iter().flat_map(|it| it.0));
+                out.extend(signature.iter().flat_map(|signature| signature.0));
             }
             Self::SetRules {
                 prefix,
@@ -316,10 +323,13 @@ impl Operation {
             }
             Self::ChangeReaders(prefix, change) => {
                 let signature = change.signature;
-                out.push(signature.map_or(CHANGE_READERS, |_| CHANGE_SIGNED_READERS));
+                out.push(match signature {
+                    Some(_) => CHANGE_SIGNED_READERS,
+                    None => CHANGE_READERS,
+                });
                 PREFIX.write(prefix, &mut out)?;
                 change.write(&mut out)?;
-                out.extend(signature.iter().flat_map(|it| it.0));
+                out.extend(signature.iter().flat_map(|signature| signature.0));
             }
             Self::Propose(proposal) => {
                 out.push(PROPOSE);
@@ -335,6 +345,7 @@ impl Operation {
                 out.extend_from_slice(id.as_bytes());
             }
         }
+
         Ok(out)
     }
 
@@ -359,14 +370,12 @@ impl Operation {
                 content: Digest(cursor.array()?),
                 location: read_location(cursor)?,
             },
-            REMOVE_ACCOUNT => {
-                let name = str::from_utf8(ACCOUNT.read(cursor)?).ok();
-                let name = name.filter(|it| it.is_empty() || consortium_blocks::is_name(it));
-                Self::RemoveAccount(
-                    name.ok_or(FormError::Rule("the account has an invalid name"))?
-                        .to_owned(),
-                )
-            }
+            REMOVE_ACCOUNT => match str::from_utf8(ACCOUNT.read(cursor)?) {
+                Ok(name) if name.is_empty() || consortium_blocks::is_name(name) => {
+                    Self::RemoveAccount(name.to_owned())
+                }
+                _ => return Err(FormError::Rule("the account has an invalid name")),
+            },
             CREATE_SPACE_WITH => Self::CreateSpaceWith(Box::new(NewSpace::read(cursor)?)),
             SET_RULES => Self::SetRules {
                 prefix: copy(cursor, PREFIX)?,
@@ -389,6 +398,7 @@ impl Operation {
             REJECT => Self::Reject(Digest(cursor.array()?)),
             value => return Err(unknown("operation", value).into()),
         };
+
         check_end(cursor.rest())?;
         Ok(operation)
     }

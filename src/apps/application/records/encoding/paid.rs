@@ -3,7 +3,9 @@
 //! The body of such a row begins with the paying account and the amount. A member can therefore
 //! recount these rows, and remove those of an account, without knowing what they contain.
 //!
-//! Invariant: a paid row is changed only through `Draft::set_paid` and `Draft::remove_paid`.
+//! Invariants:
+//! - A paid row is changed only through `Draft::set_paid` and `Draft::remove_paid`, so the counters
+//!   always equal a recount. Tested by `transcripts_have_their_recorded_output`.
 
 use bytes::Bytes;
 use consortium_crypto::{Digest, PublicKey};
@@ -98,9 +100,11 @@ impl Stamp {
     }
 
     pub(crate) fn read(cursor: &mut Cursor<'_>) -> Result<Self, ReadError> {
-        let (height, time_us) = (cursor.u64()?, cursor.u64()?);
+        let height = cursor.u64()?;
+        let time_us = cursor.u64()?;
         let client = PublicKey(Digest(cursor.array()?));
         let name = read_name(cursor)?;
+
         Ok(Self {
             height,
             time_us,

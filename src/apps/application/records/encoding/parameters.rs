@@ -16,49 +16,44 @@ impl Query {
     pub fn to_parameters(&self) -> (&'static str, Vec<(&'static str, String)>) {
         let some = |name, value: Option<String>| value.map(|value| (name, value));
         let moment = |name, at: &Option<_>| some(name, at.as_ref().map(ToString::to_string));
-        let key = |key: &Bytes| vec![("key", hex::encode(key))];
-        let range = |range: &Range| {
+        let key_parameter = |key: &Bytes| vec![("key", hex::encode(key))];
+        let range_parameters = |range: &Range| {
             vec![
                 ("prefix", hex::encode(&range.prefix)),
                 ("from", hex::encode(&range.from)),
                 ("limit", range.limit.to_string()),
             ]
         };
+
         let (name, mut all, more) = match self {
-            Self::Get(it, at) => ("record", key(it), [moment("at", at), None]),
-            Self::List(it, at) => ("list", range(it), [moment("at", at), None]),
-            Self::Spaces(it) => ("spaces", range(it), [None, None]),
-            Self::Closings(it) => ("closings", range(it), [None, None]),
-            Self::Erasures(it) => ("erasures", range(it), [None, None]),
-            Self::Diff(it, since, until) => {
+            Self::Get(key, at) => ("record", key_parameter(key), [moment("at", at), None]),
+            Self::List(range, at) => ("list", range_parameters(range), [moment("at", at), None]),
+            Self::Spaces(range) => ("spaces", range_parameters(range), [None, None]),
+            Self::Closings(range) => ("closings", range_parameters(range), [None, None]),
+            Self::Erasures(range) => ("erasures", range_parameters(range), [None, None]),
+            Self::Diff(range, since, until) => {
                 let moments = [moment("since", &Some(*since)), moment("until", until)];
-                ("diff", range(it), moments)
+                ("diff", range_parameters(range), moments)
             }
-            Self::History {
-                key: it,
-                from,
-                limit,
-            } => {
+            Self::History { key, from, limit } => {
                 let from = some("from", from.map(|number| number.to_string()));
-                (
-                    "history",
-                    key(it),
-                    [from, Some(("limit", limit.to_string()))],
-                )
+                let limit = Some(("limit", limit.to_string()));
+                ("history", key_parameter(key), [from, limit])
             }
             Self::Rules(prefix, at) => {
                 let prefix = vec![("prefix", hex::encode(prefix))];
                 ("rules", prefix, [moment("at", at), None])
             }
             Self::Confidential {
-                key: it,
+                key,
                 reader,
                 from,
                 limit,
             } => {
                 let page = vec![("from", from.to_string()), ("limit", limit.to_string())];
                 let reader = some("reader", reader.map(|reader| reader.to_string()));
-                ("confidential", [key(it), page].concat(), [reader, None])
+                let required = [key_parameter(key), page].concat();
+                ("confidential", required, [reader, None])
             }
             Self::ReadingKeys(keys) => {
                 let keys = Vec::from_iter(keys.iter().map(ToString::to_string));
@@ -81,11 +76,12 @@ impl Query {
                 ];
                 ("agreements", all, [None, None])
             }
-            Self::Provenance { key: it, version } => {
+            Self::Provenance { key, version } => {
                 let version = some("version", version.map(|number| number.to_string()));
-                ("provenance", key(it), [version, None])
+                ("provenance", key_parameter(key), [version, None])
             }
         };
+
         all.extend(more.into_iter().flatten());
         all.push(("encoding", "hex".into()));
         (name, all)
@@ -109,6 +105,7 @@ impl Query {
             Some("hex") => true,
             Some(_) => return Err("encoding must be utf8 or hex".into()),
         };
+
         let mut given = Unconsumed { parameters, is_hex };
         let query = match name {
             "record" => Self::Get(given.bytes("key")?, given.parsed("at")?),
@@ -147,10 +144,12 @@ impl Query {
             },
             _ => return Err("there is no such query".into()),
         };
+
         if let Some(left) = given.parameters.keys().next() {
             return Err(format!("{name} does not accept the parameter {left:.40}"));
         }
         query.to_bytes().map_err(|error| error.to_string())?;
+
         Ok(query)
     }
 }
@@ -184,12 +183,11 @@ impl Unconsumed {
     }
 
     fn limit(&mut self) -> Result<u16, String> {
-        let limit = self
-            .parsed("limit")
-            .ok()
-            .map(|limit| limit.unwrap_or(LIMIT));
-        let limit = limit.filter(|limit| (1..=LIMIT_MAX).contains(limit));
-        limit.ok_or_else(|| format!("limit must be 1 to {LIMIT_MAX}"))
+        match self.parsed("limit") {
+            Ok(None) => Ok(LIMIT),
+            Ok(Some(limit)) if (1..=LIMIT_MAX).contains(&limit) => Ok(limit),
+            _ => Err(format!("limit must be 1 to {LIMIT_MAX}")),
+        }
     }
 
     fn range(&mut self) -> Result<Range, String> {

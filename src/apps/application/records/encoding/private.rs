@@ -85,12 +85,18 @@ pub(crate) fn find(
 }
 
 fn in_transaction(all: &Transaction, is_wanted: fn(&[u8]) -> bool) -> Option<Bytes> {
-    let compared = all.conditions.iter().map(|(key, it)| match it {
-        Condition::Value(value) => (key, Some(value)),
-        Condition::Absent | Condition::Version(_) => (key, None),
-    });
-    let mut all = compared.chain(all.changes.iter().map(|(key, new)| (key, new.as_ref())));
-    let (key, _) = all.find(|(key, it)| is_private(key) && it.is_some_and(|it| is_wanted(it)))?;
+    let compared = all
+        .conditions
+        .iter()
+        .map(|(key, condition)| match condition {
+            Condition::Value(value) => (key, Some(value)),
+            Condition::Absent | Condition::Version(_) => (key, None),
+        });
+    let written = all.changes.iter().map(|(key, new)| (key, new.as_ref()));
+
+    let mut values = compared.chain(written);
+    let (key, _) = values
+        .find(|(key, value)| is_private(key) && value.is_some_and(|value| is_wanted(value)))?;
     Some(key.clone())
 }
 
@@ -102,6 +108,7 @@ fn in_kv(operation: &kv::Operation<'_>, is_wanted: fn(&[u8]) -> bool) -> Option<
             return None;
         }
     };
+
     let is_found = is_private(key) && values.into_iter().flatten().any(is_wanted);
     is_found.then(|| Bytes::copy_from_slice(key))
 }

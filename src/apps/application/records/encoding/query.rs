@@ -80,10 +80,13 @@ pub struct MomentError;
 
 impl FromStr for Moment {
     type Err = MomentError;
+
     fn from_str(text: &str) -> Result<Self, MomentError> {
-        let height = text.parse().ok().map(Self::Height);
-        let time = || time::read(text).map(Self::Time);
-        height.or_else(time).ok_or(MomentError)
+        if let Ok(height) = text.parse() {
+            return Ok(Self::Height(height));
+        }
+
+        time::read(text).map(Self::Time).ok_or(MomentError)
     }
 }
 
@@ -254,6 +257,7 @@ impl Query {
             | Self::Agreement(_)
             | Self::Provenance { .. } => {}
         }
+
         self
     }
 
@@ -275,6 +279,7 @@ impl Query {
             (Self::Agreements { from, .. }, Next::Key(key)) => *from = key,
             _ => return None,
         }
+
         Some(query)
     }
 
@@ -372,6 +377,7 @@ impl Query {
                 out.extend(version.iter().flat_map(|number| number.to_le_bytes()));
             }
         }
+
         Ok(out)
     }
 
@@ -425,25 +431,30 @@ impl Query {
             },
             value => return Err(unknown("query", value).into()),
         };
+
         check_end(cursor.rest())?;
         Ok(query)
     }
 }
 
 fn limit(limit: u16) -> Result<u16, FormError> {
-    require((1..=LIMIT_MAX).contains(&limit), "limit must be 1 to 1000").map(|()| limit)
+    require((1..=LIMIT_MAX).contains(&limit), "limit must be 1 to 1000")?;
+    Ok(limit)
 }
 
 fn key_count(count: usize) -> Result<usize, FormError> {
     let is_valid = (1..=READERS_MAX).contains(&count);
-    require(is_valid, "there must be 1 to 32 keys").map(|()| count)
+    require(is_valid, "there must be 1 to 32 keys")?;
+    Ok(count)
 }
 
 fn member(name: &[u8]) -> Result<&str, FormError> {
-    let name = str::from_utf8(name).ok().filter(|name| !name.contains('/'));
-    name.ok_or(FormError::Rule(
-        "member must be a member's name, without a client",
-    ))
+    match str::from_utf8(name) {
+        Ok(name) if !name.contains('/') => Ok(name),
+        _ => Err(FormError::Rule(
+            "member must be a member's name, without a client",
+        )),
+    }
 }
 
 fn write_moment(moment: Option<Moment>, out: &mut Vec<u8>) {
@@ -452,6 +463,7 @@ fn write_moment(moment: Option<Moment>, out: &mut Vec<u8>) {
         Some(Moment::Height(height)) => (1, height),
         Some(Moment::Time(time_us)) => (2, time_us),
     };
+
     out.push(kind);
     out.extend_from_slice(&number.to_le_bytes());
 }

@@ -104,6 +104,7 @@ impl NewSpace {
         write_some(self.rule_set.as_ref(), out, |set, out| {
             RULE_SET.write(set, out)
         })?;
+
         out.push(self.confidential.is_some().into());
         match &self.confidential {
             Some(confidential) => confidential.write(out),
@@ -118,8 +119,10 @@ impl NewSpace {
             rule_set: read_some(cursor, |cursor| copy(cursor, RULE_SET))?,
             confidential: read_some(cursor, NewConfidential::read)?,
         };
+
         let has_either = space.rule_set.is_some() || space.confidential.is_some();
-        require(has_either, PLAIN_SPACE).map(|()| space)
+        require(has_either, PLAIN_SPACE)?;
+        Ok(space)
     }
 
     /// Reads a confidential space and the signature that follows it.
@@ -185,16 +188,20 @@ impl ReaderChange {
         out.extend_from_slice(&self.revision.to_le_bytes());
         out.push(self.check.is_some().into());
         out.extend(self.check.iter().flatten());
+
         require(self.remove.len() <= READERS_MAX, TOO_MANY_READERS)?;
         out.push(self.remove.len() as u8);
         out.extend(self.remove.iter().flat_map(PublicKey::as_bytes));
+
         write_readers(&self.add, out)?;
         write_grants(&self.grants, out)
     }
 
     pub(crate) fn read(cursor: &mut Cursor<'_>) -> Result<Self, FormError> {
-        let (revision, check) = (cursor.u32()?, read_some(cursor, Cursor::array)?);
+        let revision = cursor.u32()?;
+        let check = read_some(cursor, Cursor::array)?;
         let remove = read_by_key(cursor, |cursor| Ok((read_key(cursor)?, ())))?;
+
         Ok(Self {
             revision,
             check,
@@ -246,8 +253,10 @@ pub(crate) fn read_by_key<T>(
 ) -> Result<BTreeMap<PublicKey, T>, FormError> {
     let count = usize::from(cursor.u8()?);
     require(count <= READERS_MAX, TOO_MANY_READERS)?;
+
     let all = (0..count).map(|_| read(cursor));
     let all = all.collect::<Result<Vec<_>, _>>()?;
+
     let ascend = all.is_sorted_by(|(one, _), (next, _)| one < next);
     require(ascend, "readers must be sorted and must not be repeated")?;
     Ok(all.into_iter().collect())
@@ -262,11 +271,13 @@ fn read_readers(cursor: &mut Cursor<'_>) -> Result<BTreeMap<PublicKey, Who>, For
 
 fn write_readers(readers: &BTreeMap<PublicKey, Who>, out: &mut Vec<u8>) -> Result<(), FormError> {
     require(readers.len() <= READERS_MAX, TOO_MANY_READERS)?;
+
     out.push(readers.len() as u8);
     for (key, who) in readers {
         who.write(out)?;
         out.extend_from_slice(key.as_bytes());
     }
+
     Ok(())
 }
 
@@ -278,6 +289,7 @@ fn check_grants(grants: &[Grant]) -> Result<(), FormError> {
 fn read_grants(cursor: &mut Cursor<'_>) -> Result<Vec<Grant>, FormError> {
     let count = usize::from(cursor.u16()?);
     require(count <= GRANTS_MAX, TOO_MANY_GRANTS)?;
+
     let mut grants = Vec::new();
     for _ in 0..count {
         grants.push(Grant {
@@ -287,13 +299,16 @@ fn read_grants(cursor: &mut Cursor<'_>) -> Result<Vec<Grant>, FormError> {
             bytes: cursor.array()?,
         });
     }
-    check_grants(&grants).map(|()| grants)
+
+    check_grants(&grants)?;
+    Ok(grants)
 }
 
 fn write_grants(grants: &[Grant], out: &mut Vec<u8>) -> Result<(), FormError> {
     require(grants.len() <= GRANTS_MAX, TOO_MANY_GRANTS)?;
     let mut grants = grants.to_vec();
     grants.sort_by_key(Grant::place);
+
     out.extend_from_slice(&(grants.len() as u16).to_le_bytes());
     for grant in &grants {
         out.extend_from_slice(grant.reader.as_bytes());
@@ -301,5 +316,6 @@ fn write_grants(grants: &[Grant], out: &mut Vec<u8>) -> Result<(), FormError> {
         out.extend_from_slice(&grant.epoch.to_le_bytes());
         out.extend_from_slice(&grant.bytes);
     }
+
     check_grants(&grants)
 }

@@ -112,13 +112,16 @@ impl StoredSignature {
     }
 
     pub(crate) fn read(row: &[u8], content: &[u8]) -> Result<Self, FormError> {
-        let (mut key, mut cursor) = (cursor_over(row), cursor_over(content));
+        let mut key = cursor_over(row);
+        let mut cursor = cursor_over(content);
         key.take(2)?;
+
         let stored = Self {
             subject: Digest(key.array()?),
             signer: read_key(&mut cursor)?,
             signature: Signature(cursor.array()?),
         };
+
         check_end(cursor.rest())?;
         Ok(stored)
     }
@@ -142,6 +145,7 @@ impl AnnouncedKey {
             stamp: Stamp::read(&mut cursor)?,
             key: read_reading_key(&mut cursor)?,
         };
+
         check_end(cursor.rest())?;
         require(announced.row() == row, "the reading key has another signer")?;
         Ok(announced)
@@ -162,6 +166,7 @@ impl ConfidentialSpace {
         out.extend_from_slice(&self.revision.to_le_bytes());
         out.extend_from_slice(&self.epoch.to_le_bytes());
         out.extend_from_slice(&self.check);
+
         out.push(self.readers.len() as u8);
         for (key, reader) in &self.readers {
             let written = reader.who.write(&mut out);
@@ -169,6 +174,7 @@ impl ConfidentialSpace {
             out.extend_from_slice(key.as_bytes());
             out.extend_from_slice(&reader.first_epoch.to_le_bytes());
         }
+
         out.into()
     }
 
@@ -185,11 +191,13 @@ impl ConfidentialSpace {
             epoch: cursor.u32()?,
             check: cursor.array()?,
             readers: read_by_key(cursor, |cursor| {
-                let (who, key, first_epoch) =
-                    (Who::read(cursor)?, read_key(cursor)?, cursor.u32()?);
+                let who = Who::read(cursor)?;
+                let key = read_key(cursor)?;
+                let first_epoch = cursor.u32()?;
                 Ok((key, SpaceReader { who, first_epoch }))
             })?,
         };
+
         check_end(cursor.rest())?;
         Ok(space)
     }
@@ -202,21 +210,27 @@ impl StoredGrant {
     }
 
     pub(crate) fn to_content(&self) -> Bytes {
-        let (generation, granter) = (self.grant.generation.to_le_bytes(), self.granter.as_bytes());
+        let generation = self.grant.generation.to_le_bytes();
+        let granter = self.granter.as_bytes();
         let parts: [&[u8]; 4] = [&generation, &self.check, &self.grant.bytes, granter];
         parts.concat().into()
     }
 
     pub(crate) fn read(row: &[u8], content: &[u8]) -> Result<Self, FormError> {
-        let (mut key, mut cursor) = (cursor_over(row), cursor_over(content));
+        let mut key = cursor_over(row);
+        let mut cursor = cursor_over(content);
         key.take(1 + 32)?;
-        let (reader, epoch) = (read_key(&mut key)?, key.u32_be()?);
-        let (generation, check) = (cursor.u32()?, cursor.array()?);
+
+        let reader = read_key(&mut key)?;
+        let epoch = key.u32_be()?;
+        let generation = cursor.u32()?;
+        let check = cursor.array()?;
         let stored = Self {
             grant: Grant::new(reader, generation, epoch, cursor.array()?),
             check,
             granter: read_key(&mut cursor)?,
         };
+
         check_end(key.rest())?;
         check_end(cursor.rest())?;
         Ok(stored)

@@ -280,6 +280,7 @@ impl Version {
             out.extend_from_slice(&number.to_le_bytes());
         }
         out.extend_from_slice(self.client.as_bytes());
+
         let name = self.signer.as_deref().unwrap_or_default();
         out.push(u8::try_from(name.len()).expect("a signer's name must be shorter than 256 bytes"));
         out.extend_from_slice(name.as_bytes());
@@ -290,16 +291,21 @@ impl Version {
     /// `forgotten`. If this version is in that range and is not a deletion, it is marked as erased.
     pub(crate) fn read(body: &Bytes, forgotten: u64) -> Result<Self, ReadError> {
         let mut cursor = cursor_over(body);
-        let (number, height, time_us) = (cursor.u64()?, cursor.u64()?, cursor.u64()?);
+        let number = cursor.u64()?;
+        let height = cursor.u64()?;
+        let time_us = cursor.u64()?;
         let client = PublicKey(Digest(cursor.array()?));
+
         let length = cursor.u8()?;
         let name = str::from_utf8(cursor.take(length.into())?);
         let name = name.map_err(|_| unknown("signer's name of length", length))?;
+
         let value = read_flag(&mut cursor)?.then(|| body.slice_ref(cursor.rest()));
         match &value {
             Some(value) => VALUE.check(value.len())?,
             None => check_end(cursor.rest())?,
         }
+
         Ok(Self {
             number,
             height,
@@ -336,15 +342,18 @@ impl Head {
 
     pub(crate) fn from_body(body: &Bytes) -> Result<Self, ReadError> {
         let mut cursor = cursor_over(body);
-        let (oldest, forgotten) = (cursor.u64()?, cursor.u64()?);
+        let oldest = cursor.u64()?;
+        let forgotten = cursor.u64()?;
         let is_due = read_flag(&mut cursor)?;
         let version = Version::read(&body.slice_ref(cursor.rest()), forgotten)?;
+
         if !(1..=version.number).contains(&oldest) {
             return Err(unknown(
                 "entry whose oldest version has the low byte",
                 oldest as u8,
             ));
         }
+
         Ok(Self {
             oldest,
             forgotten,

@@ -60,18 +60,22 @@ impl RuleVersion {
     }
 
     pub(crate) fn read(row: &[u8], content: &[u8]) -> Result<Self, FormError> {
-        let (mut key, mut cursor) = (cursor_over(row), cursor_over(content));
+        let mut key = cursor_over(row);
+        let mut cursor = cursor_over(content);
         key.u8()?;
         let length = key.u16_be()?;
+
         let version = Self {
             prefix: Bytes::copy_from_slice(key.take(length.into())?),
             number: !key.u32_be()?,
             stamp: Stamp::read(&mut cursor)?,
-            joint_owners: Some(read_name(&mut cursor)?)
-                .filter(|names| !names.is_empty())
-                .map(|names| Who::Member(names.to_owned())),
+            joint_owners: match read_name(&mut cursor)? {
+                "" => None,
+                names => Some(Who::Member(names.to_owned())),
+            },
             rule_set: copy(&mut cursor, RULE_SET)?,
         };
+
         check_end(key.rest())?;
         check_end(cursor.rest())?;
         Ok(version)

@@ -53,12 +53,14 @@ impl Transaction {
         let (key, Condition::Absent) = self.conditions.last()? else {
             return None;
         };
+
         let rest = key.strip_prefix(START.as_bytes())?;
         let name = rest.strip_suffix(KV.as_bytes());
         let declaration = Declaration {
             class: SizeClass::parse(name.unwrap_or(rest))?,
             is_kv: name.is_some(),
         };
+
         self.conditions.pop();
         Some(declaration)
     }
@@ -68,6 +70,7 @@ impl Transaction {
         let [(key, Some(new))] = &self.changes[..] else {
             return None;
         };
+
         let old = match &self.conditions[..] {
             [] => return Some(kv::Operation::Put { key, value: new }),
             [(same, Condition::Absent)] if same == key => None,
@@ -86,6 +89,7 @@ impl Transaction {
 pub fn with_size_class(operation: &[u8], value_bytes: usize) -> Option<Vec<u8>> {
     let mut classes = SizeClass::ALL.into_iter();
     let class = classes.find(|class| value_bytes as u64 <= class.bytes())?;
+
     let (transaction, end) = match Operation::from_bytes(operation) {
         Ok(Operation::Transact(transaction)) => (transaction, ""),
         Ok(_) | Err(_) => (of_kv(operation)?, KV),
@@ -93,6 +97,7 @@ pub fn with_size_class(operation: &[u8], value_bytes: usize) -> Option<Vec<u8>> 
     if transaction.conditions.len() + transaction.changes.len() >= KEYS_MAX {
         return None;
     }
+
     let key = format!("{START}{}{end}", class.name());
     let declared = transaction.only_if(key, Condition::Absent);
     Operation::Transact(declared).to_bytes().ok()

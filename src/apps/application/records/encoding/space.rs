@@ -86,7 +86,7 @@ impl Who {
 
     /// Returns the joint owners other than `account`, or `None` if the owner is not joint.
     pub(crate) fn without(&self, account: &str) -> Option<Self> {
-        let others: Vec<&str> = self.accounts().filter(|it| *it != account).collect();
+        let others: Vec<&str> = self.accounts().filter(|name| *name != account).collect();
         self.is_joint().then(|| Self::Member(others.join(",")))
     }
 
@@ -125,17 +125,21 @@ impl Who {
 
     pub(crate) fn read(cursor: &mut Cursor<'_>) -> Result<Self, FormError> {
         let bytes = WHO.read(cursor)?;
-        let who = str::from_utf8(bytes)
-            .ok()
-            .and_then(|text| text.parse().ok());
-        let who = who.filter(|who: &Self| who.to_string().as_bytes() == bytes);
-        who.ok_or(FormError::Rule("a writer or owner has an invalid name"))
+        if let Ok(text) = str::from_utf8(bytes)
+            && let Ok(who) = text.parse::<Self>()
+            && who.to_string() == text
+        {
+            return Ok(who);
+        }
+
+        Err(FormError::Rule("a writer or owner has an invalid name"))
     }
 
     /// Writes the count (u8) and then each principal, sorted by their text.
     pub(crate) fn write_all(all: &BTreeSet<Self>, out: &mut Vec<u8>) -> Result<(), FormError> {
         require(all.len() <= WRITERS_MAX, TOO_MANY)?;
         out.push(all.len() as u8);
+
         let mut all: Vec<&Self> = all.iter().collect();
         all.sort_by_cached_key(ToString::to_string);
         Ok(all.into_iter().try_for_each(|who| who.write(out))?)
@@ -144,8 +148,10 @@ impl Who {
     pub(crate) fn read_all(cursor: &mut Cursor<'_>) -> Result<BTreeSet<Self>, FormError> {
         let count = usize::from(cursor.u8()?);
         require(count <= WRITERS_MAX, TOO_MANY)?;
+
         let all = (0..count).map(|_| Self::read(cursor));
         let all = all.collect::<Result<Vec<_>, _>>()?;
+
         let ascend = all.is_sorted_by(|one, next| one.to_string() < next.to_string());
         require(ascend, "writers must be sorted and must not be repeated")?;
         Ok(all.into_iter().collect())
@@ -154,9 +160,13 @@ impl Who {
 
 impl FromStr for Who {
     type Err = WhoError;
+
     fn from_str(text: &str) -> Result<Self, WhoError> {
+        if text == "everybody" {
+            return Ok(Self::Everybody);
+        }
+
         match (text.parse(), text.split_once('/')) {
-            _ if text == "everybody" => Ok(Self::Everybody),
             (Ok(key), _) => Ok(Self::Key(key)),
             (_, None) if is_name(text) => Ok(Self::Member(text.into())),
             (_, Some((member, client))) if is_name(member) && is_name(client) => {
@@ -180,6 +190,7 @@ impl fmt::Display for Who {
 
 impl TryFrom<String> for Who {
     type Error = WhoError;
+
     fn try_from(text: String) -> Result<Self, WhoError> {
         text.parse()
     }

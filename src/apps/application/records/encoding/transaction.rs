@@ -73,11 +73,13 @@ impl Transaction {
                 }
             }
         }
+
         write_count(self.changes.len(), out)?;
         for (key, value) in &self.changes {
             KEY.write(key, out)?;
             write_some(value.as_ref(), out, |value, out| VALUE.write(value, out))?;
         }
+
         self.check_keys()
     }
 
@@ -93,19 +95,25 @@ impl Transaction {
             };
             transaction.conditions.push((key, condition));
         }
+
         // The changes share one copy of the input, instead of needing two allocations each.
         let count = cursor.u16()?;
-        let (length, shared) = (cursor.rest().len(), Bytes::copy_from_slice(cursor.rest()));
+        let length = cursor.rest().len();
+        let shared = Bytes::copy_from_slice(cursor.rest());
         let field = |cursor: &mut Cursor<'_>, bound: Bound| {
-            let (bytes, end) = (bound.read(cursor)?.len(), length - cursor.rest().len());
-            Ok::<_, FormError>(shared.slice(end - bytes..end))
+            let field_bytes = bound.read(cursor)?.len();
+            let end = length - cursor.rest().len();
+            Ok::<_, FormError>(shared.slice(end - field_bytes..end))
         };
+
         for _ in 0..count {
             let key = field(cursor, KEY)?;
             let value = read_some(cursor, |cursor| field(cursor, VALUE))?;
             transaction.changes.push((key, value));
         }
-        transaction.check_keys().map(|()| transaction)
+
+        transaction.check_keys()?;
+        Ok(transaction)
     }
 
     fn check_keys(&self) -> Result<(), FormError> {
@@ -128,6 +136,7 @@ impl Transaction {
         if conditions > KEYS_MAX {
             return Some(conditions);
         }
+
         for _ in 0..conditions {
             read_condition_key(cursor)?;
         }
@@ -144,11 +153,16 @@ impl Transaction {
         for _ in 0..count {
             read_condition_key(cursor)?;
         }
+
         for _ in 0..cursor.u16().ok()? {
             visit(KEY.read(cursor).ok()?);
             read_some(cursor, |cursor| VALUE.read(cursor)).ok()?;
         }
-        (0..count).try_for_each(|_| read_condition_key(conditions).map(&mut visit))
+
+        for _ in 0..count {
+            visit(read_condition_key(conditions)?);
+        }
+        Some(())
     }
 }
 

@@ -50,17 +50,22 @@ impl Step<'_, '_> {
         let Some(row) = self.draft.agreed_spaces_row(&agreement.id) else {
             return Ok(());
         };
+
         self.meter.touch(self.draft, &row, false)?;
         let Some(body) = self.draft.row(&row) else {
             return self.check_older_agreement(agreement);
         };
+
         let mut cursor = cursor_over(&body);
         let mut number = || cursor.u64().expect("an agreement's row must decode");
-        let (last_serial, keys_in_spaces) = (number(), number());
+        let last_serial = number();
+        let keys_in_spaces = number();
+
         self.check_serials(agreement, last_serial)?;
         if self.keys_in_spaces(agreement) < keys_in_spaces {
             return Err(rejection(REMOVED));
         }
+
         Ok(())
     }
 
@@ -68,21 +73,24 @@ impl Step<'_, '_> {
     /// known exactly. Earlier ones are rejected where they could alter what the terms mean.
     fn check_older_agreement(&mut self, agreement: &Agreement) -> Result<(), Outcome> {
         self.check_serials(agreement, 0)?;
+
         let proposed_us = agreement.proposer.time_us;
         for key in keys(agreement) {
             if let Some(space) = self.spaces.of(key) {
                 let confidential = self.spaces.confidential.at(&space.prefix);
-                if confidential.is_some_and(|it| it.created_us > proposed_us) {
+                if confidential.is_some_and(|confidential| confidential.created_us > proposed_us) {
                     return Err(space.refused(Code::Agreement, CREATED));
                 }
                 continue;
             }
+
             let row = row_under(FORMER_SPACE, key);
             self.meter.touch(self.draft, &row, false)?;
             if self.draft.was_in_former_space(key) {
                 return Err(rejection(REMOVED));
             }
         }
+
         for (key, condition) in &agreement.transaction.conditions {
             if let Condition::Version(number) = condition
                 && let Some(head) = self.head(key, false)?
@@ -92,6 +100,7 @@ impl Step<'_, '_> {
                 return Err(rejection(REWRITTEN));
             }
         }
+
         Ok(())
     }
 

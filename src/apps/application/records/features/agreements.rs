@@ -5,10 +5,14 @@
 //! the agreement stays open. The texts are part of certified results, so they must not change.
 //!
 //! Invariants:
-//! - All checks happen before the first change.
-//! - An agreement executes at most once, and only with a valid acceptance for each party.
+//! - All checks happen before the first change. Tested by
+//!   `a_transaction_that_fails_leaves_the_agreement_open`.
+//! - An agreement executes at most once, and only with a valid acceptance for each party. Enforced
+//!   by `open_agreement` and `accept`.
 //! - Each agreement has exactly one deadline row. It is in its members' lists while it is open.
+//!   Tested by `closed_agreements_are_dropped_after_30_days_and_refunded`.
 //! - The proposer pays in advance for everything that the parties can add to the agreement's rows.
+//!   Tested by `the_last_acceptance_executes_once_and_the_version_names_all_signers`.
 
 use std::collections::BTreeSet;
 
@@ -51,11 +55,12 @@ impl Step<'_, '_> {
         proposal: Proposal,
         operation: &[u8],
     ) -> Result<Bytes, Outcome> {
-        let (Some(key), Some(name)) = (self.signer.key(), self.signer.name()) else {
+        let Some((key, name)) = self.signer.key().zip(self.signer.name()) else {
             let why = "only a member or a named client can propose an agreement";
             return Err(refused(Code::Denied, why));
         };
         self.check_not_removed(None)?;
+
         let mut parties = Vec::from_iter(proposal.parties);
         parties.sort_by_cached_key(ToString::to_string);
         for who in &parties {
@@ -63,12 +68,14 @@ impl Step<'_, '_> {
             check_not_read_only(self.signers, who)?;
         }
         join_names(std::iter::once(name).chain(parties.iter().map(Who::to_string)))?;
+
         let transaction = proposal.transaction;
         self.check_agreed_keys(&transaction)?;
         self.meter.keys(transaction.changes.len())?;
         for (key, new) in &transaction.changes {
             self.check_write(key, new.as_deref())?;
         }
+
         let lifetime_us = u64::from(proposal.seconds) * 1_000_000;
         let parties = parties.into_iter().map(|who| Party {
             who,
@@ -83,6 +90,7 @@ impl Step<'_, '_> {
             parties: parties.collect(),
             transaction,
         };
+
         // Members would drop a value that exceeds its class, after the parties have accepted it.
         let mut conditions = agreement.transaction.conditions.iter();
         if proposed_bytes(&agreement) > 0 && conditions.any(|(key, _)| key.starts_with(b"_size/")) {
@@ -90,16 +98,19 @@ impl Step<'_, '_> {
                 "the values of an agreement cannot have a size class",
             ));
         }
+
         self.check_lists(&agreement)?;
         self.touch_indexes(&agreement)?;
         self.meter.touch(self.draft, &agreement.row(), false)?;
         if self.draft.row(&agreement.row()).is_some() {
             return Err(rejection("this block already has the same proposal"));
         }
+
         let mut paid = Paid::new(agreement.row(), self.signer, agreement.to_content());
         paid.amount += PARTY_BYTES * (agreement.parties.len() as u64 + 1);
         paid.amount += proposed_bytes(&agreement);
         self.take_paid(std::slice::from_ref(&paid))?;
+
         self.draft.set_paid(&paid);
         for row in open_rows(&agreement) {
             self.draft.set(row, Some(Bytes::new()));
@@ -107,6 +118,7 @@ impl Step<'_, '_> {
         for (row, key) in proposed_rows(&agreement) {
             self.draft.set(row, Some(Bytes::copy_from_slice(key)));
         }
+
         self.note_spaces(&agreement);
         Ok(agreement.id.to_string().into())
     }
@@ -121,6 +133,7 @@ impl Step<'_, '_> {
         if agreement.transaction != transaction {
             return Err(rejection("the agreement has another transaction"));
         }
+
         let is_party = |party: &Party| party.who.writes_as(self.signer);
         if !agreement.parties.iter().any(is_party) {
             let why = "the signer is not a party to the agreement";
@@ -131,6 +144,7 @@ impl Step<'_, '_> {
             let why = "the proposer cannot accept for another party";
             return Err(refused(Code::Denied, why));
         }
+
         let Some(proposer) = self.still_named(&agreement.proposer) else {
             return Err(rejection(
                 "the proposer's key has lost its name, so the agreement must be proposed again",
@@ -138,34 +152,46 @@ impl Step<'_, '_> {
         };
         check_agrees(self.signers, &proposer, &transaction)?;
         self.check_same_spaces(&agreement)?;
+
         let mut acceptors = Vec::new();
         for party in &mut agreement.parties {
-            let mut acceptor = party
+            // An acceptance lapses if its key has lost its name or may no longer agree to this.
+            let earlier = party
                 .acceptance
                 .as_ref()
-                .and_then(|it| self.still_named(it))
-                .filter(|it| check_agrees(self.signers, it, &transaction).is_ok());
-            if acceptor.is_none() {
-                acceptor = is_party(party).then(|| self.signer.clone());
-                party.acceptance = acceptor.as_ref().map(|_| self.stamp());
+                .and_then(|stamp| self.still_named(stamp));
+            let acceptor = match earlier {
+                Some(earlier) if check_agrees(self.signers, &earlier, &transaction).is_ok() => {
+                    earlier
+                }
+                _ if is_party(party) => {
+                    party.acceptance = Some(self.stamp());
+                    self.signer.clone()
+                }
+                _ => {
+                    party.acceptance = None;
+                    continue;
+                }
+            };
+            if !acceptors.contains(&acceptor) {
+                acceptors.push(acceptor);
             }
-            acceptors.extend(acceptor.filter(|it| !acceptors.contains(it)));
         }
-        let names = join_names(
-            [&proposer]
-                .into_iter()
-                .chain(&acceptors)
-                .flat_map(Signer::name),
-        )?;
+
+        let all_signers = std::iter::once(&proposer).chain(&acceptors);
+        let names = join_names(all_signers.flat_map(Signer::name))?;
+
         let missing = Vec::from_iter(agreement.missing().map(Who::to_string));
         if !missing.is_empty() {
             paid.content = agreement.to_content();
             self.draft.set_paid(&paid);
             return Ok(format!("waiting for {}", missing.join(",")).into());
         }
+
         // A forgettable space can have been created since the proposal.
         self.check_agreed_keys(&transaction)?;
         self.touch_indexes(&agreement)?;
+
         let mut agreed = Step {
             draft: self.draft,
             spaces: self.spaces,
@@ -179,8 +205,10 @@ impl Step<'_, '_> {
             failed_key: self.failed_key,
         };
         agreed.transact(transaction)?;
+
         let result = format!("executed {} {names}", agreement.proposer.client);
-        (agreement.state, agreement.closed_by) = (AgreementState::Executed, Some(self.stamp()));
+        agreement.state = AgreementState::Executed;
+        agreement.closed_by = Some(self.stamp());
         self.draft.close_agreement(paid, &agreement);
         Ok(result.into())
     }
@@ -188,35 +216,46 @@ impl Step<'_, '_> {
     /// Closes an open agreement for one of its parties, or for its proposer.
     pub(crate) fn reject(&mut self, id: &Digest) -> Result<(), Outcome> {
         let (paid, mut agreement) = self.open_agreement(id)?;
+
         let proposer = agreement.proposer.signer.as_deref().unwrap_or_default();
         // A member can withdraw for its client, whose key may be lost.
         let names = [proposer, member_of(proposer)];
-        let is_proposer = self.signer.name().is_some_and(|it| names.contains(&&*it));
+        let is_proposer = self
+            .signer
+            .name()
+            .is_some_and(|name| names.contains(&&*name));
         let is_party = |party: &Party| party.who.writes_as(self.signer);
         if !is_proposer && !agreement.parties.iter().any(is_party) {
             let why = "the signer is neither the proposer nor a party to the agreement";
             return Err(refused(Code::Denied, why));
         }
+
         check_agrees(self.signers, self.signer, &agreement.transaction)?;
         self.touch_indexes(&agreement)?;
-        (agreement.state, agreement.closed_by) = (AgreementState::Rejected, Some(self.stamp()));
+
+        agreement.state = AgreementState::Rejected;
+        agreement.closed_by = Some(self.stamp());
         self.draft.close_agreement(paid, &agreement);
         Ok(())
     }
 
     fn check_party(&self, who: &Who) -> Result<(), Outcome> {
         let is_possible = !matches!(who, Who::Client(_, name) if !is_signer_name(name));
-        if !is_possible || !who.member().is_some_and(|it| self.signers.is_member(it)) {
-            Err(rejection(format!(
+        let is_of_member = who
+            .member()
+            .is_some_and(|member| self.signers.is_member(member));
+        if !is_possible || !is_of_member {
+            return Err(rejection(format!(
                 "{who} is neither a member nor a member's client"
-            )))
-        } else if self.signer.name() == Some(who.to_string()) {
-            Err(rejection(format!(
-                "{who} is the proposer, which accepts by proposing: name only the other parties"
-            )))
-        } else {
-            Ok(())
+            )));
         }
+        if self.signer.name() == Some(who.to_string()) {
+            return Err(rejection(format!(
+                "{who} is the proposer, which accepts by proposing: name only the other parties"
+            )));
+        }
+
+        Ok(())
     }
 
     /// Rejects keys whose followers or whose storage expect writes to be ordinary operations.
@@ -225,10 +264,11 @@ impl Step<'_, '_> {
             if self.is_table_key(key) {
                 return Err(rejection("an agreement cannot change a shared table"));
             }
-            let space = self.spaces.of(key).filter(|it| it.rules.is_forgettable);
+
             // Members store the proposed values only of confidential spaces.
-            if let Some(space) =
-                space.filter(|it| self.spaces.confidential.at(&it.prefix).is_none())
+            if let Some(space) = self.spaces.of(key)
+                && space.rules.is_forgettable
+                && self.spaces.confidential.at(&space.prefix).is_none()
             {
                 let why = "an agreement cannot change a forgettable space";
                 return Err(space.refused(Code::Agreement, why));
@@ -240,15 +280,21 @@ impl Step<'_, '_> {
     /// Checks that the lists of the parties' members have room for another proposal of the signer.
     fn check_lists(&mut self, agreement: &Agreement) -> Result<(), Outcome> {
         let account = self.signer.account();
-        for member in members(agreement).into_iter().filter(|it| *it != account) {
+        for member in members(agreement) {
+            if member == account {
+                continue;
+            }
+
             let prefix = rows::open_agreements(member, account);
             let work = self.draft.scan_work(&prefix, u64::MAX);
             self.meter.long(work)?;
+
             let mut count = 0;
             self.draft.rows_of(&prefix, |_, _| {
                 count += 1;
                 count < OPEN_MAX
             });
+
             if count >= OPEN_MAX {
                 return Err(rejection(format!(
                     "{account} has {OPEN_MAX} open proposals for {member}: withdraw some, or wait \
@@ -265,14 +311,18 @@ impl Step<'_, '_> {
         let dropped_us = self.block.timestamp_us.saturating_add(RETAINED_US);
         rows.push(rows::deadline(dropped_us, &agreement.id));
         rows.extend(self.draft.agreed_spaces_row(&agreement.id));
+
         self.meter.keys(rows.len())?;
-        let mut rows = rows.iter();
-        rows.try_for_each(|row| self.meter.touch(self.draft, row, true))
+        for row in &rows {
+            self.meter.touch(self.draft, row, true)?;
+        }
+        Ok(())
     }
 
     fn open_agreement(&mut self, id: &Digest) -> Result<(Paid, Agreement), Outcome> {
         let row = rows::row(AGREEMENT, id.as_bytes());
         self.meter.touch(self.draft, &row, true)?;
+
         let found = self.draft.agreement(&row);
         let (paid, agreement) = found.ok_or_else(|| rejection("no agreement has this id"))?;
         match agreement.state_at(self.block.timestamp_us) {
@@ -292,7 +342,9 @@ impl Step<'_, '_> {
         if !is_new && self.signers.name_of(&stamp.client).name().as_deref() != Some(name) {
             return None;
         }
-        let (key, member) = (stamp.client, member_of(name).into());
+
+        let key = stamp.client;
+        let member = member_of(name).into();
         Some(match name.split_once('/') {
             Some((_, client)) => Signer::Client {
                 key,
@@ -317,6 +369,7 @@ impl Draft {
         for row in open_rows(agreement).into_iter().chain(seen) {
             self.set(row, None);
         }
+
         self.set(drop_row(agreement), Some(Bytes::new()));
         paid.amount -= proposed_bytes(agreement);
         paid.content = agreement.to_content();
@@ -328,14 +381,23 @@ impl Draft {
         let Some((_, agreement)) = self.agreement(row) else {
             return 0;
         };
+
         let others = if agreement.state == AgreementState::Open {
             let seen = self.agreed_spaces_row(&agreement.id);
             open_rows(&agreement).into_iter().chain(seen).collect()
         } else {
             vec![drop_row(&agreement)]
         };
-        let work = others.iter().chain([row]).map(|it| self.row_work(it)).sum();
-        others.into_iter().for_each(|other| self.set(other, None));
+
+        let work = others
+            .iter()
+            .chain([row])
+            .map(|row| self.row_work(row))
+            .sum();
+
+        for other in others {
+            self.set(other, None);
+        }
         self.remove_paid(row);
         work
     }
@@ -351,6 +413,7 @@ impl Draft {
                 due = rows::read_deadline(&row).filter(|(at, _)| *at <= now_us);
                 false
             });
+
             let Some((at_us, id)) = due else {
                 return;
             };
@@ -362,15 +425,16 @@ impl Draft {
     /// Closes or drops one agreement, and returns the work that this took.
     fn expire_agreement(&mut self, id: &Digest) -> u64 {
         let row = rows::row(AGREEMENT, id.as_bytes());
-        let found = self.agreement(&row);
-        let Some((paid, mut agreement)) = found.filter(|(_, it)| it.state == AgreementState::Open)
-        else {
-            return self.drop_agreement(&row);
+        let (paid, mut agreement) = match self.agreement(&row) {
+            Some((paid, agreement)) if agreement.state == AgreementState::Open => (paid, agreement),
+            _ => return self.drop_agreement(&row),
         };
+
         agreement.state = AgreementState::Expired;
         let rows = open_rows(&agreement).into_iter();
         let rows = rows.chain([row, drop_row(&agreement)]);
         let work = rows.map(|row| self.row_work(&row)).sum();
+
         self.close_agreement(paid, &agreement);
         work
     }
@@ -378,7 +442,10 @@ impl Draft {
 
 /// Returns the members of the proposer and of the parties.
 fn members(agreement: &Agreement) -> BTreeSet<&str> {
-    let parties = agreement.parties.iter().filter_map(|it| it.who.member());
+    let parties = agreement
+        .parties
+        .iter()
+        .filter_map(|party| party.who.member());
     let proposer = agreement.proposer.signer.as_deref().map(member_of);
     parties.chain(proposer).collect()
 }
@@ -408,13 +475,13 @@ fn drop_row(agreement: &Agreement) -> Bytes {
 /// Returns the signer's name for the versions that an agreement writes.
 fn join_names(names: impl Iterator<Item = String>) -> Result<String, Outcome> {
     let joined = Vec::from_iter(names).join(",");
-    if joined.len() <= SIGNERS_BYTES_MAX {
-        Ok(joined)
-    } else {
-        Err(rejection(
+    if joined.len() > SIGNERS_BYTES_MAX {
+        return Err(rejection(
             "the names of an agreement's signers can have at most 255 bytes together",
-        ))
+        ));
     }
+
+    Ok(joined)
 }
 
 pub(super) fn rejection(why: impl Into<Bytes>) -> Outcome {

@@ -106,9 +106,11 @@ impl<'a> BlockWork<'a> {
         if amount == 0 || *signer == Signer::Vote {
             return Ok(());
         }
+
         let account = signer.account();
         let share = self.division.share(account).max(self.share_min);
         let beyond = beyond_share(self.used.of(account), share, amount);
+
         self.free = self
             .free
             .checked_sub(beyond)
@@ -158,22 +160,17 @@ pub(crate) struct Budget<'a> {
 impl<'a> Budget<'a> {
     /// Creates the budget for a block. `used` has the use of each resource in `limits`.
     pub(crate) fn new(limits: Limits, used: [&Tally; 3], signers: &'a Signers) -> Self {
-        let rooms = limits
-            .0
-            .into_iter()
-            .zip(used)
-            .map(|((resource, limit), used)| {
-                let division = signers.division(resource, limit);
-                let (common, free) = (division.common(), division.free(used.iter()));
-                (
-                    resource,
-                    Room {
-                        division,
-                        common,
-                        free,
-                    },
-                )
-            });
+        let resources = limits.0.into_iter().zip(used);
+        let rooms = resources.map(|((resource, limit), used)| {
+            let division = signers.division(resource, limit);
+            let room = Room {
+                division,
+                common: division.common(),
+                free: division.free(used.iter()),
+            };
+            (resource, room)
+        });
+
         Self {
             rooms: rooms.collect(),
             keys: BlockWork::new(BLOCK_KEYS, KEYS_MAX as u64, signers),
@@ -200,6 +197,7 @@ impl<'a> Budget<'a> {
                 work_us.add(account, used * unit_ns / 1_000);
             }
         }
+
         let accounts = work_us.iter();
         accounts.map(|(name, us)| (name.to_owned(), us)).collect()
     }
@@ -216,19 +214,18 @@ impl<'a> Budget<'a> {
             let room = &self.rooms[resource];
             let share = room.division.share(account);
             *taken = beyond_share(used.of(account), share, *more);
-            if *taken
-                > room
-                    .free
-                    .saturating_sub(resource.held_back(account, room.common))
-            {
+            let held_back = resource.held_back(account, room.common);
+            if *taken > room.free.saturating_sub(held_back) {
                 return Err(full(account, *resource, share));
             }
         }
+
         for ((resource, ..), taken) in needs.iter().zip(taken) {
             self.rooms
                 .entry(*resource)
                 .and_modify(|room| room.free -= taken);
         }
+
         Ok(())
     }
 }
@@ -310,13 +307,17 @@ impl<'a, 'b> Meter<'a, 'b> {
 
     /// Returns whether an earlier operation of the signer's key was postponed in this block.
     pub(crate) fn must_wait(&self) -> bool {
-        let both = self.budget.as_ref().zip(self.signer.key());
-        both.is_some_and(|(budget, key)| budget.postponed.contains(key))
+        match (&self.budget, self.signer.key()) {
+            (Some(budget), Some(key)) => budget.postponed.contains(key),
+            _ => false,
+        }
     }
 
     /// Records the outcome of an operation that did not succeed.
     pub(crate) fn note_refusal(&mut self, refusal: &Outcome) {
-        if let Some(budget) = self.budget.as_mut().filter(|_| refusal.is_postponed()) {
+        if refusal.is_postponed()
+            && let Some(budget) = &mut self.budget
+        {
             budget.postponed.extend(self.signer.key());
         }
     }
@@ -327,6 +328,7 @@ impl<'a, 'b> Meter<'a, 'b> {
         let Some(budget) = &mut self.budget else {
             return Ok(());
         };
+
         self.keys_left = self.keys_left.checked_sub(count).ok_or_else(costly)?;
         budget.keys.take(self.signer, count as u64)
     }
@@ -341,7 +343,9 @@ impl<'a, 'b> Meter<'a, 'b> {
         if self.budget.is_none() {
             return Ok(());
         }
-        let (place, buffered) = (draft.state.tree.place_of(row), draft.buffered_bytes(row));
+
+        let place = draft.state.tree.place_of(row);
+        let buffered = draft.buffered_bytes(row);
         self.touch_at(draft.applications, place, buffered, is_written)
     }
 
@@ -356,28 +360,34 @@ impl<'a, 'b> Meter<'a, 'b> {
         let Some(budget) = &self.budget else {
             return Ok(());
         };
+
         let page = (applications, place.hash);
         let read = match buffered {
             Some(bytes) if bytes > LEAF_BYTES_MAX as u64 => bytes,
             None if place.is_long_row => place.bytes,
             Some(_) | None => 0,
         };
+
         // Putting a row next to a long row also rewrites the long row's page, but only once for all
         // such puts.
         let rewrites = is_written && place.is_long && !budget.paid.contains(&page);
         self.long(read.max(if rewrites { place.bytes } else { 0 }))?;
-        if let Some(budget) = self.budget.as_mut().filter(|_| rewrites) {
+        if rewrites && let Some(budget) = &mut self.budget {
             budget.paid.insert(page);
         }
+
         if !place.is_long && self.is_new_page(place.hash) {
             self.spend(place.bytes)?;
-            if let Some(budget) = self.budget.as_mut().filter(|it| !it.paid.contains(&page)) {
+            if let Some(budget) = &mut self.budget
+                && !budget.paid.contains(&page)
+            {
                 let unpaid = place.bytes.saturating_sub(self.prepaid_pages);
                 self.prepaid_pages -= place.bytes - unpaid;
                 budget.page_bytes.take(self.signer, unpaid)?;
                 budget.paid.insert(page);
             }
         }
+
         Ok(())
     }
 
@@ -386,6 +396,7 @@ impl<'a, 'b> Meter<'a, 'b> {
         if self.last_page == Some(hash) || self.pages.contains(&hash) {
             return false;
         }
+
         self.pages.extend(self.last_page.replace(hash));
         true
     }
@@ -393,6 +404,7 @@ impl<'a, 'b> Meter<'a, 'b> {
     /// Counts `bytes` of results, of oversized pages or of a scan.
     pub(crate) fn long(&mut self, bytes: u64) -> Result<(), Outcome> {
         self.spend(bytes)?;
+
         let unpaid = bytes.saturating_sub(self.prepaid);
         self.prepaid -= bytes - unpaid;
         match &mut self.budget {
@@ -404,15 +416,14 @@ impl<'a, 'b> Meter<'a, 'b> {
     /// Postpones the operation if the signer's account has run out of steps in this block. Rules
     /// must not be evaluated then, because their work could no longer be charged.
     pub(crate) fn check_steps_left(&self) -> Result<(), Outcome> {
-        let budget = self
-            .budget
-            .as_ref()
-            .filter(|_| *self.signer != Signer::Vote);
-        if budget.is_some_and(|it| it.out_of_steps.contains(self.signer.account())) {
-            Err(Outcome::postponed())
-        } else {
-            Ok(())
+        if let Some(budget) = &self.budget
+            && *self.signer != Signer::Vote
+            && budget.out_of_steps.contains(self.signer.account())
+        {
+            return Err(Outcome::postponed());
         }
+
+        Ok(())
     }
 
     /// Counts all the steps that the operation takes to evaluate or compile rules.
@@ -420,6 +431,7 @@ impl<'a, 'b> Meter<'a, 'b> {
         let Some(budget) = &mut self.budget else {
             return Ok(());
         };
+
         let unpaid = steps.saturating_sub(self.operation_bytes as u64);
         let taken = budget.steps.take(self.signer, unpaid);
         if taken.is_err() {

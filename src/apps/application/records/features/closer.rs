@@ -7,8 +7,11 @@
 //! Invariants:
 //! - After each block, the counters are those that a recount of the remaining rows gives. Earlier
 //!   versions are therefore dropped first, because their charges depend on their key's entry.
+//!   Tested by `closed_data_stays_provable_and_restarts_in_every_phase_agree`.
 //! - Nothing is dropped before f + 1 voting members have confirmed copies at different locations.
-//! - The constants determine the state after each block, so they must not change.
+//!   Enforced by `count_consent`.
+//! - The constants determine the state after each block, so they must not change. Tested by
+//!   `dropping_is_bounded_in_each_block_and_a_successor_asks_for_new_confirmations`.
 
 use std::sync::Arc;
 
@@ -66,6 +69,7 @@ impl<'a> Closer<'a> {
         let stored = limits.find(|(resource, _)| *resource == Resource::StoredBytes);
         let scaled = stored.map_or(BLOCK_WORK, |(_, limit)| limit / LIMIT_DIVISOR);
         let by_operations = WORK_PER_OPERATION * block.operations.len() as u64;
+
         Self {
             draft,
             spaces,
@@ -80,6 +84,7 @@ impl<'a> Closer<'a> {
     pub(crate) fn run(mut self, removals: &Removals, signers: &Signers) -> u64 {
         let all = Arc::clone(self.spaces.closings.unfinished());
         let first = self.block.height.checked_rem(all.len() as u64).unwrap_or(0);
+
         for before in all.values().cycle().skip(first as usize).take(all.len()) {
             if self.work >= self.work_max {
                 break;
@@ -87,6 +92,7 @@ impl<'a> Closer<'a> {
             if is_cancelled(before, self.spaces, removals) {
                 continue;
             }
+
             let mut closing = Closing::clone(before);
             self.advance(&mut closing, signers);
             if closing != **before {
@@ -94,6 +100,7 @@ impl<'a> Closer<'a> {
                 self.spaces.closings.store(self.draft, closing);
             }
         }
+
         self.work
     }
 
@@ -102,11 +109,13 @@ impl<'a> Closer<'a> {
         if closing.phase == Phase::Copying {
             self.count_consent(closing, signers);
         }
+
         let step = match closing.phase {
             Phase::Sealing => Self::seal,
             Phase::Dropping => Self::drop_rows,
             Phase::Copying | Phase::Closed => return,
         };
+
         self.draft.apply();
         let phase = closing.phase;
         step(self, closing);
@@ -123,22 +132,27 @@ impl<'a> Closer<'a> {
             closing.cursor = closed_range(&prefix, prefix.len() as u16).start;
             return;
         }
+
         let mut next = None;
         let tree = &self.draft.state.tree;
         tree.scan_from(&closing.cursor, &[EARLIER], |row, _| {
             next = Some(row);
             false
         });
-        let length_of = |row: &Bytes| [1, 2].map(|at| row.get(at).copied().unwrap_or(0));
-        let next = next.map(|row| (u16::from_be_bytes(length_of(&row)), row));
-        let Some((length, row)) = next.filter(|(it, _)| usize::from(*it) <= KEY_BYTES_MAX) else {
+        let Some(row) = next else {
             return self.end_sealing(closing);
         };
+        let length = u16::from_be_bytes([1, 2].map(|at| row.get(at).copied().unwrap_or(0)));
+        if usize::from(length) > KEY_BYTES_MAX {
+            return self.end_sealing(closing);
+        }
+
         self.work += self.draft.row_work(&row);
         let range = closed_range(&prefix, length);
         if range.contains(&row) {
             self.pin(closing, length);
         }
+
         closing.cursor = if row < range.start {
             range.start
         } else {
@@ -162,22 +176,29 @@ impl<'a> Closer<'a> {
             let range = closed_range(&closing.prefix, pinned.key_length);
             hasher.update(self.draft.state.tree.pin_at(&range.start).digest.as_bytes());
         }
+
         self.work += ITEM_WORK * closing.ranges.len() as u64;
         closing.content = Some(hasher.finish());
-        (closing.phase, closing.cursor) = (Phase::Copying, Bytes::new());
+        closing.phase = Phase::Copying;
+        closing.cursor = Bytes::new();
     }
 
     /// Starts the waiting time or the dropping. The waiting time starts again if the conditions
     /// lapse, for example because a member with a copy has left.
     fn count_consent(&mut self, closing: &mut Closing, signers: &Signers) {
         self.work += ITEM_WORK * (1 + signers.members().len()) as u64;
-        let (consent, now_us) = (closing.consent(signers.members()), self.block.timestamp_us);
+        let consent = closing.consent(signers.members());
+        let now_us = self.block.timestamp_us;
+
         let is_ready =
             consent.copies >= consent.copies_needed && consent.missing.len() <= consent.missing_max;
         closing.ready_us = is_ready.then(|| closing.ready_us.unwrap_or(now_us));
-        let has_waited = |ready_us| now_us.saturating_sub(ready_us) / 1_000_000;
-        let has_waited = closing.ready_us.map(has_waited) >= Some(CLOSING_WAIT_SECONDS);
-        if has_waited || is_ready && consent.missing.is_empty() {
+
+        let waited_seconds = closing
+            .ready_us
+            .map(|ready_us| now_us.saturating_sub(ready_us) / 1_000_000);
+        let has_waited = waited_seconds.is_some_and(|seconds| seconds >= CLOSING_WAIT_SECONDS);
+        if has_waited || (is_ready && consent.missing.is_empty()) {
             closing.phase = Phase::Dropping;
         }
     }
@@ -188,8 +209,10 @@ impl<'a> Closer<'a> {
         let Some(pinned) = ranges.nth(closing.dropped_ranges.into()) else {
             return self.remove_due_rows(closing);
         };
+
         let low = closed_range(&closing.prefix, pinned.key_length).start;
         let before = self.draft.state.tree.pin_at(&low);
+
         // The key of the previous earlier version, and up to which number its values are erased.
         let mut forgotten = (Bytes::new(), 0);
         for (row, body) in self.draft.drop_leaves(&low, self.batch_bytes()) {
@@ -201,15 +224,18 @@ impl<'a> Closer<'a> {
                 self.draft.release_newest(key, &head.version);
                 continue;
             }
+
             let key = rows::key_in_earlier(&row).unwrap_or_default();
             if closing.is_forgettable && forgotten.0 != key {
                 let number = self.draft.head(key).map_or(0, |head| head.forgotten);
                 forgotten = (Bytes::copy_from_slice(key), number);
             }
+
             let version = Version::read(&body, forgotten.1).expect("a stored version must decode");
             self.draft.remove_class(key, &version, Position::Earlier);
             self.draft.counters.remove_earlier(key, &version);
         }
+
         let after = self.draft.state.tree.pin_at(&low);
         self.work += ITEM_WORK + before.bytes - after.bytes;
         closing.dropped_bytes += before.bytes - after.bytes;
@@ -220,8 +246,11 @@ impl<'a> Closer<'a> {
     /// Removes one batch of the rows that schedule the expiry of dropped keys. They are sorted by
     /// time, so all of them must be looked at, but they could otherwise stay for years.
     fn remove_due_rows(&mut self, closing: &mut Closing) {
-        let (mut found, mut bytes, mut next) = (Vec::new(), 0, None);
+        let mut found = Vec::new();
+        let mut bytes = 0;
+        let mut next = None;
         let bytes_max = self.batch_bytes();
+
         if closing.has_due_rows {
             let tree = &self.draft.state.tree;
             tree.scan_from(&closing.cursor, &[DUE], |row, _| {
@@ -237,8 +266,12 @@ impl<'a> Closer<'a> {
                 true
             });
         }
+
         self.work += bytes + ITEM_WORK * found.len() as u64;
-        found.into_iter().for_each(|row| self.draft.set(row, None));
+        for row in found {
+            self.draft.set(row, None);
+        }
+
         if next.is_none() {
             closing.phase = Phase::Closed;
         }
@@ -267,10 +300,13 @@ pub(crate) fn release_pins(closing: &Closing, draft: &mut Draft, spaces: &mut Sp
     for pinned in &closing.ranges {
         draft.unpin(&closed_range(&closing.prefix, pinned.key_length).start);
     }
-    let (prefix, closed_by) = (closing.prefix.clone(), closing.closed_by.clone());
+
+    let prefix = closing.prefix.clone();
+    let closed_by = closing.closed_by.clone();
     let mut released = Closing::new(prefix, closed_by, &closing.account);
     released.is_forgettable = closing.is_forgettable;
     spaces.closings.store(draft, released);
+
     PIN_WORK * closing.ranges.len() as u64
 }
 
@@ -285,7 +321,9 @@ pub(crate) fn remove(
     if draft.head(&closing.prefix) == Some(marker()) {
         draft.set(rows::row(ENTRY, &closing.prefix), None);
     }
+
     spaces.closings.remove(draft, closing);
+
     // Versions did not expire while they were frozen, and their expiry rows may be gone.
     if let Some(space) = spaces.of(&closing.prefix)
         && space.rules.keep != Keep::default()
@@ -298,7 +336,11 @@ pub(crate) fn remove(
 /// in its first block, because its members may not be those that made the copies.
 pub(crate) fn clear_confirmations(draft: &mut Draft, spaces: &mut Spaces) {
     let all = Arc::clone(spaces.closings.unfinished());
-    for closing in all.values().filter(|it| it.phase == Phase::Copying) {
+    for closing in all.values() {
+        if closing.phase != Phase::Copying {
+            continue;
+        }
+
         let closing = Closing {
             confirmations: Vec::new(),
             ready_us: None,

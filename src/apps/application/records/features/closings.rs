@@ -30,6 +30,7 @@ impl Step<'_, '_> {
         let none = || refused(Code::NoSpace, "no space contains this prefix");
         let around = self.spaces.of(&prefix).ok_or_else(none)?;
         let space = self.spaces.owned(&around.prefix, self.signer)?.clone();
+
         if self.is_table_key(&prefix) {
             return Err(space.refused(Code::Reserved, "a shared table cannot be closed"));
         }
@@ -41,19 +42,24 @@ impl Step<'_, '_> {
             let why = "its history is being shortened: wait until that has ended";
             return Err(space.refused(Code::Reserved, why));
         }
+
         let account = self.signer.member().unwrap_or(self.spaces.payer(&space));
         let mut closing = Closing::new(prefix, self.stamp(), account);
         closing.is_forgettable = space.rules.is_forgettable;
         self.check_closing_limits(&closing.account)?;
+
         let head = self.head(&closing.prefix, true)?;
         self.meter.touch(self.draft, &closing.row(), true)?;
         self.meter.touch(self.draft, &[EARLIER], true)?;
+
         if let Some(waiting) = self.wait_for_owners(&space, operation) {
             return Ok(waiting);
         }
+
         if space.owner.is_joint() {
             self.draft.set(rows::row(APPROVALS, &space.prefix), None);
         }
+
         // A scan reads one row beyond its end, and that row must not be a dropped one.
         self.draft
             .set(Bytes::from_static(&[EARLIER]), Some(Bytes::new()));
@@ -61,6 +67,7 @@ impl Step<'_, '_> {
             Some(head) => closing.has_due_rows = head.is_due,
             None => self.draft.set_head(&closing.prefix, &marker()),
         }
+
         self.spaces.closings.store(self.draft, closing);
         Ok(Bytes::new())
     }
@@ -68,9 +75,11 @@ impl Step<'_, '_> {
     fn check_closing_limits(&self, account: &str) -> Result<(), Outcome> {
         let closings = &self.spaces.closings;
         let unfinished = closings.unfinished().values();
+        let own_unfinished = unfinished.filter(|closing| closing.account == account);
+
         let why = if self.signers.members().len() > CONFIRMATIONS_MAX {
             format!("closing needs a ledger with at most {CONFIRMATIONS_MAX} voting members")
-        } else if unfinished.filter(|it| it.account == account).count() >= UNFINISHED_MAX {
+        } else if own_unfinished.count() >= UNFINISHED_MAX {
             format!(
                 "{account} has {UNFINISHED_MAX} unfinished closings: ask the members to confirm \
                  them"
@@ -80,6 +89,7 @@ impl Step<'_, '_> {
         } else {
             return Ok(());
         };
+
         Err(outcome(kv::Code::Full, why.into()))
     }
 
@@ -91,11 +101,14 @@ impl Step<'_, '_> {
         location: Option<String>,
     ) -> Result<(), Outcome> {
         let is_identity = matches!(self.signer, Signer::Member { .. });
-        let member = self.signer.member();
-        let Some(member) = member.filter(|it| is_identity && self.signers.is_member(it)) else {
-            let why = "only a voting member's identity key can confirm a closing";
-            return Err(refused(Code::Denied, why));
+        let member = match self.signer.member() {
+            Some(member) if is_identity && self.signers.is_member(member) => member,
+            _ => {
+                let why = "only a voting member's identity key can confirm a closing";
+                return Err(refused(Code::Denied, why));
+            }
         };
+
         self.meter
             .touch(self.draft, &rows::row(CLOSING, prefix), true)?;
         let none = || refused(Code::NoSpace, "no closing has this prefix");
@@ -104,26 +117,31 @@ impl Step<'_, '_> {
             let why = "the closing has another content digest, or is still being sealed";
             return Err(refused(Code::Unmet, why));
         }
+
         let all = &mut closing.confirmations;
         // Old followers reload after each successful operation that they do not know.
-        if (all.iter()).any(|it| it.member == member && it.location == location) {
+        let is_same =
+            |earlier: &Confirmation| earlier.member == member && earlier.location == location;
+        if all.iter().any(is_same) {
             let why = "this member has already confirmed the closing in the same way";
             return Err(refused(Code::Closed, why));
         }
-        all.retain(|it| it.member != member);
+
+        all.retain(|earlier| earlier.member != member);
         if all.len() >= CONFIRMATIONS_MAX {
-            all.retain(|it| self.signers.is_member(&it.member));
+            all.retain(|earlier| self.signers.is_member(&earlier.member));
         }
         if all.len() >= CONFIRMATIONS_MAX {
             let why = format!("a closing can have at most {CONFIRMATIONS_MAX} confirmations");
             return Err(outcome(kv::Code::Full, why.into()));
         }
+
         let confirmation = Confirmation {
             member: member.to_owned(),
             time_us: self.block.timestamp_us,
             location,
         };
-        let index = all.partition_point(|it| it.member.as_str() < member);
+        let index = all.partition_point(|other| other.member.as_str() < member);
         all.insert(index, confirmation);
         self.spaces.closings.store(self.draft, closing);
         Ok(())
@@ -136,6 +154,7 @@ impl Step<'_, '_> {
             .touch(self.draft, &rows::row(CLOSING, prefix), false)?;
         let closing = self.draft.closing(prefix);
         let closing = closing.expect("a closing in the index must have a row");
+
         let is_dropping = closing.phase >= Phase::Dropping;
         let version = if is_dropping {
             // The key's head is gone, but it was written before the closing.
@@ -145,6 +164,7 @@ impl Step<'_, '_> {
             let head = self.head(key, false)?;
             let head = head.ok_or(outcome(kv::Code::Absent, Bytes::new()))?;
             self.check_forget_rules(key, head.version.time_us)?;
+
             // Without pins the entry can change. New rows could otherwise delay a cancellation.
             if closing.ranges.is_empty() {
                 self.meter.touch(self.draft, &rows::row(ENTRY, key), true)?;
@@ -153,12 +173,14 @@ impl Step<'_, '_> {
             }
             head.version.number
         };
+
         let erasure = Erasure {
             key: Bytes::copy_from_slice(key),
             version,
             stamp: self.stamp(),
         };
         let paid = Paid::new(rows::row(ERASURE, key), self.signer, erasure.to_content());
+
         // Once the rows are gone, any key could be named, so only the quota bounds these rows.
         if is_dropping {
             self.take_paid(std::slice::from_ref(&paid))?;

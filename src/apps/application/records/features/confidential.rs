@@ -5,11 +5,15 @@
 //! Whether either of them opens, or a signature is valid, is for the readers to find out.
 //!
 //! Invariants:
-//! - A new space lies under `_private/` exactly if it is confidential.
+//! - From format 3, a new space lies under `_private/` exactly if it is confidential. Enforced by
+//!   `check_private_prefix`.
 //! - A space's owner is among its readers when it is created, handed over or changes its readers.
-//! - Removing a reader starts an epoch in the same operation.
-//! - A grant is never replaced, so an owner cannot take the past away from a reader.
-//! - The rejection texts are part of certified results, so they must not change.
+//!   Enforced by `check_reader` and `check_confidential_change`.
+//! - Removing a reader starts an epoch in the same operation. Enforced by `change_readers`.
+//! - A grant is never replaced, so an owner cannot take the past away from a reader. Tested by
+//!   `a_reader_is_added_first_and_granted_later_and_a_grant_is_never_replaced`.
+//! - The rejection texts are part of certified results, so they must not change. Tested by
+//!   `a_ledger_of_format_3_has_every_operation_and_code_and_replays_identically`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -84,6 +88,7 @@ fn check_terms(space: &Space, may_be_forgettable: bool) -> Result<(), Outcome> {
         let why = "a confidential space cannot be append-only or forgettable";
         return Err(refused(Code::BadRules, why));
     }
+
     Ok(())
 }
 
@@ -104,6 +109,7 @@ impl Step<'_, '_> {
         if is_allowed {
             return Ok(());
         }
+
         Err(invalid(
             "a space under _private/ must have readers, and a space with readers must lie under \
              _private/MEMBER/, where MEMBER is the signer's member",
@@ -120,14 +126,16 @@ impl Step<'_, '_> {
             return Ok(());
         };
         check_terms(after, before.rules.is_forgettable)?;
+
         let reads = |who: &Who| space.readers.values().any(|reader| reader.who == *who);
         let member = |name: &str| Who::Member(name.to_owned());
         let is_read = reads(&after.owner)
-            || after.owner.is_joint() && after.owner.accounts().all(|it| reads(&member(it)));
+            || after.owner.is_joint() && after.owner.accounts().all(|name| reads(&member(name)));
         if after.owner != before.owner && !is_read {
             let why = "every owner must be one of its readers";
             return Err(before.refused(Code::Confidential, why));
         }
+
         Ok(())
     }
 
@@ -144,8 +152,10 @@ impl Step<'_, '_> {
                 "the prefix of a confidential space can have at most 960 bytes",
             ));
         }
+
         // Grants are stored by id, so a second space with this id could block those of the first.
-        let (grants, mut is_used) = (rows::row(GRANT, &new.id), false);
+        let grants = rows::row(GRANT, &new.id);
+        let mut is_used = false;
         self.meter.touch(self.draft, &grants, false)?;
         self.draft.rows_of(&grants, |_, _| {
             is_used = true;
@@ -154,6 +164,7 @@ impl Step<'_, '_> {
         if is_used {
             return Err(invalid("another space has had this id"));
         }
+
         let mut created = ConfidentialSpace {
             prefix: space.prefix.clone(),
             origin: new.origin,
@@ -168,6 +179,7 @@ impl Step<'_, '_> {
         };
         self.add_readers(&mut created, &new.readers)?;
         check_everyone_is_granted(&created, new.readers.keys(), &new.grants)?;
+
         let mut rows = self.rows_with_grants(created, &new.grants)?;
         rows.extend(self.signature_row(Signed::Readers, &new.id, new.signature));
         Ok(rows)
@@ -193,13 +205,17 @@ impl Step<'_, '_> {
             return Err(refused(Code::Denied, why));
         };
         self.check_not_removed(None)?;
+
         let earlier = self.reading_key(own)?;
         let is_only_signed = signature.is_some() && earlier == Some(key);
-        if !is_only_signed && earlier.is_some_and(|it| it.generation() >= key.generation()) {
+        if !is_only_signed
+            && earlier.is_some_and(|earlier| earlier.generation() >= key.generation())
+        {
             return Err(invalid(
                 "the signer has already announced a reading key of this or a higher generation",
             ));
         }
+
         let mut rows = Vec::new();
         if !is_only_signed {
             let stamp = self.stamp();
@@ -211,6 +227,7 @@ impl Step<'_, '_> {
             ));
         }
         rows.extend(self.signature_row(Signed::ReadingKey, own.as_bytes(), signature));
+
         self.take_paid(&rows)?;
         self.store_paid(rows);
         Ok(())
@@ -227,6 +244,7 @@ impl Step<'_, '_> {
         let Some(before) = self.spaces.confidential.at(prefix) else {
             return Err(space.refused(Code::Confidential, "it is not confidential"));
         };
+
         let mut after = before.clone();
         // A key that has only taken over the owner's name knows no secret of the space.
         self.check_reader(&after)?;
@@ -235,13 +253,16 @@ impl Step<'_, '_> {
                 "the readers have changed in the meantime: look at them, and then try again",
             ));
         }
+
         for key in &change.remove {
             if after.readers.remove(key).is_none() {
                 return Err(invalid(format!("the key {key} is not a reader")));
             }
         }
+
         let staying = Vec::from_iter(after.readers.keys().copied());
         self.add_readers(&mut after, &change.add)?;
+
         if let Some(check) = change.check {
             let next = after.epoch.checked_add(1);
             after.epoch = next.ok_or_else(|| invalid("the space has used up its epochs"))?;
@@ -250,23 +271,28 @@ impl Step<'_, '_> {
         } else if !change.remove.is_empty() {
             return Err(invalid("removing a reader must start a new epoch"));
         }
+
         let changes_readers = !change.remove.is_empty() || !change.add.is_empty();
         if changes_readers || change.check.is_some() {
             after.revision = after.revision.wrapping_add(1);
         }
+
         // An owner that has run out of room can still lock a reader out. It cannot repeat that
         // without end, because adding a reader needs room.
         let is_removal = !change.remove.is_empty()
             && change.add.is_empty()
-            && change.grants.iter().all(|it| it.epoch == after.epoch);
+            && change.grants.iter().all(|grant| grant.epoch == after.epoch);
+
         let signature = self.signature_row(Signed::Readers, &after.id, change.signature);
         let mut rows = self.rows_with_grants(after, &change.grants)?;
         rows.extend(signature);
+
         if changes_readers
             && let Some(waiting) = self.wait_for_owners(&space, &intent(prefix, change))
         {
             return Ok(waiting);
         }
+
         if is_removal {
             self.paid_growth(&rows)?;
         } else {
@@ -287,71 +313,91 @@ impl Step<'_, '_> {
 
     /// Checks a write to a key under `_private/`.
     pub(crate) fn check_envelope(&mut self, key: &[u8], new: Option<&[u8]>) -> Result<(), Outcome> {
-        let (space, all) = (self.spaces.of(key), &self.spaces.confidential);
-        let Some((space, confidential)) = space.and_then(|it| Some((it, all.at(&it.prefix)?)))
-        else {
+        let all = &self.spaces.confidential;
+        let space = self.spaces.of(key);
+        let found = space.and_then(|space| Some((space, all.at(&space.prefix)?)));
+        let Some((space, confidential)) = found else {
             // Entries from before format 3, and those of a removed space, can still be deleted.
-            return new.map_or(Ok(()), |_| {
-                Err(invalid(
+            return match new {
+                Some(_) => Err(invalid(
                     "a value under _private/ must be in a confidential space",
-                ))
-            });
+                )),
+                None => Ok(()),
+            };
         };
+
         let signer = self.signer.key();
         if !signer.is_some_and(|key| confidential.readers.contains_key(key)) {
             let why = "the signer is not one of its readers";
             return Err(space.refused(Code::Confidential, why));
         }
+
         let Some(value) = new else {
             return Ok(());
         };
-        let (prefix, names) = (&space.prefix, confidential.names);
+
+        let prefix = &space.prefix;
+        let names = confidential.names;
         let used = if space.rules.is_forgettable {
             epoch_in(value)
         } else {
-            let header = Header::read(value).ok().filter(|it| it.names == names);
-            header.map(|it| it.epoch)
+            match Header::read(value) {
+                Ok(header) if header.names == names => Some(header.epoch),
+                _ => None,
+            }
         };
-        let Some(used) = used.filter(|_| encryption::Space::has_stored_form(prefix, names, key))
-        else {
-            let why = "the value or the name of its key is not encrypted for this space";
-            return Err(space.refused(Code::Confidential, why));
+        let used = match used {
+            Some(epoch) if encryption::Space::has_stored_form(prefix, names, key) => epoch,
+            _ => {
+                let why = "the value or the name of its key is not encrypted for this space";
+                return Err(space.refused(Code::Confidential, why));
+            }
         };
+
         if used != confidential.epoch {
             let current = confidential.epoch;
             let why = format!("the value is for epoch {used}, but the current one is {current}");
             return Err(space.refused(Code::StaleEpoch, &why));
         }
-        let (id, height) = (confidential.id, self.block.height);
+
+        let id = confidential.id;
+        let height = self.block.height;
         if all.are_readers_named(&id, height) {
             return Ok(());
         }
+
         let mut readers = confidential.readers.iter();
-        if let Some((_, lost)) = readers.find(|(key, it)| !is_named(self.signers, key, &it.who)) {
+        if let Some((_, lost)) =
+            readers.find(|(key, reader)| !is_named(self.signers, key, &reader.who))
+        {
             let who = &lost.who;
             let why =
                 format!("the key of {who} has lost its name: an owner must remove that reader");
             return Err(space.refused(Code::StaleEpoch, &why));
         }
+
         self.spaces.confidential.note_readers_named(id, height);
         Ok(())
     }
 
     fn check_reader(&self, space: &ConfidentialSpace) -> Result<PublicKey, Outcome> {
-        let key = self.signer.key();
-        let reader = key.filter(|key| space.readers.contains_key(key));
-        let none = || invalid("the signer must be a reader of the space, and must remain one");
-        reader.copied().ok_or_else(none)
+        match self.signer.key() {
+            Some(key) if space.readers.contains_key(key) => Ok(*key),
+            _ => Err(invalid(
+                "the signer must be a reader of the space, and must remain one",
+            )),
+        }
     }
 
     fn reading_key(&mut self, key: &PublicKey) -> Result<Option<ReadingKey>, Outcome> {
         let row = rows::row(READING_KEY, key.as_bytes());
         self.meter.keys(1)?;
         self.meter.touch(self.draft, &row, false)?;
+
         let read = |paid: Paid| AnnouncedKey::read(&row, &paid.content);
         let announced = self.draft.paid(&row).map(read).transpose();
         let announced = announced.expect("a stored reading key must decode");
-        Ok(announced.map(|it| it.key))
+        Ok(announced.map(|announced| announced.key))
     }
 
     /// Returns the generation of the reading key of `who`, whose key must be `key`.
@@ -361,6 +407,7 @@ impl Step<'_, '_> {
                 "the key {key} does not have the name {who}"
             )));
         }
+
         let none = || invalid(format!("{who} has not announced a reading key"));
         Ok(self.reading_key(key)?.ok_or_else(none)?.generation())
     }
@@ -372,18 +419,21 @@ impl Step<'_, '_> {
     ) -> Result<(), Outcome> {
         for (key, who) in added {
             self.generation(key, who)?;
+
             let mut readers = space.readers.iter();
-            let clash = readers.find(|(other, it)| (*other == key) != (it.who == *who));
+            let clash = readers.find(|(other, reader)| (*other == key) != (reader.who == *who));
             if let Some((other, SpaceReader { who, .. })) = clash {
                 return Err(invalid(format!(
                     "{who} is a reader with the key {other}: remove that reader first"
                 )));
             }
+
             space.readers.entry(*key).or_insert_with(|| SpaceReader {
                 who: who.clone(),
                 first_epoch: 0,
             });
         }
+
         if space.readers.len() > READERS_MAX {
             return Err(invalid("a space can have at most 32 readers"));
         }
@@ -396,37 +446,45 @@ impl Step<'_, '_> {
         mut space: ConfidentialSpace,
         grants: &[Grant],
     ) -> Result<Vec<Paid>, Outcome> {
-        let (granter, mut rows) = (self.check_reader(&space)?, Vec::new());
+        let granter = self.check_reader(&space)?;
+        let mut rows = Vec::new();
         for same in grants.chunk_by(|one, next| one.reader == next.reader) {
             let key = &same[0].reader;
             let Some(reader) = space.readers.get(key) else {
                 return Err(invalid(format!("the key {key} is not a reader")));
             };
-            let (who, mut first_epoch) = (&reader.who, reader.first_epoch);
+
+            let who = &reader.who;
+            let mut first_epoch = reader.first_epoch;
             let generation = self.generation(key, who)?;
             for grant in same {
                 if grant.generation != generation {
                     let why = format!("a grant is not for the current reading key of {who}");
                     return Err(invalid(why));
                 }
+
                 let stored = StoredGrant {
                     grant: grant.clone(),
                     check: self.check_of(&space, &granter, grant.epoch)?,
                     granter,
                 };
+
                 let row = stored.row(&space.id);
                 self.meter.keys(1)?;
                 self.meter.touch(self.draft, &row, false)?;
                 if self.draft.row(&row).is_none() {
                     rows.push(Paid::new(row, self.signer, stored.to_content()));
                 }
+
                 if first_epoch == 0 || grant.epoch < first_epoch {
                     first_epoch = grant.epoch;
                 }
             }
+
             let entry = space.readers.entry(*key);
             entry.and_modify(|reader| reader.first_epoch = first_epoch);
         }
+
         rows.push(Paid::new(space.row(), self.signer, space.to_content()));
         Ok(rows)
     }
@@ -442,6 +500,7 @@ impl Step<'_, '_> {
         if epoch == space.epoch {
             return Ok(space.check);
         }
+
         let row = rows::grant(&space.id, granter, epoch);
         self.meter.touch(self.draft, &row, false)?;
         let none = || {

@@ -40,24 +40,31 @@ impl Draft {
         } else {
             EXPIRED_MAX
         };
+
         let mut due = Vec::new();
         self.state.tree.scan(&[DUE], |row, _| {
             let is_due = rows::read_due(&row).is_some_and(|(at, _)| at <= now_us);
-            due.extend(is_due.then_some(row));
+            if is_due {
+                due.push(row);
+            }
             is_due && due.len() < keys_max + operations
         });
+
         let keys = due.iter().filter_map(|row| Some(rows::read_due(row)?.1));
         announce_expiry(&self.state.tree, &mut self.cache, keys);
+
         for row in due {
             if work_max == Some(0) {
                 break;
             }
+
             let (_, key) =
                 rows::read_due(&row).expect("an expiry row that parsed once must parse again");
             self.set(row.clone(), None);
             if spaces.closings.of(key).is_some() {
                 continue;
             }
+
             let head = self.head(key);
             if let Some(left) = &mut work_max {
                 let numbers = head
@@ -65,11 +72,12 @@ impl Draft {
                     .flat_map(|head| head.oldest..head.version.number);
                 let earlier = numbers
                     .take(DROPPED_MAX as usize + 1)
-                    .map(|it| rows::earlier(key, it));
+                    .map(|number| rows::earlier(key, number));
                 let rows = earlier.chain([rows::row(ENTRY, key)]);
                 let rows = rows.chain(self.retired_row(key));
                 *left = left.saturating_sub(rows.map(|row| self.row_work(&row)).sum());
             }
+
             if let Some(head) = head {
                 self.expire_key(key, spaces, head, now_us);
             }
@@ -87,14 +95,15 @@ impl Draft {
             self.drop_oldest(key, &mut head);
             next = self.expiry(key, &head, keep);
         }
+
         // Remove a deleted key completely once its history has expired. Without this, the deletion
         // markers of short-lived keys would eventually fill the state.
         let marker_us = self.marker_expiry(&head, space);
-        if next.is_none() && space.is_none() && head.version.value.is_none()
-            || marker_us.is_some_and(|at| at <= now_us)
-        {
+        let is_expired_outside = next.is_none() && space.is_none() && head.version.value.is_none();
+        if is_expired_outside || marker_us.is_some_and(|at| at <= now_us) {
             return self.purge(key, head, spaces);
         }
+
         let next = next.or(marker_us);
         head.is_due = next.is_some();
         if let Some(at) = next {
@@ -109,6 +118,7 @@ impl Draft {
         if keep.seconds == 0 || head.oldest == head.version.number {
             return None;
         }
+
         let next = self.row(&rows::earlier(key, head.oldest + 1));
         let next = next.and_then(|body| Version::read(&body, 0).ok());
         Some(after(next.as_ref().unwrap_or(&head.version).time_us, keep))
@@ -120,7 +130,7 @@ impl Draft {
         if self.has(Feature::ExpiringMarkers)
             && spaces.len() > 0
             && self.start_serials()
-            && spaces.iter().any(|it| marker_retention(it).is_some())
+            && spaces.iter().any(|space| marker_retention(space).is_some())
         {
             removals.set(self, Kind::Trim, &[], Some(Bytes::new()));
         }
@@ -132,15 +142,19 @@ impl Draft {
         if !head.is_due || head.version.is_voted() {
             return;
         }
+
         let until_us = after(now_us, Keep::OUTSIDE)
             .div_ceil(CHARGE_STEP_US)
             .saturating_mul(CHARGE_STEP_US);
-        let (account, more) = (head.version.account(), version_charge(key, None));
+
+        let account = head.version.account();
+        let more = version_charge(key, None);
         let row = rows::charge(until_us, account);
         let before = self
             .row(&row)
             .and_then(|body| rows::read_charge(&row, &body));
         let amount = more + before.map_or(0, |(.., amount)| amount);
+
         self.counters.stored_bytes.add(account, more);
         self.set(row, Some(Bytes::copy_from_slice(&amount.to_le_bytes())));
     }
@@ -148,11 +162,13 @@ impl Draft {
     /// Ends the charges for expiry rows, once all rows up to a charge's time are gone. This runs
     /// before each block, from format 3.
     pub(crate) fn end_charges(&mut self, now_us: u64) {
-        let (mut before_us, mut ended) = (now_us, Vec::new());
+        let mut before_us = now_us;
+        let mut ended = Vec::new();
         self.state.tree.scan(&[DUE], |row, _| {
             before_us = rows::read_due(&row).map_or(now_us, |(at, _)| at.min(now_us));
             false
         });
+
         self.state.tree.scan(&[CHARGE], |row, body| {
             let charge = rows::read_charge(&row, &body).filter(|(at, ..)| *at < before_us);
             let Some((_, account, amount)) = charge else {
@@ -162,6 +178,9 @@ impl Draft {
             ended.push(row);
             ended.len() < EXPIRED_MAX
         });
-        ended.into_iter().for_each(|row| self.set(row, None));
+
+        for row in ended {
+            self.set(row, None);
+        }
     }
 }

@@ -6,10 +6,13 @@
 //!
 //! Invariants:
 //! - Between any two blocks, each key has an unbroken history, so that every query can be proved.
-//! - A forgettable space is removed only after its last entry.
+//!   Enforced by `drop_oldest`.
+//! - A forgettable space is removed only after its last entry. Tested by
+//!   `a_vote_removes_a_forgettable_space_and_has_its_values_erased`.
 //! - Frozen keys are skipped. A vote first cancels the closings that it affects, if they have not
-//!   begun to drop.
-//! - The constants determine the state after each block, so they must not change.
+//!   begun to drop. Enforced by `each_row` and `cancel_closings`.
+//! - The constants determine the state after each block, so they must not change. Tested by
+//!   `pages_removals_and_expiry_are_bounded_in_each_block`.
 
 use std::sync::Arc;
 
@@ -54,18 +57,23 @@ impl Remover<'_> {
     /// removal cannot hold up the others. Returns the work that was done.
     pub(crate) fn run(mut self) -> u64 {
         self.cancel_closings();
+
         let all = Arc::clone(self.removals.rows());
         let first = self.block.height.checked_rem(all.len() as u64).unwrap_or(0);
         for (row, body) in all.iter().cycle().skip(first as usize).take(all.len()) {
             let kind = Kind::ALL
                 .into_iter()
                 .find(|kind| row.get(1) == Some(&(*kind as u8)));
-            let Some(kind) = kind.filter(|_| self.removals.rows().contains_key(row)) else {
+            let Some(kind) = kind else {
                 continue;
             };
+            if !self.removals.rows().contains_key(row) {
+                continue;
+            }
             if self.work >= BLOCK_WORK {
                 break;
             }
+
             self.work += BATCH_WORK;
             let target = &row[2..];
             let done = match kind {
@@ -74,6 +82,7 @@ impl Remover<'_> {
                 Kind::Space => self.remove_space(target, body),
                 Kind::Trim => self.trim(target, body),
             };
+
             match (done, kind) {
                 (Ok(()), _) => self.removals.set(self.draft, kind, target, None),
                 (Err(Paused(from)), Kind::Account | Kind::Claim | Kind::Trim) => {
@@ -88,6 +97,7 @@ impl Remover<'_> {
                 (Err(_), Kind::Space) => {}
             }
         }
+
         self.work
     }
 
@@ -96,11 +106,13 @@ impl Remover<'_> {
         if self.removals.rows().is_empty() {
             return;
         }
+
         for closing in Arc::clone(self.spaces.closings.unfinished()).values() {
             if self.work >= BLOCK_WORK || !closer::is_cancelled(closing, self.spaces, self.removals)
             {
                 continue;
             }
+
             self.work += closer::release_pins(closing, self.draft, self.spaces);
             if self.record_erasures(&closing.prefix).is_ok() {
                 closer::remove(&closing.prefix, self.draft, self.spaces, self.removals);
@@ -127,14 +139,17 @@ impl Remover<'_> {
         let Some((unchecked, space)) = read_claim(prefix, body) else {
             return Ok(());
         };
+
         if !unchecked.is_empty() {
             let checked = self.each_head(prefix, unchecked, |_, _, head| {
                 Ok(is_evicted(&space, &head.version))
             });
-            if !checked.map_err(|Paused(from)| Paused(claim_body(&from, &space)))? {
+            let is_evictable = checked.map_err(|Paused(from)| Paused(claim_body(&from, &space)))?;
+            if !is_evictable {
                 return Ok(());
             }
         }
+
         // Since the check passed, only a vote can have put an entry here that must stay.
         let removed = self.each_head(prefix, &[], |this, key, head| {
             let goes = is_evicted(&space, &head.version);
@@ -145,7 +160,9 @@ impl Remover<'_> {
             }
             Ok(goes)
         });
-        if removed.map_err(|_| Paused(claim_body(&[], &space)))? {
+
+        let is_empty = removed.map_err(|_| Paused(claim_body(&[], &space)))?;
+        if is_empty {
             self.spaces.store(self.draft, space, None);
         }
         Ok(())
@@ -157,9 +174,12 @@ impl Remover<'_> {
         if unfinished.any(|closed| closed.starts_with(prefix)) {
             return Err(Paused(Bytes::new()));
         }
+
         self.each_head(prefix, from, |this, key, head| {
-            this.remove_key(key, head).map(|()| true)
+            this.remove_key(key, head)?;
+            Ok(true)
         })?;
+
         let stamp = Stamp::new(self.block, &Signer::Vote);
         self.spaces.remove(self.draft, prefix, &stamp);
         Ok(())
@@ -175,6 +195,7 @@ impl Remover<'_> {
             });
             return scheduled.map(drop);
         }
+
         let Some(keep) = self.spaces.at(prefix).map(|space| space.rules.keep) else {
             return Ok(());
         };
@@ -185,10 +206,12 @@ impl Remover<'_> {
                 }
                 return Ok(true);
             }
+
             if keep.versions > 0 {
                 let kept = (head.version.number + 1).saturating_sub(keep.versions.into());
                 this.drop_while(key, &mut head, |oldest| oldest.number < kept)?;
             }
+
             if keep.seconds > 0 {
                 head.is_due = true;
                 this.draft
@@ -196,6 +219,7 @@ impl Remover<'_> {
             } else {
                 this.schedule_marker(key, &mut head);
             }
+
             this.set_head(key, &head);
             Ok(true)
         });
@@ -222,16 +246,19 @@ impl Remover<'_> {
             self.remove_spaces_of(account, prefix)?;
             from = &[AGREEMENT];
         }
+
         if from.first().is_some_and(|kind| PAID_KINDS.contains(kind)) {
             self.remove_paid_rows(account, from)?;
             from = &[ERASURE];
         }
+
         if from.first() == Some(&ERASURE) {
             self.remove_erasures(account, from)?;
             from = &[ENTRY];
         }
+
         let has_more = |this: &Self| this.draft.counters.stored_bytes.of(account) > 0;
-        let is_theirs = |it: &Version| it.is_by(account);
+        let is_theirs = |version: &Version| version.is_by(account);
         if from.first() == Some(&ENTRY) && has_more(self) {
             self.each_head(&[], from, |this, key, head| {
                 if is_theirs(&head.version) {
@@ -240,12 +267,15 @@ impl Remover<'_> {
                 Ok(has_more(this))
             })?;
         }
+
         if !has_more(self) {
             return Ok(());
         }
         let scanned = self.each_row(&[EARLIER], from, |this, row, body| {
-            let version = Version::read(body, 0).ok().filter(is_theirs);
-            if let Some((version, key)) = version.zip(rows::key_in_earlier(row)) {
+            if let Ok(version) = Version::read(body, 0)
+                && is_theirs(&version)
+                && let Some(key) = rows::key_in_earlier(row)
+            {
                 this.remove_earlier(key, version.number, &is_theirs)?;
             }
             Ok(has_more(this))
@@ -263,11 +293,13 @@ impl Remover<'_> {
             if kind == rows::SIGNATURE && !confidential::has_signatures(self.draft) {
                 continue;
             }
+
             self.each_row(&[kind], from, |this, row, body| {
                 let paid = Paid::read(row, body).expect("a stored paid row must decode");
                 if paid.account != account || paid.amount == 0 {
                     return Ok(true);
                 }
+
                 if kind == AGREEMENT {
                     this.work += this.draft.drop_agreement(row);
                 } else if kind == RULE_SET {
@@ -293,10 +325,12 @@ impl Remover<'_> {
         if !has_any {
             return Ok(());
         }
+
         let scanned = self.each_row(&[ERASURE], from, |this, row, body| {
             let space = this.spaces.of(&row[1..]);
             if space.is_none_or(|space| this.removals.has(Kind::Space, &space.prefix))
-                && Paid::read(row, body).is_ok_and(|it| it.account == account && it.amount > 0)
+                && Paid::read(row, body)
+                    .is_ok_and(|paid| paid.account == account && paid.amount > 0)
             {
                 this.work += this.draft.row_work(row);
                 this.draft.remove_paid(row);
@@ -313,8 +347,9 @@ impl Remover<'_> {
             self.pause_at(&rows::row(SPACE, &prefix))?;
             self.work += ITEM_WORK;
             from = [&prefix, &[0][..]].concat();
+
             let payer = self.spaces.unaccepted_payer(&prefix);
-            if payer != Some(account) && !space.owner.accounts().any(|it| it == account) {
+            if payer != Some(account) && !space.owner.accounts().any(|name| name == account) {
                 continue;
             }
             // A key has no account of its own, so its space belongs to the account that pays for
@@ -322,19 +357,16 @@ impl Remover<'_> {
             if space.owner.member().is_none() && self.spaces.payer(space) != account {
                 continue;
             }
+
             self.work += BATCH_WORK;
-            let others = space
-                .owner
-                .without(account)
-                .filter(|_| payer != Some(account));
-            if let Some(owner) = others {
-                let (space, payer) = (
-                    Space {
-                        owner,
-                        ..space.clone()
-                    },
-                    payer.map(str::to_owned),
-                );
+            if payer != Some(account)
+                && let Some(owner) = space.owner.without(account)
+            {
+                let space = Space {
+                    owner,
+                    ..space.clone()
+                };
+                let payer = payer.map(str::to_owned);
                 self.spaces.store(self.draft, space, payer);
             } else if space.rules.is_forgettable {
                 self.removals
@@ -344,6 +376,7 @@ impl Remover<'_> {
                 self.spaces.remove(self.draft, &prefix, &stamp);
             }
         }
+
         Ok(())
     }
 
@@ -358,10 +391,12 @@ impl Remover<'_> {
         if self.spaces.of(key).is_none() {
             return self.remove_key(key, head);
         }
+
         self.drop_while(key, &mut head, is_theirs)?;
         if head.oldest == head.version.number {
             return self.remove_key(key, head);
         }
+
         self.set_head(key, &head);
         if head.version.value.is_some() {
             let deletion = Version {
@@ -379,6 +414,7 @@ impl Remover<'_> {
             self.draft
                 .write(key, self.spaces.of(key), Some(head), deletion, None);
         }
+
         Ok(())
     }
 
@@ -395,6 +431,7 @@ impl Remover<'_> {
         let Some(mut head) = self.draft.head(key).filter(|head| head.oldest <= number) else {
             return Ok(());
         };
+
         if self.spaces.of(key).is_none() {
             let dropped = self.drop_while(key, &mut head, |oldest| oldest.number <= number);
             dropped.map_err(|_| Paused(rows::earlier(key, number)))?;
@@ -404,6 +441,7 @@ impl Remover<'_> {
         } else {
             return Ok(());
         }
+
         self.set_head(key, &head);
         Ok(())
     }
@@ -411,15 +449,15 @@ impl Remover<'_> {
     /// Removes a key with all its versions.
     fn remove_key(&mut self, key: &[u8], mut head: Head) -> Result<(), Paused> {
         self.drop_while(key, &mut head, |_| true)?;
-        if self
-            .spaces
-            .of(key)
-            .is_some_and(|space| space.rules.is_forgettable)
-        {
-            let (row, number) = (rows::row(ERASED, key), head.version.number.to_le_bytes());
+
+        let space = self.spaces.of(key);
+        if space.is_some_and(|space| space.rules.is_forgettable) {
+            let row = rows::row(ERASED, key);
+            let number = head.version.number.to_le_bytes();
             self.work += self.draft.row_work(&row);
             self.draft.set(row, Some(Bytes::copy_from_slice(&number)));
         }
+
         self.work += self.draft.row_work(&rows::row(ENTRY, key));
         let range = self.draft.retired_row(key);
         self.work += range.map_or(0, |row| self.draft.row_work(&row));
@@ -440,14 +478,14 @@ impl Remover<'_> {
                 self.set_head(key, head);
                 return Err(Paused(rows::row(ENTRY, key)));
             }
+
             self.work += self.draft.row_work(&rows::earlier(key, head.oldest));
-            if self
-                .draft
-                .oldest(key, head)
-                .is_some_and(|oldest| !goes(&oldest))
+            if let Some(oldest) = self.draft.oldest(key, head)
+                && !goes(&oldest)
             {
                 break;
             }
+
             self.draft.drop_oldest(key, head);
         }
         Ok(())
@@ -474,11 +512,8 @@ impl Remover<'_> {
         mut each: impl FnMut(&mut Self, &[u8], Head) -> Result<bool, Paused>,
     ) -> Result<bool, Paused> {
         self.each_row(&rows::row(ENTRY, prefix), from, |this, row, body| {
-            each(
-                this,
-                &row[1..],
-                Head::from_body(body).expect("a stored entry must decode"),
-            )
+            let head = Head::from_body(body).expect("a stored entry must decode");
+            each(this, &row[1..], head)
         })
     }
 
@@ -494,14 +529,17 @@ impl Remover<'_> {
         let mut from = Bytes::copy_from_slice(from.max(prefix));
         loop {
             self.pause_at(&from)?;
+
             self.draft.apply();
-            let (mut batch, mut bytes) = (Vec::new(), 0);
+            let mut batch = Vec::new();
+            let mut bytes = 0;
             self.draft.state.tree.scan_from(&from, prefix, |row, body| {
                 bytes += ITEM_WORK + (row.len() + body.len()) as u64;
                 batch.push((row, body));
                 bytes < BATCH_BYTES
             });
             self.work += BATCH_WORK + bytes;
+
             for (row, body) in &batch {
                 self.pause_at(row)?;
                 let is_frozen = self.spaces.closings.frozen_until(row).is_some();
@@ -509,13 +547,13 @@ impl Remover<'_> {
                     return Ok(false);
                 }
             }
-            match batch.last().filter(|_| bytes >= BATCH_BYTES) {
-                Some((last, _)) => {
-                    let end = self.spaces.closings.frozen_until(last);
-                    from = end.unwrap_or_else(|| [last, &[0][..]].concat().into());
-                }
-                None => return Ok(true),
-            }
+
+            let last = match batch.last() {
+                Some((last, _)) if bytes >= BATCH_BYTES => last,
+                _ => return Ok(true),
+            };
+            let end = self.spaces.closings.frozen_until(last);
+            from = end.unwrap_or_else(|| [last, &[0][..]].concat().into());
         }
     }
 }

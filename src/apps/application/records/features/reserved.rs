@@ -54,11 +54,15 @@ pub(crate) fn check_member_key(
     signer: &Signer,
     signers: &Signers,
 ) -> Result<(), Outcome> {
-    let owner = first_segment(key).filter(|name| signers.is_member(name));
-    match owner.filter(|name| signer.member() != Some(name) && *signer != Signer::Vote) {
-        Some(member) => Err(reserved_for(member)),
-        None => Ok(()),
+    if let Some(member) = first_segment(key)
+        && signers.is_member(member)
+        && signer.member() != Some(member)
+        && *signer != Signer::Vote
+    {
+        return Err(reserved_for(member));
     }
+
+    Ok(())
 }
 
 /// Checks that a new space does not overlap the prefix of a member other than the signer's.
@@ -68,6 +72,7 @@ pub(crate) fn check_member_space(
     signers: &Signers,
 ) -> Result<(), Outcome> {
     check_member_key(prefix, signer, signers)?;
+
     let mut others = signers
         .members()
         .iter()

@@ -5,9 +5,10 @@
 //! compute different headers.
 //!
 //! Invariants:
-//! - Spaces do not overlap.
-//! - Every space has an owner and at least one writer.
-//! - Only a vote of the members can loosen a space's mode or retention.
+//! - Spaces do not overlap. Enforced by `created`.
+//! - Every space has an owner and at least one writer. Enforced by `invalid_reason`.
+//! - Only a vote of the members can loosen a space's mode or retention. Tested by
+//!   `an_owner_tightens_and_hands_over_and_only_a_vote_loosens`.
 
 use bytes::Bytes;
 use consortium_blocks::{Feature, is_signer_name};
@@ -42,12 +43,14 @@ impl Spaces {
                 return Err(refused(Code::Denied, why));
             }
         };
+
         if let Some(other) = self.overlapping(&prefix) {
             return Err(other.refused(Code::Occupied, "spaces do not overlap"));
         }
         if !signers.rules().has(Feature::Quotas) && self.len() >= SPACES_MAX {
             return Err(kv::outcome(kv::Code::Full, Bytes::new()));
         }
+
         let space = Space {
             prefix,
             owner,
@@ -68,6 +71,7 @@ impl Spaces {
         signers: &Signers,
     ) -> Result<Space, Outcome> {
         let before = self.owned(prefix, signer)?;
+
         let mut space = before.clone();
         let Space { owner, rules, .. } = &mut space;
         *owner = change.owner.as_ref().unwrap_or(owner).clone();
@@ -80,9 +84,10 @@ impl Spaces {
         rules.keep.versions = change.keep_versions.unwrap_or(rules.keep.versions);
         rules.keep.seconds = change.keep_seconds.unwrap_or(rules.keep.seconds);
         let is_looser = rules.mode < before.rules.mode || !rules.keep.covers(before.rules.keep);
+
         let mut owners = Vec::from_iter(change.owner.clone());
         if let Some(joint) =
-            owners.pop_if(|it| it.is_joint() && signers.rules().has(Feature::JointOwners))
+            owners.pop_if(|owner| owner.is_joint() && signers.rules().has(Feature::JointOwners))
         {
             if !joint.accounts().is_sorted_by(|one, next| one < next) {
                 let why = "joint owners must be sorted and must not be repeated";
@@ -90,6 +95,7 @@ impl Spaces {
             }
             owners.extend(joint.accounts().map(|name| Who::Member(name.to_owned())));
         }
+
         for owner in &owners {
             check_not_read_only(signers, owner)?;
         }
@@ -97,9 +103,11 @@ impl Spaces {
         if let Some(why) = invalid_reason(&space, named, signers) {
             return Err(before.refused(Code::BadRules, &why));
         }
+
         if is_looser && *signer != Signer::Vote {
             return Err(before.refused(Code::NeedsVote, "loosening takes the members' vote"));
         }
+
         Ok(space)
     }
 
@@ -118,6 +126,7 @@ impl Spaces {
         if was_written && *signer != Signer::Vote {
             return Err(space.refused(Code::NeedsVote, "loosening takes the members' vote"));
         }
+
         Ok(())
     }
 
@@ -125,15 +134,17 @@ impl Spaces {
     pub(crate) fn owned(&self, prefix: &[u8], signer: &Signer) -> Result<&Space, Outcome> {
         let none = || refused(Code::NoSpace, "no space has this prefix");
         let space = self.at(prefix).ok_or_else(none)?;
-        space.check_owner(signer).map(|()| space)
+        space.check_owner(signer)?;
+        Ok(space)
     }
 
     /// Checks that `signer` may erase `key`. The key must be in a space (owned key prefix) that
     /// allows erasure, and `signer` must be able to act as its owner.
     pub(crate) fn check_forget(&self, key: &[u8], signer: &Signer) -> Result<(), Outcome> {
-        let space = self.of(key).filter(|space| space.rules.is_forgettable);
-        let none = || refused(Code::NoSpace, "the key is in no forgettable space");
-        space.ok_or_else(none)?.check_owner(signer)
+        match self.of(key) {
+            Some(space) if space.rules.is_forgettable => space.check_owner(signer),
+            _ => Err(refused(Code::NoSpace, "the key is in no forgettable space")),
+        }
     }
 }
 
@@ -145,18 +156,22 @@ fn invalid_reason<'a>(
     signers: &Signers,
 ) -> Option<String> {
     for who in named {
-        if let Some(name) = who.member().filter(|name| !signers.is_member(name)) {
+        if let Some(name) = who.member()
+            && !signers.is_member(name)
+        {
             return Some(format!("no member is called {name}"));
         }
+
         // Reject a client name that contains `/`, `,` or `#`, because no client can have such a
         // name. Also reject the all-zero key, because anyone can sign for it.
-        let is_impossible = matches!(who, Who::Client(_, name) if name.contains(['/', ',', '#']));
+        let has_separator = matches!(who, Who::Client(_, name) if name.contains(['/', ',', '#']));
         let is_impossible =
-            is_impossible || signers.rules().has(Feature::ReservedNames) && !can_exist(who);
+            has_separator || (signers.rules().has(Feature::ReservedNames) && !can_exist(who));
         if is_impossible || *who == Who::Key(PublicKey(Digest::ZERO)) {
             return Some(format!("nobody can be {who}"));
         }
     }
+
     let rules = &space.rules;
     let exists = |who: &Who| who.member().is_none_or(|name| signers.is_member(name));
     let flaws = [
@@ -200,6 +215,7 @@ impl Space {
         if self.rules.is_forgettable && new.is_some_and(|new| digest_in(new).is_none()) {
             return Err(self.refused(Code::Forgettable, "it takes salted digests, no values"));
         }
+
         match self.rules.mode {
             mode if mode.allows(old, new) => Ok(()),
             Mode::Grow => Err(self.refused(Code::Fixed, "its entries only grow")),

@@ -4,8 +4,10 @@
 //! the write passes or not, and an account that has exceeded its part of the block gets no further
 //! checks in it. The texts are part of certified results, so they must not change.
 //!
-//! Invariant: no space is written after its rules have changed in the same block. A version has
-//! therefore met exactly the newest rules that were set in an earlier block.
+//! Invariants:
+//! - No operation writes to a space after its rules have changed in the same block. A version that
+//!   an operation has written has therefore met exactly the newest rules that were set in an
+//!   earlier block. Enforced by `check_unchanged`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -37,10 +39,12 @@ impl Step<'_, '_> {
         if !budget.checks.changed.is_empty() {
             self.check_unchanged(&budget.checks.changed, changes.clone())?;
         }
+
         let ruled = &self.spaces.ruled;
         if ruled.is_empty() || changes.clone().all(|(key, _)| ruled.of(key).is_none()) {
             return Ok(());
         }
+
         self.evaluate_rules(changes, None)
     }
 
@@ -51,22 +55,27 @@ impl Step<'_, '_> {
         key: &[u8],
         written_us: u64,
     ) -> Result<(), Outcome> {
-        let rules = self.spaces.ruled.of(key).map_or(&[][..], |it| it.rules());
+        let rules = self.spaces.ruled.of(key).map_or(&[][..], |set| set.rules());
         if *self.signer == Signer::Vote || !rules.iter().any(Rule::is_for_forget) {
             return Ok(());
         }
+
         self.evaluate_rules(std::iter::once((key, None)), Some(written_us))
     }
 
     fn evaluate_rules<'c>(
         &mut self,
-        changes: impl Iterator<Item = Change<'c>> + Clone,
+        mut changes: impl Iterator<Item = Change<'c>> + Clone,
         forgetting_us: Option<u64>,
     ) -> Result<(), Outcome> {
         self.meter.check_steps_left()?;
-        let checks = self.checks().map(|it| std::mem::take(&mut it.scratch));
+
+        let checks = self
+            .checks()
+            .map(|checks| std::mem::take(&mut checks.scratch));
         let mut scratch = checks.unwrap_or_default();
         let mut steps = Steps::for_operation(self.meter.operation_bytes);
+
         let mut write = Write {
             step: self,
             changes: changes.clone(),
@@ -78,16 +87,20 @@ impl Step<'_, '_> {
             other: None,
             refusal: None,
         };
-        let checked = { changes }.try_for_each(|change| {
-            let rules = write.step.spaces.ruled.of(change.0).map(Arc::clone);
-            rules.map_or(Ok(()), |it| {
-                write.check(change, &it, &mut steps, &mut scratch)
-            })
+        let checked = changes.try_for_each(|change| {
+            let Some(rules) = write.step.spaces.ruled.of(change.0).map(Arc::clone) else {
+                return Ok(());
+            };
+            write.check(change, &rules, &mut steps, &mut scratch)
         });
+
         if let Some(checks) = self.checks() {
             checks.scratch = scratch;
         }
-        self.meter.steps(steps.used()).and(checked)
+
+        // The steps are charged even if the write is rejected, and a postponement takes precedence.
+        self.meter.steps(steps.used())?;
+        checked
     }
 
     fn checks(&mut self) -> Option<&mut BlockChecks> {
@@ -105,12 +118,14 @@ impl Step<'_, '_> {
             let Some(later) = changed.get(&space.prefix) else {
                 continue;
             };
+
             // Nobody could send a vote's operation again.
             if *later == LaterWrites::Rejected || *self.signer == Signer::Vote {
                 return Err(space.refused(Code::Rule, "its rules have changed in this block"));
             }
             result = Err(Outcome::postponed());
         }
+
         result
     }
 
@@ -128,7 +143,7 @@ impl Step<'_, '_> {
         let is_forgettable = || {
             self.spaces
                 .of(key)
-                .is_some_and(|it| it.rules.is_forgettable)
+                .is_some_and(|space| space.rules.is_forgettable)
         };
         match value {
             Some(_) if key.starts_with(PRIVATE.as_bytes()) || is_forgettable() => Stored::Hidden,
@@ -171,23 +186,27 @@ impl<'c, Changes: Iterator<Item = Change<'c>> + Clone> Write<'_, '_, '_, 'c, Cha
     ) -> Result<(), Outcome> {
         let (key, new) = change;
         self.change = change;
+
         if self.forgetting_us.is_none() {
             self.old = self.step.value_before(key);
             if self.old.is_none() && new.is_none() {
                 return Ok(());
             }
         }
+
         let Err(rejection) = rules.check(self, steps, scratch) else {
             if rules.revision() >= Revision::Second {
                 self.passed.insert(self.prefix());
             }
             return Ok(());
         };
+
         *self.step.failed_key = Some(Bytes::copy_from_slice(key));
-        Err(self.refusal.take().unwrap_or_else(|| {
-            let space = self.step.spaces.of(key).expect("rules must have a space");
-            space.refused(Code::Rule, &rejection.to_string())
-        }))
+        if let Some(refusal) = self.refusal.take() {
+            return Err(refusal);
+        }
+        let space = self.step.spaces.of(key).expect("rules must have a space");
+        Err(space.refused(Code::Rule, &rejection.to_string()))
     }
 }
 
@@ -214,11 +233,13 @@ impl<'c, Changes: Iterator<Item = Change<'c>> + Clone> Context for Write<'_, '_,
 
     fn signed(&self, name: &str) -> bool {
         let mut signers = std::iter::once(self.step.signer).chain(self.step.cosigners);
+
         // A key is never taken for a name, because a member could choose such a name.
         let mut key = [0; 32];
         if hex::decode_to_slice(name, &mut key).is_ok() {
-            return signers.any(|signer| signer.key().is_some_and(|it| *it.as_bytes() == key));
+            return signers.any(|signer| signer.key().is_some_and(|own| *own.as_bytes() == key));
         }
+
         signers.any(|signer| match (signer, name.split_once('/')) {
             (Signer::Client { member, name, .. }, Some(both)) => both == (&**member, &**name),
             _ => signer.member() == Some(name),
@@ -230,6 +251,7 @@ impl<'c, Changes: Iterator<Item = Change<'c>> + Clone> Context for Write<'_, '_,
         if let Some(reads) = step.checks().and_then(|checks| checks.reads.as_mut()) {
             reads.push(Bytes::copy_from_slice(key));
         }
+
         match step.meter.keys(1).and_then(|()| step.head(key, false)) {
             Ok(head) => self.other = head.and_then(|head| head.version.value),
             Err(refusal) => {
@@ -237,6 +259,7 @@ impl<'c, Changes: Iterator<Item = Change<'c>> + Clone> Context for Write<'_, '_,
                 return Err(Stopped);
             }
         }
+
         Ok(self.step.visible(key, self.other.as_deref()))
     }
 
@@ -263,11 +286,13 @@ impl<'c, Changes: Iterator<Item = Change<'c>> + Clone> Context for Write<'_, '_,
     }
 
     fn changes(&mut self, visit: &mut ChangeVisitor<'_>) {
-        let (prefix, all) = (self.prefix(), || self.changes.clone().collect());
+        let prefix = self.prefix();
+        let all = || self.changes.clone().collect();
         let from_prefix = self.by_key.get_or_insert_with(all).range(prefix..);
         for (key, new) in from_prefix.take_while(|(key, _)| key.starts_with(prefix)) {
             let old = self.step.value_before(key);
-            let [old, new] = [old.as_deref(), *new].map(|value| self.step.visible(key, value));
+            let old = self.step.visible(key, old.as_deref());
+            let new = self.step.visible(key, *new);
             if !visit(key, old, new) {
                 return;
             }
@@ -279,6 +304,7 @@ impl<'c, Changes: Iterator<Item = Change<'c>> + Clone> Context for Write<'_, '_,
     }
 
     fn forgetting(&self) -> Option<i64> {
-        self.forgetting_us.map(|it| (it / 1_000_000) as i64)
+        self.forgetting_us
+            .map(|time_us| (time_us / 1_000_000) as i64)
     }
 }

@@ -2,8 +2,9 @@
 //!
 //! The texts and constants are part of certified results, so they must not change.
 //!
-//! Invariant: a rule disappears only by a vote, or with the consent of several owners who have set
-//! it together and have owned the space ever since.
+//! Invariants:
+//! - A rule disappears only by a vote, or with the consent of several owners who have set it
+//!   together and have owned the space ever since. Enforced by `needs_vote`.
 
 use bytes::Bytes;
 use consortium_blocks::Feature;
@@ -38,15 +39,19 @@ pub(crate) fn drop_row(draft: &mut Draft, spaces: &Spaces, paid: &Paid) -> u64 {
     if spaces.at(&version.prefix).is_some() {
         return 0;
     }
-    let (all, mut newest) = (rows::rule_sets(&version.prefix), Bytes::new());
+
+    let all = rows::rule_sets(&version.prefix);
+    let mut newest = Bytes::new();
     draft.state.tree.scan(&all, |row, _| {
         newest = row;
         false
     });
+
     let work = draft.row_work(&paid.row) + draft.row_work(&newest);
     if paid.row == newest {
         return work;
     }
+
     draft.remove_paid(&paid.row);
     if version.number == 1 {
         let mut is_alone = true;
@@ -58,6 +63,7 @@ pub(crate) fn drop_row(draft: &mut Draft, spaces: &Spaces, paid: &Paid) -> u64 {
             draft.remove_paid(&newest);
         }
     }
+
     work
 }
 
@@ -70,7 +76,7 @@ impl Step<'_, '_> {
         rule_set: &Bytes,
     ) -> Result<(Paid, u64), Outcome> {
         let rules = self.compile(space, rule_set)?;
-        let earlier = newest(self.draft, &space.prefix).map_or(0, |it| it.number);
+        let earlier = newest(self.draft, &space.prefix).map_or(0, |version| version.number);
         let row = self.next_row(space, earlier, None, rule_set)?;
         Ok((row, self.memory_growth(&space.prefix, &rules, rule_set)))
     }
@@ -86,31 +92,42 @@ impl Step<'_, '_> {
         let space = self.spaces.owned(prefix, self.signer)?.clone();
         self.check_not_removed(Some(&space))?;
         let rules = self.compile(&space, rule_set)?;
-        let number = newest(self.draft, prefix).map_or(0, |it| it.number);
+
+        let number = newest(self.draft, prefix).map_or(0, |version| version.number);
         if number != replaces {
             let why = format!("its current rules have the number {number}, not {replaces}");
             return Err(space.refused(Code::Unmet, &why));
         }
-        let (ruled, is_vote) = (&self.spaces.ruled, *self.signer == Signer::Vote);
+
+        let ruled = &self.spaces.ruled;
+        let is_vote = *self.signer == Signer::Vote;
         let needs_vote = ruled.needs_vote(self.draft, prefix);
-        if needs_vote && !is_vote && ruled.of(prefix).is_some_and(|it| !rules.includes(it)) {
+        if needs_vote
+            && !is_vote
+            && let Some(current) = ruled.of(prefix)
+            && !rules.includes(current)
+        {
             let why = "changing or removing a rule requires a vote of the members";
             return Err(space.refused(Code::NeedsVote, why));
         }
+
         // Joint owners gain no right by adding to the rules of others. They gain none from a vote
         // either, because an owner could share the space with an accomplice while the members vote.
         let is_theirs = space.owner.is_joint() && !needs_vote && !is_vote;
         let joint_owners = is_theirs.then(|| space.owner.clone());
         let row = self.next_row(&space, number, joint_owners, rule_set)?;
+
         if let Some(waiting) = self.wait_for_owners(&space, operation) {
             return Ok(waiting);
         }
+
         let key_bytes = self.memory_growth(prefix, &rules, rule_set);
         let stored_bytes = self.paid_growth(std::slice::from_ref(&row))?;
         self.take_room(Growth {
             key_bytes,
             stored_bytes,
         })?;
+
         if space.owner.is_joint() {
             self.draft.set(rows::row(APPROVALS, prefix), None);
         }
@@ -126,6 +143,7 @@ impl Step<'_, '_> {
         if self.has(Feature::ExtendedRules) {
             self.spaces.ruled.store_revision(self.draft, prefix);
         }
+
         if let Some((account, key_bytes)) = self.spaces.ruled.charge_at(prefix) {
             let used = &mut self.draft.counters.key_bytes;
             used.add(account, key_bytes);
@@ -142,12 +160,15 @@ impl Step<'_, '_> {
         if stored.is_empty() && previous.as_ref().is_none_or(RuleVersion::is_empty) {
             return;
         }
-        let age_us = |it: RuleVersion| stored.stamp.time_us.saturating_sub(it.stamp.time_us);
-        let later = if previous.is_some_and(|it| age_us(it) < POSTPONING_INTERVAL_US) {
+
+        let age_us =
+            |previous: RuleVersion| stored.stamp.time_us.saturating_sub(previous.stamp.time_us);
+        let later = if previous.is_some_and(|previous| age_us(previous) < POSTPONING_INTERVAL_US) {
             LaterWrites::Rejected
         } else {
             LaterWrites::Postponed
         };
+
         if let Some(budget) = &mut self.meter.budget {
             budget.checks.changed.insert(prefix.clone(), later);
         }
@@ -157,8 +178,10 @@ impl Step<'_, '_> {
         if is_reserved(&space.prefix) {
             return Err(refused(Code::BadRules, "shared tables cannot have rules"));
         }
+
         let steps = COMPILE_STEPS_PER_BYTE * rule_set.len() as u64;
         self.meter.steps(steps)?;
+
         let invalid = || refused(Code::BadRules, "the rules do not compile");
         let revision = if self.has(Feature::ExtendedRules) {
             Revision::Second
@@ -166,19 +189,22 @@ impl Step<'_, '_> {
             Revision::First
         };
         let rules = RuleSet::from_bytes_in(rule_set, revision).ok_or_else(invalid)?;
-        self.check_erasure_rules(space, &rules).map(|()| rules)
+        self.check_erasure_rules(space, &rules)?;
+        Ok(rules)
     }
 
     /// Refuses a space's first rule about erasure if it would promise more than it can keep. Under
     /// a limited history, a writer erases a value by replacing it.
     fn check_erasure_rules(&self, space: &Space, rules: &RuleSet) -> Result<(), Outcome> {
         let has_any = |rules: &RuleSet| rules.rules().iter().any(Rule::is_for_forget);
-        let had_any = (self.spaces.ruled.of(&space.prefix)).is_some_and(|it| has_any(it));
+        let current = self.spaces.ruled.of(&space.prefix);
+        let had_any = current.is_some_and(|current| has_any(current));
         let is_effective = space.rules.is_forgettable && space.rules.keep == Keep::default();
         if has_any(rules) && !had_any && !is_effective && *self.signer != Signer::Vote {
             let why = "a rule about erasure needs a forgettable space that keeps all versions";
             return Err(refused(Code::BadRules, why));
         }
+
         Ok(())
     }
 
@@ -195,6 +221,7 @@ impl Step<'_, '_> {
             let why = "the prefix has had too many sets of rules";
             return Err(refused(Code::BadRules, why));
         }
+
         let version = RuleVersion {
             prefix: space.prefix.clone(),
             number: earlier + 1,
@@ -211,6 +238,7 @@ impl Step<'_, '_> {
         if rules.rules().is_empty() {
             return 0;
         }
+
         let current = self.spaces.ruled.charge_at(prefix);
         let paid = current.filter(|(account, _)| *account == self.signer.account());
         memory(rule_set).saturating_sub(paid.map_or(0, |(_, key_bytes)| key_bytes))

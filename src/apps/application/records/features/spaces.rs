@@ -33,7 +33,9 @@ impl Step<'_, '_> {
 
     pub(crate) fn create_space_with(&mut self, new: NewSpace) -> Result<(), Outcome> {
         let space = self.new_space(new.prefix, new.rules, new.confidential.is_some())?;
-        let (mut rows, mut key_bytes) = (Vec::new(), 0);
+
+        let mut rows = Vec::new();
+        let mut key_bytes = 0;
         if let Some(rule_set) = &new.rule_set {
             let (row, memory) = self.first_rules(&space, rule_set)?;
             rows.push(row);
@@ -42,6 +44,7 @@ impl Step<'_, '_> {
         if let Some(confidential) = &new.confidential {
             rows.extend(self.first_readers(&space, confidential)?);
         }
+
         let prefix = space.prefix.clone();
         self.store_new_space(space, rows, key_bytes)?;
         if new.rule_set.is_some() {
@@ -69,6 +72,7 @@ impl Step<'_, '_> {
             ];
             budget.take(space.first_account(), needs)?;
         }
+
         // The history of deleted keys would otherwise appear to belong to the new owner.
         for (key, head) in deleted {
             if self.has(Feature::Quotas) {
@@ -77,6 +81,7 @@ impl Step<'_, '_> {
             }
             self.draft.purge(&key, head, self.spaces);
         }
+
         self.spaces.store(self.draft, space, None);
         self.store_paid(rows);
         Ok(())
@@ -84,11 +89,13 @@ impl Step<'_, '_> {
 
     pub(crate) fn claim_space(&mut self, prefix: Bytes, rules: Rules) -> Result<(), Outcome> {
         let space = self.new_space(prefix, rules, false)?;
-        let (account, prefix) = (space.first_account(), &space.prefix);
+        let account = space.first_account();
+        let prefix = &space.prefix;
         if self.removals.claim_of(account).is_some() {
             let why = "this member has a claim in progress: wait until it ends";
             return Err(refused(Code::Occupied, why));
         }
+
         // A prefix that is too large to look at here is checked before its keys are removed.
         let stays = |head: &Head| !is_evicted(&space, &head.version);
         let found = self.heads(prefix, usize::MAX, stays)?.unwrap_or_default();
@@ -96,6 +103,7 @@ impl Step<'_, '_> {
             let why = "the prefix has an entry that a member or a vote wrote";
             return Err(refused(Code::Occupied, why));
         }
+
         self.take_space(account)?;
         let body = claim_body(&[ENTRY], &space);
         self.removals
@@ -114,15 +122,18 @@ impl Step<'_, '_> {
             .spaces
             .changed(prefix, change, self.signer, self.signers)?;
         let before = self.spaces.owned(prefix, self.signer)?.clone();
+
         if !self.has(Feature::Quotas) {
             self.spaces.store(self.draft, space, None);
             return Ok(Bytes::new());
         }
+
         self.check_not_removed(Some(&before))?;
         self.check_confidential_change(&before, &space)?;
         if let Some(waiting) = self.wait_for_owners(&before, operation) {
             return Ok(waiting);
         }
+
         if !space.rules.keep.covers(before.rules.keep) {
             self.removals
                 .set(self.draft, Kind::Trim, prefix, Some(Bytes::new()));
@@ -141,22 +152,28 @@ impl Step<'_, '_> {
         let space = self.spaces.owned(prefix, self.signer)?.clone();
         if self.has(Feature::Removals) && space.rules.is_forgettable && *self.signer == Signer::Vote
         {
-            return self.clear_space(prefix).map(|()| Bytes::new());
+            self.clear_space(prefix)?;
+            return Ok(Bytes::new());
         }
+
         self.check_not_removed(Some(&space))?;
         let was_written = self
             .heads(prefix, 1, |_| true)?
             .is_none_or(|found| !found.is_empty());
         self.spaces.check_remove(prefix, was_written, self.signer)?;
+
         // The owner could otherwise replace the space with one that has weaker rules.
         if *self.signer != Signer::Vote && self.spaces.ruled.needs_vote(self.draft, prefix) {
             let why = "removing a space that has rules requires a vote of the members";
             return Err(space.refused(Code::NeedsVote, why));
         }
+
         if let Some(waiting) = self.wait_for_owners(&space, operation) {
             return Ok(waiting);
         }
-        let (had_rules, stamp) = (self.spaces.ruled.of(prefix).is_some(), self.stamp());
+
+        let had_rules = self.spaces.ruled.of(prefix).is_some();
+        let stamp = self.stamp();
         self.spaces.remove(self.draft, prefix, &stamp);
         // A write to a new space at this prefix would otherwise appear to have met the old rules.
         if had_rules {
@@ -185,14 +202,14 @@ impl Step<'_, '_> {
     }
 
     fn check_vote(&self) -> Result<(), Outcome> {
-        if *self.signer == Signer::Vote {
-            Ok(())
-        } else {
-            Err(refused(
+        if *self.signer != Signer::Vote {
+            return Err(refused(
                 Code::NeedsVote,
                 "removing entries takes the members' vote",
-            ))
+            ));
         }
+
+        Ok(())
     }
 
     /// Validates and returns the space that the signer wants to create.
@@ -206,10 +223,12 @@ impl Step<'_, '_> {
         let space = self
             .spaces
             .created(prefix, rules, self.signer, self.signers)?;
+
         // The closed versions would otherwise appear to have been written in the new space.
         if let Some(prefix) = self.spaces.closings.overlapping(&space.prefix) {
             return Err(closed(prefix));
         }
+
         if self.has(Feature::ReservedNames) {
             reserved::check_member_space(&space.prefix, self.signer, self.signers)?;
             self.check_private_prefix(&space.prefix, is_confidential)?;
@@ -219,6 +238,7 @@ impl Step<'_, '_> {
                 return Err(refused(Code::Occupied, why));
             }
         }
+
         Ok(space)
     }
 
@@ -235,8 +255,10 @@ impl Step<'_, '_> {
     /// acceptance.
     fn payer_after(&mut self, before: &Space, after: &Space) -> Option<String> {
         let payer = self.spaces.payer(before).to_owned();
-        let (is_vote, is_kept) = (*self.signer == Signer::Vote, before.owner == after.owner);
+        let is_vote = *self.signer == Signer::Vote;
+        let is_kept = before.owner == after.owner;
         let is_same = after.first_account() == payer;
+
         let is_accepted = if is_kept && self.spaces.unaccepted_payer(&after.prefix).is_none() {
             true
         } else if after.owner.member().is_none() {
@@ -246,6 +268,7 @@ impl Step<'_, '_> {
         } else {
             is_vote || is_same && !after.owner.is_joint()
         };
+
         (!is_accepted).then_some(payer)
     }
 
@@ -258,10 +281,12 @@ impl Step<'_, '_> {
                 "the prefix has entries, or too many deleted ones",
             )
         };
+
         let has_value = |head: &Head| head.version.value.is_some();
         let found = self
             .heads(prefix, DELETED_MAX + 1, has_value)?
             .ok_or_else(occupied)?;
+
         let stays = |(_, head): &(Bytes, Head)| {
             let earlier = head.version.number - head.oldest;
             head.version.value.is_some() || earlier >= Keep::OUTSIDE.versions.into()
@@ -269,20 +294,27 @@ impl Step<'_, '_> {
         if found.len() > DELETED_MAX || found.iter().any(stays) {
             return Err(occupied());
         }
-        let mut count = || {
-            // From format 4, remembering a key's version number costs as much again.
-            let rows_per_key = 1 + usize::from(self.draft.has(Feature::ExpiringMarkers));
-            self.meter.keys(rows_per_key * found.len())?;
-            found.iter().try_for_each(|(key, head)| {
-                let mut earlier =
-                    (head.oldest..head.version.number).map(|it| rows::earlier(key, it));
-                earlier.try_for_each(|row| self.meter.touch(self.draft, &row, true))
-            })
-        };
-        match count() {
+
+        match self.count_purge(&found) {
+            Ok(()) => Ok(found),
             Err(refusal) if refusal.code == Code::Costly as u16 => Err(occupied()),
-            counted => counted.map(|()| found),
+            Err(refusal) => Err(refusal),
         }
+    }
+
+    /// Counts the work of purging the `deleted` keys with their earlier versions.
+    fn count_purge(&mut self, deleted: &[(Bytes, Head)]) -> Result<(), Outcome> {
+        // From format 4, remembering a key's version number costs as much again.
+        let rows_per_key = 1 + usize::from(self.draft.has(Feature::ExpiringMarkers));
+        self.meter.keys(rows_per_key * deleted.len())?;
+
+        for (key, head) in deleted {
+            for number in head.oldest..head.version.number {
+                self.meter
+                    .touch(self.draft, &rows::earlier(key, number), true)?;
+            }
+        }
+        Ok(())
     }
 
     /// Returns up to `count` keys under `prefix` with their newest versions, stopping at the first
@@ -297,14 +329,14 @@ impl Step<'_, '_> {
         if self.has(Feature::MeteredWork) {
             let work = self.draft.scan_work(&prefix, SCAN_WORK_MAX);
             // An ordinary prefix needs two pages, which the charge for its key covers.
-            self.meter.long(
-                work.min(SCAN_WORK_MAX)
-                    .saturating_sub(2 * (1 + LEAF_BYTES_MAX as u64)),
-            )?;
+            let covered = 2 * (1 + LEAF_BYTES_MAX as u64);
+            self.meter
+                .long(work.min(SCAN_WORK_MAX).saturating_sub(covered))?;
             if work > SCAN_WORK_MAX {
                 return Ok(None);
             }
         }
+
         let mut found = Vec::new();
         self.draft.rows_of(&prefix, |row, body| {
             let head = Head::from_body(&body).ok();

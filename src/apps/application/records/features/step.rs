@@ -60,11 +60,16 @@ impl Growth {
         head: &Option<Head>,
         new: Option<&[u8]>,
     ) {
+        if new.is_none() {
+            return;
+        }
+
+        let refund = draft.declared_class_of(new).map_or(0, class_refund);
+        self.stored_bytes += version_charge(key, new) - refund;
+
         let is_own = |head: &Head| head.version.value.is_some() && head.version.is_by(account);
-        if new.is_some() {
-            let refund = draft.declared_class_of(new).map_or(0, class_refund);
-            self.stored_bytes += version_charge(key, new) - refund;
-            self.key_bytes += u64::from(!head.as_ref().is_some_and(is_own)) * key_charge(key);
+        if !head.as_ref().is_some_and(is_own) {
+            self.key_bytes += key_charge(key);
         }
     }
 }
@@ -92,24 +97,30 @@ impl Step<'_, '_> {
         {
             return Err(closed(prefix));
         }
+
         let drops_oldest =
             |key: &[u8], head: &Head| versions_to_drop(head, self.spaces.of(key)) > 0;
-        let (meter, applications) = (&mut self.meter, self.draft.applications);
+        let meter = &mut self.meter;
+        let applications = self.draft.applications;
         let head = self
             .draft
             .metered_head(key, &drops_oldest, |place, buffered| {
                 meter.touch_at(applications, place, buffered, is_written)
             })?;
+
         // A closing's marker is not a version, so it must not satisfy a condition on one.
         Ok(head.filter(|head| frozen.is_none() || *head != marker()))
     }
 
     /// Takes the room that `growth` needs. This must be the last check of an operation.
     pub(crate) fn take_room(&mut self, growth: Growth) -> Result<(), Outcome> {
-        let budget = self.meter.budget.as_mut();
-        let Some(budget) = budget.filter(|_| *self.signer != Signer::Vote) else {
+        if *self.signer == Signer::Vote {
+            return Ok(());
+        }
+        let Some(budget) = &mut self.meter.budget else {
             return Ok(());
         };
+
         let used = &self.draft.counters;
         let needs = [
             (Resource::KeyBytes, &used.key_bytes, growth.key_bytes),
@@ -129,14 +140,17 @@ impl Step<'_, '_> {
     /// Counts the work of writing `rows`, and returns how much more the signer's account will pay.
     pub(crate) fn paid_growth(&mut self, rows: &[Paid]) -> Result<u64, Outcome> {
         self.meter.keys(rows.len())?;
+
         let is_own = |paid: &Paid| paid.account == self.signer.account();
-        let (mut added, mut refunded) = (0_u64, 0);
+        let mut added: u64 = 0;
+        let mut refunded = 0;
         for paid in rows {
             self.meter.touch(self.draft, &paid.row, true)?;
             added += if is_own(paid) { paid.amount } else { 0 };
             let old = self.draft.paid(&paid.row).filter(is_own);
             refunded += old.map_or(0, |old| old.amount);
         }
+
         Ok(added.saturating_sub(refunded))
     }
 
@@ -167,35 +181,45 @@ impl Step<'_, '_> {
 
     /// Checks that neither the signer's account nor `space` is being removed.
     pub(crate) fn check_not_removed(&self, space: Option<&Space>) -> Result<(), Outcome> {
-        if let Some(space) = space.filter(|it| self.removals.has(Kind::Space, &it.prefix)) {
+        if let Some(space) = space
+            && self.removals.has(Kind::Space, &space.prefix)
+        {
             return Err(space.refused(Code::Fixed, "it is being removed"));
         }
+
         let account = self.signer.account().as_bytes();
         if *self.signer != Signer::Vote && self.removals.has(Kind::Account, account) {
             let why = "the signer's entries are being removed by vote: wait until that has ended";
             return Err(refused(Code::Reserved, why));
         }
+
         Ok(())
     }
 
     /// Records that a joint owner asks for `operation`, in place of its earlier request. Returns
     /// the operation's result if other owners have not asked for the same operation yet.
     pub(crate) fn wait_for_owners(&mut self, space: &Space, operation: &[u8]) -> Option<Bytes> {
-        let member = self.signer.member().filter(|_| space.owner.is_joint())?;
-        let (row, wanted) = (
-            rows::row(APPROVALS, &space.prefix),
-            Digest::of(Domain::Operation, operation),
-        );
+        if !space.owner.is_joint() {
+            return None;
+        }
+        let member = self.signer.member()?;
+
+        let row = rows::row(APPROVALS, &space.prefix);
+        let wanted = Digest::of(Domain::Operation, operation);
+
+        // The row has one digest for each owner, in the order of the owners' names.
         let stored = self.draft.row(&row).unwrap_or_default();
         let mut cursor = cursor_over(&stored);
         let requests = std::iter::repeat_with(|| cursor.array().map_or(Digest::ZERO, Digest));
         let mut requests: BTreeMap<&str, Digest> = space.owner.accounts().zip(requests).collect();
+
         requests.insert(member, wanted);
         let missing = requests.iter().filter(|(_, request)| **request != wanted);
         let missing: Vec<&str> = missing.map(|(owner, _)| *owner).collect();
         if missing.is_empty() {
             return None;
         }
+
         let body: Vec<u8> = requests.values().flat_map(|request| request.0).collect();
         self.draft.set(row, Some(body.into()));
         Some(format!("waiting for {}", missing.join(",")).into())

@@ -16,9 +16,11 @@ pub(super) fn check_agrees(
     transaction: &Transaction,
 ) -> Result<(), Outcome> {
     let keys = transaction.changes.iter().map(|(key, _)| key);
-    if signers.limit_of(signer).is_none_or(|it| it.permits(keys)) {
+    let limit = signers.limit_of(signer);
+    if limit.is_none_or(|limit| limit.permits(keys)) {
         return Ok(());
     }
+
     let name = signer.name().unwrap_or_default();
     let why = format!("the agreement exceeds the limit of {name}");
     Err(refused(Code::Denied, why))
@@ -31,8 +33,10 @@ pub(super) fn check_not_read_only(signers: &Signers, who: &Who) -> Result<(), Ou
         Who::Key(key) => signers.limit_of(&signers.name_of(key)),
         Who::Everybody | Who::Member(_) => None,
     };
-    if limit.is_some_and(|it| it.is_read_only()) {
+
+    if limit.is_some_and(|limit| limit.is_read_only()) {
         return Err(refused(Code::Denied, format!("{who} is read-only")));
     }
+
     Ok(())
 }

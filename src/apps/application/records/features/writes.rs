@@ -1,9 +1,12 @@
 //! Executes the operations on keys, as `docs/reference/records.md` specifies.
 //!
 //! Invariants:
-//! - All checks happen before the first change, so a rejected operation changes nothing.
-//! - A `kv` operation has the same outcome as in the `kv` application, unless its key is reserved
-//!   or lies in a space (a key prefix with an owner and rules).
+//! - All checks happen before the first change, so a rejected operation changes nothing. Tested by
+//!   `a_transaction_makes_all_its_changes_or_none`.
+//! - A `kv` operation has the same outcome as in the `kv` application, unless its key is reserved,
+//!   is closed or lies in a space (a key prefix with an owner and rules), or it meets a limit on
+//!   storage or work or one of the checks that format 3 added. Tested by
+//!   `outside_of_spaces_outcomes_values_and_proofs_are_those_of_kv`.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -44,9 +47,11 @@ impl Step<'_, '_> {
         if self.is_table_key(key) {
             return Err(reserved::refusal());
         }
+
         self.meter.keys(1)?;
         let head = self.check_write(key, new)?;
         let new = new.map(|value| self.as_stored(key, value));
+
         let present = value(&head);
         let result_text = match operation {
             kv::Operation::CompareAndSet { old, .. } if present != old => {
@@ -66,10 +71,12 @@ impl Step<'_, '_> {
             | kv::Operation::Get { .. }
             | kv::Operation::Raw { .. } => &[],
         };
+
         self.check_rules(std::iter::once((key, new)))?;
         let mut growth = Growth::default();
         growth.add(self.draft, self.signer.account(), key, &head, new);
         self.take_room(growth)?;
+
         self.write(key, head, new);
         Ok(Bytes::from_static(result_text))
     }
@@ -80,9 +87,11 @@ impl Step<'_, '_> {
         if let Some(value) = self.returned.get(key) {
             return Ok(Some(value.clone()));
         }
+
         let Some(mut value) = self.head(key, false)?.and_then(|head| head.version.value) else {
             return Ok(None);
         };
+
         if value.len() <= LEAF_BYTES_MAX {
             // A longer value has been counted with its page.
             self.meter.long(value.len() as u64)?;
@@ -90,44 +99,59 @@ impl Step<'_, '_> {
             // and would keep that whole page in memory.
             value = Bytes::copy_from_slice(&value);
         }
+
         self.returned.insert(key.to_vec(), value.clone());
         Ok(Some(value))
     }
 
     pub(crate) fn transact(&mut self, mut transaction: Transaction) -> Result<Bytes, Outcome> {
-        let declared = self
-            .has(Feature::SizeClasses)
-            .then(|| transaction.take_declaration());
-        let declared = declared.flatten();
-        self.draft.declared_class = declared.map(|it| it.class);
-        let result = match declared.filter(|it| it.is_kv).and(transaction.as_kv()) {
-            Some(operation) => self.execute_kv(operation),
-            None => self.change_all(transaction),
+        let declared = if self.has(Feature::SizeClasses) {
+            transaction.take_declaration()
+        } else {
+            None
+        };
+        let is_kv = declared.is_some_and(|declared| declared.is_kv);
+
+        self.draft.declared_class = declared.map(|declared| declared.class);
+        let result = match transaction.as_kv() {
+            Some(operation) if is_kv => self.execute_kv(operation),
+            _ => self.change_all(transaction),
         };
         self.draft.declared_class = None;
+
         result
     }
 
     fn change_all(&mut self, mut transaction: Transaction) -> Result<Bytes, Outcome> {
         self.meter
             .keys(transaction.conditions.len() + transaction.changes.len())?;
+
         let mut growth = Growth::default();
-        let (mut heads, mut heads_left) = (Vec::new(), KEPT_HEADS_MAX);
+        let mut heads = Vec::new();
+        let mut heads_left = KEPT_HEADS_MAX;
         for (key, new) in &transaction.changes {
-            let checked = self.check_write(key, new.as_deref());
-            let head = checked.inspect_err(|_| *self.failed_key = Some(key.clone()))?;
+            let head = match self.check_write(key, new.as_deref()) {
+                Ok(head) => head,
+                Err(refusal) => {
+                    *self.failed_key = Some(key.clone());
+                    return Err(refusal);
+                }
+            };
             let new = new.as_deref().map(|value| self.as_stored(key, value));
             growth.add(self.draft, self.signer.account(), key, &head, new);
+
             let is_short = value(&head).is_none_or(|value| value.len() <= LEAF_BYTES_MAX);
             let is_kept = head.is_none() || is_short && heads_left > 0;
             heads_left -= usize::from(is_kept && head.is_some());
             heads.push(is_kept.then_some(head));
         }
+
         for (key, new) in &mut transaction.changes {
             if let Some(value) = new {
                 value.truncate(self.as_stored(key, value).len());
             }
         }
+
         // Check each distinct condition only once, because a check may have to read a long value.
         // For each key, `held` lists the conditions that were already found true. These lists stay
         // short, because only a few different conditions can be true for one key.
@@ -138,11 +162,12 @@ impl Step<'_, '_> {
                 continue;
             }
             held.push(condition);
+
             let head = self.head(key, false)?;
             let holds = match condition {
                 Condition::Absent => value(&head).is_none(),
                 Condition::Value(wanted) => value(&head) == Some(wanted),
-                Condition::Version(number) => *number == head.map_or(0, |it| it.version.number),
+                Condition::Version(number) => *number == head.map_or(0, |head| head.version.number),
             };
             if !holds {
                 *self.failed_key = Some(key.clone());
@@ -152,9 +177,11 @@ impl Step<'_, '_> {
                 ));
             }
         }
+
         let changes = transaction.changes.iter();
         self.check_rules(changes.map(|(key, new)| (&key[..], new.as_deref())))?;
         self.take_room(growth)?;
+
         let mut keys = transaction.changes.iter();
         let reports_effects = keys.any(|(key, _)| self.is_table_key(key));
         let mut result_text = String::new();
@@ -162,12 +189,14 @@ impl Step<'_, '_> {
         for ((key, new), kept) in transaction.changes.into_iter().zip(heads) {
             let head = kept.unwrap_or_else(|| self.draft.head(&key));
             // The number of a new key needs a lookup, so it is skipped unless it is reported.
-            let number = || {
+            let version = if reports_effects {
                 self.draft
                     .next_number(&key, self.spaces.of(&key), head.as_ref())
+            } else {
+                0
             };
-            let version = reports_effects.then(number).unwrap_or_default();
             let effect = Effect::of(version, value(&head).is_some(), new.is_some());
+
             if effect != Effect::Nothing {
                 self.write(&key, head, new.as_deref());
             }
@@ -175,6 +204,7 @@ impl Step<'_, '_> {
                 write!(result_text, "{effect} ").expect("writing to a String must not fail");
             }
         }
+
         Ok(Bytes::copy_from_slice(result_text.trim_end().as_bytes()))
     }
 
@@ -184,9 +214,11 @@ impl Step<'_, '_> {
         if let Some((prefix, _)) = self.spaces.closings.of(key) {
             return self.forget_frozen(key, &prefix.clone());
         }
+
         let head = self.head(key, true)?;
         let head = head.ok_or(bare_outcome(kv::Code::Absent))?;
         self.check_forget_rules(key, head.version.time_us)?;
+
         self.draft.forget(key, head);
         Ok(())
     }
@@ -198,13 +230,16 @@ impl Step<'_, '_> {
         new: Option<&[u8]>,
     ) -> Result<Option<Head>, Outcome> {
         let head = self.head(key, true)?;
-        let (signed, new) = (new, new.map(|value| self.as_stored(key, value)));
+        let signed = new;
+        let new = new.map(|value| self.as_stored(key, value));
+
         if let Some(space) = self.spaces.of(key) {
             space.check_writer(self.signer)?;
             space.check_change(value(&head), new)?;
         } else if is_reserved(key) {
             return Err(reserved::refusal());
         }
+
         if self.has(Feature::Quotas) {
             self.check_quota_write(key, head.as_ref(), new)?;
             if key.starts_with(PRIVATE.as_bytes()) {
@@ -213,6 +248,7 @@ impl Step<'_, '_> {
         } else if new.is_some() && self.draft.is_full() {
             return Err(bare_outcome(kv::Code::Full));
         }
+
         Ok(head)
     }
 
@@ -230,18 +266,22 @@ impl Step<'_, '_> {
             let why = "the all-zero key cannot write: sign with another key";
             return Err(refused(Code::Reserved, why));
         }
+
         let is_put = new.is_some();
-        let (space, account) = (self.spaces.of(key), self.signer.account());
+        let space = self.spaces.of(key);
+        let account = self.signer.account();
         let is_own = head.is_some_and(|head| head.version.is_by(account));
         if space.is_none() && (is_put || !is_own) {
             reserved::check_member_key(key, self.signer, self.signers)?;
         }
+
         // Such a value is charged at the maximum size, which only erasing it refunds.
-        if new.is_some_and(is_stand_in) && !space.is_some_and(|it| it.rules.is_forgettable) {
+        if new.is_some_and(is_stand_in) && !space.is_some_and(|space| space.rules.is_forgettable) {
             let why = "the value has the form of a salted digest, which only a forgettable space \
                        takes: choose another value";
             return Err(refused(Code::Reserved, why));
         }
+
         if is_put {
             self.check_not_removed(space)?;
             let is_exempt = *self.signer == Signer::Vote || space.is_some();
@@ -250,15 +290,20 @@ impl Step<'_, '_> {
                 return Err(refused(Code::Reserved, why));
             }
         }
+
         // A put in a forgettable space can add one size class and drop older ones, side by side.
-        if self.has(Feature::SizeClasses) && space.is_some_and(|it| it.rules.is_forgettable) {
-            let row = rows::size_class(key, head.map_or(0, |it| it.oldest));
+        if self.has(Feature::SizeClasses) && space.is_some_and(|space| space.rules.is_forgettable) {
+            let row = rows::size_class(key, head.map_or(0, |head| head.oldest));
             self.meter.touch(self.draft, &row, true)?;
         }
+
         let Some(head) = head else {
-            let range = self.draft.retired_row(key);
-            return range.map_or(Ok(()), |row| self.meter.touch(self.draft, &row, false));
+            if let Some(row) = self.draft.retired_row(key) {
+                self.meter.touch(self.draft, &row, false)?;
+            }
+            return Ok(());
         };
+
         let dropped = (head.oldest..).take(versions_to_drop(head, space) as usize);
         for number in dropped.chain([head.version.number]) {
             self.meter
@@ -269,10 +314,15 @@ impl Step<'_, '_> {
 
     fn write(&mut self, key: &[u8], head: Option<Head>, value: Option<&[u8]>) {
         self.returned.remove(key);
+
         let mut signer = self.signer.name();
         for cosigner in self.cosigners {
-            signer = signer.zip(cosigner.name()).map(|(all, it)| all + "," + &it);
+            signer = match (signer, cosigner.name()) {
+                (Some(names), Some(name)) => Some(names + "," + &name),
+                _ => None,
+            };
         }
+
         let next = Version {
             number: 0,
             height: self.block.height,
@@ -282,6 +332,7 @@ impl Step<'_, '_> {
             value: value.map(|_| Bytes::new()),
             is_forgotten: false,
         };
+
         self.removals.note_write(self.draft, key, &next);
         self.draft
             .write(key, self.spaces.of(key), head, next, value);

@@ -26,6 +26,7 @@ use crate::tree::{Missing, Walk};
 pub(crate) fn answer(walk: &Walk, query: &Query) -> Result<Answer, Missing> {
     let past = Past::new(walk, query)?;
     let mut page = Answer::default();
+
     // Older verifiers report `not_kept` where `Past::unless_unborn` finds that a key did not exist.
     // They must read the same tree pages, so such keys count towards the limit.
     let mut count = 0;
@@ -38,7 +39,8 @@ pub(crate) fn answer(walk: &Walk, query: &Query) -> Result<Answer, Missing> {
             None
         }
         Query::List(range, at) => each_row(walk, ENTRY, range, |key, body| {
-            let is_there = |entry: &Entry| entry.version.iter().all(|it| it.value.is_some());
+            let is_there =
+                |entry: &Entry| entry.version.iter().all(|version| version.value.is_some());
             let head = read_head(&body)?;
             let entry = past.entry(&key, &head, *at)?.filter(is_there);
             count += usize::from(entry.is_some());
@@ -113,13 +115,14 @@ pub(crate) fn answer(walk: &Walk, query: &Query) -> Result<Answer, Missing> {
             None
         }
     };
+
     Ok(page)
 }
 
 /// Returns whether `diff` reports a key. If its versions at both moments have been dropped, we
 /// cannot tell whether they differed.
 fn may_differ(before: Option<&Entry>, after: Option<&Entry>) -> bool {
-    before != after || before.is_some_and(|it| it.version.is_none())
+    before != after || before.is_some_and(|entry| entry.version.is_none())
 }
 
 /// Lists the spaces or the closings that overlap the prefix of `range`.
@@ -139,6 +142,7 @@ fn overlapping<T>(
             return Ok(None);
         }
     }
+
     each_row(walk, kind, range, |prefix, body| {
         found.push(read(&prefix, &body).or(Err(Missing))?);
         Ok(found.len())
@@ -155,28 +159,35 @@ fn history(
     let Some(head) = head(walk, key)? else {
         return Ok(None);
     };
+
     let newest = head.version.number;
     let mut next = from.map_or(newest, |from| from.min(newest));
     let lowest = head.oldest.max(next.saturating_sub(u64::from(limit) - 1));
+
     let mut take = |version, next: &mut u64| {
-        let (key, version) = (key.clone(), Some(version));
+        let key = key.clone();
+        let version = Some(version);
         found.push(Entry { key, version });
         *next -= 1;
         *next >= lowest
     };
+
     if next == newest {
         take(head.version.clone(), &mut next);
     }
+
     if next >= lowest {
         let scanned = walk.scan(&rows::earlier(key, next), |row, body| {
-            let version = Version::read(&body, head.forgotten).ok();
-            let version = version.filter(|_| row == rows::earlier(key, next));
-            Ok(take(version.ok_or(Missing)?, &mut next))
+            match Version::read(&body, head.forgotten) {
+                Ok(version) if row == rows::earlier(key, next) => Ok(take(version, &mut next)),
+                _ => Err(Missing),
+            }
         });
         if found.is_empty() {
             return scanned.and(Err(Missing));
         }
     }
+
     Ok((next >= head.oldest).then_some(Next::Version(next)))
 }
 
@@ -199,8 +210,10 @@ struct Past<'a> {
 
 impl<'a> Past<'a> {
     fn new(walk: &'a Walk<'a>, query: &Query) -> Result<Self, Missing> {
-        let time = query.height().map(|_| succeeded_us(walk)).transpose()?;
-        let succeeded_us = time.flatten().unwrap_or(0);
+        let succeeded_us = match query.height() {
+            Some(_) => succeeded_us(walk)?.unwrap_or(0),
+            None => 0,
+        };
         Ok(Self { walk, succeeded_us })
     }
 
@@ -217,10 +230,11 @@ impl<'a> Past<'a> {
     /// Such a key counts the lower numbers as erased, which otherwise only a forgettable key does.
     /// This reads no row that [`Past::entry`] has not read.
     fn unless_unborn(&self, entry: Option<Entry>, head: &Head) -> Result<Option<Entry>, Missing> {
-        let may_be_unborn = |it: &&Entry| it.version.is_none() && head.forgotten == head.oldest - 1;
-        let Some(Entry { key, .. }) = entry.as_ref().filter(may_be_unborn) else {
-            return Ok(entry);
+        let key = match &entry {
+            Some(Entry { key, version: None }) if head.forgotten == head.oldest - 1 => key,
+            _ => return Ok(entry),
         };
+
         let first = if head.oldest == head.version.number {
             head.version.value.clone()
         } else {
@@ -228,8 +242,9 @@ impl<'a> Past<'a> {
             let version = Version::read(&body.ok_or(Missing)?, head.forgotten);
             version.or(Err(Missing))?.value
         };
+
         let is_unborn = first.is_some_and(|value| !value.starts_with(MARK.as_bytes()));
-        Ok(entry.filter(|_| !is_unborn))
+        Ok(if is_unborn { None } else { entry })
     }
 
     /// Returns the entry for `key` at `moment`, or `None` if the key had no version yet.
@@ -241,19 +256,22 @@ impl<'a> Past<'a> {
     ) -> Result<Option<Entry>, Missing> {
         let was_there = |version: &Version| self.includes(moment, version.height, version.time_us);
         let mut version = Some(head.version.clone()).filter(was_there);
+
         // Binary search for the first version after `moment`, which is within `low..=high`.
-        let high = head.version.number;
-        let (mut low, mut high) = (version.as_ref().map_or(head.oldest, |_| high), high);
+        let mut high = head.version.number;
+        let mut low = if version.is_some() { high } else { head.oldest };
         while low < high {
             let middle = low + (high - low) / 2;
             let body = self.walk.get(&rows::earlier(key, middle))?.ok_or(Missing)?;
             let found = Version::read(&body, head.forgotten).or(Err(Missing))?;
             if was_there(&found) {
-                (low, version) = (middle + 1, Some(found))
+                low = middle + 1;
+                version = Some(found);
             } else {
-                high = middle
+                high = middle;
             }
         }
+
         let is_known = version.is_some() || head.oldest > 1;
         let key = key.clone();
         Ok(is_known.then_some(Entry { key, version }))

@@ -44,24 +44,29 @@ pub(crate) fn rules(
     let Some((row, body)) = first.filter(|(row, _)| row.starts_with(&start)) else {
         return Ok(());
     };
+
     let newest = decode(&row, &body, RuleVersion::read)?;
     if is_early(&newest.stamp) {
         page.rules = Some(newest);
         return Ok(());
     }
+
     // Binary search for the first set that is too new, which is within `low..=high`. A dropped set
     // counts as early. The result is the set just before, so it is right even if there are gaps.
-    let (mut low, mut high) = (1, newest.number);
+    let mut low = 1;
+    let mut high = newest.number;
     while low < high {
         let middle = low + (high - low) / 2;
         let found = get(walk, &rows::rule_set(prefix, middle), RuleVersion::read)?;
-        if found.as_ref().is_none_or(|it| is_early(&it.stamp)) {
-            (low, page.are_rules_dropped) = (middle + 1, found.is_none());
+        if found.as_ref().is_none_or(|set| is_early(&set.stamp)) {
+            low = middle + 1;
+            page.are_rules_dropped = found.is_none();
             page.rules = found;
         } else {
             high = middle;
         }
     }
+
     Ok(())
 }
 
@@ -75,10 +80,13 @@ pub(crate) fn provenance(
     let Some(head) = head(walk, key)? else {
         return Ok(());
     };
+
     let number = number.unwrap_or(head.version.number);
-    let version = if number == 0 || number > head.version.number {
+    if number == 0 || number > head.version.number {
         return Ok(());
-    } else if number == head.version.number {
+    }
+
+    let version = if number == head.version.number {
         Some(head.version)
     } else if number < head.oldest {
         None
@@ -86,6 +94,7 @@ pub(crate) fn provenance(
         let body = walk.get(&rows::earlier(key, number))?.ok_or(Missing)?;
         Some(Version::read(&body, head.forgotten).or(Err(Missing))?)
     };
+
     let time_us = version.as_ref().map(|version| version.time_us);
     let key = key.clone();
     page.entries.push(Entry {
@@ -95,6 +104,7 @@ pub(crate) fn provenance(
     let Some(time_us) = time_us else {
         return Ok(());
     };
+
     // Creating a space removes all history under its prefix, so the version was written in it.
     for prefix in (1..=key.len()).map(|length| &key[..length]) {
         if let Some(body) = walk.get(&rows::row(SPACE, prefix))? {
@@ -114,6 +124,7 @@ pub(crate) fn confidential(walk: &Walk, key: &[u8]) -> Result<Option<Confidentia
         let row = rows::row(CONFIDENTIAL, &key[..length]);
         found.extend(get(walk, &row, ConfidentialSpace::read)?);
     }
+
     let found = found.into_iter();
     Ok(found.max_by_key(|space| (!space.is_removed, space.created_us)))
 }
@@ -128,7 +139,8 @@ pub(crate) fn grants(
     found: &mut Vec<StoredGrant>,
 ) -> Result<Option<Next>, Missing> {
     let start = rows::grant(id, reader, from);
-    let (prefix, mut next) = (&start[..start.len() - size_of::<u32>()], None);
+    let prefix = &start[..start.len() - size_of::<u32>()];
+    let mut next = None;
     let scanned = walk.scan(&start, |row, body| {
         if !row.starts_with(prefix) {
             return Ok(false);
@@ -141,9 +153,11 @@ pub(crate) fn grants(
         found.push(stored);
         Ok(true)
     });
+
     if scanned.is_err() {
         next = found.last().ok_or(Missing)?.grant.epoch.checked_add(1);
     }
+
     Ok(next.map(|epoch| Next::Version(epoch.into())))
 }
 
@@ -159,7 +173,8 @@ pub(crate) fn signatures(
     walk: &Walk,
     subjects: &[Digest],
 ) -> Result<Vec<StoredSignature>, Missing> {
-    let rows = |it: &Digest| [Signed::ReadingKey, Signed::Readers].map(|kind| kind.row(&it.0));
+    let rows =
+        |subject: &Digest| [Signed::ReadingKey, Signed::Readers].map(|kind| kind.row(&subject.0));
     let rows = subjects.iter().flat_map(rows);
     let found = rows.map(|row| get(walk, &row, StoredSignature::read));
     found.filter_map(Result::transpose).collect()
@@ -182,6 +197,7 @@ pub(crate) fn agreements(
         from: from.clone(),
         limit,
     };
+
     each_row(walk, OPEN_AGREEMENT, &range, |row, _| {
         let id = row.rsplit(|byte| *byte == b'/').next();
         let id = id.and_then(|id| str::from_utf8(id).ok()?.parse().ok());

@@ -17,12 +17,14 @@ pub fn spaces(state: &dyn Reader) -> impl Iterator<Item = Space> {
 
 /// Iterates over the confidential spaces, including those that have been removed.
 pub fn confidential_spaces(state: &dyn Reader) -> impl Iterator<Item = ConfidentialSpace> {
-    paid(state, CONFIDENTIAL).filter_map(|it| ConfidentialSpace::read(&it.row, &it.content).ok())
+    paid(state, CONFIDENTIAL)
+        .filter_map(|paid| ConfidentialSpace::read(&paid.row, &paid.content).ok())
 }
 
 /// Iterates over the agreements that are still open.
 pub fn open_agreements(state: &dyn Reader) -> impl Iterator<Item = Agreement> {
-    let all = paid(state, AGREEMENT).filter_map(|it| Agreement::read(&it.row, &it.content).ok());
+    let all =
+        paid(state, AGREEMENT).filter_map(|paid| Agreement::read(&paid.row, &paid.content).ok());
     all.filter(|agreement| agreement.state == AgreementState::Open)
 }
 

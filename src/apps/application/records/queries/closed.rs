@@ -7,7 +7,9 @@
 //! An anchor consists of `01`, the level of the tree's root (u8), and then these parts, each with a
 //! u32 length prefix: the map's proof for the empty key, and the pages.
 //!
-//! Invariant: every page is checked against its digest before it is used.
+//! Invariants:
+//! - Every page that is fetched or comes from an anchor is checked against its digest before it is
+//!   used. Enforced by `fetched`.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -92,16 +94,20 @@ impl ClosedPage {
     /// Returns the versions in a leaf. An earlier version is never marked as erased, because only
     /// the newest version of its key records that.
     pub fn versions(&self) -> Vec<Entry> {
+        if self.id.level > 0 {
+            return Vec::new();
+        }
+
         let mut cursor = cursor_over(self.bytes.get(1..).unwrap_or_default());
         let rows = std::iter::from_fn(|| read_row(&mut cursor).ok());
         let entries = rows.filter_map(|(row, body)| {
             let body = self.bytes.slice_ref(body);
             let (key, version) = match row {
-                _ if self.id.level > 0 => return None,
                 [ENTRY, key @ ..] => (key, Head::from_body(&body).ok()?.version),
                 _ => (rows::key_in_earlier(row)?, Version::read(&body, 0).ok()?),
             };
-            let (key, version) = (self.bytes.slice_ref(key), Some(version));
+            let key = self.bytes.slice_ref(key);
+            let version = Some(version);
             Some(Entry { key, version })
         });
         entries.collect()
@@ -155,18 +161,21 @@ impl Source {
     pub fn from_anchor(state_root: &Digest, anchor: &Bytes) -> Result<Self, VerifyError> {
         let (level, way, pages) = read_anchor(anchor).map_err(refused)?;
         let tree = Tree::dropped(proof::tree_root(state_root, &way)?, level);
-        let pages = Arc::new(pages.into_iter().map(|it| (it.hash(), it)).collect());
+        let pages = Arc::new(pages.into_iter().map(|page| (page.hash(), page)).collect());
         Ok(Self(Origin::Anchor { tree, way, pages }))
     }
 
     /// Returns the closing that freezes `key`.
     pub fn closing_of(&self, key: &[u8]) -> Option<Closing> {
-        let lengths = match self.index() {
-            Some(index) => index.of(key).map(|(it, _)| it.len()..=it.len())?,
+        let mut lengths = match self.index() {
+            Some(index) => index
+                .of(key)
+                .map(|(prefix, _)| prefix.len()..=prefix.len())?,
             None => 1..=key.len(),
         };
+
         self.walk(usize::MAX, &|_| None, |walk| {
-            { lengths }.find_map(|length| {
+            lengths.find_map(|length| {
                 let body = walk.get(&rows::row(CLOSING, &key[..length])).ok()??;
                 Closing::read(&key[..length], &body).ok()
             })
@@ -235,6 +244,7 @@ impl Source {
                 // This fails only when the anchor has reached its size limit.
                 walk.scan(&start, |row, _| Ok(row.starts_with(&start))).ok();
             }
+
             let mut out = vec![ANCHOR_VERSION, self.tree().level()];
             proof::write_parts(&self.way(), walk, &mut out)?;
             Ok(out)
@@ -256,9 +266,12 @@ impl Source {
         fetch: Fetch<'_>,
     ) -> Result<Batch, ClosedError> {
         let closing = self.sealed(prefix)?;
-        let (bytes, is_after_leaf) = (Cell::new(0), Cell::new(false));
+
+        let bytes = Cell::new(0);
+        let is_after_leaf = Cell::new(false);
         // A batch ends after a leaf. The next one would otherwise repeat a page with its own bound.
         let is_wanted = || !is_after_leaf.get() || bytes.get() < bytes_max;
+
         self.walk(usize::MAX, fetch, |walk| {
             let mut batch = Batch::default();
             for pinned in &closing.ranges {
@@ -266,6 +279,7 @@ impl Source {
                 if range.end[..] <= *from || batch.next.is_some() {
                     continue;
                 }
+
                 let add = |id: PageId, page: Page| {
                     bytes.update(|bytes| bytes + page.bytes().len());
                     is_after_leaf.set(id.level == 0);
@@ -281,13 +295,15 @@ impl Source {
 
     fn sealed(&self, prefix: &[u8]) -> Result<Closing, ClosedError> {
         let closing = self.closing_of(prefix);
-        let closing = closing.filter(|it| it.prefix == prefix && it.phase > Phase::Sealing);
+        let closing =
+            closing.filter(|closing| closing.prefix == prefix && closing.phase > Phase::Sealing);
         closing.ok_or(ClosedError::NotSealed)
     }
 
     /// Runs `query`. Returns `None` if it meets a malformed row.
     fn run(&self, walk: &Walk<'_>, query: &Query) -> Result<Option<Answer>, ClosedError> {
         let found = answer(walk, query).ok();
+
         let is_empty = |found: &Answer| {
             let next = found.next.clone();
             let empty = Answer {
@@ -296,13 +312,15 @@ impl Source {
             };
             *found == empty
         };
+
         // A listing that begins before a closed prefix must get a page, even an empty one, because
         // its end tells the client where to look for the closing.
         let begins_before = || {
             matches!(query, Query::List(range, _) | Query::Diff(range, ..)
-                if !self.is_released((&range.prefix).max(&range.from)))
+                if !self.is_released(Ord::max(&range.prefix, &range.from)))
         };
         let is_useless = |found: &Answer| is_empty(found) && !begins_before();
+
         if walk.lacking().is_some() && found.as_ref().is_none_or(is_useless) {
             return Err(self.failure(walk));
         }
@@ -314,6 +332,7 @@ impl Source {
         let Some(page) = walk.lacking() else {
             return FormError::Rule("a stored row is malformed").into();
         };
+
         let closing = match &page.low[..] {
             [ENTRY, key @ ..] | [EARLIER, _, _, key @ ..] => self.closing_of(key),
             _ => None,
@@ -356,11 +375,13 @@ impl Source {
 
 fn read_anchor(anchor: &Bytes) -> Result<(u8, Bytes, Vec<Page>), FormError> {
     let mut cursor = cursor_over(anchor);
-    match cursor.u8()? {
-        ANCHOR_VERSION => {}
-        value => return Err(unknown("anchor version", value).into()),
+    let version = cursor.u8()?;
+    if version != ANCHOR_VERSION {
+        return Err(unknown("anchor version", version).into());
     }
-    let (level, way) = (cursor.u8()?, anchor.slice_ref(PART.read(&mut cursor)?));
+
+    let level = cursor.u8()?;
+    let way = anchor.slice_ref(PART.read(&mut cursor)?);
     Ok((level, way, proof::read_pages(anchor, &mut cursor)?))
 }
 
@@ -372,10 +393,13 @@ fn open_around(walk: &Walk<'_>, closing: &Closing) -> Result<Vec<Bytes>, Missing
         let range = closed_range(prefix, pinned.key_length);
         walk.open_above(&range.start, pinned.level)?;
     }
+
     walk.get(&rows::row(ENTRY, prefix))?;
     walk.first_from(&closed_range(prefix, 0).end)?;
     walk.get(SUCCEEDED)?;
-    let (mut grants, mut rule_sets) = (Vec::new(), Vec::new());
+
+    let mut grants = Vec::new();
+    let mut rule_sets = Vec::new();
     for shorter in (1..=prefix.len()).map(|length| &prefix[..length]) {
         walk.get(&rows::row(CLOSING, shorter))?;
         if walk.get(&rows::row(SPACE, shorter))?.is_some() {
@@ -388,6 +412,7 @@ fn open_around(walk: &Walk<'_>, closing: &Closing) -> Result<Vec<Bytes>, Missing
             grants.push(rows::row(GRANT, &space.id));
         }
     }
+
     // Queries also look for these rows under each longer part of their key.
     let under = [CLOSING, SPACE, CONFIDENTIAL].map(|kind| rows::row(kind, prefix));
     Ok([&under[..], &grants, &rule_sets].concat())

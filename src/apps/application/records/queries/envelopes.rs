@@ -12,10 +12,11 @@ use crate::records::encoding::rows::{self, CONFIDENTIAL, PROPOSED};
 
 /// Returns whether `value` must not be stored for `key`, because that needs an envelope.
 pub fn is_unsealed(reader: &dyn Reader, key: &[u8], salt: &[u8; 32], value: &[u8]) -> bool {
-    if !key.starts_with(PRIVATE.as_bytes()) || *salt == ENVELOPE_SALT && Header::read(value).is_ok()
-    {
+    let is_envelope = || *salt == ENVELOPE_SALT && Header::read(value).is_ok();
+    if !key.starts_with(PRIVATE.as_bytes()) || is_envelope() {
         return false;
     }
+
     // Before format 3, an ordinary forgettable space could lie under `_private/`.
     forgettable_space(reader, key).is_some_and(|prefix| {
         let row = rows::row(CONFIDENTIAL, prefix);
@@ -28,7 +29,8 @@ pub fn is_unsealed(reader: &dyn Reader, key: &[u8], salt: &[u8; 32], value: &[u8
 /// not had it yet. Proposing a value again must not save it from being forgotten.
 pub fn is_proposed(reader: &dyn Reader, key: &[u8], digest: &Digest) -> bool {
     let prefix = proposed_prefix(key, digest);
-    let has_had = |it: StandIns<'_>| it.find(1..=it.newest(), digest).is_some();
+    let has_had =
+        |stand_ins: StandIns<'_>| stand_ins.find(1..=stand_ins.newest(), digest).is_some();
     !read_rows(reader, &prefix, prefix.len(), 1).is_empty()
         && forgettable_space(reader, key).is_some()
         && !StandIns::of(reader, key).is_some_and(has_had)
@@ -51,7 +53,8 @@ pub fn proposed(reader: &dyn Reader, from: &[u8]) -> Vec<ProposedValue> {
     let rows = read_rows(reader, &rows::row(PROPOSED, from), 1, PAGE_ROWS);
     let value = |(row, key): (Bytes, Bytes)| {
         let position = row.get(1..)?;
-        let (digest, next) = (Digest(*position.first_chunk()?), [position, &[0]].concat());
+        let digest = Digest(*position.first_chunk()?);
+        let next = [position, &[0]].concat();
         Some(ProposedValue { key, digest, next })
     };
     rows.into_iter().filter_map(value).collect()

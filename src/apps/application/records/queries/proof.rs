@@ -91,26 +91,30 @@ pub fn check_answer(root: &Digest, proof: &Bytes) -> Result<(Query, Answer), Ver
 pub(crate) fn check(root: &Digest, proof: &Bytes) -> Result<(Digest, Query, Answer), VerifyError> {
     let (query, way, pages) = parts(proof).map_err(refused)?;
     let tree = tree_root(root, way)?;
+
     let hashes: Vec<Digest> = pages.iter().map(Page::hash).collect();
     let pages: BTreeMap<Digest, Page> = hashes.iter().copied().zip(pages).collect();
     let walk = Walk::of_pages(&tree, pages);
     let answer = answer(&walk, &query).map_err(|_| refused("a tree node is missing or altered"))?;
-    if walk.into_pages().keys().eq(&hashes) {
-        Ok((tree, query, answer))
-    } else {
-        Err(refused(
+
+    if !walk.into_pages().keys().eq(&hashes) {
+        return Err(refused(
             "the tree pages are out of order or include one that is not needed",
-        ))
+        ));
     }
+
+    Ok((tree, query, answer))
 }
 
 fn parts(proof: &Bytes) -> Result<(Query, &[u8], Vec<Page>), FormError> {
     let mut cursor = cursor_over(proof);
-    match cursor.u8()? {
-        VERSION => {}
-        value => return Err(unknown("proof version", value).into()),
+    let version = cursor.u8()?;
+    if version != VERSION {
+        return Err(unknown("proof version", version).into());
     }
-    let (digest, query) = (Digest(cursor.array()?), PART.read(&mut cursor)?);
+
+    let digest = Digest(cursor.array()?);
+    let query = PART.read(&mut cursor)?;
     // Compare the query with the digest stored in the proof, to detect an edited query in a proof
     // file. Without the digest, an edit could go unnoticed, because the same tree pages can also
     // answer a similar query, such as one with another limit.
@@ -118,7 +122,9 @@ fn parts(proof: &Bytes) -> Result<(Query, &[u8], Vec<Page>), FormError> {
         digest == query_digest(query),
         "the query does not match its digest",
     )?;
-    let (query, way) = (Query::from_bytes(query)?, PART.read(&mut cursor)?);
+
+    let query = Query::from_bytes(query)?;
+    let way = PART.read(&mut cursor)?;
     Ok((query, way, read_pages(proof, &mut cursor)?))
 }
 

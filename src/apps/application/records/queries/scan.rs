@@ -17,20 +17,26 @@ pub(crate) fn each_row(
 ) -> Result<Option<Next>, Missing> {
     let prefix = rows::row(kind, &range.prefix);
     let from = rows::row(kind, &range.from).max(prefix.clone());
-    let (mut last, mut next, mut count) = (None, None, 0);
+
+    let mut last = None;
+    let mut next = None;
+    let mut count = 0;
     let scanned = walk.scan(&from, |row, body| {
         if !row.starts_with(&prefix) {
             return Ok(false);
         }
+
         let key = row.slice(1..);
         if count >= usize::from(range.limit) {
             next = Some(key);
             return Ok(false);
         }
+
         count = each(key.clone(), body)?;
         last = Some(key);
         Ok(true)
     });
+
     if scanned.is_err() {
         next = Some([&last.ok_or(Missing)?[..], &[0]].concat().into());
     }

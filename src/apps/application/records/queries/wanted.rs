@@ -38,7 +38,9 @@ pub(crate) fn answer(tree: &Tree, request: &[u8]) -> Option<Vec<u8>> {
         return None;
     };
     let prefix = from.get(..u16::from_le_bytes([*low, *high]).into())?;
-    let (mut left, mut out) = (*count, Vec::new());
+
+    let mut left = *count;
+    let mut out = Vec::new();
     if left > 0 {
         tree.scan_from(from, prefix, |key, body| {
             write_row(&key, &body, &mut out);
@@ -46,6 +48,7 @@ pub(crate) fn answer(tree: &Tree, request: &[u8]) -> Option<Vec<u8>> {
             left > 0
         });
     }
+
     Some(out)
 }
 
@@ -60,6 +63,7 @@ pub(super) fn read_rows(
     let shared = u16::try_from(shared).unwrap_or(u16::MAX).to_le_bytes();
     let request = [&[ROWS, count], &shared[..], from].concat();
     let answer = Bytes::from(reader.query(&request).unwrap_or_default());
+
     let mut cursor = cursor_over(&answer);
     let rows = std::iter::from_fn(|| read_row(&mut cursor).ok());
     let rows = rows.map(|(key, body)| (answer.slice_ref(key), answer.slice_ref(body)));
@@ -92,11 +96,13 @@ pub fn forgettable_space<'a>(reader: &dyn Reader, key: &'a [u8]) -> Option<&'a [
         // Stop if no space's prefix starts with these bytes of the key. A longer part of the key
         // cannot match a space either.
         let (found, body) = read_rows(reader, &row, row.len(), 1).pop()?;
+
         let pairs = found[1..].iter().zip(key);
         let shared = pairs.take_while(|(one, other)| one == other).count();
         if shared == found.len() - 1 {
             return is_forgettable(&key[..shared], &body).then_some(&key[..shared]);
         }
+
         // Spaces do not overlap, so no space ends within the bytes that both have in common.
         length = shared + 1;
     }
@@ -127,6 +133,7 @@ fn is_forgettable(prefix: &[u8], body: &[u8]) -> bool {
 #[doc(hidden)]
 pub fn plain_keys(operation: &[u8]) -> Vec<Bytes> {
     let is_plain = |value: &[u8]| digest_in(value).is_none();
+
     let decoded = Operation::from_bytes(operation).ok();
     if let Some(transaction) = decoded.as_ref().and_then(Operation::transaction) {
         let conditions = transaction.conditions.iter().cloned();
@@ -138,6 +145,7 @@ pub fn plain_keys(operation: &[u8]) -> Vec<Bytes> {
         let plain = named.filter(|(_, value)| value.as_deref().is_some_and(is_plain));
         return plain.map(|(key, _)| key).collect();
     }
+
     match kv::Operation::from_bytes(operation) {
         Ok(kv::Operation::Put { key, value }) if is_plain(value) => {
             vec![Bytes::copy_from_slice(key)]
@@ -159,14 +167,17 @@ pub struct Prefixes(BTreeSet<Bytes>);
 impl Prefixes {
     /// Reads the prefixes from the state that `reader` gives access to.
     pub fn of(reader: &dyn Reader) -> Self {
-        let (mut prefixes, mut from) = (Self::default(), vec![SPACE]);
+        let mut prefixes = Self::default();
+        let mut from = vec![SPACE];
         loop {
             let rows = read_rows(reader, &from, 1, PAGE_ROWS);
             let Some((last, _)) = rows.last() else {
                 return prefixes;
             };
             from = [last, &[0][..]].concat();
-            rows.iter().for_each(|(row, body)| prefixes.note(row, body));
+            for (row, body) in &rows {
+                prefixes.note(row, body);
+            }
         }
     }
 
@@ -179,17 +190,21 @@ impl Prefixes {
             let rest = changes[first..].iter();
             rest.take_while(move |(row, _)| row.first() == Some(&kind))
         };
+
         for (row, body) in of_kind(SPACE) {
             self.note(row, body.as_deref().unwrap_or_default());
         }
-        // The key that equals a closed prefix is released without any change to its own row.
-        let keys = [ENTRY, ERASURE, CLOSING].into_iter().flat_map(of_kind);
-        let keys = keys.take_while(|_| !self.0.is_empty());
-        let keys = keys
-            .map(|(row, _)| &row[1..])
-            .filter(|key| self.around(key).is_some());
-        let keys = keys.chain(of_kind(ERASED).map(|(row, _)| &row[1..]));
-        keys.map(Bytes::copy_from_slice).collect()
+
+        let mut keys = Vec::new();
+        if !self.0.is_empty() {
+            // The key that equals a closed prefix is released without any change to its own row.
+            let changed = [ENTRY, ERASURE, CLOSING].into_iter().flat_map(of_kind);
+            let changed = changed.map(|(row, _)| &row[1..]);
+            let erasable = changed.filter(|key| self.around(key).is_some());
+            keys.extend(erasable.map(Bytes::copy_from_slice));
+        }
+        keys.extend(of_kind(ERASED).map(|(row, _)| Bytes::copy_from_slice(&row[1..])));
+        keys
     }
 
     /// Returns the next page of keys in these spaces, including deleted ones and those that a vote
@@ -202,11 +217,13 @@ impl Prefixes {
             read_rows(reader, &row, 1 + prefix.len(), PAGE_ROWS)
         });
         let rows = pages.find(|rows| !rows.is_empty()).unwrap_or_default();
+
         let pages = [
             rows,
             read_rows(reader, &rows::row(ERASED, from), 1, PAGE_ROWS),
             read_rows(reader, &rows::row(ERASURE, from), 1, PAGE_ROWS),
         ];
+
         // Stop where the first of the pages ends, because it may omit later keys.
         let end = pages
             .iter()
@@ -271,16 +288,20 @@ impl<'a> StandIns<'a> {
             let head = erased(erasure?);
             return Some(Self { reader, key, head });
         }
-        let body =
-            forgettable_space(reader, key).and_then(|_| read_body(reader, &rows::row(ENTRY, key)));
-        let head = body.map(|body| Head::from_body(&body)).transpose().ok()?;
-        let mut head = match head.filter(|head| *head != marker()) {
-            Some(head) => head,
-            None => erased(rows::read_erased(&read_body(
-                reader,
-                &rows::row(ERASED, key),
-            )?)?),
+
+        let body = match forgettable_space(reader, key) {
+            Some(_) => read_body(reader, &rows::row(ENTRY, key)),
+            None => None,
         };
+        let head = body.map(|body| Head::from_body(&body)).transpose().ok()?;
+        let mut head = match head {
+            Some(head) if head != marker() => head,
+            _ => {
+                let body = read_body(reader, &rows::row(ERASED, key))?;
+                erased(rows::read_erased(&body)?)
+            }
+        };
+
         head.forgotten = head.forgotten.max(erasure.unwrap_or(0));
         Some(Self { reader, key, head })
     }
@@ -302,18 +323,20 @@ impl<'a> StandIns<'a> {
         if number == self.newest() {
             return digest_in(self.head.version.value.as_deref()?);
         }
+
         let body = read_body(self.reader, &rows::earlier(self.key, number))?;
         digest_in(&Version::read(&body, 0).ok()?.value?)
     }
 
     /// Returns whether the size class of version `number` admits a value of `value_bytes`.
     pub fn admits(&self, number: u64, value_bytes: u64) -> bool {
-        let class = || {
-            let body = read_body(self.reader, &rows::size_class(self.key, number))?;
-            SizeClass::parse(&body)
-        };
-        value_bytes <= SizeClass::ALL[0].bytes()
-            || class().is_none_or(|class| value_bytes <= class.bytes())
+        if value_bytes <= SizeClass::ALL[0].bytes() {
+            return true;
+        }
+
+        let body = read_body(self.reader, &rows::size_class(self.key, number));
+        let class = body.and_then(|body| SizeClass::parse(&body));
+        class.is_none_or(|class| value_bytes <= class.bytes())
     }
 
     /// Returns the highest version number whose value has been erased at the owner's request.
@@ -347,11 +370,10 @@ impl<'a> StandIns<'a> {
             read_rows(self.reader, &from, from.len() - size_of::<u64>(), count)
         });
         let earlier = rows.filter_map(|(_, body)| Version::read(&body, 0).ok());
-        let newest = numbers.contains(&self.newest());
-        let versions = newest
-            .then(|| self.head.version.clone())
-            .into_iter()
-            .chain(earlier);
+
+        let includes_newest = numbers.contains(&self.newest());
+        let newest = includes_newest.then(|| self.head.version.clone());
+        let versions = newest.into_iter().chain(earlier);
         versions.filter_map(|version| Some((version.number, digest_in(&version.value?)?)))
     }
 }

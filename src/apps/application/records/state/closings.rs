@@ -1,9 +1,10 @@
 //! The index of all closings, which is kept in memory and changed together with their rows.
 //!
 //! Invariants:
-//! - Closings do not overlap.
+//! - Closings do not overlap. Enforced by `close`.
 //! - The tree's pins are exactly the ranges of the closings, and each is dropped exactly as far as
-//!   its closing says. No digest covers that, so it is checked whenever a state is loaded.
+//!   its closing says. No digest covers that, so it is checked whenever a state is loaded. Tested
+//!   by `a_state_that_hides_pages_behind_their_digests_is_rejected`.
 
 use std::collections::BTreeMap;
 use std::ops::Bound::{Included, Unbounded};
@@ -35,6 +36,7 @@ impl Closings {
         if self.phases.is_empty() {
             return None;
         }
+
         let mut below = self.phases.range::<[u8], _>((Unbounded, Included(key)));
         let (prefix, phase) = below.next_back()?;
         key.starts_with(prefix).then_some((prefix, *phase))
@@ -43,9 +45,9 @@ impl Closings {
     /// Returns the prefix of a closing that overlaps `prefix`.
     pub(crate) fn overlapping(&self, prefix: &[u8]) -> Option<&Bytes> {
         let mut above = self.phases.range::<[u8], _>((Included(prefix), Unbounded));
-        let within = above.next().filter(|(it, _)| it.starts_with(prefix));
-        let around = self.of(prefix).map(|(it, _)| it);
-        around.or(within.map(|(it, _)| it))
+        let within = above.next().filter(|(other, _)| other.starts_with(prefix));
+        let around = self.of(prefix).map(|(other, _)| other);
+        around.or(within.map(|(other, _)| other))
     }
 
     /// Returns the end of the frozen rows around `row`, if that is a version of a frozen key.
@@ -75,6 +77,7 @@ impl Closings {
         let used = &mut draft.counters.key_bytes;
         used.subtract(&closing.account, old.map_or(0, |old| old.charge()));
         used.add(&closing.account, closing.charge());
+
         draft.set(closing.row(), Some(closing.to_body()));
         self.insert(closing);
     }
@@ -83,6 +86,7 @@ impl Closings {
     pub(crate) fn remove(&mut self, draft: &mut Draft, closing: &Closing) {
         let used = &mut draft.counters.key_bytes;
         used.subtract(&closing.account, closing.charge());
+
         self.counts.subtract(&closing.account, 1);
         Arc::make_mut(&mut self.phases).remove(&closing.prefix);
         Arc::make_mut(&mut self.unfinished).remove(&closing.prefix);
@@ -90,14 +94,17 @@ impl Closings {
     }
 
     fn insert(&mut self, closing: Closing) {
-        let (prefix, before) = (closing.prefix.clone(), self.phases.get(&closing.prefix));
+        let prefix = closing.prefix.clone();
+        let before = self.phases.get(&closing.prefix);
         if before.is_none() {
             self.counts.add(&closing.account, 1);
         }
+
         // Readers share the index, so each change copies all of it.
         if before != Some(&closing.phase) {
             Arc::make_mut(&mut self.phases).insert(prefix.clone(), closing.phase);
         }
+
         let unfinished = Arc::make_mut(&mut self.unfinished);
         if closing.phase == Phase::Closed {
             unfinished.remove(&prefix);
@@ -110,18 +117,20 @@ impl Closings {
     pub(crate) fn load(tree: &Tree, mut each: impl FnMut(&Closing)) -> Result<Self, ReadError> {
         let invalid = || unknown("pinned or dropped page, or row", CLOSING);
         let mut pins = tree.pins().ok_or_else(invalid)?;
-        let (mut closings, mut is_valid) = (Self::default(), true);
+
+        let mut closings = Self::default();
+        let mut is_valid = true;
         tree.scan(&[CLOSING], |row, body| {
-            let closing = Closing::read(&row[1..], &body).ok();
-            match closing.filter(|closing| take_pins(closing, &mut pins)) {
-                Some(closing) => {
+            match Closing::read(&row[1..], &body) {
+                Ok(closing) if take_pins(&closing, &mut pins) => {
                     each(&closing);
                     closings.insert(closing);
                 }
-                None => is_valid = false,
+                _ => is_valid = false,
             }
             is_valid
         });
+
         if is_valid && pins.is_empty() {
             Ok(closings)
         } else {

@@ -107,7 +107,9 @@ impl Tally {
         let accounts = Arc::make_mut(&mut self.0);
         match accounts.get_mut(account) {
             Some(used) => *used += amount,
-            None if amount > 0 => drop(accounts.insert(account.to_owned(), amount)),
+            None if amount > 0 => {
+                accounts.insert(account.to_owned(), amount);
+            }
             None => {}
         }
     }
@@ -116,7 +118,9 @@ impl Tally {
         let accounts = Arc::make_mut(&mut self.0);
         match accounts.get_mut(account) {
             Some(used) if *used > amount => *used -= amount,
-            Some(_) | None => drop(accounts.remove(account)),
+            Some(_) | None => {
+                accounts.remove(account);
+            }
         }
     }
 }
@@ -227,16 +231,18 @@ impl Counters {
     }
 
     fn remove_unerased(&mut self, name: Digest, account: &str) {
-        if let Some(accounts) = self.unerased.get_mut(&name) {
-            accounts.retain_mut(|(other, count)| {
-                *count -= u64::from(**other == *account);
-                *count > 0
-            });
-            if accounts.is_empty() {
-                self.unerased.remove(&name);
-            }
-            self.note_change(name);
+        let Some(accounts) = self.unerased.get_mut(&name) else {
+            return;
+        };
+
+        accounts.retain_mut(|(other, count)| {
+            *count -= u64::from(**other == *account);
+            *count > 0
+        });
+        if accounts.is_empty() {
+            self.unerased.remove(&name);
         }
+        self.note_change(name);
     }
 
     /// Lowers the charge for a `version` that has been counted to that of its size class.
@@ -250,6 +256,7 @@ impl Counters {
         if !is_kept_elsewhere(version) {
             return;
         }
+
         let account = version.account();
         self.stored_bytes.subtract(account, class_refund(class));
         if position == Position::Earlier {
@@ -269,6 +276,7 @@ impl Counters {
         if !is_kept_elsewhere(version) {
             return;
         }
+
         let account = version.account();
         self.stored_bytes.add(account, class_refund(class));
         if position == Position::Earlier {
@@ -283,6 +291,7 @@ impl Counters {
             self.stored_bytes
                 .subtract(head.version.account(), FORGETTABLE_BYTES);
         }
+
         self.note_change(short_name(key));
         for (payer, count) in self.unerased.remove(&short_name(key)).unwrap_or_default() {
             let (account, class) = payer.split_once('/').unwrap_or((&payer, ""));

@@ -5,8 +5,10 @@
 //! module also moves replaced versions into the history. The features decide whether a change is
 //! allowed.
 //!
-//! Invariant: the map contains the digest of each current value in the tree, except for those in
-//! dropped pages, and the tree's root under the empty key. It contains nothing else.
+//! Invariants:
+//! - The map contains the digest of each current value in the tree, except for those in dropped
+//!   pages, and the tree's root under the empty key. It contains nothing else. Tested by
+//!   `outside_of_spaces_outcomes_values_and_proofs_are_those_of_kv`.
 
 use std::mem;
 use std::ops::Range;
@@ -159,12 +161,20 @@ impl Draft {
         row.clear();
         row.push(ENTRY);
         row.extend_from_slice(key);
-        let (tree, buffered) = (&self.state.tree, self.rows.get(row));
+
+        let tree = &self.state.tree;
+        let buffered = self.rows.get(row);
         let located = self.ahead.take(row, tree, &mut self.cache, drops_oldest);
-        let found = located.map_or_else(|| tree.find(row), |leaf| leaf.found(row));
+        let found = match located {
+            Some(leaf) => leaf.found(row),
+            None => tree.find(row),
+        };
         charge(found.place(), buffered.map(body_bytes))?;
-        let body = buffered.cloned();
-        let body = body.unwrap_or_else(|| found.load(&mut self.cache));
+
+        let body = match buffered {
+            Some(body) => body.clone(),
+            None => found.load(&mut self.cache),
+        };
         Ok(body.map(|body| Head::from_body(&body).expect("a stored entry must decode")))
     }
 
@@ -201,17 +211,20 @@ impl Draft {
         let row = self.buffer.concat(&[&[ENTRY], key]);
         let body = self.encode_head(&next, value);
         next.version.value = value.map(|value| body.slice(body.len() - value.len()..));
+
         // The order of the following changes decides when the buffer is applied, so it is frozen.
         self.edits
             .push((row.slice(1..), next.version.value.clone()));
         self.counters.add_newest(key, &next.version);
         self.add_class(key, &next.version);
+
         if let Some(mut head) = head {
             self.move_to_history(key, &head.version);
             while head.oldest < next.oldest {
                 self.drop_oldest(key, &mut head);
             }
         }
+
         if let Some(due_us) = due_us {
             self.set(rows::due(due_us, key), Some(Bytes::new()));
         }
@@ -235,20 +248,31 @@ impl Draft {
             };
             return (first, None);
         };
+
         let mut next = Head {
             oldest: head.oldest + versions_to_drop(head, space),
             version,
             ..*head
         };
+
         let keep = keep(space);
-        let due_us = (keep.seconds > 0).then(|| after(next.version.time_us, keep));
-        let due_us = due_us.or_else(|| self.marker_expiry(&next, space));
-        next.is_due |= due_us.is_some();
-        (next, due_us.filter(|_| !head.is_due))
+        let due_us = if keep.seconds > 0 {
+            Some(after(next.version.time_us, keep))
+        } else {
+            self.marker_expiry(&next, space)
+        };
+
+        // A key that already has an expiry row needs no second one.
+        if head.is_due {
+            return (next, None);
+        }
+        next.is_due = due_us.is_some();
+        (next, due_us)
     }
 
     fn move_to_history(&mut self, key: &[u8], replaced: &Version) {
         self.count_as_earlier(key, replaced);
+
         self.scratch.clear();
         replaced.write_metadata(&mut self.scratch);
         let value = replaced.value.as_deref().unwrap_or_default();
@@ -257,7 +281,8 @@ impl Draft {
     }
 
     fn count_as_earlier(&mut self, key: &[u8], replaced: &Version) {
-        let (class, counters) = (self.class_of(key, replaced), &mut self.counters);
+        let class = self.class_of(key, replaced);
+        let counters = &mut self.counters;
         if let Some(class) = class {
             counters.revert_class(key, replaced, class, Position::Newest);
         }
@@ -271,8 +296,11 @@ impl Draft {
     /// Returns when a key in `space` is removed, if only its deletion marker is left.
     pub(crate) fn marker_expiry(&self, head: &Head, space: Option<&Space>) -> Option<u64> {
         let is_marker = head.version.value.is_none() && head.oldest == head.version.number;
-        let keep =
-            marker_retention(space.filter(|_| is_marker && self.has(Feature::ExpiringMarkers))?)?;
+        if !is_marker || !self.has(Feature::ExpiringMarkers) {
+            return None;
+        }
+
+        let keep = marker_retention(space?)?;
         Some(after(head.version.time_us, keep))
     }
 
@@ -288,11 +316,14 @@ impl Draft {
         if let Some(head) = head {
             return head.version.number + 1;
         }
-        let erased = || {
-            space.filter(|space| space.rules.is_forgettable)?;
-            rows::read_erased(&self.row(&rows::row(ERASED, key))?)
+
+        let erased = match space {
+            Some(space) if space.rules.is_forgettable => {
+                let body = self.row(&rows::row(ERASED, key));
+                body.and_then(|body| rows::read_erased(&body)).unwrap_or(0)
+            }
+            _ => 0,
         };
-        let erased = erased().unwrap_or(0);
         erased.max(self.retired_number(key)) + 1
     }
 
@@ -303,6 +334,7 @@ impl Draft {
                 .revert_class(key, &head.version, class, Position::Newest);
         }
         self.counters.forget(key, &head);
+
         head.forgotten = head.version.number;
         self.set_head(key, &head);
     }
@@ -314,12 +346,14 @@ impl Draft {
 
     /// Returns a number that no removed version of `key` has exceeded.
     pub(super) fn retired_number(&mut self, key: &[u8]) -> u64 {
-        self.range_of(ranges::bound(key)).map_or(0, |it| it.number)
+        self.range_of(ranges::bound(key))
+            .map_or(0, |range| range.number)
     }
 
     /// Returns the range of removed keys that contains `key`.
     pub(super) fn range_of(&mut self, key: &[u8]) -> Option<ranges::Range> {
         let row = self.retired_row(key)?;
+
         // This keeps the page in memory, because the next new key probably needs it too.
         self.state.tree.find(&row).load(&mut self.cache);
         let first = self.ranges(key, &rows::end_of(&[]), 1).pop();
@@ -337,6 +371,7 @@ impl Draft {
         while head.oldest < head.version.number {
             self.drop_oldest(key, &mut head);
         }
+
         self.remove_class(key, &head.version, Position::Newest);
         if head.version.value.is_some() {
             self.edits.push((Bytes::copy_from_slice(key), None));
@@ -405,6 +440,7 @@ impl Draft {
         let mut waiting = waiting.filter_map(|(key, body)| Some((key.clone(), body.clone()?)));
         let goes_on = waiting.all(|(key, body)| each(key, body));
         drop(waiting);
+
         if goes_on {
             let stored = |key: Bytes, body| self.rows.get(&key).is_some() || each(key, body);
             self.state.tree.scan(prefix, stored);
@@ -448,18 +484,23 @@ impl Draft {
         if self.rows.is_empty() {
             return;
         }
+
         let rows = self.rows.take();
         self.retired.on_apply();
         let tree = &mut self.state.tree;
         tree.apply(&rows, &mut self.cache, &mut self.changes);
         self.changes.extend(rows);
+
         let mut values = mem::take(&mut self.edits);
         values.push(self.state.binding());
         let edits = Edit::all(&values);
         self.state.map.apply(&edits);
-        if let (Some(digests), [of_keys @ .., _binding]) = (&mut self.digests, &edits[..]) {
+        if let Some(digests) = &mut self.digests
+            && let [of_keys @ .., _binding] = &edits[..]
+        {
             digests.extend(of_keys.iter().map(|edit| (edit.path, edit.digest)));
         }
+
         self.waiting = 0;
         self.applications += 1;
     }
@@ -475,6 +516,7 @@ impl Draft {
             }
             is_same
         });
+
         changes
     }
 

@@ -5,8 +5,9 @@
 //! advance. Their leaves are therefore found together, and the store starts to read all missing
 //! pages at once. An operation that asks for the expected key gets its leaf without a second walk.
 //!
-//! Invariant: looking ahead never affects a result. A leaf is used only for the key and the tree
-//! for which it was found.
+//! Invariants:
+//! - Looking ahead never affects a result. A leaf is used only for the key and the tree for which
+//!   it was found. Tested by `a_key_is_found_again_after_the_tree_has_changed_within_the_block`.
 
 use std::ops::Range;
 
@@ -55,14 +56,18 @@ impl Lookahead {
                 + ANNOUNCED_PAGES_PER_OPERATION * operations.len(),
             ..Self::default()
         };
+
         for bytes in operations {
             ahead.firsts.push(ahead.rows.len());
             if Operation::has_records_tag(bytes) {
                 Transaction::visit_keys(bytes, |key| ahead.add(key));
-            } else if let Ok(Some(key)) = kv::Operation::from_bytes(bytes).map(|it| it.key()) {
+            } else if let Ok(Some(key)) =
+                kv::Operation::from_bytes(bytes).map(|operation| operation.key())
+            {
                 ahead.add(key);
             }
         }
+
         ahead
     }
 
@@ -93,14 +98,18 @@ impl Lookahead {
         if self.bytes[self.rows.get(index)?.clone()] != *row {
             return None;
         }
-        let is_current = self.tree.as_ref().is_some_and(|it| it.is_same(tree));
+
+        let is_current = self.tree.as_ref().is_some_and(|own| own.is_same(tree));
         let window = self.window_start..self.window_start + self.window.len();
         if !is_current || !window.contains(&index) {
             self.move_window(tree, cache, drops_oldest);
         }
+
         self.next += 1;
         let (leaf, later) = self.window[index - self.window_start..].split_first()?;
-        if let Some(next) = later.first().filter(|next| !next.is_same(leaf)) {
+        if let Some(next) = later.first()
+            && !next.is_same(leaf)
+        {
             next.prefetch();
         }
         Some(leaf)
@@ -109,10 +118,13 @@ impl Lookahead {
     fn move_window(&mut self, tree: &Tree, cache: &mut Cache, drops_oldest: DropsOldest<'_>) {
         let rows = self.rows[self.next..].iter().take(WINDOW_KEYS);
         let rows = rows.map(|row| &self.bytes[row.clone()]);
-        (self.window_start, self.tree) = (self.next, Some(tree.clone()));
+
+        self.window_start = self.next;
+        self.tree = Some(tree.clone());
         self.window.clear();
         self.window.reserve(rows.len());
         tree.locate(rows.clone(), &mut self.window);
+
         let left = &mut self.announcements_left;
         announce(tree, cache, rows.zip(&self.window), left, drops_oldest);
     }
@@ -125,8 +137,10 @@ pub(crate) fn announce_expiry<'a>(
     keys: impl Iterator<Item = &'a [u8]>,
 ) {
     let rows = Vec::from_iter(keys.map(|key| rows::row(ENTRY, key)));
-    let (rows, mut leaves) = (rows.iter().map(|row| &row[..]), Vec::new());
+    let rows = rows.iter().map(|row| &row[..]);
+    let mut leaves = Vec::new();
     tree.locate(rows.clone(), &mut leaves);
+
     let mut left = ANNOUNCED_PAGES_MIN;
     announce(tree, cache, rows.zip(&leaves), &mut left, &|_, _| true);
 }
@@ -149,21 +163,26 @@ fn announce<'a>(
     if *left == left_before {
         return;
     }
+
     let entries = entries.take(count).filter(|(_, leaf)| leaf.is_ordinary());
     let oldest = entries.filter_map(|(row, leaf)| {
-        let (key, body) = (&row[1..], leaf.found(row).load(cache)?);
+        let key = &row[1..];
+        let body = leaf.found(row).load(cache)?;
         let head = Head::from_body(&body).ok()?;
         let is_needed = head.oldest < head.version.number && drops_oldest(key, &head);
         is_needed.then(|| rows::earlier(key, head.oldest))
     });
-    let (oldest, mut leaves) = (Vec::from_iter(oldest), Vec::new());
+
+    let oldest = Vec::from_iter(oldest);
+    let mut leaves = Vec::new();
     tree.locate(oldest.iter().map(|row| &row[..]), &mut leaves);
     announce_leaves(leaves.iter(), left);
 }
 
 /// Returns how many of `leaves` it has dealt with before no announcement was `left`.
 fn announce_leaves<'a>(leaves: impl Iterator<Item = &'a Located>, left: &mut usize) -> usize {
-    let (mut count, mut last) = (0, None);
+    let mut count = 0;
+    let mut last = None;
     for leaf in leaves {
         // Ascending keys share their leaves.
         if leaf.is_on_disk() && !last.is_some_and(|last| leaf.is_same(last)) {
@@ -171,9 +190,11 @@ fn announce_leaves<'a>(leaves: impl Iterator<Item = &'a Located>, left: &mut usi
                 break;
             }
             leaf.announce();
-            (*left, last) = (*left - 1, Some(leaf));
+            *left -= 1;
+            last = Some(leaf);
         }
         count += 1;
     }
+
     count
 }

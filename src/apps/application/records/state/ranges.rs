@@ -67,7 +67,8 @@ impl Retired {
         keys: std::ops::Range<&[u8]>,
         count: usize,
     ) -> Vec<Range> {
-        let (from, mut found) = (rows::row(RETIRED, keys.start), Vec::new());
+        let from = rows::row(RETIRED, keys.start);
+        let mut found = Vec::new();
         tree.scan_from(&from, &[RETIRED], |row, body| {
             let is_within = row[1..] < *keys.end;
             if is_within && waiting.get(&row).is_none() {
@@ -75,11 +76,13 @@ impl Retired {
             }
             is_within && found.len() < count
         });
+
         let later = self
             .buffered
             .range::<[u8], _>((Included(keys.start), Unbounded));
         let within = later.take_while(|(high, _)| high[..] < *keys.end);
         found.extend(within.map(|(_, range)| range.clone()).take(count));
+
         found.sort_unstable_by(|one, other| one.high.cmp(&other.high));
         found.truncate(count);
         found

@@ -48,8 +48,10 @@ impl ConfidentialSpaces {
         let Some(mut removed) = self.at(&space.prefix).cloned() else {
             return;
         };
+
         Arc::make_mut(&mut self.by_prefix).remove(&space.prefix);
         Arc::make_mut(&mut self.ids).remove(&removed.id);
+
         removed.is_removed = true;
         let paid = draft.paid(&removed.row());
         draft.set_paid(&Paid {
@@ -79,7 +81,8 @@ impl ConfidentialSpaces {
     /// Records that the readers of the space `id` have their names at `height`.
     pub(crate) fn note_readers_named(&mut self, id: [u8; 32], height: u64) {
         if self.named_height != height {
-            (self.named, self.named_height) = (Arc::default(), height);
+            self.named = Arc::default();
+            self.named_height = height;
         }
         Arc::make_mut(&mut self.named).insert(id);
     }

@@ -119,7 +119,8 @@ impl Removals {
         target: &[u8],
         body: Option<Bytes>,
     ) {
-        let (row, all) = (kind.row(target), Arc::make_mut(&mut self.0));
+        let row = kind.row(target);
+        let all = Arc::make_mut(&mut self.0);
         match &body {
             Some(body) => all.insert(row.clone(), body.clone()),
             None => all.remove(&row),

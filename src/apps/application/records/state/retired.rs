@@ -10,10 +10,13 @@
 //! such as those of a queue, begin at 1. A new space inherits the ranges that cover its prefix.
 //!
 //! Invariants:
-//! - Ranges do not overlap, and the number for a key never decreases.
-//! - After a key or a space has been removed, its region has at most [`RANGES_MAX`] ranges. A cut
-//!   at its end can later add one more.
-//! - The state depends on the constants, so they must not change.
+//! - Ranges do not overlap, and the number for a key never decreases. Tested by
+//!   `numbers_rise_as_in_a_model_that_forgets_no_key`.
+//! - After a range has been added or raised, or a space has been removed, the region has at most
+//!   [`RANGES_MAX`] ranges. A cut at its end can later add one more. Tested by
+//!   `removed_spaces_leave_a_bounded_number_of_rows`.
+//! - The state depends on the constants, so they must not change. Tested by
+//!   `deletion_markers_expire_on_time_and_leave_16_ranges_of_version_numbers`.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -42,6 +45,7 @@ impl Draft {
                 false
             });
         }
+
         if retired.members != *members {
             retired.members.clone_from(members);
             retired.borders.clear();
@@ -69,6 +73,7 @@ impl Draft {
         if self.retired_number(key) >= number {
             return;
         }
+
         let (start, end) = self.isolate_region(key, spaces);
         let range = self.range_of(key).unwrap_or_else(|| {
             let high = Bytes::copy_from_slice(key);
@@ -91,9 +96,11 @@ impl Draft {
         let (start, end) = self.region(key, spaces);
         for border in [&start, &end] {
             if border.len() <= BOUND_BYTES_MAX
-                && let Some(range) = self.range_of(border).filter(|it| it.low < *border)
+                && let Some(range) = self.range_of(border)
+                && range.low < *border
             {
-                let (low, high) = (border.clone(), last_before(border));
+                let low = border.clone();
+                let high = last_before(border);
                 self.set_range(&Range {
                     low,
                     ..range.clone()
@@ -114,9 +121,12 @@ impl Draft {
             // Of equally similar neighbours, this selects the first.
             let index = (0..ranges.len() - 1).rev().max_by_key(shared_bytes);
             let index = index.expect("a full region must have neighbours");
+
             let Range { low, high, number } = ranges.remove(index);
             let merged = &mut ranges[index];
-            (merged.low, merged.number) = (low, merged.number.max(number));
+            merged.low = low;
+            merged.number = merged.number.max(number);
+
             self.retired.buffered.remove(&high);
             self.set(rows::row(RETIRED, &high), None);
             self.set_range(merged);
@@ -127,11 +137,14 @@ impl Draft {
     fn region(&self, key: &[u8], spaces: &Spaces) -> (Bytes, Bytes) {
         let near = [spaces.last_up_to(key), spaces.first_from(key)];
         let of_spaces = near.into_iter().flatten();
-        let of_spaces = of_spaces.flat_map(|it| [it.prefix.clone(), end_of(&it.prefix)]);
+        let of_spaces = of_spaces.flat_map(|space| [space.prefix.clone(), end_of(&space.prefix)]);
+
         let all = &self.retired.borders;
         let next = all.partition_point(|border| border[..] <= *key);
         let of_members = all.iter().skip(next.saturating_sub(1)).take(2).cloned();
-        let (mut start, mut end) = (Bytes::new(), end_of(&[]));
+
+        let mut start = Bytes::new();
+        let mut end = end_of(&[]);
         for border in of_spaces.chain(of_members) {
             if border[..] <= *key {
                 start = start.max(border);
@@ -139,6 +152,7 @@ impl Draft {
                 end = end.min(border);
             }
         }
+
         (start, end)
     }
 
@@ -146,6 +160,7 @@ impl Draft {
         self.retired.has_ranges = true;
         let high = range.high.clone();
         self.retired.buffered.insert(high, range.clone());
+
         let body = [&range.number.to_le_bytes()[..], &range.low].concat();
         self.set(rows::row(RETIRED, &range.high), Some(body.into()));
     }

@@ -5,10 +5,14 @@
 //! that charge, so it must not change.
 //!
 //! Invariants:
-//! - [`RuleSets`] has the newest set of each prefix, unless that set is empty.
-//! - If a prefix has no space, its newest set is empty or it has no rows.
+//! - [`RuleSets`] has the newest set of each prefix, unless that set is empty. Tested by
+//!   `a_sole_owner_can_add_rules_but_only_a_vote_weakens_them`.
+//! - If a prefix has no space, its newest set is empty or it has no rows. Tested by
+//!   `removing_an_account_does_not_revive_the_rules_of_a_former_space`.
 //! - A prefix has a [`RULE_REVISION`] row exactly if its current rules have the second revision.
-//! - The `joint_owners` of a space's current rules are among its owners.
+//!   Tested by `transcripts_have_their_recorded_output`.
+//! - The `joint_owners` of a space's current rules are among its owners. Tested by
+//!   `the_right_to_weaken_ends_for_good_when_a_joint_owner_leaves`.
 
 use std::collections::BTreeMap;
 use std::ops::Bound::{Included, Unbounded};
@@ -61,31 +65,38 @@ impl RuleSets {
 
     /// See `Reader::revealed_by_writes`. The rules of each space are analysed only once.
     pub(crate) fn revealed_by_writes(&self, keys: &[Bytes]) -> Vec<Bytes> {
-        let (mut by_space, mut all) = (BTreeMap::new(), Vec::new());
+        let mut by_space = BTreeMap::new();
+        let mut all = Vec::new();
         for key in keys {
             if let Some((prefix, rules)) = self.with_prefix(key) {
-                let entry = by_space.entry(prefix);
-                if entry
-                    .or_insert_with(|| rules.revealed(prefix))
-                    .has_old_value
-                {
+                let revealed = by_space
+                    .entry(prefix)
+                    .or_insert_with(|| rules.revealed(prefix));
+                if revealed.has_old_value {
                     all.push(key.clone());
                 }
             }
         }
-        let prefixes = by_space.into_values().flat_map(|it| it.prefixes);
+
+        let prefixes = by_space
+            .into_values()
+            .flat_map(|revealed| revealed.prefixes);
         all.extend(prefixes.map(Bytes::from));
         all
     }
 
     /// Returns the account and the `key_bytes` of each set.
     pub(crate) fn charges(&self) -> impl Iterator<Item = (&str, u64)> {
-        self.0.values().map(|it| (&*it.account, it.key_bytes))
+        self.0
+            .values()
+            .map(|current| (&*current.account, current.key_bytes))
     }
 
     /// Returns the account and the `key_bytes` of the set at `prefix`.
     pub(crate) fn charge_at(&self, prefix: &[u8]) -> Option<(&str, u64)> {
-        self.0.get(prefix).map(|it| (&*it.account, it.key_bytes))
+        self.0
+            .get(prefix)
+            .map(|current| (&*current.account, current.key_bytes))
     }
 
     /// Takes note of the newest row of a prefix. See [`is_superseded`].
@@ -97,6 +108,7 @@ impl RuleSets {
             self.remove(&version.prefix);
             return Ok(());
         }
+
         let is_free = paid.amount == 0;
         let current = Current {
             rules: Arc::new(rules),
@@ -117,6 +129,7 @@ impl RuleSets {
         let Some(current) = Arc::make_mut(&mut self.0).get_mut(prefix) else {
             return false;
         };
+
         Arc::make_mut(&mut Arc::make_mut(current).rules).raise_to(Revision::Second);
         true
     }
@@ -139,6 +152,7 @@ impl RuleSets {
         let Some(current) = self.remove(prefix) else {
             return false;
         };
+
         if current.rules.revision() >= Revision::Second {
             draft.set(rows::row(RULE_REVISION, prefix), None);
         }
@@ -153,8 +167,11 @@ impl RuleSets {
         let Some((mut paid, mut current)) = self.current_row(draft, &space.prefix) else {
             return;
         };
-        let has_left = |name| space.owner.accounts().all(|it| it != name);
-        if (current.joint_owners.as_ref()).is_some_and(|it| it.accounts().any(has_left)) {
+
+        let has_left = |name| space.owner.accounts().all(|owner| owner != name);
+        if let Some(owners) = &current.joint_owners
+            && owners.accounts().any(has_left)
+        {
             current.joint_owners = None;
             paid.content = current.to_content();
             draft.set_paid(&paid);
@@ -171,7 +188,7 @@ impl RuleSets {
     /// Returns whether the space at `prefix` has rules that only a vote can weaken.
     pub(crate) fn needs_vote(&self, draft: &mut Draft, prefix: &[u8]) -> bool {
         let current = self.current_row(draft, prefix);
-        current.is_some_and(|(_, it)| it.joint_owners.is_none())
+        current.is_some_and(|(_, version)| version.joint_owners.is_none())
     }
 
     /// Ends the rules of a space that is being removed. This needs no room, because a removal must
@@ -180,6 +197,7 @@ impl RuleSets {
         if !self.release(draft, &space.prefix) {
             return;
         }
+
         let newest = newest(draft, &space.prefix).expect("current rules must have a row");
         let ended = RuleVersion {
             number: newest.number + 1,
@@ -188,6 +206,7 @@ impl RuleSets {
             rule_set: RuleSet::default().to_bytes().into(),
             ..newest
         };
+
         let payer = match by.signer.as_deref().map(member_of) {
             Some(member) => Signer::Member {
                 key: by.client,

@@ -61,13 +61,15 @@ pub struct Image {
 impl Image {
     /// Returns the image of `draft`, which then starts to record changes for the next one.
     pub(crate) fn take(draft: &mut Draft, is_whole: bool) -> Self {
-        let (state, counters) = (&draft.state, &mut draft.counters);
+        let state = &draft.state;
+        let counters = &mut draft.counters;
         let mut unerased = BTreeMap::new();
         for key in counters.take_unerased_keys(is_whole) {
             let mut value = Vec::new();
             write_amounts(counters.unerased_of(&key), &mut value);
             unerased.insert(key, value);
         }
+
         Self {
             tree: state.tree.clone(),
             map_bytes: state.map.bytes() - ROOT_BYTES,
@@ -86,14 +88,16 @@ impl Image {
     /// Takes over the changes of the previous image, which then need not be saved.
     pub fn include(&mut self, mut earlier: Self) {
         assert!(earlier.map.is_none(), "a whole image must be saved itself");
+
         earlier.digests.append(&mut self.digests);
         earlier.unerased.extend(std::mem::take(&mut self.unerased));
-        (self.digests, self.unerased) = (earlier.digests, earlier.unerased);
+        self.digests = earlier.digests;
+        self.unerased = earlier.unerased;
     }
 
     /// Returns the pages that [`Image::save`] would write after the image `saved`.
     pub fn unstored(&self, saved: Option<&Self>) -> UnstoredPages {
-        self.tree.unstored(saved.map(|it| &it.tree))
+        self.tree.unstored(saved.map(|image| &image.tree))
     }
 
     /// Writes the leaves that are not in `store` yet, and passes the entries that have changed
@@ -114,12 +118,14 @@ impl Image {
             write_amounts(tally.iter(), &mut totals);
         }
         put(&[TOTALS], Some(&totals));
+
         self.save_digests(put);
-        self.tree.save(saved.map(|it| &it.tree), store, put)?;
+        self.tree.save(saved.map(|image| &image.tree), store, put)?;
         for (key, value) in std::mem::take(&mut self.unerased) {
             let value = (!value.is_empty()).then_some(&value[..]);
             put(&[&[UNERASED], &key.0[..]].concat(), value);
         }
+
         Ok(())
     }
 
@@ -129,18 +135,34 @@ impl Image {
             key[1..].copy_from_slice(path.as_bytes());
             put(&key, digest.map(|digest| &digest.0[..]));
         };
+
         if let Some(map) = self.map.take() {
             let root = key_path(&[]);
             let digests = map.digests().filter(|(path, _)| *path != root);
-            return digests.for_each(|(path, digest)| put(&path, Some(&digest)));
+            for (path, digest) in digests {
+                put(&path, Some(&digest));
+            }
+            return;
         }
+
         // Sorting the first bytes of the paths is several times faster than moving whole changes.
         let lists = std::mem::take(&mut self.digests);
-        let first_bytes = |path: &Digest| path.0.first_chunk().map(|it| u64::from_be_bytes(*it));
+        let first_bytes = |path: &Digest| {
+            path.0
+                .first_chunk()
+                .map_or(0, |bytes| u64::from_be_bytes(*bytes))
+        };
         let changes = lists.iter().flatten();
-        let mut changes = Vec::from_iter(changes.map(|it| (first_bytes(&it.0).unwrap_or(0), it)));
-        changes.sort_by(|one, other| one.0.cmp(&other.0).then_with(|| one.1.0.cmp(&other.1.0)));
-        for same in changes.chunk_by(|one, next| one.0 == next.0 && one.1.0 == next.1.0) {
+        let mut changes = Vec::from_iter(changes.map(|change| (first_bytes(&change.0), change)));
+        changes.sort_by(|(one_start, one), (other_start, other)| {
+            one_start.cmp(other_start).then_with(|| one.0.cmp(&other.0))
+        });
+
+        // The sort is stable, so the last change in each group is the latest one.
+        let groups = changes.chunk_by(|(one_start, one), (next_start, next)| {
+            one_start == next_start && one.0 == next.0
+        });
+        for same in groups {
             let (_, (path, digest)) = same[same.len() - 1];
             put(path, digest.as_ref());
         }
@@ -181,8 +203,11 @@ pub(crate) fn reopen(
     entries: &mut dyn SavedEntries,
     store: &dyn Store,
 ) -> Result<Loaded, RestoreError> {
-    let (mut map, mut directory) = (map::Builder::default(), Directory::default());
-    let (mut counters, mut map_bytes) = (Counters::default(), None);
+    let mut map = map::Builder::default();
+    let mut directory = Directory::default();
+    let mut counters = Counters::default();
+    let mut map_bytes = None;
+
     while let Some((key, value)) = entries.next_entry()? {
         let Some(mut value) = value else { continue };
         match key {
@@ -191,6 +216,7 @@ pub(crate) fn reopen(
                 if version != COUNTING_VERSION {
                     return Err(unknown("version of the saved counters", version).into());
                 }
+
                 map_bytes = Some(read_number(&mut value)?);
                 for tally in [&mut counters.key_bytes, &mut counters.stored_bytes] {
                     for _ in 0..read_number(&mut value)? {
@@ -211,14 +237,15 @@ pub(crate) fn reopen(
             _ => return Err(unknown("saved entry", key.first().copied().unwrap_or(0)).into()),
         }
     }
-    let (map, tree) = (
-        map.finish(map_bytes.ok_or(ReadError::Short)?),
-        directory.finish()?,
-    );
+
+    let map = map.finish(map_bytes.ok_or(ReadError::Short)?);
+    let tree = directory.finish()?;
+
     let mut removals = Removals::default();
     for (row, body) in rows_of(&tree, REMOVAL) {
         removals.load(row, body);
     }
+
     Ok(Loaded {
         spaces: read_spaces(&tree)?,
         state: State::new(map, tree),
@@ -228,38 +255,52 @@ pub(crate) fn reopen(
 }
 
 fn read_spaces(tree: &Tree) -> Result<Spaces, ReadError> {
-    let (mut spaces, payers) = (Spaces::default(), rows_of(tree, PAYER));
+    let mut spaces = Spaces::default();
+    let payers = rows_of(tree, PAYER);
     let payers: BTreeMap<_, _> = payers.iter().map(|(row, body)| (&row[1..], body)).collect();
     let all = rows_of(tree, SPACE);
+
     // Only existing spaces have readers or rules in memory.
-    for kind in [CONFIDENTIAL, RULE_SET]
-        .into_iter()
-        .filter(|_| !all.is_empty())
-    {
-        // There can be many earlier rule sets, so the rows are not collected first.
-        let (mut is_valid, mut previous) = (true, Bytes::new());
-        tree.scan(&[kind], |row, body| {
-            is_valid = is_superseded(&previous, &row)
-                || Paid::read(&row, &body).is_ok_and(|paid| spaces.load_paid(&paid).is_ok());
-            previous = row;
-            is_valid
-        });
-        if !is_valid {
-            return Err(unknown("row", kind));
-        }
+    if !all.is_empty() {
+        load_paid_rows(tree, CONFIDENTIAL, &mut spaces)?;
+        load_paid_rows(tree, RULE_SET, &mut spaces)?;
     }
+
     for (row, _) in rows_of(tree, RULE_REVISION) {
         if !spaces.ruled.load_revision(&row[1..]) {
             return Err(unknown("row", RULE_REVISION));
         }
     }
+
     for (row, body) in all {
         let space = Space::from_body(&row[1..], &body).or(Err(unknown("row", SPACE)))?;
         let payer = payers.get(&row[1..]);
-        spaces.insert(space, payer.map(|it| String::from_utf8_lossy(it).into()));
+        spaces.insert(
+            space,
+            payer.map(|name| String::from_utf8_lossy(name).into()),
+        );
     }
+
     spaces.closings = Closings::load(tree, |_| ())?;
     Ok(spaces)
+}
+
+/// Loads the paid rows of one kind into `spaces`. There can be many earlier rule sets, so the rows
+/// are not collected first.
+fn load_paid_rows(tree: &Tree, kind: u8, spaces: &mut Spaces) -> Result<(), ReadError> {
+    let mut is_valid = true;
+    let mut previous = Bytes::new();
+    tree.scan(&[kind], |row, body| {
+        is_valid = is_superseded(&previous, &row)
+            || Paid::read(&row, &body).is_ok_and(|paid| spaces.load_paid(&paid).is_ok());
+        previous = row;
+        is_valid
+    });
+
+    if !is_valid {
+        return Err(unknown("row", kind));
+    }
+    Ok(())
 }
 
 /// Returns copies of the rows of one kind, so that their pages do not stay in memory.

@@ -47,7 +47,8 @@ impl Draft {
 
     /// Returns whether `key` was in a space at the upgrade to format 4 that has been removed since.
     pub(crate) fn was_in_former_space(&self, key: &[u8]) -> bool {
-        let (from, mut was_in) = ([FORMER_SPACE, key, &[0]].concat(), false);
+        let from = [FORMER_SPACE, key, &[0]].concat();
+        let mut was_in = false;
         self.state.tree.scan_from(&from, FORMER_SPACE, |_, prefix| {
             was_in = key.starts_with(&prefix);
             false
@@ -56,8 +57,11 @@ impl Draft {
     }
 
     fn number(&self, row: &[u8]) -> u64 {
-        let number = self.row(row).map(|body| cursor_over(&body).u64());
-        number.map_or(0, |it| it.expect("a stored serial number must decode"))
+        let Some(body) = self.row(row) else {
+            return 0;
+        };
+        let number = cursor_over(&body).u64();
+        number.expect("a stored serial number must decode")
     }
 
     fn set_number(&mut self, row: Bytes, number: u64) {

@@ -3,7 +3,9 @@
 //! Older clients must be able to decode every version, so a class has a row of its own. A version
 //! is first counted like any other, at the maximum size, and its class then refunds the difference.
 //!
-//! Invariant: a class row exists only as long as its version does.
+//! Invariants:
+//! - A class row exists only as long as its version does. Tested by
+//!   `a_size_class_is_removed_with_its_version`.
 
 use bytes::Bytes;
 
@@ -16,14 +18,20 @@ use crate::tree::Tree;
 impl Draft {
     /// Returns the size class of a version of `key`, if it has one.
     pub(super) fn class_of(&self, key: &[u8], version: &Version) -> Option<SizeClass> {
-        version.value.as_deref().filter(|it| is_stand_in(it))?;
+        if !version.value.as_deref().is_some_and(is_stand_in) {
+            return None;
+        }
+
         SizeClass::parse(&self.row(&rows::size_class(key, version.number))?)
     }
 
     /// Returns the class that the current operation has declared for `value`.
     pub(crate) fn declared_class_of(&self, value: Option<&[u8]>) -> Option<SizeClass> {
-        self.declared_class
-            .filter(|_| value.is_some_and(is_stand_in))
+        if value.is_some_and(is_stand_in) {
+            self.declared_class
+        } else {
+            None
+        }
     }
 
     /// Gives the declared class to a new version, which has just been counted.
@@ -48,8 +56,10 @@ impl Draft {
 /// Applies all size classes to `counters`, which have counted the versions in `tree`.
 pub(super) fn recount(tree: &Tree, counters: &mut Counters) {
     let mut count = |row: &[u8], body: &[u8]| {
-        let ((key, number), class) = (rows::read_size_class(row)?, SizeClass::parse(body)?);
+        let (key, number) = rows::read_size_class(row)?;
+        let class = SizeClass::parse(body)?;
         let head = Head::from_body(&tree.get(&rows::row(ENTRY, key))?).ok()?;
+
         if number == head.version.number {
             counters.apply_class(key, &head.version, class, Position::Newest);
         } else {
@@ -59,6 +69,7 @@ pub(super) fn recount(tree: &Tree, counters: &mut Counters) {
         }
         Some(())
     };
+
     tree.scan(SIZE_CLASSES, |row, body| {
         count(&row, &body);
         true

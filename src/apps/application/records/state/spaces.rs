@@ -70,7 +70,7 @@ impl Spaces {
     pub(crate) fn overlapping(&self, prefix: &[u8]) -> Option<&Space> {
         let within = self
             .first_from(prefix)
-            .filter(|it| it.prefix.starts_with(prefix));
+            .filter(|space| space.prefix.starts_with(prefix));
         self.of(prefix).or(within)
     }
 
@@ -101,9 +101,10 @@ impl Spaces {
         if before.is_none() && draft.has(Feature::SpaceSerials) {
             draft.add_serial(&space.prefix);
         }
-        if before.is_some_and(|it| it.owner.is_joint() && it.owner != space.owner) {
+        if before.is_some_and(|before| before.owner.is_joint() && before.owner != space.owner) {
             self.ruled.on_new_owner(draft, &space);
         }
+
         self.take_out(draft, &space.prefix);
         draft.set(rows::row(SPACE, &space.prefix), Some(space.to_body()));
         if let Some(payer) = &payer {
@@ -130,6 +131,7 @@ impl Spaces {
                 draft.remove_serial(prefix);
             }
         }
+
         self.take_out(draft, prefix);
         draft.set(rows::row(SPACE, prefix), None);
         if draft.has(Feature::ExpiringMarkers) {
@@ -143,9 +145,11 @@ impl Spaces {
         let Some(space) = Arc::make_mut(&mut self.by_prefix).remove(prefix) else {
             return;
         };
+
         let payer = Arc::make_mut(&mut self.payers).remove(prefix);
         self.counts
             .subtract(payer.as_deref().unwrap_or(space.first_account()), 1);
+
         if payer.is_some() {
             draft.set(rows::row(PAYER, prefix), None);
         }

@@ -46,8 +46,10 @@ pub(crate) fn write(
     height: u64,
     piece_bytes: usize,
 ) -> impl Iterator<Item = Piece> + Send + use<> {
-    let (head, mut end) = ([&[VERSION], &height.to_le_bytes()[..]].concat(), Vec::new());
+    let head = [&[VERSION], &height.to_le_bytes()[..]].concat();
+    let mut end = Vec::new();
     write_row(&[], &[], &mut end);
+
     let pieces = state.tree.pieces(piece_bytes);
     std::iter::once(Bytes::from(head).into())
         .chain(pieces)
@@ -67,6 +69,7 @@ pub(crate) fn restore(
         VERSION => cursor.u64(),
         value => Err(unknown("snapshot version", value)),
     })?;
+
     let mut builder = StateBuilder::new(cache);
     loop {
         let (key, body) = stream.read(|cursor| {
@@ -79,6 +82,7 @@ pub(crate) fn restore(
         }
         builder.add(key, body)?;
     }
+
     stream.end()?;
     Ok((height, builder.finish()?))
 }
@@ -89,15 +93,15 @@ pub(crate) fn load(entries: TableEntries<'_>, cache: &mut Cache) -> Result<Loade
     let mut builder = StateBuilder::new(cache);
     while let Some((key, body)) = entries.next().transpose()? {
         if key <= builder.last {
-            let (seen, rest) = (
-                builder.into_entries(),
-                entries.collect::<io::Result<Vec<_>>>()?,
-            );
+            let seen = builder.into_entries();
+            let rest = entries.collect::<io::Result<Vec<_>>>()?;
             let mut all: Vec<_> = seen.into_iter().chain([(key, body)]).chain(rest).collect();
             all.sort_unstable();
+
             let mut builder = StateBuilder::new(cache);
-            all.into_iter()
-                .try_for_each(|(key, body)| builder.add(key, body))?;
+            for (key, body) in all {
+                builder.add(key, body)?;
+            }
             return builder.finish();
         }
         builder.add(key, body)?;
@@ -151,6 +155,7 @@ impl<'a> StateBuilder<'a> {
             return Err(RestoreError::Order { index: self.count });
         }
         BODY.check(body.len())?;
+
         match &key[..] {
             [ENTRY, name @ ..] => {
                 KEY.check(name.len())?;
@@ -183,9 +188,9 @@ impl<'a> StateBuilder<'a> {
             }
             [rows::RULE_REVISION, prefix @ ..] => {
                 let has_rules = self.spaces.ruled.load_revision(prefix);
-                has_rules
-                    .then_some(())
-                    .ok_or(unknown("row", rows::RULE_REVISION))?;
+                if !has_rules {
+                    return Err(unknown("row", rows::RULE_REVISION).into());
+                }
             }
             [CHARGE, ..] => {
                 let (_, account, amount) =
@@ -213,10 +218,13 @@ impl<'a> StateBuilder<'a> {
             }
             _ => {}
         }
+
         if self.values.len() == BUFFERED_ENTRIES_MAX {
             self.hash_values();
         }
-        (self.last, self.count) = (key.clone(), self.count + 1);
+
+        self.last = key.clone();
+        self.count += 1;
         self.loader.add(key, body);
         Ok(())
     }
@@ -241,9 +249,14 @@ impl<'a> StateBuilder<'a> {
         for (account, amount) in self.spaces.ruled.charges() {
             self.counters.key_bytes.add(account, amount);
         }
-        let (tree, used) = (self.loader.finish(), &mut self.counters.key_bytes);
-        self.spaces.closings = Closings::load(&tree, |it| used.add(&it.account, it.charge()))?;
+
+        let tree = self.loader.finish();
+        let used = &mut self.counters.key_bytes;
+        self.spaces.closings = Closings::load(&tree, |closing| {
+            used.add(&closing.account, closing.charge())
+        })?;
         size_classes::recount(&tree, &mut self.counters);
+
         Ok(Loaded {
             state: State::new(self.map.finish(self.map_bytes), tree),
             spaces: self.spaces,

@@ -60,6 +60,7 @@ impl Waiting {
         for (index, (key, _)) in self.rows.iter().enumerate().skip(self.by_key.len()) {
             self.by_key.insert(key.clone(), index);
         }
+
         let later = self.by_key.range::<[u8], _>((Included(prefix), Unbounded));
         let within = later.take_while(move |(key, _)| key.starts_with(prefix));
         within.map(|(_, index)| &self.rows[*index])
@@ -72,6 +73,7 @@ impl Waiting {
         self.by_hash
             .shrink_to(2 * self.rows.len(), |(hash, _)| *hash);
         self.by_key.clear();
+
         let room = Vec::with_capacity(self.rows.len());
         let mut rows = std::mem::replace(&mut self.rows, room);
         rows.sort_unstable_by(|(one, _), (other, _)| one.cmp(other));
@@ -91,10 +93,13 @@ impl RowBuffer {
         if bytes > LEAF_BYTES_MAX {
             return parts.concat().into();
         }
+
         if self.0.capacity() < bytes {
             self.0 = BytesMut::with_capacity(BUFFER_BYTES);
         }
-        parts.iter().for_each(|part| self.0.extend_from_slice(part));
+        for part in parts {
+            self.0.extend_from_slice(part);
+        }
         self.0.split().freeze()
     }
 }

@@ -250,13 +250,13 @@ fn a_plain_value_under_private_is_not_admitted_from_format_3_but_an_old_one_can_
         encoded(Operation::Accept(Digest::ZERO, plain)),
     ] {
         assert_eq!(plain_private_key(&operation), Some(DEAL.into()));
-        assert!(records.check_under(terms, &operation).is_err());
-        assert!(needs_reader(terms, &operation));
+        assert!(records.check_under(format_3, &operation).is_err());
+        assert!(needs_reader(format_3, &operation));
         assert!(wanted::plain_keys(&operation).contains(&DEAL.into()));
     }
-    assert_eq!(records.check_under(terms, &encoded(sealed(1))), Ok(()));
-    assert!(needs_reader(terms, &encoded(announce(0))));
-    assert!(!needs_reader(terms, &bytes(&del(DEAL))));
+    assert_eq!(records.check_under(format_3, &encoded(sealed(1))), Ok(()));
+    assert!(needs_reader(format_3, &encoded(announce(0))));
+    assert!(!needs_reader(format_3, &bytes(&del(DEAL))));
     let format_2 = LedgerRules::new(2, 0);
     assert!(!needs_reader(format_2, &bytes(&put(DEAL, "old"))));
 

@@ -151,6 +151,37 @@ fn a_forgettable_value_is_charged_at_its_maximum_size_until_it_is_erased() {
 }
 
 #[test]
+fn a_size_class_is_removed_with_its_version() {
+    let versions_with_class = |ledger: &Ledger| {
+        let mut numbers = Vec::new();
+        let tree = &ledger.records.draft.state.tree;
+        tree.scan(rows::SIZE_CLASSES, |row, _| {
+            numbers.extend(rows::read_size_class(&row).map(|(_, number)| number));
+            true
+        });
+        numbers
+    };
+
+    let mut ledger = Ledger::of(4, Records::new());
+    let rules = json!({"forgettable": true, "keep_versions": 2});
+    assert_eq!(
+        ledger.says("alice", create("f/", &["alice"], rules)),
+        "done"
+    );
+
+    let digest = format!("forgettable:{}", Digest::ZERO);
+    let write = with_size_class(&bytes(&put("f/1", &digest)), 1).expect("a class fits");
+    for _ in 0..3 {
+        assert_eq!(ledger.block(&[("alice", write.clone())])[0].code, 0);
+    }
+    assert_eq!(versions_with_class(&ledger), [2, 3]);
+
+    let clear = json!({"clear_space": {"prefix": "f/"}});
+    assert_eq!(ledger.says("vote", clear), "done");
+    assert!(versions_with_class(&ledger).is_empty());
+}
+
+#[test]
 fn a_space_that_is_handed_over_is_charged_to_its_maker_until_it_is_accepted() {
     let mut ledger = small(3);
     let counts =
