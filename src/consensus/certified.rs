@@ -83,9 +83,11 @@ impl Certified {
         if !is_sorted {
             return Err(MakeError::Participants);
         }
+
         for (index, record) in setup.journal.iter().enumerate() {
             Conflict::from_bytes(record).map_err(|_| MakeError::Journal { index })?;
         }
+
         let mark = setup.emitted;
         Ok(Self {
             emitted: mark,
@@ -118,15 +120,18 @@ impl Certified {
             from <= item.place,
             "a finalized block must be higher than the previous one"
         );
+
         self.emitted = Mark {
             place: item.place,
             digest: item.digest,
         };
+
         let remembered = (item.digest, item.payload.clone());
         self.recent.insert(item.place, remembered);
         while self.recent.len() > RECENT_PLACES_MAX {
             self.recent.pop_first();
         }
+
         out.push(EngineOutput::Emit(Agreed { from, item }));
     }
 
@@ -139,6 +144,7 @@ impl Certified {
             other_payload: item.payload,
         };
         let bytes = Bytes::from(codec::encode(&conflict));
+
         self.conflict = Some(bytes.clone());
         out.push(EngineOutput::Save(JournalRecord {
             place: u64::MAX,

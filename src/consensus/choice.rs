@@ -30,10 +30,12 @@ impl<'a> EngineChoice<'a> {
     /// repeated.
     pub fn parse(text: &'a str) -> Result<Self, ChoiceError> {
         let name = choice_name(text);
-        let (engine, feature) = ("honeybadger", "hbbft");
+        let engine = "honeybadger";
+        let feature = "hbbft";
         if name == engine && !cfg!(feature = "hbbft") {
             return Err(ChoiceError::Feature { engine, feature });
         }
+
         let plugin = engines()?.get(name)?;
         let parameters = choice_parameters(text).map_err(|reason| invalid(plugin, reason))?;
         Ok(Self { plugin, parameters })
@@ -47,8 +49,9 @@ impl<'a> EngineChoice<'a> {
     /// or a parameter.
     pub fn make(&self, setup: EngineSetup) -> Result<Box<dyn Engine>, ChoiceError> {
         let mut engine = (self.plugin.make)(setup)?;
-        let configured = engine.configure(&self.parameters);
-        configured.map_err(|reason| invalid(self.plugin, reason))?;
+        engine
+            .configure(&self.parameters)
+            .map_err(|reason| invalid(self.plugin, reason))?;
         Ok(engine)
     }
 
@@ -68,6 +71,7 @@ impl<'a> EngineChoice<'a> {
         });
         let mut participants: Vec<_> = participants.collect();
         participants.sort_by_key(|participant| participant.id);
+
         self.make(watcher_setup(participants))
     }
 

@@ -36,6 +36,7 @@ pub fn engines() -> Result<EngineRegistry, EngineRegistryError> {
         &quorum_broadcast::PLUGIN,
         &snowball::PLUGIN,
     ];
-    let submitted = inventory::iter::<EngineRegistration>().map(|EngineRegistration(it)| *it);
+    let submitted =
+        inventory::iter::<EngineRegistration>().map(|EngineRegistration(plugin)| *plugin);
     EngineRegistry::with(built_in.into_iter().chain(submitted))
 }

@@ -28,15 +28,14 @@ impl Scenario {
         let branch = u8::from(is_second && place > TRUNK);
         let mut payload = format!("block {place} of branch {branch}").into_bytes();
         let digest = Digest::of(Domain::Header, &payload);
-        let is_large = self.feed == Feed::Flood;
-        payload.resize(
-            if is_large {
-                FLOOD_PAYLOAD_BYTES
-            } else {
-                PAYLOAD_BYTES
-            },
-            0,
-        );
+
+        let payload_bytes = if self.feed == Feed::Flood {
+            FLOOD_PAYLOAD_BYTES
+        } else {
+            PAYLOAD_BYTES
+        };
+        payload.resize(payload_bytes, 0);
+
         Item {
             place,
             digest,

@@ -54,6 +54,7 @@ pub fn measure(choice: &EngineChoice<'_>, trial: Trial) -> Result<Measured, Brok
         links: Links::Even { loss_percent },
         ..PLAIN
     };
+
     let measured = if loss_percent > LOSS_PERCENT_MAX {
         Err(format!("loss must be 0 to {LOSS_PERCENT_MAX} percent"))
     } else if !(1..=BLOCKS_MAX).contains(&trial.blocks) {
@@ -70,6 +71,7 @@ fn means(mut world: World<'_>, blocks: u64) -> Result<Measured, String> {
         let began = world.now();
         world.submit_everywhere(place);
         world.run_to(place)?;
+
         let cost = &world.cost;
         let latency_us = (cost.reached - began).0;
         let block = [
@@ -81,6 +83,7 @@ fn means(mut world: World<'_>, blocks: u64) -> Result<Measured, String> {
         ];
         sums = std::array::from_fn(|at| sums[at] + block[at]);
     }
+
     let [messages, bytes, saves, rounds, latency_us] = sums.map(|sum| sum as f64 / blocks as f64);
     Ok(Measured {
         messages,

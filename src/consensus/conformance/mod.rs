@@ -47,10 +47,12 @@ pub fn check(plugin: &EnginePlugin, seed: u64) -> Result<(), BrokenError> {
         members: 4,
         seed,
     };
+
     if subject.passes(&BASIC)? {
         subject.passes(&TROUBLES)?;
         subject.passes(&FORKS)?;
     }
+
     Ok(())
 }
 
@@ -95,17 +97,18 @@ impl<'a> Subject<'a> {
     /// Runs `scenarios`. If all of them pass, returns whether the engine runs an agreement
     /// protocol.
     fn passes(self, scenarios: &[Scenario]) -> Result<bool, BrokenError> {
-        scenarios
-            .iter()
-            .try_fold(false, |_, scenario| Ok(self.run(*scenario)?.agrees))
+        let mut agrees = false;
+        for scenario in scenarios {
+            agrees = self.run(*scenario)?.agrees;
+        }
+        Ok(agrees)
     }
 
     fn run(self, scenario: Scenario) -> Result<World<'a>, BrokenError> {
-        let world = World::new(self, scenario).and_then(|mut world| {
-            world.run_to(scenario.places)?;
-            Ok(world)
-        });
-        world.map_err(|what| self.broken(scenario, what))
+        let broken = |what| self.broken(scenario, what);
+        let mut world = World::new(self, scenario).map_err(broken)?;
+        world.run_to(scenario.places).map_err(broken)?;
+        Ok(world)
     }
 
     fn broken(self, scenario: Scenario, what: String) -> BrokenError {

@@ -46,31 +46,38 @@ impl Oracle {
         last: Mark,
         agreed: &Agreed,
     ) -> Result<(), String> {
-        let (from, place) = (agreed.from, agreed.item.place);
+        let from = agreed.from;
+        let place = agreed.item.place;
         if from != last.place + 1 || place < from {
             return Err(format!(
                 "the engine emits heights {from} to {place} but was at {}",
                 last.place
             ));
         }
-        let branch = self.scenario.branch_of(&agreed.item);
-        let Some(branch) = branch.filter(|_| self.submitted.contains(&agreed.item.digest)) else {
-            return Err(format!(
-                "at height {place}, the engine emits an item that no host submitted"
-            ));
+
+        let branch = match self.scenario.branch_of(&agreed.item) {
+            Some(branch) if self.submitted.contains(&agreed.item.digest) => branch,
+            _ => {
+                return Err(format!(
+                    "at height {place}, the engine emits an item that no host submitted"
+                ));
+            }
         };
+
         if place > TRUNK && *self.branch.get_or_insert(branch) != branch {
             return Err(format!(
                 "the engine emits height {place} of one branch after an item of the other \
                  branch of the fork"
             ));
         }
+
         if self.conflicts.get(&by).is_some_and(|dead| place > *dead) {
             return Err(format!(
                 "the engine emits height {place}, although it reported a conflict at a lower \
                  height"
             ));
         }
+
         Ok(())
     }
 
@@ -109,12 +116,15 @@ impl Oracle {
             other_payload: payload,
             ..
         } = Conflict::from_bytes(evidence).ok()?;
+
         let is_second = self.scenario.branch_of(&Item {
             place,
             digest,
             payload,
         })?;
+
         let rival = self.scenario.item(place, !is_second).digest;
-        (self.scenario.fork.is_some() && emitted == rival && emitted != digest).then_some(place)
+        let is_fork = self.scenario.fork.is_some() && emitted == rival && emitted != digest;
+        is_fork.then_some(place)
     }
 }

@@ -63,11 +63,13 @@ impl<'a> World<'a> {
         if !(1..=MEMBERS_MAX).contains(&subject.members) {
             return Err(format!("use 1 to {MEMBERS_MAX} members"));
         }
+
         let mut rng = ChaCha12Rng::seed_from_u64(subject.seed);
         let mut members: Vec<_> = (0..subject.members + 2)
             .map(|_| Member::new(rng.random()))
             .collect();
         members.sort_by_key(|member| member.id);
+
         let mut world = Self {
             subject,
             scenario,
@@ -80,11 +82,15 @@ impl<'a> World<'a> {
             oracle: Oracle::new(scenario),
             cost: Cost::default(),
         };
+
         let probe = world.make(&Host::new(0, false, true), [0; 32])?;
         world.agrees = probe.agrees();
         world.assign_roles(probe.finality());
         world.timeline = Timeline::new(world.hosts.len());
-        (0..world.hosts.len()).try_for_each(|i| world.boot(i))?;
+
+        for i in 0..world.hosts.len() {
+            world.boot(i)?;
+        }
         world.plan_crashes();
         Ok(world)
     }
@@ -93,13 +99,15 @@ impl<'a> World<'a> {
     /// must have finalized the height `place` by then.
     pub(super) fn run_to(&mut self, place: u64) -> Result<(), String> {
         let is_forked = self.scenario.fork.is_some();
-        let deadline = self.now() + if is_forked { FORK_DEADLINE } else { DEADLINE };
-        let mut steps = 0..STEPS_MAX * (self.subject.members.max(4) as u64).pow(3);
-        let deadline = if self.agrees {
-            deadline
-        } else {
+        let deadline = if !self.agrees {
             Time(u64::MAX)
+        } else if is_forked {
+            self.now() + FORK_DEADLINE
+        } else {
+            self.now() + DEADLINE
         };
+
+        let mut steps = 0..STEPS_MAX * (self.subject.members.max(4) as u64).pow(3);
         while let Some((i, due)) = self.timeline.pop_until(deadline) {
             steps.next().ok_or("does not terminate")?;
             match due {
@@ -107,10 +115,14 @@ impl<'a> World<'a> {
                 Due::Event(event) => self.step(i, event)?,
             }
         }
+
+        if is_forked {
+            return Ok(());
+        }
+
         let lags =
             |host: &&Host| host.is_correct && host.engine.is_some() && host.mark.place != place;
         match self.hosts.iter().find(lags) {
-            _ if is_forked => Ok(()),
             Some(host) => Err(format!("node {} stuck at {}", host.member, host.mark.place)),
             None if self.timeline.pop().is_none() => Ok(()),
             None => Err(
@@ -136,7 +148,9 @@ impl<'a> World<'a> {
 
     /// Chooses the faulty members and assigns simulated nodes to sides.
     fn assign_roles(&mut self, finality: Finality) {
-        let (count, scenario) = (self.subject.members, self.scenario);
+        let count = self.subject.members;
+        let scenario = self.scenario;
+
         // A probabilistic engine tolerates fewer Byzantine members than a deterministic one.
         // Byzantine members can cause a wrong decision only when the chain forks, so reduce their
         // number only in fork scenarios.
@@ -146,6 +160,7 @@ impl<'a> World<'a> {
             Faulty::Twins if tolerates_few => count - count / 10,
             Faulty::Twins | Faulty::Silent => count - Sizes::of(count).f,
         };
+
         let shift = self.rng.random_range(0..count);
         for member in 0..count {
             let rank = (member + shift) % count;
@@ -158,6 +173,7 @@ impl<'a> World<'a> {
                     .extend([false, true].map(|side| Host::new(member, side, false)));
             }
         }
+
         if scenario.view_end.is_some() {
             self.hosts
                 .extend([count, count + 1].map(|member| Host::new(member, false, true)));
@@ -170,15 +186,19 @@ impl<'a> World<'a> {
             Crashes::Any => (10, 0),
             Crashes::All => (4, 3),
         };
+
         let busy = PACE.0 * self.scenario.places;
         for _ in 0..singles {
             let i = self.rng.random_range(0..self.hosts.len());
             let after = Span(self.rng.random_range(0..busy));
             self.timeline.schedule(i, after, Event::CrashSoon);
         }
+
         for cut in 0..cuts {
             let after = Span(self.rng.random_range(0..busy << cut));
-            (0..self.hosts.len()).for_each(|i| self.timeline.schedule(i, after, Event::PowerCut));
+            for i in 0..self.hosts.len() {
+                self.timeline.schedule(i, after, Event::PowerCut);
+            }
         }
     }
 
@@ -190,22 +210,28 @@ impl<'a> World<'a> {
         self.timeline.cancel_all(i);
         host.life += 1;
         host.engine = None;
-        let (member, view) = (host.member, host.view);
-        if self.members_of(view).contains(&member) {
-            let seed = if self.agrees {
-                self.rng.random()
-            } else {
-                self.members[member].id.0.0
-            };
-            self.hosts[i].engine = Some(self.make(&self.hosts[i], seed)?);
-            self.post(i, Span(0), EngineInput::Start, 0);
-            self.feed(i);
+
+        let member = host.member;
+        let view = host.view;
+        if !self.members_of(view).contains(&member) {
+            return Ok(());
         }
+
+        let seed = if self.agrees {
+            self.rng.random()
+        } else {
+            self.members[member].id.0.0
+        };
+        self.hosts[i].engine = Some(self.make(&self.hosts[i], seed)?);
+
+        self.post(i, Span(0), EngineInput::Start, 0);
+        self.feed(i);
         Ok(())
     }
 
     fn make(&self, host: &Host, seed: [u8; 32]) -> Result<Box<dyn Engine>, String> {
-        let (plugin, scenario) = (self.subject.plugin, self.scenario);
+        let plugin = self.subject.plugin;
+        let scenario = self.scenario;
         let Member { id, secret } = &self.members[host.member];
         let participants = &self.members[self.members_of(host.view)];
         let setup = EngineSetup {
@@ -216,8 +242,13 @@ impl<'a> World<'a> {
             verifier: Verifier::ed25519(),
             seed,
             emitted: host.mark,
-            journal: host.journal.iter().map(|it| it.bytes.clone()).collect(),
+            journal: host
+                .journal
+                .iter()
+                .map(|record| record.bytes.clone())
+                .collect(),
         };
+
         let mut engine = (plugin.make)(setup).map_err(|error| error.to_string())?;
         if host.member == 0
             && (engine.name(), engine.finality())
@@ -228,11 +259,13 @@ impl<'a> World<'a> {
                     .to_owned(),
             );
         }
+
         engine.configure(self.subject.parameters)?;
         let accepts_all = !host.is_correct;
         engine.judge_by(Arc::new(move |item| {
             accepts_all || scenario.branch_of(item).is_some()
         }));
+
         Ok(engine)
     }
 
@@ -242,23 +275,28 @@ impl<'a> World<'a> {
 
     /// Schedules the items that simulated node `i` submits until its next restart.
     fn feed(&mut self, i: usize) {
-        let (host, scenario, now) = (&self.hosts[i], self.scenario, self.now());
+        let host = &self.hosts[i];
+        let scenario = self.scenario;
+        let now = self.now();
+
         let is_second = host.is_second && (scenario.fork.is_some() || !host.is_correct);
-        let end = scenario
-            .view_end
-            .filter(|_| host.view == 0)
-            .unwrap_or(u64::MAX);
+        let end = match scenario.view_end {
+            Some(end) if host.view == 0 => end,
+            _ => u64::MAX,
+        };
         let pace = if scenario.feed == Feed::Flood {
             1
         } else {
             PACE.0
         };
+
         let places = scenario
             .places_of(is_second)
             .filter(|place| (host.mark.place + 1..=end).contains(place));
         let due: Vec<_> = places
             .map(|place| (place, host.began + Span(place * pace)))
             .collect();
+
         for (at, (place, when)) in due.iter().enumerate() {
             // A node may miss items that were due before it restarted. Only the newest of those
             // items is guaranteed to be submitted.
@@ -271,14 +309,12 @@ impl<'a> World<'a> {
                 Feed::Shuffled => (2, pace * scenario.places),
                 Feed::InOrder | Feed::Gaps | Feed::Flood => (1, pace),
             };
+
             for _ in 0..copies {
                 let after = Span((*when - now).0 + self.rng.random_range(0..spread));
-                self.post(
-                    i,
-                    after,
-                    EngineInput::Submit(scenario.item(*place, is_second)),
-                    0,
-                );
+                let item = scenario.item(*place, is_second);
+                self.post(i, after, EngineInput::Submit(item), 0);
+
                 if scenario.is_hostile {
                     let length = self.rng.random_range(0..40);
                     let bytes = (0..length).map(|_| self.rng.random::<u8>()).collect();
@@ -296,7 +332,9 @@ impl<'a> World<'a> {
     }
 
     fn step(&mut self, i: usize, event: Event) -> Result<(), String> {
-        let (now, host) = (self.now(), &mut self.hosts[i]);
+        let now = self.now();
+        let host = &mut self.hosts[i];
+
         match event {
             Event::Input { life, depth, input } if life == host.life => {
                 host.depth = host.depth.max(depth);
@@ -305,7 +343,9 @@ impl<'a> World<'a> {
             Event::CrashSoon => host.crashes_soon = true,
             Event::PowerCut => self.boot(i)?,
             Event::Finalized(mark) if Some(mark.place) == self.scenario.view_end => {
-                (host.mark, host.view, host.began) = (mark, 1, now);
+                host.mark = mark;
+                host.view = 1;
+                host.began = now;
                 host.journal.clear();
                 self.boot(i)?;
             }
@@ -313,39 +353,50 @@ impl<'a> World<'a> {
                 self.reach(i, mark);
                 self.boot(i)?;
             }
-            Event::Input { .. } | Event::Finalized(_) => {} // stale
+            // These events are stale.
+            Event::Input { .. } | Event::Finalized(_) => {}
         }
         Ok(())
     }
 
     fn drive(&mut self, i: usize, input: EngineInput) -> Result<(), String> {
-        let (now, host, mut out) = (self.now(), &mut self.hosts[i], Vec::new());
+        let now = self.now();
+        let host = &mut self.hosts[i];
+        let mut out = Vec::new();
         let Some(engine) = &mut host.engine else {
             return Ok(());
         };
+
         if let EngineInput::Submit(item) = &input {
             self.oracle.submitted.insert(item.digest);
         }
+
         let is_message = matches!(input, EngineInput::Message { .. });
         engine.handle(now, input, &mut out);
+
         // Skip the memory check after a message, because it would cost more than most engines spend
         // on the message itself.
         if !is_message && host.is_correct {
             Oracle::memory(engine.held_bytes(), self.subject.members)?;
         }
+
         let crashes = !out.is_empty() && std::mem::take(&mut host.crashes_soon);
         if crashes {
             // The simulated node crashes between two outputs, and the remaining outputs are lost.
             out.truncate(self.rng.random_range(0..=out.len()));
         }
-        out.into_iter()
-            .try_for_each(|output| self.carry_out(i, output))?;
+
+        for output in out {
+            self.carry_out(i, output)?;
+        }
+
         if crashes { self.boot(i) } else { Ok(()) }
     }
 
     fn carry_out(&mut self, i: usize, output: EngineOutput) -> Result<(), String> {
         let host = &mut self.hosts[i];
         let me = self.members[host.member].id;
+
         match output {
             EngineOutput::Save(record) if self.agrees && host.journal.contains(&record) => {}
             EngineOutput::Save(record) => {
@@ -361,7 +412,9 @@ impl<'a> World<'a> {
                     }
                     To::Committee | To::Members => 0..self.hosts.len(),
                 };
-                peers.for_each(|peer| self.send(i, peer, &bytes));
+                for peer in peers {
+                    self.send(i, peer, &bytes);
+                }
             }
             EngineOutput::Arm { timer, after } => self.timeline.arm(i, timer, after),
             EngineOutput::Cancel(timer) => self.timeline.cancel(i, &timer),
@@ -376,8 +429,10 @@ impl<'a> World<'a> {
     }
 
     fn send(&mut self, i: usize, peer: usize, bytes: &Bytes) {
-        let (sender, receiver) = (&self.hosts[i], &self.hosts[peer]);
+        let sender = &self.hosts[i];
+        let receiver = &self.hosts[peer];
         let crosses = sender.is_second != receiver.is_second;
+
         // A Byzantine member runs as two copies, one on each side of the network. Each copy mostly
         // sends to its own side, but occasionally also to the other, so that some members hear from
         // both copies.
@@ -385,10 +440,14 @@ impl<'a> World<'a> {
         if sender.member == receiver.member || sender.view != receiver.view || is_withheld {
             return;
         }
+
         self.cost.messages += 1;
         self.cost.bytes += bytes.len() as u64;
-        let (from, depth) = (self.members[sender.member].id, sender.depth + 1);
-        let (is_unreliable, roll) = (self.now() < SETTLED, self.rng.random_range(0..100));
+        let from = self.members[sender.member].id;
+        let depth = sender.depth + 1;
+
+        let is_unreliable = self.now() < SETTLED;
+        let roll = self.rng.random_range(0..100);
         let (copies, delays) = match self.scenario.links {
             Links::Even { loss_percent } if roll < loss_percent => return,
             Links::Even { .. } => (1, DELAY.0..=DELAY.0),
@@ -397,15 +456,19 @@ impl<'a> World<'a> {
             Links::Lossy if is_unreliable && roll < 43 => (2, 1..=100 * DELAY.0),
             Links::Sound | Links::Parted | Links::Lossy => (1, 1..=2 * DELAY.0),
         };
+
         for _ in 0..copies {
-            let (after, bytes) = (Span(self.rng.random_range(delays.clone())), bytes.clone());
+            let after = Span(self.rng.random_range(delays.clone()));
+            let bytes = bytes.clone();
             self.post(peer, after, EngineInput::Message { from, bytes }, depth);
         }
     }
 
     fn emitted(&mut self, i: usize, agreed: &Agreed) {
-        let (place, digest) = (agreed.item.place, agreed.item.digest);
+        let place = agreed.item.place;
+        let digest = agreed.item.digest;
         self.reach(i, Mark { place, digest });
+
         let faulty_max = Sizes::of(self.members_of(self.hosts[i].view).len()).f;
         let emitters = self.emitters.entry(digest).or_default();
         *emitters += 1;
@@ -422,6 +485,7 @@ impl<'a> World<'a> {
         let host = &mut self.hosts[i];
         host.mark = mark;
         host.journal.retain(|record| record.place > mark.place);
+
         self.cost.depth = self.cost.depth.max(host.depth);
         self.cost.reached = self.timeline.now();
     }

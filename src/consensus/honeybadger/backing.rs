@@ -75,18 +75,22 @@ impl Candidate {
     /// `next`. Signatures that also appear in our own candidate `ours` are not verified again.
     pub(super) fn select(group: &Group, next: u64, batch: Parts, ours: &[u8]) -> Parts {
         let ours = wire::decode::<Self>(ours);
-        let read = |part: (Index, Bytes)| Some((wire::decode::<Self>(&part.1)?, part));
-        let mut all = Vec::from_iter(batch.into_iter().filter_map(read));
-        all.sort_by_key(|(candidate, _)| candidate.rank());
-        let mut all = all.into_iter();
-        let best = all.find(|(candidate, _)| candidate.is_valid(group, next, ours.as_ref()));
+        let mut candidates: Vec<_> = batch
+            .into_iter()
+            .filter_map(|(by, bytes)| Some((wire::decode::<Self>(&bytes)?, (by, bytes))))
+            .collect();
+        candidates.sort_by_key(|(candidate, _)| candidate.rank());
+
+        let best = candidates
+            .into_iter()
+            .find(|(candidate, _)| candidate.is_valid(group, next, ours.as_ref()));
         Vec::from_iter(best.map(|(_, part)| part))
     }
 
     pub(super) fn rival(&self) -> Option<Item> {
-        let ((digest, payload), place) = (self.rival.clone()?, self.item.place);
+        let (digest, payload) = self.rival.clone()?;
         Some(Item {
-            place,
+            place: self.item.place,
             digest,
             payload,
         })
@@ -116,6 +120,7 @@ impl Candidate {
                 || group.has_signed(*by, &statement(group, item, claim.base), &claim.signature)
         };
         let is_rival = |rival: Item| rival.digest != item.digest && group.rule.accepts(&rival);
+
         item.place >= next
             && self.has_enough_signatures(group, next)
             && self.claims.iter().all(is_signed)
@@ -152,6 +157,7 @@ impl Backings {
         let signature = group.secret.sign(&statement(group, &item, base));
         let claim = Claim { base, signature };
         let backing = Backing { item, claim };
+
         out.push(group.send(None, Slot::at(next), &Body::Backs(backing.clone())));
         self.keep(group.me, backing);
     }
@@ -172,6 +178,7 @@ impl Backings {
         if !group.has_signed(from, &statement(group, &item, claim.base), &claim.signature) {
             return Err(EngineFaultKind::BadMessage);
         }
+
         let known = self
             .at(item.place)
             .find(|held| held.item.digest == item.digest);
@@ -180,6 +187,7 @@ impl Backings {
             None if group.rule.accepts(&item) => item,
             None => return Err(EngineFaultKind::BadMessage),
         };
+
         self.keep(from, Backing { item, claim });
         Ok(true)
     }
@@ -204,12 +212,15 @@ impl Backings {
             for Backing { item, claim } in backed.values() {
                 let candidate = candidates.entry(id(item)).or_insert_with(|| Candidate {
                     item: item.clone(),
-                    rival: self.rival_of(item).map(|it| (it.digest, it.payload)),
+                    rival: self
+                        .rival_of(item)
+                        .map(|rival| (rival.digest, rival.payload)),
                     claims: BTreeMap::new(),
                 });
                 candidate.claims.insert(*by, *claim);
             }
         }
+
         candidates.retain(|_, candidate| candidate.has_enough_signatures(group, next));
         candidates.into_values().min_by_key(Candidate::rank)
     }
@@ -235,6 +246,7 @@ impl Backings {
         if self.ours_at(group, emitted.place) == Some(emitted.digest) {
             self.bases.insert(emitted.place + 1);
         }
+
         self.bases.retain(|base| *base > emitted.place);
         for backed in self.by.values_mut() {
             backed.retain(|place, _| *place > emitted.place);

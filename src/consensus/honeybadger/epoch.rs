@@ -6,8 +6,10 @@
 //!
 //! Invariants:
 //! - The same inputs in the same order produce the same outputs, so an epoch can be replayed from
-//!   the journal.
-//! - The crate sees at most one message per sender and topic, of bounded size.
+//!   the journal. Asserted in `propose`. Tested by
+//!   `power_cuts_strand_nobody_and_make_nobody_contradict_himself`.
+//! - The crate never sees two different messages from one sender on one topic, and the size of each
+//!   message is bounded. Enforced by `on_message`.
 
 use std::collections::BTreeMap;
 
@@ -75,21 +77,21 @@ impl Epoch {
         slot: Slot,
         contribution: Bytes,
     ) -> Self {
-        let (bytes_max, encrypts) = match slot {
-            Slot::KEYS => (PAYLOAD_BYTES_MAX, false),
-            _ => (
-                group.rule.contribution_bytes_max(),
-                group.encrypts && !slot.is_retry,
-            ),
+        let bytes_max = match slot {
+            Slot::KEYS => PAYLOAD_BYTES_MAX,
+            _ => group.rule.contribution_bytes_max(),
         };
+        let encrypts = group.encrypts && slot != Slot::KEYS && !slot.is_retry;
         let (schedule, about) = if encrypts {
             (EncryptionSchedule::Always, contribution.clone())
         } else {
             (EncryptionSchedule::Never, Bytes::new())
         };
         let mut rng = group.rng("epoch", &wire::bytes_of(&(slot, about)));
-        let name = (slot.place, u64::from(slot.is_retry));
-        let (era, number) = name;
+
+        let era = slot.place;
+        let number = u64::from(slot.is_retry);
+        let name = (era, number);
         let dynamic = DynamicHoneyBadger::builder()
             .era(era)
             .epoch(number)
@@ -101,6 +103,7 @@ impl Epoch {
         let (mut stack, _) = Stack::builder(queueing, std::iter::empty())
             .peer_epochs(group.others().map(|other| (Node(other), name)).collect())
             .build(Node(group.me));
+
         let step = stack.push_transaction(contribution.clone(), &mut rng);
         let mut epoch = Self {
             me: group.me,
@@ -133,31 +136,41 @@ impl Epoch {
         from: Index,
         message: &Bytes,
     ) -> Result<bool, EngineFaultKind> {
-        let topic = Topic::of(message, self.terms.shard_bytes_max)
-            .filter(|topic| usize::from(topic.proposer) < group.n())
-            .filter(|topic| topic.kind != Kind::Value || topic.proposer == from)
-            .filter(|topic| topic.kind != Kind::Decryption || self.terms.encrypts)
-            .ok_or(EngineFaultKind::BadMessage)?;
+        let topic =
+            Topic::of(message, self.terms.shard_bytes_max).ok_or(EngineFaultKind::BadMessage)?;
+        if usize::from(topic.proposer) >= group.n()
+            || (topic.kind == Kind::Value && topic.proposer != from)
+            || (topic.kind == Kind::Decryption && !self.terms.encrypts)
+        {
+            return Err(EngineFaultKind::BadMessage);
+        }
+
         match self.heard.get(&(topic, from)) {
             Some(before) if before != message => return Err(EngineFaultKind::Equivocation),
             Some(_) => return Ok(false),
             None if topic.round > self.highest_round + ROUNDS_AHEAD_MAX => return Ok(false),
             None => self.heard.insert((topic, from), message.clone()),
         };
+
         // Hold back coin shares until we have sent `Conf`. The hbbft crate skips its `Conf` if it
         // learns the coin first, and others would wait for it forever.
-        let kind = Kind::Conf;
-        if topic.kind != Kind::Coin || self.spoken.contains_key(&Topic { kind, ..topic }) {
+        let conf = Topic {
+            kind: Kind::Conf,
+            ..topic
+        };
+        if topic.kind != Kind::Coin || self.spoken.contains_key(&conf) {
             self.feed(from, message);
         }
+
         // Echo a `BVal` that f + 1 participants have sent. The hbbft crate echoes only in its
         // current round, but slower participants also need our echo for earlier rounds.
         if matches!(topic.kind, Kind::BVal(_)) {
             if self.heard_on(topic).count() > group.f() {
                 self.say(None, topic, message.clone());
             }
-            self.recount(Topic { kind, ..topic });
+            self.recount(conf);
         }
+
         Ok(true)
     }
 
@@ -210,12 +223,18 @@ impl Epoch {
                 let proposer_id = Node(proposer_id);
                 MessageContent::DecryptionShare { proposer_id, share }
             }
-            None => return self.culprits.push(from),
+            None => {
+                self.culprits.push(from);
+                return;
+            }
         };
+
         let (era, epoch) = self.terms.name;
         let message = dynamic::Message::HoneyBadger(era, content.with_epoch(epoch));
-        let (stack, rng) = (&mut self.stack, &mut self.rng);
-        match stack.handle_message(&Node(from), message.into(), rng) {
+        match self
+            .stack
+            .handle_message(&Node(from), message.into(), &mut self.rng)
+        {
             Ok(step) => self.follow(step),
             Err(_) => self.culprits.push(from),
         }
@@ -237,15 +256,18 @@ impl Epoch {
                 self.culprits.push(fault.node_id.0);
             }
         }
+
         if let Some(batch) = step.output.first() {
             for (Node(by), contribution) in batch.contributions() {
-                match contribution.as_slice() {
-                    [one] if one.len() <= self.terms.bytes_max => parts.insert(*by, one.clone()),
-                    _ => parts.insert(*by, Bytes::new()),
+                let part = match contribution.as_slice() {
+                    [one] if one.len() <= self.terms.bytes_max => one.clone(),
+                    _ => Bytes::new(),
                 };
+                parts.insert(*by, part);
             }
             self.batch = Some(parts.into_iter().collect());
         }
+
         let mut confs = Vec::new();
         for sent in step.messages {
             // Do not send the hbbft crate's era and epoch numbers, or its announcements of new
@@ -254,6 +276,7 @@ impl Epoch {
             else {
                 continue;
             };
+
             let message = topic::with_early_term(wire::bytes_of(&inner).slice(size_of::<u64>()..));
             let topic = Topic::of(&message, usize::MAX)
                 .expect("every message that hbbft produces must be of a known kind");
@@ -265,21 +288,30 @@ impl Epoch {
                 confs.push(topic);
             }
         }
+
         for conf in confs {
             // In the same step, the hbbft crate may have processed a `BVal` that it had queued.
             self.recount(conf);
-            let kind = Kind::Coin;
-            for (from, share) in Vec::from_iter(self.heard_on(Topic { kind, ..conf })) {
+
+            // The coin shares that were held back until our `Conf` can now be delivered.
+            let coin = Topic {
+                kind: Kind::Coin,
+                ..conf
+            };
+            for (from, share) in Vec::from_iter(self.heard_on(coin)) {
                 self.feed(from, &share);
             }
         }
     }
 
     fn say(&mut self, to: Option<Index>, topic: Topic, message: Bytes) {
-        if to.is_some() || self.spoken.insert(topic, message.clone()).is_none() {
-            self.highest_round = self.highest_round.max(topic.round);
-            self.said.push((to, message));
+        // A message to all participants is sent only once for each topic.
+        if to.is_none() && self.spoken.insert(topic, message.clone()).is_some() {
+            return;
         }
+
+        self.highest_round = self.highest_round.max(topic.round);
+        self.said.push((to, message));
     }
 }
 

@@ -68,6 +68,7 @@ impl Journal {
         if let Entry::Proposed(bytes) | Entry::Heard(_, bytes) | Entry::Part(_, bytes) = &entry {
             self.bytes += bytes.len() + FRAME_BYTES;
         }
+
         self.entries.push(entry);
         if self.bytes >= BUNDLE_BYTES {
             self.flush(out);
@@ -82,14 +83,16 @@ impl Journal {
 
     /// Saves the buffered entries.
     pub(super) fn flush(&mut self, out: &mut Vec<EngineOutput>) {
-        if !self.entries.is_empty() {
-            out.push(EngineOutput::Save(JournalRecord {
-                place: self.until,
-                bytes: wire::bytes_of(&(self.chain, self.slot, &self.entries)),
-            }));
-            self.entries.clear();
-            self.bytes = 0;
+        if self.entries.is_empty() {
+            return;
         }
+
+        out.push(EngineOutput::Save(JournalRecord {
+            place: self.until,
+            bytes: wire::bytes_of(&(self.chain, self.slot, &self.entries)),
+        }));
+        self.entries.clear();
+        self.bytes = 0;
     }
 }
 
@@ -115,38 +118,49 @@ pub(super) struct SavedSlot {
 impl Saved {
     /// Reads the records for `chain`, skipping those of other views.
     pub(super) fn read(chain: &Digest, records: &[Bytes]) -> Result<Self, MakeError> {
-        let (mut saved, mut parts) = (Self::default(), BTreeMap::new());
+        let mut saved = Self::default();
+        let mut parts = BTreeMap::new();
         for (index, record) in records.iter().enumerate() {
-            let broken = || MakeError::Journal { index };
-            let (of, slot, entries): (Digest, Slot, Vec<Entry>) =
-                wire::decode(record).ok_or_else(broken)?;
-            if of != *chain {
+            let (record_chain, slot, entries): (Digest, Slot, Vec<Entry>) =
+                wire::decode(record).ok_or(MakeError::Journal { index })?;
+            if record_chain != *chain {
                 continue;
             }
+
             let work = saved.slots.entry(slot).or_default();
             for entry in entries {
                 match entry {
                     Entry::Proposed(contribution) => work.proposed = Some(contribution),
                     Entry::Heard(from, message) => work.heard.push((from, message)),
-                    Entry::Part(_, part) => drop(parts.insert(name_of(&part), part)),
+                    Entry::Part(_, part) => {
+                        parts.insert(name_of(&part), part);
+                    }
                     // Some contributions may be missing, because the replica can delete records
                     // that are no longer needed.
                     Entry::Decided(names) => {
-                        let outcome = Outcome::assemble(&names, &parts);
-                        saved.outcomes.extend(outcome.map(|held| (slot, held)));
+                        if let Some(outcome) = Outcome::assemble(&names, &parts) {
+                            saved.outcomes.insert(slot, outcome);
+                        }
                     }
-                    Entry::Base(place) => _ = saved.bases.insert(place),
+                    Entry::Base(place) => {
+                        saved.bases.insert(place);
+                    }
                     Entry::Closed => work.is_closed = true,
-                    Entry::Dealt(dealer, row) => drop(saved.dealt.insert(dealer, row)),
+                    Entry::Dealt(dealer, row) => {
+                        saved.dealt.insert(dealer, row);
+                    }
                     Entry::Share(share) => saved.share = Some(share),
                     Entry::Dead(evidence) => saved.dead = Some((slot, evidence)),
                 }
             }
+
+            // A retry runs only after the first attempt has ended with an empty outcome.
             if slot.is_retry {
                 let first = Slot::at(slot.place);
                 saved.outcomes.insert(first, Outcome::default());
             }
         }
+
         Ok(saved)
     }
 }

@@ -138,8 +138,9 @@ impl Keys {
                 answers.extend(self.receipt_for(group, from));
             }
             KeyMessage::Row(sealed) => {
-                let gave_row = &mut self.peers.entry(from).or_default().gave_row;
-                if !std::mem::replace(gave_row, true) && !self.dealt.contains_key(&from) {
+                let peer = self.peers.entry(from).or_default();
+                let is_first = !std::mem::replace(&mut peer.gave_row, true);
+                if is_first && !self.dealt.contains_key(&from) {
                     self.rows.insert(from, row_of(group, &sealed).ok_or(bad)?);
                     self.dealt.insert(from, sealed.clone());
                     journal(group).save(Entry::Dealt(from, sealed), out);
@@ -167,6 +168,7 @@ impl Keys {
                 }
             }
         }
+
         let send = |answer| group.send(Some(from), Slot::KEYS, &Body::Keys(answer));
         out.extend(answers.into_iter().map(send));
         Ok(())
@@ -182,15 +184,17 @@ impl Keys {
     /// Selects f + 1 valid dealings (contributions to the key generation) from the agreed batch, so
     /// that at least one is from a correct dealer.
     pub(super) fn select(group: &Group, batch: Parts) -> Parts {
-        let counts = |(dealer, bytes): &(Index, Bytes)| {
-            wire::decode(bytes).is_some_and(|dealing: Dealing| {
-                let receipt = receipt(group, *dealer, &dealing.commitment);
-                let mut receipts = dealing.receipts.iter();
-                receipts.len() > 2 * group.f()
-                    && receipts.all(|(by, signature)| group.has_signed(*by, &receipt, signature))
-            })
+        let is_valid = |(dealer, bytes): &(Index, Bytes)| {
+            let Some(dealing) = wire::decode::<Dealing>(bytes) else {
+                return false;
+            };
+            let receipt = receipt(group, *dealer, &dealing.commitment);
+            let mut receipts = dealing.receipts.iter();
+            receipts.len() > 2 * group.f()
+                && receipts.all(|(by, signature)| group.has_signed(*by, &receipt, signature))
         };
-        Vec::from_iter(batch.into_iter().filter(counts).take(group.f() + 1))
+
+        Vec::from_iter(batch.into_iter().filter(is_valid).take(group.f() + 1))
     }
 
     /// Derives the threshold keys from `dealings`, the agreed contributions to the key generation.
@@ -204,6 +208,7 @@ impl Keys {
             self.made = Some(network(group, key, share));
             return;
         }
+
         let mut sum = Sum {
             key: Poly::zero().commitment(),
             share: Fr::zero(),
@@ -216,13 +221,18 @@ impl Keys {
         };
         for (dealer, commitment) in dealings.iter().filter_map(read) {
             sum.key += commitment.row(0);
-            let (row, points) = (commitment.row(x(group.me)), BTreeMap::new());
+            let row = commitment.row(x(group.me));
+
             // A faulty dealer may have sent us a row of a different polynomial.
             match self.rows(group).get(&dealer) {
                 Some(held) if held.commitment() == row => sum.share.add_assign(&held.evaluate(0)),
-                _ => drop(sum.lacking.insert(dealer, RowRecovery { row, points })),
+                _ => {
+                    let points = BTreeMap::new();
+                    sum.lacking.insert(dealer, RowRecovery { row, points });
+                }
             }
         }
+
         self.sum = Some(sum);
         self.finish(group, out);
         if self.made.is_none() {
@@ -231,15 +241,17 @@ impl Keys {
     }
 
     fn finish(&mut self, group: &Group, out: &mut Vec<EngineOutput>) {
-        if let Some(sum) = self.sum.take_if(|sum| sum.lacking.is_empty()) {
-            let share = sum.share;
-            let sealed = Sealed {
-                commitment: wire::bytes_of(&sum.key),
-                secret: seal(group, &opener(group).public_key(), &FieldWrap(share)),
-            };
-            journal(group).save(Entry::Share(sealed), out);
-            self.made = Some(network(group, sum.key, share));
-        }
+        let Some(sum) = self.sum.take_if(|sum| sum.lacking.is_empty()) else {
+            return;
+        };
+
+        let share = sum.share;
+        let sealed = Sealed {
+            commitment: wire::bytes_of(&sum.key),
+            secret: seal(group, &opener(group).public_key(), &FieldWrap(share)),
+        };
+        journal(group).save(Entry::Share(sealed), out);
+        self.made = Some(network(group, sum.key, share));
     }
 
     fn own(&mut self, group: &Group) -> &mut (BivarPoly, Dealing) {
@@ -258,12 +270,15 @@ impl Keys {
     fn rows(&mut self, group: &Group) -> &BTreeMap<Index, Poly> {
         let own = self.own(group).0.row(x(group.me));
         self.rows.insert(group.me, own);
+
         for (dealer, sealed) in &self.dealt {
-            if !self.rows.contains_key(dealer) {
-                let row = open(group, &sealed.secret);
-                self.rows.extend(row.map(|row: Poly| (*dealer, row)));
+            if !self.rows.contains_key(dealer)
+                && let Some(row) = open(group, &sealed.secret)
+            {
+                self.rows.insert(*dealer, row);
             }
         }
+
         &self.rows
     }
 
@@ -276,6 +291,7 @@ impl Keys {
             };
             self.peers.get_mut(&peer)?.row = Some(sealed);
         }
+
         self.peers.get(&peer)?.row.clone()
     }
 
@@ -299,6 +315,7 @@ impl Keys {
             let sealed = seal(group, &key, &BTreeMap::from_iter(points));
             self.peers.get_mut(&peer)?.points = Some(sealed);
         }
+
         self.peers.get(&peer)?.points.clone()
     }
 }
@@ -326,18 +343,19 @@ impl Sum {
 fn at_zero(points: &BTreeMap<u64, Fr>) -> Fr {
     let mut sum = Fr::zero();
     for (at, value) in points {
-        let (mut term, mut divisor) = (*value, Fr::one());
+        let mut term = *value;
+        let mut divisor = Fr::one();
         for other in points.keys().filter(|other| *other != at) {
             let mut factor = (*other).into_fr();
             term.mul_assign(&factor);
             factor.sub_assign(&(*at).into_fr());
             divisor.mul_assign(&factor);
         }
-        term.mul_assign(
-            &divisor
-                .inverse()
-                .expect("the interpolation points must be distinct"),
-        );
+
+        let inverse = divisor
+            .inverse()
+            .expect("the interpolation points must be distinct");
+        term.mul_assign(&inverse);
         sum.add_assign(&term);
     }
     sum
@@ -358,6 +376,7 @@ fn network(group: &Group, key: Commitment, mut share: Fr) -> NetworkInfo<Node> {
     let unused = SecretKey::from_mut(&mut Fr::one());
     let public = unused.public_key();
     let voters = group.all().map(|index| (Node(index), public)).collect();
+
     let share = SecretKeyShare::from_mut(&mut share);
     NetworkInfo::new(Node(group.me), share, key.into(), unused, voters)
 }
@@ -370,10 +389,13 @@ fn receipt(group: &Group, dealer: Index, commitment: &[u8]) -> SignBytes {
 /// Decodes a commitment of degree f. The size is checked first, because decoding curve points is
 /// slow.
 fn commitment_of(group: &Group, bytes: &[u8]) -> Option<BivarCommitment> {
+    if !bytes.starts_with(&codec::encode(&group.f())) {
+        return None;
+    }
+
     let points = (group.f() + 1) * (group.f() + 2) / 2;
-    let most = 2 * size_of::<u64>() + points * hbbft::crypto::PK_SIZE;
-    let is_of_f = bytes.starts_with(&codec::encode(&group.f()));
-    is_of_f.then(|| codec::decode(bytes, most).ok())?
+    let bytes_max = 2 * size_of::<u64>() + points * hbbft::crypto::PK_SIZE;
+    codec::decode(bytes, bytes_max).ok()
 }
 
 /// Decrypts our row and returns it if it matches the dealer's commitment.

@@ -83,7 +83,7 @@ pub fn subsets_of(setup: EngineSetup, bytes_max: usize) -> Result<Box<dyn Engine
 pub fn open_place(message: &[u8]) -> Option<u64> {
     let (head, body) = wire::split(message)?;
     let is_idle = wire::bytes_of(&Body::Ask(Want::Backings)) == body;
-    Some(head.slot.place).filter(|place| *place > 0 && !is_idle)
+    (head.slot.place > 0 && !is_idle).then_some(head.slot.place)
 }
 
 fn make(setup: EngineSetup, rule: Rule) -> Result<Box<dyn Engine>, MakeError> {
@@ -93,7 +93,9 @@ fn make(setup: EngineSetup, rule: Rule) -> Result<Box<dyn Engine>, MakeError> {
     if setup.participants.len() > PARTICIPANTS_MAX {
         return Err(needs("at most 128 participants"));
     }
-    let (saved, mark) = (Saved::read(&setup.chain, &setup.journal)?, setup.emitted);
+
+    let saved = Saved::read(&setup.chain, &setup.journal)?;
+    let mark = setup.emitted;
     Ok(Box::new(HoneyBadger {
         sequence: Group::of(setup, rule).map(|group| Sequence::new(group, mark, saved)),
         ignored: 0,
@@ -127,8 +129,10 @@ impl Engine for HoneyBadger {
     }
 
     fn handle(&mut self, now: Time, input: EngineInput, out: &mut Vec<EngineOutput>) {
-        let sequence = self.sequence.as_mut();
-        let is_used = sequence.is_some_and(|sequence| sequence.handle(now, input, out));
+        let is_used = match &mut self.sequence {
+            Some(sequence) => sequence.handle(now, input, out),
+            None => false,
+        };
         self.ignored += u64::from(!is_used);
     }
 
@@ -149,7 +153,8 @@ impl Engine for HoneyBadger {
     }
 
     fn configure(&mut self, parameters: &[(&str, &str)]) -> Result<(), String> {
-        let (mut encrypts, mut is_coin_public) = (false, false);
+        let mut encrypts = false;
+        let mut is_coin_public = false;
         for parameter in parameters {
             match *parameter {
                 ("encrypt", value @ ("true" | "false")) => encrypts = value == "true",
@@ -161,6 +166,7 @@ impl Engine for HoneyBadger {
                 }
             }
         }
+
         if encrypts && is_coin_public {
             return Err(
                 "'encrypt' requires secret keys, so remove 'coin=public', which runs without \
@@ -168,6 +174,7 @@ impl Engine for HoneyBadger {
                     .into(),
             );
         }
+
         if let Some(sequence) = &mut self.sequence {
             sequence.group.encrypts = encrypts;
             sequence.group.is_coin_public = is_coin_public;

@@ -68,6 +68,7 @@ impl Tally {
             return false;
         }
         said.clone_from(&names);
+
         let same = self.said.values().filter(|said| **said == names).count();
         let is_news = same > f && self.vouched.is_none();
         if is_news {
@@ -80,7 +81,11 @@ impl Tally {
     pub(super) fn take(&mut self, part: Bytes) -> bool {
         let name = name_of(&part);
         let mut names = self.vouched.iter().flatten();
-        names.any(|(_, wanted)| *wanted == name) && self.parts.insert(name, part).is_none()
+        if !names.any(|(_, wanted)| *wanted == name) {
+            return false;
+        }
+
+        self.parts.insert(name, part).is_none()
     }
 
     pub(super) fn is_vouched(&self) -> bool {

@@ -37,7 +37,9 @@ impl Peers {
         let message = Bytes::copy_from_slice(message);
         peer.early_bytes += message.len() + FRAME_BYTES;
         peer.early.push_back((slot, message));
-        while peer.early_bytes > 3 * group.rule.payload_bytes_max() + BUNDLE_BYTES
+
+        let early_bytes_max = 3 * group.rule.payload_bytes_max() + BUNDLE_BYTES;
+        while peer.early_bytes > early_bytes_max
             && let Some((_, oldest)) = peer.early.pop_front()
         {
             peer.early_bytes -= oldest.len() + FRAME_BYTES;
@@ -49,14 +51,14 @@ impl Peers {
     pub(super) fn due(&mut self, slot: Slot) -> Vec<(Index, Bytes)> {
         let mut due = Vec::new();
         for (from, peer) in &mut self.0 {
-            peer.early.retain(|(of, message)| {
-                if *of == slot {
+            peer.early.retain(|(message_slot, message)| {
+                if *message_slot == slot {
                     due.push((*from, message.clone()));
                 }
-                if *of <= slot {
+                if *message_slot <= slot {
                     peer.early_bytes -= message.len() + FRAME_BYTES;
                 }
-                *of > slot
+                *message_slot > slot
             });
         }
         due

@@ -99,13 +99,18 @@ impl Items {
         item: Item,
         out: &mut Vec<EngineOutput>,
     ) -> Result<bool, Bytes> {
-        let (place, next) = (item.place, self.next);
+        let place = item.place;
+        let next = self.next;
+
         if !group.rule.is_gate() {
             let is_near = (next..next.saturating_add(PLACES_AHEAD_MAX)).contains(&place);
             let is_new = is_near && !self.waiting.contains_key(&place);
-            self.waiting.extend(is_new.then_some((place, item.payload)));
+            if is_new {
+                self.waiting.insert(place, item.payload);
+            }
             return Ok(is_new);
         }
+
         match self.recent.iter().find(|emitted| emitted.place == place) {
             Some(emitted) if emitted.digest != item.digest => Err(backing::conflict(emitted, item)),
             Some(_) => Ok(place + 1 == next && self.backings.bases.insert(next)),
@@ -130,8 +135,11 @@ impl Items {
     pub(super) fn emit(&mut self, group: &Group, outcome: &Outcome) -> Option<Item> {
         let item = match group.rule {
             Rule::Gate(_) => {
-                let item = Candidate::of(outcome).map(|candidate| candidate.item);
-                let item = item.filter(|item| item.place >= self.next && group.rule.fits(item))?;
+                let item = Candidate::of(outcome)?.item;
+                if item.place < self.next || !group.rule.fits(&item) {
+                    return None;
+                }
+
                 if self.recent.len() == RECENT_PLACES_MAX {
                     self.recent.pop_front();
                 }
@@ -149,6 +157,7 @@ impl Items {
                 }
             }
         };
+
         self.next = item.place + 1;
         Some(item)
     }

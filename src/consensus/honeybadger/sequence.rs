@@ -3,9 +3,11 @@
 //! the result.
 //!
 //! Invariants:
-//! - Every input to an agreement is journalled before any message that it causes is sent.
-//! - An outcome is journalled before `Done` is sent.
-//! - No timer runs while there is nothing to decide.
+//! - Every input to an agreement is journalled before any message that it causes is sent. Enforced
+//!   by `send_new_messages`. Asserted in `answer`.
+//! - An outcome is journalled before `Done` is sent. Enforced by `announce`.
+//! - No timer runs while there is nothing to decide. Tested by
+//!   `groups_of_any_size_make_keys_and_agree_while_f_are_silent`.
 
 use std::collections::BTreeMap;
 
@@ -100,15 +102,17 @@ impl Sequence {
         if !std::mem::replace(&mut self.is_started, true) {
             self.start(now, out);
         }
+
         let is_used = match input {
             EngineInput::Start => true,
             EngineInput::Submit(item) => self.submit(item, out),
-            EngineInput::Message { from, bytes } => {
-                let from = self.group.other(from);
-                from.is_some_and(|from| self.receive(now, from, &bytes, out))
-            }
+            EngineInput::Message { from, bytes } => match self.group.other(from) {
+                Some(from) => self.receive(now, from, &bytes, out),
+                None => false,
+            },
             EngineInput::Timer(timer) => timer == ASK && self.ask_again(out),
         };
+
         self.advance(now, out);
         is_used
     }
@@ -121,15 +125,18 @@ impl Sequence {
     fn start(&mut self, now: Time, out: &mut Out) {
         // When the engine first starts in a view, every block that the replica submits is known to
         // descend from the last finalized block. Journal that fact.
-        let (next, bases) = (self.items.next, &mut self.items.backings.bases);
+        let next = self.items.next;
+        let bases = &mut self.items.backings.bases;
         if self.group.rule.is_gate() && bases.is_empty() {
             bases.insert(next);
             Journal::new(self.group.chain, Slot::KEYS, u64::MAX).save(Entry::Base(next), out);
         }
+
         if self.group.is_coin_public {
             self.keys.made = Some(Keys::public(&self.group));
             self.enter(Slot::at(self.items.next), out);
         }
+
         self.advance(now, out);
         self.ask_again(out);
     }
@@ -138,20 +145,25 @@ impl Sequence {
         if self.is_dead() || !self.group.rule.fits(&item) {
             return false;
         }
-        let submitted = self.items.submit(&self.group, item, out);
-        submitted.unwrap_or_else(|evidence| {
-            self.die(self.items.next, evidence, out);
-            self.enter(Slot::at(self.items.next), out);
-            true
-        })
+
+        match self.items.submit(&self.group, item, out) {
+            Ok(is_used) => is_used,
+            Err(evidence) => {
+                self.die(self.items.next, evidence, out);
+                self.enter(Slot::at(self.items.next), out);
+                true
+            }
+        }
     }
 
     fn receive(&mut self, now: Time, from: Index, message: &[u8], out: &mut Out) -> bool {
-        self.on_message(now, from, message, out)
-            .unwrap_or_else(|what| {
+        match self.on_message(now, from, message, out) {
+            Ok(is_used) => is_used,
+            Err(what) => {
                 out.push(self.group.fault(from, what));
                 false
-            })
+            }
+        }
     }
 
     fn on_message(
@@ -163,11 +175,17 @@ impl Sequence {
     ) -> Result<bool, EngineFaultKind> {
         let bad = EngineFaultKind::BadMessage;
         let (head, body) = wire::split(message).ok_or(bad)?;
-        let (slot, body) = (head.slot, wire::decode(body).ok_or(bad)?);
+        let slot = head.slot;
+        let body = wire::decode(body).ok_or(bad)?;
+
+        if !self.group.chain.0.starts_with(&head.chain) {
+            return Ok(false);
+        }
+
         let is_over = slot < self.open.slot || self.is_dead();
-        let (group, open) = (&self.group, &mut self.open);
+        let group = &self.group;
+        let open = &mut self.open;
         match body {
-            _ if !group.chain.0.starts_with(&head.chain) => return Ok(false),
             Body::Keys(_) if group.is_coin_public => return Err(bad),
             Body::Keys(step) if !self.peers.admit_on_keys(from, &step, now) => return Ok(false),
             Body::Keys(message) => self.keys.on_message(group, from, message, out)?,
@@ -184,10 +202,13 @@ impl Sequence {
                     self.peers.defer(group, from, slot, message);
                     return Ok(true);
                 };
+
                 for message in messages {
                     if epoch.on_message(group, from, &message)? {
                         open.journal.note(Entry::Heard(from, message), out);
-                        open.ask_after = open.ask_after.and(Some(ASK_AFTER_MIN));
+                        if let Some(after) = &mut open.ask_after {
+                            *after = ASK_AFTER_MIN;
+                        }
                     }
                 }
             }
@@ -196,20 +217,26 @@ impl Sequence {
                 if names.len() > group.n() || names.iter().any(is_stranger) {
                     return Err(bad);
                 }
+
                 let is_news = open.tally.count(from, Some(names), group.f());
                 if is_news && !self.outcomes.contains_key(&slot) {
                     self.ask(from, out);
                 }
             }
-            Body::Past => _ = open.tally.count(from, None, group.f()),
+            Body::Past => {
+                open.tally.count(from, None, group.f());
+            }
             Body::Part(part) => return Ok(open.tally.take(part)),
         }
+
         Ok(true)
     }
 
     fn answer(&self, to: Index, slot: Slot, want: Want, out: &mut Out) {
         let send = |body| self.group.send(Some(to), slot, &body);
-        if let (Want::Messages(count), Some(epoch)) = (want, &self.open.epoch)
+
+        if let Want::Messages(count) = want
+            && let Some(epoch) = &self.open.epoch
             && slot == self.open.slot
             && epoch.said_to(to).count() != count
         {
@@ -220,6 +247,7 @@ impl Sequence {
             );
             out.extend(wire::bundles(epoch.said_to(to)).map(send));
         }
+
         // Send our signed blocks only to a peer that is working on the same agreement as we are.
         // Without this condition, a peer could evade the rate limit by raising the agreement number
         // in each request. If the numbers differ, the participant that lags must catch up first.
@@ -227,10 +255,14 @@ impl Sequence {
             let ours = self.items.backings.ours(&self.group);
             out.extend(ours.cloned().map(Body::Backs).map(send));
         }
+
         if let Some(outcome) = self.outcomes.get(&slot) {
             out.push(send(Body::Done(outcome.names.clone())));
-            let parts = outcome.parts.iter().filter(|_| want == Want::Parts);
-            out.extend(parts.map(|(_, part)| send(Body::Part(part.clone()))));
+            if want == Want::Parts {
+                for (_, part) in &outcome.parts {
+                    out.push(send(Body::Part(part.clone())));
+                }
+            }
         } else if (1..self.items.next).contains(&slot.place) {
             out.push(send(Body::Past));
         } else if slot > self.open.slot && self.open.ask_after.is_none() && !self.is_dead() {
@@ -255,10 +287,14 @@ impl Sequence {
         let Some(after) = self.open.ask_after else {
             return false;
         };
+
         if self.keys.made.is_none() {
             self.keys.ask(&self.group, out);
         }
-        self.group.others().for_each(|peer| self.ask(peer, out));
+        for peer in self.group.others() {
+            self.ask(peer, out);
+        }
+
         self.open.ask_after = Some(Span(2 * after.0).min(ASK_AFTER_MAX));
         out.push(EngineOutput::Arm { timer: ASK, after });
         true
@@ -271,9 +307,11 @@ impl Sequence {
             items.backings.contest(&self.group, items.next, out);
             self.send_new_messages(out);
             self.decide(out);
+
             if !self.leave(out) && !self.propose(out) {
                 return self.keep_timer(out);
             }
+
             for (from, message) in self.peers.due(self.open.slot) {
                 self.receive(now, from, &message, out);
             }
@@ -282,16 +320,19 @@ impl Sequence {
 
     /// Sends the current agreement's new messages, after journalling the inputs that caused them.
     fn send_new_messages(&mut self, out: &mut Out) {
-        let (group, open) = (&self.group, &mut self.open);
+        let group = &self.group;
+        let open = &mut self.open;
         let Some(epoch) = &mut open.epoch else {
             return;
         };
+
         for run in epoch.said[open.sent_count..].chunk_by(|a, b| a.0 == b.0) {
             open.journal.flush(out);
             let bodies = wire::bundles(run.iter().map(|(_, message)| message.clone()));
             out.extend(bodies.map(|body| group.send(run[0].0, open.slot, &body)));
         }
         open.sent_count = epoch.said.len();
+
         let culprits = epoch.culprits.drain(..);
         out.extend(culprits.map(|who| group.fault(who, EngineFaultKind::BadMessage)));
     }
@@ -299,33 +340,41 @@ impl Sequence {
     /// Determines the agreement's outcome. Uses the result of our own protocol run if it has
     /// finished, and otherwise the outcome that other participants report.
     fn decide(&mut self, out: &mut Out) {
-        let (group, open) = (&self.group, &mut self.open);
+        let group = &self.group;
+        let open = &mut self.open;
         let slot = open.slot;
         if self.outcomes.contains_key(&slot) {
             return;
         }
-        let own = open.epoch.as_mut().and_then(|epoch| {
-            let batch = epoch.batch.take()?;
-            Some(Outcome::of(match slot {
+
+        if let Some(epoch) = &mut open.epoch
+            && let Some(batch) = epoch.batch.take()
+        {
+            let parts = match slot {
                 Slot::KEYS => Keys::select(group, batch),
                 _ if !group.rule.is_gate() => batch,
                 _ => Candidate::select(group, slot.place, batch, &epoch.contribution),
-            }))
-        });
-        let is_behind = own.is_none();
-        let Some(outcome) = own.or_else(|| open.tally.outcome()) else {
-            return;
-        };
-        open.is_behind = is_behind;
-        self.announce(outcome, out);
+            };
+            open.is_behind = false;
+            self.announce(Outcome::of(parts), out);
+        } else if let Some(outcome) = open.tally.outcome() {
+            open.is_behind = true;
+            self.announce(outcome, out);
+        }
     }
 
     /// Journals `outcome` and broadcasts `Done`.
     fn announce(&mut self, outcome: Outcome, out: &mut Out) {
         let slot = self.open.slot;
-        let has_candidate = self.group.rule.is_gate() && slot != Slot::KEYS;
-        let candidate = has_candidate.then(|| Candidate::of(&outcome)).flatten();
-        let place = candidate.as_ref().map_or(slot.place, |it| it.item.place);
+        let candidate = if self.group.rule.is_gate() && slot != Slot::KEYS {
+            Candidate::of(&outcome)
+        } else {
+            None
+        };
+        let place = candidate
+            .as_ref()
+            .map_or(slot.place, |candidate| candidate.item.place);
+
         // Keep the record until the next block is finalized. By then, f + 1 correct participants
         // have left this agreement.
         let above = place.saturating_add(1);
@@ -340,10 +389,12 @@ impl Sequence {
                 journal.note(Entry::Base(above), out);
             }
         }
+
         for (by, part) in &outcome.parts {
             journal.note(Entry::Part(*by, part.clone()), out);
         }
         journal.save(Entry::Decided(outcome.names.clone()), out);
+
         let done = Body::Done(outcome.names.clone());
         out.push(self.group.send(None, slot, &done));
         self.outcomes.insert(slot, outcome);
@@ -352,18 +403,24 @@ impl Sequence {
     /// Applies the outcome and enters the next agreement, once enough other participants have the
     /// outcome.
     fn leave(&mut self, out: &mut Out) -> bool {
-        let (slot, is_behind) = (self.open.slot, self.open.is_behind);
+        let slot = self.open.slot;
+        let is_behind = self.open.is_behind;
         let was_closed = self.saved.get(&slot).is_some_and(|saved| saved.is_closed);
         let may_leave = was_closed || self.open.tally.may_move_on(self.group.f());
-        let Some(outcome) = self.outcomes.get(&slot).filter(|_| may_leave) else {
+        if !may_leave {
+            return false;
+        }
+        let Some(outcome) = self.outcomes.get(&slot) else {
             return false;
         };
+
         // An empty outcome means that decryption failed. Retries and key generation use no
         // encryption, so their outcome can be empty only if more than f participants are faulty.
         let is_void = outcome.parts.is_empty();
         if is_void && (slot.is_retry || slot == Slot::KEYS) {
             return false;
         }
+
         let mut agreed = None;
         if slot == Slot::KEYS {
             self.keys.agree(&self.group, &outcome.parts, out);
@@ -377,27 +434,40 @@ impl Sequence {
         } else if !is_void {
             return false;
         }
+
         if !was_closed {
             Journal::new(self.group.chain, slot, slot.place).save(Entry::Closed, out);
         }
         out.extend(agreed);
-        let (place, is_retry) = (self.items.next, is_void);
-        self.enter(Slot { place, is_retry }, out);
+
+        let next = Slot {
+            place: self.items.next,
+            is_retry: is_void,
+        };
+        self.enter(next, out);
         if is_behind && !self.is_dead() {
-            self.group.others().for_each(|peer| self.ask(peer, out));
+            for peer in self.group.others() {
+                self.ask(peer, out);
+            }
         }
         true
     }
 
     fn enter(&mut self, slot: Slot, out: &mut Out) {
-        out.extend(self.open.ask_after.map(|_| EngineOutput::Cancel(ASK)));
+        if self.open.ask_after.is_some() {
+            out.push(EngineOutput::Cancel(ASK));
+        }
         self.open = Open::new(&self.group, slot);
+
         self.saved.retain(|of, _| *of >= slot);
         let mut before = self.outcomes.range(Slot::at(1)..slot).map(|(of, _)| *of);
         if let Some(old) = before.nth_back(OUTCOMES_MAX) {
             self.outcomes.retain(|of, _| *of == Slot::KEYS || *of > old);
         }
-        if let Some((_, evidence)) = self.dead.as_ref().filter(|_| self.is_dead()) {
+
+        if self.is_dead()
+            && let Some((_, evidence)) = &self.dead
+        {
             out.push(EngineOutput::Fault(EngineFault {
                 who: None,
                 what: EngineFaultKind::DeadView,
@@ -409,23 +479,29 @@ impl Sequence {
     /// Starts the hbbft epoch for the current agreement, replaying it from the journal if it was
     /// started before a restart.
     fn propose(&mut self, out: &mut Out) -> bool {
-        let (group, open) = (&self.group, &mut self.open);
+        let group = &self.group;
+        let open = &mut self.open;
         let slot = open.slot;
         if open.epoch.is_some() || (slot != Slot::KEYS && self.keys.made.is_none()) {
             return false;
         }
+
         let saved = self.saved.remove(&slot).unwrap_or_default();
-        let contribution = saved.proposed.or_else(|| {
-            let fresh = match slot {
-                Slot::KEYS => self.keys.dealing(group),
-                _ => self.items.contribution(group),
-            }?;
-            open.journal.note(Entry::Proposed(fresh.clone()), out);
-            Some(fresh)
-        });
-        let Some(contribution) = contribution else {
-            return false;
+        let contribution = match saved.proposed {
+            Some(contribution) => contribution,
+            None => {
+                let fresh = match slot {
+                    Slot::KEYS => self.keys.dealing(group),
+                    _ => self.items.contribution(group),
+                };
+                let Some(fresh) = fresh else {
+                    return false;
+                };
+                open.journal.note(Entry::Proposed(fresh.clone()), out);
+                fresh
+            }
         };
+
         let keys = self.keys.made.clone();
         let keys = keys.unwrap_or_else(|| Keys::public(group));
         let mut epoch = Epoch::new(group, keys, slot, contribution);
@@ -437,6 +513,7 @@ impl Sequence {
                 "a journalled message must be accepted again during replay"
             );
         }
+
         open.epoch = Some(epoch);
         true
     }
@@ -446,6 +523,7 @@ impl Sequence {
         let is_decided = open.tally.is_vouched() || self.outcomes.contains_key(&open.slot);
         let has_items = self.items.backings.ours(&self.group).next().is_some();
         let is_open = self.keys.made.is_none() || has_items || open.epoch.is_some() || is_decided;
+
         if is_open && open.ask_after.is_none() {
             let after = *open.ask_after.insert(ASK_AFTER_MIN);
             out.push(EngineOutput::Arm { timer: ASK, after });
@@ -460,6 +538,7 @@ impl Sequence {
         if matches!(self.dead, Some((from, _)) if from <= slot) {
             return;
         }
+
         Journal::new(self.group.chain, slot, u64::MAX).save(Entry::Dead(evidence.clone()), out);
         self.dead = Some((slot, evidence));
     }

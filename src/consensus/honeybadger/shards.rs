@@ -43,15 +43,21 @@ impl Shards {
             Message::Echo(proof) => (proof, usize::from(from)),
             Message::Ready(_) => return true,
         };
-        let Some(code) = self.code.as_ref().filter(|_| proposer != self.me) else {
+        if proposer == self.me {
+            return true;
+        }
+        let Some(code) = &self.code else {
             return true;
         };
-        let (n, shard) = (code.total_shard_count(), proof.value().as_slice());
+
+        let n = code.total_shard_count();
+        let shard = proof.value().as_slice();
         let codeword = self.codewords.entry((proposer, *proof.root_hash()));
         let codeword = codeword.or_insert_with(|| vec![None; n]);
         if let Some(known) = &codeword[at] {
             return **known == *shard;
         }
+
         let is_as_long = codeword
             .iter()
             .flatten()
@@ -59,6 +65,7 @@ impl Shards {
         if !is_as_long || proof.index() != at || !proof.validate(n) {
             return false;
         }
+
         codeword[at] = Some(shard.into());
         if codeword.iter().flatten().count() == code.data_shard_count() {
             let filled = code.reconstruct_shards(codeword);

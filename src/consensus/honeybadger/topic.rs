@@ -42,24 +42,28 @@ impl Topic {
         let fits = |proof: &Proof| {
             (1..=shard_bytes_max).contains(&proof.shard.len()) && proof.path.len() <= PATH_MAX
         };
+
         let (proposer, kind, round) = match wire::decode(message)? {
             Message::Decryption(proposer, _) => (proposer, Kind::Decryption, 0),
             Message::Subset(proposer, Step::Broadcast(broadcast)) => match broadcast {
-                Broadcast::Value(proof) => (proposer, fits(&proof).then_some(Kind::Value)?, 0),
-                Broadcast::Echo(proof) => (proposer, fits(&proof).then_some(Kind::Echo)?, 0),
+                Broadcast::Value(proof) if fits(&proof) => (proposer, Kind::Value, 0),
+                Broadcast::Echo(proof) if fits(&proof) => (proposer, Kind::Echo, 0),
+                Broadcast::Value(_) | Broadcast::Echo(_) => return None,
                 Broadcast::Ready(_) => (proposer, Kind::Ready, 0),
             },
             Message::Subset(proposer, Step::Agreement(round, vote)) => {
                 let kind = match vote {
                     Vote::Estimate(Estimate::BVal(value)) => Kind::BVal(value),
                     Vote::Estimate(Estimate::Aux(_)) => Kind::Aux,
-                    Vote::Conf(values) => (1..=3).contains(&values).then_some(Kind::Conf)?,
-                    Vote::Term(_) => (round == 0).then_some(Kind::Term)?,
+                    Vote::Conf(1..=3) => Kind::Conf,
+                    Vote::Term(_) if round == 0 => Kind::Term,
+                    Vote::Conf(_) | Vote::Term(_) => return None,
                     Vote::Coin(_) => Kind::Coin,
                 };
                 (proposer, kind, round)
             }
         };
+
         Some(Self {
             proposer,
             kind,

@@ -108,13 +108,15 @@ pub(super) fn bytes_of(value: &impl Serialize) -> Bytes {
 /// Batches `messages` into as few bodies as the size limit allows.
 pub(super) fn bundles(mut messages: impl Iterator<Item = Bytes>) -> impl Iterator<Item = Body> {
     std::iter::from_fn(move || {
-        let (mut bundle, mut bytes) = (Vec::new(), 0);
+        let mut bundle = Vec::new();
+        let mut bytes = 0;
         while bytes < BUNDLE_BYTES
             && let Some(message) = messages.next()
         {
             bytes += message.len() + FRAME_BYTES;
             bundle.push(message);
         }
+
         (!bundle.is_empty()).then_some(Body::Says(bundle))
     })
 }

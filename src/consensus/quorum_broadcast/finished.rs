@@ -54,23 +54,25 @@ impl FinishedRound {
         participants: &[Participant],
         verifier: &Verifier,
     ) -> bool {
+        if self.signatures.len() < Sizes::of(participants.len().max(1)).q
+            || !self.signatures.is_sorted_by(|a, b| a.0 < b.0)
+        {
+            return false;
+        }
+
         let statement = ready_statement(chain, ItemId::new(self.place, self.digest));
         let check = |(member, signature): &(MemberId, Signature)| {
+            let signer = participants
+                .iter()
+                .find(|participant| participant.id == *member)?;
             Some(Check {
-                key: participants.iter().find(|p| p.id == *member)?.key?,
+                key: signer.key?,
                 statement: statement.clone(),
                 signature: *signature,
             })
         };
-        let checks = || {
-            self.signatures
-                .iter()
-                .map(check)
-                .collect::<Option<Vec<_>>>()
-        };
-        self.signatures.len() >= Sizes::of(participants.len().max(1)).q
-            && self.signatures.is_sorted_by(|a, b| a.0 < b.0)
-            && checks().is_some_and(|checks| verifier.all_valid(&checks))
+        let checks: Option<Vec<_>> = self.signatures.iter().map(check).collect();
+        checks.is_some_and(|checks| verifier.all_valid(&checks))
     }
 }
 

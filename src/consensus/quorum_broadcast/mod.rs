@@ -61,11 +61,18 @@ impl QuorumBroadcast {
     fn new(setup: EngineSetup) -> Result<Self, MakeError> {
         let mut rounds = Vec::new();
         let mut voting = Voting::new(&setup, |record| {
-            let round = FinishedRound::from_bytes(record);
-            round.map(|round| rounds.push(round)).is_ok()
+            let Ok(round) = FinishedRound::from_bytes(record) else {
+                return false;
+            };
+            rounds.push(round);
+            true
         })?;
-        voting.me = voting.me.filter(|_| setup.secret.is_some());
-        let (mut readies, mut recalled) = (Tally::default(), BTreeSet::new());
+        if setup.secret.is_none() {
+            voting.me = None;
+        }
+
+        let mut readies = Tally::default();
+        let mut recalled = BTreeSet::new();
         for round in rounds.iter().filter(|round| voting.is_open(round.place)) {
             let id = ItemId::new(round.place, round.digest);
             recalled.insert(id);
@@ -75,6 +82,7 @@ impl QuorumBroadcast {
                 }
             }
         }
+
         Ok(Self {
             voting,
             chain: setup.chain,
@@ -87,7 +95,9 @@ impl QuorumBroadcast {
     }
 
     fn echo(&mut self, id: ItemId, out: &mut Out) {
-        if let Some(me) = self.voting.me.filter(|_| self.voting.is_open(id.place)) {
+        if let Some(me) = self.voting.me
+            && self.voting.is_open(id.place)
+        {
             self.echoes.add(me, id, ());
             self.voting.send_to_all(&Vote::first(id, Round::Echo), out);
         }
@@ -128,15 +138,18 @@ impl QuorumBroadcast {
                 self.readies.add(from, vote.id, signature)
             }
         };
-        is_consistent
-            .then_some(())
-            .ok_or(EngineFaultKind::Equivocation)
+
+        if !is_consistent {
+            return Err(EngineFaultKind::Equivocation);
+        }
+        Ok(())
     }
 
     fn advance(&mut self, id: ItemId, out: &mut Out) {
         if !self.voting.is_open(id.place) {
             return;
         }
+
         let sizes = self.voting.sizes();
         // One READY from a correct participant proves that a quorum echoed. So f + 1 READYs are
         // enough, and a READY also counts as its sender's ECHO.
@@ -150,6 +163,7 @@ impl QuorumBroadcast {
             self.voting
                 .send_to_all(&Vote::first(id, Round::Ready(signature)), out);
         }
+
         if self.readies.count(id) >= sizes.q && self.voting.payload(id).is_some() {
             self.finish(id, out);
         }
@@ -157,15 +171,21 @@ impl QuorumBroadcast {
 
     fn finish(&mut self, id: ItemId, out: &mut Out) {
         if !self.recalled.remove(&id) {
-            let (members, votes) = (&self.voting.participants, self.readies.votes(id));
+            let members = &self.voting.participants;
+            let votes = self.readies.votes(id);
             let round = FinishedRound {
                 place: id.place,
                 digest: id.digest,
-                signatures: votes.map(|(by, it)| (members[*by].id, *it)).collect(),
+                signatures: votes
+                    .map(|(by, signature)| (members[*by].id, *signature))
+                    .collect(),
             };
-            let (place, bytes) = (id.place, round.to_bytes());
-            out.push(EngineOutput::Save(JournalRecord { place, bytes }));
+            out.push(EngineOutput::Save(JournalRecord {
+                place: id.place,
+                bytes: round.to_bytes(),
+            }));
         }
+
         self.voting.emit(id, out);
         self.echoes.close(id.place);
         self.readies.close(id.place);
@@ -177,6 +197,7 @@ impl QuorumBroadcast {
         if let Some(id) = self.voting.open().next() {
             self.voting.send_to_all(&Vote::repeat(id, Round::Echo), out);
         }
+
         if let Some(id) = self.newest_ready()
             && let Some(signature) = self.signature(id)
         {
@@ -195,11 +216,8 @@ impl QuorumBroadcast {
     }
 
     fn signature(&self, id: ItemId) -> Option<Signature> {
-        Some(
-            self.secret
-                .as_ref()?
-                .sign(&ready_statement(&self.chain, id)),
-        )
+        let secret = self.secret.as_ref()?;
+        Some(secret.sign(&ready_statement(&self.chain, id)))
     }
 }
 
@@ -224,6 +242,7 @@ impl Engine for QuorumBroadcast {
             Some(Event::Timeout) => self.repeat(out),
             None => return,
         }
+
         if self.voting.open().next().is_some() || self.newest_ready().is_some() {
             self.voting.arm(out);
         }

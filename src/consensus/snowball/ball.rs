@@ -30,7 +30,9 @@ impl<T: Copy + Eq> Ball<T> {
 
     /// Records a round, given the item with the most votes and its vote count.
     pub(super) fn record(&mut self, leader: Option<(T, usize)>, parameters: Parameters) {
-        let (leader, votes) = leader.map_or((None, 0), |(it, votes)| (Some(it), votes));
+        let votes = leader.map_or(0, |(_, votes)| votes);
+        let leader = leader.map(|(item, _)| item);
+
         // If we have no preference at this height yet, require `alpha` votes instead of a simple
         // majority. We may already support one branch of a fork at other heights, and a simple
         // majority must not move us to the other branch.
@@ -41,6 +43,7 @@ impl<T: Copy + Eq> Ball<T> {
         if votes >= enough && leader != self.preference {
             *self = Self::new(leader);
         }
+
         self.streak = if votes >= parameters.alpha {
             self.streak + 1
         } else {
@@ -49,7 +52,11 @@ impl<T: Copy + Eq> Ball<T> {
     }
 
     pub(super) fn decision(&self, parameters: Parameters) -> Option<T> {
-        self.preference.filter(|_| self.streak >= parameters.beta)
+        if self.streak >= parameters.beta {
+            self.preference
+        } else {
+            None
+        }
     }
 }
 
@@ -79,14 +86,18 @@ impl Parameters {
                 "unknown parameter '{name}'; available: k, alpha, beta"
             ));
         }
+
         let read = |name: &str, range: RangeInclusive<usize>, default: usize| {
             let Some((_, text)) = pairs.iter().find(|(given, _)| *given == name) else {
                 return Ok(default);
             };
-            let (least, most) = (range.start(), range.end());
+
+            let least = range.start();
+            let most = range.end();
             let value = text.parse().ok().filter(|value| range.contains(value));
             value.ok_or_else(|| format!("{name} must be from {least} to {most}, not '{text}'"))
         };
+
         let k = read("k", 1..=K_MAX, Self::DEFAULT.k)?;
         Ok(Self {
             k,

@@ -28,12 +28,14 @@ pub(super) fn error_bits(parameters: Parameters, members: usize) -> u32 {
     if parameters.asks_all(members) {
         return ERROR_BITS_MAX;
     }
+
     let correct = members - liars_max(members);
     // Every threshold yields a valid bound, so it is safe to try only some of the thresholds.
     let thresholds = (correct / 2 + 1..=correct).step_by(members.div_ceil(100));
     let probabilities =
         thresholds.map(|threshold| error_probability(parameters, members, threshold));
     let least = probabilities.fold(1.0, f64::min) * MARGIN;
+
     let holds = |bits: &u32| least * (1u128 << bits) as f64 <= 1.0;
     (1..=ERROR_BITS_MAX).rfind(holds).unwrap_or(0)
 }
@@ -44,10 +46,13 @@ fn error_probability(parameters: Parameters, members: usize, threshold: usize) -
     let Parameters { k, alpha, beta } = parameters;
     let liars = liars_max(members);
     let correct = members - liars;
+
     let lucky_round = hypergeometric(members, threshold - 1 + liars, k, alpha);
     let decides_early = (0..beta).map(|_| lucky_round).product::<f64>();
+
     let strays = hypergeometric(members, members - threshold, k, k - k / 2);
     let win_is_lost = binomial(correct, strays, correct - threshold + 1);
+
     f64::from(ROUNDS_COVERED) * (2.0 * correct as f64 * decides_early + win_is_lost)
 }
 
@@ -74,17 +79,29 @@ fn binomial(trials: usize, probability: f64, least: usize) -> f64 {
 fn tail(possible: RangeInclusive<usize>, least: usize, ratio: impl Fn(usize) -> f64) -> f64 {
     let (low, high) = possible.into_inner();
     let mode = (low..high).find(|i| ratio(*i) < 1.0).unwrap_or(high);
-    let (mut below, mut above) = (0.0, 0.0);
-    let mut add = |i, weight| *(if i < least { &mut below } else { &mut above }) += weight;
+
+    let mut below = 0.0;
+    let mut above = 0.0;
+    let mut add = |i, weight| {
+        if i < least {
+            below += weight;
+        } else {
+            above += weight;
+        }
+    };
     add(mode, 1.0);
-    let (mut up, mut down) = (1.0, 1.0);
+
+    let mut up = 1.0;
     for i in mode..high {
         up *= ratio(i);
         add(i + 1, up);
     }
+
+    let mut down = 1.0;
     for i in (low..mode).rev() {
         down /= ratio(i);
         add(i, down);
     }
+
     above / (below + above)
 }

@@ -40,6 +40,7 @@ impl Census {
                 rounds.entry(turn.number).or_default().add(me, turn.id, ());
             }
         }
+
         Self {
             rounds,
             emissions: Tally::default(),
@@ -62,18 +63,17 @@ impl Census {
                 self.decide_any(voting, out);
             }
             Some(Event::Timeout) if is_waiting(voting) => {
-                voting.send_to_all(
-                    &Votes {
-                        is_repeat: true,
-                        ..self.all_votes(voting)
-                    },
-                    out,
-                );
+                let votes = Votes {
+                    is_repeat: true,
+                    ..self.all_votes(voting)
+                };
+                voting.send_to_all(&votes, out);
                 self.turn(voting, out);
                 self.decide_any(voting, out);
             }
             Some(Event::Timeout) | None => {}
         }
+
         if is_waiting(voting) {
             voting.arm(out);
         }
@@ -91,6 +91,7 @@ impl Census {
         let Some(id) = contested.and_then(|place| voting.submitted_at(place)) else {
             return;
         };
+
         let first = Turn { number: 0, id };
         if self.round() == 0 && !self.turns.contains(&first) {
             first.save(out);
@@ -100,27 +101,24 @@ impl Census {
 
     fn vote(&mut self, voting: &Voting, turn: Turn, out: &mut Out) {
         let Some(me) = voting.me else { return };
-        if self
-            .rounds
-            .entry(turn.number)
-            .or_default()
-            .add(me, turn.id, ())
-        {
-            voting.send_to_all(
-                &Votes {
-                    turns: vec![turn],
-                    emitted: None,
-                    is_repeat: false,
-                },
-                out,
-            );
+        let tally = self.rounds.entry(turn.number).or_default();
+        if !tally.add(me, turn.id, ()) {
+            return;
         }
+
+        let votes = Votes {
+            turns: vec![turn],
+            emitted: None,
+            is_repeat: false,
+        };
+        voting.send_to_all(&votes, out);
     }
 
     fn on_vote(&mut self, voting: &mut Voting, from: usize, votes: &Votes, out: &mut Out) {
-        if votes.turns.len() > VOTES_MAX || votes.turns.iter().any(|t| t.number > TURNS_MAX) {
+        if votes.turns.len() > VOTES_MAX || votes.turns.iter().any(|turn| turn.number > TURNS_MAX) {
             return voting.blame(from, EngineFaultKind::BadMessage, out);
         }
+
         let turns = votes.turns.iter().map(|turn| (Some(turn.number), turn.id));
         for (round, id) in turns.chain(votes.emitted.map(|id| (None, id))) {
             voting.challenge(from, id, out);
@@ -133,6 +131,7 @@ impl Census {
             }
             self.decide(voting, id, out);
         }
+
         if votes.is_repeat {
             if votes.turns.iter().any(|turn| voting.is_dead(turn.id.place)) {
                 voting.show_conflict(from, out);
@@ -145,7 +144,8 @@ impl Census {
     /// timeout, so that all participants have time to see the same votes and to find the lowest
     /// height that has competing blocks.
     fn turn(&mut self, voting: &mut Voting, out: &mut Out) {
-        let (round, sizes) = (self.round(), voting.sizes());
+        let round = self.round();
+        let sizes = voting.sizes();
         let tally = &self.rounds[&round];
         let items = self.items(voting);
         let voters = |id: &ItemId| tally.voters(*id).chain(self.emissions.voters(*id));
@@ -153,30 +153,33 @@ impl Census {
         if round == TURNS_MAX || heard.len() < sizes.q {
             return;
         }
+
         let mut safe = items.into_iter().filter(|id| {
             Some(id.place) == voting.contested()
                 && voting.payload(*id).is_some()
                 && tally.count_with(&self.emissions, *id) > sizes.n - sizes.q + liars_max(sizes.n)
         });
+
         // If the last round's votes allow us to vote for either block, choose the first in even
         // rounds and the second in odd rounds. If we always preferred the same block, faulty
         // members could keep the vote split by sending their votes for that block to only some
         // participants.
-        let chosen = if round % 2 == 0 {
+        let chosen = if round.is_multiple_of(2) {
             safe.next()
         } else {
             safe.next_back()
         };
-        if let Some(id) = chosen {
-            let turn = Turn {
-                number: round + 1,
-                id,
-            };
-            turn.save(out);
-            self.turns.push(turn);
-            self.vote(voting, turn, out);
-            voting.reset_timer(out);
-        }
+
+        let Some(id) = chosen else { return };
+
+        let turn = Turn {
+            number: round + 1,
+            id,
+        };
+        turn.save(out);
+        self.turns.push(turn);
+        self.vote(voting, turn, out);
+        voting.reset_timer(out);
     }
 
     fn decide(&mut self, voting: &mut Voting, id: ItemId, out: &mut Out) {
@@ -194,7 +197,8 @@ impl Census {
         for id in self.items(voting).into_iter().rev() {
             self.decide(voting, id, out);
             if self.has_won(voting, id) {
-                return voting.fetch(id, self.tallies().flat_map(|t| t.voters(id)), out);
+                let voters = self.tallies().flat_map(|tally| tally.voters(id));
+                return voting.fetch(id, voters, out);
             }
         }
     }
@@ -205,14 +209,18 @@ impl Census {
     }
 
     fn all_votes(&self, voting: &Voting) -> Votes {
-        let submitted = voting.open().filter(|_| self.round() == 0);
-        let first = submitted.map(|id| Turn { number: 0, id });
+        let mut turns = Vec::new();
+        if self.round() == 0 {
+            turns.extend(voting.open().map(|id| Turn { number: 0, id }));
+        }
         let saved = self
             .turns
             .iter()
             .filter(|turn| voting.is_open(turn.id.place));
+        turns.extend(saved.copied());
+
         Votes {
-            turns: first.chain(saved.copied()).collect(),
+            turns,
             emitted: Some(voting.emitted()),
             is_repeat: false,
         }

@@ -51,7 +51,8 @@ pub struct Outcome {
 ///
 /// Returns a message that names the invalid value and its allowed range.
 pub fn experiment(parameters: &[(&str, &str)], experiment: Experiment) -> Result<Outcome, String> {
-    let (parameters, members) = (Parameters::parse(parameters)?, experiment.members);
+    let parameters = Parameters::parse(parameters)?;
+    let members = experiment.members;
     if parameters.asks_all(members) || members > MEMBERS_MAX {
         let k = parameters.k;
         let least = (0..).take_while(|n| parameters.asks_all(*n)).count();
@@ -65,25 +66,30 @@ pub fn experiment(parameters: &[(&str, &str)], experiment: Experiment) -> Result
     if experiment.split_percent > 100 {
         return Err("the split must be 0 to 100 percent".to_owned());
     }
+
     let mut rng = ChaCha12Rng::seed_from_u64(experiment.seed);
     let mut outcome = Outcome {
         error_bits: error_bits(parameters, members),
         ..Outcome::default()
     };
+
     while outcome.decisions + outcome.undecided < experiment.decisions {
         let (balls, rounds) = contest(parameters, experiment, &mut rng);
-        let count = |it| {
+        let count = |decision| {
             balls
                 .iter()
-                .filter(|b| b.decision(parameters) == it)
+                .filter(|ball| ball.decision(parameters) == decision)
                 .count() as u64
         };
-        let (first, second) = (count(Some(false)), count(Some(true)));
+        let first = count(Some(false));
+        let second = count(Some(true));
+
         outcome.decisions += first + second;
         outcome.wrong += first.min(second);
         outcome.undecided += count(None);
         outcome.rounds_max = outcome.rounds_max.max(rounds);
     }
+
     Ok(outcome)
 }
 
@@ -98,20 +104,24 @@ fn contest(
     let second = correct * experiment.split_percent as usize / 100;
     let mut balls: Vec<_> = (0..correct).map(|i| Ball::new(Some(i < second))).collect();
     let is_open = |ball: &Ball<bool>| ball.decision(parameters).is_none();
+
     let mut rounds = 0;
     while rounds < ROUNDS_COVERED && balls.iter().any(is_open) {
         rounds += 1;
+
         // `None` represents a Byzantine member.
         let mut answers: Vec<_> = balls.iter().map(|ball| ball.preference).collect();
         answers.resize(experiment.members, None);
+
         for ball in balls.iter_mut().filter(|ball| is_open(ball)) {
             let sample = parameters.draw(&mut answers, rng).iter();
             let votes = sample
-                .filter(|it| it.or(ball.preference) == Some(true))
+                .filter(|answer| answer.or(ball.preference) == Some(true))
                 .count();
             let leader = (2 * votes > parameters.k, votes.max(parameters.k - votes));
             ball.record(Some(leader), parameters);
         }
     }
+
     (balls, rounds)
 }

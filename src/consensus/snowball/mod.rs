@@ -59,10 +59,14 @@ impl Snowball {
     fn new(setup: &EngineSetup) -> Result<Self, MakeError> {
         let mut recalled = Vec::new();
         let voting = Voting::new(setup, |record| {
-            let turn = codec::decode(record, Turn::BYTES);
-            turn.map(|turn| recalled.push(turn)).is_ok()
+            let Ok(turn) = codec::decode(record, Turn::BYTES) else {
+                return false;
+            };
+            recalled.push(turn);
+            true
         })?;
         recalled.sort();
+
         Ok(Self {
             voting,
             parameters: Parameters::DEFAULT,
@@ -84,7 +88,8 @@ impl Engine for Snowball {
 
     fn handle(&mut self, _: Time, input: EngineInput, out: &mut Out) {
         let mode = self.mode.get_or_insert_with(|| {
-            let (members, mut turns) = (self.voting.sizes().n, std::mem::take(&mut self.recalled));
+            let members = self.voting.sizes().n;
+            let mut turns = std::mem::take(&mut self.recalled);
             if self.parameters.asks_all(members) {
                 Mode::Census(Census::new(&self.voting, turns))
             } else {
@@ -92,6 +97,7 @@ impl Engine for Snowball {
                 Mode::Sampling(Box::new(sampling))
             }
         });
+
         match mode {
             Mode::Census(census) => census.handle(&mut self.voting, input, out),
             Mode::Sampling(sampling) => sampling.handle(&mut self.voting, input, out),

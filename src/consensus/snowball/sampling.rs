@@ -3,8 +3,8 @@
 //!
 //! Invariants:
 //! - A response counts only if its sender is in the current sample and it names a validated block.
-//!   Each sender counts once.
-//! - At most f unresponsive members are left out of samples.
+//!   Each sender counts once. Enforced by `Round`.
+//! - At most f unresponsive members are left out of samples. Asserted in `begin_round`.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -70,6 +70,7 @@ impl Sampling {
             Some(Event::Timeout) => self.time_out(voting, out),
             None => return,
         }
+
         if voting.me.is_some() {
             self.advance(voting, out);
         }
@@ -81,8 +82,10 @@ impl Sampling {
 
     fn on_poll(&mut self, voting: &mut Voting, from: usize, poll: Poll, out: &mut Out) {
         if let Some(at) = self.silent.iter().position(|voter| *voter == from) {
-            self.pool.extend(self.silent.remove(at));
+            self.silent.remove(at);
+            self.pool.push(from);
         }
+
         match poll {
             Poll::Ask(query) => self.answer_or_hold(voting, from, query, out),
             // Respond even if we have no item at that height. Otherwise the asker would treat every
@@ -90,9 +93,9 @@ impl Sampling {
             Poll::AskAgain(query) => self.answer(voting, from, query, out),
             Poll::Answer(query, digest) => {
                 let id = digest.map(|digest| ItemId::new(query.place, digest));
-                match self.round.as_mut().filter(|round| round.query == query) {
-                    Some(round) => round.count(from, id),
-                    None => voting.ignored += 1,
+                match &mut self.round {
+                    Some(round) if round.query == query => round.count(from, id),
+                    _ => voting.ignored += 1,
                 }
                 if let Some(id) = id {
                     voting.challenge(from, id, out);
@@ -114,16 +117,22 @@ impl Sampling {
         if voting.is_dead(query.place) {
             voting.show_conflict(asker, out);
         }
+
         let digest = self.vouched(voting, query.place).map(|id| id.digest);
         voting.send_to(asker, &Poll::Answer(query, digest), out);
     }
 
     /// Returns the item that this participant supports at height `place`.
     fn vouched(&self, voting: &Voting, place: u64) -> Option<ItemId> {
+        if voting.is_dead(place) {
+            return None;
+        }
+        if voting.emitted().place == place {
+            return Some(voting.emitted());
+        }
+
         let turned = self.turn.map(|turn| turn.id);
         match turned.filter(|id| voting.submitted_at(id.place) != Some(*id)) {
-            _ if voting.is_dead(place) => None,
-            _ if voting.emitted().place == place => Some(voting.emitted()),
             Some(id) => (id.place == place).then_some(id),
             None => voting.submitted_at(place),
         }
@@ -139,10 +148,12 @@ impl Sampling {
             }
             return;
         }
+
         self.pool.retain(|voter| !round.waiting.contains(voter));
         self.silent.extend(&round.waiting);
         let surplus = self.silent.len().saturating_sub(voting.sizes().f);
         self.pool.extend(self.silent.drain(..surplus));
+
         self.end_round(voting, out);
     }
 
@@ -155,11 +166,12 @@ impl Sampling {
             let open = self
                 .round
                 .as_ref()
-                .filter(|r| voting.is_open(r.query.place));
+                .filter(|round| voting.is_open(round.query.place));
             let Some(round) = open else {
                 self.begin_round(voting, place, Ball::new(self.vouched(voting, place)), out);
                 continue;
             };
+
             let votes = round.leader(voting).map_or(0, |(_, votes)| votes);
             let is_lost = votes + round.waiting.len() < self.parameters.alpha;
             if votes >= self.parameters.alpha {
@@ -174,6 +186,12 @@ impl Sampling {
     }
 
     fn begin_round(&mut self, voting: &mut Voting, place: u64, ball: Ball<ItemId>, out: &mut Out) {
+        let sizes = voting.sizes();
+        assert!(
+            self.pool.len() + sizes.f >= sizes.n,
+            "at most f members may be left out of samples"
+        );
+
         let sample = self.parameters.draw(&mut self.pool, &mut self.rng);
         let mut round = Round {
             query: Query {
@@ -184,15 +202,15 @@ impl Sampling {
             waiting: sample.iter().copied().collect(),
             votes: BTreeMap::new(),
         };
-        round.count(
-            voting
-                .me
-                .expect("an engine that polls must be a voting participant"),
-            ball.preference,
-        );
+        let me = voting
+            .me
+            .expect("an engine that polls must be a voting participant");
+        round.count(me, ball.preference);
+
         for voter in &round.waiting {
             voting.send_to(*voter, &Poll::Ask(round.query), out);
         }
+
         self.round = Some(round);
         voting.reset_timer(out);
     }
@@ -202,15 +220,18 @@ impl Sampling {
             .round
             .take()
             .expect("a polling round must be running before it can end");
-        let (place, mut ball, leader) = (round.query.place, round.ball, round.leader(voting));
+        let place = round.query.place;
+        let mut ball = round.ball;
+        let leader = round.leader(voting);
         ball.record(leader, self.parameters);
-        if let Some(id) = ball
-            .preference
-            .filter(|_| ball.preference != round.ball.preference)
+
+        if ball.preference != round.ball.preference
+            && let Some(id) = ball.preference
         {
             let number = self.turn.map_or(1, |turn| turn.number + 1);
             self.turn.insert(Turn { number, id }).save(out);
         }
+
         if let Some(id) = ball.decision(self.parameters) {
             voting.emit(id, out);
         } else if leader.is_some_and(|(_, votes)| votes >= self.parameters.alpha) {

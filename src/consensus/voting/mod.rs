@@ -7,8 +7,9 @@
 //!
 //! Invariants:
 //! - An item from another participant is stored only if the replica's validation function accepts
-//!   it.
-//! - The engine outputs nothing above the lowest height at which it has seen a conflict.
+//!   it. Enforced by `on_message`.
+//! - The engine outputs nothing above the lowest height at which it has seen a conflict. Asserted
+//!   in `emit`.
 
 mod tally;
 
@@ -70,6 +71,7 @@ impl Voting {
         if !setup.participants.is_sorted_by(|a, b| a.id < b.id) {
             return Err(MakeError::Participants);
         }
+
         let mut conflicts = Vec::new();
         for (index, record) in setup.journal.iter().enumerate() {
             if !recall(record) {
@@ -77,6 +79,7 @@ impl Voting {
                 conflicts.push(conflict.map_err(|_| MakeError::Journal { index })?);
             }
         }
+
         let mut voting = Self {
             participants: setup.participants.clone(),
             me: None,
@@ -110,6 +113,7 @@ impl Voting {
                 if self.submitted_at(id.place).is_some() {
                     return Some(Event::Learned);
                 }
+
                 keep(&mut self.submitted, id, item.payload);
                 Some(Event::Submitted(id))
             }
@@ -128,7 +132,9 @@ impl Voting {
 
     /// Returns a member's voter index, or `None` if it is not a participant or has no key.
     pub(super) fn voter(&self, member: MemberId) -> Option<usize> {
-        let found = self.participants.binary_search_by_key(&member, |p| p.id);
+        let found = self
+            .participants
+            .binary_search_by_key(&member, |participant| participant.id);
         found.ok().filter(|at| self.participants[*at].key.is_some())
     }
 
@@ -173,8 +179,12 @@ impl Voting {
 
     /// Returns the payload of a stored item. Stored items have been validated.
     pub(super) fn payload(&self, id: ItemId) -> Option<&Bytes> {
-        let held = self.submitted.get(&id).or_else(|| self.shown.get(&id));
-        held.or_else(|| Some(self.rivals().find(|(rival, _)| *rival == id)?.1))
+        if let Some(held) = self.submitted.get(&id).or_else(|| self.shown.get(&id)) {
+            return Some(held);
+        }
+
+        let (_, payload) = self.rivals().find(|(rival, _)| *rival == id)?;
+        Some(payload)
     }
 
     /// Emits a stored item at an undecided height.
@@ -183,11 +193,14 @@ impl Voting {
             self.is_open(id.place),
             "a block must be finalized only at a height that is still undecided"
         );
+
         let payload = self
             .payload(id)
             .expect("a block's payload must be stored before the block is finalized");
-        let (from, item) = (self.emitted.place + 1, id.with(payload.clone()));
+        let from = self.emitted.place + 1;
+        let item = id.with(payload.clone());
         out.push(EngineOutput::Emit(Agreed { from, item }));
+
         self.emitted = id;
         self.reset_timer(out);
     }
@@ -276,6 +289,7 @@ impl Voting {
                 if !is_news || !self.judge.as_ref().is_some_and(is_taken) {
                     return self.ignore();
                 }
+
                 self.look_for_conflict(id, &payload, out);
                 keep(&mut self.shown, id, payload);
                 Some(Event::Learned)
@@ -288,10 +302,13 @@ impl Voting {
     }
 
     fn look_for_conflict(&mut self, id: ItemId, payload: &Bytes, out: &mut Out) {
-        let is_lowest = self.contested().is_none_or(|place| id.place < place);
-        let Some(first) = self.rival_of(id).filter(|_| is_lowest) else {
+        if self.contested().is_some_and(|lowest| id.place >= lowest) {
+            return;
+        }
+        let Some(first) = self.rival_of(id) else {
             return;
         };
+
         let conflict = Conflict {
             place: id.place,
             emitted: first.digest,
@@ -299,6 +316,7 @@ impl Voting {
             other: id.digest,
             other_payload: payload.clone(),
         };
+
         out.push(EngineOutput::Save(JournalRecord {
             place: u64::MAX,
             bytes: codec::encode(&conflict).into(),
@@ -311,14 +329,17 @@ impl Voting {
         let Some(conflict) = &self.conflict else {
             return;
         };
+
         out.push(EngineOutput::Fault(EngineFault {
             who: None,
             what: EngineFaultKind::DeadView,
             evidence: codec::encode(conflict).into(),
         }));
+
         let Some(me) = self.me else { return };
         let count = self.participants.len();
-        for distance in (1..count).filter(|d| *d <= NEIGHBOURS || d.is_power_of_two()) {
+        let is_forwarded = |distance: &usize| *distance <= NEIGHBOURS || distance.is_power_of_two();
+        for distance in (1..count).filter(is_forwarded) {
             self.show_conflict((me + distance) % count, out);
         }
     }
@@ -334,10 +355,11 @@ impl Voting {
     /// Iterates over the two conflicting items. An item is omitted if it was finalized before a
     /// restart, because the engine then no longer has its payload.
     fn rivals(&self) -> impl Iterator<Item = (ItemId, &Bytes)> {
-        let both = self.conflict.iter().flat_map(|c| {
+        let both = self.conflict.iter().flat_map(|conflict| {
+            let id = |digest| ItemId::new(conflict.place, digest);
             [
-                (ItemId::new(c.place, c.emitted), &c.emitted_payload),
-                (ItemId::new(c.place, c.other), &c.other_payload),
+                (id(conflict.emitted), &conflict.emitted_payload),
+                (id(conflict.other), &conflict.other_payload),
             ]
         });
         both.filter(|(_, payload)| !payload.is_empty())

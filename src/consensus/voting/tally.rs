@@ -35,6 +35,7 @@ impl<T> Tally<T> {
             return false;
         }
         self.by_item.entry(id).or_default().insert(voter, carried);
+
         if votes.len() > RECENT_PLACES_MAX
             && let Some((place, digest)) = votes.pop_first()
         {
@@ -48,6 +49,7 @@ impl<T> Tally<T> {
                 self.by_item.remove(&lowest);
             }
         }
+
         true
     }
 
@@ -63,7 +65,8 @@ impl<T> Tally<T> {
 
     /// Returns the number of distinct voters for the item `id` across both tallies.
     pub(crate) fn count_with<U>(&self, other: &Tally<U>, id: ItemId) -> usize {
-        self.count(id) + other.voters(id).filter(|v| !self.has(*v, id)).count()
+        let only_in_other = other.voters(id).filter(|voter| !self.has(*voter, id));
+        self.count(id) + only_in_other.count()
     }
 
     /// Iterates over the votes for the item `id` in order of voter.
