@@ -49,6 +49,7 @@ impl Bootstrap {
             "the member must verify the views up to the operator's trusted view before it asks \
              for a recent block"
         );
+
         let patience = PATIENCE.0 << self.tries.min(DOUBLINGS_MAX);
         let seek = Seek {
             view: self.chain.newest().view.id(),
@@ -57,6 +58,7 @@ impl Bootstrap {
             until: now + Span(patience),
             again: now + AGAIN,
         };
+
         self.enter(State::Anchor(seek), out);
         self.seek_round(now, out);
     }
@@ -67,14 +69,17 @@ impl Bootstrap {
         let State::Anchor(seek) = &mut self.state else {
             return;
         };
+
         if now >= seek.until {
-            let (view, have) = (seek.view, seek.words.len());
+            let view = seek.view;
+            let have = seek.words.len();
             let need = self.anchors_needed();
             self.tries = self.tries.saturating_add(1);
             out.emit(Event::NotFresh { view, have, need });
             self.begin_walk(now, out);
             return;
         }
+
         if now >= seek.again {
             seek.again = now + AGAIN;
             self.seek_round(now, out);
@@ -93,6 +98,7 @@ impl Bootstrap {
         let State::Anchor(seek) = &self.state else {
             return;
         };
+
         let seat = self.chain.newest().view.seat_of(&who);
         let is_open = seat.is_some_and(|seat| !seek.words.contains_key(&seat));
         if is_open {
@@ -110,6 +116,7 @@ impl Bootstrap {
         if anchor.vote.nonce != seek.nonce {
             return; // A response to an earlier attempt does not prove freshness.
         }
+
         let seat = anchor.vote.seat;
         let fresh = match self.examine_anchor(&from, anchor) {
             Ok(fresh) => fresh,
@@ -118,6 +125,7 @@ impl Bootstrap {
                 return;
             }
         };
+
         let State::Anchor(seek) = &mut self.state else {
             return;
         };
@@ -126,6 +134,7 @@ impl Bootstrap {
         if have < self.anchors_needed() {
             return;
         }
+
         let State::Anchor(seek) = &mut self.state else {
             return;
         };
@@ -154,11 +163,13 @@ impl Bootstrap {
             header,
             certificate,
         } = anchor;
+
         let view = &self.chain.newest().view;
         if view.seat_of(from) != Some(vote.seat) {
             return Err("signed for another member's seat");
         }
         let check = vote.check(view).ok_or("from another view")?;
+
         let is_named = header.height == vote.height && header.digest() == vote.digest;
         if !is_named && !mutants::is(Mutant::AnyAnchor) {
             return Err("with a header that it did not sign");
@@ -166,26 +177,29 @@ impl Bootstrap {
         if header.version != FORMAT_VERSION || header.chain != *self.chain.chain() {
             return Err("from another chain");
         }
+
         let opened = self.chain.opened(view.id()).ok_or("from another view")?;
-        let is_opening = (header.height, vote.digest) == (opened.height, opened.digest);
+        let is_opening = header.height == opened.height && vote.digest == opened.digest;
         let mut checks = vec![check];
         if !is_opening {
             let proof = certificate.as_ref().ok_or("without a certificate")?;
             let ballot = &proof.ballot;
-            let names_it = (ballot.height, ballot.digest) == (vote.height, vote.digest);
-            if ballot.kind != Kind::Persist || !names_it || header.height <= opened.height {
+            let is_for_header = ballot.height == vote.height && ballot.digest == vote.digest;
+            if ballot.kind != Kind::Persist || !is_for_header || header.height <= opened.height {
                 return Err("with a certificate for another block");
             }
             let votes = proof.checks(view);
             checks.extend(votes.map_err(|_| "with an invalid certificate")?);
         }
+
         if !self.options.verifier.all_valid(&checks) {
             return Err("with an invalid signature");
         }
+
         Ok(Fresh {
             view: view.id(),
             header,
-            certificate: certificate.filter(|_| !is_opening),
+            certificate: if is_opening { None } else { certificate },
         })
     }
 }

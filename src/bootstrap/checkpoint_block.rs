@@ -50,10 +50,12 @@ impl Bootstrap {
             self.replay(anchor, out);
             return;
         }
+
         self.sought.push_back(link.digest);
         if self.sought.len() > SOUGHT_MAX {
             self.sought.pop_front();
         }
+
         let find = Find {
             anchor,
             asked: BTreeSet::new(),
@@ -81,6 +83,7 @@ impl Bootstrap {
         if now < find.again {
             return;
         }
+
         let link = find.link();
         let mut open: Vec<MemberId> = self
             .peers
@@ -95,6 +98,7 @@ impl Bootstrap {
         if open.is_empty() {
             return; // This is called again when a peer connects.
         }
+
         find.again = now + AGAIN;
         for _ in 0..WIDTH.min(open.len()) {
             let who = open.swap_remove(self.rng.random_range(0..open.len()));
@@ -118,18 +122,20 @@ impl Bootstrap {
         let State::Checkpoint(find) = &self.state else {
             return; // Another peer has already responded.
         };
+
         let link = find.link();
         let is_named = header.height == link.height && header.digest() == link.digest;
         if !is_named {
             // A late response to an earlier request is not a fault.
             let is_earlier = self.sought.contains(&header.digest());
             if find.asked.contains(&from) && !is_earlier {
-                self.ban(now, from, Misdeed::Checkpoint(link), out)
+                self.ban(now, from, Misdeed::Checkpoint(link), out);
             } else {
-                self.stray(now, from, out)
+                self.stray(now, from, out);
             }
             return;
         }
+
         let body = Body::Checkpoint(body);
         if body.root() != header.body {
             self.ban(now, from, Misdeed::Checkpoint(link), out);
@@ -138,11 +144,13 @@ impl Bootstrap {
         let Body::Checkpoint(body) = body else {
             unreachable!("the body must be the checkpoint that was constructed above");
         };
+
         let anchor = find.anchor.clone();
         if body.height <= self.options.local {
             self.replay(anchor, out);
             return;
         }
+
         let target = Target {
             anchor,
             checkpoint: header,

@@ -46,18 +46,18 @@ impl FromStr for Pin {
     type Err = PinError;
 
     fn from_str(text: &str) -> Result<Self, PinError> {
-        let read = || {
-            let (view, digest) = text.split_once(':')?;
-            let (view, digest) = (view.parse().ok()?, digest.parse().ok()?);
-            // View 0 cannot be pinned, because the genesis document defines it.
-            (view > 0).then_some(Self {
-                view: ViewId(view),
-                digest,
-            })
-        };
-        read().ok_or_else(|| PinError {
+        let invalid = || PinError {
             text: text.chars().take(80).collect(),
-        })
+        };
+        let (view, digest) = text.split_once(':').ok_or_else(invalid)?;
+        let view = ViewId(view.parse().map_err(|_| invalid())?);
+        let digest = digest.parse().map_err(|_| invalid())?;
+
+        // View 0 cannot be pinned, because the genesis document defines it.
+        if view == ViewId(0) {
+            return Err(invalid());
+        }
+        Ok(Self { view, digest })
     }
 }
 

@@ -91,16 +91,21 @@ impl Bootstrap {
     }
 
     fn open_gather(&mut self, now: Time, target: Box<Target>, pages: Vec<Page>, out: &mut Out) {
-        let (taken, held) = (target.taken(), std::mem::take(&mut self.held));
+        let taken = target.taken();
+        let held = std::mem::take(&mut self.held);
         let mut assembler = match Assembler::new(taken, self.rng.random(), held) {
             Ok(assembler) => assembler,
             Err(error) => return self.void(&target, error, out),
         };
+
         // A saved page that fails verification is simply fetched again.
         for page in pages {
             let _ = assembler.restore_page(&page);
         }
-        self.peers.keys().for_each(|who| assembler.join(*who));
+        for who in self.peers.keys() {
+            assembler.join(*who);
+        }
+
         let gather = Gather {
             assembler,
             target,
@@ -126,10 +131,12 @@ impl Bootstrap {
         let State::Gather(gather) = &mut self.state else {
             return;
         };
+
         gather.assembler.join(who);
         if !gather.is_stale(&self.chain.newest().view) {
             gather.hope = now;
         }
+
         let manifest = gather.target.body.manifest;
         self.ask(who, Ask::Holding(manifest), out);
     }
@@ -144,29 +151,35 @@ impl Bootstrap {
             self.finish(out);
             return;
         }
+
         gather.wake(now);
         gather.assembler.expire(now);
         let is_stale = gather.is_stale(&self.chain.newest().view);
         if self.peers.is_empty() {
-            (gather.hope, gather.progress) = (now, now);
+            gather.hope = now;
+            gather.progress = now;
         } else if gather.assembler.hopeful() > 0 && !is_stale {
             gather.hope = now;
         }
+
         if now - gather.hope >= GONE || now - gather.progress >= STALLED {
             self.gone(now, out);
             return;
         }
+
         let manifest = gather.target.body.manifest;
-        let mut whom: Vec<MemberId> = Vec::new();
+        let mut polled: Vec<MemberId> = Vec::new();
         if now >= gather.renew {
-            whom.extend(self.peers.keys());
-            (gather.renew, gather.holding) = (now + RENEW, now + HOLDING);
+            polled.extend(self.peers.keys());
+            gather.renew = now + RENEW;
+            gather.holding = now + HOLDING;
         } else if now >= gather.holding {
-            whom.extend(gather.assembler.unsettled());
+            polled.extend(gather.assembler.unsettled());
             gather.holding = now + HOLDING;
         }
         let wants = gather.assembler.wants_but(now, passed_over);
-        for who in whom {
+
+        for who in polled {
             self.ask(who, Ask::Holding(manifest), out);
         }
         for (who, want) in wants {
@@ -183,9 +196,11 @@ impl Bootstrap {
         let State::Gather(gather) = state else {
             return;
         };
+
         self.tally = gather.assembler.tally();
         let manifest = gather.assembler.manifest().cloned();
         let manifest = manifest.expect("a complete snapshot must have a manifest");
+
         self.enter(State::Done, out);
         out.emit(Event::Assembled(Box::new(Assembled {
             target: *gather.target,
@@ -202,6 +217,7 @@ impl Bootstrap {
             self.held = gather.assembler.into_held();
             out.emit(Event::Gone(gather.target.taken()));
         }
+
         self.begin_walk(now, out);
     }
 
@@ -228,6 +244,7 @@ impl Bootstrap {
         let Some(assembler) = self.gathers(manifest) else {
             return;
         };
+
         let verdict = assembler.holds(from, holding);
         self.note_bare(from, holding);
         self.settle(now, from, verdict, out);
@@ -236,12 +253,18 @@ impl Bootstrap {
     /// Records whether a committee member has no part of the snapshot. Peers outside the committee
     /// are not recorded, so that the set stays bounded.
     fn note_bare(&mut self, from: MemberId, holding: &Holding) {
+        let State::Gather(gather) = &mut self.state else {
+            return;
+        };
+
         let is_seat = self.chain.newest().view.seat_of(&from).is_some();
-        if let State::Gather(gather) = &mut self.state {
-            match holding {
-                Holding::Nothing if is_seat => drop(gather.bare.insert(from)),
-                Holding::Nothing => {}
-                Holding::Some(_) | Holding::All => drop(gather.bare.remove(&from)),
+        match holding {
+            Holding::Nothing if is_seat => {
+                gather.bare.insert(from);
+            }
+            Holding::Nothing => {}
+            Holding::Some(_) | Holding::All => {
+                gather.bare.remove(&from);
             }
         }
     }
@@ -257,11 +280,13 @@ impl Bootstrap {
         let Some(assembler) = self.gathers(manifest) else {
             return;
         };
+
         let verdict = assembler.page(from, &page);
         if verdict.is_ok() {
             out.save(Record::Page(Box::new(page)));
             self.progressed(now, &from);
         }
+
         self.settle(now, from, verdict, out);
     }
 
@@ -286,12 +311,14 @@ impl Bootstrap {
         let Some(assembler) = self.gathers(manifest) else {
             return;
         };
+
         let verdict = assembler.segment(now, from, index, bytes);
         if let Ok(Some(segment)) = &verdict {
             let bytes = segment.bytes.clone();
             out.emit(Event::Segment(*manifest, segment.leaf, bytes));
             self.progressed(now, &from);
         }
+
         self.settle(now, from, verdict, out);
     }
 
@@ -306,6 +333,7 @@ impl Bootstrap {
         let Some(assembler) = self.gathers(manifest) else {
             return;
         };
+
         match lacking {
             Lacking::Page(page) => assembler.lacks(now, &from, Some(*page), &[]),
             Lacking::Segments(segments) => assembler.lacks(now, &from, None, segments),

@@ -36,7 +36,9 @@ impl Bootstrap {
                 self.suspected.insert(who);
             }
             Hint::Suspect(_) => {}
-            Hint::Trust(who) => drop(self.suspected.remove(&who)),
+            Hint::Trust(who) => {
+                self.suspected.remove(&who);
+            }
             Hint::Sample(mut sample) => {
                 sample.retain(|who| self.waiting.contains(who) && !self.suspected.contains(who));
                 for (idle, who) in self.idle().into_iter().zip(sample) {
@@ -54,6 +56,7 @@ impl Bootstrap {
         let State::Gather(gather) = &self.state else {
             return Vec::new();
         };
+
         let view = &self.chain.newest().view;
         let is_idle = |who: &&MemberId| !self.gives(gather, who) && view.seat_of(who).is_none();
         self.peers.keys().filter(is_idle).copied().collect()
@@ -69,6 +72,7 @@ impl Bootstrap {
         let State::Gather(gather) = &self.state else {
             return BTreeSet::new();
         };
+
         let has_place = |who: &&MemberId| self.peers.contains_key(who);
         let mut suspects: BTreeSet<_> = self.suspected.iter().filter(has_place).copied().collect();
         let has_choice = now - gather.progress < DOUBT

@@ -28,10 +28,13 @@
 //! # Invariants
 //!
 //! - Data is accepted only if certificates connect it to the root of trust, and never because many
-//!   peers agree on it.
-//! - Saved steps, pages and segments are reused after a restart.
-//! - A peer that sends invalid data is banned and reported.
-//! - All state that peers can cause to grow is bounded.
+//!   peers agree on it. Tested by `steps_that_do_not_hold_are_refused_and_their_sender_named`.
+//! - Saved steps, pages and segments are reused after a restart. Enforced by `open_gather`. Tested
+//!   by `a_newcomer_that_dies_at_any_step_asks_for_nothing_twice`.
+//! - A peer that sends invalid data is banned and reported. Tested by
+//!   `each_lie_is_refused_and_its_teller_named`.
+//! - All state that peers can cause to grow is bounded. Tested by
+//!   `a_member_that_floods_is_cut_off_and_grows_nothing`.
 //!
 //! # Driving the machine
 //!

@@ -113,13 +113,14 @@ impl Bootstrap {
         for stretch in held.steps.chunks(STEPS_MAX) {
             chain.walk(stretch, &options.verifier)?;
         }
-        let pinned = options.pin.and_then(|pin| {
-            let opened = chain.opened(pin.view)?;
-            (opened.digest != pin.digest).then_some(pin.view)
-        });
-        if let Some(view) = pinned {
-            return Err(HeldError::OtherRoot { view });
+
+        if let Some(pin) = options.pin
+            && let Some(opened) = chain.opened(pin.view)
+            && opened.digest != pin.digest
+        {
+            return Err(HeldError::OtherRoot { view: pin.view });
         }
+
         let mut contacts = match held.steps.last() {
             Some(step) => Contact::listed(&step.body),
             None => Vec::new(),
@@ -129,21 +130,27 @@ impl Bootstrap {
         if held.steps.is_empty() || is_above {
             contacts.extend(Contact::founders(&options.genesis));
         }
-        let (chain, aside) = if is_above {
-            (root, Some(chain))
-        } else {
-            (chain, None)
-        };
+
+        let mut aside = None;
+        if is_above {
+            let saved = std::mem::replace(&mut chain, root);
+            if !held.steps.is_empty() {
+                aside = Some(saved);
+            }
+        }
+
         // Discard a saved download that was verified in a view (epoch) before the operator's pinned
         // view. The keys of earlier views may have been compromised.
-        let is_led = |target: &Target| options.pin.is_none_or(|pin| target.anchor.view >= pin.view);
-        let target = held.target.filter(|target| is_led(target));
+        let target = held
+            .target
+            .filter(|target| options.pin.is_none_or(|pin| target.anchor.view >= pin.view));
+
         Ok(Self {
             rng: ChaCha12Rng::from_seed(options.seed),
             options,
             chain,
             trail: None,
-            aside: aside.filter(|_| !held.steps.is_empty()),
+            aside,
             contacts,
             peers: BTreeMap::new(),
             away: BTreeMap::new(),
@@ -223,6 +230,7 @@ impl Bootstrap {
             Ask::Holding(_) | Ask::Page(..) => 1,
             Ask::Blocks(_) | Ask::Batches(_) => 0, // The machine does not handle these responses.
         };
+
         if let Some(peer) = self.peers.get_mut(&who) {
             peer.credit = peer.credit.saturating_add(answers);
             out.send(To::One(who), Message::Ask(ask));
@@ -263,6 +271,7 @@ impl Bootstrap {
         let Some(peer) = self.peers.get_mut(&who) else {
             return;
         };
+
         peer.strays = peer.strays.saturating_add(1);
         if peer.strays > peer.answers.saturating_add(STRAYS_MAX) {
             self.ban(now, who, Misdeed::Flood, out);
@@ -284,6 +293,7 @@ impl Bootstrap {
         for who in seats {
             self.on_connected(now, who, out);
         }
+
         while self.peers.len() < PEERS_MAX
             && let Some(who) = self.waiting.first().copied()
         {
@@ -299,6 +309,7 @@ impl Bootstrap {
                 self.away.pop_first();
             }
         }
+
         match &mut self.state {
             State::Guide(guide) => {
                 guide.lose(&who);
@@ -326,12 +337,14 @@ impl Bootstrap {
             self.wait(who);
             return;
         }
+
         // Keep the peer's count of expected responses, because responses to requests from before
         // the disconnection may still arrive.
         let peer = self.peers.remove(&who).or_else(|| self.away.remove(&who));
         let mut peer = peer.unwrap_or_default();
         peer.steps = None;
         self.peers.insert(who, peer);
+
         match &mut self.state {
             State::Guide(_) => return self.guide_on(now, out),
             State::Walk(_) => return self.walk_on(now, out),
@@ -343,6 +356,7 @@ impl Bootstrap {
             }
             State::Idle | State::Done | State::Stuck => return,
         }
+
         // This peer connected after we fetched the view chain, and may know of a newer view or a
         // fork.
         self.ask_steps(now, who, self.chain.newest().view.id(), out);
@@ -354,15 +368,22 @@ impl Bootstrap {
         if self.peers.len() < PEERS_MAX || self.peers.contains_key(&who) {
             return true;
         }
+
         let view = &self.chain.newest().view;
-        let mut others = self.peers.keys();
-        let other = others.find(|other| view.seat_of(other).is_none());
-        let gives_way = other.copied().filter(|_| view.seat_of(&who).is_some());
-        if let Some(other) = gives_way {
-            self.leave(now, other, out);
-            self.wait(other);
+        if view.seat_of(&who).is_none() {
+            return false;
         }
-        gives_way.is_some()
+        let Some(&displaced) = self
+            .peers
+            .keys()
+            .find(|other| view.seat_of(other).is_none())
+        else {
+            return false;
+        };
+
+        self.leave(now, displaced, out);
+        self.wait(displaced);
+        true
     }
 
     /// Queues the member `who` for a slot, or ignores it until it reconnects if the queue is full.
@@ -390,6 +411,7 @@ impl Bootstrap {
         if !matches!(self.state, State::Idle) {
             return;
         }
+
         out.emit(Event::Members(self.contacts.clone()));
         match self.resumed.take() {
             Some((target, pages)) => self.resume(now, target, pages, out),
@@ -405,6 +427,7 @@ impl Bootstrap {
             self.ban(now, from, Misdeed::Malformed, out);
             return;
         }
+
         match message {
             Message::Ask(ask) => out.emit(Event::Serve(from, ask)),
             Message::Answer(answer) => self.answered(now, from, answer, out),
@@ -412,24 +435,25 @@ impl Bootstrap {
     }
 
     fn answered(&mut self, now: Time, from: MemberId, answer: Answer, out: &mut Out) {
-        let peer = self.peers.get_mut(&from);
-        match peer {
+        match self.peers.get_mut(&from) {
             Some(peer) if peer.credit > 0 => {
                 peer.credit -= 1;
                 peer.answers = peer.answers.saturating_add(1);
             }
             Some(_) | None => {
                 self.stray(now, from, out);
+
                 // The peer has sent more responses than we requested. We may still need this one,
                 // because the peer may have sent an earlier response twice, and we counted both
                 // copies. So pass snapshot segments and manifest pages on to the assembler, which
                 // knows which ones are missing.
-                let is_light = matches!(answer, Answer::Segment(..) | Answer::Page(..));
-                if !is_light || !self.peers.contains_key(&from) {
+                let is_snapshot_data = matches!(answer, Answer::Segment(..) | Answer::Page(..));
+                if !is_snapshot_data || !self.peers.contains_key(&from) {
                     return;
                 }
             }
         }
+
         match answer {
             Answer::Steps(steps) => self.on_steps(now, from, &steps, out),
             Answer::Anchor(anchor) => self.on_anchor(now, from, *anchor, out),
@@ -458,6 +482,7 @@ impl Bootstrap {
         if round != self.round {
             return; // The timer belongs to an earlier stage.
         }
+
         match &self.state {
             State::Guide(_) => self.guide_on(now, out),
             State::Walk(_) => self.walk_on(now, out),
@@ -466,6 +491,7 @@ impl Bootstrap {
             State::Gather(_) => self.gather_on(now, out),
             State::Idle | State::Done | State::Stuck => {}
         }
+
         if round == self.round {
             self.arm(out); // A new stage would have started its own timer.
         }

@@ -58,6 +58,7 @@ impl Guide {
         if self.tried.len() >= MEMBERS_MAX {
             self.tried.clear(); // Keep the set bounded, as if a new round had started.
         }
+
         self.tried.extend(self.who.take());
         self.until = Time(0);
     }
@@ -86,6 +87,7 @@ impl Bootstrap {
             until: now,
             lease: now,
         };
+
         self.enter(State::Guide(Box::new(guide)), out);
         self.guide_on(now, out);
     }
@@ -99,6 +101,7 @@ impl Bootstrap {
         if now < guide.until && (guide.who.is_none() || now < guide.lease) {
             return;
         }
+
         guide.give_up();
         let untried = self.peers.keys().filter(|who| !guide.tried.contains(who));
         let untried: Vec<MemberId> = untried.copied().collect();
@@ -111,6 +114,7 @@ impl Bootstrap {
             guide.until = now + PULL;
             return;
         }
+
         guide.who = Some(untried[self.rng.random_range(0..untried.len())]);
         guide.shown = self.chain.clone();
         guide.lease = now + guide.patience(LEASE);
@@ -122,10 +126,12 @@ impl Bootstrap {
         let State::Guide(guide) = &mut self.state else {
             return;
         };
+
         guide.until = now + guide.patience(PULL);
         let newest = guide.shown.newest().view.id();
-        let opened = guide.shown.opened(newest);
-        if let (Some(who), Some(opened)) = (guide.who, opened) {
+        if let Some(who) = guide.who
+            && let Some(opened) = guide.shown.opened(newest)
+        {
             self.ask(who, Ask::Steps(newest, opened.digest), out);
         }
     }
@@ -138,6 +144,7 @@ impl Bootstrap {
         if guide.who != Some(from) {
             return; // We have moved on to another peer.
         }
+
         let Some(steps) = Answer::decode_steps(steps) else {
             self.ban(now, from, Misdeed::Malformed, out);
             return;
@@ -147,12 +154,16 @@ impl Bootstrap {
             self.guide_on(now, out);
             return;
         }
-        let (newest, pin) = (guide.shown.newest().view.id(), guide.pin);
+
+        let newest = guide.shown.newest().view.id();
+        let pin = guide.pin;
         let is_open = |step: &Step| (newest..pin.view).contains(&step.header.view);
         let open: Vec<Step> = steps.into_iter().filter(is_open).collect();
-        let Some(last) = open.last().filter(|_| open[0].header.view == newest) else {
-            return; // This is a response to an earlier request.
+        let last = match open.last() {
+            Some(last) if open[0].header.view == newest => last,
+            _ => return, // This is a response to an earlier request.
         };
+
         if last.header.view.next() == pin.view && last.header.digest() != pin.digest {
             let view = pin.view;
             self.ban(now, from, Misdeed::OtherRoot { view }, out);
@@ -162,10 +173,12 @@ impl Bootstrap {
             self.ban(now, from, wrong.into(), out);
             return;
         }
+
         if guide.shown.newest().view.id() == pin.view {
             self.arrive(now, out);
             return;
         }
+
         // Add the members that this block lists, but also keep the contacts that we already know.
         // The block may come from a forged chain.
         let mut contacts = Contact::listed(&last.body);
@@ -181,6 +194,7 @@ impl Bootstrap {
         let State::Guide(guide) = &self.state else {
             return;
         };
+
         let trail = guide.shown.clone();
         if let Some(aside) = self.aside.take() {
             let newest = aside.newest().view.id();
@@ -188,6 +202,7 @@ impl Bootstrap {
                 self.chain = aside;
             }
         }
+
         self.trail = Some(trail);
         self.begin_walk(now, out);
     }

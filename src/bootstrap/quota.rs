@@ -81,6 +81,7 @@ impl Quota {
         if !self.shares.contains_key(&who) && self.shares.len() >= QUOTA_PEERS_MAX {
             return Err(Span::from_ms(1_000));
         }
+
         let fresh = Share {
             bytes: self.full(),
             at: now,
@@ -89,6 +90,7 @@ impl Quota {
         if share.bytes > 0 {
             return Ok(());
         }
+
         let owed = share.bytes.unsigned_abs() + 1;
         let wait = u128::from(owed) * 1_000_000 / u128::from(self.rate());
         Err(Span(u64::try_from(wait).unwrap_or(u64::MAX).max(1)))
@@ -122,7 +124,8 @@ impl Quota {
 
     /// Refills the buckets and releases those that are full.
     fn refill(&mut self, now: Time) {
-        let (rate, full) = (self.rate(), self.full());
+        let rate = self.rate();
+        let full = self.full();
         self.shares.retain(|_, share| {
             let grown = u128::from((now - share.at).0) * u128::from(rate) / 1_000_000;
             if grown > 0 {
@@ -185,10 +188,12 @@ impl Leases {
     /// has at most one lease, so a lease on a newer snapshot replaces its previous one.
     pub fn hold(&mut self, now: Time, who: MemberId, snapshot: (Height, u64)) -> bool {
         let (height, bytes) = snapshot;
+
         // Remove only the leases that were not renewed in time. A lease that has reached
         // `LEASE_TOTAL_MAX` no longer prevents pruning, but it stays in the table as long as its
         // holder renews it.
         self.held.retain(|_, lease| now - lease.last < lease.lasts);
+
         let is_open = match self.held.get(&who) {
             Some(lease) => lease.height <= height,
             None => self.held.len() < LEASES_MAX,
@@ -196,6 +201,7 @@ impl Leases {
         if !is_open {
             return false;
         }
+
         let Some(since) = self.since(now, height) else {
             return false;
         };
@@ -216,15 +222,18 @@ impl Leases {
         if let Some(since) = self.first.get(&height) {
             return Some(*since);
         }
+
         if self.first.len() >= LEASES_MAX {
             let held: BTreeSet<Height> = self.held.values().map(|lease| lease.height).collect();
             let gone = *self.first.keys().find(|height| !held.contains(*height))?;
             self.first.remove(&gone);
             self.spent = self.spent.max(gone);
         }
+
         if height <= self.spent {
             return None;
         }
+
         self.first.insert(height, now);
         assert!(
             self.first.len() <= LEASES_MAX,

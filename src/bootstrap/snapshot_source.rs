@@ -63,12 +63,12 @@ pub fn answer(source: &dyn SnapshotSource, ask: &Ask) -> Vec<Message> {
             vec![steps(source, ViewId(view.0.max(1)), source.newest())]
         }
         Ask::Anchor(..) => Vec::new(),
-        Ask::Checkpoint(link) => {
-            let block = source.checkpoint(link.height);
-            let block = block.filter(|(header, _)| header.digest() == link.digest);
-            let answer = block.map(|block| Answer::Checkpoint(Box::new(block)));
-            answer.into_iter().collect()
-        }
+        Ask::Checkpoint(link) => match source.checkpoint(link.height) {
+            Some(block) if block.0.digest() == link.digest => {
+                vec![Answer::Checkpoint(Box::new(block))]
+            }
+            _ => Vec::new(),
+        },
         Ask::Holding(manifest) => vec![Answer::Holding(*manifest, source.holding(manifest))],
         Ask::Page(manifest, page) => vec![match source.page(manifest, *page) {
             Some(found) => Answer::Page(*manifest, Box::new(found)),
@@ -78,6 +78,7 @@ pub fn answer(source: &dyn SnapshotSource, ask: &Ask) -> Vec<Message> {
         // `consortium::serve` answers these like ordinary catch-up requests.
         Ask::Blocks(_) | Ask::Batches(_) => Vec::new(),
     };
+
     answers.into_iter().map(Message::Answer).collect()
 }
 
@@ -88,8 +89,11 @@ pub fn anchor(
     vote: AnchorVote,
     certificate: Option<Certificate>,
 ) -> Option<Message> {
-    let header = source.header(vote.height);
-    let header = header.filter(|header| header.digest() == vote.digest)?;
+    let header = source.header(vote.height)?;
+    if header.digest() != vote.digest {
+        return None;
+    }
+
     Some(Message::Answer(Answer::Anchor(Box::new(Anchor {
         vote,
         header,
@@ -104,13 +108,15 @@ fn steps_for(source: &dyn SnapshotSource, view: ViewId, opened: &Digest) -> Answ
     if source.opened(view) == Some(*opened) {
         return steps(source, view.next(), source.newest());
     }
+
     let last = view.min(source.newest());
     let first = last.0.saturating_sub(EARLIER_STEPS - 1).max(1);
     steps(source, ViewId(first), last)
 }
 
 fn steps(source: &dyn SnapshotSource, first: ViewId, last: ViewId) -> Answer {
-    let (mut found, mut bytes) = (Vec::new(), 0);
+    let mut found = Vec::new();
+    let mut bytes = 0;
     for view in (first.0..=last.0).take(ANSWER_STEPS_MAX) {
         let Some(step) = source.step(ViewId(view)) else {
             break;
@@ -121,15 +127,22 @@ fn steps(source: &dyn SnapshotSource, first: ViewId, last: ViewId) -> Answer {
             break;
         }
     }
+
     Answer::Steps(found)
 }
 
 fn segments(source: &dyn SnapshotSource, manifest: &Digest, wanted: &[u32]) -> Vec<Answer> {
-    let (mut answers, mut lacking, mut bytes) = (Vec::new(), Vec::new(), 0);
+    let mut answers = Vec::new();
+    let mut lacking = Vec::new();
+    let mut bytes = 0;
     for index in wanted.iter().take(ASK_SEGMENTS_MAX).copied() {
         // Limit the reads for one request, because consensus depends on the same disk.
-        let has_room = bytes < ANSWER_SEGMENTS_BYTES;
-        match has_room.then(|| source.segment(manifest, index)).flatten() {
+        let segment = if bytes < ANSWER_SEGMENTS_BYTES {
+            source.segment(manifest, index)
+        } else {
+            None
+        };
+        match segment {
             Some(segment) => {
                 bytes += segment.len();
                 answers.push(Answer::Segment(*manifest, index, segment));
@@ -137,6 +150,7 @@ fn segments(source: &dyn SnapshotSource, manifest: &Digest, wanted: &[u32]) -> V
             None => lacking.push(index),
         }
     }
+
     if !lacking.is_empty() {
         answers.push(Answer::Lacks(*manifest, Lacking::Segments(lacking)));
     }

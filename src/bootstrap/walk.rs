@@ -78,11 +78,14 @@ enum Found {
 
 impl Bootstrap {
     pub(super) fn begin_walk(&mut self, now: Time, out: &mut Out) {
-        let pin = self.options.pin.filter(|_| self.is_below_pin());
-        if let Some(pin) = pin.filter(|_| self.trail.is_none()) {
+        if let Some(pin) = self.options.pin
+            && self.is_below_pin()
+            && self.trail.is_none()
+        {
             self.begin_guide(now, pin, out);
             return;
         }
+
         self.enter(State::Walk(Walk::new()), out);
         self.walk_on(now, out);
     }
@@ -98,10 +101,10 @@ impl Bootstrap {
             walk.is_cross = false;
             return; // This is called again when a peer connects.
         }
+
         if walk.is_cross {
-            let peers = self.peers.keys();
             let until = walk.until;
-            let is_agreed = peers.clone().all(|who| walk.agreed.contains(who));
+            let is_agreed = self.peers.keys().all(|who| walk.agreed.contains(who));
             if !self.is_below_pin() && (is_agreed || now >= until) {
                 self.begin_seek(now, out);
             } else if now >= until {
@@ -111,13 +114,17 @@ impl Bootstrap {
             }
             return;
         }
-        if let Some(puller) = walk.puller.filter(|_| now >= walk.until) {
+
+        if let Some(puller) = walk.puller
+            && now >= walk.until
+        {
             walk.tried.insert(puller);
             walk.puller = None;
         }
         if walk.puller.is_some() {
             return;
         }
+
         let untried = self.peers.keys().filter(|who| !walk.tried.contains(who));
         // Prefer committee members, because they are few and have the whole view chain.
         let view = &self.chain.newest().view;
@@ -125,12 +132,12 @@ impl Bootstrap {
             .copied()
             .partition(|who| view.seat_of(who).is_some());
         let untried = if seats.is_empty() { others } else { seats };
-        match untried.len() {
-            0 => self.cross(now, out),
-            count => {
-                let next = untried[self.rng.random_range(0..count)];
-                self.pull(now, next, out);
-            }
+
+        if untried.is_empty() {
+            self.cross(now, out);
+        } else {
+            let next = untried[self.rng.random_range(0..untried.len())];
+            self.pull(now, next, out);
         }
     }
 
@@ -152,6 +159,7 @@ impl Bootstrap {
         walk.puller = None;
         walk.is_cross = true;
         walk.until = now + CROSS;
+
         let agreed = &walk.agreed;
         let others = self.peers.keys().filter(|who| !agreed.contains(*who));
         let others: Vec<MemberId> = others.copied().collect();
@@ -159,6 +167,7 @@ impl Bootstrap {
         for who in others {
             self.ask_steps(now, who, newest, out);
         }
+
         self.walk_on(now, out);
     }
 
@@ -174,6 +183,7 @@ impl Bootstrap {
         if peer.steps.is_some_and(|(_, at)| now - at < STALE) {
             return;
         }
+
         peer.steps = Some((view, now));
         self.ask(who, Ask::Steps(view, opened.digest), out);
     }
@@ -184,12 +194,13 @@ impl Bootstrap {
             self.on_way(now, from, steps, out);
             return;
         }
-        let asked = self.peers.get_mut(&from).and_then(|peer| peer.steps.take());
-        let Some((asked, _)) = asked else {
+
+        let request = self.peers.get_mut(&from).and_then(|peer| peer.steps.take());
+        let asked = match request {
+            Some((view, _)) => view,
             // These blocks are either a late response, or a response to our request for a recent
             // block.
-            self.take_steps(now, from, self.chain.newest().view.id(), steps, out);
-            return;
+            None => self.chain.newest().view.id(),
         };
         self.take_steps(now, from, asked, steps, out);
     }
@@ -229,6 +240,7 @@ impl Bootstrap {
         let Some(steps) = Answer::decode_steps(steps) else {
             return Found::Lie(Misdeed::Malformed);
         };
+
         let known = |step: &Step| {
             let ours = self.chain.opened(step.header.view.next());
             ours.is_some_and(|ours| ours.digest == step.header.digest())
@@ -237,29 +249,32 @@ impl Bootstrap {
         let Some(first) = steps.get(common) else {
             return Found::Nothing;
         };
+
         let newest = self.chain.newest().view.id();
-        let makes = first.header.view.next();
-        if makes > newest.next() && self.is_below_pin() {
+        let started = first.header.view.next();
+        if started > newest.next() && self.is_below_pin() {
             return Found::Nothing; // This is a late response from the search for the pinned view.
         }
-        if makes > newest {
+        if started > newest {
             return self.follow(&steps[common..], out);
         }
+
         // The peer's block conflicts with ours. Our chain is known to be correct up to the view
         // that the operator pinned. If the conflict is in that part of the chain, the peer is
         // wrong.
         let pinned = self.options.pin;
-        if pinned.is_some_and(|pin| makes <= pin.view) {
-            return Found::Lie(Misdeed::OtherRoot { view: makes });
+        if pinned.is_some_and(|pin| started <= pin.view) {
+            return Found::Lie(Misdeed::OtherRoot { view: started });
         }
+
         match self.chain.examine(first, &self.options.verifier) {
             Ok(()) => Found::Fork(Box::new(first.clone())),
             // The block is invalid on our chain, but it may be valid on a fork that began earlier.
             // Ask the peer for earlier blocks to find that fork. If the response began with a block
             // that matches ours, the chains cannot have forked earlier, so the next arm treats the
             // peer as faulty.
-            Err(_) if common == 0 && makes <= asked && makes > ViewId(1) => {
-                Found::Earlier(ViewId(makes.0 - 1))
+            Err(_) if common == 0 && started <= asked && started > ViewId(1) => {
+                Found::Earlier(ViewId(started.0 - 1))
             }
             Err(wrong) => Found::Lie(wrong.into()),
         }
@@ -267,18 +282,20 @@ impl Bootstrap {
 
     /// Verifies, appends and saves reconfiguration blocks that extend our chain.
     fn follow(&mut self, steps: &[Step], out: &mut Out) -> Found {
-        let strays = |step: &&Step| {
+        let leaves_trail = |step: &&Step| {
             let trail = self.trail.as_ref();
-            let on_it = trail.and_then(|trail| trail.opened(step.header.view.next()));
-            on_it.is_some_and(|link| link.digest != step.header.digest())
+            let expected = trail.and_then(|trail| trail.opened(step.header.view.next()));
+            expected.is_some_and(|link| link.digest != step.header.digest())
         };
-        if let Some(step) = steps.iter().find(strays) {
+        if let Some(step) = steps.iter().find(leaves_trail) {
             let view = step.header.view.next();
             return Found::Lie(Misdeed::OtherRoot { view });
         }
+
         if let Err(wrong) = self.chain.walk(steps, &self.options.verifier) {
             return Found::Lie(wrong.into());
         }
+
         for step in steps {
             out.save(Record::Step(step.to_bytes().into()));
         }
@@ -294,8 +311,10 @@ impl Bootstrap {
         let State::Walk(walk) = &mut self.state else {
             return;
         };
+
         walk.agreed.insert(from);
         walk.tried.insert(from);
+
         if walk.puller == Some(from) {
             self.cross(now, out);
         } else {
@@ -307,10 +326,12 @@ impl Bootstrap {
     /// (`from`), because a faulty peer could otherwise delay us by supplying one view at a time.
     fn walked(&mut self, now: Time, from: MemberId, out: &mut Out) {
         self.fill_places(now, out);
+
         let mut next = Walk::new();
         if self.peers.keys().any(|other| *other != from) {
             next.tried.insert(from);
         }
+
         match &mut self.state {
             State::Walk(walk) => *walk = next,
             State::Anchor(_) => self.enter(State::Walk(next), out),
