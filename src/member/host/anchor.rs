@@ -40,14 +40,18 @@ impl Anchor {
     ///
     /// Fails if the block differs from the anchor. The member must then stop.
     pub fn on_block(&mut self, height: Height, digest: Digest) -> Result<bool, WrongChain> {
-        match self.0.take_if(|anchor| anchor.height <= height) {
-            Some(anchor) if anchor.height == height && anchor.digest != digest => Err(WrongChain {
+        let Some(anchor) = self.0.take_if(|anchor| anchor.height <= height) else {
+            return Ok(false);
+        };
+
+        if anchor.height == height && anchor.digest != digest {
+            return Err(WrongChain {
                 height,
                 got: digest,
                 want: anchor.digest,
-            }),
-            reached => Ok(reached.is_some()),
+            });
         }
+        Ok(true)
     }
 
     /// Returns whether this member may fetch a checkpoint instead of its missing blocks, when peers

@@ -43,11 +43,13 @@ impl Attempts {
 
     /// Returns whether the last attempt is still pending at `height`, or is too recent to repeat.
     pub fn must_wait(&self, height: Height) -> bool {
-        self.last.is_some_and(|last| {
-            // An expired transaction may never get a response.
-            let is_open = self.is_pending && height <= last.plus(self.expiry_blocks);
-            is_open || height < last.plus(self.rest_blocks)
-        })
+        let Some(last) = self.last else {
+            return false;
+        };
+
+        // An expired transaction may never get a response.
+        let is_open = self.is_pending && height <= last.plus(self.expiry_blocks);
+        is_open || height < last.plus(self.rest_blocks)
     }
 
     /// Starts an attempt at `height`, and returns the transaction to sign and submit. `sequence`
@@ -55,6 +57,7 @@ impl Attempts {
     pub fn begin(&mut self, height: Height, sequence: u64, operation: &Operation) -> Transaction {
         self.last = Some(height);
         self.is_pending = true;
+
         Transaction {
             sequence,
             expiry: height.plus(self.expiry_blocks),
@@ -108,6 +111,7 @@ impl CaughtUpNotice {
         if !is_awaited || is_early || attempts.must_wait(height) {
             return None;
         }
+
         let mark = marks.last()?;
         self.last_attempt = Some(now);
         Some(Operation::CaughtUp(mark.height, mark.digest))

@@ -65,28 +65,36 @@ pub fn execute(application: &mut dyn Application, block: &Execute) -> Execution 
         }
     };
     let rejections = Vec::from_iter(block.operations.iter().enumerate().map(rejection));
+
     let kept = (0..rejections.len()).filter(|index| rejections[*index].is_none());
     let operations: Vec<&[u8]> = kept.clone().map(|at| &block.operations[at][..]).collect();
-    let fewer = (operations.len() < rejections.len()).then(|| block.signers.only(kept));
+    let is_any_rejected = operations.len() < rejections.len();
+    let kept_signers = is_any_rejected.then(|| block.signers.only(kept));
+
     let asked = consortium_application::Block {
         height: block.height.0,
         timestamp_us: block.timestamp_us,
         operations: &operations,
         sealed: block.is_sealed,
     };
-    let executed = application.execute_signed(&asked, fewer.as_ref().unwrap_or(&block.signers));
+    let signers = kept_signers.as_ref().unwrap_or(&block.signers);
+    let executed = application.execute_signed(&asked, signers);
     assert_eq!(
         executed.results.len(),
         operations.len(),
         "the application must return one result per operation"
     );
+
     let mut results = executed.results.into_iter();
-    let outcomes = rejections.into_iter().filter_map(|rejection| {
-        let bytes = Bytes::new();
-        rejection
-            .map(|code| Outcome { code, bytes })
-            .or_else(|| results.next())
-    });
+    let outcomes = rejections
+        .into_iter()
+        .filter_map(|rejection| match rejection {
+            Some(code) => Some(Outcome {
+                code,
+                bytes: Bytes::new(),
+            }),
+            None => results.next(),
+        });
     Execution {
         height: block.height,
         outcomes: outcomes.collect(),
@@ -102,6 +110,7 @@ pub fn extra_work(application: &dyn Application, block: &Execute) -> Vec<(Public
         let mut signers = signers.filter(|signer| signer.account() == account);
         signers.find_map(|signer| signer.key().copied())
     };
+
     let work = application.extra_work_us().iter();
     work.filter_map(|(account, us)| Some((key_of(account)?, Span(*us))))
         .collect()

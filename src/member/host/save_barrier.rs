@@ -6,9 +6,11 @@
 //!
 //! Invariants:
 //! - Messages and events are released in their original order, after all earlier records are
-//!   durable.
-//! - Only messages with bulk data may be sent ahead of waiting outputs.
-//! - Groups of records become durable in the order in which they were passed to the log.
+//!   durable. Tested by `nothing_after_a_save_leaves_before_it_is_durable`.
+//! - Only messages with bulk data may be sent ahead of waiting outputs. Tested by
+//!   `bulk_overtakes_and_votes_do_not`.
+//! - Groups of records become durable in the order in which they were passed to the log. Asserted
+//!   in `durable`.
 
 use std::collections::VecDeque;
 
@@ -143,6 +145,7 @@ impl<P> SaveBarrier<P> {
         if self.buffered.is_empty() {
             return None;
         }
+
         let is_late = now >= *self.lingers_until.get_or_insert(now + LINGER);
         let is_due = self.is_awaited || is_late || self.buffered.len() >= BUFFERED_MAX;
         if is_due && self.has_room() {
@@ -156,7 +159,11 @@ impl<P> SaveBarrier<P> {
     /// There is no deadline while the log is busy with [`GROUPS_MAX`] groups, because the next
     /// completed write wakes the caller anyway.
     pub fn deadline(&self) -> Option<Time> {
-        self.lingers_until.filter(|_| self.has_room())
+        if self.has_room() {
+            self.lingers_until
+        } else {
+            None
+        }
     }
 
     fn has_room(&self) -> bool {
@@ -169,8 +176,10 @@ impl<P> SaveBarrier<P> {
         if self.buffered.is_empty() {
             return None;
         }
+
         self.is_awaited = false;
         self.lingers_until = None;
+
         let number = self.group;
         self.group += 1;
         let records = std::mem::take(&mut self.buffered);
@@ -189,8 +198,10 @@ impl<P> SaveBarrier<P> {
             number < self.group,
             "only records that were passed to the log can become durable"
         );
+
         self.durable = number;
         self.positions.extend(positions);
+
         while let Some(first) = self.held.pop_front() {
             match first {
                 Waiting::Save(group, _) if group > self.durable => {
@@ -205,6 +216,7 @@ impl<P> SaveBarrier<P> {
                 Waiting::Output(output) => out.push(output),
             }
         }
+
         assert!(
             self.positions.is_empty(),
             "the log must not return more positions than records"

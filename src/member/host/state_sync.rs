@@ -6,9 +6,12 @@
 //! must finish each action before it asks for the next one.
 //!
 //! Invariants:
-//! - The member may crash between any two actions, and then resumes from the data on disk.
+//! - The member may crash between any two actions, and then resumes from the data on disk. Tested
+//!   by `newcomers_that_go_down_at_every_step_resume`.
 //! - A snapshot is verified first, then added to the catalog, and only then given its proof.
-//! - The marker that requests state sync is deleted last, when everything else is durable.
+//!   Enforced by `on_event`.
+//! - The marker that requests state sync is deleted last, when everything else is durable. Enforced
+//!   by `finish`.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -170,6 +173,7 @@ impl StateSync {
             self.linked.remove(&peer);
             Command::Disconnected(peer)
         };
+
         self.tell_overlay(now, newcomer_overlay::Command::Link(peer, is_up));
         self.drive(now, Input::Command(command));
     }
@@ -234,6 +238,7 @@ impl StateSync {
                 None => return Ok(self.prefetch(now)),
             }
         }
+
         Ok(self.actions.pop_front())
     }
 
@@ -247,8 +252,10 @@ impl StateSync {
         let Some(overlay) = &mut self.overlay else {
             return;
         };
+
         let mut out = Outbox::new();
         overlay.handle(now, input, &mut out);
+
         let mut hinted = Outbox::new();
         for output in out.drain() {
             match output {
@@ -284,6 +291,7 @@ impl StateSync {
                 let step = step.expect("a verified reconfiguration block must decode");
                 let view = step.body.next;
                 let stored = stock.step(view).map_err(SyncError::Storage)?;
+
                 // If we have stored a different block for this view, that block belongs to a chain
                 // that conflicts with the view that the operator has pinned as trusted.
                 if stored.is_some_and(|stored| stored.header != step.header) {
@@ -292,6 +300,7 @@ impl StateSync {
                     }
                     self.write([Write::ForgetTarget, Write::ForgetSteps(view)]);
                 }
+
                 self.write([Write::Step(Box::new(step))]);
             }
             Record::Target(target) => self.write([Write::ForgetTarget, Write::Target(target)]),
@@ -310,7 +319,9 @@ impl StateSync {
             Event::Members(contacts) => {
                 self.tell_overlay(now, newcomer_overlay::Command::Members(contacts.clone()));
             }
-            Event::Banned(who, _) => drop(self.linked.remove(who)),
+            Event::Banned(who, _) => {
+                self.linked.remove(who);
+            }
             Event::Replay(anchor) => self.finish(anchor),
             Event::Assembled(assembled) => {
                 let Assembled { target, manifest } = &**assembled;
@@ -324,17 +335,21 @@ impl StateSync {
             Event::Stage(_) | Event::Segment(..) | Event::Serve(..) | Event::Gone(_) => {}
             Event::NotFresh { .. } | Event::Forked { .. } | Event::Void(..) => {}
         }
+
         // The caller sees an event before the actions that result from it.
         self.actions.push_front(Action::Event(event));
         Ok(())
     }
 
     fn finish(&mut self, anchor: &bootstrap::Fresh) {
-        let link = Link {
-            height: anchor.header.height,
-            digest: anchor.header.digest(),
-        };
-        self.write((link.height > Height(0)).then_some(Write::Anchor(link)));
+        if anchor.header.height > Height(0) {
+            let link = Link {
+                height: anchor.header.height,
+                digest: anchor.header.digest(),
+            };
+            self.write([Write::Anchor(link)]);
+        }
+
         self.write([Write::ForgetTarget, Write::Finish]);
     }
 
@@ -346,6 +361,7 @@ impl StateSync {
         let prefetched = self.prefetched.get_or_insert_with(|| {
             PrefetchedBlocks::above(snapshot, self.machine.views().clone(), self.verifier)
         });
+
         let (peer, ask) = prefetched.ask(now, &self.linked)?;
         let message = Message::Bootstrap(Box::new(bootstrap::Message::Ask(ask)));
         Some(Action::Send(peer, message))
@@ -365,6 +381,7 @@ fn proof<S: Stock>(target: &Target, stock: &S) -> Result<Proof, SyncError<S::Err
             step.ok_or(SyncError::MissingStep { height })?.certificate
         }
     };
+
     let mut headers = vec![target.checkpoint.clone(), anchor.header.clone()];
     headers.dedup();
     Ok(Proof {

@@ -5,8 +5,9 @@
 //! stops. A member therefore repeats its consent when it starts and after a peer has connected.
 //!
 //! Invariants:
-//! - A member consents only to rules that its running program supports.
+//! - A member consents only to rules that its running program supports. Enforced by `step`.
 //! - Before a consent exists, the data directory excludes every program that lacks those rules.
+//!   Enforced by `tend` in the `node` crate.
 
 use consortium_blocks::LedgerRules;
 use consortium_committee::MemberId;
@@ -71,25 +72,33 @@ impl Upgrader {
     pub fn poll(&mut self, now: Time, ledger: &Ledger, upgrade: Upgrade) -> Option<Operation> {
         let register = ledger.register();
         let member = register.consenter(&self.me)?;
+
         let consents = ledger.consents().to(upgrade.to, register);
         let count = register.consenters().count();
         let bytes_max = ledger.parameters().transaction_bytes_max as usize;
         let may_switch = consents.len() == count
             && member.status.has_vote()
             && count <= Payload::consents_max(bytes_max);
-        let since = self.complete_since.filter(|_| may_switch);
-        self.complete_since = may_switch.then(|| since.unwrap_or(now));
+        if may_switch {
+            self.complete_since.get_or_insert(now);
+        } else {
+            self.complete_since = None;
+        }
 
         let last = if may_switch {
             &mut self.last_switch
         } else {
             &mut self.last_consent
         };
-        let waited = last.filter(|(step, _)| *step == upgrade);
-        let waited = waited.map(|(_, at)| now - at);
-        if waited.is_some_and(|it| it < Span::from_ms(REST_PER_MEMBER_MS * count as u64)) {
+        let waited = match *last {
+            Some((step, at)) if step == upgrade => Some(now - at),
+            _ => None,
+        };
+        let rest = Span::from_ms(REST_PER_MEMBER_MS * count as u64);
+        if waited.is_some_and(|waited| waited < rest) {
             return None;
         }
+
         let payload = if let Some(since) = self.complete_since {
             let turn = consents.range(..self.me).count() as u64;
             if now - since < Span::from_ms(TURN_MS * turn) {
@@ -98,13 +107,14 @@ impl Upgrader {
             Payload::Switch(upgrade, consents)
         } else if self.is_repeat_due
             || !consents.contains_key(&self.me)
-            || waited.is_none_or(|it| it >= REPEAT_AFTER)
+            || waited.is_none_or(|waited| waited >= REPEAT_AFTER)
         {
             self.is_repeat_due = false;
             Payload::Consent(upgrade, register.sign_consent(upgrade, &self.identity)?)
         } else {
             return None;
         };
+
         *last = Some((upgrade, now));
         Some(payload.to_operation())
     }

@@ -56,10 +56,12 @@ impl<P: Copy + Ord> LogScan<P> {
         if mutants::is(Mutant::SkippedRecord) && is_covered && matches!(record, Record::Voter(..)) {
             return;
         }
+
         self.log_replay.take(record);
         if let Record::Block(block) = record {
             self.top = self.top.max(block.header.height);
         }
+
         let name = log_records::name(record);
         if !is_covered && name != Name::Nameless {
             self.unindexed.push((name, position));
@@ -113,12 +115,14 @@ impl<P: Copy + Ord> LogScan<P> {
             }
             Ok(used)
         };
+
         let mut finished = used_by(&|height| height <= base)?;
         if !finished.is_empty() {
             // A faulty leader may have referred to the same batch again in a later block.
             let above = used_by(&|height| height > base)?;
             finished.retain(|digest| !above.contains(digest));
         }
+
         self.unindexed.retain(|(name, _)| match name {
             Name::Block(height) | Name::Certificate(height) => *height > base,
             Name::Batch(digest) => !finished.contains(digest),

@@ -70,8 +70,10 @@ pub fn prepare<S: Storage>(
     if needs_snapshot && !keeps_history {
         storage.restore_snapshot(Height(0))?;
     }
+
     let mut scan = begin_scan(storage)?;
     let is_complete = storage.read_log(&mut scan)?;
+
     if needs_snapshot && keeps_history {
         // Prefer replaying the log, because a database that is restored from a snapshot has no rows
         // for the blocks before that snapshot.
@@ -83,6 +85,7 @@ pub fn prepare<S: Storage>(
             storage.read_log(&mut scan)?;
         }
     }
+
     let top = scan.top();
     if snapshot > Some(top) {
         // The snapshot was fetched from other members, and we never had the blocks between the end
@@ -91,6 +94,7 @@ pub fn prepare<S: Storage>(
         let restored = storage.database().height.unwrap_or_default();
         scan.add_view_changes(storage.view_changes(top, restored)?);
     }
+
     Ok(scan)
 }
 

@@ -96,6 +96,7 @@ impl<'a, C: StoredChain> Replay<'a, C> {
                 open.insert(*digest);
             }
         }
+
         // Use the newest snapshot's height only if the log reaches that height. A newer snapshot
         // may have been unreadable, in which case we did not restore it.
         let reached = snapshot.filter(|height| *height <= scan.top());
@@ -125,12 +126,15 @@ impl<'a, C: StoredChain> Replay<'a, C> {
         application: &mut dyn Application,
     ) -> Result<Option<Replayed>, ReplayError<C::Error>> {
         // A chain that ends with the switch is not an error. The member starts, and is paused.
-        if let Some(why) = self.ledger.unsupported().filter(|it| it.since <= self.top) {
+        if let Some(why) = self.ledger.unsupported()
+            && why.since <= self.top
+        {
             return Err(ReplayError::Unsupported(why));
         }
         if self.ledger.height() >= self.top {
             return Ok(None);
         }
+
         let height = self.ledger.height().next();
         let block = self.chain.block_at(height)?;
         let block = block.ok_or(ReplayError::MissingBlock(height))?;
@@ -139,11 +143,13 @@ impl<'a, C: StoredChain> Replay<'a, C> {
         for batch in block.body.batches() {
             self.open.remove(&batch.digest());
         }
+
         let work = self.ledger.begin(Decided::replay(block, groups));
         let execution = execute(application, &work);
         let state = execution.state;
         let applied = self.ledger.finish(execution);
         let applied = applied.expect("the results must belong to the block being executed");
+
         if applied.digest != want {
             return Err(ReplayError::Differs {
                 height,
@@ -152,6 +158,7 @@ impl<'a, C: StoredChain> Replay<'a, C> {
                 want,
             });
         }
+
         let is_sealed = work.is_sealed;
         Ok(Some(Replayed { applied, is_sealed }))
     }
@@ -194,11 +201,13 @@ impl<'a, C: StoredChain> Replay<'a, C> {
             self.top,
             "all blocks must have been replayed"
         );
+
         // A batch with postponed transactions can be proposed again after a block has used it. If
         // we are the only committee member, no peer could send it to us.
         self.open.extend(self.log_replay.proposed_above(self.top));
         let batches = self.open_batches()?;
         let recent = self.recent()?;
+
         let unreadable = RefCell::new(None);
         let block = |height| {
             self.chain.block_at(height).unwrap_or_else(|error| {
@@ -214,9 +223,10 @@ impl<'a, C: StoredChain> Replay<'a, C> {
             block: &block,
             secret,
         });
-        restored.map_err(|height| {
-            let error = unreadable.take().map(ReplayError::Storage);
-            error.unwrap_or(ReplayError::MissingBlock(height))
+
+        restored.map_err(|height| match unreadable.take() {
+            Some(error) => ReplayError::Storage(error),
+            None => ReplayError::MissingBlock(height),
         })
     }
 
@@ -234,8 +244,10 @@ impl<'a, C: StoredChain> Replay<'a, C> {
     /// Returns a summary of the newest certified block and of each later block, for the replica.
     /// Blocks at or below a snapshot's height may be missing from the log, and are then skipped.
     fn recent(&self) -> Result<Vec<RecentBlock>, ReplayError<C::Error>> {
-        let (tip, base) = (self.ledger.height(), self.base);
+        let tip = self.ledger.height();
+        let base = self.base;
         let mut recent = Vec::new();
+
         // Start at the first block in the log, or just after the snapshot. Without this, the loop
         // could look up millions of pruned heights.
         let first = self.chain.first_block()?.unwrap_or(base).min(base.next());
@@ -247,12 +259,14 @@ impl<'a, C: StoredChain> Replay<'a, C> {
                 None => return Err(ReplayError::MissingBlock(height)),
             }
         }
+
         // The block of a switch is always sealed. Its header shows that only if the application
         // has a state root.
         let since = self.ledger.register().rules_since();
         for (height, _, is_sealed) in &mut recent {
             *is_sealed |= height.next() == since;
         }
+
         let last = recent.last().map(|(height, ..)| *height);
         if tip == base && tip > Height(0) && last != Some(tip) {
             recent.push((tip, self.ledger.tip_digest(), true));

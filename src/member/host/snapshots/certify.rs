@@ -39,7 +39,8 @@ impl CheckpointWatch {
     /// Records a certificate. Returns whether to look for snapshot proofs and prune old data.
     pub fn on_certified(&mut self, height: Height) -> bool {
         let later = self.due.split_off(&height.next());
-        !std::mem::replace(&mut self.due, later).is_empty()
+        let reached = std::mem::replace(&mut self.due, later);
+        !reached.is_empty()
     }
 
     /// Postpones the work for the certificate at `height` until the next certificate arrives.
@@ -68,20 +69,28 @@ pub fn unproved(chain: &impl StoredChain, catalog: &Catalog, tip: &Header) -> Ve
     let Some(lowest) = catalog.all().find(|stored| stored.proof.is_none()) else {
         return Vec::new();
     };
+
     // A header gives the height of the newest checkpoint block, except that the header of a
     // checkpoint block refers to the previous one.
-    let mut block = checkpoint_at(chain, tip.height).map_or(tip.checkpoint.height, |_| tip.height);
+    let mut block = match checkpoint_at(chain, tip.height) {
+        Some(_) => tip.height,
+        None => tip.checkpoint.height,
+    };
+
     let mut found = Vec::new();
     while block > lowest.taken.height
         // The block may have been pruned.
         && let Some((header, body)) = checkpoint_at(chain, block)
     {
-        let ours = catalog.at(body.height).filter(|ours| ours.proof.is_none());
-        found.extend(ours.map(|ours| Unproved {
-            block,
-            theirs: body.taken(),
-            ours: ours.taken,
-        }));
+        if let Some(ours) = catalog.at(body.height)
+            && ours.proof.is_none()
+        {
+            found.push(Unproved {
+                block,
+                theirs: body.taken(),
+                ours: ours.taken,
+            });
+        }
         block = header.checkpoint.height;
     }
     found
@@ -105,6 +114,7 @@ pub fn proof_of<C: StoredChain>(chain: &C, height: Height) -> Result<Option<Proo
     let Some(certificate) = chain.certificate_from(height)? else {
         return Ok(None);
     };
+
     let mut headers = Vec::new();
     let mut body = None;
     for at in height.0..=certificate.ballot.height.0 {
@@ -112,8 +122,9 @@ pub fn proof_of<C: StoredChain>(chain: &C, height: Height) -> Result<Option<Proo
             return Ok(None);
         };
         headers.push(block.header);
-        body = body.or(Some(block.body));
+        body.get_or_insert(block.body);
     }
+
     let Some(Body::Checkpoint(body)) = body else {
         return Ok(None);
     };

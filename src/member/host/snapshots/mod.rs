@@ -110,21 +110,25 @@ impl StoredSnapshot {
                 what,
             })
         };
+
         let own = leaves.partition_point(|leaf| leaf.section != Section::Application);
         let mut reader = Reader::default();
         let head = leaves.partition_point(|leaf| leaf.section == Section::Ledger);
         for index in 0..head {
             reader.take(Section::Ledger, &read(index)?)?;
         }
-        if let Some((needed, since)) = reader.peek_rules().filter(|(_, it)| *it <= height)
+        if let Some((needed, since)) = reader.peek_rules()
+            && since <= height
             && let Some(why) = Unsupported::of(needed, since, supported)
         {
             return Err(UnreadableError::Unsupported(why));
         }
+
         for (index, leaf) in leaves[..own].iter().enumerate().skip(head) {
             reader.take(leaf.section, &read(index)?)?;
         }
         let content = reader.finish(chain)?;
+
         let mut pieces = (own..leaves.len())
             .map(|index| read(index).map_err(|error| io::Error::other(error.to_string())));
         application.restore(&mut pieces)?;
@@ -162,7 +166,9 @@ impl Catalog {
     /// we lack that snapshot. The caller makes the proof durable and then inserts the copy.
     pub fn proved_by(&self, proof: &Proof) -> Option<StoredSnapshot> {
         let taken = proof.body.taken();
-        let stored = self.at(taken.height).filter(|one| one.taken == taken)?;
+        let stored = self
+            .at(taken.height)
+            .filter(|stored| stored.taken == taken)?;
         Some(StoredSnapshot {
             taken,
             manifest: stored.manifest.clone(),

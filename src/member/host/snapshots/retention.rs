@@ -6,8 +6,10 @@
 //!
 //! Invariants:
 //! - The snapshot that a new member would download is retained, with every newer certified one.
-//! - A snapshot that a new member is downloading (a *leased* snapshot) is retained.
-//! - All blocks above the oldest retained certified snapshot are retained.
+//!   Tested by `what_newcomers_need_stays_until_a_certified_block_names_the_checkpoint`.
+//! - A certified snapshot that a new member is downloading (a *leased* snapshot) is retained.
+//!   Tested by `a_snapshot_that_a_newcomer_fetches_stays_with_the_log_above_it_as_long_as_it_does`.
+//! - All blocks above the oldest retained certified snapshot are retained. Asserted in `apply`.
 
 use std::collections::BTreeSet;
 
@@ -52,6 +54,7 @@ impl Retention {
     ) -> Retained {
         let named = certified.map_or(Height(0), |header| header.checkpoint.height);
         let is_usable = |block| block <= named || mutants::is(Mutant::EarlySnapshotDeletion);
+
         let mut offered = None;
         let mut retained = Vec::new();
         for stored in catalog.certified() {
@@ -60,23 +63,30 @@ impl Retention {
             if offered.is_none() || retained.len() < self.checkpoints || is_leased {
                 retained.push(height);
             }
-            if stored
-                .proof
-                .as_ref()
-                .is_some_and(|proof| is_usable(proof.height()))
+            if let Some(proof) = &stored.proof
+                && is_usable(proof.height())
             {
                 offered.get_or_insert(height);
             }
         }
+
         // Until some snapshot is usable, new members need all blocks.
-        let oldest = offered.and(retained.last());
-        let floor = oldest
-            .zip(self.blocks)
-            .map(|(oldest, blocks)| oldest.minus(blocks));
+        let floor = match (retained.last(), self.blocks) {
+            (Some(oldest), Some(blocks)) if offered.is_some() => Some(oldest.minus(blocks)),
+            _ => None,
+        };
+        if let Some(floor) = floor {
+            assert!(
+                retained.iter().all(|height| *height >= floor),
+                "no block above a retained certified snapshot may be pruned"
+            );
+        }
+
         let newest = retained.first().copied().unwrap_or_default();
         let uncertified = catalog.all().rev().map(|stored| stored.taken.height);
         let uncertified = uncertified.take_while(|height| *height > newest);
         retained.extend(uncertified.take(UNCERTIFIED_MAX));
+
         Retained {
             snapshots: retained.into_iter().collect(),
             offered,

@@ -97,7 +97,11 @@ impl<S: Stock> SnapshotSource for Server<'_, S> {
         {
             return Some((block.header, body));
         }
-        let mut proofs = self.catalog.all().filter_map(|one| one.proof.as_ref());
+
+        let mut proofs = self
+            .catalog
+            .all()
+            .filter_map(|stored| stored.proof.as_ref());
         let proof = proofs.find(|proof| proof.height() == height)?;
         Some((proof.headers.first()?.clone(), proof.body.clone()))
     }
