@@ -7,7 +7,7 @@ use toml::{Spanned, Value};
 
 use crate::example::Example;
 use crate::file::toml_problem;
-use crate::rejection::{Reason, Rejection};
+use crate::rejection::Reason;
 use crate::set::RuleSet;
 use crate::source::SourceErrorKind::Syntax;
 use crate::source::{Problem, SourceError, is_deceptive};
@@ -35,25 +35,32 @@ impl Case {
     ///
     /// If the outcome is not the expected one, returns a sentence that describes both.
     pub fn run(&self, rules: &RuleSet) -> Result<(), String> {
-        let (example, steps) = (&mut self.example.clone(), &mut self.example.steps());
-        let outcome = rules.check(example, steps, &mut Scratch::default()).err();
-        // An error does not pass for `false`, because a misspelt field also rejects every write.
-        let is_expected = |it: &Rejection| {
-            self.rejected.as_ref() == Some(&it.message)
-                && self.is_error == (it.reason != Reason::False)
+        let mut example = self.example.clone();
+        let mut steps = self.example.steps();
+        let outcome = rules.check(&mut example, &mut steps, &mut Scratch::default());
+
+        let is_expected = match &outcome {
+            Ok(()) => self.rejected.is_none(),
+            // An error does not pass for `false`, because a misspelt field also rejects every
+            // write.
+            Err(rejection) => {
+                self.rejected.as_ref() == Some(&rejection.message)
+                    && self.is_error == (rejection.reason != Reason::False)
+            }
         };
-        if outcome
-            .as_ref()
-            .map_or(self.rejected.is_none(), is_expected)
-        {
+        if is_expected {
             return Ok(());
         }
+
         let expected = match &self.rejected {
             None => "the write to be accepted".to_owned(),
             Some(message) if self.is_error => format!("rule \"{message}\" to fail with an error"),
             Some(message) => format!("rule \"{message}\" to be false"),
         };
-        let actual = outcome.map_or("the write is accepted".to_owned(), |it| it.to_string());
+        let actual = match outcome {
+            Ok(()) => "the write is accepted".to_owned(),
+            Err(rejection) => rejection.to_string(),
+        };
         Err(format!("expected {expected}, but {actual}"))
     }
 }
@@ -112,6 +119,7 @@ pub fn read_cases_at(text: &str, now: i64, height: i64) -> Result<Vec<Case>, Sou
         space: file.space,
         ..Example::default()
     };
+
     let cases = file.case.into_iter().map(|entry| case(entry, &shared));
     cases
         .collect::<Result<_, _>>()
@@ -123,6 +131,7 @@ fn seconds(time: Spanned<Value>) -> Result<i64, Problem> {
     let text = time.get_ref().as_datetime().map(ToString::to_string);
     let read = text.and_then(|text| Timestamp::read(text.as_bytes()));
     let seconds = read.map(Timestamp::seconds).or(time.get_ref().as_integer());
+
     let message = "write a time without quotes, as 2027-01-31 or 2027-01-31T12:00:00Z";
     seconds.ok_or_else(|| Syntax.at(time.span().start, message))
 }
@@ -137,10 +146,15 @@ fn case(entry: Spanned<Entry>, shared: &Example) -> Result<Case, Problem> {
         let message = "this case needs either accepted = true or rejected = \"the rule's message\"";
         return Err(Syntax.at(offset, message));
     }
+
+    let mut state = shared.state.clone();
+    state.extend(entry.state);
     let puts = entry
         .puts
         .into_iter()
         .map(|(key, value)| (key, Some(value)));
+    let deletes = entry.deletes.into_iter().map(|key| (key, None));
+
     Ok(Case {
         name: entry.name.replace(is_deceptive, " "),
         rejected: entry
@@ -157,15 +171,8 @@ fn case(entry: Spanned<Entry>, shared: &Example) -> Result<Case, Problem> {
             height: entry.height.unwrap_or(shared.height),
             space: shared.space.clone(),
             forgetting: entry.forget_written.map(seconds).transpose()?,
-            state: shared
-                .state
-                .clone()
-                .into_iter()
-                .chain(entry.state)
-                .collect(),
-            changes: puts
-                .chain(entry.deletes.into_iter().map(|key| (key, None)))
-                .collect(),
+            state,
+            changes: puts.chain(deletes).collect(),
         },
     })
 }

@@ -100,6 +100,10 @@ pub trait Context {
 /// writers, `everybody` has no special meaning. If it had, a writer could satisfy
 /// `signed(new.buyer)` by naming that buyer.
 pub fn names_signer(name: &str, signer: &str) -> bool {
-    let rest = signer.strip_prefix(name).filter(|_| !name.is_empty());
+    if name.is_empty() {
+        return false;
+    }
+
+    let rest = signer.strip_prefix(name);
     rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }

@@ -50,6 +50,7 @@ impl<'a> Evaluator<'a> {
             Revision::First => steps.allow_write(context.old_value().bytes()),
             Revision::Second => steps.allow_second_write(context.old_value().bytes()),
         }
+
         Self {
             context,
             steps,
@@ -108,8 +109,8 @@ impl<'a> Evaluator<'a> {
             Node::Substring(operands) => self.substring(operands),
             Node::Unary(function, operand) => {
                 let value = self.evaluate(operand)?;
-                let result = self.unary(*function, value);
-                result.inspect_err(|_| self.blamed = Operands::One(operand))
+                self.unary(*function, value)
+                    .inspect_err(|_| self.blamed = Operands::One(operand))
             }
             Node::Binary(function, operands) => self.binary(*function, operands),
             Node::Chain(logic, operands) => {
@@ -149,6 +150,7 @@ impl<'a> Evaluator<'a> {
             let item = self.evaluate(item)?;
             self.heap.pending.push(item);
         }
+
         self.heap.finish_items(first).map(Value::List)
     }
 
@@ -162,6 +164,7 @@ impl<'a> Evaluator<'a> {
             self.steps.spend_bytes(entry[0].string_bytes())?;
             self.heap.pending.extend(entry);
         }
+
         self.heap.finish_map(first)?.ok_or(Failure::RepeatedKey)
     }
 
@@ -177,7 +180,9 @@ impl<'a> Evaluator<'a> {
     }
 
     fn binary(&mut self, function: Binary, operands: &'a [Node; 2]) -> Evaluated {
-        let (a, b) = (self.evaluate(&operands[0])?, self.evaluate(&operands[1])?);
+        let a = self.evaluate(&operands[0])?;
+        let b = self.evaluate(&operands[1])?;
+
         functions::binary(function, a, b, self.heap, self.steps).inspect_err(|_| {
             self.blamed = match (function, a, b) {
                 (Binary::In, _, Value::Map(_)) => Operands::One(&operands[0]),
@@ -199,6 +204,7 @@ impl<'a> Evaluator<'a> {
                 return *value;
             }
         }
+
         self.steps.spend(LOOKUP)?;
         let stored = if !is_valid {
             Ok(Stored::Absent)
@@ -209,6 +215,7 @@ impl<'a> Evaluator<'a> {
         };
         let stored = stored.map_err(|Stopped| Failure::Stopped)?;
         let value = inputs::other(stored, self.heap, self.steps);
+
         if is_remembered {
             self.heap.add_cached(LOOKUP_BYTES + key.len())?;
             known.insert(self.heap.bytes(key).to_vec(), value);
@@ -230,6 +237,7 @@ impl<'a> Evaluator<'a> {
                 place.insert(pattern)
             }
         };
+
         self.steps.spend(CONVERSION)?;
         self.steps.spend_bytes(text.len())?;
         let is_found = pattern.is_in(self.heap.str(text), self.steps);
@@ -245,6 +253,7 @@ impl<'a> Evaluator<'a> {
             };
             Ok(index)
         };
+
         let start = index(&operands[1])?;
         let end = operands.get(2).map(index).transpose()?;
         extensions::substring(text, start, end, self.heap, self.steps)
@@ -258,10 +267,12 @@ impl<'a> Evaluator<'a> {
             Macro::Filter => &"filter()",
             Macro::Map => &"map()",
         };
+
         let value = self.evaluate(collection)?;
         let (Value::List(items) | Value::Map(items)) = value else {
             return Err(self.unfit(name, collection, value));
         };
+
         // A loop over a map visits only its keys.
         let stride = 1 + usize::from(matches!(value, Value::Map(_)));
         let indexes = items.range().step_by(stride);
@@ -270,18 +281,21 @@ impl<'a> Evaluator<'a> {
             Macro::All => self.combine(Logic::And, indexes, test),
             Macro::Exists => self.combine(Logic::Or, indexes, test),
             Macro::ExistsOne => {
-                let add = |count, index| Ok(count + usize::from(test(self, index)?));
-                Ok(Value::Bool({ indexes }.try_fold(0, add)? == 1))
+                let mut count = 0_usize;
+                for index in indexes {
+                    count += usize::from(test(self, index)?);
+                }
+                Ok(Value::Bool(count == 1))
             }
             Macro::Filter | Macro::Map => {
                 let first = self.heap.pending.len();
                 for index in indexes {
-                    let item = if kind == Macro::Map {
-                        Some(self.with(index, |this| this.evaluate(body))?)
-                    } else {
-                        test(self, index)?.then_some(self.heap.items[index])
-                    };
-                    self.heap.pending.extend(item);
+                    if kind == Macro::Map {
+                        let item = self.with(index, |this| this.evaluate(body))?;
+                        self.heap.pending.push(item);
+                    } else if test(self, index)? {
+                        self.heap.pending.push(self.heap.items[index]);
+                    }
                     self.heap.check_room(0, self.heap.pending.len())?;
                 }
                 self.heap.finish_items(first).map(Value::List)
@@ -307,6 +321,7 @@ impl<'a> Evaluator<'a> {
         let decisive = logic == Logic::Or;
         let pending = self.heap.pending.len();
         let mut first_failure = None;
+
         for operand in operands {
             match test(self, operand) {
                 Ok(holds) if holds == decisive => return Ok(Value::Bool(decisive)),
@@ -319,9 +334,11 @@ impl<'a> Evaluator<'a> {
                 }
             }
         }
-        first_failure.map_or(Ok(Value::Bool(!decisive)), |(failure, blamed)| {
+
+        if let Some((failure, blamed)) = first_failure {
             self.blamed = blamed;
-            Err(failure)
-        })
+            return Err(failure);
+        }
+        Ok(Value::Bool(!decisive))
     }
 }

@@ -96,12 +96,13 @@ impl Context for Example {
         if key == self.key.as_bytes() {
             return Ok(self.new_value());
         }
+
         let key = &*String::from_utf8_lossy(key);
-        Ok(plain(
-            self.changes
-                .get(key)
-                .map_or(self.state.get(key), Option::as_ref),
-        ))
+        let value = match self.changes.get(key) {
+            Some(changed) => changed.as_ref(),
+            None => self.state.get(key),
+        };
+        Ok(plain(value))
     }
 
     fn signers(&self) -> Vec<String> {
@@ -113,6 +114,7 @@ impl Context for Example {
         let others = others.filter(|(key, _)| key.starts_with(&self.space));
         let others = others.map(|(key, new)| (key, [self.state.get(key), new.as_ref()]));
         let own = (&self.key, [self.old.as_ref(), self.new.as_ref()]);
+
         for (key, [old, new]) in BTreeMap::from_iter(others.chain([own])) {
             if !visit(key.as_bytes(), self.own(old), self.own(new)) {
                 return;
@@ -145,8 +147,10 @@ impl RuleSet {
 
     /// Like [`RuleSet::try_example`], for any context and budget.
     pub fn try_in(&self, context: &mut dyn Context, mut steps: Steps) -> Trial {
-        let (Scratch(heap), revision) = (&mut Scratch::default(), self.revision());
+        let Scratch(heap) = &mut Scratch::default();
+        let revision = self.revision();
         let mut evaluator = Evaluator::new(&self.literals, revision, context, &mut steps, heap);
+
         let results = self
             .rules()
             .iter()

@@ -93,7 +93,8 @@ pub(crate) fn binary(
             Value::Int(_) | Value::Number(_),
         ) => {
             let mut operand = |value| Decimal::of(value, &"arithmetic", heap, steps);
-            let (a, b) = (operand(a)?, operand(b)?);
+            let a = operand(a)?;
+            let b = operand(b)?;
             let result = if function == Binary::Multiply {
                 a.times(b)
             } else if function == Binary::Subtract {
@@ -155,15 +156,26 @@ pub(crate) fn substring(
     steps: &mut Steps,
 ) -> Result<Value, Failure> {
     steps.spend_bytes(4 * text.len())?;
+
     let whole = heap.str(text);
     let offset = |index: i64| {
-        let mut offsets = whole.char_indices().map(|it| it.0).chain([whole.len()]);
+        let mut offsets = whole
+            .char_indices()
+            .map(|(offset, _)| offset)
+            .chain([whole.len()]);
         offsets.nth(usize::try_from(index).ok()?)
     };
-    let bounds = offset(start).zip(end.map_or(Some(whole.len()), offset));
-    let bounds = bounds.filter(|(start, end)| start <= end);
-    let (start, end) = bounds.ok_or(Failure::Stated(&"an index is outside its string"))?;
-    Ok(Value::String(text.part(start, end - start)))
+
+    let end = match end {
+        Some(end) => offset(end),
+        None => Some(whole.len()),
+    };
+    match (offset(start), end) {
+        (Some(start), Some(end)) if start <= end => {
+            Ok(Value::String(text.part(start, end - start)))
+        }
+        _ => Err(Failure::Stated(&"an index is outside its string")),
+    }
 }
 
 fn split(
@@ -174,7 +186,9 @@ fn split(
 ) -> Result<Value, Failure> {
     steps.spend(CONVERSION)?;
     steps.spend_bytes(4 * (text.len() + separator.len()))?;
-    let (mut parts, mut start) = (Vec::new(), 0);
+
+    let mut parts = Vec::new();
+    let mut start = 0;
     for part in heap.str(text).split(heap.str(separator)) {
         // An empty separator also matches at both ends, where CEL has no empty parts.
         if part.len() + separator.len() > 0 {
@@ -184,6 +198,7 @@ fn split(
         }
         start += part.len() + separator.len();
     }
+
     heap.add_list(parts)
 }
 
@@ -191,17 +206,22 @@ fn split(
 fn distinct(list: Span, heap: &mut Heap, steps: &mut Steps) -> Result<Value, Failure> {
     let items = &heap.items[list.range()];
     let comparisons = (usize::BITS - items.len().leading_zeros()) as usize;
+
     steps.spend(CONVERSION)?;
     for item in items {
-        item.as_key()
-            .or(Err(Failure::unfit(&"distinct()", *item)))?;
+        if item.as_key().is_err() {
+            return Err(Failure::unfit(&"distinct()", *item));
+        }
         steps.spend(comparisons as u64)?;
         steps.spend_bytes(comparisons * item.string_bytes())?;
     }
+
     let order = |a: &usize, b: &usize| order_keys(&heap.text, items[*a], items[*b]);
     let mut positions = Vec::from_iter(0..items.len());
     positions.sort_by(order);
     positions.dedup_by(|later, first| order(later, first).is_eq());
     positions.sort_unstable();
-    heap.add_list(positions.into_iter().map(|it| items[it]).collect())
+
+    let firsts = positions.into_iter().map(|position| items[position]);
+    heap.add_list(firsts.collect())
 }

@@ -37,15 +37,18 @@ fn read(text: &str, revision: Revision) -> Result<RuleSet, Problem> {
     let table = DeTable::parse(text).map_err(|error| toml_problem(&error))?;
     let mut entries = Vec::from_iter(table.get_ref());
     entries.sort_by_key(|(message, _)| message.span().start);
+
     let mut set = RuleSet::new(revision);
     for (message, value) in entries {
         let offset = message.span().start;
         let Some(expression) = value.get_ref().as_str() else {
             return Err(Syntax.at(offset, "write each rule as \"message\" = 'expression'"));
         };
+
         let message = message.get_ref();
         set.check_message(message)
             .map_err(|problem| Problem { offset, ..problem })?;
+
         // A file must give the same rules whichever line endings an editor has saved it with.
         let expression = expression.replace("\r\n", "\n");
         set.compile(message, &expression).map_err(|problem| {
@@ -54,6 +57,7 @@ fn read(text: &str, revision: Revision) -> Result<RuleSet, Problem> {
             Problem { offset, ..problem }
         })?;
     }
+
     Ok(set)
 }
 
@@ -67,12 +71,14 @@ fn source_length(source: &str, before: &str) -> usize {
             .unwrap_or(rest),
         None => &source[1..],
     };
+
     let mut characters = before.chars();
     loop {
         // A backslash at the end of a line removes the white space after it.
         while has_escapes && matches!(rest.as_bytes(), [b'\\', b' ' | b'\t' | b'\r' | b'\n', ..]) {
             rest = rest[1..].trim_ascii_start();
         }
+
         let Some(character) = characters.next() else {
             return source.len() - rest.len();
         };

@@ -21,6 +21,7 @@ pub(crate) fn unary(function: Unary, a: Value, heap: &mut Heap, steps: &mut Step
     {
         return Ok(result);
     }
+
     Ok(match (function, a) {
         (Unary::Not, Value::Bool(a)) => Value::Bool(!a),
         (Unary::Negate, Value::Int(a)) => Value::Int(a.checked_neg().ok_or(Failure::Overflow)?),
@@ -59,11 +60,13 @@ pub(crate) fn binary(
     {
         return Ok(result);
     }
+
     let checked = |result: Option<i64>| result.map(Value::Int).ok_or(Failure::Overflow);
     let mut ordered = |test: fn(Ordering) -> bool| {
         let order = order(a, b, heap, steps)?.ok_or_else(|| mismatch(function, a, b))?;
         Ok(Value::Bool(test(order)))
     };
+
     match (function, a, b) {
         (Binary::Less, ..) => ordered(Ordering::is_lt),
         (Binary::LessOrEqual, ..) => ordered(Ordering::is_le),
@@ -159,18 +162,21 @@ fn decimal(amount: Value, places: i64, heap: &Heap, steps: &mut Steps) -> Evalua
         let scaled = whole.checked_mul(10_i64.pow(places as u32));
         return scaled.map(Value::Int).ok_or(Failure::Overflow);
     }
+
     let (Value::String(text) | Value::Number(text)) = amount else {
         return Err(Failure::unfit(&"decimal()", amount));
     };
     steps.spend(CONVERSION + text.len() as u64)?;
+
     let text = heap.str(text);
     let unsigned = text.strip_prefix('-').unwrap_or(text);
     let (whole, fraction) = unsigned.split_once('.').unwrap_or((unsigned, "0"));
-    let is_digits = |part: &str| !part.is_empty() && part.bytes().all(|it| it.is_ascii_digit());
+    let is_digits = |part: &str| !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_digit());
     let is_exact = fraction.trim_end_matches('0').len() <= places as usize;
     if !(is_digits(whole) && is_digits(fraction) && is_exact) {
         return Err(Failure::BadNumber);
     }
+
     let fraction = fraction.as_bytes().iter().chain(iter::repeat(&b'0'));
     let digits = whole
         .as_bytes()
@@ -187,6 +193,7 @@ fn mismatch(function: Binary, a: Value, b: Value) -> Failure {
     let is_string = matches!(a, Value::String(_));
     let is_list = matches!(a, Value::List(_));
     let is_ordered = is_integer || is_string || matches!(a, Value::Bool(_));
+
     let (name, is_left_fit) = match function {
         Binary::Equal => (&"'=='", true),
         Binary::NotEqual => (&"'!='", true),

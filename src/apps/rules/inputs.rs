@@ -63,6 +63,7 @@ fn signers(mut names: Vec<String>, heap: &mut Heap, steps: &mut Steps) -> Result
     steps.spend(CONVERSION * names.len() as u64)?;
     names.sort_unstable();
     names.dedup();
+
     let names = names.iter().map(|name| key(name.as_bytes(), heap, steps));
     let names = names.collect::<Result<_, _>>()?;
     heap.add_list(names)
@@ -73,26 +74,35 @@ fn changes(
     heap: &mut Heap,
     steps: &mut Steps,
 ) -> Result<Value, Failure> {
-    let mut name = |text: &str| key(text.as_bytes(), heap, steps);
-    let names = [name("key")?, name("new")?, name("old")?];
+    let key_field = key(b"key", heap, steps)?;
+    let new_field = key(b"new", heap, steps)?;
+    let old_field = key(b"old", heap, steps)?;
+
     let mut all = Vec::new();
     let mut add = |changed: &[u8], old: Stored<'_>, new: Stored<'_>| {
         steps.spend(LOOKUP)?;
-        if (old, new) != (Stored::Absent, Stored::Absent) {
-            let (changed, old) = (key(changed, heap, steps)?, other(old, heap, steps)?);
-            let new = value(new, Origin::OtherKey, heap, steps)?;
-            let first = heap.pending.len();
-            // The fields of a map are sorted by name.
-            let entries = [names[0], changed, names[1], new, names[2], old];
-            heap.pending.extend(entries);
-            all.push(Value::Map(heap.finish_items(first)?));
+        if old == Stored::Absent && new == Stored::Absent {
+            return Ok(());
         }
+
+        let changed = key(changed, heap, steps)?;
+        let old = other(old, heap, steps)?;
+        let new = value(new, Origin::OtherKey, heap, steps)?;
+
+        // The fields of a map are sorted by name.
+        let entries = [key_field, changed, new_field, new, old_field, old];
+        let first = heap.pending.len();
+        heap.pending.extend(entries);
+        all.push(Value::Map(heap.finish_items(first)?));
         Ok(())
     };
+
     let mut added = Ok(());
     context.changes(&mut |changed, old, new| {
         added = add(changed, old, new);
         added.is_ok()
     });
-    added.and_then(|()| heap.add_list(all))
+    added?;
+
+    heap.add_list(all)
 }

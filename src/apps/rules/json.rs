@@ -53,6 +53,7 @@ pub(crate) fn read(
         let offset = error.valid_up_to() as u32;
         return Err(Failure::NotJson(origin, JsonProblem::Malformed, offset));
     }
+
     let mut reader = Reader {
         input,
         at: 0,
@@ -62,6 +63,7 @@ pub(crate) fn read(
         steps,
     };
     let value = reader.value(0)?;
+
     if reader.peek_token().is_some() {
         return Err(reader.malformed());
     }
@@ -97,7 +99,7 @@ impl Reader<'_> {
     fn skip_while(&mut self, test: impl Fn(u8) -> bool) -> usize {
         let count = self.input[self.at..]
             .iter()
-            .take_while(|it| test(**it))
+            .take_while(|byte| test(**byte))
             .count();
         self.at += count;
         count
@@ -110,7 +112,9 @@ impl Reader<'_> {
 
     fn eat(&mut self, text: &[u8]) -> bool {
         let is_next = self.input[self.at..].starts_with(text);
-        self.at += if is_next { text.len() } else { 0 };
+        if is_next {
+            self.at += text.len();
+        }
         is_next
     }
 
@@ -121,9 +125,10 @@ impl Reader<'_> {
     }
 
     fn expect_token(&mut self, byte: u8) -> Result<(), Failure> {
-        self.eat_token(byte)
-            .then_some(())
-            .ok_or_else(|| self.malformed())
+        if !self.eat_token(byte) {
+            return Err(self.malformed());
+        }
+        Ok(())
     }
 
     fn value(&mut self, depth: usize) -> Result<Value, Failure> {
@@ -151,6 +156,7 @@ impl Reader<'_> {
             let item = self.value(depth)?;
             self.heap.pending.push(item);
         }
+
         Ok(Value::List(self.heap.finish_items(first)?))
     }
 
@@ -167,6 +173,7 @@ impl Reader<'_> {
             let value = self.value(depth)?;
             self.heap.pending.extend([key, value]);
         }
+
         let map = self.heap.finish_map(first)?;
         map.ok_or_else(|| self.fail(JsonProblem::RepeatedField))
     }
@@ -180,6 +187,7 @@ impl Reader<'_> {
         }
         let digits = &self.input[digits_start..self.at];
         let integer_end = self.at;
+
         if self.eat(b".") {
             self.digits()?;
         }
@@ -187,18 +195,27 @@ impl Reader<'_> {
             self.at += usize::from(matches!(self.peek(), Some(b'+' | b'-')));
             self.digits()?;
         }
-        let integer = integer_of(is_negative, digits.iter()).filter(|_| self.at == integer_end);
+
+        if self.at == integer_end
+            && let Some(integer) = integer_of(is_negative, digits.iter())
+        {
+            return Ok(Value::Int(integer));
+        }
+
         let text = Span::new(self.copy + start, self.at - start);
-        if integer.is_none() && self.heap.revision >= Revision::Second {
+        if self.heap.revision >= Revision::Second {
             number::spend(text.len(), self.steps)?;
             return Ok(number::value_of(&self.input[start..self.at], text));
         }
-        Ok(integer.map_or(Value::Number(text), Value::Int))
+        Ok(Value::Number(text))
     }
 
     fn digits(&mut self) -> Result<(), Failure> {
         let count = self.skip_while(|byte| byte.is_ascii_digit());
-        (count > 0).then_some(()).ok_or_else(|| self.malformed())
+        if count == 0 {
+            return Err(self.malformed());
+        }
+        Ok(())
     }
 
     fn string(&mut self) -> Result<Value, Failure> {
@@ -209,21 +226,22 @@ impl Reader<'_> {
         if self.eat(b"\"") {
             return Ok(Value::String(Span::new(self.copy + run, length)));
         }
+
         let start = self.heap.text.len();
         loop {
             self.heap.text.extend_from_slice(&self.input[run..self.at]);
             if self.eat(b"\"") {
                 self.heap.check_room(0, 0)?;
-                return Ok(Value::String(Span::new(
-                    start,
-                    self.heap.text.len() - start,
-                )));
+                let length = self.heap.text.len() - start;
+                return Ok(Value::String(Span::new(start, length)));
             }
+
             self.steps.spend(1)?;
             let character = self.escape().ok_or_else(|| self.malformed())?;
             self.heap
                 .text
                 .extend_from_slice(character.encode_utf8(&mut [0; 4]).as_bytes());
+
             run = self.at;
             self.skip_while(is_literal);
         }

@@ -27,10 +27,12 @@ pub(crate) enum Token<'a> {
 
 /// Returns the tokens with their offsets. The last one is [`Token::End`].
 pub(crate) fn tokens(source: &str, revision: Revision) -> Result<Vec<(usize, Token<'_>)>, Problem> {
-    if let Some(offset) = source.find(|it| is_deceptive(it) && !matches!(it, '\n' | '\t')) {
+    let is_invisible = |character| is_deceptive(character) && !matches!(character, '\n' | '\t');
+    if let Some(offset) = source.find(is_invisible) {
         let message = "invisible characters are not allowed: in a string, use an escape like \\r";
         return Err(Unsupported.at(offset, message));
     }
+
     let mut lexer = Lexer {
         source,
         revision,
@@ -38,9 +40,9 @@ pub(crate) fn tokens(source: &str, revision: Revision) -> Result<Vec<(usize, Tok
     };
     let mut tokens = Vec::new();
     loop {
-        lexer.take_while(|it| matches!(it, ' ' | '\n' | '\t'));
+        lexer.take_while(|character| matches!(character, ' ' | '\n' | '\t'));
         if lexer.eat("//") {
-            lexer.take_while(|it| it != '\n');
+            lexer.take_while(|character| character != '\n');
         } else if lexer.rest().is_empty() {
             tokens.push((lexer.at, Token::End));
             return Ok(tokens);
@@ -63,13 +65,17 @@ impl<'a> Lexer<'a> {
 
     fn eat(&mut self, text: &str) -> bool {
         let is_next = self.rest().starts_with(text);
-        self.at += if is_next { text.len() } else { 0 };
+        if is_next {
+            self.at += text.len();
+        }
         is_next
     }
 
     fn take_while(&mut self, test: impl Fn(char) -> bool) -> &'a str {
         let rest = self.rest();
-        let length = rest.find(|it| !test(it)).unwrap_or(rest.len());
+        let length = rest
+            .find(|character| !test(character))
+            .unwrap_or(rest.len());
         self.at += length;
         &rest[..length]
     }
@@ -86,9 +92,11 @@ impl<'a> Lexer<'a> {
 
     fn token(&mut self) -> Result<Token<'a>, Problem> {
         let start = self.at;
-        if self.rest().starts_with(|it: char| it.is_ascii_digit()) || self.is_at_fraction() {
+        let is_at_digit = matches!(self.rest().as_bytes(), [b'0'..=b'9', ..]);
+        if is_at_digit || self.is_at_fraction() {
             return self.number();
         }
+
         let word = self.take_while(is_in_name);
         if self.rest().starts_with(['"', '\'']) {
             match word.to_ascii_lowercase().as_str() {
@@ -97,14 +105,17 @@ impl<'a> Lexer<'a> {
                 _ => {}
             }
         }
+
         match word {
             "in" | "true" | "false" | "null" => return Ok(Token::Symbol(word)),
             "" => {}
             _ => return Ok(Token::Name(word)),
         }
+
         if let Some(symbol) = SYMBOLS.into_iter().find(|symbol| self.eat(symbol)) {
             return Ok(Token::Symbol(symbol));
         }
+
         Err(match self.next_character().unwrap_or_default() {
             '`' => Unsupported.at(start, "rules have no quoted fields: write value[\"field\"]"),
             '=' => Syntax.at(start, "unexpected '=': use == to compare"),
@@ -117,7 +128,8 @@ impl<'a> Lexer<'a> {
     fn number(&mut self) -> Result<Token<'a>, Problem> {
         let start = self.at;
         let radix = if self.eat("0x") { 16 } else { 10 };
-        let digits = self.take_while(|it| it.is_digit(radix));
+        let digits = self.take_while(|character| character.is_digit(radix));
+
         let is_fraction = self.is_at_fraction() || self.rest().starts_with(['e', 'E']);
         if is_fraction && radix == 10 && self.revision >= Revision::Second {
             return self.fraction(start);
@@ -126,6 +138,7 @@ impl<'a> Lexer<'a> {
             let message = "rules have no fractions: count in cents, or use decimal(\"1.50\", 2)";
             return Err(Unsupported.at(start, message));
         }
+
         if self.rest().starts_with(['u', 'U']) {
             return Err(Unsupported.at(start, "rules have no unsigned integers: remove the 'u'"));
         }
@@ -135,6 +148,7 @@ impl<'a> Lexer<'a> {
         if radix == 10 && digits.len() > 1 && digits.starts_with('0') {
             return Err(Unsupported.at(start, "a number cannot have leading zeros"));
         }
+
         let magnitude = u64::from_str_radix(digits, radix);
         magnitude
             .map(Token::Magnitude)
@@ -145,12 +159,14 @@ impl<'a> Lexer<'a> {
     fn fraction(&mut self, start: usize) -> Result<Token<'a>, Problem> {
         let mut is_valid = true;
         if self.eat(".") {
-            self.take_while(|it| it.is_ascii_digit());
+            self.take_while(|character| character.is_ascii_digit());
         }
         if self.eat("e") || self.eat("E") {
             self.at += usize::from(self.rest().starts_with(['+', '-']));
-            is_valid = !self.take_while(|it| it.is_ascii_digit()).is_empty();
+            let exponent = self.take_while(|character| character.is_ascii_digit());
+            is_valid = !exponent.is_empty();
         }
+
         if !is_valid || self.rest().starts_with(is_in_name) {
             return Err(Syntax.at(start, "this is not a valid number"));
         }
@@ -161,16 +177,18 @@ impl<'a> Lexer<'a> {
         let is_triple = self.rest().starts_with("'''") || self.rest().starts_with("\"\"\"");
         let quotes = &self.rest()[..if is_triple { 3 } else { 1 }];
         self.at += quotes.len();
+
         let mut text = String::new();
         while !self.eat(quotes) {
             let offset = self.at;
-            text.push(match self.next_character() {
+            let character = match self.next_character() {
                 Some('\\') if !is_raw => self
                     .escape()
                     .ok_or_else(|| Syntax.at(offset, "this is not a valid escape"))?,
                 Some(character) if is_triple || character != '\n' => character,
                 _ => return Err(Syntax.at(start, "this string has no closing quote")),
-            });
+            };
+            text.push(character);
         }
         Ok(Token::String(text))
     }

@@ -11,8 +11,10 @@
 //! improve and must not become part of a result.
 //!
 //! Invariants:
-//! - No rule and no value can cause a panic.
+//! - No rule and no value can cause a panic. Tested by
+//!   `a_damaged_expression_is_evaluated_or_rejected_at_a_position_inside_it`.
 //! - The time and memory of a check are proportional to its steps, and its recursion is bounded.
+//!   Enforced by `Steps`. Tested by `memory_and_recursion_are_bounded`.
 
 #[cfg(feature = "files")]
 mod cases;

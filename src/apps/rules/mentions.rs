@@ -26,11 +26,13 @@ fn is_amount(node: &Node) -> bool {
             | Node::Variable(..)
             | Node::Unary(Unary::Get | Unary::After, _)
     );
+
     // With these functions, the author has asked for an integer.
     let is_whole = matches!(
         node,
         Node::Unary(Unary::Int | Unary::Size, _) | Node::Binary(Binary::Decimal, _)
     );
+
     is_stored || !is_whole && node.children().iter().any(is_amount)
 }
 
@@ -39,7 +41,11 @@ fn tested_name(node: &Node) -> Option<&Node> {
     let is_test = matches!(node, Node::Unary(Unary::Signed, _))
         || matches!(node, Node::Binary(Binary::In, parts)
             if matches!(parts[1], Node::Input(Input::Signers)));
-    node.children().first().filter(|_| is_test)
+    if is_test {
+        node.children().first()
+    } else {
+        None
+    }
 }
 
 /// Adds the names in `signed("a")`, `"a" in signers` and `["a", "b"].all(name, signed(name))`.
@@ -63,6 +69,7 @@ pub(crate) fn collect_signers<'a>(
             }
         }
     }
+
     if let Node::Loop(_, parts) = node {
         collect_signers(&parts[0], literals, loops, names);
         loops.push(&parts[0]);
@@ -70,6 +77,7 @@ pub(crate) fn collect_signers<'a>(
         loops.pop();
         return;
     }
+
     for child in node.children() {
         collect_signers(child, literals, loops, names);
     }

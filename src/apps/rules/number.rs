@@ -4,8 +4,10 @@
 //! value always equals itself. Arithmetic converts its operands to 38 digits, and fails instead of
 //! rounding.
 //!
-//! Invariant: in the second revision, a whole number that fits into 64 bits is a [`Value::Int`].
-//! A result therefore does not depend on whether a writer spells a number as `500` or `500.0`.
+//! Invariants:
+//! - In the second revision, a whole number that fits into 64 bits is a [`Value::Int`]. A result
+//!   therefore does not depend on whether a writer spells a number as `500` or `500.0`. Enforced by
+//!   `value_of`.
 
 use std::cmp::Ordering;
 
@@ -35,8 +37,9 @@ impl<'a> Digits<'a> {
     /// Reads a well-formed number. Fails if its exponent does not fit into 32 bits.
     fn read(text: &'a [u8]) -> Result<Self, Failure> {
         let unsigned = text.strip_prefix(b"-").unwrap_or(text);
-        let end = unsigned.iter().position(|it| matches!(it, b'e' | b'E'));
+        let end = unsigned.iter().position(|byte| matches!(byte, b'e' | b'E'));
         let (mantissa, exponent) = unsigned.split_at(end.unwrap_or(unsigned.len()));
+
         let is_significant = |byte: &u8| matches!(byte, b'1'..=b'9');
         let Some(first) = mantissa.iter().position(is_significant) else {
             return Ok(Self {
@@ -45,13 +48,15 @@ impl<'a> Digits<'a> {
                 magnitude: 0,
             });
         };
+
         let last = mantissa.iter().rposition(is_significant).unwrap_or(first);
-        let point = mantissa.iter().position(|it| *it == b'.');
+        let point = mantissa.iter().position(|byte| *byte == b'.');
         let point = point.unwrap_or(mantissa.len());
         let exponent: i32 = match exponent.get(1..).map(str::from_utf8) {
             Some(Ok(digits)) => digits.parse().or(Err(Failure::TooManyDigits))?,
             Some(Err(_)) | None => 0,
         };
+
         let shift = point as i64 - first as i64 + i64::from(first > point);
         Ok(Self {
             sign: if unsigned.len() < text.len() { -1 } else { 1 },
@@ -61,7 +66,7 @@ impl<'a> Digits<'a> {
     }
 
     fn digits(&self) -> impl Iterator<Item = &u8> {
-        self.text.iter().filter(|it| **it != b'.')
+        self.text.iter().filter(|byte| **byte != b'.')
     }
 
     fn order(&self, other: &Self) -> Ordering {
@@ -73,10 +78,12 @@ impl<'a> Digits<'a> {
 
     fn to_decimal(&self) -> Result<Decimal, Failure> {
         let count = self.digits().count() as i64;
-        let (places, zeros) = (count - self.magnitude, self.magnitude - count);
+        let places = count - self.magnitude;
+        let zeros = self.magnitude - count;
         if count.max(self.magnitude).max(places) > DIGITS_MAX.into() {
             return Err(Failure::TooManyDigits);
         }
+
         let add = |sum: i128, digit: &u8| sum * 10 + i128::from(digit - b'0');
         let units = self.digits().fold(0, add) * 10_i128.pow(zeros.max(0) as u32);
         Ok(Decimal {
@@ -88,10 +95,13 @@ impl<'a> Digits<'a> {
 
 /// Returns the value of the well-formed number `text`, which the heap has at `span`.
 pub(crate) fn value_of(text: &[u8], span: Span) -> Value {
-    let decimal = Digits::read(text).and_then(|it| it.to_decimal());
-    let whole = decimal.ok().filter(|it| it.places == 0);
-    let integer = whole.and_then(|it| i64::try_from(it.units).ok());
-    integer.map_or(Value::Number(span), Value::Int)
+    if let Ok(digits) = Digits::read(text)
+        && let Ok(Decimal { units, places: 0 }) = digits.to_decimal()
+        && let Ok(integer) = i64::try_from(units)
+    {
+        return Value::Int(integer);
+    }
+    Value::Number(span)
 }
 
 /// Charges for reading a number of this length.
@@ -103,6 +113,7 @@ pub(crate) fn spend(bytes: usize, steps: &mut Steps) -> Result<(), Failure> {
 pub(crate) fn order(a: &[u8], b: &[u8], steps: &mut Steps) -> Result<Ordering, Failure> {
     spend(a.len(), steps)?;
     spend(b.len(), steps)?;
+
     if a == b {
         return Ok(Ordering::Equal);
     }
@@ -130,6 +141,7 @@ impl Decimal {
         let Value::Number(text) = value else {
             return Err(Failure::unfit(operation, value));
         };
+
         spend(text.len(), steps)?;
         Digits::read(heap.bytes(text))?.to_decimal()
     }
@@ -142,7 +154,8 @@ impl Decimal {
     }
 
     fn checked(units: Option<i128>, places: u32) -> Result<Self, Failure> {
-        let fits = |it: &i128| it.unsigned_abs() < 10_u128.pow(DIGITS_MAX) && places <= DIGITS_MAX;
+        let fits =
+            |units: &i128| units.unsigned_abs() < 10_u128.pow(DIGITS_MAX) && places <= DIGITS_MAX;
         let units = units.filter(fits).ok_or(Failure::TooManyDigits)?;
         Ok(Self { units, places })
     }
@@ -154,9 +167,11 @@ impl Decimal {
 
     pub(crate) fn plus(self, other: Self) -> Result<Self, Failure> {
         let places = self.places.max(other.places);
-        let aligned = |it: Self| {
-            let units = it.units.checked_mul(10_i128.pow(places - it.places));
-            Self::checked(units, places).map(|it| it.units)
+        let aligned = |number: Self| {
+            let units = number
+                .units
+                .checked_mul(10_i128.pow(places - number.places));
+            Self::checked(units, places).map(|scaled| scaled.units)
         };
         Self::checked(aligned(self)?.checked_add(aligned(other)?), places)
     }
@@ -176,14 +191,16 @@ impl Decimal {
         let zeros = places.checked_sub(self.places).ok_or(Failure::BadNumber)?;
         let units = self.units.checked_mul(10_i128.pow(zeros));
         units
-            .and_then(|it| i64::try_from(it).ok())
+            .and_then(|units| i64::try_from(units).ok())
             .ok_or(Failure::Overflow)
     }
 
     /// Writes the number without an exponent or trailing zeros.
     pub(crate) fn to_text(self, steps: &mut Steps) -> Result<String, Failure> {
         steps.spend(WRITING)?;
-        let (places, sign) = (self.places as usize, if self.units < 0 { "-" } else { "" });
+        let places = self.places as usize;
+        let sign = if self.units < 0 { "-" } else { "" };
+
         let digits = format!("{:0width$}", self.units.unsigned_abs(), width = places + 1);
         let (whole, fraction) = digits.split_at(digits.len() - places);
         let fraction = fraction.trim_end_matches('0');
@@ -192,9 +209,12 @@ impl Decimal {
     }
 
     pub(crate) fn to_value(self, heap: &mut Heap, steps: &mut Steps) -> Result<Value, Failure> {
-        if let (Ok(whole), 0) = (i64::try_from(self.units), self.places) {
+        if self.places == 0
+            && let Ok(whole) = i64::try_from(self.units)
+        {
             return Ok(Value::Int(whole));
         }
+
         let text = self.to_text(steps)?;
         let span = heap.add_text(text.as_bytes(), steps)?;
         Ok(value_of(text.as_bytes(), span))

@@ -23,17 +23,21 @@ pub(crate) enum Operands<'a> {
 
 impl Operands<'_> {
     pub(crate) fn explain(self, failure: Failure, heap: &Heap) -> Reason {
+        if heap.revision == Revision::First {
+            return failure.explain(heap);
+        }
+
         let typed = |node, value: Value| match short_path(node, heap) {
             Some(path) => format!("{} ({path})", value.type_name()),
             None => value.type_name().to_owned(),
         };
         let description = match (failure, self) {
-            _ if heap.revision == Revision::First => return failure.explain(heap),
             (Failure::WrongType(operation, value), Self::One(node)) => {
                 format!("{operation} cannot be applied to {}", typed(node, value))
             }
             (Failure::WrongType(operation, _), Self::Two(nodes, [a, b])) => {
-                let (a, b) = (typed(&nodes[0], a), typed(&nodes[1], b));
+                let a = typed(&nodes[0], a);
+                let b = typed(&nodes[1], b);
                 format!("{operation} cannot be applied to {a} and {b}")
             }
             (Failure::Invalid(kind), Self::One(node)) => match short_path(node, heap) {

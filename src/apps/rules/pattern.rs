@@ -60,6 +60,7 @@ impl Pattern {
         if !compiler.rest.is_empty() {
             return Err("it closes a group that it has not opened");
         }
+
         Ok(Self {
             visited: vec![0; program.len()],
             program,
@@ -79,11 +80,15 @@ impl Pattern {
 
     /// Returns whether the pattern matches any part of `text`.
     pub(crate) fn is_in(&mut self, text: &str, steps: &mut Steps) -> Result<bool, Failure> {
-        let (mut characters, mut is_start) = (text.chars(), true);
-        let (mut current, mut next) = (Vec::new(), Vec::new());
+        let mut characters = text.chars();
+        let mut is_start = true;
+        let mut current = Vec::new();
+        let mut next = Vec::new();
+
         loop {
             let character = characters.next();
-            let (mut visits, mut is_found) = (0, false);
+            let mut visits = 0;
+            let mut is_found = false;
             self.round += 1;
             current.push(0);
             while let Some(at) = current.pop() {
@@ -95,24 +100,28 @@ impl Pattern {
                 if std::mem::replace(&mut self.visited[at], self.round) == self.round {
                     continue;
                 }
+
                 let target = |offset: i32| at.wrapping_add_signed(offset as isize);
                 match *instruction {
                     Instruction::Class(index) => {
                         let class = &self.classes[index as usize];
-                        if character.is_some_and(|it| contains(class, it.into())) {
+                        if character.is_some_and(|character| contains(class, character.into())) {
                             next.push(at + 1);
                         }
                     }
                     Instruction::Fork(offset) => current.extend([at + 1, target(offset)]),
                     Instruction::Jump(offset) => current.push(target(offset)),
-                    Instruction::Start => current.extend(is_start.then_some(at + 1)),
-                    Instruction::End => current.extend(character.is_none().then_some(at + 1)),
+                    Instruction::Start if is_start => current.push(at + 1),
+                    Instruction::End if character.is_none() => current.push(at + 1),
+                    Instruction::Start | Instruction::End => {}
                 }
             }
+
             steps.spend(1 + (visits / INSTRUCTIONS_PER_STEP) as u64)?;
             if is_found || character.is_none() {
                 return Ok(is_found);
             }
+
             std::mem::swap(&mut current, &mut next);
             is_start = false;
         }
@@ -133,9 +142,11 @@ struct Compiler<'a> {
 
 impl Compiler<'_> {
     fn eat(&mut self, text: &str) -> bool {
-        let rest = self.rest.strip_prefix(text);
-        self.rest = rest.unwrap_or(self.rest);
-        rest.is_some()
+        let Some(rest) = self.rest.strip_prefix(text) else {
+            return false;
+        };
+        self.rest = rest;
+        true
     }
 
     fn next(&mut self) -> Compiled<char> {
@@ -157,7 +168,9 @@ impl Compiler<'_> {
         if nesting > NESTING_MAX {
             return Err("its groups are nested too deeply");
         }
-        let (mut program, mut exits) = (Vec::new(), Vec::new());
+
+        let mut program = Vec::new();
+        let mut exits = Vec::new();
         let mut branch = self.sequence(nesting)?;
         while self.eat("|") {
             self.append(&mut program, &[Instruction::Fork(branch.len() as i32 + 2)])?;
@@ -166,6 +179,7 @@ impl Compiler<'_> {
             self.append(&mut program, &[Instruction::Jump(0)])?;
             branch = self.sequence(nesting)?;
         }
+
         self.append(&mut program, &branch)?;
         for exit in exits {
             program[exit] = Instruction::Jump((program.len() - exit) as i32);
@@ -182,6 +196,7 @@ impl Compiler<'_> {
             if atom.is_empty() {
                 continue;
             }
+
             let length = atom.len() as i32;
             for _ in 0..min {
                 self.append(&mut program, &atom)?;
@@ -215,11 +230,15 @@ impl Compiler<'_> {
             self.rest = rest;
             let (min, max) = inside.split_once(',').unwrap_or((inside, inside));
             let min = count_in(min, 0)?;
-            let max = (!max.is_empty()).then(|| count_in(max, min));
-            (min, max.transpose()?)
+            if max.is_empty() {
+                (min, None)
+            } else {
+                (min, Some(count_in(max, min)?))
+            }
         } else {
             return Ok((1, Some(1)));
         };
+
         // A lazy repetition matches the same texts.
         self.eat("?");
         Ok(count)
@@ -234,7 +253,8 @@ impl Compiler<'_> {
                     return Err("rules have no flags, named groups or look-around");
                 }
                 let group = self.alternatives(nesting + 1)?;
-                return self.next().map(|_closing| group);
+                let _closing = self.next()?;
+                return Ok(group);
             }
             '*' | '+' | '?' => return Err("it has a repetition with nothing to repeat"),
             '{' => return Err(BAD_COUNT),
@@ -243,19 +263,22 @@ impl Compiler<'_> {
             '\\' => self.escape()?,
             character => vec![single(character)],
         };
+
         let classes = &mut self.pattern.classes;
         classes.push(class);
         Ok(vec![Instruction::Class(classes.len() as u32 - 1)])
     }
 
     fn class(&mut self) -> Compiled<Vec<Range>> {
-        let (is_negated, mut ranges) = (self.eat("^"), Vec::new());
+        let is_negated = self.eat("^");
+        let mut ranges = Vec::new();
         while ranges.is_empty() || !self.eat("]") {
             let item = self.class_item()?;
             if self.rest.starts_with("-]") || !self.eat("-") {
                 ranges.extend(item);
                 continue;
             }
+
             match (&item[..], &self.class_item()?[..]) {
                 (&[[first, a]], &[[last, b]]) if first == a && last == b && first <= last => {
                     ranges.push([first, last]);
@@ -263,6 +286,7 @@ impl Compiler<'_> {
                 _ => return Err("it has an invalid range: write a hyphen as \\-"),
             }
         }
+
         ranges.sort_unstable();
         let others = complement(&ranges);
         Ok(if is_negated {
@@ -292,6 +316,7 @@ impl Compiler<'_> {
             _ if letter.is_ascii_punctuation() => return Ok(vec![single(letter)]),
             _ => return Err(BAD_ESCAPE),
         };
+
         let pairs = bounds.as_chunks::<2>().0.iter();
         let ranges = Vec::from_iter(pairs.map(|pair| pair.map(u32::from)));
         Ok(if letter.is_ascii_uppercase() {
@@ -303,7 +328,7 @@ impl Compiler<'_> {
 }
 
 fn count_in(digits: &str, min: usize) -> Compiled<usize> {
-    let is_valid = |it: &usize| (min..=COUNT_MAX).contains(it) && it.to_string() == digits;
+    let is_valid = |count: &usize| (min..=COUNT_MAX).contains(count) && count.to_string() == digits;
     digits.parse().ok().filter(is_valid).ok_or(BAD_COUNT)
 }
 
@@ -313,13 +338,15 @@ fn single(character: char) -> Range {
 
 /// Returns the code points outside `ranges`, which must be sorted but may overlap.
 fn complement(ranges: &[Range]) -> Vec<Range> {
-    let (mut others, mut next) = (Vec::new(), 0);
+    let mut others = Vec::new();
+    let mut next = 0;
     for &[first, last] in ranges {
         if first > next {
             others.push([next, first - 1]);
         }
         next = next.max(last + 1);
     }
+
     if next <= CODE_POINT_MAX {
         others.push([next, CODE_POINT_MAX]);
     }

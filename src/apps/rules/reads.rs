@@ -44,6 +44,7 @@ impl Analysis<'_> {
             self.collect_key(&parts[2], uses_contents, reads);
             return;
         }
+
         let mut prefix = Vec::new();
         let is_exact = self.append_known(key, &mut prefix);
         reads.push(Read {

@@ -233,5 +233,9 @@ pub(crate) fn quote(text: &str, characters_max: usize, out: &mut String) {
         };
         written.expect("writing to a String must not fail");
     }
-    out.push_str(characters.next().map_or("\"", |_| "\"..."));
+    out.push('"');
+
+    if characters.next().is_some() {
+        out.push_str("...");
+    }
 }

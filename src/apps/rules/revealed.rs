@@ -24,9 +24,13 @@ impl Revealed {
     /// Adds what the rule with the expression `root` reveals.
     pub(crate) fn add(&mut self, analysis: &Analysis<'_>, root: &Node) {
         self.add_quoted(analysis, root, false, &mut Vec::new());
+
         let mut reads = Vec::new();
         analysis.collect(root, true, &mut reads);
-        if (reads.iter()).any(|read| read.uses_contents && read.prefix.is_empty()) {
+        if reads
+            .iter()
+            .any(|read| read.uses_contents && read.prefix.is_empty())
+        {
             self.prefixes.insert(Vec::new());
         }
     }
@@ -56,10 +60,12 @@ impl Revealed {
             (Node::Unary(Unary::Get | Unary::After, key), true) => {
                 let mut reads = Vec::new();
                 analysis.collect_key(key, true, &mut reads);
-                self.prefixes.extend(reads.into_iter().map(|it| it.prefix));
+                self.prefixes
+                    .extend(reads.into_iter().map(|read| read.prefix));
             }
             _ => {}
         }
+
         for child in node.children() {
             self.add_quoted(analysis, child, is_quoted, variables);
         }

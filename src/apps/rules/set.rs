@@ -93,19 +93,24 @@ impl Rule {
         if self.is_for_forget() != evaluator.context.forgetting().is_some() {
             return Ok(());
         }
+
         // Read the new value even if this write does not need it. Otherwise `old == null || …`
         // would admit a first value that is not JSON, and fail on every later change of it.
-        let read = self
-            .uses_values
-            .then(|| evaluator.input(Input::New))
-            .transpose();
+        if self.uses_values
+            && let Err(failure) = evaluator.input(Input::New)
+        {
+            return Err(evaluator.explain(failure));
+        }
+
         // A rule about the whole transaction would otherwise take quadratic time.
         let is_known = evaluator.heap.revision >= Revision::Second
             && !self.depends_on_key
             && evaluator.context.is_repeated();
-        match read
-            .and_then(|_| Ok(is_known || evaluator.condition(&self.root, &"the test for true")?))
-        {
+        if is_known {
+            return Ok(());
+        }
+
+        match evaluator.condition(&self.root, &"the test for true") {
             Ok(true) => Ok(()),
             Ok(false) => Err(Reason::False),
             Err(failure) => Err(evaluator.explain(failure)),
@@ -156,9 +161,9 @@ impl RuleSet {
     /// Returns [`SourceError`], with a position in `expression`, if the message or the expression
     /// is invalid or the set would become too large. The set is then unchanged.
     pub fn add(&mut self, message: &str, expression: &str) -> Result<(), SourceError> {
-        let checked = self.check_message(message);
-        let added = checked.and_then(|()| self.compile(message, expression));
-        added.map_err(|problem| problem.locate(expression))
+        let locate = |problem: Problem| problem.locate(expression);
+        self.check_message(message).map_err(locate)?;
+        self.compile(message, expression).map_err(locate)
     }
 
     pub(crate) fn check_message(&self, message: &str) -> Result<(), Problem> {
@@ -183,9 +188,11 @@ impl RuleSet {
         if self.to_bytes().len() + 3 + message.len() + expression.len() > RULES_BYTES_MAX {
             return Err(Limit.at(0, "the rules of a space can have at most 4,096 bytes"));
         }
+
         let length = self.literals.len();
         let root = parse(source, self.revision, &mut self.literals);
         let root = root.inspect_err(|_| self.literals.truncate(length))?;
+
         let in_changes = |fields: &[&str]| {
             root.mentions(&[Input::Changes]) && root.uses_field(fields, &self.literals)
         };
@@ -217,14 +224,14 @@ impl RuleSet {
     pub fn reads(&self, space: &[u8]) -> Vec<Read> {
         let mut reads = Vec::new();
         for (rule, Rule { root, .. }) in self.rules.iter().enumerate() {
-            let literals = &self.literals;
-            Analysis {
+            let analysis = Analysis {
                 rule,
-                literals,
+                literals: &self.literals,
                 space,
-            }
-            .collect(root, true, &mut reads);
+            };
+            analysis.collect(root, true, &mut reads);
         }
+
         reads.sort();
         reads.dedup();
         reads
@@ -233,11 +240,11 @@ impl RuleSet {
     /// Returns what the rules can reveal to a writer, if they belong to the space with this prefix.
     #[doc(hidden)]
     pub fn revealed(&self, space: &[u8]) -> Revealed {
-        let (mut revealed, literals) = (Revealed::default(), &self.literals);
+        let mut revealed = Revealed::default();
         for (rule, Rule { root, .. }) in self.rules.iter().enumerate() {
             let analysis = Analysis {
                 rule,
-                literals,
+                literals: &self.literals,
                 space,
             };
             revealed.add(&analysis, root);
@@ -270,13 +277,15 @@ impl RuleSet {
     ) -> Result<(), Rejection> {
         let heap = &mut scratch.0;
         let mut evaluator = Evaluator::new(&self.literals, self.revision, context, steps, heap);
-        self.rules.iter().enumerate().try_for_each(|(index, rule)| {
+
+        for (index, rule) in self.rules.iter().enumerate() {
             rule.check(&mut evaluator).map_err(|reason| Rejection {
                 index,
                 message: rule.message.clone(),
                 reason,
-            })
-        })
+            })?;
+        }
+        Ok(())
     }
 
     /// Returns the stored form.
@@ -313,19 +322,16 @@ impl RuleSet {
             let expression = str::from_utf8(rest.split_off(..usize::from(length))?).ok()?;
             set.add(message, expression).ok()?;
         }
+
         (set.to_bytes() == bytes).then_some(set)
     }
 
     /// Returns a rule file with these rules.
     pub fn to_file(&self) -> String {
         let mut file = String::new();
-        for Rule {
-            message,
-            expression,
-            ..
-        } in &self.rules
-        {
-            let message = message.replace('\\', "\\\\");
+        for rule in &self.rules {
+            let message = rule.message.replace('\\', "\\\\");
+            let expression = &rule.expression;
             let written = if !expression.contains(['\'', '\n']) {
                 writeln!(file, "\"{message}\" = '{expression}'")
             } else if !expression.contains("'''") {
@@ -369,6 +375,7 @@ impl Expression {
                 .at(0, "an expression can have at most 4,096 bytes")
                 .locate(source));
         }
+
         let mut literals = String::new();
         let root =
             parse(source, revision, &mut literals).map_err(|problem| problem.locate(source))?;
@@ -387,8 +394,10 @@ impl Expression {
     pub fn evaluate(&self, context: &mut dyn Context, steps: &mut Steps) -> Result<String, Reason> {
         let Scratch(heap) = &mut Scratch::default();
         let mut evaluator = Evaluator::new(&self.literals, self.revision, context, steps, heap);
+
         let value = evaluator.evaluate(&self.root);
         let value = value.map_err(|failure| evaluator.explain(failure))?;
+
         let mut text = String::new();
         evaluator.heap.show(value, RULES_BYTES_MAX, &mut text);
         Ok(text)

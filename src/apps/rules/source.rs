@@ -32,7 +32,8 @@ pub struct SourceError {
 
 impl fmt::Display for SourceError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (line, column) = (self.line, self.column);
+        let line = self.line;
+        let column = self.column;
         write!(f, "line {line}, column {column}: {}", self.message)
     }
 }

@@ -85,6 +85,7 @@ impl Steps {
             self.used = self.limit;
             return Err(Failure::OutOfSteps);
         }
+
         self.used += steps;
         Ok(())
     }

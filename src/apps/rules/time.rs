@@ -41,20 +41,23 @@ pub(crate) struct Date {
 
 impl Timestamp {
     pub(crate) fn at(seconds: i64) -> Result<Self, Failure> {
-        let fits = (-EPOCH_DAYS * DAY_SECONDS..=SECONDS_MAX).contains(&seconds);
-        fits.then_some(Self { seconds, nanos: 0 })
-            .ok_or(Failure::TimeRange)
+        if !(-EPOCH_DAYS * DAY_SECONDS..=SECONDS_MAX).contains(&seconds) {
+            return Err(Failure::TimeRange);
+        }
+        Ok(Self { seconds, nanos: 0 })
     }
 
     /// Reads a time in the form of RFC 3339, or a date, which stands for its start in UTC.
     pub(crate) fn read(mut text: &[u8]) -> Option<Self> {
         let text = &mut text;
         let year = field(text, "", 4, 10_000)?;
-        let (month, day) = (field(text, "-", 2, 13)?, field(text, "-", 2, 32)?);
+        let month = field(text, "-", 2, 13)?;
+        let day = field(text, "-", 2, 32)?;
         if year == 0 || month == 0 || !(1..=month_days(year, month)).contains(&day) {
             return None;
         }
-        let earlier_days: i64 = (1..month).map(|it| month_days(year, it)).sum();
+
+        let earlier_days: i64 = (1..month).map(|earlier| month_days(year, earlier)).sum();
         let mut seconds = (days_before(year) + earlier_days + day - 1 - EPOCH_DAYS) * DAY_SECONDS;
         let mut nanos = 0;
         if !text.is_empty() {
@@ -67,7 +70,11 @@ impl Timestamp {
                 _ => return None,
             };
         }
-        let whole = Self::at(seconds).ok().filter(|_| text.is_empty())?;
+        if !text.is_empty() {
+            return None;
+        }
+
+        let whole = Self::at(seconds).ok()?;
         Some(Self { nanos, ..whole })
     }
 
@@ -87,16 +94,20 @@ impl Timestamp {
 
     /// Returns the duration from `earlier` to this time.
     pub(crate) fn since(self, earlier: Self) -> Result<i64, Failure> {
-        let ns = |it: Self| i128::from(it.seconds) * i128::from(SECOND_NS) + i128::from(it.nanos);
+        let ns =
+            |time: Self| i128::from(time.seconds) * i128::from(SECOND_NS) + i128::from(time.nanos);
         i64::try_from(ns(self) - ns(earlier)).or(Err(Failure::TimeRange))
     }
 
     pub(crate) fn date(self) -> Date {
         let days = self.seconds.div_euclid(DAY_SECONDS) + EPOCH_DAYS;
+
         // 400 years have 146,097 days. The estimate is never too high, and at most one too low.
         let estimate = days * 400 / 146_097 + 1;
         let year = estimate + i64::from(days_before(estimate + 1) <= days);
-        let (mut month, mut day) = (1, days - days_before(year) + 1);
+
+        let mut month = 1;
+        let mut day = days - days_before(year) + 1;
         while day > month_days(year, month) {
             day -= month_days(year, month);
             month += 1;
@@ -114,9 +125,11 @@ impl Timestamp {
     }
 
     pub(crate) fn to_text(self) -> String {
-        let (Date { year, month, day }, hour) = (self.date(), self.hour());
+        let Date { year, month, day } = self.date();
+        let hour = self.hour();
         let in_hour = self.seconds.rem_euclid(HOUR_SECONDS);
-        let (minute, second) = (in_hour / 60, in_hour % 60);
+        let minute = in_hour / 60;
+        let second = in_hour % 60;
         let fraction = fraction_text(self.nanos.into());
         format!("{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}{fraction}Z")
     }
@@ -129,16 +142,24 @@ pub(crate) fn read_duration(text: &[u8]) -> Option<i64> {
     if *rest == b"0" {
         return Some(0);
     }
+
     let mut total: i64 = 0;
     loop {
-        let (whole, fraction) = (digits(rest, 18)?.0, fraction_ns(rest)?);
-        let (name, unit) = UNITS.iter().find(|it| rest.starts_with(it.0.as_bytes()))?;
+        let (whole, _) = digits(rest, 18)?;
+        let fraction = fraction_ns(rest)?;
+        let (name, unit) = UNITS
+            .iter()
+            .find(|(name, _)| rest.starts_with(name.as_bytes()))?;
         *rest = &rest[name.len()..];
+
         let part = if *unit >= SECOND_NS {
             fraction * (unit / SECOND_NS)
+        } else if fraction * unit % SECOND_NS == 0 {
+            fraction * unit / SECOND_NS
         } else {
-            (fraction * unit % SECOND_NS == 0).then_some(fraction * unit / SECOND_NS)?
+            return None;
         };
+
         total = total.checked_add(whole.checked_mul(*unit)?.checked_add(part)?)?;
         if rest.is_empty() {
             return Some(if is_negative { -total } else { total });
@@ -175,9 +196,14 @@ fn month_days(year: i64, month: i64) -> i64 {
 /// Reads 1 to `count_max` digits. Returns their value and their number.
 fn digits(text: &mut &[u8], count_max: usize) -> Option<(i64, usize)> {
     let candidates = text.iter().take(count_max);
-    let count = candidates.take_while(|it| it.is_ascii_digit()).count();
+    let count = candidates.take_while(|byte| byte.is_ascii_digit()).count();
+    if count == 0 {
+        return None;
+    }
+
     let add = |sum: i64, digit: &u8| sum * 10 + i64::from(digit - b'0');
-    (count > 0).then_some((text.split_off(..count)?.iter().fold(0, add), count))
+    let value = text.split_off(..count)?.iter().fold(0, add);
+    Some((value, count))
 }
 
 /// Reads `separator` and then exactly `count` digits, whose value must be below `end`.

@@ -160,10 +160,14 @@ impl Node {
 
     /// Returns whether the expression does more with one of `inputs` than compare it with `null`.
     pub(crate) fn uses_contents(&self, inputs: &[Input]) -> bool {
+        if let Self::Input(input) = self {
+            return inputs.contains(input);
+        }
+
         let is_only_tested = |child: &Self| self.is_null_test() && matches!(child, Self::Input(_));
-        matches!(self, Self::Input(input) if inputs.contains(input))
-            || (self.children().iter())
-                .any(|child| !is_only_tested(child) && child.uses_contents(inputs))
+        self.children()
+            .iter()
+            .any(|child| !is_only_tested(child) && child.uses_contents(inputs))
     }
 
     /// Returns whether the expression mentions one of `inputs`.
@@ -175,7 +179,13 @@ impl Node {
     /// Returns whether the expression does more with a field that has one of these `names` than
     /// compare it with `null`.
     pub(crate) fn uses_field(&self, names: &[&str], literals: &str) -> bool {
-        let operands = self.children().iter().flat_map(|child| {
+        if let Self::Field(_, name) = self
+            && names.contains(&&literals[name.range()])
+        {
+            return true;
+        }
+
+        let mut operands = self.children().iter().flat_map(|child| {
             let is_only_tested = self.is_null_test() && matches!(child, Self::Field(..));
             if is_only_tested {
                 child.children()
@@ -183,9 +193,6 @@ impl Node {
                 std::slice::from_ref(child)
             }
         });
-        matches!(self, Self::Field(_, name) if names.contains(&&literals[name.range()])) || {
-            operands
-        }
-        .any(|child| child.uses_field(names, literals))
+        operands.any(|child| child.uses_field(names, literals))
     }
 }

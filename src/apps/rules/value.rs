@@ -5,9 +5,9 @@
 //! have the same representation, so each operator is written once.
 //!
 //! Invariants:
-//! - The bytes of a string are valid UTF-8.
+//! - The bytes of a string are valid UTF-8. Asserted in `str`.
 //! - A map is a run of keys and values in turn, sorted by key and without a repeated key. Nothing
-//!   therefore depends on the order in which a writer listed the fields.
+//!   therefore depends on the order in which a writer listed the fields. Enforced by `finish_map`.
 
 use std::cmp::Ordering;
 use std::ops::Range;
@@ -103,10 +103,10 @@ impl Value {
 
     /// Returns the value if it can be the key of a map.
     pub(crate) fn as_key(self) -> Result<Self, Failure> {
-        let is_key = matches!(self, Self::Bool(_) | Self::Int(_) | Self::String(_));
-        is_key
-            .then_some(self)
-            .ok_or_else(|| Failure::unfit(&"a map's index", self))
+        if !matches!(self, Self::Bool(_) | Self::Int(_) | Self::String(_)) {
+            return Err(Failure::unfit(&"a map's index", self));
+        }
+        Ok(self)
     }
 }
 
@@ -127,11 +127,13 @@ pub(crate) struct Heap {
 impl Heap {
     /// Empties the heap, and puts the rules' string literals where their spans expect them.
     pub(crate) fn reset(&mut self, literals: &str, revision: Revision) {
-        (self.revision, self.cached_bytes) = (revision, 0);
+        self.revision = revision;
+        self.cached_bytes = 0;
         self.text.clear();
         self.items.clear();
         self.pending.clear();
         self.variables.clear();
+
         self.text.extend_from_slice(literals.as_bytes());
     }
 
@@ -146,9 +148,10 @@ impl Heap {
     /// Checks that the heap may grow by this many bytes and items.
     pub(crate) fn check_room(&self, bytes: usize, items: usize) -> Result<(), Failure> {
         let total = self.text.len() + bytes + ITEM_BYTES * (self.items.len() + items);
-        (total + self.cached_bytes <= MEMORY_BYTES_MAX)
-            .then_some(())
-            .ok_or(Failure::OutOfMemory)
+        if total + self.cached_bytes > MEMORY_BYTES_MAX {
+            return Err(Failure::OutOfMemory);
+        }
+        Ok(())
     }
 
     pub(crate) fn add_text(&mut self, text: &[u8], steps: &mut Steps) -> Result<Span, Failure> {
@@ -185,6 +188,7 @@ impl Heap {
         let (entries, _) = self.pending[first..].as_chunks_mut::<2>();
         let order = |a: &[Value; 2], b: &[Value; 2]| order_keys(&self.text, a[0], b[0]);
         entries.sort_unstable_by(order);
+
         if entries
             .windows(2)
             .any(|pair| order(&pair[0], &pair[1]).is_eq())
@@ -203,6 +207,7 @@ impl Heap {
         let (entries, _) = self.items[map.range()].as_chunks::<2>();
         let comparisons = usize::BITS - entries.len().leading_zeros();
         steps.spend_bytes(key.as_key()?.string_bytes() * comparisons as usize)?;
+
         let found = entries.binary_search_by(|entry| order_keys(&self.text, entry[0], key));
         Ok(found.ok().map(|index| entries[index][1]))
     }
@@ -216,26 +221,40 @@ impl Heap {
         mut b: Value,
         steps: &mut Steps,
     ) -> Result<bool, Failure> {
-        let (mut remaining, mut outer) = ((0..0).zip(0..0), Vec::new());
+        let mut remaining = (0..0).zip(0..0);
+        let mut outer = Vec::new();
         loop {
-            if let (Value::List(a), Value::List(b)) | (Value::Map(a), Value::Map(b)) = (a, b) {
-                if a.len() != b.len() {
-                    return Ok(false);
+            match (a, b) {
+                (Value::List(a), Value::List(b)) | (Value::Map(a), Value::Map(b)) => {
+                    if a.len() != b.len() {
+                        return Ok(false);
+                    }
+                    let interrupted = std::mem::replace(&mut remaining, a.range().zip(b.range()));
+                    if interrupted.len() > 0 {
+                        outer.push(interrupted);
+                    }
                 }
-                let interrupted = std::mem::replace(&mut remaining, a.range().zip(b.range()));
-                outer.extend((interrupted.len() > 0).then_some(interrupted));
-            } else if !self.equal_scalars(a, b, steps)? {
-                return Ok(false);
+                _ => {
+                    if !self.equal_scalars(a, b, steps)? {
+                        return Ok(false);
+                    }
+                }
             }
-            let next = remaining.next().or_else(|| {
-                remaining = outer.pop()?;
-                remaining.next()
-            });
-            let Some(next) = next else {
+
+            let mut next = remaining.next();
+            if next.is_none()
+                && let Some(resumed) = outer.pop()
+            {
+                remaining = resumed;
+                next = remaining.next();
+            }
+            let Some((a_index, b_index)) = next else {
                 return Ok(true);
             };
+
             steps.spend(1)?;
-            (a, b) = (self.items[next.0], self.items[next.1]);
+            a = self.items[a_index];
+            b = self.items[b_index];
         }
     }
 
@@ -282,13 +301,12 @@ impl Heap {
             Value::List(span) => (span, ['[', ']'], [", ", ", "]),
             Value::Map(span) => (span, ['{', '}'], [", ", ": "]),
         };
+
         out.push(brackets[0]);
         for (index, item) in self.items[span.range()].iter().enumerate() {
-            out.push_str(if index == 0 {
-                ""
-            } else {
-                separators[index % 2]
-            });
+            if index > 0 {
+                out.push_str(separators[index % 2]);
+            }
             if out.len() > SHOWN_BYTES_MAX {
                 out.push_str("...");
                 break;
@@ -303,7 +321,8 @@ impl Heap {
 pub(crate) fn order_keys(text: &[u8], a: Value, b: Value) -> Ordering {
     match (a, b) {
         (Value::String(a), Value::String(b)) => {
-            let (a, b) = (&text[a.range()], &text[b.range()]);
+            let a = &text[a.range()];
+            let b = &text[b.range()];
             // Most names differ in their first byte, which saves a call of `memcmp`.
             a.first().cmp(&b.first()).then_with(|| a.cmp(b))
         }

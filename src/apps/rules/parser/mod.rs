@@ -51,6 +51,7 @@ pub(crate) fn parse(source: &str, revision: Revision, literals: &mut String) -> 
         is_second: revision >= Revision::Second,
         is_for_forget: false,
     };
+
     let node = parser.rule()?;
     if parser.peek() != &Token::End {
         return Err(parser.unexpected("an operator such as && or ||"));
@@ -80,14 +81,15 @@ impl<'a> Parser<'a> {
 
     fn eat(&mut self, symbol: &str) -> bool {
         self.tokens
-            .pop_if(|(_, token)| matches!(token, Token::Symbol(it) if *it == symbol))
+            .pop_if(|(_, token)| matches!(token, Token::Symbol(found) if *found == symbol))
             .is_some()
     }
 
     fn expect(&mut self, symbol: &str) -> Result<(), Problem> {
-        self.eat(symbol)
-            .then_some(())
-            .ok_or_else(|| self.unexpected(&format!("'{symbol}'")))
+        if !self.eat(symbol) {
+            return Err(self.unexpected(&format!("'{symbol}'")));
+        }
+        Ok(())
     }
 
     fn name(&mut self, wanted: &str) -> Result<&'a str, Problem> {
@@ -118,15 +120,17 @@ impl<'a> Parser<'a> {
 
     /// Checks the height of a node. The loops that build a tree without recursion must call this.
     fn bounded(&self, node: Node) -> Parsed {
-        (node.height() <= HEIGHT_MAX)
-            .then_some(node)
-            .ok_or_else(|| Limit.at(self.offset(), TOO_DEEP))
+        if node.height() > HEIGHT_MAX {
+            return Err(Limit.at(self.offset(), TOO_DEEP));
+        }
+        Ok(node)
     }
 
     fn expression(&mut self) -> Parsed {
         if self.nesting == NESTING_MAX {
             return Err(Limit.at(self.offset(), TOO_DEEP));
         }
+
         self.nesting += 1;
         let mut node = self.chain(Logic::Or)?;
         if self.eat("?") {
@@ -134,6 +138,7 @@ impl<'a> Parser<'a> {
             self.expect(":")?;
             node = Node::Conditional(Box::new([node, then, self.expression()?]));
         }
+
         self.nesting -= 1;
         self.bounded(node)
     }
@@ -143,10 +148,12 @@ impl<'a> Parser<'a> {
             Logic::Or => ("||", |parser| parser.chain(Logic::And)),
             Logic::And => ("&&", |parser| parser.binary(0)),
         };
+
         let first = operand(self)?;
         if self.peek() != &Token::Symbol(symbol) {
             return Ok(first);
         }
+
         let mut operands = vec![first];
         while self.eat(symbol) {
             operands.push(operand(self)?);
@@ -158,10 +165,12 @@ impl<'a> Parser<'a> {
         let Some(operators) = OPERATORS.get(level) else {
             return self.unary();
         };
+
         let mut node = self.binary(level + 1)?;
         while let Some((_, operator)) = operators.iter().find(|(symbol, _)| self.eat(symbol)) {
             let offset = self.offset();
             let operands = Box::new([node, self.binary(level + 1)?]);
+
             // `7.0 / 2.0` would be 3, because whole numbers are integers.
             let divides = matches!(operator, Binary::Divide | Binary::Remainder);
             if divides && operands.iter().any(is_fraction) {
@@ -179,20 +188,26 @@ impl<'a> Parser<'a> {
         } else if self.eat("-") {
             Unary::Negate
         } else {
-            return self.primary().and_then(|node| self.suffixes(node));
+            let node = self.primary()?;
+            return self.suffixes(node);
         };
+
         // Implementations of CEL disagree on `!!1`, because some drop pairs of operators.
         if matches!(self.peek(), Token::Symbol("!" | "-")) {
             let message = "put parentheses between two prefix operators, as in !(!x)";
             return Err(Unsupported.at(self.offset(), message));
         }
+
         // The sign belongs to the literal, because the lowest integer has no positive counterpart.
-        if let (Unary::Negate, &Token::Magnitude(magnitude)) = (operator, self.peek()) {
-            return self
-                .integer(-i128::from(magnitude))
-                .and_then(|node| self.suffixes(node));
+        if operator == Unary::Negate
+            && let &Token::Magnitude(magnitude) = self.peek()
+        {
+            let node = self.integer(-i128::from(magnitude))?;
+            return self.suffixes(node);
         }
-        let operand = self.primary().and_then(|node| self.suffixes(node))?;
+
+        let operand = self.primary()?;
+        let operand = self.suffixes(operand)?;
         Ok(Node::Unary(operator, Box::new(operand)))
     }
 
@@ -240,6 +255,7 @@ impl<'a> Parser<'a> {
             }
             Token::Symbol(_) | Token::Name(_) | Token::End => return self.compound(),
         };
+
         self.tokens.pop();
         Ok(Node::Literal(value))
     }
@@ -248,7 +264,8 @@ impl<'a> Parser<'a> {
         let offset = self.offset();
         if self.eat("(") {
             let node = self.expression()?;
-            self.expect(")").map(|()| node)
+            self.expect(")")?;
+            Ok(node)
         } else if self.eat("[") {
             self.items("]", None).map(Node::List)
         } else if self.eat("{") {
@@ -273,7 +290,8 @@ impl<'a> Parser<'a> {
                 items.push(self.expression()?);
             }
             if !self.eat(",") {
-                return self.expect(closing).map(|()| items);
+                self.expect(closing)?;
+                break;
             }
         }
         Ok(items)
@@ -281,7 +299,8 @@ impl<'a> Parser<'a> {
 
     fn last_argument(&mut self) -> Parsed {
         let node = self.expression()?;
-        self.expect(")").map(|()| node)
+        self.expect(")")?;
+        Ok(node)
     }
 }
 

@@ -49,10 +49,12 @@ impl Parser<'_> {
         if !self.is_second || self.peek() != &Token::Name("onForget") {
             return self.expression();
         }
+
         self.tokens.pop();
         self.expect("(")?;
         self.is_for_forget = true;
         let condition = self.last_argument()?;
+
         if self.peek() != &Token::End {
             return Err(Syntax.at(self.offset(), WHOLE_RULE));
         }
@@ -60,9 +62,14 @@ impl Parser<'_> {
     }
 
     pub(super) fn variable(&self, name: &str, offset: usize) -> Parsed {
-        if let Some(index) = self.variables.iter().rposition(|it| *it == name) {
+        if let Some(index) = self
+            .variables
+            .iter()
+            .rposition(|variable| *variable == name)
+        {
             return Ok(Node::Variable(index, name.into()));
         }
+
         let mut known = Vec::from(Input::ALL);
         known.retain(|input| match input {
             Input::Key | Input::Now | Input::Height => true,
@@ -74,6 +81,7 @@ impl Parser<'_> {
         if let Some(input) = known.iter().find(|input| input.name() == name) {
             return Ok(Node::Input(*input));
         }
+
         let known = Vec::from_iter(known.into_iter().map(Input::name)).join(", ");
         let advice = format!("use one of {known}, or put quotes around a string");
         Err(UnknownName.at(offset, format!("unknown name '{name}': {advice}")))
@@ -122,7 +130,10 @@ impl Parser<'_> {
             "startsWith" => self.second_argument(Binary::StartsWith, target),
             "endsWith" => self.second_argument(Binary::EndsWith, target),
             "contains" => self.second_argument(Binary::Contains, target),
-            "size" => (self.expect(")")).map(|()| Node::Unary(Unary::Size, Box::new(target))),
+            "size" => {
+                self.expect(")")?;
+                Ok(Node::Unary(Unary::Size, Box::new(target)))
+            }
             "all" => self.each(Macro::All, target),
             "exists" => self.each(Macro::Exists, target),
             _ if !self.is_second => {
@@ -139,9 +150,10 @@ impl Parser<'_> {
                 if self.eat(",") {
                     operands.push(self.expression()?);
                 }
-                self.expect(")").map(|()| Node::Substring(operands))
+                self.expect(")")?;
+                Ok(Node::Substring(operands))
             }
-            _ => match PLAIN_METHODS.iter().find(|it| it.0 == name) {
+            _ => match PLAIN_METHODS.iter().find(|(known, _)| *known == name) {
                 Some((_, method)) if self.eat(")") => Ok(Node::Unary(*method, Box::new(target))),
                 Some(_) => Err(Unsupported.at(offset, format!("{name}() takes no argument here"))),
                 None => {
@@ -159,7 +171,9 @@ impl Parser<'_> {
 
     /// Parses the argument of `timestamp` or `duration`, and checks it if it is a literal.
     fn time(&mut self, function: Unary) -> Parsed {
-        let (offset, argument) = (self.offset(), self.last_argument()?);
+        let offset = self.offset();
+        let argument = self.last_argument()?;
+
         if let Node::Literal(Value::String(text)) = argument {
             let text = self.literals[text.range()].as_bytes();
             if function == Unary::Timestamp && Timestamp::read(text).is_none() {
@@ -171,6 +185,7 @@ impl Parser<'_> {
                 return Err(Unsupported.at(offset, message));
             }
         }
+
         Ok(Node::Unary(function, Box::new(argument)))
     }
 
@@ -179,6 +194,7 @@ impl Parser<'_> {
         let Node::Literal(Value::String(pattern)) = self.last_argument()? else {
             return Err(Unsupported.at(offset, "the pattern of matches() must be a literal string"));
         };
+
         let invalid = |why| Unsupported.at(offset, format!("the pattern is invalid: {why}"));
         Pattern::compile(&self.literals[pattern.range()]).map_err(invalid)?;
         Ok(Node::Matches(Box::new(text), pattern))
@@ -192,6 +208,7 @@ impl Parser<'_> {
             collection = Node::Loop(Macro::Filter, Box::new([collection, body]));
             body = self.expression()?;
         }
+
         self.expect(")")?;
         self.variables.pop();
         Ok(Node::Loop(kind, Box::new([collection, body])))
@@ -204,6 +221,7 @@ impl Parser<'_> {
         if RESERVED.contains(&name) || name.starts_with("__") {
             return Err(Syntax.at(offset, format!("'{name}' is reserved: choose another name")));
         }
+
         self.variables.push(name);
         self.expect(",")
     }
