@@ -52,19 +52,24 @@ impl Disclosure {
         envelope: &[u8],
     ) -> Result<Vec<u8>, Error> {
         let header = Header::read(envelope)?;
-        let (name, value) = (&self.name[..], &self.value[..]);
+        let name = &self.name[..];
+        let value = &self.value[..];
         let place = Place {
             key: stored_key,
             signer,
         };
+
         let is_committed = name.len() + value.len() <= CONTENT_BYTES_MAX
             && envelope.len() == envelope_bytes(name, value)
             && header.commits_to(&self.opening, place, name, value);
-        let key = is_committed
-            .then(|| self.key(header.names, stored_key))
-            .flatten();
-        key.filter(|key| key.len() <= KEY_BYTES_MAX)
-            .ok_or(Error::Disclosure)
+        if !is_committed {
+            return Err(Error::Disclosure);
+        }
+
+        match self.key(header.names, stored_key) {
+            Some(key) if key.len() <= KEY_BYTES_MAX => Ok(key),
+            _ => Err(Error::Disclosure),
+        }
     }
 
     fn key(&self, names: Names, stored_key: &[u8]) -> Option<Vec<u8>> {
@@ -72,13 +77,18 @@ impl Disclosure {
             (Names::Visible, None) if self.name.is_empty() => stored_key,
             (Names::Hidden, Some(secret)) => {
                 let (prefix, digits) = stored_key.split_last_chunk::<TAG_DIGITS>()?;
-                (*digits == tag(secret, &self.name)).then_some(prefix)?
+                if *digits != tag(secret, &self.name) {
+                    return None;
+                }
+                prefix
             }
             _ => return None,
         };
-        prefix
-            .starts_with(PRIVATE.as_bytes())
-            .then(|| [prefix, &self.name].concat())
+        if !prefix.starts_with(PRIVATE.as_bytes()) {
+            return None;
+        }
+
+        Some([prefix, &self.name].concat())
     }
 }
 

@@ -48,8 +48,13 @@ impl Header {
             let (epoch, rest) = rest.split_first_chunk()?;
             let (salt, rest) = rest.split_first_chunk()?;
             let (commitment, rest) = rest.split_first_chunk()?;
+
             let body = rest.len().checked_sub(TAG_BYTES)?;
-            (body > 0 && padded(body) == body).then_some(Self {
+            if body == 0 || padded(body) != body {
+                return None;
+            }
+
+            Some(Self {
                 names: Names::from_byte(*names)?,
                 epoch: u32::from_le_bytes(*epoch),
                 salt: *salt,
@@ -67,7 +72,8 @@ impl Header {
     }
 
     fn commit(&self, opening: &[u8; 32], place: Place<'_>, name: &[u8], value: &[u8]) -> [u8; 32] {
-        let (names, epoch) = ([self.names as u8], self.epoch.to_le_bytes());
+        let names = [self.names as u8];
+        let epoch = self.epoch.to_le_bytes();
         mac(
             opening,
             "commit",
@@ -155,6 +161,7 @@ impl EpochKeys {
         if name.len() + value.len() > CONTENT_BYTES_MAX {
             return Err(Error::TooLong);
         }
+
         let place = Place {
             key: &stored_key,
             signer,
@@ -180,10 +187,12 @@ impl EpochKeys {
         envelope.extend_from_slice(name);
         envelope.extend_from_slice(value);
         envelope.resize(length - TAG_BYTES, 0);
+
         let (associated, body) = envelope.split_at_mut(HEADER_BYTES);
         let cipher = self.cipher(&secret, &header, place);
         let tag = cipher.seal_in_place_separate_tag(zero_nonce(), Aad::from(associated), body);
         envelope.extend_from_slice(tag.expect("AES-GCM must accept 128 KiB").as_ref());
+
         Ok(Sealed {
             stored_key,
             envelope,
@@ -234,6 +243,7 @@ impl EpochKeys {
                 epoch: header.epoch,
             });
         }
+
         let place = Place {
             key: stored_key,
             signer,
@@ -241,14 +251,19 @@ impl EpochKeys {
         let disclosure = self
             .decrypt(&header, place, envelope)
             .ok_or(Error::EnvelopeUnreadable)?;
+
         // A reader makes all of an outsider's checks, so that both see the same value.
-        let key = disclosure.verify(stored_key, signer, envelope);
+        let key = disclosure
+            .verify(stored_key, signer, envelope)
+            .map_err(|_| Error::EnvelopeUnreadable)?;
+
         // That has compared the tag with one from our own name key. It remains to check that the
         // tag follows the space's prefix directly.
         let Space { prefix, names, .. } = &self.space;
-        let is_sound = header.names == *names && Space::has_stored_form(prefix, *names, stored_key);
-        let key = key.ok().filter(|_| is_sound);
-        Ok((key.ok_or(Error::EnvelopeUnreadable)?, disclosure))
+        if header.names != *names || !Space::has_stored_form(prefix, *names, stored_key) {
+            return Err(Error::EnvelopeUnreadable);
+        }
+        Ok((key, disclosure))
     }
 
     fn decrypt(&self, header: &Header, place: Place<'_>, envelope: &[u8]) -> Option<Disclosure> {
@@ -259,11 +274,16 @@ impl EpochKeys {
         let body = cipher
             .open_in_place(zero_nonce(), Aad::from(associated), &mut buffer)
             .ok()?;
+
         let (name_bytes, rest) = body.split_first_chunk()?;
         let (value_bytes, rest) = rest.split_first_chunk()?;
         let (name, rest) = rest.split_at_checked(u16::from_le_bytes(*name_bytes).into())?;
         let (value, padding) = rest.split_at_checked(u32::from_le_bytes(*value_bytes) as usize)?;
-        padding.iter().all(|byte| *byte == 0).then(|| Disclosure {
+        if padding.iter().any(|byte| *byte != 0) {
+            return None;
+        }
+
+        Some(Disclosure {
             opening: *self.derive(&secret, "opening", header, place),
             name_secret: self.name_secret(name),
             name: name.to_vec(),

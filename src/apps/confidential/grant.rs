@@ -31,6 +31,7 @@ impl ReadingSecret {
             "reading key",
             &[&[SUITE], &generation.to_le_bytes()],
         ));
+
         let (secret, public) = X25519::derive_keypair(&*material);
         let point = public.to_bytes().into();
         Self {
@@ -73,13 +74,19 @@ impl ReadingSecret {
         let ([secret, name_key], []) = secrets.as_chunks::<32>() else {
             return Err(Error::GrantUnreadable);
         };
-        let (secret, name_key) = (Secret::new(*secret), Secret::new(*name_key));
+
+        let secret = Secret::new(*secret);
+        let name_key = Secret::new(*name_key);
         let mut keys = EpochKeys::from_secrets(space.clone(), epoch.number, secret, name_key);
+
+        // A grant does not say whether its space is forgettable. Only the space's id shows that.
         if keys.space != *space {
             keys = keys.into_erasable();
         }
-        let is_match = keys.space == *space && keys.epoch == epoch;
-        is_match.then_some(keys).ok_or(Error::GrantMismatch)
+        if keys.space != *space || keys.epoch != epoch {
+            return Err(Error::GrantMismatch);
+        }
+        Ok(keys)
     }
 }
 
@@ -112,6 +119,7 @@ impl EpochKeys {
             )
         });
         let (encapsulated, ciphertext) = sealed.expect("a reading key must not have low order");
+
         let mut grant = [0; GRANT_BYTES];
         grant[..32].copy_from_slice(&encapsulated.to_bytes());
         grant[32..].copy_from_slice(&ciphertext);

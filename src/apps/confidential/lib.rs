@@ -9,8 +9,10 @@
 //! reading key and signer from verified state. The construction has had no independent audit.
 //!
 //! Invariants:
-//! - An [`EpochKeys`] matches the public checks of its space and epoch.
-//! - No input from another party can cause a panic, and `Debug` never shows a secret.
+//! - An [`EpochKeys`] matches the public checks of its space and epoch. Enforced by `committed`.
+//! - No input from another party can cause a panic. Tested by
+//!   `an_envelope_opens_only_unchanged_at_its_own_key_and_for_its_own_signer`.
+//! - `Debug` never shows a secret. Tested by `debug_output_shows_no_secret`.
 
 mod disclosure;
 mod envelope;

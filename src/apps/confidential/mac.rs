@@ -34,7 +34,8 @@ impl MacKey {
     /// Returns M(key, label, fields).
     pub(crate) fn mac(&self, label: &str, fields: &[&[u8]]) -> [u8; 32] {
         let mut context = hmac::Context::with_key(&self.0);
-        let (mut gathered, mut used) = ([0; GATHERED_BYTES], 0);
+        let mut gathered = [0; GATHERED_BYTES];
+        let mut used = 0;
         encode(label, fields, |bytes| {
             if let Some(room) = gathered.get_mut(used..used + bytes.len()) {
                 room.copy_from_slice(bytes);
@@ -46,6 +47,7 @@ impl MacKey {
             }
         });
         context.update(&gathered[..used]);
+
         let digest = context.sign().as_ref().try_into();
         digest.expect("SHA-256 must give 32 bytes")
     }

@@ -36,10 +36,13 @@ impl ReadingKey {
         let rest = bytes.strip_prefix(&[SUITE]).ok_or(Error::ReadingKey)?;
         let (generation, point) = rest.split_first_chunk().ok_or(Error::ReadingKey)?;
         let point: [u8; 32] = point.try_into().or(Err(Error::ReadingKey))?;
+
+        // Hex strings of equal length compare like the numbers that they encode.
         let number = const_hex::encode(Vec::from_iter(point.into_iter().rev()));
         if number.as_str() >= PRIME_MINUS_ONE || LOW_ORDER.contains(&number.as_str()) {
             return Err(Error::ReadingKey);
         }
+
         let generation = u32::from_le_bytes(*generation);
         Ok(Self { generation, point })
     }

@@ -57,6 +57,7 @@ impl Space {
         if !prefix.starts_with(PRIVATE.as_bytes()) || prefix.len() > KEY_BYTES_MAX - TAG_DIGITS {
             return Err(Error::Prefix);
         }
+
         Ok(Self {
             origin,
             prefix: prefix.to_vec(),
@@ -69,10 +70,11 @@ impl Space {
     pub fn has_stored_form(prefix: &[u8], names: Names, stored_key: &[u8]) -> bool {
         // Members run this for every write. It has no branch for each digit, because the digits
         // are random and the processor would often mispredict it.
-        let is_digit = |it: u8| (it.wrapping_sub(b'0') < 10) | (it.wrapping_sub(b'a') < 6);
+        let is_digit = |byte: u8| (byte.wrapping_sub(b'0') < 10) | (byte.wrapping_sub(b'a') < 6);
         let is_tag = |name: &[u8]| {
-            name.len() == TAG_DIGITS && name.iter().fold(true, |all, it| all & is_digit(*it))
+            name.len() == TAG_DIGITS && name.iter().fold(true, |all, byte| all & is_digit(*byte))
         };
+
         let name = stored_key.strip_prefix(prefix);
         name.is_some_and(|name| names == Names::Visible || is_tag(name))
     }
@@ -92,9 +94,10 @@ impl Space {
 
     /// Returns the part of `key` after the prefix.
     pub(crate) fn name_in<'a>(&self, key: &'a [u8]) -> Result<&'a [u8], Error> {
-        let name = key.strip_prefix(&*self.prefix);
-        name.filter(|_| key.len() <= KEY_BYTES_MAX)
-            .ok_or(Error::Key)
+        if key.len() > KEY_BYTES_MAX {
+            return Err(Error::Key);
+        }
+        key.strip_prefix(&*self.prefix).ok_or(Error::Key)
     }
 }
 
@@ -173,7 +176,8 @@ impl EpochKeys {
     pub fn epoch_after(&self, current: u32, rng: &mut impl CryptoRng) -> Result<Self, Error> {
         let number = current.checked_add(1).ok_or(Error::LastEpoch)?;
         let mut next = self.clone();
-        (next.epoch.number, next.secret) = (number, random(rng));
+        next.epoch.number = number;
+        next.secret = random(rng);
         Ok(next.committed())
     }
 

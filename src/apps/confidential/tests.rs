@@ -323,3 +323,27 @@ fn an_envelope_opens_only_unchanged_at_its_own_key_and_for_its_own_signer() {
         }
     }
 }
+
+#[test]
+fn debug_output_shows_no_secret() {
+    let (_, keys) = spaces().next().unwrap();
+    let space = keys.space();
+    let epoch = keys.epoch();
+    assert_eq!(
+        format!("{keys:?}"),
+        format!("EpochKeys {{ space: {space:?}, epoch: {epoch:?}, .. }}")
+    );
+
+    let public = secret().public();
+    assert_eq!(
+        format!("{:?}", secret()),
+        format!("ReadingSecret {{ public: {public:?}, .. }}")
+    );
+
+    let sealed = keys.seal(&space.prefix, &signer(), b"120", b"").unwrap();
+    let opened = keys.open(&sealed.stored_key, &signer(), &sealed.envelope);
+    assert_eq!(format!("{:?}", opened.unwrap()), "Opened { .. }");
+
+    let disclosure = keys.disclose(&sealed.stored_key, &signer(), &sealed.envelope);
+    assert_eq!(format!("{:?}", disclosure.unwrap()), "Disclosure { .. }");
+}
